@@ -6,6 +6,7 @@ import multiprocessing
 import socket
 import threading
 import unittest
+import unittest.mock
 from datetime import datetime, timezone
 
 import tasks
@@ -122,11 +123,45 @@ class Steps(unittest.TestCase):
     def test_a_step_beside_a_wait_runs_once(self):
         app, calls = tripod.App(), []
 
+        async def slow():
+            calls.append(1)
+            await asyncio.to_thread(int)
+
         @app.task
         async def both():
-            slow = tripod.aio.step("slow", asyncio.to_thread, calls.append, 1)
-            await asyncio.gather(slow, tripod.aio.sleep("nap", 1))
+            step = asyncio.create_task(tripod.aio.step("slow", slow))
+            try:
+                await asyncio.gather(step, tripod.aio.step("outer", tripod.aio.sleep, "nap", 1))
+            finally:
+                # As a `TaskGroup` does.
+                step.cancel()
 
         with tripod.testing.Queue(app):
             asyncio.run(both.add().result_async())
         self.assertEqual(calls, [1])
+
+    @unittest.mock.patch("tripod._attempt._AFTER_END_SECONDS", 0)
+    def test_a_step_that_waits_for_a_failed_one_is_cancelled(self):
+        app = tripod.App()
+
+        @app.task
+        async def both():
+            await asyncio.gather(tripod.aio.step("take", asyncio.Queue().get), tripod.aio.step("put", int, "x"))
+
+        with tripod.testing.Queue(app), self.assertRaisesRegex(tripod.TaskFailed, "ValueError"):
+            both.add().result()
+
+    def test_tasks_share_the_loop_and_the_failures_of_an_async_test(self):
+        class Failed(BaseException): ...
+
+        async def test():
+            app, loop = tripod.App(), asyncio.get_running_loop()
+
+            @app.task
+            async def fail():
+                raise Failed(asyncio.get_running_loop() is loop)
+
+            with tripod.testing.Queue(app), self.assertRaisesRegex(Failed, "True"):
+                await fail.add().result_async()
+
+        asyncio.run(test())

@@ -4,7 +4,7 @@ import os
 import signal
 import sys
 
-from harness import DEADLINE, ServerCase, until, until_logged
+from harness import DEADLINE, TRIPOD, ServerCase, until, until_logged
 
 READY = """echo '{"ready": {"queues": ["default"], "kinds": ["run"]}}' >&0"""
 
@@ -64,6 +64,12 @@ class Processes(ServerCase):
         handles = self.app.tasks["run"].options(attempts=1).add_all(range(20))
         self.work(program=["sh", "-c", f"""{READY}; read -r task; printf '{{"complete": {{}}}}\\r\\n\\n' >&0"""])
         self.assertEqual([handle.result(DEADLINE) for handle in handles], [None] * 20)
+
+    def test_a_program_that_retires_gets_no_further_task(self):
+        handles = self.app.tasks["run"].options(attempts=1).add_all(range(3))
+        script = f"""{READY}; read -r task; printf '{{"%s": {{}}}}\\n' retire complete >&0; read -r task"""
+        self.work("--jobs", "1", program=["sh", "-c", script])
+        self.assertEqual([handle.result(DEADLINE) for handle in handles], [None] * 3)
 
     def test_a_program_that_takes_no_tasks_ends_the_worker_with_the_reason(self):
         for program, reason in [
@@ -128,3 +134,20 @@ class Memory(ServerCase):
         self.assertNotEqual(second.state(), "succeeded")
         task.close()
         self.assertEqual(second.result(DEADLINE), 2)
+
+    def test_an_idle_process_with_a_cache_makes_way_for_another_caller(self):
+        self.environment["TRIPOD_SHARE_MEM"] = "400M"
+        self.work("--jobs", "1")
+        pid = self.result("kept.append(fill(150)) or os.getpid()")
+        self.assert_ends(self.start(TRIPOD, "share", "--mem", "300M", "--", "sh", "-c", f"! kill -0 {pid}"))
+
+    def test_the_tasks_of_a_key_that_run_one_by_one_keep_their_order(self):
+        self.assert_ends(self.start(TRIPOD, "queues", "--set", "default", "--key-concurrency", "1"))
+        worker = self.work("--jobs", "3", "--mem", "360M", TRIPOD_LOG="tripod_work=debug")
+        self.assertEqual((self.result("len(fill(120))", "large"), self.result("0")), (120, 0))
+        _, task = self.add("meet()", "large"), self.meet()
+        self.add("os.mkdir('first')", "large", key="acme")
+        second = self.add("os.path.exists('first')", key="acme")
+        until_logged(worker, "no room.*task=4")
+        task.close()
+        self.assertTrue(second.result(DEADLINE))

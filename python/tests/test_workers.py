@@ -1,6 +1,10 @@
 """What holds for the plain worker and under `tripod work` alike."""
 
+import importlib.util
+import os
+import socket
 import sys
+import unittest
 
 from harness import DEADLINE, HERE, PLAIN, TRIPOD, ServerCase, until, until_logged
 
@@ -52,6 +56,22 @@ class Rules:
         self.assertEqual(self.result("os.system('cat')"), 0)
         self.assertEqual(self.result(r"'\udcff\u2028\n'"), "\udcff\u2028\n")
         self.assertIsNone(self.result("__import__('multiprocessing').get_context('fork').Pool(2).terminate()"))
+
+    def test_the_background_of_an_async_task_goes_on_after_it(self):
+        self.worker()
+        self.result("asyncio.sleep(0, kept.append(asyncio.create_task(meet_async())))", "run_async")
+        task = self.meet()
+        task.shutdown(socket.SHUT_WR)
+        self.assertEqual(task.recv(1), b"")
+
+    @unittest.skipUnless(importlib.util.find_spec("django") or "CI" in os.environ, "Django is not installed")
+    def test_a_broken_connection_of_django_does_not_outlast_its_task(self):
+        (self.folder / "site_settings.py").write_text("DATABASES = {'default': {'ENGINE': 'django.db.backends.sqlite3', 'NAME': 'db'}}")
+        self.environment["DJANGO_SETTINGS_MODULE"] = "site_settings"
+        self.worker()
+        cursor = "__import__('django.db').db.connection.cursor()"
+        self.result(f"{cursor}.connection.close()")
+        self.assertEqual(self.result(f"{cursor}.execute('select 1').fetchone()"), [1])
 
     def test_a_result_waits_for_a_server_that_restarts(self):
         self.worker()

@@ -16,6 +16,7 @@ from ._client import Client
 from ._errors import TaskFailed
 from ._json import Object
 from ._options import Duration, Options, fields_of, milliseconds
+from ._threads import in_thread
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -124,7 +125,7 @@ class Task(Generic[P, R]):
         return self._add([self._request(args, kwargs)])[0]
 
     async def add_async(self, /, *args: P.args, **kwargs: P.kwargs) -> Handle[R]:
-        return await asyncio.to_thread(self.add, *args, **kwargs)
+        return await in_thread(lambda: self.add(*args, **kwargs))
 
     def add_all(self, items: Iterable[object]) -> list[Handle[R]]:
         """Adds a task for each of up to 10,000 items, with the item as its argument: either all or none."""
@@ -178,8 +179,8 @@ class Handle(Generic[R]):
 
     async def result_async(self, timeout: Duration | None = None) -> R:
         deadline, pause = _deadline(timeout), 0.005
-        # A long request would hold one of the few threads of the event loop.
-        while not (found := await asyncio.to_thread(self._poll, deadline, 0.001)):
+        # A long request would hold one of the few threads.
+        while not (found := await in_thread(self._poll, deadline, 0.001)):
             await asyncio.sleep(min(pause, deadline - time.monotonic()))
             pause = min(1.3 * pause, 1)
         return found[0]

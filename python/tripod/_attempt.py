@@ -9,7 +9,7 @@ import os
 import threading
 import traceback
 import warnings
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator
 from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any, NoReturn
@@ -25,6 +25,8 @@ Save = Callable[[Object], Object]
 RunAsync = Callable[[Coroutine[Any, Any, Report]], Report]
 
 _ERROR_CHARS_MAX = 60_000
+# How long async steps may go on beside a wait, and after the end of their task. They may wait for a step that has failed.
+_BESIDE_WAIT_SECONDS, _AFTER_END_SECONDS = 30, 3
 _ATTEMPT: ContextVar[Attempt] = ContextVar("attempt")
 # The names of the steps that are running, the outermost first.
 _STEPS: ContextVar[tuple[str, ...]] = ContextVar("steps", default=())
@@ -71,7 +73,8 @@ class Attempt:
     def __init__(self, lease: Object, save: Save) -> None:
         self.lease, self.pid = lease, os.getpid()
         self.saved: Object = lease.get("steps", {})
-        self.async_steps: set[asyncio.Future[None]] = set()
+        self.error: BaseException | None = None
+        self._async_steps: dict[str, tuple[asyncio.Task[Any] | None, asyncio.Event]] = {}
         self._save = save
         self._names: set[str] = set()
         # The steps that `Suspended` has cut short. If they catch it, their results are incomplete.
@@ -89,7 +92,7 @@ class Attempt:
         except (Cancelled, KeyboardInterrupt):
             raise
         except BaseException as error:  # noqa: BLE001
-            report = self._report or _failure(error)
+            self.error, report = error, self._report or _failure(error)
         finally:
             _ATTEMPT.reset(before[0])
             _STEPS.reset(before[1])
@@ -115,11 +118,38 @@ class Attempt:
         except (Cancelled, KeyboardInterrupt):
             raise
         except BaseException as error:  # noqa: BLE001
+            self.error = error
             report = self._report = self._report or _failure(error)
-        # `gather` leaves the other steps running when one fails or waits. Their results are still saved.
-        if self.async_steps:
-            await asyncio.wait(self.async_steps)
+        await self._settle(_AFTER_END_SECONDS)
         return report
+
+    @contextlib.asynccontextmanager
+    async def patiently(self) -> AsyncIterator[None]:
+        """Delays `Suspended` until the steps beside this code are saved, since a `TaskGroup` would cancel them."""
+        try:
+            yield
+        except Suspended:
+            for name in self._left & self._async_steps.keys():
+                self._async_steps.pop(name)[1].set()
+            await self._settle(_BESIDE_WAIT_SECONDS)
+            raise
+
+    @contextlib.contextmanager
+    def async_step(self, name: str) -> Iterator[None]:
+        _, ended = self._async_steps[name] = asyncio.current_task(), asyncio.Event()
+        try:
+            yield
+        finally:
+            self._async_steps.pop(name, None)
+            ended.set()
+
+    async def _settle(self, seconds: float) -> None:
+        if self._async_steps:
+            with contextlib.suppress(asyncio.TimeoutError):
+                await asyncio.wait_for(asyncio.gather(*(it.wait() for _, it in self._async_steps.values())), seconds)
+        for task, _ in self._async_steps.values():
+            if task:
+                task.cancel()
 
     def begin(self, name: str) -> None:
         """Checks that a step with this name may begin."""
@@ -130,7 +160,7 @@ class Attempt:
         if self._report:
             self._leave()
         if name in self._names:
-            self._refuse(f'step "{name}" is used twice; in a loop, put a number or an ID into its name')
+            self.refuse(f'step "{name}" is used twice; in a loop, put a number or an ID into its name')
         self._names.add(name)
 
     @contextlib.contextmanager
@@ -145,7 +175,7 @@ class Attempt:
         try:
             return stored(value, f'step "{name}"', *bytes_max)
         except Fatal as error:
-            self._refuse(str(error))
+            self.refuse(str(error))
 
     def save(self, name: str, value: object) -> Any:
         if name in self._left:
@@ -171,7 +201,7 @@ class Attempt:
         self._left.update(_STEPS.get())
         raise Suspended
 
-    def _refuse(self, error: str) -> NoReturn:
+    def refuse(self, error: str) -> NoReturn:
         self.end("fail", {"error": error, "retry": "never"})
 
 

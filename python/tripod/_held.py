@@ -5,7 +5,7 @@ import contextlib
 import logging
 import signal
 import threading
-from collections.abc import Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from typing import Any
 
 from ._app import App
@@ -22,7 +22,8 @@ _LOG = logging.getLogger("tripod")
 
 
 class Held:
-    def __init__(self, client: Client, lease: Object, lease_ms: int, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, client: Client, lease: Object, lease_ms: int, loop: asyncio.AbstractEventLoop, is_leaving: Callable[[], bool]) -> None:
+        self._is_leaving = is_leaving
         self.claim = {"task": lease["task"], "token": lease["token"]}
         self._client, self._lease, self._lease_ms, self._loop = client, lease, lease_ms, loop
         self._attempt = Attempt(lease, self._save)
@@ -86,15 +87,22 @@ class Held:
     def _save(self, steps: Object) -> Object:
         return self._tell("heartbeat", {"steps": steps}, duration_ms=self._lease_ms)
 
+    def _persist(self, path: str, body: Object) -> Any:
+        """A lease can outlast an outage, so only a worker that is leaving gives up."""
+        while not self._is_leaving():
+            with contextlib.suppress(Unreachable):
+                return self._client.ask(path, body, patience=10)
+        return self._client.ask(path, body, patience=10)
+
     def _tell(self, verb: str, fields: Object, **more: int) -> Object:
         """Returns the fields of a failure if the server refuses. Raises `Cancelled` if the task has to stop."""
         try:
             body = {"claims": [self.claim | fields], **more}
-            answer = self._client.ask(f"/leases/{verb}", body, patience=self._lease_ms / 1000)
+            answer = self._persist(f"/leases/{verb}", body)
             if answer["answers"][0]["state"] != "stopping":
                 return {}
         except Unreachable as error:
-            _LOG.warning("task %d will run again: %s", self.claim["task"], error)
+            _LOG.warning("task %d was not reported: %s", self.claim["task"], error)
         except Refused as refusal:
             if refusal.kind not in ("lease-lost", "unknown-task"):
                 names = [*fields.get("children", {}), *fields.get("steps", {})]

@@ -11,6 +11,7 @@ import time
 from collections.abc import Sequence
 
 from ._app import App
+from ._django import close_old_connections
 from ._errors import Cancelled, Refused, Unreachable
 from ._held import INTERRUPT, Held
 from ._json import Object
@@ -73,10 +74,12 @@ class PlainWorker:
     def _work(self) -> None:
         try:
             while lease := self._lease():
-                held = Held(self._client, lease, self._lease_ms, self._loop)
+                held = Held(self._client, lease, self._lease_ms, self._loop, lambda: self._is_stopping)
                 self._held.add(held)
+                close_old_connections()
                 held.report(*(("release", {}) if self._is_stopping else held.run(self._apps)))
                 self._held.remove(held)
+                close_old_connections()
         except BaseException as error:  # noqa: BLE001
             self._error, self._is_stopping = error, True
 

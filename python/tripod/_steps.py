@@ -10,6 +10,8 @@ from ._errors import ChildFailed, Fatal
 from ._json import CHILDREN_BYTES_MAX, Object
 from ._options import Duration, milliseconds
 
+_CHILDREN_MAX = 10_000
+
 
 def step(name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
     """Calls the function and saves its result, unless an earlier attempt has. Returns the result as read from JSON."""
@@ -47,6 +49,8 @@ def map(name: str, task: Task[..., R], items: Iterable[object], *, return_errors
             raise Fatal(f'the children of step "{name}" cannot have unique, idempotency_key, after or run_at')
         if not (children := [task._request([item], {}) for item in items]):
             return []
+        if len(children) > _CHILDREN_MAX:
+            attempt.refuse(f'cannot save step "{name}": it has {len(children)} children, and the limit is {_CHILDREN_MAX}')
         attempt.end("release", {"children": {name: attempt.storable(name, children, CHILDREN_BYTES_MAX)}})
     results = [_result(outcome) for outcome in outcomes]
     for result in results:

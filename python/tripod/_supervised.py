@@ -11,9 +11,11 @@ from collections.abc import Sequence
 
 from ._app import App
 from ._attempt import Attempt
+from ._django import close_old_connections
 from ._errors import Cancelled
 from ._json import Object, encode
 from ._signals import handling
+from ._threads import in_thread
 
 
 class SupervisedWorker:
@@ -35,10 +37,16 @@ class SupervisedWorker:
             with contextlib.suppress(Cancelled):
                 report = "ready", wanted
                 while True:
-                    attempt = Attempt(self._exchange(*report), self._save)
+                    # What a task has left running in the background goes on between tasks.
+                    if asyncio.all_tasks(loop):
+                        lease = loop.run_until_complete(in_thread(self._exchange, *report))
+                    else:
+                        lease = self._exchange(*report)
+                    close_old_connections()
                     self._is_busy = True
-                    report = attempt.run(self._apps, loop.run_until_complete)
+                    report = Attempt(lease, self._save).run(self._apps, loop.run_until_complete)
                     self._is_busy = False
+                    close_old_connections()
                     with contextlib.suppress(OSError, ValueError):
                         sys.stdout.flush()
             self._is_busy = False

@@ -1,6 +1,5 @@
 """`step`, `map` and `sleep` for async tasks."""
 
-import asyncio
 import inspect
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, Literal, overload
@@ -10,6 +9,7 @@ from ._app import P, R, Task
 from ._attempt import running
 from ._errors import ChildFailed
 from ._options import Duration
+from ._threads import in_thread
 
 __all__ = ["map", "sleep", "step"]
 
@@ -21,20 +21,16 @@ async def step(name: str, function: Callable[P, R], /, *args: P.args, **kwargs: 
 async def step(name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     """As `tripod.step`. Several steps can run at once."""
     attempt = running()
-    attempt.begin(name)
-    if name in attempt.saved:
-        return attempt.saved[name]
-    ended: asyncio.Future[None] = asyncio.Future()
-    attempt.async_steps.add(ended)
-    try:
-        with attempt.within(name):
-            result = function(*args, **kwargs)
-            if inspect.isawaitable(result):
-                result = await result
-        return await asyncio.to_thread(attempt.save, name, result)
-    finally:
-        attempt.async_steps.remove(ended)
-        ended.set_result(None)
+    async with attempt.patiently():
+        attempt.begin(name)
+        if name in attempt.saved:
+            return attempt.saved[name]
+        with attempt.async_step(name):
+            with attempt.within(name):
+                result = function(*args, **kwargs)
+                if inspect.isawaitable(result):
+                    result = await result
+            return await in_thread(attempt.save, name, result)
 
 
 @overload
@@ -47,9 +43,11 @@ async def map(
 ) -> list[R | ChildFailed]: ...
 async def map(name: str, task: Task[..., R], items: Iterable[object], *, return_errors: bool = False) -> list[Any]:
     """As `tripod.map`."""
-    return _steps.map(name, task, items, return_errors=return_errors)
+    async with running().patiently():
+        return _steps.map(name, task, items, return_errors=return_errors)
 
 
 async def sleep(name: str, duration: Duration) -> None:
     """As `tripod.sleep`."""
-    _steps.sleep(name, duration)
+    async with running().patiently():
+        _steps.sleep(name, duration)

@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 import json
 import threading
+from collections.abc import Coroutine
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from ._app import App, Backend
-from ._attempt import Attempt
-from ._errors import Error, Refused
+from ._attempt import Attempt, Report
+from ._errors import Error, Refused, Suspended
 from ._json import VALUE_BYTES_MAX, Object, encode
+from ._threads import CALLING_LOOP
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -19,7 +21,7 @@ if TYPE_CHECKING:
 __all__ = ["Queue", "Record"]
 
 _ENDS = ("succeeded", "dead", "cancelled")
-_STEPS_MAX = 10_000
+_STEPS_MAX, _STEPS_BYTES_MAX = 10_000, 8 << 20
 
 
 @dataclass
@@ -65,7 +67,7 @@ class Queue:
         self._loop.close()
 
     def run(self) -> None:
-        """Runs tasks until none is ready. In an async test, use `result_async` or `asyncio.to_thread`."""
+        """Runs tasks until none is ready. In an async test, use `result_async` instead."""
         with self._running:
             while ready := [task for task in self.tasks if self._is_ready(task)]:
                 for task in filter(self._is_ready, ready):
@@ -119,10 +121,17 @@ class Queue:
             and all(child.state in _ENDS for child in _children(task))
         )
 
+    def _run_async(self, coroutine: Coroutine[Any, Any, Report]) -> Report:
+        """The fixtures of an async test belong to its event loop."""
+        if loop := CALLING_LOOP.get(None):
+            return asyncio.run_coroutine_threadsafe(coroutine, loop).result()
+        return self._loop.run_until_complete(coroutine)
+
     def _attempt(self, task: Record) -> None:
         def save(steps: Object) -> Object:
-            if len(task.steps) >= _STEPS_MAX:
-                return {"error": f'cannot save step "{min(steps)}": the limit is {_STEPS_MAX} steps', "retry": "never"}
+            if len(task.steps) >= _STEPS_MAX or len(encode(task.steps | steps)) > _STEPS_BYTES_MAX:
+                limits = f"a task has up to {_STEPS_MAX} steps with {_STEPS_BYTES_MAX} bytes"
+                return {"error": f'cannot save step "{min(steps)}": {limits}', "retry": "never"}
             task.steps |= _copy(steps)
             task.attempts = 1
             return {}
@@ -136,7 +145,11 @@ class Queue:
             "children": {name: [_outcome(child) for child in group] for name, group in task.children.items()},
             "inputs": [_outcome(earlier) for earlier in self._inputs(task)],
         }
-        verb, fields = Attempt(_copy(lease), save).run(self._apps, self._loop.run_until_complete)
+        attempt = Attempt(_copy(lease), save)
+        verb, fields = attempt.run(self._apps, self._run_async)
+        # pytest fails and skips tests with exceptions that others should not catch.
+        if verb == "fail" and not isinstance(attempt.error, Exception | SystemExit | Suspended | None):
+            raise attempt.error
         if "steps" in fields and (failure := save(fields["steps"])):
             verb, fields = "fail", failure
         if verb == "complete":

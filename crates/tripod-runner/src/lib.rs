@@ -209,6 +209,7 @@ pub struct Runner {
     stuck_since: Option<Instant>,
     /// When the task of a warm command last waited for the ledger.
     last_request: Option<Instant>,
+    is_pressed: bool,
 }
 
 impl Runner {
@@ -278,6 +279,7 @@ impl Runner {
             is_stopping: false,
             stuck_since: None,
             last_request: None,
+            is_pressed: false,
         })
     }
 
@@ -517,6 +519,7 @@ impl Runner {
         self.environment.kernel_kills().update(now);
         self.environment.groups.iter().for_each(CommandGroups::make_room_for_mapped_files);
         let ledger = self.environment.sharing.take_turn(self.monitor());
+        self.is_pressed = ledger.presses_on(self.environment.sharing.member());
         // A failed measurement triggers no action.
         if ledger.readings().available_bytes == u64::MAX {
             return None;

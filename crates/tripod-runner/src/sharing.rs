@@ -122,6 +122,10 @@ impl Sharing {
         !membership.waiting.contains_key(&REQUEST)
     }
 
+    pub(super) fn member(&self) -> u64 {
+        self.lock().memory.member.id()
+    }
+
     pub(super) fn request_waits(&self) -> bool {
         self.lock().memory.waiting.contains_key(&REQUEST)
     }

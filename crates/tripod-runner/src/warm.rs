@@ -7,8 +7,10 @@ use tripod_machine::rules::Entry;
 
 use super::Runner;
 use super::monitor::Usage;
-use super::need::{GUESS_BYTES_MAX, unless_small};
+use super::need::{GUESS_BYTES_MAX, SMALL_BYTES, unless_small};
 
+/// A shorter task cannot allocate much, and measuring it would take as long as running it.
+const INSTANT: Duration = Duration::from_millis(1);
 /// How long memory that the ledger has granted waits for its task.
 const GRANT_LASTS: Duration = Duration::from_secs(2);
 
@@ -58,13 +60,19 @@ impl Runner {
         is_assigned
     }
 
-    /// Returns what a warm command does not use of its reservation. It is measured first, unless its task `was_instant`.
-    pub fn rest(&self, number: u64, was_instant: bool) -> Usage {
-        // The ledger takes it for a service, for whose end nobody waits.
+    /// Returns what a warm command does not use of its reservation, after its start or a task that `ran` so long.
+    pub fn rest(&self, number: u64, ran: Option<Duration>) -> Usage {
         let entry = Entry { number, has_cap: true, ..Entry::default() };
-        let usage = self.monitor().rest(entry, was_instant);
-        self.environment.sharing.renew(&entry, usage.used_bytes);
+        let usage = self.monitor().rest(entry, ran.is_some_and(|ran| ran < INSTANT));
+        // Unless it would make way, the ledger takes it for a service, for whose end nobody waits.
+        let may_rerun = ran.is_some() && usage.used_bytes >= SMALL_BYTES;
+        self.environment.sharing.renew(&Entry { may_rerun, ..entry }, usage.used_bytes);
         usage
+    }
+
+    /// Whether other callers lack memory. The owner then has to end the warm commands that have worked and are not small.
+    pub fn is_pressed(&self) -> bool {
+        self.is_pressed
     }
 
     /// Whether a task still waits for the machine's ledger. Gives up a grant that no task has taken.

@@ -26,6 +26,8 @@ pub(crate) enum Message {
     },
     Fail(Failure),
     Release(Wait),
+    /// The process wants no task after this one.
+    Retire {},
 }
 
 /// The tasks for which a process has code.

@@ -2,7 +2,7 @@
 //!
 //! No request holds up the worker. Each runs as a task, and its end is a [`ServerEvent`].
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
@@ -38,6 +38,8 @@ pub(crate) enum Report {
 pub(crate) enum ServerEvent {
     /// The answer to the request with this number.
     Leased(u64, Result<Vec<Lease>, ClientError>),
+    /// The queues that run the tasks of a key one by one, if the server has answered.
+    Ordered(Option<BTreeSet<String>>),
     /// A lease with all its outcomes.
     Fetched(Claim, Result<Box<Lease>, ClientError>),
     /// The answer to the heartbeat of a process.
@@ -130,6 +132,11 @@ impl Server {
         let requests = self.requests.clone();
         self.pending
             .spawn(async move { ServerEvent::Leased(number, requests.lease(request).await) });
+    }
+
+    pub(crate) fn read_queues(&mut self) {
+        let requests = self.requests.clone();
+        self.pending.spawn(async move { ServerEvent::Ordered(requests.ordered_queues().await) });
     }
 
     pub(crate) fn fetch_outcomes(&mut self, lease: Lease) {

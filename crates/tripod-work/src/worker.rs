@@ -146,12 +146,16 @@ impl Worker {
         for message in self.runner.take_messages() {
             tracing::info!("{message}");
         }
+        self.postpone_starts();
         while self.saves.try_join_next().is_some() {}
     }
 
     fn on_server(&mut self, event: ServerEvent) {
         match event {
             ServerEvent::Leased(number, leases) => self.on_leased(number, leases),
+            ServerEvent::Ordered(queues) => {
+                self.leasing.ordered = queues.or(self.leasing.ordered.take())
+            }
             ServerEvent::Fetched(claim, lease) => self.on_fetched(claim, lease),
             ServerEvent::Saved(claim, reply) => self.on_saved(claim, reply),
             ServerEvent::Renewed(stopping) => {

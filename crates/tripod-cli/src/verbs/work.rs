@@ -29,7 +29,7 @@ Examples:
   tripod work -- python3 -m tripod documents
   tripod work --mem 8G --jobs 16 -- node worker.js";
 
-/// Run the tasks of a server in warm processes of PROGRAM, within a memory budget.
+/// Run a server's tasks in your own program, within a memory budget.
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct WorkArgs {

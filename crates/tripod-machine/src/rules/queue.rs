@@ -17,6 +17,9 @@ use crate::resources::{Name, Use, Uses};
 /// Within this time, lasting commands give up the memory that they have not used.
 const RELEASED_WITHIN: Duration = Duration::from_secs(1);
 
+/// After this time, a command has waited long enough for others to give up what they only keep for later.
+const PRESSES_AFTER: Duration = Duration::from_secs(2);
+
 /// Why a command waits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WaitCause {
@@ -98,6 +101,24 @@ impl LedgerView {
         }
         let too_large = own().filter(|entry| entry.need_bytes > entry.observed_need_bytes());
         too_large.map(|entry| Entry { need_bytes: entry.observed_need_bytes(), ..*entry }).collect()
+    }
+
+    /// Whether a command of another member than this one lacks memory, or runs beyond the budget.
+    pub fn presses_on(&self, member: u64) -> bool {
+        let Some(own) = self.holders().find(|entry| entry.member == member) else { return false };
+        let lacks = |entry: &Entry, pool: Pool, memory: &PoolMemory| {
+            if entry.is_holder() {
+                return entry.state == State::Paused || memory.held_bytes > pool.budget_bytes;
+            }
+            entry.share_bytes() > memory.free_bytes(pool)
+                && self.readings.now >= entry.arrived + PRESSES_AFTER
+        };
+        own.pools().any(|pool| {
+            let memory = PoolMemory::of(self, pool.group);
+            let mut others =
+                self.entries.iter().filter(|entry| entry.member != member && !entry.is_service());
+            others.any(|entry| entry.counts_in(pool.group) && lacks(entry, pool, &memory))
+        })
     }
 
     /// The claims of the commands that may start now.

@@ -1,11 +1,12 @@
 //! The requests of a worker. All but those for leases are safe to send again.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::Serialize;
 use tripod_api::work::{self, Completion, Heartbeat, Lease, LeaseRequest, Leases, Release};
 use tripod_api::{
-    Claim, Outcomes, Problem, ProblemKind, Retry, TaskAnswer, TaskAnswers, TaskState,
+    Claim, Outcomes, Problem, ProblemKind, Queues, Retry, TaskAnswer, TaskAnswers, TaskState,
 };
 use tripod_client::{Client, ClientError};
 use tripod_text::units::Elapsed;
@@ -58,6 +59,13 @@ impl Requests {
         let leases: Leases =
             self.within(ANSWER_WITHIN, self.client.post("/v1/leases", &request)).await?;
         Ok(leases.leases)
+    }
+
+    pub(super) async fn ordered_queues(&self) -> Option<BTreeSet<String>> {
+        let all: Queues = self.within(ANSWER_WITHIN, self.client.get("/v1/queues")).await.ok()?;
+        let ordered =
+            all.queues.into_iter().filter(|queue| queue.settings.key_concurrency == Some(1));
+        Some(ordered.map(|queue| queue.name).collect())
     }
 
     pub(super) async fn with_outcomes(&self, mut lease: Lease) -> Result<Box<Lease>, ClientError> {

@@ -1,7 +1,8 @@
 //! Which kinds to ask for, and how many tasks.
 //!
 //! A request names only the kinds that fit. So that small tasks cannot starve large ones, a request now and then names
-//! all kinds. If its task does not fit, it goes back at once, and the worker makes room for it.
+//! all kinds. If its task does not fit, it goes back at once, and the worker makes room for it. Where the tasks of a
+//! key run one by one, users count on their order, so every request names all kinds.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -22,6 +23,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(250);
 const OVERTAKING_LASTS: Duration = Duration::from_secs(1);
 /// As many tasks are leased ahead as have begun and ended within this time.
 pub(super) const AHEAD_TIME: Duration = Duration::from_millis(50);
+const READ_QUEUES_EVERY: Duration = Duration::from_secs(5);
 const AHEAD_MAX: usize = 256;
 
 #[derive(Debug, Default)]
@@ -34,6 +36,9 @@ pub(super) struct Leasing {
     short_ends: VecDeque<Instant>,
     /// Set while the server does not answer.
     retry_due: Option<Instant>,
+    /// The queues in which no kind may overtake; `None` until the server has told.
+    pub(super) ordered: Option<BTreeSet<String>>,
+    queues_due: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -67,6 +72,7 @@ impl Leasing {
 
     pub(super) fn keep_room_for(&mut self, kind: &str, task: u64, turn: u64) {
         if self.awaited.iter().all(|awaited| awaited.kind != kind) {
+            tracing::debug!(task, kind, "no room yet");
             self.awaited.push(Awaited {
                 kind: kind.to_owned(),
                 task,
@@ -88,6 +94,10 @@ impl Worker {
 
     pub(super) fn ask_for_tasks(&mut self, now: Instant) {
         self.leasing.awaited.retain(|awaited| self.abilities.kinds.contains(&awaited.kind));
+        if self.leasing.queues_due.is_none_or(|due| now >= due) {
+            self.leasing.queues_due = Some(now + READ_QUEUES_EVERY);
+            self.server.read_queues();
+        }
         let Some((kinds, tasks)) = self.wanted(now) else { return };
         let leasing = &mut self.leasing;
         // If another worker has taken an awaited task, its room should not stay empty.
@@ -131,6 +141,12 @@ impl Worker {
         fitting.iter().find(|need| asked.values().all(|asked| !asked.kinds.contains(need.kind)))?;
         let room = fitting.iter().map(|need| pool.room_for(*need)).min()?;
         let tasks = (idle.min(room.max(1)) + ahead).saturating_sub(self.waiting.len());
+        let keeps_order =
+            self.leasing.ordered.as_ref().is_none_or(|it| !it.is_disjoint(&self.abilities.queues));
+        if keeps_order && fitting.len() < self.abilities.kinds.len() {
+            let is_free = first.is_none_or(|(first, _)| pool.may_lease(first, None));
+            return (is_free && idle > 0).then(|| (self.abilities.kinds.clone(), 1));
+        }
         (tasks > 0).then(|| (fitting.iter().map(|need| need.kind.to_owned()).collect(), tasks))
     }
 

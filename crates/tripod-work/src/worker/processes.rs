@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use tripod_os::process::supervisor::has_reached_both;
 use tripod_os::signal::SIGTERM;
 use tripod_runner::command::{Finished, Outcome};
-use tripod_runner::{NoResult, RESERVATION_BYTES_MIN};
+use tripod_runner::{NoResult, RESERVATION_BYTES_MIN, SMALL_BYTES};
 use tripod_text::units::{Elapsed, Size};
 
 use super::Worker;
@@ -18,6 +18,9 @@ use crate::server::Report;
 
 /// All idle processes but one end after this time.
 const IDLE_LASTS: Duration = Duration::from_secs(60);
+/// While the machine lacks memory, a large process ends once it has been idle, or has had its turn, for so long.
+const PRESSED_IDLE_LASTS: Duration = Duration::from_secs(1);
+const PRESSED_TURN_LASTS: Duration = Duration::from_secs(10);
 /// When to say that the first process is not ready, and when to give a process up.
 const SLOW_START: Duration = Duration::from_secs(10);
 const READY_WITHIN: Duration = Duration::from_secs(600);
@@ -35,7 +38,9 @@ pub(super) struct Process {
     /// See [`Seen::turn`].
     pub(super) turn: u64,
     pub(super) kept: Kept,
-    pub(super) has_worked: bool,
+    /// When it has ended its first task, and what it used after its last.
+    pub(super) warm_since: Option<Instant>,
+    pub(super) used_bytes: u64,
     /// Whether it gets no further task.
     pub(super) is_outdated: bool,
 }
@@ -110,7 +115,8 @@ impl Worker {
                 task: None,
                 turn: 0,
                 kept: Kept::default(),
-                has_worked: false,
+                warm_since: None,
+                used_bytes: 0,
                 is_outdated: false,
             };
             self.processes.insert(number, process);
@@ -128,7 +134,7 @@ impl Worker {
     }
 
     pub(super) fn on_ready(&mut self, number: u64, abilities: Abilities) {
-        let usage = self.runner.rest(number, false);
+        let usage = self.runner.rest(number, None);
         (self.starts.fresh_bytes, self.starts.peak_bytes) = (usage.used_bytes, usage.peak_bytes);
         if abilities != self.abilities {
             let (limits, server) = (self.options.limits, self.options.client.address());
@@ -164,6 +170,7 @@ impl Worker {
                 {
                     None
                 }
+                (Phase::Idle, _) if self.makes_way(process, now) => None,
                 (Phase::Idle, _) if age >= IDLE_LASTS && warmest != Some(number) => None,
                 (Phase::Starting, _) if age >= READY_WITHIN => {
                     Some(format!("it was not ready after {}", Elapsed(age)))
@@ -182,6 +189,25 @@ impl Worker {
             overdue.push((number, error.map(Failure::new)));
         }
         overdue.into_iter().for_each(|(number, failure)| self.stop(number, failure));
+    }
+
+    fn makes_way(&self, idle: &Process, now: Instant) -> bool {
+        let is_unused = now - idle.since >= PRESSED_IDLE_LASTS;
+        let has_had_turn = idle.warm_since.is_some_and(|since| now - since >= PRESSED_TURN_LASTS);
+        let for_others = self.runner.is_pressed() && (is_unused || has_had_turn);
+        idle.used_bytes >= SMALL_BYTES && (for_others || (self.waits_for_machine && is_unused))
+    }
+
+    /// The time for a start does not run while the process waits for memory.
+    pub(super) fn postpone_starts(&mut self) {
+        let running = self.runner.monitor().running();
+        for (number, process) in
+            self.processes.iter_mut().filter(|(_, it)| it.phase == Phase::Starting)
+        {
+            if running.iter().all(|command| command.number != *number) {
+                process.since = Instant::now();
+            }
+        }
     }
 
     /// Ends a process. Afterwards its task fails, or goes back to its queue if there is no `failure`.
@@ -236,7 +262,7 @@ impl Worker {
                 self.server.give_back(task.iter().map(|task| task.claim).collect());
                 if killed.is_some() && (is_evicted || !self.processes.is_empty()) {
                     self.starts.due = Some(Instant::now() + RESTART_AFTER);
-                } else if !was_stopped && !process.has_worked {
+                } else if !was_stopped && process.warm_since.is_none() {
                     self.on_failed_start(reason);
                 }
             }

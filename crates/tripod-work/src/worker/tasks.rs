@@ -18,8 +18,6 @@ use crate::server::{Reply, Report};
 
 /// A task that has not started by then goes back, since another worker may be free.
 const START_WITHIN: Duration = Duration::from_millis(250);
-/// A shorter task cannot allocate much, and measuring it would take as long as running it.
-const INSTANT: Duration = Duration::from_millis(1);
 
 #[derive(Debug)]
 pub(super) struct Task {
@@ -173,6 +171,7 @@ impl Worker {
                 (running.has_begun, running.later) = (true, Some(Vec::new()));
                 return self.server.save(Heartbeat { task, token, progress, steps });
             }
+            (Message::Retire {}, Some(_)) => return process.is_outdated = true,
             (Message::Complete { result }, Some(_)) => Report::Complete(result),
             (Message::Release(wait), Some(_)) => Report::Release(wait),
             // A task that fails because it is being stopped does not lose an attempt for that.
@@ -196,9 +195,11 @@ impl Worker {
         }
         let now = Instant::now();
         let ran = now - std::mem::replace(&mut process.since, now);
-        let usage = self.runner.rest(number, ran < INSTANT);
+        let usage = self.runner.rest(number, Some(ran));
         self.server.report(task.claim, report, Some(usage.peak_bytes));
-        (process.phase, process.has_worked, self.starts.failures) = (Phase::Idle, true, 0);
+        (process.phase, process.used_bytes, self.starts.failures) =
+            (Phase::Idle, usage.used_bytes, 0);
+        process.warm_since.get_or_insert(now);
         let [grown_bytes, kept_bytes] = [usage.peak_bytes, usage.used_bytes]
             .map(|it| it.saturating_sub(task.memory.used_bytes));
         // A fresh process would also have to allocate what this one has kept.
@@ -218,6 +219,15 @@ impl Worker {
         if let Some(measurement) =
             self.estimates.learn(&task.kind, task.claim.task, needed_bytes, ran)
         {
+            if needed_bytes >= self.options.limits.reservation_bytes {
+                let (task, kind) = (task.claim.task, task.kind);
+                tracing::info!(
+                    task,
+                    kind,
+                    "needed {}, so fewer of its kind run at once",
+                    Size(needed_bytes)
+                );
+            }
             self.runner.learning().add(measurement);
             let unsaved = self.runner.learning().take_unsaved();
             self.saves.spawn_blocking(|| {
