@@ -144,9 +144,13 @@ class Attempt:
             ended.set()
 
     async def _settle(self, seconds: float) -> None:
+        async def all_ended() -> None:
+            for _, ended in list(self._async_steps.values()):
+                await ended.wait()
+
         if self._async_steps:
             with contextlib.suppress(asyncio.TimeoutError):
-                await asyncio.wait_for(asyncio.gather(*(it.wait() for _, it in self._async_steps.values())), seconds)
+                await asyncio.wait_for(all_ended(), seconds)
         for task, _ in self._async_steps.values():
             if task:
                 task.cancel()

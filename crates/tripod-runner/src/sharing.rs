@@ -23,8 +23,8 @@ use tripod_os::process::cgroup::CommandGroups;
 use super::monitor::MemoryMonitor;
 use super::{CommandError, SMALL_BYTES};
 
-/// The number of the entry that asks for more memory for a warm command.
-const REQUEST: u64 = u64::MAX;
+/// The number of the entry that asks for more memory for a warm command. Those have numbers from 1.
+const REQUEST: u64 = 0;
 
 /// The run's membership in the ledger, for the runner and the tasks of its commands.
 #[derive(Debug)]

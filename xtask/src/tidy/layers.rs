@@ -16,8 +16,8 @@ const LAYERS: [(&str, &[&str]); 21] = [
     ("tripod-memory", &["tripod-metrics", "tripod-os"]),
     ("tripod-model", &["tripod-os"]),
     ("tripod-scheduler", &["tripod-os", "tripod-metrics", "tripod-memory", "tripod-model"]),
-    ("tripod-queue", &["tripod-api", "tripod-metrics", "tripod-os", "tripod-scheduler"]),
     ("tripod-api", &[]),
+    ("tripod-queue", &["tripod-api", "tripod-metrics", "tripod-os", "tripod-scheduler"]),
     ("tripod-dashboard", &[]),
     (
         "tripod",
