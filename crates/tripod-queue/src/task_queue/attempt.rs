@@ -106,7 +106,9 @@ impl Attempt {
         let (duration, has_kind) = (handler.lease, handler.kind.is_some());
         let held =
             Arc::new(Held { source, lease_thread, lease, duration, has_kind, run: Run::default() });
-        held.run.drive((handler.run)(Self { context, held: Arc::clone(&held) })).await
+        held.run
+            .drive(&held.lease_thread, (handler.run)(Self { context, held: Arc::clone(&held) }))
+            .await
     }
 
     /// Returns the task as it was when the attempt began. A server does not send `added_at`, `run_at`, `lease`, `end`

@@ -15,10 +15,40 @@ const AHEAD: Duration = Duration::from_millis(20);
 /// The maximum number of tasks leased ahead.
 const AHEAD_MAX: u128 = 1_000;
 
+/// How long the other kinds of a queue wait for leased tasks to start, before they overtake that kind.
+pub(super) const STARTS_WITHIN: Duration = Duration::from_millis(50);
+/// A handler that has got no task for this long does not limit the size of requests.
+const ACTIVE_FOR: Duration = Duration::from_secs(1);
+
+/// Stands for a wait for room in the scheduler.
+pub(super) const FOR_ROOM: u64 = 0;
+
+/// A request for the tasks of one queue. It names all kinds that can start soon, so that the queue decides their order.
+pub(super) struct Wanted {
+    pub(super) queue: Arc<str>,
+    pub(super) kinds: Option<Vec<Arc<str>>>,
+    pub(super) lease: Duration,
+    pub(super) tasks_max: u32,
+}
+
+impl Wanted {
+    pub(super) fn of(handlers: &[&mut HandlerState]) -> Option<Self> {
+        let asking = handlers.iter().find(|state| state.wants_tasks())?;
+        let active = handlers.iter().filter(|state| state.has_leased_within(ACTIVE_FOR));
+        Some(Self {
+            queue: Arc::clone(&asking.handler.queue),
+            kinds: handlers.iter().map(|state| state.handler.kind.clone()).collect(),
+            lease: handlers.iter().map(|state| state.handler.lease).max()?,
+            tasks_max: active.map(|state| state.room()).min().unwrap_or(asking.room()).max(1),
+        })
+    }
+}
+
 pub(super) struct HandlerState {
     pub(super) handler: Arc<Handler>,
-    /// Whether it waits for tasks, or for room in the scheduler.
-    pub(super) is_waiting: bool,
+    /// The number of the request for which it waits, or [`FOR_ROOM`].
+    pub(super) waits: Option<u64>,
+    leased: Option<Instant>,
     /// Ends that wait, if it can be ended.
     pub(super) request: Option<AbortHandle>,
     held: u32,
@@ -32,16 +62,43 @@ pub(super) struct HandlerState {
 impl HandlerState {
     pub(super) fn new(handler: Arc<Handler>, events: Events) -> Self {
         let (unstarted, request) = (Arc::default(), None);
-        Self { handler, is_waiting: false, request, held: 0, unstarted, run_time: None, events }
+        Self {
+            handler,
+            waits: None,
+            leased: None,
+            request,
+            held: 0,
+            unstarted,
+            run_time: None,
+            events,
+        }
     }
 
     /// The number of tasks to request; 0 while some of its tasks wait for room in the scheduler.
-    pub(super) fn room(&self) -> u32 {
+    fn room(&self) -> u32 {
         let ahead = self.ahead();
         let room = (self.handler.concurrency + ahead).saturating_sub(self.held);
-        let is_crowded = self.unstarted.load(Ordering::Relaxed) > ahead / 2;
         // At least half of the maximum at once; otherwise each result would lease a single task.
-        if is_crowded || room < ahead / 2 { 0 } else { room }
+        if self.is_crowded() || room < ahead / 2 { 0 } else { room }
+    }
+
+    pub(super) fn wants_tasks(&self) -> bool {
+        self.waits.is_none() && self.room() > 0
+    }
+
+    pub(super) fn is_crowded(&self) -> bool {
+        self.unstarted.load(Ordering::Relaxed) > self.ahead() / 2
+    }
+
+    /// Whether it has got more than it has asked for, by the request of another kind.
+    pub(super) fn is_overfull(&self) -> bool {
+        self.handler.kind.is_some()
+            && self.is_crowded()
+            && self.held > self.handler.concurrency + self.ahead()
+    }
+
+    pub(super) fn has_leased_within(&self, time: Duration) -> bool {
+        self.leased.is_some_and(|leased| leased.elapsed() < time)
     }
 
     /// How many tasks beyond the limit will start soon, estimated from the average duration.
@@ -52,7 +109,7 @@ impl HandlerState {
     }
 
     pub(super) fn add(&mut self) -> Arc<Start> {
-        self.held += 1;
+        (self.held, self.leased) = (self.held + 1, Some(Instant::now()));
         self.unstarted.fetch_add(1, Ordering::Relaxed);
         let (unstarted, events) = (Arc::clone(&self.unstarted), self.events.clone());
         Arc::new(Start { at: OnceLock::new(), unstarted, events })

@@ -4,7 +4,7 @@
 //! their threads. It receives everything as an [`Event`], in batches, so a thousand results can be
 //! one log entry. It never waits for the disk or a server itself.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use tripod_scheduler::{Drain, SubmitError, Task, TaskContext, TaskError, TaskSch
 
 use super::attempt::Attempt;
 use super::failure::Failure;
-use super::handler_state::{HandlerState, Start};
+use super::handler_state::{FOR_ROOM, HandlerState, STARTS_WITHIN, Start, Wanted};
 use super::leased::{Ended, Ending, Leased};
 use super::report;
 use super::source::{Source, WORKER};
@@ -58,11 +58,13 @@ pub(super) struct Handler {
 /// An event for the lease thread.
 pub(super) enum Event {
     Register(Arc<Handler>),
-    /// Tasks for this handler were leased.
-    Leased(Arc<str>, Vec<Leased>),
+    /// The answer to the request with this number.
+    Leased(u64, Vec<Leased>),
     /// The scheduler has room again.
     Room,
     Ended(Key, Result<Measured, TaskError>),
+    /// Unless this task has started, it goes back, since its time limit is running.
+    Late(Key),
     /// These leases were lost, or their tasks cancelled.
     Stop(Vec<Key>),
     /// A leased task was cancelled, or such an event may have been missed.
@@ -111,6 +113,9 @@ pub(super) struct LeaseWorker {
     stations: BTreeMap<Arc<str>, HandlerState>,
     held: BTreeMap<Key, Held>,
     renew_at: Instant,
+    requests: u64,
+    /// When to look again at a queue whose tasks are about to start.
+    ask_at: Option<Instant>,
     /// Leased tasks may have been cancelled, so check them.
     is_cancelled_sought: bool,
     ends: PendingResults,
@@ -132,6 +137,8 @@ impl LeaseWorker {
             stations: BTreeMap::new(),
             held: BTreeMap::new(),
             renew_at: Instant::now(),
+            requests: FOR_ROOM,
+            ask_at: None,
             is_cancelled_sought: false,
             ends: PendingResults::default(),
             writing: 0,
@@ -163,7 +170,8 @@ impl LeaseWorker {
             }
             let until =
                 if self.held.is_empty() { Instant::now() + PATIENCE_MAX } else { self.renew_at };
-            let until = self.close_by.map_or(until, |deadline| deadline.min(until));
+            let until =
+                [self.close_by, self.ask_at.take()].into_iter().flatten().fold(until, Instant::min);
             // On timeout there are no events.
             let _ = timeout_at(until, inbox.recv_many(&mut events, EVENTS_MAX)).await;
             events.drain(..).for_each(|event| self.handle(event));
@@ -188,9 +196,14 @@ impl LeaseWorker {
                     self.stations.insert(name, HandlerState::new(handler, self.events.clone()));
                 }
             },
-            Event::Leased(name, leases) => self.start_all(&name, leases),
+            Event::Leased(number, leases) => self.start_all(number, leases),
             Event::Room => {}
             Event::Ended(key, end) => self.end(key, end),
+            Event::Late(key) => {
+                if self.held.get(&key).is_some_and(|held| held.start.give_back()) {
+                    self.tell(key);
+                }
+            }
             Event::Stop(keys) => keys.into_iter().for_each(|key| self.tell(key)),
             Event::Cancelled => self.is_cancelled_sought = true,
             Event::Written => self.writing -= 1,
@@ -215,43 +228,64 @@ impl LeaseWorker {
         if self.drain.is_some() {
             return;
         }
-        for (name, handler_state) in &mut self.stations {
-            let room = handler_state.room();
-            if handler_state.is_waiting || room == 0 {
-                continue;
-            }
-            handler_state.is_waiting = true;
-            let (handler, name) = (Arc::clone(&handler_state.handler), Arc::clone(name));
-            let (source, events) = (self.source.clone(), self.events.clone());
-            let is_abortable = source.local().is_some();
-            let asked = tokio::spawn(async move {
-                if let Some(leases) = source.lease(&handler, room).await {
-                    tell(&events, Event::Leased(name, leases));
-                }
-                if !is_abortable {
-                    tell(&events, Event::Written);
-                }
-            });
-            if is_abortable {
-                handler_state.request = Some(asked.abort_handle());
-            } else {
-                // Tasks in an answer that nobody reads would each lose an attempt.
-                self.writing += 1;
-            }
+        let asking = self.stations.values().filter(|state| state.wants_tasks());
+        for queue in BTreeSet::from_iter(asking.map(|state| Arc::clone(&state.handler.queue))) {
+            self.ask(&queue);
         }
     }
 
-    fn start_all(&mut self, name: &Arc<str>, leases: Vec<Leased>) {
-        if let Some(handler_state) = self.stations.get_mut(name) {
-            (handler_state.is_waiting, handler_state.request) = (false, None);
+    fn ask(&mut self, queue: &Arc<str>) {
+        let all = self
+            .stations
+            .values_mut()
+            .filter(|it| it.handler.queue == *queue && it.waits != Some(FOR_ROOM));
+        let (crowded, free): (Vec<_>, Vec<_>) = all.partition(|state| state.is_crowded());
+        if crowded.iter().any(|state| state.has_leased_within(STARTS_WITHIN)) {
+            return self.ask_at = Some(Instant::now() + STARTS_WITHIN);
+        }
+        let Some(wanted) = Wanted::of(&free) else { return };
+        self.requests += 1;
+        let (source, events, number) = (self.source.clone(), self.events.clone(), self.requests);
+        // Tasks in an answer of a server that nobody reads would each lose an attempt.
+        let is_abortable = source.local().is_some();
+        self.writing += usize::from(!is_abortable);
+        let asked = tokio::spawn(async move {
+            if let Some(leases) = source.lease(wanted).await {
+                tell(&events, Event::Leased(number, leases));
+            }
+            if !is_abortable {
+                tell(&events, Event::Written);
+            }
+        });
+        // It replaces the earlier request of this queue.
+        let all = crowded
+            .into_iter()
+            .map(|it| (it, None))
+            .chain(free.into_iter().map(|it| (it, Some(number))));
+        for (state, waits) in all {
+            state.request.take().inspect(|earlier| earlier.abort());
+            (state.waits, state.request) =
+                (waits, (is_abortable && waits.is_some()).then(|| asked.abort_handle()));
+        }
+    }
+
+    fn start_all(&mut self, number: u64, leases: Vec<Leased>) {
+        for state in self.stations.values_mut().filter(|state| state.waits == Some(number)) {
+            (state.waits, state.request) = (None, None);
         }
         // A task may have been cancelled while it was being leased.
         self.is_cancelled_sought |= !leases.is_empty();
         for lease in leases {
-            if self.drain.is_some() {
-                self.ends.given_back.push(lease.claim);
-            } else {
-                self.start(name, lease);
+            let takes = |Handler { queue, kind, .. }: &Handler| {
+                *queue == lease.task.queue
+                    && kind.as_ref().is_none_or(|kind| *kind == lease.task.kind)
+            };
+            match self.stations.values_mut().find(|state| takes(&state.handler)) {
+                Some(state) if self.drain.is_none() && !state.is_overfull() => {
+                    let name = Arc::clone(&state.handler.name);
+                    self.start(&name, lease);
+                }
+                _ => self.ends.given_back.push(lease.claim),
             }
         }
     }
@@ -261,16 +295,25 @@ impl LeaseWorker {
         let Some(handler_state) = self.stations.get_mut(name) else { return };
         let (claim, start) = (lease.claim, handler_state.add());
         let (handler, key) = (Arc::clone(&handler_state.handler), (claim.task, claim.token));
+        let patience = lease.task.timeout.map(|timeout| (timeout / 4).max(STARTS_WITHIN));
         let task = attempt(handler, self.source.clone(), lease, Arc::clone(&start));
         match self.scheduler.submit(task) {
-            Ok(handle) => {
+            Ok(mut handle) => {
                 if self.held.is_empty() {
                     self.renew_at = Instant::now() + self.renewal_interval();
                 }
                 let (handler, scheduled) = (Arc::clone(name), handle.id());
                 self.held.insert(key, Held { handler, scheduled, start, is_told: false });
                 let events = self.events.clone();
-                tokio::spawn(async move { tell(&events, Event::Ended(key, handle.await)) });
+                tokio::spawn(async move {
+                    if let Some(patience) = patience {
+                        match tokio::time::timeout(patience, &mut handle).await {
+                            Ok(end) => return tell(&events, Event::Ended(key, end)),
+                            Err(_) => tell(&events, Event::Late(key)),
+                        }
+                    }
+                    tell(&events, Event::Ended(key, handle.await));
+                });
             }
             Err(error) => {
                 handler_state.remove(&start);
@@ -296,12 +339,12 @@ impl LeaseWorker {
     /// Requests no tasks for a handler until the scheduler has room.
     fn wait_for_room(&mut self, name: &Arc<str>) {
         let Some(handler_state) = self.stations.get_mut(name) else { return };
-        if !std::mem::replace(&mut handler_state.is_waiting, true) {
+        if handler_state.waits.is_none() {
+            handler_state.waits = Some(FOR_ROOM);
             let (scheduler, events) = (self.scheduler.clone(), self.events.clone());
-            let name = Arc::clone(name);
             let waits = tokio::spawn(async move {
                 if scheduler.submit_when_free(Task::new(async {})).await.is_ok() {
-                    tell(&events, Event::Leased(name, Vec::new()));
+                    tell(&events, Event::Leased(FOR_ROOM, Vec::new()));
                 }
             });
             handler_state.request = Some(waits.abort_handle());

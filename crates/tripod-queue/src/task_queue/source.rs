@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::failure::Failure;
-use super::lease_worker::Handler;
+use super::handler_state::Wanted;
 use super::leased::{Ended, Leased, Outcomes, Wait};
 #[cfg(feature = "remote")]
 use super::remote::Server;
@@ -58,11 +58,11 @@ impl Source {
     }
 
     /// Waits for tasks, at a server only briefly; `None` if the queue has ended.
-    pub(super) async fn lease(&self, handler: &Handler, tasks_max: u32) -> Option<Vec<Leased>> {
+    pub(super) async fn lease(&self, wanted: Wanted) -> Option<Vec<Leased>> {
         match self {
-            Self::Local(queue) => lease(queue, handler, tasks_max).await,
+            Self::Local(queue) => lease(queue, wanted).await,
             #[cfg(feature = "remote")]
-            Self::Remote(server) => Some(server.lease(handler, tasks_max).await),
+            Self::Remote(server) => Some(server.lease(wanted).await),
         }
     }
 
@@ -174,11 +174,11 @@ fn reallocated<T: Encode + Decode>(value: T) -> T {
     T::decode_all(&bytes).unwrap_or(value)
 }
 
-async fn lease(queue: &DurableQueue, handler: &Handler, tasks_max: u32) -> Option<Vec<Leased>> {
+async fn lease(queue: &DurableQueue, wanted: Wanted) -> Option<Vec<Leased>> {
     let mut request =
-        LeaseRequest::new([Arc::clone(&handler.queue)], WORKER, handler.lease).tasks_max(tasks_max);
-    if let Some(kind) = &handler.kind {
-        request = request.kinds([Arc::clone(kind)]);
+        LeaseRequest::new([wanted.queue], WORKER, wanted.lease).tasks_max(wanted.tasks_max);
+    if let Some(kinds) = wanted.kinds {
+        request = request.kinds(kinds);
     }
     loop {
         match queue.lease(&request).await {

@@ -55,9 +55,8 @@ impl Attempt {
             Some(saved) => read_back(name, saved),
             None => {
                 held.run.go_on().await?;
-                let result = code(format!("{}:{name}", self.task().id)).await?;
-                // If the code has skipped a wait, its result is incomplete.
-                held.run.go_on().await?;
+                let (result, _running) =
+                    held.run.step(code(format!("{}:{name}", self.task().id))).await?;
                 self.save(name, result).await
             }
         };
@@ -148,7 +147,7 @@ impl Attempt {
     ///
     /// The handler is dropped, so the task holds no worker and no memory, and uses up no attempt. Afterwards the handler
     /// runs again from the top, perhaps in another process. A wait takes effect once it is polled, and waits that are
-    /// joined pass side by side. A step that is running beside it is dropped, and runs again. The handler must await
+    /// joined pass side by side. A step that is running beside it has 30 s to finish. The handler must await
     /// it rather than block its thread on it.
     ///
     /// # Errors

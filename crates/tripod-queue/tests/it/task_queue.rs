@@ -326,6 +326,72 @@ async fn joined_waits_pass_side_by_side() {
 }
 
 #[tokio::test]
+async fn a_step_beside_a_wait_runs_once_and_its_numbers_stay_exact() {
+    let directory = tempfile::tempdir().unwrap();
+    let queue = open(directory.path());
+    static STARTS: AtomicU32 = AtomicU32::new(0);
+    let numbers = || Vec::from_iter((1..100).map(|n| 1.0 / f64::from(n)));
+    let handler = move |attempt: Attempt, ()| async move {
+        let slow = attempt.step("slow", |_| async {
+            STARTS.fetch_add(1, Ordering::SeqCst);
+            tokio::task::yield_now().await;
+            Ok(numbers())
+        });
+        let around = attempt.step("around", |_| attempt.sleep("nap", Duration::ZERO));
+        Ok(tokio::try_join!(slow, around)?.0 == numbers())
+    };
+    queue.register("both", handler).await.unwrap();
+    let task = ended(&queue, NewTask::json("both", &()).unwrap()).await;
+    assert_eq!((task.result::<bool>().unwrap(), STARTS.load(Ordering::SeqCst)), (true, 1));
+}
+
+#[tokio::test]
+async fn the_kinds_of_a_queue_start_in_its_order() {
+    let directory = tempfile::tempdir().unwrap();
+    let queue = open(directory.path());
+    for kind in ["a", "b"] {
+        queue
+            .register("one", async |it: Attempt, ()| Ok(it.claim().token))
+            .kind(kind)
+            .await
+            .unwrap();
+    }
+    let settings = tripod_queue::QueueSettings { concurrency: Some(1), ..Default::default() };
+    queue.durable().configure("one", settings).await.unwrap();
+    let task = |kind| NewTask::json("one", &()).unwrap().kind(kind);
+    ended(&queue, task("b")).await;
+    let mut tokens = Vec::new();
+    for added in
+        queue.durable().enqueue_all(["b", "b", "b", "a", "a", "b"].map(task).into()).await.unwrap()
+    {
+        tokens.push(queue.durable().wait(added.id).await.unwrap().result::<u64>().unwrap());
+    }
+    assert!(tokens.is_sorted(), "{tokens:?}");
+}
+
+#[tokio::test]
+async fn a_task_that_cannot_start_goes_back_before_its_time_is_up() {
+    let directory = tempfile::tempdir().unwrap();
+    let queue =
+        open_with(directory.path(), TaskScheduler::builder().concurrency(NonZeroUsize::MIN));
+    queue
+        .register("run", async |_, ()| std::future::pending::<Result<(), _>>().await)
+        .concurrency(2)
+        .await
+        .unwrap();
+    let (task, mut changes) =
+        (NewTask::json("run", &()).unwrap().attempts(1), queue.durable().changes());
+    let tasks = vec![task.clone(), task.timeout(Duration::from_secs(4))];
+    let late = queue.durable().enqueue_all(tasks).await.unwrap()[1].id;
+    let mut states = Vec::new();
+    while states.len() < 3 {
+        let change = changes.recv().await.unwrap();
+        states.extend((change.task == late).then_some(change.state));
+    }
+    assert_eq!(states, [TaskState::Queued, TaskState::Running, TaskState::Queued]);
+}
+
+#[tokio::test]
 async fn a_wait_in_a_spawned_task_ends_both_that_task_and_the_attempt() {
     let directory = tempfile::tempdir().unwrap();
     let queue = open(directory.path());

@@ -17,7 +17,7 @@ use crate::error::QueueError;
 use crate::queue::{Enqueued, is_queue_name};
 use crate::task::{NewTask, TaskId, TaskInfo, TaskState, whole_ms};
 use crate::task_queue::failure::Failure;
-use crate::task_queue::lease_worker::Handler;
+use crate::task_queue::handler_state::Wanted;
 use crate::task_queue::leased::{Ended, Leased, Outcomes, Wait};
 use crate::typed::to_json;
 
@@ -96,17 +96,13 @@ impl Server {
         }
     }
 
-    pub(in crate::task_queue) async fn lease(
-        &self,
-        handler: &Handler,
-        tasks_max: u32,
-    ) -> Vec<Leased> {
+    pub(in crate::task_queue) async fn lease(&self, wanted: Wanted) -> Vec<Leased> {
         let request = work::LeaseRequest {
-            queues: vec![handler.queue.to_string()],
-            kinds: handler.kind.as_ref().map(|kind| vec![kind.to_string()]),
+            queues: vec![wanted.queue.to_string()],
+            kinds: wanted.kinds.map(|kinds| kinds.iter().map(ToString::to_string).collect()),
             worker: self.worker.clone(),
-            tasks_max: tasks_max.min(LEASES_MAX),
-            duration_ms: whole_ms(handler.lease),
+            tasks_max: wanted.tasks_max.min(LEASES_MAX),
+            duration_ms: whole_ms(wanted.lease),
             wait_ms: LEASE_WAIT_MS,
         };
         let answer = async { self.send_once("POST", "/v1/leases", &body(request)?).await }.await;
@@ -115,7 +111,7 @@ impl Server {
             Ok(work::Leases { leases }) => leases.into_iter().map(wire::leased).collect(),
             Err(error) => {
                 if !has_warned {
-                    tracing::warn!(%error, queue = &*handler.queue, "cannot lease tasks; trying again");
+                    tracing::warn!(%error, queue = &*wanted.queue, "cannot lease tasks; trying again");
                 }
                 sleep(RETRY_DELAY_MAX).await;
                 Vec::new()
