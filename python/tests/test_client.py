@@ -140,6 +140,17 @@ class Steps(unittest.TestCase):
             asyncio.run(both.add().result_async())
         self.assertEqual(calls, [1])
 
+    def test_a_wait_does_not_become_a_result(self):
+        app, results = tripod.App(), []
+
+        @app.task
+        async def both():
+            results.extend(await asyncio.gather(*(tripod.aio.sleep(name, 1) for name in "ab"), return_exceptions=True))
+
+        with tripod.testing.Queue(app):
+            both.add().result()
+        self.assertEqual(results, [None, None])
+
     @unittest.mock.patch("tripod._attempt._AFTER_END_SECONDS", 0)
     def test_a_step_that_waits_for_a_failed_one_is_cancelled(self):
         app = tripod.App()

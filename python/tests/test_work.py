@@ -141,6 +141,13 @@ class Memory(ServerCase):
         pid = self.result("kept.append(fill(150)) or os.getpid()")
         self.assert_ends(self.start(TRIPOD, "share", "--mem", "300M", "--", "sh", "-c", f"! kill -0 {pid}"))
 
+    def test_a_busy_process_with_a_cache_makes_way_after_its_turn(self):
+        self.environment["TRIPOD_SHARE_MEM"] = "400M"
+        self.work("--jobs", "1")
+        load = "kept or kept.append(fill(150))"
+        pid = self.result(f"({load}, app.tasks['run'].options(delay=0.2).add(code), os.getpid())[2]")
+        self.assert_ends(self.start(TRIPOD, "share", "--mem", "300M", "--", "sh", "-c", f"! kill -0 {pid}"))
+
     def test_the_tasks_of_a_key_that_run_one_by_one_keep_their_order(self):
         self.assert_ends(self.start(TRIPOD, "queues", "--set", "default", "--key-concurrency", "1"))
         worker = self.work("--jobs", "3", "--mem", "360M", TRIPOD_LOG="tripod_work=debug")

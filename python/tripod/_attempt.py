@@ -75,6 +75,7 @@ class Attempt:
         self.saved: Object = lease.get("steps", {})
         self.error: BaseException | None = None
         self._async_steps: dict[str, tuple[asyncio.Task[Any] | None, asyncio.Event]] = {}
+        self._main: asyncio.Task[Any] | None = None
         self._save = save
         self._names: set[str] = set()
         # The steps that `Suspended` has cut short. If they catch it, their results are incomplete.
@@ -113,6 +114,7 @@ class Attempt:
         self.end("release", {"delay_ms": 1000})
 
     async def _await(self, result: Awaitable[Any]) -> Report:
+        self._main = asyncio.current_task()
         try:
             report = _completion(await result)
         except (Cancelled, KeyboardInterrupt):
@@ -120,6 +122,7 @@ class Attempt:
         except BaseException as error:  # noqa: BLE001
             self.error = error
             report = self._report = self._report or _failure(error)
+        self._main = None
         await self._settle(_AFTER_END_SECONDS)
         return report
 
@@ -132,6 +135,10 @@ class Attempt:
             for name in self._left & self._async_steps.keys():
                 self._async_steps.pop(name)[1].set()
             await self._settle(_BESIDE_WAIT_SECONDS)
+            # `gather(return_exceptions=True)` would turn the exception into a result.
+            if (main := self._main) and main is not asyncio.current_task():
+                self._main = None
+                main.cancel()
             raise
 
     @contextlib.contextmanager

@@ -148,7 +148,7 @@ class Queue:
         attempt = Attempt(_copy(lease), save)
         verb, fields = attempt.run(self._apps, self._run_async)
         # pytest fails and skips tests with exceptions that others should not catch.
-        if verb == "fail" and not isinstance(attempt.error, Exception | SystemExit | Suspended | None):
+        if verb == "fail" and not isinstance(attempt.error, Exception | SystemExit | Suspended | asyncio.CancelledError | None):
             raise attempt.error
         if "steps" in fields and (failure := save(fields["steps"])):
             verb, fields = "fail", failure

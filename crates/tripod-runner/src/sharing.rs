@@ -47,6 +47,8 @@ struct Membership {
     /// The budget of the machine when the run began.
     budget_bytes: u64,
     waiting: BTreeMap<u64, oneshot::Sender<Result<(), CommandError>>>,
+    /// What the last [`REQUEST`] has asked for.
+    requested_bytes: u64,
     /// How much each evicted command used.
     evicted: BTreeMap<u64, u64>,
     /// Why the first waiting command waits, as of the last turn.
@@ -114,9 +116,11 @@ impl Sharing {
     /// Asks for more memory for a warm command, unless an earlier request covers it. Returns whether it is granted.
     pub(super) fn request(&self, entry: &Entry) -> bool {
         let membership = &mut self.lock().memory;
-        let need_bytes = entry.need_bytes.min(membership.beside_services_bytes());
-        let earlier = membership.member.entry(REQUEST);
-        if earlier.is_none_or(|earlier| earlier.need_bytes + SMALL_BYTES < need_bytes) {
+        // The entry does not tell, since a request can be granted with less.
+        if membership.member.entry(REQUEST).is_none()
+            || membership.requested_bytes + SMALL_BYTES < entry.need_bytes
+        {
+            membership.requested_bytes = entry.need_bytes;
             membership.ask(&Entry { number: REQUEST, ..*entry });
         }
         !membership.waiting.contains_key(&REQUEST)
@@ -236,6 +240,7 @@ impl Membership {
             budget_bytes: member.viewer().budget_bytes(&[], member.viewer().readings()),
             member,
             waiting: BTreeMap::new(),
+            requested_bytes: 0,
             evicted: BTreeMap::new(),
             reason: None,
             messages: Vec::new(),

@@ -66,7 +66,8 @@ impl Runner {
         let usage = self.monitor().rest(entry, ran.is_some_and(|ran| ran < INSTANT));
         // Unless it would make way, the ledger takes it for a service, for whose end nobody waits.
         let may_rerun = ran.is_some() && usage.used_bytes >= SMALL_BYTES;
-        self.environment.sharing.renew(&Entry { may_rerun, ..entry }, usage.used_bytes);
+        let need_bytes = if may_rerun { usage.used_bytes } else { 0 };
+        self.environment.sharing.renew(&Entry { need_bytes, may_rerun, ..entry }, usage.used_bytes);
         usage
     }
 
