@@ -1,5 +1,6 @@
 //! Where tasks come from: a queue in this process, or a server. Handlers and the lease thread treat both alike.
 
+#[cfg(feature = "remote")]
 use std::sync::Arc;
 use std::time::Duration;
 
