@@ -10,6 +10,7 @@ use std::os::unix::net::UnixStream;
 use std::pin::pin;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -42,7 +43,8 @@ pub(crate) enum ProcessEvent {
 #[derive(Debug)]
 pub(crate) struct Channel {
     socket: UnixStream,
-    pub(crate) lines: UnboundedSender<String>,
+    lines: UnboundedSender<String>,
+    unwritten: Arc<AtomicUsize>,
 }
 
 /// The output of a process goes straight to that of the worker.
@@ -87,10 +89,14 @@ impl Channel {
             runner.submit(spec(options, number, theirs.into()), &need, Inherited, |_, _| {});
         let ended = ended.map_err(io::Error::other)?;
         let (lines, mut unsent) = mpsc::unbounded_channel::<String>();
+        let unwritten = Arc::new(AtomicUsize::new(0));
+        let left = Arc::clone(&unwritten);
         tokio::spawn(async move {
             while let Some(line) = unsent.recv().await
                 && writer.write_all(line.as_bytes()).await.is_ok()
-            {}
+            {
+                left.fetch_sub(1, Ordering::Relaxed);
+            }
         });
         tokio::spawn(async move {
             let tell = |event| drop(events.send((number, event)));
@@ -102,7 +108,17 @@ impl Channel {
             // Linux resets a socket that is closed with unread data.
             tell(ProcessEvent::Ended { result, has_read_all: !matches!(read, Ok(Err(_))) });
         });
-        Ok(Self { socket, lines })
+        Ok(Self { socket, lines, unwritten })
+    }
+
+    pub(crate) fn send(&self, message: &impl serde::Serialize) {
+        self.unwritten.fetch_add(1, Ordering::Relaxed);
+        let _ = self.lines.send(protocol::line(message));
+    }
+
+    /// False if the process had gone before a line could reach it.
+    pub(crate) fn has_written_all(&self) -> bool {
+        self.unwritten.load(Ordering::Relaxed) == 0
     }
 
     /// Lets the process read the end of its input. It can still write.

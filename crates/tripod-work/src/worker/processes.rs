@@ -245,6 +245,7 @@ impl Worker {
         };
         let killed =
             result.as_ref().ok().filter(|finished| finished.outcome == Outcome::OutOfMemory);
+        let has_read_all = has_read_all && process.channel.has_written_all();
         // systemd sends its signal to every process.
         let was_stopped = process.phase == Phase::Ending || has_reached_both(SIGTERM);
         match (process.task, killed) {

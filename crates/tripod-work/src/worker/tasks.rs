@@ -12,7 +12,7 @@ use tripod_text::units::Size;
 use super::Worker;
 use super::leasing::AHEAD_TIME;
 use super::processes::Process;
-use crate::protocol::{self, Answer, Failure, Message};
+use crate::protocol::{Answer, Failure, Message};
 use crate::rules::{Phase, Placement};
 use crate::server::{Reply, Report};
 
@@ -106,7 +106,7 @@ impl Worker {
         if lease.omits_outcomes {
             return self.server.fetch_outcomes(lease);
         }
-        let _ = process.channel.lines.send(protocol::line(&lease));
+        process.channel.send(&lease);
     }
 
     fn number_of(&self, claim: Claim) -> Option<u64> {
@@ -119,7 +119,7 @@ impl Worker {
     pub(super) fn on_fetched(&mut self, claim: Claim, lease: Result<Box<Lease>, ClientError>) {
         let Some(number) = self.number_of(claim) else { return };
         match lease {
-            Ok(lease) => drop(self.processes[&number].channel.lines.send(protocol::line(&lease))),
+            Ok(lease) => self.processes[&number].channel.send(&lease),
             Err(error) => {
                 let error = format!("cannot read the results of other tasks: {error}");
                 self.finish(number, Report::Fail(Failure::new(error)));
@@ -139,7 +139,7 @@ impl Worker {
             return;
         };
         task.failure = task.failure.take().or(refusal.clone());
-        let _ = channel.lines.send(protocol::line(&Answer { refusal }));
+        channel.send(&Answer { refusal });
         for message in task.later.take().unwrap_or_default() {
             self.on_message(number, message);
         }
