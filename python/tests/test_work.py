@@ -106,7 +106,7 @@ class Memory(ServerCase):
         self.work("--jobs", "4", "--mem", "360M")
         task = self.meet()
         self.assertEqual(self.result("1"), 1)
-        self.assertNotEqual(second.state(), "succeeded")
+        until(lambda: second.state() == "queued")
         task.close()
         self.assertEqual(second.result(DEADLINE), 2)
 
@@ -131,7 +131,7 @@ class Memory(ServerCase):
         _, task = self.add("meet()"), self.meet()
         second = self.add("2")
         until_logged(self.work("--jobs", "1", "--mem", "300M"), "waits")
-        self.assertNotEqual(second.state(), "succeeded")
+        until(lambda: second.state() == "queued")
         task.close()
         self.assertEqual(second.result(DEADLINE), 2)
 
