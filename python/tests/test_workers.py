@@ -65,13 +65,28 @@ class Rules:
         self.assertEqual(task.recv(1), b"")
 
     @unittest.skipUnless(importlib.util.find_spec("django") or "CI" in os.environ, "Django is not installed")
-    def test_a_broken_connection_of_django_does_not_outlast_its_task(self):
+    def django_worker(self):
         (self.folder / "site_settings.py").write_text("DATABASES = {'default': {'ENGINE': 'django.db.backends.sqlite3', 'NAME': 'db'}}")
         self.environment["DJANGO_SETTINGS_MODULE"] = "site_settings"
         self.worker()
+
+    def test_a_broken_connection_of_django_does_not_outlast_its_task(self):
+        self.django_worker()
         cursor = "__import__('django.db').db.connection.cursor()"
         self.result(f"{cursor}.connection.close()")
         self.assertEqual(self.result(f"{cursor}.execute('select 1').fetchone()"), [1])
+
+    def test_a_wait_that_rolls_back_a_saved_step_is_an_error(self):
+        self.django_worker()
+        atomic = "__import__('django.db.transaction').db.transaction.atomic"
+        inside = f"{atomic}(lambda: (tripod.step('insert', int), tripod.sleep('rest', 0)))()"
+        self.assertIn('rolls back the saved step "insert"', self.error(self.add(inside)))
+        self.assertEqual(self.result(f"tripod.step('insert', {atomic}(lambda: 1)), tripod.sleep('rest', 0)"), [1, None])
+
+    def test_a_caught_step_that_will_run_again_is_named(self):
+        worker = self.worker()
+        self.add("""exec("try: tripod.step('pay', int, 'x')\\nexcept ValueError: tripod.step('refund', int)"), tripod.sleep('rest', 0)""")
+        until_logged(worker, 'step "pay" has raised, so it runs again after "rest"')
 
     def test_a_result_waits_for_a_server_that_restarts(self):
         self.worker()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import inspect
+import logging
 import os
 import threading
 import traceback
@@ -15,6 +16,7 @@ from dataclasses import dataclass
 from typing import Any, NoReturn
 
 from ._app import App
+from ._django import open_transactions
 from ._errors import Cancelled, Error, Fatal, Suspended
 from ._json import Object, stored
 
@@ -24,6 +26,7 @@ Save = Callable[[Object], Object]
 """Saves steps. Returns no fields, or those with which the attempt has to fail."""
 RunAsync = Callable[[Coroutine[Any, Any, Report]], Report]
 
+_LOG = logging.getLogger("tripod")
 _ERROR_CHARS_MAX = 60_000
 # How long async steps may go on beside a wait, and after the end of their task. They may wait for a step that has failed.
 _BESIDE_WAIT_SECONDS, _AFTER_END_SECONDS = 30, 3
@@ -80,6 +83,12 @@ class Attempt:
         self._names: set[str] = set()
         # The steps that `Suspended` has cut short. If they catch it, their results are incomplete.
         self._left: set[str] = set()
+        # The first step that has raised, and whether another was saved after it.
+        self._raised: str | None = None
+        self._has_gone_on = False
+        # A test may run the whole task in a transaction.
+        self._outer_transactions = open_transactions()
+        self._steps_by_transaction: dict[object, str] = {}
         self._lock = threading.Lock()
         self._is_over = False
         # Once this is set, it counts, whatever the function returns or raises.
@@ -177,8 +186,13 @@ class Attempt:
     @contextlib.contextmanager
     def within(self, name: str) -> Iterator[None]:
         before = _STEPS.set((*_STEPS.get(), name))
+        self._steps_by_transaction.update(dict.fromkeys(open_transactions() - self._outer_transactions, name))
         try:
             yield
+        except Exception:
+            if len(_STEPS.get()) == 1:
+                self._raised = self._raised or name
+            raise
         finally:
             _STEPS.reset(before)
 
@@ -198,7 +212,23 @@ class Attempt:
             failure = self._save({name: value})
         if failure:
             self.end("fail", failure)
+        self._has_gone_on = self._raised is not None
         return value
+
+    def wait(self, name: str, fields: Object) -> NoReturn:
+        for transaction in open_transactions():
+            if (step := self._steps_by_transaction.get(transaction)) and step not in _STEPS.get():
+                self.refuse(
+                    f'"{name}" waits within a transaction, which rolls back the saved step "{step}"; '
+                    "put the transaction within a step of another name"
+                )
+        # A sleep right after the error is a way to try the step again.
+        if self._raised and (self._has_gone_on or "children" in fields):
+            _LOG.warning(
+                'task %s: step "%s" has raised, so it runs again after "%s"; catch its error within the step',
+                self.lease["task"], self._raised, name,
+            )
+        self.end("release", fields)
 
     def end(self, verb: str, fields: Object) -> NoReturn:
         self._report = self._report or (verb, fields)

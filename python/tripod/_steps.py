@@ -51,7 +51,7 @@ def map(name: str, task: Task[..., R], items: Iterable[object], *, return_errors
             return []
         if len(children) > _CHILDREN_MAX:
             attempt.refuse(f'cannot save step "{name}": it has {len(children)} children, and the limit is {_CHILDREN_MAX}')
-        attempt.end("release", {"children": {name: attempt.storable(name, children, CHILDREN_BYTES_MAX)}})
+        attempt.wait(name, {"children": {name: attempt.storable(name, children, CHILDREN_BYTES_MAX)}})
     results = [_result(outcome) for outcome in outcomes]
     for result in results:
         if isinstance(result, ChildFailed) and not return_errors:
@@ -70,4 +70,4 @@ def sleep(name: str, duration: Duration) -> None:
     attempt = running()
     attempt.begin(name)
     if name not in attempt.saved:
-        attempt.end("release", {"steps": {name: None}, "delay_ms": milliseconds(duration)})
+        attempt.wait(name, {"steps": {name: None}, "delay_ms": milliseconds(duration)})
