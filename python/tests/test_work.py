@@ -141,12 +141,36 @@ class Memory(ServerCase):
         pid = self.result("kept.append(fill(150)) or os.getpid()")
         self.assert_ends(self.start(TRIPOD, "share", "--mem", "300M", "--", "sh", "-c", f"! kill -0 {pid}"))
 
-    def test_a_busy_process_with_a_cache_makes_way_after_its_turn(self):
+    def test_a_busy_process_with_a_cache_makes_way_after_its_time_slice(self):
         self.environment["TRIPOD_SHARE_MEM"] = "400M"
         self.work("--jobs", "1")
         load = "kept or kept.append(fill(150))"
         pid = self.result(f"({load}, app.tasks['run'].options(delay=0.2).add(code), os.getpid())[2]")
         self.assert_ends(self.start(TRIPOD, "share", "--mem", "300M", "--", "sh", "-c", f"! kill -0 {pid}"))
+
+    def test_large_imports_make_way_and_return_for_a_task(self):
+        self.environment["TRIPOD_SHARE_MEM"] = "400M"
+        script = "import os, tasks, tripod; held = tasks.fill(150); os.mkdir(f'pid{os.getpid()}'); tripod.work(tasks.app)"
+        until_logged(self.work("--jobs", "1", program=[sys.executable, "-c", script]), "working")
+        none_lives = 'for name in pid*; do kill -0 "${name#pid}" && exit 1; done; true'
+        for starts in (1, 2):
+            self.assert_ends(self.start(TRIPOD, "share", "--mem", "300M", "--", "sh", "-c", none_lives))
+            self.assertEqual(len(list(self.folder.glob("pid*"))), starts)
+            self.assertEqual(self.result("1"), 1)
+
+    def test_two_models_that_do_not_fit_together_are_not_loaded_for_each_task(self):
+        load = "('{0}' in kept or kept.extend(['{0}', fill(130)]), os.getpid())[1]"
+        handles = [self.add(load.format(kind), kind) for kind in ["run", "large"] * 10]
+        self.work("--jobs", "1", "--mem", "250M")
+        self.assertLess(len({handle.result(DEADLINE) for handle in handles}), 8)
+
+    def test_the_models_of_two_workers_are_not_loaded_for_each_task(self):
+        self.environment["TRIPOD_SHARE_MEM"] = "300M"
+        code = "(kept or kept.append(fill(130)), len(fill(70)), os.getpid())[2]"
+        handles = self.app.tasks["run"].options(attempts=1).add_all([code] * 12)
+        for _ in range(2):
+            self.work("--jobs", "1")
+        self.assertLess(len({handle.result(DEADLINE) for handle in handles}), 6)
 
     def test_the_tasks_of_a_key_that_run_one_by_one_keep_their_order(self):
         self.assert_ends(self.start(TRIPOD, "queues", "--set", "default", "--key-concurrency", "1"))

@@ -126,6 +126,11 @@ impl Sharing {
         !membership.waiting.contains_key(&REQUEST)
     }
 
+    /// The entry of a command, once a turn has told it the budget.
+    pub(super) fn entry(&self, number: u64) -> Option<Entry> {
+        self.lock().memory.member.entry(number).copied().filter(|entry| entry.budget_bytes > 0)
+    }
+
     pub(super) fn member(&self) -> u64 {
         self.lock().memory.member.id()
     }
@@ -143,14 +148,14 @@ impl Sharing {
     /// Replaces the entry of a warm command that begins or ends a task. Others see it after the next turn.
     pub(super) fn renew(&self, entry: &Entry, used_bytes: u64) {
         let (membership, now) = (&mut self.lock().memory, ledger::now());
-        let earlier = membership.member.entry(entry.number).copied().unwrap_or_default();
-        if membership.accounts && earlier.state != State::Evicted {
+        let earlier = membership.member.entry(entry.number).copied();
+        if membership.accounts && earlier.is_none_or(|it| it.state != State::Evicted) {
             membership.member.add(Entry {
                 state: State::Running,
                 arrived: now,
                 started: now,
                 active: now,
-                budget_bytes: earlier.budget_bytes,
+                budget_bytes: earlier.map_or(membership.budget_bytes, |it| it.budget_bytes),
                 used_bytes,
                 ..*entry
             });

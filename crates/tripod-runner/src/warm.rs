@@ -7,7 +7,7 @@ use tripod_machine::rules::Entry;
 
 use super::Runner;
 use super::monitor::Usage;
-use super::need::{GUESS_BYTES_MAX, SMALL_BYTES, unless_small};
+use super::need::{GUESS_BYTES_MAX, unless_small};
 
 /// A shorter task cannot allocate much, and measuring it would take as long as running it.
 const INSTANT: Duration = Duration::from_millis(1);
@@ -32,8 +32,14 @@ impl Runner {
     pub fn assign(&mut self, number: u64, task: Assignment) -> bool {
         let more_bytes = task.reservation_bytes.saturating_sub(task.used_bytes);
         let more_bytes = if task.is_guess { more_bytes.min(GUESS_BYTES_MAX) } else { more_bytes };
+        let sharing = &self.environment.sharing;
+        let held = sharing.entry(number).filter(|entry| !entry.is_service());
+        // More than the largest share would wait for the command itself.
+        let most_bytes = held.map_or(u64::MAX, |entry| entry.largest_share_bytes());
+        let more_bytes = unless_small(more_bytes.min(most_bytes.saturating_sub(task.used_bytes)));
+        let spare_bytes = held.map_or(0, |it| it.share_bytes().saturating_sub(task.used_bytes));
         let request = Entry {
-            need_bytes: unless_small(more_bytes),
+            need_bytes: unless_small(more_bytes.saturating_sub(spare_bytes)),
             is_guess: task.is_guess,
             priority: task.priority,
             may_pause: !task.has_timeout,
@@ -41,37 +47,52 @@ impl Runner {
             has_cap: true,
             ..Entry::default()
         };
-        let (sharing, asks) = (&self.environment.sharing, request.need_bytes > 0);
+        let asks = request.need_bytes > 0;
         if asks {
             self.last_request = Some(Instant::now());
             if !sharing.request(&request) {
                 return false;
             }
         }
-        let entry = Entry { number, need_bytes: task.used_bytes + request.need_bytes, ..request };
+        let entry = Entry { number, need_bytes: task.used_bytes + more_bytes, ..request };
         let is_assigned = self.environment.monitor.assign(entry, task.reservation_bytes);
         if is_assigned {
             sharing.renew(&entry, task.used_bytes);
         }
         if asks {
-            self.last_request = None;
-            sharing.withdraw_request();
+            self.withdraw_request();
         }
         is_assigned
     }
 
-    /// Returns what a warm command does not use of its reservation, after its start or a task that `ran` so long.
+    /// Returns what a warm command does not use of the cap, after its start or a task that `ran` so long.
     pub fn rest(&self, number: u64, ran: Option<Duration>) -> Usage {
         let entry = Entry { number, has_cap: true, ..Entry::default() };
-        let usage = self.monitor().rest(entry, ran.is_some_and(|ran| ran < INSTANT));
-        // Unless it would make way, the ledger takes it for a service, for whose end nobody waits.
-        let may_rerun = ran.is_some() && usage.used_bytes >= SMALL_BYTES;
-        let need_bytes = if may_rerun { usage.used_bytes } else { 0 };
-        self.environment.sharing.renew(&Entry { need_bytes, may_rerun, ..entry }, usage.used_bytes);
-        usage
+        self.monitor().rest(entry, ran.is_some_and(|ran| ran < INSTANT))
     }
 
-    /// Whether other callers lack memory. The owner then has to end the warm commands that have worked and are not small.
+    /// Returns what a resting command does not use of the machine's budget. Until then, its next task need not queue.
+    pub fn return_share(&self, number: u64, used_bytes: u64) {
+        // A small one never makes way, so the ledger takes it for a service, for whose end nobody waits.
+        let need_bytes = unless_small(used_bytes);
+        let entry = Entry {
+            number,
+            need_bytes,
+            may_rerun: need_bytes > 0,
+            has_cap: true,
+            ..Entry::default()
+        };
+        self.environment.sharing.renew(&entry, used_bytes);
+    }
+
+    /// Gives up the place in the ledger that [`assign`](Self::assign) has kept.
+    pub fn withdraw_request(&mut self) {
+        if self.last_request.take().is_some() {
+            self.environment.sharing.withdraw_request();
+        }
+    }
+
+    /// Whether other callers lack memory. The owner then has to end the resting commands that are not small.
     pub fn is_pressed(&self) -> bool {
         self.is_pressed
     }
@@ -83,8 +104,7 @@ impl Runner {
         if waits {
             *since = Instant::now();
         } else if since.elapsed() > GRANT_LASTS {
-            self.last_request = None;
-            self.environment.sharing.withdraw_request();
+            self.withdraw_request();
         }
         waits
     }

@@ -30,6 +30,7 @@ mod process;
 mod protocol;
 mod rules;
 mod server;
+mod time_slice;
 mod worker;
 
 #[derive(Debug)]

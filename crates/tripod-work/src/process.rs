@@ -78,6 +78,7 @@ impl Channel {
         options: &Options,
         number: u64,
         bytes: u64,
+        priority: Priority,
         events: UnboundedSender<(u64, ProcessEvent)>,
     ) -> io::Result<Self> {
         let (socket, theirs) = UnixStream::pair()?;
@@ -85,8 +86,12 @@ impl Channel {
         let (reader, mut writer) =
             tokio::net::UnixStream::from_std(socket.try_clone()?)?.into_split();
         let need = Need::new(Arc::default(), None, Some(bytes), 0, options.limits);
-        let ended =
-            runner.submit(spec(options, number, theirs.into()), &need, Inherited, |_, _| {});
+        let ended = runner.submit(
+            spec(options, number, priority, theirs.into()),
+            &need,
+            Inherited,
+            |_, _| {},
+        );
         let ended = ended.map_err(io::Error::other)?;
         let (lines, mut unsent) = mpsc::unbounded_channel::<String>();
         let unwritten = Arc::new(AtomicUsize::new(0));
@@ -145,7 +150,7 @@ async fn read_lines(reader: OwnedReadHalf, tell: impl Fn(ProcessEvent)) -> io::R
     }
 }
 
-fn spec(options: &Options, number: u64, input: OwnedFd) -> Spec {
+fn spec(options: &Options, number: u64, priority: Priority, input: OwnedFd) -> Spec {
     let (name, arguments) = (options.words[0].clone(), options.words[1..].to_vec());
     let version = (VARIABLE.0.into(), VARIABLE.1.into());
     Spec {
@@ -160,8 +165,7 @@ fn spec(options: &Options, number: u64, input: OwnedFd) -> Spec {
         variables: options.variables.iter().cloned().chain([version]).collect(),
         withheld: &[],
         joins_streams: false,
-        // Until it has a task, it makes way for those that have one.
-        priority: Priority::Low,
+        priority,
         uses: Uses::default(),
         timeout: None,
         cancel_grace: Some(STOP_GRACE),

@@ -2,7 +2,7 @@
 //!
 //! A process reserves what it uses, plus the need of its task. **Every task fits once no other runs**, with the whole
 //! budget and a fresh process if necessary. Smaller tasks overtake one that waits only while that does not delay it, or
-//! while older ones are in its way anyhow.
+//! while older ones are in its way anyhow. So is a model that was loaded before, until its time slice ends.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -40,6 +40,8 @@ pub(crate) struct Seen<'a> {
     pub(crate) phase: Phase,
     /// The position of its latest task among all that have started; 0 if it has had none.
     pub(crate) turn: u64,
+    /// That of the task that has loaded its model, while the process may not be stopped for another kind.
+    pub(crate) loaded_turn: Option<u64>,
     pub(crate) used_bytes: u64,
     pub(crate) reserved_bytes: u64,
     pub(crate) kept: &'a Kept,
@@ -77,6 +79,10 @@ impl Kept {
         self.0.get(kind).copied().unwrap_or(0)
     }
 
+    pub(crate) fn has_model(&self) -> bool {
+        self.0.values().any(|bytes| *bytes >= SMALL_BYTES)
+    }
+
     pub(crate) fn note(&mut self, kind: &str, bytes: u64) {
         if bytes > self.of(kind) {
             self.0.insert(kind.to_owned(), bytes);
@@ -90,6 +96,12 @@ impl Kept {
     }
 }
 
+impl Seen<'_> {
+    fn make_room(&self) -> Placement {
+        if self.loaded_turn.is_some() { Placement::NoMemory } else { Placement::Stop(self.number) }
+    }
+}
+
 impl Pool<'_> {
     pub(crate) fn count(&self, phase: Phase) -> usize {
         self.processes.iter().filter(|process| process.phase == phase).count()
@@ -97,7 +109,7 @@ impl Pool<'_> {
 
     pub(crate) fn place(&self, need: Need<'_>) -> Placement {
         let busy_bytes = self.reserved_bytes(|it| it.phase == Phase::Busy);
-        let fits_fresh = self.fits(self.fresh_bytes + self.more_bytes(need), busy_bytes);
+        let fits_fresh = self.fits(self.whole_bytes(need), busy_bytes);
         let idle = self.processes.iter().filter(|process| process.phase == Phase::Idle);
         // The process that has worked last goes first, so that others stay idle and can end.
         let best = idle.min_by_key(|it| (self.more_in(it, need), Reverse(it.turn)));
@@ -119,7 +131,7 @@ impl Pool<'_> {
             let is_bloated = used_bytes + more_bytes
                 > with_margin(self.fresh_bytes, true) + self.more_bytes(need);
             if best.turn > 0 && (is_bloated || need.is_rerun) && (fits_fresh || busy_bytes == 0) {
-                return Placement::Stop(number);
+                return best.make_room();
             }
             if busy_bytes > 0 {
                 return Placement::NoMemory;
@@ -131,17 +143,19 @@ impl Pool<'_> {
         }
         let stays = |it: &Seen<'_>| it.number != number && it.phase != Phase::Ending;
         let spare = self.processes.iter().filter(|it| stays(it) && it.phase != Phase::Busy);
-        let spare = spare.max_by_key(|it| it.reserved_bytes);
+        let spare = spare.max_by_key(|it| (it.loaded_turn.is_none(), it.reserved_bytes));
         let spare = spare.filter(|_| !self.fits(reservation_bytes, self.reserved_bytes(stays)));
-        spare.map_or(Placement::AfterStop, |it| Placement::Stop(it.number))
+        spare.map_or(Placement::AfterStop, Seen::make_room)
     }
 
     /// Whether a task may be leased while the `awaited` one has found no room since that turn.
     pub(crate) fn may_lease(&self, need: Need<'_>, awaited: Option<(Need<'_>, u64)>) -> bool {
         let may_overtake = |(awaited, turn): (Need<'_>, u64)| {
-            let [awaited_bytes, own_bytes] =
-                [awaited, need].map(|it| self.fresh_bytes + self.more_bytes(it));
-            let older_bytes = self.reserved_bytes(|it| it.phase == Phase::Busy && it.turn <= turn);
+            let [awaited_bytes, own_bytes] = [awaited, need].map(|it| self.whole_bytes(it));
+            let older_bytes = self.reserved_bytes(|it| {
+                let busy_turn = (it.phase == Phase::Busy).then_some(it.turn);
+                it.loaded_turn.or(busy_turn).is_some_and(|older| older <= turn)
+            });
             need.kind == awaited.kind
                 || self.waits_for_machine
                 || (older_bytes > 0 && !self.fits(awaited_bytes, older_bytes))
@@ -170,6 +184,11 @@ impl Pool<'_> {
             && starting < self.count(Phase::Busy).max(1)
             && !self.is_braking
             && self.fits(start_bytes.max(self.fresh_bytes + more_bytes), promised_bytes)
+    }
+
+    /// What a fresh process and its task need together.
+    pub(crate) fn whole_bytes(&self, need: Need<'_>) -> u64 {
+        self.fresh_bytes + self.more_bytes(need)
     }
 
     fn more_bytes(&self, need: Need<'_>) -> u64 {

@@ -10,6 +10,7 @@ fn pool<'a>(jobs: usize, kept: &'a Kept, processes: &[(Phase, u64)]) -> Pool<'a>
         number,
         phase,
         turn: if phase == Phase::Starting { 0 } else { number },
+        loaded_turn: None,
         used_bytes: mib * MIB,
         reserved_bytes: mib * MIB,
         kept,
@@ -36,6 +37,17 @@ fn a_loaded_model_stays_for_its_kind_and_makes_way_for_another() {
     assert_eq!(pool.place(need("embed", 820)), start);
     assert_eq!(pool.place(need("ocr", 500)), Placement::Stop(1));
     assert!(!kept.is_leak(700 * MIB, pool.limits));
+}
+
+#[test]
+fn a_model_keeps_its_time_slice_only_against_tasks_that_came_after_it() {
+    let mut kept = Kept::default();
+    kept.note("embed", 700 * MIB);
+    let mut pool = pool(2, &kept, &[(Phase::Idle, 720)]);
+    pool.processes[0].loaded_turn = Some(1);
+    assert_eq!(pool.place(need("ocr", 500)), Placement::NoMemory);
+    let overtakes = |turn| pool.may_lease(need("embed", 820), Some((need("ocr", 500), turn)));
+    assert_eq!([1, 0].map(overtakes), [true, false]);
 }
 
 #[test]
@@ -86,7 +98,7 @@ proptest! {
             if pool.processes.is_empty() || pool.wants_process(small, FRESH_BYTES) {
                 turn += 1;
                 let (phase, reserved_bytes) = (Phase::Starting, FRESH_BYTES);
-                pool.processes.push(Seen { number: turn, phase, turn: 0, used_bytes: 0, reserved_bytes, kept: &kept });
+                pool.processes.push(Seen { number: turn, phase, turn: 0, loaded_turn: None, used_bytes: 0, reserved_bytes, kept: &kept });
             }
         }
         prop_assert!(false, "the large task still waits: {pool:?}");

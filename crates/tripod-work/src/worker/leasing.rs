@@ -92,6 +92,18 @@ impl Worker {
         })
     }
 
+    /// The task for which room is kept, and since which turn.
+    pub(super) fn first_awaited(&self) -> Option<(Need<'_>, u64)> {
+        self.leasing
+            .awaited
+            .first()
+            .map(|it| (self.estimates.need(&it.kind, Some(it.task)), it.turn))
+    }
+
+    pub(super) fn keeps_order(&self) -> bool {
+        self.leasing.ordered.as_ref().is_none_or(|it| !it.is_disjoint(&self.abilities.queues))
+    }
+
     pub(super) fn ask_for_tasks(&mut self, now: Instant) {
         self.leasing.awaited.retain(|awaited| self.abilities.kinds.contains(&awaited.kind));
         if self.leasing.queues_due.is_none_or(|due| now >= due) {
@@ -129,21 +141,16 @@ impl Worker {
         }
         let pool = self.pool();
         let idle = pool.count(Phase::Idle);
-        if idle > 0
-            && awaited.is_empty()
-            && overtaken_since.is_some_and(|since| now >= since + OVERTAKING_LASTS)
-        {
+        let has_overtaken = overtaken_since.is_some_and(|since| now >= since + OVERTAKING_LASTS);
+        if awaited.is_empty() && (self.is_dormant() || (idle > 0 && has_overtaken)) {
             return Some((self.abilities.kinds.clone(), 1));
         }
-        let first =
-            awaited.first().map(|it| (self.estimates.need(&it.kind, Some(it.task)), it.turn));
+        let first = self.first_awaited();
         let fitting = Vec::from_iter(self.needs().filter(|need| pool.may_lease(*need, first)));
         fitting.iter().find(|need| asked.values().all(|asked| !asked.kinds.contains(need.kind)))?;
         let room = fitting.iter().map(|need| pool.room_for(*need)).min()?;
         let tasks = (idle.min(room.max(1)) + ahead).saturating_sub(self.waiting.len());
-        let keeps_order =
-            self.leasing.ordered.as_ref().is_none_or(|it| !it.is_disjoint(&self.abilities.queues));
-        if keeps_order && fitting.len() < self.abilities.kinds.len() {
+        if self.keeps_order() && fitting.len() < self.abilities.kinds.len() {
             let is_free = first.is_none_or(|(first, _)| pool.may_lease(first, None));
             return (is_free && idle > 0).then(|| (self.abilities.kinds.clone(), 1));
         }

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use tripod::Priority;
 use tripod_os::process::supervisor::has_reached_both;
 use tripod_os::signal::SIGTERM;
 use tripod_runner::command::{Finished, Outcome};
@@ -15,12 +16,10 @@ use crate::process::{Channel, Inherited, ProcessEvent};
 use crate::protocol::{Abilities, Failure};
 use crate::rules::{Kept, Phase, Pool, Seen};
 use crate::server::Report;
+use crate::time_slice::{TimeSlice, UNUSED_AFTER};
 
 /// All idle processes but one end after this time.
 const IDLE_LASTS: Duration = Duration::from_secs(60);
-/// While the machine lacks memory, a large process ends once it has been idle, or has had its turn, for so long.
-const PRESSED_IDLE_LASTS: Duration = Duration::from_secs(1);
-const PRESSED_TURN_LASTS: Duration = Duration::from_secs(10);
 /// When to say that the first process is not ready, and when to give a process up.
 const SLOW_START: Duration = Duration::from_secs(10);
 const READY_WITHIN: Duration = Duration::from_secs(600);
@@ -38,9 +37,14 @@ pub(super) struct Process {
     /// See [`Seen::turn`].
     pub(super) turn: u64,
     pub(super) kept: Kept,
-    /// When it has ended its first task, and what it used after its last.
-    pub(super) warm_since: Option<Instant>,
+    /// Whether it has ended a task.
+    pub(super) is_warm: bool,
+    /// What it used when it last became idle.
     pub(super) used_bytes: u64,
+    /// Begins with the first task after which the process is large, and again with each model.
+    pub(super) slice: Option<TimeSlice>,
+    /// Whether it is idle, and still has the share of the machine's budget for a task.
+    pub(super) keeps_share: bool,
     /// Whether it gets no further task.
     pub(super) is_outdated: bool,
 }
@@ -51,14 +55,31 @@ pub(super) struct Starts {
     /// What the last process used when it was ready, and at most before that.
     pub(super) fresh_bytes: u64,
     peak_bytes: u64,
+    /// How long it took to be ready.
+    pub(super) took: Duration,
+    /// Whether large imports have made way for others, so that the first process starts only for a task.
+    is_on_demand: bool,
     /// How many have failed since a task last ended.
     pub(super) failures: u32,
     due: Option<Instant>,
     has_warned: bool,
 }
 
+impl Process {
+    /// Whether tasks of this kind need what makes the process large: their model, or else its imports.
+    pub(super) fn is_loaded_for(&self, kind: &str) -> bool {
+        self.kept.of(kind) >= SMALL_BYTES || !self.kept.has_model()
+    }
+
+    pub(super) fn lasting_slice(&self, now: Instant) -> Option<TimeSlice> {
+        let is_in_use = self.task.as_ref().is_some_and(|task| self.is_loaded_for(&task.kind));
+        self.slice.filter(|slice| self.phase != Phase::Ending && slice.lasts(is_in_use, now))
+    }
+}
+
 impl Worker {
     pub(super) fn pool(&self) -> Pool<'_> {
+        let now = Instant::now();
         let mut running = self.runner.monitor().running();
         running.sort_unstable_by_key(|command| command.number);
         let processes = self.processes.iter().map(|(&number, process)| {
@@ -67,10 +88,14 @@ impl Worker {
                 .map(|at| running[at]);
             let (used_bytes, reserved_bytes) =
                 found.map_or((0, self.starts.peak_bytes), |it| (it.used_bytes, it.reserved_bytes));
+            let slice = process
+                .lasting_slice(now)
+                .filter(|_| process.kept.has_model() && !self.keeps_order());
             Seen {
                 number,
                 phase: process.phase,
                 turn: process.turn,
+                loaded_turn: slice.map(|slice| slice.turn),
                 used_bytes,
                 reserved_bytes,
                 kept: &process.kept,
@@ -85,16 +110,33 @@ impl Worker {
         }
     }
 
+    /// Whether the worker leases without a process.
+    pub(super) fn is_dormant(&self) -> bool {
+        self.starts.is_on_demand && self.processes.is_empty()
+    }
+
+    /// The reservation and the priority of a process that should start now.
+    fn wanted_process(&self) -> Option<(u64, Priority)> {
+        let (pool, bytes) = (self.pool(), self.starts.peak_bytes.max(RESERVATION_BYTES_MIN));
+        if self.is_dormant() {
+            // If they asked twice, two workers could each hold their imports, and wait for the rest.
+            let bytes = bytes.max(pool.whole_bytes(self.first_awaited()?.0));
+            return Some((bytes.min(self.options.limits.budget_bytes), Priority::Normal));
+        }
+        if self.processes.is_empty() {
+            return Some((bytes, Priority::Normal));
+        }
+        // Until it has a task, it makes way for those that have one.
+        self.needs().any(|need| pool.wants_process(need, bytes)).then_some((bytes, Priority::Low))
+    }
+
     pub(super) fn start_processes(&mut self, now: Instant) {
-        let bytes = self.starts.peak_bytes.max(RESERVATION_BYTES_MIN);
         while self.processes.len() < self.options.limits.jobs.get()
             && self.starts.due.is_none_or(|due| now >= due)
+            && let Some((bytes, priority)) = self.wanted_process()
         {
-            let pool = self.pool();
-            if !self.processes.is_empty()
-                && !self.needs().any(|need| pool.wants_process(need, bytes))
-            {
-                return;
+            if self.is_dormant() {
+                self.runner.withdraw_request();
             }
             self.starts.count += 1;
             let number = self.starts.count;
@@ -103,6 +145,7 @@ impl Worker {
                 &self.options,
                 number,
                 bytes,
+                priority,
                 self.events.clone(),
             ) {
                 Ok(channel) => channel,
@@ -115,8 +158,10 @@ impl Worker {
                 task: None,
                 turn: 0,
                 kept: Kept::default(),
-                warm_since: None,
+                is_warm: false,
                 used_bytes: 0,
+                slice: None,
+                keeps_share: false,
                 is_outdated: false,
             };
             self.processes.insert(number, process);
@@ -147,16 +192,50 @@ impl Worker {
             kinds.iter().for_each(|kind| self.estimates.recall(kind, self.runner.learning()));
             self.abilities = abilities;
         }
-        self.processes
-            .entry(number)
-            .and_modify(|it| (it.phase, it.since) = (Phase::Idle, Instant::now()));
+        let Some(process) = self.processes.get_mut(&number) else { return };
+        self.starts.took = std::mem::replace(&mut process.since, Instant::now()).elapsed();
+        (process.phase, process.used_bytes) = (Phase::Idle, usage.used_bytes);
+        process.keeps_share = std::mem::take(&mut self.starts.is_on_demand);
+        if !process.keeps_share {
+            self.runner.return_share(number, usage.used_bytes);
+        }
+    }
+
+    /// Frees what idle processes hold of the machine's budget, unless they are about to use it.
+    pub(super) fn make_way(&mut self, now: Instant) {
+        let expects_task = self.first_awaited().is_some() && !self.waits_for_machine;
+        let (warmest, mut in_the_way) = (self.warmest(), Vec::new());
+        for (&number, process) in &mut self.processes {
+            let is_new = process.keeps_share && !process.is_warm;
+            if process.phase != Phase::Idle || (is_new && expects_task) {
+                continue;
+            }
+            let is_unused = now - process.since >= UNUSED_AFTER;
+            if is_unused && std::mem::take(&mut process.keeps_share) {
+                self.runner.return_share(number, process.used_bytes);
+            }
+            let has_had_slice = process.slice.is_some() && process.lasting_slice(now).is_none();
+            let for_others = self.runner.is_pressed() && (is_unused || has_had_slice);
+            let is_spare = warmest != Some(number)
+                || process.used_bytes >= self.starts.fresh_bytes + SMALL_BYTES;
+            let for_own_task = self.waits_for_machine && is_unused && is_spare;
+            if process.used_bytes >= SMALL_BYTES && (for_others || for_own_task) {
+                self.starts.is_on_demand |= for_others && self.starts.fresh_bytes >= SMALL_BYTES;
+                in_the_way.push(number);
+            }
+        }
+        in_the_way.into_iter().for_each(|number| self.stop(number, None));
+    }
+
+    /// The idle process that has worked last.
+    fn warmest(&self) -> Option<u64> {
+        let idle = self.processes.iter().filter(|(_, process)| process.phase == Phase::Idle);
+        idle.max_by_key(|(_, process)| process.turn).map(|(number, _)| *number)
     }
 
     pub(super) fn stop_overdue(&mut self, now: Instant) {
         let is_drained = self.drain.is_some_and(|(since, time)| now - since >= time);
-        let idle = self.processes.iter().filter(|(_, process)| process.phase == Phase::Idle);
-        let warmest = idle.max_by_key(|(_, process)| process.turn).map(|(number, _)| *number);
-        let mut overdue = Vec::new();
+        let (warmest, mut overdue) = (self.warmest(), Vec::new());
         for (&number, process) in &self.processes {
             let (age, timeout) =
                 (now - process.since, process.task.as_ref().and_then(|task| task.timeout));
@@ -170,7 +249,6 @@ impl Worker {
                 {
                     None
                 }
-                (Phase::Idle, _) if self.makes_way(process, now) => None,
                 (Phase::Idle, _) if age >= IDLE_LASTS && warmest != Some(number) => None,
                 (Phase::Starting, _) if age >= READY_WITHIN => {
                     Some(format!("it was not ready after {}", Elapsed(age)))
@@ -189,13 +267,6 @@ impl Worker {
             overdue.push((number, error.map(Failure::new)));
         }
         overdue.into_iter().for_each(|(number, failure)| self.stop(number, failure));
-    }
-
-    fn makes_way(&self, idle: &Process, now: Instant) -> bool {
-        let is_unused = now - idle.since >= PRESSED_IDLE_LASTS;
-        let has_had_turn = idle.warm_since.is_some_and(|since| now - since >= PRESSED_TURN_LASTS);
-        let for_others = self.runner.is_pressed() && (is_unused || has_had_turn);
-        idle.used_bytes >= SMALL_BYTES && (for_others || (self.waits_for_machine && is_unused))
     }
 
     /// The time for a start does not run while the process waits for memory.
@@ -263,7 +334,7 @@ impl Worker {
                 self.server.give_back(task.iter().map(|task| task.claim).collect());
                 if killed.is_some() && (is_evicted || !self.processes.is_empty()) {
                     self.starts.due = Some(Instant::now() + RESTART_AFTER);
-                } else if !was_stopped && process.warm_since.is_none() {
+                } else if !was_stopped && !process.is_warm {
                     self.on_failed_start(reason);
                 }
             }

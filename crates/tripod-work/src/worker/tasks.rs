@@ -6,6 +6,7 @@ use tripod::Priority;
 use tripod_api::Claim;
 use tripod_api::work::{Heartbeat, Lease};
 use tripod_client::ClientError;
+use tripod_runner::SMALL_BYTES;
 use tripod_runner::warm::Assignment;
 use tripod_text::units::Size;
 
@@ -15,6 +16,7 @@ use super::processes::Process;
 use crate::protocol::{Answer, Failure, Message};
 use crate::rules::{Phase, Placement};
 use crate::server::{Reply, Report};
+use crate::time_slice::TimeSlice;
 
 /// A task that has not started by then goes back, since another worker may be free.
 const START_WITHIN: Duration = Duration::from_millis(250);
@@ -44,7 +46,13 @@ impl Worker {
             let need = self.estimates.need(&lease.kind, Some(lease.task));
             let is_known = self.abilities.kinds.contains(&lease.kind)
                 && self.abilities.queues.contains(&lease.queue);
-            let placement = if is_known { self.pool().place(need) } else { Placement::NoMemory };
+            let mut placement =
+                if is_known { self.pool().place(need) } else { Placement::NoMemory };
+            if is_known && placement == Placement::NoMemory {
+                let slices = self.processes.values_mut().filter_map(|it| it.slice.as_mut());
+                slices.for_each(|slice| slice.yield_to(priority(lease.priority)));
+                placement = self.pool().place(need);
+            }
             let is_late = now > leased + START_WITHIN;
             if let Placement::Start { number, used_bytes, reservation_bytes } = placement {
                 let memory = Assignment {
@@ -59,7 +67,8 @@ impl Worker {
                     continue;
                 }
             }
-            let is_hopeless = placement == Placement::NoMemory && self.leasing.ahead(now) == 0;
+            let is_hopeless = self.is_dormant()
+                || (placement == Placement::NoMemory && self.leasing.ahead(now) == 0);
             if is_hopeless || (is_late && placement != Placement::NoProcess) {
                 self.leasing.keep_room_for(&lease.kind, lease.task, self.turn);
                 self.server.give_back(vec![lease.claim()]);
@@ -199,13 +208,28 @@ impl Worker {
         self.server.report(task.claim, report, Some(usage.peak_bytes));
         (process.phase, process.used_bytes, self.starts.failures) =
             (Phase::Idle, usage.used_bytes, 0);
-        process.warm_since.get_or_insert(now);
+        process.is_warm = true;
         let [grown_bytes, kept_bytes] = [usage.peak_bytes, usage.used_bytes]
             .map(|it| it.saturating_sub(task.memory.used_bytes));
         // A fresh process would also have to allocate what this one has kept.
         let held_bytes = task.memory.used_bytes.saturating_sub(self.starts.fresh_bytes);
         let needed_bytes = grown_bytes + process.kept.of(&task.kind).min(held_bytes);
+        let has_loaded = process.kept.of(&task.kind) < SMALL_BYTES && kept_bytes >= SMALL_BYTES;
         process.kept.note(&task.kind, kept_bytes);
+        if has_loaded || (process.slice.is_none() && usage.used_bytes >= SMALL_BYTES) {
+            let loading = self.starts.took + if has_loaded { ran } else { Duration::ZERO };
+            process.slice = Some(TimeSlice::new(process.turn, task.memory.priority, loading, now));
+        } else if process.is_loaded_for(&task.kind)
+            && let Some(slice) = &mut process.slice
+        {
+            slice.note_use(task.memory.priority, now);
+        }
+        // Others would gain little from the rest of the share, and the next task would have to queue behind them.
+        process.keeps_share =
+            process.lasting_slice(now).is_some() && 2 * usage.used_bytes >= usage.peak_bytes;
+        if !process.keeps_share {
+            self.runner.return_share(number, usage.used_bytes);
+        }
         if process
             .kept
             .is_leak(usage.used_bytes.saturating_sub(self.starts.fresh_bytes), self.options.limits)
