@@ -14,6 +14,7 @@ mod leased;
 pub(crate) mod remote;
 mod report;
 mod run;
+mod scheduled;
 mod shutdown;
 mod source;
 mod steps;

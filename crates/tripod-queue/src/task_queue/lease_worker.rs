@@ -12,13 +12,14 @@ use std::time::Duration;
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
-use tripod_scheduler::{Drain, SubmitError, Task, TaskContext, TaskError, TaskScheduler};
+use tripod_scheduler::{Drain, SubmitError, Task, TaskError, TaskScheduler};
 
 use super::attempt::Attempt;
 use super::failure::Failure;
 use super::handler_state::{FOR_ROOM, HandlerState, STARTS_WITHIN, Start, Wanted};
 use super::leased::{Ended, Ending, Leased};
 use super::report;
+use super::scheduled::{Occupant, Place, VACANT_FOR};
 use super::source::{Source, WORKER};
 use crate::command::Claim;
 use crate::engine::Change;
@@ -64,7 +65,7 @@ pub(super) enum Event {
     Room,
     Ended(Key, Result<Measured, TaskError>),
     /// Unless this task has started, it goes back, since its time limit is running.
-    Late(Key),
+    Late(Key, Place),
     /// These leases were lost, or their tasks cancelled.
     Stop(Vec<Key>),
     /// A leased task was cancelled, or such an event may have been missed.
@@ -112,6 +113,8 @@ pub(super) struct LeaseWorker {
     events: Events,
     stations: BTreeMap<Arc<str>, HandlerState>,
     held: BTreeMap<Key, Held>,
+    /// The places of tasks that were late, and until when they are kept.
+    vacant: Vec<(Instant, Place)>,
     renew_at: Instant,
     requests: u64,
     /// When to look again at a queue whose tasks are about to start.
@@ -136,6 +139,7 @@ impl LeaseWorker {
             events,
             stations: BTreeMap::new(),
             held: BTreeMap::new(),
+            vacant: Vec::new(),
             renew_at: Instant::now(),
             requests: FOR_ROOM,
             ask_at: None,
@@ -171,7 +175,10 @@ impl LeaseWorker {
             let until =
                 if self.held.is_empty() { Instant::now() + PATIENCE_MAX } else { self.renew_at };
             let until =
-                [self.close_by, self.ask_at.take()].into_iter().flatten().fold(until, Instant::min);
+                [self.close_by, self.ask_at.take(), self.vacant.first().map(|(until, _)| *until)]
+                    .into_iter()
+                    .flatten()
+                    .fold(until, Instant::min);
             // On timeout there are no events.
             let _ = timeout_at(until, inbox.recv_many(&mut events, EVENTS_MAX)).await;
             events.drain(..).for_each(|event| self.handle(event));
@@ -181,6 +188,7 @@ impl LeaseWorker {
             if !self.held.is_empty() && self.renew_at <= Instant::now() {
                 self.renew();
             }
+            self.cancel_vacant();
             self.write_ends();
             self.take_more();
         }
@@ -199,9 +207,12 @@ impl LeaseWorker {
             Event::Leased(number, leases) => self.start_all(number, leases),
             Event::Room => {}
             Event::Ended(key, end) => self.end(key, end),
-            Event::Late(key) => {
-                if self.held.get(&key).is_some_and(|held| held.start.give_back()) {
-                    self.tell(key);
+            Event::Late(key, place) => {
+                if self.held.get(&key).is_some_and(|held| !held.is_told) && place.vacate() {
+                    self.end(key, Ok((Ending::GivenBack, None)));
+                    self.vacant.push((Instant::now() + VACANT_FOR, place));
+                } else {
+                    self.watch(key, place, None);
                 }
             }
             Event::Stop(keys) => keys.into_iter().for_each(|key| self.tell(key)),
@@ -296,29 +307,43 @@ impl LeaseWorker {
         let (claim, start) = (lease.claim, handler_state.add());
         let (handler, key) = (Arc::clone(&handler_state.handler), (claim.task, claim.token));
         let patience = lease.task.timeout.map(|timeout| (timeout / 4).max(STARTS_WITHIN));
-        let task = attempt(handler, self.source.clone(), lease, Arc::clone(&start));
-        match self.scheduler.submit(task) {
-            Ok(mut handle) => {
+        let occupant = Occupant::new(lease, Arc::clone(&start));
+        let place = match self.vacant.iter().position(|(_, place)| place.suits(&handler, &occupant))
+        {
+            Some(index) => Ok(self.vacant.remove(index).1.fill(occupant)),
+            None => Place::submit(&self.scheduler, handler, self.source.clone(), occupant),
+        };
+        match place {
+            Ok(place) => {
                 if self.held.is_empty() {
                     self.renew_at = Instant::now() + self.renewal_interval();
                 }
-                let (handler, scheduled) = (Arc::clone(name), handle.id());
+                let (handler, scheduled) = (Arc::clone(name), place.handle.id());
                 self.held.insert(key, Held { handler, scheduled, start, is_told: false });
-                let events = self.events.clone();
-                tokio::spawn(async move {
-                    if let Some(patience) = patience {
-                        match tokio::time::timeout(patience, &mut handle).await {
-                            Ok(end) => return tell(&events, Event::Ended(key, end)),
-                            Err(_) => tell(&events, Event::Late(key)),
-                        }
-                    }
-                    tell(&events, Event::Ended(key, handle.await));
-                });
+                self.watch(key, place, patience);
             }
             Err(error) => {
                 handler_state.remove(&start);
                 self.refused(name, claim, error);
             }
+        }
+    }
+
+    fn watch(&self, key: Key, mut place: Place, patience: Option<Duration>) {
+        let events = self.events.clone();
+        tokio::spawn(async move {
+            let end = match patience {
+                Some(patience) => tokio::time::timeout(patience, &mut place.handle).await.ok(),
+                None => Some((&mut place.handle).await),
+            };
+            tell(&events, end.map_or(Event::Late(key, place), |end| Event::Ended(key, end)));
+        });
+    }
+
+    fn cancel_vacant(&mut self) {
+        let is_over = |until: Instant| self.drain.is_some() || until <= Instant::now();
+        for (_, place) in self.vacant.extract_if(.., |(until, _)| is_over(*until)) {
+            self.scheduler.cancel(place.handle.id());
         }
     }
 
@@ -468,6 +493,7 @@ impl LeaseWorker {
     fn drain(&mut self, drain: Drain) {
         let drain = self.drain.map_or(drain, |before| before.max(drain));
         self.drain = Some(drain);
+        self.cancel_vacant();
         for handler_state in self.stations.values_mut() {
             // Leases that are still on their way are released automatically ...
             handler_state.request.take().inspect(|request| request.abort());
@@ -501,35 +527,6 @@ impl LeaseWorker {
             held.start.give_back();
             self.ends.given_back.push(Claim { task, token });
         }
-    }
-}
-
-/// Turns an attempt into a task of the scheduler.
-fn attempt(
-    handler: Arc<Handler>,
-    source: Source,
-    lease: Leased,
-    start: Arc<Start>,
-) -> Task<Measured> {
-    let info = &lease.task;
-    let (kind, memory_bytes, grace) =
-        (Arc::clone(&handler.name), handler.memory_bytes, handler.cancel_grace);
-    let (priority, timeout) = (info.priority, info.timeout);
-    let lease_thread = tokio::runtime::Handle::current();
-    let task = Task::with_context(move |context: TaskContext| async move {
-        if !start.begin() {
-            return (Ending::GivenBack, None);
-        }
-        let ending = Attempt::run(context.clone(), source, lease_thread, lease, &handler).await;
-        (ending, context.heap_peak_bytes())
-    });
-    let task = task.kind(kind).priority(priority).cancel_grace(grace);
-    let task = if memory_bytes > 0 { task.memory_bytes(memory_bytes) } else { task };
-    match timeout {
-        // Counted from now, as in the table, which leases the task to no other worker while this
-        // attempt runs.
-        Some(timeout) => task.total_timeout(timeout),
-        None => task,
     }
 }
 

@@ -13,7 +13,7 @@ use tokio::sync::mpsc::unbounded_channel;
 use tripod_queue::{
     Attempt, DurableQueue, Failure, NewTask, TaskId, TaskInfo, TaskQueue, TaskState,
 };
-use tripod_scheduler::{Drain, TaskScheduler, TaskSchedulerBuilder};
+use tripod_scheduler::{Drain, Task, TaskScheduler, TaskSchedulerBuilder};
 
 /// The environment variable with the queue of the process that is killed.
 const DOOMED: &str = "TRIPOD_TEST_DOOMED_QUEUE";
@@ -92,6 +92,32 @@ async fn a_panic_and_a_timeout_fail_the_attempt() {
     let late = ended(&queue, task(false).timeout(Duration::from_millis(5))).await;
     assert_eq!(late.state, TaskState::Dead);
     assert!(error(&late).contains("longer than"), "{}", error(&late));
+}
+
+#[tokio::test]
+async fn a_task_that_goes_back_for_its_time_limit_keeps_its_place_in_the_scheduler() {
+    let directory = tempfile::tempdir().unwrap();
+    let scheduler = TaskScheduler::builder().concurrency(NonZeroUsize::MIN).build().unwrap();
+    let queue = TaskQueue::new(DurableQueue::open(directory.path()).unwrap(), &scheduler).unwrap();
+    let (tell, mut told) = unbounded_channel();
+    let say = move |word| tell.send(word).unwrap();
+    let say_later = say.clone();
+    let handler = move |_, ()| {
+        say("durable");
+        async { Ok(()) }
+    };
+    queue.register("run", handler).await.unwrap();
+    let blocker = scheduler.submit(Task::new(std::future::pending::<()>())).unwrap();
+    let mut changes = queue.durable().changes();
+    let mut leased = async || while changes.recv().await.unwrap().state != TaskState::Running {};
+    let task = NewTask::json("run", &()).unwrap().timeout(Duration::from_secs(2));
+    queue.durable().enqueue(task).await.unwrap();
+    leased().await;
+    leased().await;
+    let _later = scheduler.submit(Task::new(async move { say_later("later") })).unwrap();
+    leased().await;
+    scheduler.cancel(blocker.id());
+    assert_eq!([told.recv().await, told.recv().await], [Some("durable"), Some("later")]);
 }
 
 #[tokio::test]
