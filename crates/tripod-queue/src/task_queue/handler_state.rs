@@ -19,6 +19,8 @@ const AHEAD_MAX: u128 = 1_000;
 pub(super) const STARTS_WITHIN: Duration = Duration::from_millis(50);
 /// A handler that has got no task for this long does not limit the size of requests.
 const ACTIVE_FOR: Duration = Duration::from_secs(1);
+/// The next handler of a queue is expected within this time.
+const REGISTERED_WITHIN: Duration = Duration::from_secs(1);
 
 /// Stands for a wait for room in the scheduler.
 pub(super) const FOR_ROOM: u64 = 0;
@@ -29,17 +31,21 @@ pub(super) struct Wanted {
     pub(super) kinds: Option<Vec<Arc<str>>>,
     pub(super) lease: Duration,
     pub(super) tasks_max: u32,
+    /// Whether a kind may be missing, because its tasks cannot start or its handler is yet to come.
+    pub(super) may_overtake: bool,
 }
 
 impl Wanted {
-    pub(super) fn of(handlers: &[&mut HandlerState]) -> Option<Self> {
+    pub(super) fn of(handlers: &[&mut HandlerState], is_complete: bool) -> Option<Self> {
         let asking = handlers.iter().find(|state| state.wants_tasks())?;
         let active = handlers.iter().filter(|state| state.has_leased_within(ACTIVE_FOR));
+        let is_new = handlers.iter().any(|state| state.registered.elapsed() < REGISTERED_WITHIN);
         Some(Self {
             queue: Arc::clone(&asking.handler.queue),
             kinds: handlers.iter().map(|state| state.handler.kind.clone()).collect(),
             lease: handlers.iter().map(|state| state.handler.lease).max()?,
             tasks_max: active.map(|state| state.room()).min().unwrap_or(asking.room()).max(1),
+            may_overtake: asking.handler.kind.is_some() && (is_new || !is_complete),
         })
     }
 }
@@ -48,6 +54,7 @@ pub(super) struct HandlerState {
     pub(super) handler: Arc<Handler>,
     /// The number of the request for which it waits, or [`FOR_ROOM`].
     pub(super) waits: Option<u64>,
+    registered: Instant,
     leased: Option<Instant>,
     /// Ends that wait, if it can be ended.
     pub(super) request: Option<AbortHandle>,
@@ -65,6 +72,7 @@ impl HandlerState {
         Self {
             handler,
             waits: None,
+            registered: Instant::now(),
             leased: None,
             request,
             held: 0,

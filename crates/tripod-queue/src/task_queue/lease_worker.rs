@@ -246,6 +246,7 @@ impl LeaseWorker {
     }
 
     fn ask(&mut self, queue: &Arc<str>) {
+        let kinds = self.stations.values().filter(|it| it.handler.queue == *queue).count();
         let all = self
             .stations
             .values_mut()
@@ -254,7 +255,7 @@ impl LeaseWorker {
         if crowded.iter().any(|state| state.has_leased_within(STARTS_WITHIN)) {
             return self.ask_at = Some(Instant::now() + STARTS_WITHIN);
         }
-        let Some(wanted) = Wanted::of(&free) else { return };
+        let Some(wanted) = Wanted::of(&free, free.len() == kinds) else { return };
         self.requests += 1;
         let (source, events, number) = (self.source.clone(), self.events.clone(), self.requests);
         // Tasks in an answer of a server that nobody reads would each lose an attempt.
@@ -306,7 +307,7 @@ impl LeaseWorker {
         let Some(handler_state) = self.stations.get_mut(name) else { return };
         let (claim, start) = (lease.claim, handler_state.add());
         let (handler, key) = (Arc::clone(&handler_state.handler), (claim.task, claim.token));
-        let patience = lease.task.timeout.map(|timeout| (timeout / 4).max(STARTS_WITHIN));
+        let patience = lease.task.timeout.map(|timeout| (timeout / 20).max(STARTS_WITHIN));
         let occupant = Occupant::new(lease, Arc::clone(&start));
         let place = match self.vacant.iter().position(|(_, place)| place.suits(&handler, &occupant))
         {

@@ -1,11 +1,10 @@
 //! Where tasks come from: a queue in this process, or a server. Handlers and the lease thread treat both alike.
 
-#[cfg(feature = "remote")]
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::failure::Failure;
-use super::handler_state::Wanted;
+use super::handler_state::{STARTS_WITHIN, Wanted};
 use super::leased::{Ended, Leased, Outcomes, Wait};
 #[cfg(feature = "remote")]
 use super::remote::Server;
@@ -58,8 +57,23 @@ impl Source {
         }
     }
 
+    /// Whether the tasks of a key run one by one, so that users count on their order.
+    async fn keeps_order(&self, name: &Arc<str>) -> bool {
+        match self {
+            Self::Local(queue) => queue
+                .look(|table| table.queue(name))
+                .is_some_and(|it| it.settings.key_concurrency == Some(1)),
+            #[cfg(feature = "remote")]
+            Self::Remote(server) => server.keeps_order(name).await,
+        }
+    }
+
     /// Waits for tasks, at a server only briefly; `None` if the queue has ended.
     pub(super) async fn lease(&self, wanted: Wanted) -> Option<Vec<Leased>> {
+        if wanted.may_overtake && self.keeps_order(&wanted.queue).await {
+            tokio::time::sleep(STARTS_WITHIN).await;
+            return Some(Vec::new());
+        }
         match self {
             Self::Local(queue) => lease(queue, wanted).await,
             #[cfg(feature = "remote")]

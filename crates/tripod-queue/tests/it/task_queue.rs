@@ -396,6 +396,37 @@ async fn the_kinds_of_a_queue_start_in_its_order() {
 }
 
 #[tokio::test]
+async fn a_key_keeps_its_order_while_a_kind_is_unregistered_or_cannot_start() {
+    let directory = tempfile::tempdir().unwrap();
+    let queue = open(directory.path());
+    let settings = tripod_queue::QueueSettings { key_concurrency: Some(1), ..Default::default() };
+    queue.durable().configure("one", settings).await.unwrap();
+    let task = |(kind, key)| {
+        NewTask::json("one", &(key == "x"))
+            .unwrap()
+            .kind(kind)
+            .key(key)
+            .attempts(1)
+            .timeout(Duration::from_secs(if key == "x" { 1 } else { 600 }))
+    };
+    let tasks = [("b", "x"), ("b", "y"), ("b", "z"), ("b", "k"), ("a", "k")];
+    let added = queue.durable().enqueue_all(tasks.map(task).into()).await.unwrap();
+    let handler = async |it: Attempt, hangs: bool| {
+        if hangs {
+            std::future::pending::<()>().await;
+        }
+        Ok(it.claim().token)
+    };
+    for kind in ["a", "b"] {
+        queue.register("one", handler).kind(kind).concurrency(1).await.unwrap();
+    }
+    let token = async |at: usize| {
+        queue.durable().wait(added[at].id).await.unwrap().result::<u64>().unwrap()
+    };
+    assert!(token(3).await < token(4).await);
+}
+
+#[tokio::test]
 async fn a_task_that_cannot_start_goes_back_before_its_time_is_up() {
     let directory = tempfile::tempdir().unwrap();
     let queue =

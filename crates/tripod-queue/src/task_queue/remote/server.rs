@@ -1,8 +1,10 @@
 //! The requests to a server, with their time limits and retries. Each that is retried takes effect only once.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -39,6 +41,8 @@ const LEASES_MAX: u32 = 1_000;
 /// How long the random key of a new task holds. A frozen member can act on a request long after it was repeated.
 const IDEMPOTENCY_WINDOW: Duration = Duration::from_secs(3_600);
 
+const READ_SETTINGS_EVERY: Duration = Duration::from_secs(5);
+
 const HEARTBEAT: &str = "/v1/leases/heartbeat";
 
 pub(in crate::task_queue) struct Server {
@@ -46,12 +50,14 @@ pub(in crate::task_queue) struct Server {
     worker: String,
     /// Whether the log has said why no tasks can be leased.
     has_warned: AtomicBool,
+    /// For each queue, whether it keeps the order of a key, and when that was read.
+    ordered: Mutex<BTreeMap<Arc<str>, (bool, Instant)>>,
 }
 
 impl Server {
     pub(super) fn new(transport: Box<dyn Transport>) -> Self {
         let worker = format!("{}:{}", tripod_os::host::name(), std::process::id());
-        Self { transport, worker, has_warned: AtomicBool::new(false) }
+        Self { transport, worker, has_warned: AtomicBool::new(false), ordered: Mutex::default() }
     }
 
     pub(in crate::task_queue) async fn create(&self, queue: &str) -> Result<(), QueueError> {
@@ -94,6 +100,26 @@ impl Server {
                 return Ok(wire::ended(task));
             }
         }
+    }
+
+    /// It is also true while the server does not answer.
+    pub(in crate::task_queue) async fn keeps_order(&self, queue: &Arc<str>) -> bool {
+        let ordered = || self.ordered.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = ordered().get(queue).copied();
+        if let Some((is_ordered, _)) =
+            known.filter(|(_, read)| read.elapsed() < READ_SETTINGS_EVERY)
+        {
+            return is_ordered;
+        }
+        let Ok(found) =
+            self.send_once::<api::Queue>("GET", &format!("/v1/queues/{queue}"), b"").await
+        else {
+            sleep(RETRY_DELAY_MAX).await;
+            return true;
+        };
+        let is_ordered = found.settings.key_concurrency == Some(1);
+        ordered().insert(Arc::clone(queue), (is_ordered, Instant::now()));
+        is_ordered
     }
 
     pub(in crate::task_queue) async fn lease(&self, wanted: Wanted) -> Vec<Leased> {
