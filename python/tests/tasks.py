@@ -5,6 +5,7 @@ import contextlib
 import ctypes
 import os
 import socket
+import threading
 
 import tripod
 
@@ -39,6 +40,26 @@ def meet_without_threads():
     with socket.socket(socket.AF_UNIX) as door:
         door.connect("door")
         ctypes.PyDLL(None).read(door.fileno(), ctypes.create_string_buffer(1), 1)
+
+
+async def thread_beside_wait():
+    begun, left = threading.Event(), threading.Event()
+
+    def once():
+        os.mkdir("once")
+        begun.set()
+        return int(left.wait())
+
+    step = asyncio.create_task(asyncio.to_thread(tripod.step, "once", once))
+    step.add_done_callback(lambda _: begun.set())
+    await asyncio.to_thread(begun.wait)
+    try:
+        await asyncio.wait_for(tripod.aio.sleep("rest", 0), None if step.done() else 0.1)
+    except asyncio.TimeoutError:
+        os.mkdir("timed out")
+    finally:
+        left.set()
+    return await step
 
 
 def fill(mib, byte=b"x"):

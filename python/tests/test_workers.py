@@ -57,6 +57,11 @@ class Rules:
         self.assertEqual(self.result(r"'\udcff\u2028\n'"), "\udcff\u2028\n")
         self.assertIsNone(self.result("__import__('multiprocessing').get_context('fork').Pool(2).terminate()"))
 
+    def test_a_step_in_a_thread_is_saved_before_a_wait_that_a_timeout_cannot_end(self):
+        self.worker()
+        self.assertEqual(self.result("thread_beside_wait()", "run_async"), 1)
+        self.assertFalse((self.folder / "timed out").exists())
+
     def test_the_background_of_an_async_task_goes_on_after_it(self):
         self.worker()
         self.result("asyncio.sleep(0, kept.append(asyncio.create_task(meet_async())))", "run_async")
@@ -76,11 +81,11 @@ class Rules:
         self.result(f"{cursor}.connection.close()")
         self.assertEqual(self.result(f"{cursor}.execute('select 1').fetchone()"), [1])
 
-    def test_a_wait_that_rolls_back_a_saved_step_is_an_error(self):
+    def test_a_step_that_could_be_rolled_back_is_refused(self):
         self.django_worker()
         atomic = "__import__('django.db.transaction').db.transaction.atomic"
-        inside = f"{atomic}(lambda: (tripod.step('insert', int), tripod.sleep('rest', 0)))()"
-        self.assertIn('rolls back the saved step "insert"', self.error(self.add(inside)))
+        inside = f"{atomic}(lambda: tripod.step('insert', int))()"
+        self.assertIn('step "insert" would stay saved', self.error(self.add(inside)))
         self.assertEqual(self.result(f"tripod.step('insert', {atomic}(lambda: 1)), tripod.sleep('rest', 0)"), [1, None])
 
     def test_a_caught_step_that_will_run_again_is_named(self):

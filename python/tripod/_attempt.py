@@ -30,6 +30,7 @@ _LOG = logging.getLogger("tripod")
 _ERROR_CHARS_MAX = 60_000
 # How long async steps may go on beside a wait, and after the end of their task. They may wait for a step that has failed.
 _BESIDE_WAIT_SECONDS, _AFTER_END_SECONDS = 30, 3
+_POLL_SECONDS = 0.02
 _ATTEMPT: ContextVar[Attempt] = ContextVar("attempt")
 # The names of the steps that are running, the outermost first.
 _STEPS: ContextVar[tuple[str, ...]] = ContextVar("steps", default=())
@@ -78,6 +79,8 @@ class Attempt:
         self.saved: Object = lease.get("steps", {})
         self.error: BaseException | None = None
         self._async_steps: dict[str, tuple[asyncio.Task[Any] | None, asyncio.Event]] = {}
+        # Those that are running; in an async task, they are in other threads.
+        self.sync_steps: set[str] = set()
         self._main: asyncio.Task[Any] | None = None
         self._save = save
         self._names: set[str] = set()
@@ -88,7 +91,6 @@ class Attempt:
         self._has_gone_on = False
         # A test may run the whole task in a transaction.
         self._outer_transactions = open_transactions()
-        self._steps_by_transaction: dict[object, str] = {}
         self._lock = threading.Lock()
         self._is_over = False
         # Once this is set, it counts, whatever the function returns or raises.
@@ -143,7 +145,9 @@ class Attempt:
         except Suspended:
             for name in self._left & self._async_steps.keys():
                 self._async_steps.pop(name)[1].set()
-            await self._settle(_BESIDE_WAIT_SECONDS)
+            # A timeout around the wait must not turn it into an error.
+            with contextlib.suppress(asyncio.CancelledError):
+                await self._settle(_BESIDE_WAIT_SECONDS)
             # `gather(return_exceptions=True)` would turn the exception into a result.
             if (main := self._main) and main is not asyncio.current_task():
                 self._main = None
@@ -163,12 +167,15 @@ class Attempt:
         async def all_ended() -> None:
             for _, ended in list(self._async_steps.values()):
                 await ended.wait()
+            while self.sync_steps - self._left:
+                await asyncio.sleep(_POLL_SECONDS)
 
-        if self._async_steps:
+        if self._async_steps or self.sync_steps:
             with contextlib.suppress(asyncio.TimeoutError):
                 await asyncio.wait_for(all_ended(), seconds)
-        for task, _ in self._async_steps.values():
+        for name, (task, _) in self._async_steps.items():
             if task:
+                _LOG.warning('task %s: cancelling step "%s" %s s after a wait or the end', self.lease["task"], name, seconds)
                 task.cancel()
 
     def begin(self, name: str) -> None:
@@ -185,8 +192,9 @@ class Attempt:
 
     @contextlib.contextmanager
     def within(self, name: str) -> Iterator[None]:
+        if open_transactions() - self._outer_transactions:
+            self.refuse(f'step "{name}" would stay saved after a rollback; put the transaction within the step')
         before = _STEPS.set((*_STEPS.get(), name))
-        self._steps_by_transaction.update(dict.fromkeys(open_transactions() - self._outer_transactions, name))
         try:
             yield
         except Exception:
@@ -216,12 +224,6 @@ class Attempt:
         return value
 
     def wait(self, name: str, fields: Object) -> NoReturn:
-        for transaction in open_transactions():
-            if (step := self._steps_by_transaction.get(transaction)) and step not in _STEPS.get():
-                self.refuse(
-                    f'"{name}" waits within a transaction, which rolls back the saved step "{step}"; '
-                    "put the transaction within a step of another name"
-                )
         # A sleep right after the error is a way to try the step again.
         if self._raised and (self._has_gone_on or "children" in fields):
             _LOG.warning(

@@ -19,12 +19,16 @@ def step(name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwar
     attempt.begin(name)
     if name in attempt.saved:
         return cast(R, attempt.saved[name])
-    with attempt.within(name):
-        result = function(*args, **kwargs)
-    if inspect.iscoroutine(result):
-        result.close()
-        raise Fatal(f'step "{name}" is async; write `await tripod.aio.step(...)`')
-    return cast(R, attempt.save(name, result))
+    attempt.sync_steps.add(name)
+    try:
+        with attempt.within(name):
+            result = function(*args, **kwargs)
+        if inspect.iscoroutine(result):
+            result.close()
+            raise Fatal(f'step "{name}" is async; write `await tripod.aio.step(...)`')
+        return cast(R, attempt.save(name, result))
+    finally:
+        attempt.sync_steps.discard(name)
 
 
 @overload
