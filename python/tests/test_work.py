@@ -7,6 +7,7 @@ import sys
 from harness import DEADLINE, TRIPOD, ServerCase, until, until_logged
 
 READY = """echo '{"ready": {"queues": ["default"], "kinds": ["run"]}}' >&0"""
+LARGE_IMPORTS = [sys.executable, "-c", "import os, tasks, tripod; held = tasks.fill(150); os.mkdir(f'pid{os.getpid()}'); tripod.work(tasks.app)"]
 
 
 class Processes(ServerCase):
@@ -150,13 +151,37 @@ class Memory(ServerCase):
 
     def test_large_imports_make_way_and_return_for_a_task(self):
         self.environment["TRIPOD_SHARE_MEM"] = "400M"
-        script = "import os, tasks, tripod; held = tasks.fill(150); os.mkdir(f'pid{os.getpid()}'); tripod.work(tasks.app)"
-        until_logged(self.work("--jobs", "1", program=[sys.executable, "-c", script]), "working")
+        until_logged(self.work("--jobs", "1", program=LARGE_IMPORTS), "working")
         none_lives = 'for name in pid*; do kill -0 "${name#pid}" && exit 1; done; true'
         for starts in (1, 2):
             self.assert_ends(self.start(TRIPOD, "share", "--mem", "300M", "--", "sh", "-c", none_lives))
             self.assertEqual(len(list(self.folder.glob("pid*"))), starts)
             self.assertEqual(self.result("1"), 1)
+
+    def test_a_task_beside_large_imports_does_not_starve_behind_a_run(self):
+        self.environment["TRIPOD_SHARE_MEM"] = "400M"
+        self.work("--jobs", "2", program=LARGE_IMPORTS)
+        self.assertEqual(self.result("len(fill(100))"), 100)
+        run = self.start(TRIPOD, "map", "-j", "2", "--task-mem", "90M", "echo begun >&2; sleep {}", ":::", *["0.3", "0.7"] * 300)
+        until_logged(run, "begun")
+        self.assertEqual(self.result("1", priority="high"), 1)
+
+    def test_large_imports_work_beside_a_command_that_never_ends(self):
+        self.environment["TRIPOD_SHARE_MEM"] = "300M"
+        script = "import os, signal, tasks; held = tasks.fill(200); tasks.meet(); os.kill(os.getpid(), signal.SIGSTOP)"
+        self.addCleanup(self.start(TRIPOD, "share", "--mem", "250M", "--", sys.executable, "-c", script).kill)
+        with self.meet() as command:
+            self.addCleanup(os.kill, int(command.recv(10)), signal.SIGKILL)
+        self.work("--jobs", "1", program=LARGE_IMPORTS)
+        self.assertEqual(self.result("1"), 1)
+
+    def test_small_tasks_do_not_starve_another_caller(self):
+        self.environment["TRIPOD_SHARE_MEM"] = "200M"
+        self.work("--jobs", "4")
+        for seconds in (0.31, 0.43, 0.53, 0.61, 0.71):
+            last = self.add(f"app.tasks['run'].add(code).id, threading.Event().wait({seconds})")
+        last.result(DEADLINE)
+        self.assert_ends(self.start(TRIPOD, "share", "--mem", "190M", "--", "true"))
 
     def test_two_models_that_do_not_fit_together_are_not_loaded_for_each_task(self):
         load = "('{0}' in kept or kept.extend(['{0}', fill(130)]), os.getpid())[1]"

@@ -38,7 +38,7 @@ pub struct Need {
     pub is_service: bool,
     /// How much it used when it was last killed for memory.
     killed_at_bytes: Option<u64>,
-    /// On a worker, what its client knows.
+    /// What the ledger is told instead, such as what the client of a worker knows.
     told: Option<Demand>,
 }
 
@@ -88,6 +88,12 @@ impl Need {
         let limits = Limits::in_equal_shares(NonZeroUsize::MIN, reservation_bytes);
         let need = Self::new(Arc::default(), None, demand.known_bytes, 0, limits);
         Self { reservation_bytes, told: Some(demand), ..need }
+    }
+
+    /// The need of a warm command until it is ready. A small one does not queue in the ledger, as its tasks do that.
+    pub fn of_warm_start(bytes: u64, limits: Limits) -> Self {
+        let demand = Demand { known_bytes: Some(unless_small(bytes)), duration_us: None };
+        Self { told: Some(demand), ..Self::new(Arc::default(), None, Some(bytes), 0, limits) }
     }
 
     pub fn demand(&self) -> Demand {

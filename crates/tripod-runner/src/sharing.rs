@@ -145,7 +145,8 @@ impl Sharing {
         drop(Admission { sharing: self, number: REQUEST });
     }
 
-    /// Replaces the entry of a warm command that begins or ends a task. Others see it after the next turn.
+    /// Replaces the entry of a warm command that begins or ends a task. Others see it after the next turn, or at once
+    /// if it has become large without asking.
     pub(super) fn renew(&self, entry: &Entry, used_bytes: u64) {
         let (membership, now) = (&mut self.lock().memory, ledger::now());
         let earlier = membership.member.entry(entry.number).copied();
@@ -159,6 +160,9 @@ impl Sharing {
                 used_bytes,
                 ..*entry
             });
+            if used_bytes >= SMALL_BYTES && earlier.is_none_or(|it| it.need_bytes == 0) {
+                membership.turn();
+            }
         }
     }
 

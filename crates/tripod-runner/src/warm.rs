@@ -22,6 +22,8 @@ pub struct Assignment {
     pub reservation_bytes: u64,
     /// Whether that is only an equal share of the budget.
     pub is_guess: bool,
+    /// Whether the command has asked for that much at its start. The ledger may have let it start with less.
+    pub has_asked: bool,
     pub priority: Priority,
     pub has_timeout: bool,
 }
@@ -47,14 +49,16 @@ impl Runner {
             has_cap: true,
             ..Entry::default()
         };
-        let asks = request.need_bytes > 0;
+        let asks = request.need_bytes > 0 && !task.has_asked;
         if asks {
             self.last_request = Some(Instant::now());
             if !sharing.request(&request) {
                 return false;
             }
         }
-        let entry = Entry { number, need_bytes: task.used_bytes + more_bytes, ..request };
+        // Nobody may wait for small tasks, since the next one always starts unasked.
+        let entry =
+            Entry { number, need_bytes: unless_small(task.used_bytes + more_bytes), ..request };
         let is_assigned = self.environment.monitor.assign(entry, task.reservation_bytes);
         if is_assigned {
             sharing.renew(&entry, task.used_bytes);

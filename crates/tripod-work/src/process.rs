@@ -85,7 +85,7 @@ impl Channel {
         socket.set_nonblocking(true)?;
         let (reader, mut writer) =
             tokio::net::UnixStream::from_std(socket.try_clone()?)?.into_split();
-        let need = Need::new(Arc::default(), None, Some(bytes), 0, options.limits);
+        let need = Need::of_warm_start(bytes, options.limits);
         let ended = runner.submit(
             spec(options, number, priority, theirs.into()),
             &need,

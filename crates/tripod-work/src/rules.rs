@@ -183,6 +183,7 @@ impl Pool<'_> {
             && self.count(Phase::Idle) == 0
             && starting < self.count(Phase::Busy).max(1)
             && !self.is_braking
+            && !(self.waits_for_machine && self.fresh_bytes >= SMALL_BYTES)
             && self.fits(start_bytes.max(self.fresh_bytes + more_bytes), promised_bytes)
     }
 
@@ -194,9 +195,11 @@ impl Pool<'_> {
     fn more_bytes(&self, need: Need<'_>) -> u64 {
         // A process reserves a little more than it uses.
         let share_bytes = self.limits.reservation_bytes - self.limits.reservation_bytes / 16;
-        need.bytes
-            .unwrap_or(share_bytes.saturating_sub(self.fresh_bytes))
-            .max(RESERVATION_BYTES_MIN)
+        // Large imports leave little of a share, and their tasks are rarely small.
+        let least_bytes =
+            if self.fresh_bytes >= SMALL_BYTES { self.fresh_bytes.min(share_bytes) } else { 0 };
+        let guess_bytes = share_bytes.saturating_sub(self.fresh_bytes).max(least_bytes);
+        need.bytes.unwrap_or(guess_bytes).max(RESERVATION_BYTES_MIN)
     }
 
     fn more_in(&self, process: &Seen<'_>, need: Need<'_>) -> u64 {

@@ -147,7 +147,7 @@ impl Worker {
         for message in self.runner.take_messages() {
             tracing::info!("{message}");
         }
-        self.postpone_starts();
+        self.watch_starts();
         while self.saves.try_join_next().is_some() {}
     }
 

@@ -51,6 +51,13 @@ fn a_model_keeps_its_time_slice_only_against_tasks_that_came_after_it() {
 }
 
 #[test]
+fn the_first_task_beside_large_imports_gets_room_to_grow() {
+    let kept = Kept::default();
+    let pool = Pool { fresh_bytes: 400 * MIB, ..pool(2, &kept, &[]) };
+    assert_eq!(pool.whole_bytes(Need { bytes: None, ..need("ocr", 0) }), 800 * MIB);
+}
+
+#[test]
 fn small_tasks_overtake_only_while_older_ones_are_in_the_way() {
     let kept = Kept::default();
     let pool = pool(4, &kept, &[(Phase::Busy, 300), (Phase::Idle, 20)]);

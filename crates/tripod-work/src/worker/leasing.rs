@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
+use tripod::Priority;
 use tripod_api::work::{Lease, LeaseRequest};
 use tripod_client::ClientError;
 
@@ -51,6 +52,7 @@ struct Asked {
 struct Awaited {
     kind: String,
     task: u64,
+    priority: Priority,
     /// How many tasks had started, and how many requests were sent, when it went back.
     turn: u64,
     requests: u64,
@@ -70,12 +72,17 @@ impl Leasing {
         self.short_ends.partition_point(|end| now < *end + AHEAD_TIME)
     }
 
-    pub(super) fn keep_room_for(&mut self, kind: &str, task: u64, turn: u64) {
+    pub(super) fn awaited_priority(&self) -> Option<Priority> {
+        self.awaited.iter().map(|awaited| awaited.priority).max()
+    }
+
+    pub(super) fn keep_room_for(&mut self, kind: &str, task: u64, priority: Priority, turn: u64) {
         if self.awaited.iter().all(|awaited| awaited.kind != kind) {
             tracing::debug!(task, kind, "no room yet");
             self.awaited.push(Awaited {
                 kind: kind.to_owned(),
                 task,
+                priority,
                 turn,
                 requests: self.requests,
             });

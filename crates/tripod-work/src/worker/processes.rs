@@ -37,11 +37,15 @@ pub(super) struct Process {
     /// See [`Seen::turn`].
     pub(super) turn: u64,
     pub(super) kept: Kept,
+    /// Whether it was started beside others, and so at the lowest priority.
+    is_extra: bool,
+    /// Its reservation at the start.
+    start_bytes: u64,
     /// Whether it has ended a task.
     pub(super) is_warm: bool,
     /// What it used when it last became idle.
     pub(super) used_bytes: u64,
-    /// Begins with the first task after which the process is large, and again with each model.
+    /// Begins after the first task if the imports are large, and again with each model.
     pub(super) slice: Option<TimeSlice>,
     /// Whether it is idle, and still has the share of the machine's budget for a task.
     pub(super) keeps_share: bool,
@@ -57,7 +61,7 @@ pub(super) struct Starts {
     peak_bytes: u64,
     /// How long it took to be ready.
     pub(super) took: Duration,
-    /// Whether large imports have made way for others, so that the first process starts only for a task.
+    /// Whether large imports have made way, so that the first process starts only for a task.
     is_on_demand: bool,
     /// How many have failed since a task last ended.
     pub(super) failures: u32,
@@ -66,6 +70,15 @@ pub(super) struct Starts {
 }
 
 impl Process {
+    /// Whether it was started for a task, and has not had one.
+    fn awaits_task(&self) -> bool {
+        self.keeps_share && !self.is_warm
+    }
+
+    pub(super) fn has_asked_for(&self, bytes: u64) -> bool {
+        self.awaits_task() && bytes < self.start_bytes + SMALL_BYTES
+    }
+
     /// Whether tasks of this kind need what makes the process large: their model, or else its imports.
     pub(super) fn is_loaded_for(&self, kind: &str) -> bool {
         self.kept.of(kind) >= SMALL_BYTES || !self.kept.has_model()
@@ -121,13 +134,18 @@ impl Worker {
         if self.is_dormant() {
             // If they asked twice, two workers could each hold their imports, and wait for the rest.
             let bytes = bytes.max(pool.whole_bytes(self.first_awaited()?.0));
-            return Some((bytes.min(self.options.limits.budget_bytes), Priority::Normal));
+            return Some((
+                bytes.min(self.options.limits.budget_bytes),
+                self.leasing.awaited_priority()?,
+            ));
         }
         if self.processes.is_empty() {
             return Some((bytes, Priority::Normal));
         }
         // Until it has a task, it makes way for those that have one.
-        self.needs().any(|need| pool.wants_process(need, bytes)).then_some((bytes, Priority::Low))
+        let is_wanted =
+            pool.count(Phase::Busy) > 0 && self.needs().any(|need| pool.wants_process(need, bytes));
+        is_wanted.then_some((bytes, Priority::Low))
     }
 
     pub(super) fn start_processes(&mut self, now: Instant) {
@@ -158,6 +176,8 @@ impl Worker {
                 task: None,
                 turn: 0,
                 kept: Kept::default(),
+                is_extra: !self.processes.is_empty(),
+                start_bytes: bytes,
                 is_warm: false,
                 used_bytes: 0,
                 slice: None,
@@ -181,61 +201,55 @@ impl Worker {
     pub(super) fn on_ready(&mut self, number: u64, abilities: Abilities) {
         let usage = self.runner.rest(number, None);
         (self.starts.fresh_bytes, self.starts.peak_bytes) = (usage.used_bytes, usage.peak_bytes);
+        let Some(process) = self.processes.get_mut(&number) else { return };
+        self.starts.took = std::mem::replace(&mut process.since, Instant::now()).elapsed();
+        (process.phase, process.used_bytes) = (Phase::Idle, usage.used_bytes);
+        process.keeps_share = std::mem::take(&mut self.starts.is_on_demand) && !process.is_extra;
+        if !process.keeps_share {
+            self.runner.return_share(number, usage.used_bytes);
+        }
         if abilities != self.abilities {
             let (limits, server) = (self.options.limits, self.options.client.address());
             let Abilities { queues, kinds } = &abilities;
             tracing::info!(%server, ?queues, kinds = kinds.len(), jobs = limits.jobs, budget = %Size(limits.budget_bytes), "working");
             // The program has changed on disk.
-            for process in self.processes.values_mut().filter(|it| it.phase != Phase::Starting) {
-                process.is_outdated = true;
+            for (&other, process) in &mut self.processes {
+                process.is_outdated |= other != number && process.phase != Phase::Starting;
             }
             kinds.iter().for_each(|kind| self.estimates.recall(kind, self.runner.learning()));
             self.abilities = abilities;
-        }
-        let Some(process) = self.processes.get_mut(&number) else { return };
-        self.starts.took = std::mem::replace(&mut process.since, Instant::now()).elapsed();
-        (process.phase, process.used_bytes) = (Phase::Idle, usage.used_bytes);
-        process.keeps_share = std::mem::take(&mut self.starts.is_on_demand);
-        if !process.keeps_share {
-            self.runner.return_share(number, usage.used_bytes);
         }
     }
 
     /// Frees what idle processes hold of the machine's budget, unless they are about to use it.
     pub(super) fn make_way(&mut self, now: Instant) {
         let expects_task = self.first_awaited().is_some() && !self.waits_for_machine;
-        let (warmest, mut in_the_way) = (self.warmest(), Vec::new());
+        let mut in_the_way = Vec::new();
         for (&number, process) in &mut self.processes {
-            let is_new = process.keeps_share && !process.is_warm;
-            if process.phase != Phase::Idle || (is_new && expects_task) {
+            if process.phase != Phase::Idle || (process.awaits_task() && expects_task) {
                 continue;
             }
             let is_unused = now - process.since >= UNUSED_AFTER;
             if is_unused && std::mem::take(&mut process.keeps_share) {
                 self.runner.return_share(number, process.used_bytes);
             }
-            let has_had_slice = process.slice.is_some() && process.lasting_slice(now).is_none();
+            let has_had_slice = process.is_warm && process.lasting_slice(now).is_none();
             let for_others = self.runner.is_pressed() && (is_unused || has_had_slice);
-            let is_spare = warmest != Some(number)
-                || process.used_bytes >= self.starts.fresh_bytes + SMALL_BYTES;
-            let for_own_task = self.waits_for_machine && is_unused && is_spare;
+            // The ledger counts on the end of a holder, so a request must not wait for long beside an idle one.
+            let for_own_task = self.waits_for_machine && is_unused;
             if process.used_bytes >= SMALL_BYTES && (for_others || for_own_task) {
-                self.starts.is_on_demand |= for_others && self.starts.fresh_bytes >= SMALL_BYTES;
+                self.starts.is_on_demand = self.starts.fresh_bytes >= SMALL_BYTES;
                 in_the_way.push(number);
             }
         }
         in_the_way.into_iter().for_each(|number| self.stop(number, None));
     }
 
-    /// The idle process that has worked last.
-    fn warmest(&self) -> Option<u64> {
-        let idle = self.processes.iter().filter(|(_, process)| process.phase == Phase::Idle);
-        idle.max_by_key(|(_, process)| process.turn).map(|(number, _)| *number)
-    }
-
     pub(super) fn stop_overdue(&mut self, now: Instant) {
         let is_drained = self.drain.is_some_and(|(since, time)| now - since >= time);
-        let (warmest, mut overdue) = (self.warmest(), Vec::new());
+        let idle = self.processes.iter().filter(|(_, process)| process.phase == Phase::Idle);
+        let warmest = idle.max_by_key(|(_, process)| process.turn).map(|(number, _)| *number);
+        let mut overdue = Vec::new();
         for (&number, process) in &self.processes {
             let (age, timeout) =
                 (now - process.since, process.task.as_ref().and_then(|task| task.timeout));
@@ -269,16 +283,20 @@ impl Worker {
         overdue.into_iter().for_each(|(number, failure)| self.stop(number, failure));
     }
 
-    /// The time for a start does not run while the process waits for memory.
-    pub(super) fn postpone_starts(&mut self) {
+    /// The time for a start does not run while the process waits for memory. An extra one could wait for ever, so it is
+    /// given up once no other is left.
+    pub(super) fn watch_starts(&mut self) {
         let running = self.runner.monitor().running();
-        for (number, process) in
-            self.processes.iter_mut().filter(|(_, it)| it.phase == Phase::Starting)
-        {
-            if running.iter().all(|command| command.number != *number) {
+        let is_alone =
+            self.processes.values().all(|it| matches!(it.phase, Phase::Starting | Phase::Ending));
+        let mut stranded = Vec::new();
+        for (&number, process) in &mut self.processes {
+            if process.phase == Phase::Starting && running.iter().all(|it| it.number != number) {
                 process.since = Instant::now();
+                stranded.extend((process.is_extra && is_alone).then_some(number));
             }
         }
+        stranded.into_iter().for_each(|number| self.stop(number, None));
     }
 
     /// Ends a process. Afterwards its task fails, or goes back to its queue if there is no `failure`.
@@ -303,7 +321,8 @@ impl Worker {
         result: Result<Finished<Inherited>, NoResult>,
         has_read_all: bool,
     ) {
-        let is_evicted = self.runner.release(number).is_some();
+        let evicted_at_bytes = self.runner.release(number);
+        let is_evicted = evicted_at_bytes.is_some();
         let Some(process) = self.processes.remove(&number) else { return };
         let budget_bytes = self.options.limits.budget_bytes;
         let reason = match &result {
@@ -316,6 +335,14 @@ impl Worker {
         };
         let killed =
             result.as_ref().ok().filter(|finished| finished.outcome == Outcome::OutOfMemory);
+        if let Some(bytes) = evicted_at_bytes {
+            self.starts.is_on_demand = self.starts.fresh_bytes >= SMALL_BYTES;
+            if process.phase == Phase::Starting {
+                // The next one waits for room.
+                self.starts.peak_bytes =
+                    self.starts.peak_bytes.max(bytes + bytes / 2).min(budget_bytes);
+            }
+        }
         let has_read_all = has_read_all && process.channel.has_written_all();
         // systemd sends its signal to every process.
         let was_stopped = process.phase == Phase::Ending || has_reached_both(SIGTERM);
@@ -367,7 +394,7 @@ impl Worker {
             had_bytes.saturating_sub(self.starts.fresh_bytes),
             budget_bytes,
         );
-        self.leasing.keep_room_for(&task.kind, claim.task, self.turn);
+        self.leasing.keep_room_for(&task.kind, claim.task, task.memory.priority, self.turn);
         self.server.give_back(vec![claim]);
     }
 

@@ -59,6 +59,7 @@ impl Worker {
                     used_bytes,
                     reservation_bytes,
                     is_guess: need.bytes.is_none(),
+                    has_asked: self.processes[&number].has_asked_for(reservation_bytes),
                     priority: priority(lease.priority),
                     has_timeout: lease.timeout_ms.is_some(),
                 };
@@ -70,7 +71,12 @@ impl Worker {
             let is_hopeless = self.is_dormant()
                 || (placement == Placement::NoMemory && self.leasing.ahead(now) == 0);
             if is_hopeless || (is_late && placement != Placement::NoProcess) {
-                self.leasing.keep_room_for(&lease.kind, lease.task, self.turn);
+                self.leasing.keep_room_for(
+                    &lease.kind,
+                    lease.task,
+                    priority(lease.priority),
+                    self.turn,
+                );
                 self.server.give_back(vec![lease.claim()]);
                 self.give_back(|other, leased| {
                     other.kind == lease.kind || now > leased + START_WITHIN
@@ -216,7 +222,7 @@ impl Worker {
         let needed_bytes = grown_bytes + process.kept.of(&task.kind).min(held_bytes);
         let has_loaded = process.kept.of(&task.kind) < SMALL_BYTES && kept_bytes >= SMALL_BYTES;
         process.kept.note(&task.kind, kept_bytes);
-        if has_loaded || (process.slice.is_none() && usage.used_bytes >= SMALL_BYTES) {
+        if has_loaded || (process.slice.is_none() && self.starts.fresh_bytes >= SMALL_BYTES) {
             let loading = self.starts.took + if has_loaded { ran } else { Duration::ZERO };
             process.slice = Some(TimeSlice::new(process.turn, task.memory.priority, loading, now));
         } else if process.is_loaded_for(&task.kind)
