@@ -37,7 +37,7 @@ const TESTS: [Step; 2] = [
     ),
 ];
 
-const BESIDE_TEST: [Step; 5] = [
+const BESIDE_TEST: [Step; 4] = [
     // It has a build folder of its own, so it does not keep `TESTS` from starting.
     cargo("web", "xtask web --check"),
     cargo("clippy", "clippy --workspace --all-targets --all-features --locked -- -D warnings"),
@@ -49,12 +49,6 @@ const BESIDE_TEST: [Step; 5] = [
     ),
     // The program turns on features of the libraries, even without its own.
     cargo("library", "clippy --package=tripod --locked -- -D warnings"),
-    // Other features need a C compiler for those systems, or take long.
-    cargo(
-        "systems",
-        "clippy --package=tripod --features=protected --target=aarch64-apple-darwin \
-         --target=x86_64-pc-windows-gnu --locked -- -D warnings",
-    ),
 ];
 
 const fn cargo(name: &'static str, arguments: &'static str) -> Step {

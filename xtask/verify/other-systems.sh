@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Lints what CI leaves out: the program and the tests of the libraries for macOS and FreeBSD, and the metrics and their history
-# for WebAssembly. The check `packages` links for macOS.
+# Lints what CI leaves out: the program and the tests of the libraries for macOS and FreeBSD, the library for Windows, and
+# the metrics and their history for WebAssembly. The check `packages` links for macOS.
 #
 #     xtask/verify/other-systems.sh [--probe]
 #
@@ -11,8 +11,9 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 rustup --version
 cargo-zigbuild --version
 [[ ${1:-} != --probe ]] || exit 0
-rustup target add aarch64-apple-darwin x86_64-unknown-freebsd wasm32-unknown-unknown
+rustup target add aarch64-apple-darwin x86_64-unknown-freebsd wasm32-unknown-unknown x86_64-pc-windows-gnu
 
+cargo clippy --locked -p tripod --features protected,remote --target x86_64-pc-windows-gnu -- -D warnings
 cargo clippy --locked -p tripod-metrics -p tripod-history --features tripod-metrics/history \
     --target wasm32-unknown-unknown -- -D warnings
 for target in aarch64-apple-darwin x86_64-unknown-freebsd; do

@@ -153,6 +153,7 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
         script("other-systems"),
         script("wine"),
         operated_clusters(),
+        large_inputs(),
         kubernetes(),
         fleet(),
         static_build(),
@@ -502,6 +503,12 @@ fn operated_clusters() -> Check {
         ["test", "--workspace", "--all-features", "--locked", "--test=it", "--", "--ignored"];
     let tests = ["cluster::directory::", "cluster::failover::", "cluster::formation::"];
     Check::new("operated-clusters", Load::Machine, cargo(&[&build[..], &tests].concat()))
+}
+
+fn large_inputs() -> Check {
+    let mut command = ignored_test("every_documented_limit_of_a_body");
+    command.extend(words("resuming_and_explaining_take a_change_of_100_000_tasks"));
+    Check::new("large-inputs", Load::Machine, command)
 }
 
 /// The manifest of the cluster guide, with a real API server.

@@ -401,6 +401,7 @@ fn a_run_on_another_machine_holds_the_log_while_it_touches_the_lock() {
 }
 
 #[test]
+#[ignore = "takes long; `cargo xtask verify large-inputs` runs it"]
 fn resuming_and_explaining_take_less_than_100_bytes_for_a_finished_command() {
     const COUNTS: [u64; 2] = [20_000, 100_000];
     let [few, many] = COUNTS.map(|count| {

@@ -168,6 +168,7 @@ fn filled(path: &str) -> String {
 }
 
 #[test]
+#[ignore = "takes long; `cargo xtask verify large-inputs` runs it"]
 fn every_documented_limit_of_a_body_is_enforced() {
     let bench = Bench::new();
     let server = Server::start(&bench, &[]);

@@ -68,6 +68,7 @@ fn dead_tasks_are_found_and_retried_together() {
 }
 
 #[test]
+#[ignore = "takes long; `cargo xtask verify large-inputs` runs it"]
 fn a_change_of_100_000_tasks_stops_and_reports_what_the_server_has_done() {
     let Some(mut scene) = Scene::new() else { return };
     scene.server.send_at_socket(
