@@ -307,7 +307,7 @@ impl LeaseWorker {
         let Some(handler_state) = self.stations.get_mut(name) else { return };
         let (claim, start) = (lease.claim, handler_state.add());
         let (handler, key) = (Arc::clone(&handler_state.handler), (claim.task, claim.token));
-        let patience = lease.task.timeout.map(|timeout| (timeout / 20).max(STARTS_WITHIN));
+        let patience = lease.task.timeout.map(|timeout| (timeout / 4).max(STARTS_WITHIN));
         let occupant = Occupant::new(lease, Arc::clone(&start));
         let place = match self.vacant.iter().position(|(_, place)| place.suits(&handler, &occupant))
         {
