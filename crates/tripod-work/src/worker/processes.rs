@@ -45,7 +45,7 @@ pub(super) struct Process {
     pub(super) is_warm: bool,
     /// What it used when it last became idle.
     pub(super) used_bytes: u64,
-    /// Begins after the first task if the imports are large, and again with each model.
+    /// Begins after the task that leaves the process large, and again with each model.
     pub(super) slice: Option<TimeSlice>,
     /// Whether it is idle, and still has the share of the machine's budget for a task.
     pub(super) keeps_share: bool,

@@ -222,7 +222,11 @@ impl Worker {
         let needed_bytes = grown_bytes + process.kept.of(&task.kind).min(held_bytes);
         let has_loaded = process.kept.of(&task.kind) < SMALL_BYTES && kept_bytes >= SMALL_BYTES;
         process.kept.note(&task.kind, kept_bytes);
-        if has_loaded || (process.slice.is_none() && self.starts.fresh_bytes >= SMALL_BYTES) {
+        // A process that has become large without ever queueing in the ledger gets no slice.
+        let more_bytes = task.memory.reservation_bytes.saturating_sub(task.memory.used_bytes);
+        let has_queued = self.starts.fresh_bytes.max(more_bytes) >= SMALL_BYTES;
+        if has_loaded || (process.slice.is_none() && has_queued && usage.used_bytes >= SMALL_BYTES)
+        {
             let loading = self.starts.took + if has_loaded { ran } else { Duration::ZERO };
             process.slice = Some(TimeSlice::new(process.turn, task.memory.priority, loading, now));
         } else if process.is_loaded_for(&task.kind)
