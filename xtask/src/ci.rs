@@ -37,7 +37,7 @@ const TESTS: [Step; 2] = [
     ),
 ];
 
-const BESIDE_TEST: [Step; 4] = [
+const BESIDE_TEST: [Step; 3] = [
     // It has a build folder of its own, so it does not keep `TESTS` from starting.
     cargo("web", "xtask web --check"),
     cargo("clippy", "clippy --workspace --all-targets --all-features --locked -- -D warnings"),
@@ -47,8 +47,6 @@ const BESIDE_TEST: [Step; 4] = [
         "clippy --package=tripod-metrics --package=tripod-history --package=tripod-memory --package=tripod \
          --package=tripod-cli --no-default-features --locked -- -D warnings",
     ),
-    // The program turns on features of the libraries, even without its own.
-    cargo("library", "clippy --package=tripod --locked -- -D warnings"),
 ];
 
 const fn cargo(name: &'static str, arguments: &'static str) -> Step {

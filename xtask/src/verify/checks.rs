@@ -133,6 +133,12 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
         small_bench("scaling"),
         hot_paths(),
         Check::new("models", Load::Machine, cargo(&["xtask", "models"])),
+        // The program turns on features of the libraries, even without its own.
+        Check::new(
+            "library-lints",
+            Load::Machine,
+            cargo(&["clippy", "--package=tripod", "--locked", "--", "-D", "warnings"]),
+        ),
         rustdoc(),
         packages(),
         install(),
@@ -501,7 +507,13 @@ fn script(name: &str) -> Check {
 fn operated_clusters() -> Check {
     let build =
         ["test", "--workspace", "--all-features", "--locked", "--test=it", "--", "--ignored"];
-    let tests = ["cluster::directory::", "cluster::failover::", "cluster::formation::"];
+    let tests = [
+        "cluster::directory::",
+        "cluster::failover::",
+        "cluster::formation::",
+        "without_a_majority_each",
+        "a_member_with_a_full_disk",
+    ];
     Check::new("operated-clusters", Load::Machine, cargo(&[&build[..], &tests].concat()))
 }
 

@@ -129,6 +129,7 @@ fn tokens_are_the_same_on_all_members() {
 }
 
 #[test]
+#[ignore = "starts many servers; `cargo xtask verify operated-clusters` runs it"]
 fn without_a_majority_each_verb_says_what_to_do() {
     let Some(mut lab) = Lab::new() else { return };
     lab.found();

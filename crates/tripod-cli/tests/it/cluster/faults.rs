@@ -173,6 +173,7 @@ fn answers_hold_over_cuts_pauses_wrong_clocks_and_a_rolling_upgrade() {
 }
 
 #[test]
+#[ignore = "starts many servers; `cargo xtask verify operated-clusters` runs it"]
 fn a_member_with_a_full_disk_says_so_and_catches_up_later() {
     let Some(mut lab) = Lab::new() else { return };
     lab.sh("a", "mkdir a/tasks; mount -t tmpfs -o size=400m,mode=700 tmpfs a/tasks");
