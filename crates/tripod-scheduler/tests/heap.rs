@@ -521,6 +521,7 @@ impl Container {
         container.set_resident_mib(0);
         let memory = MemoryManager::builder()
             .budget_bytes(1000 * MIB)
+            .background_collection(false)
             .system_memory(SystemMemory::at(container.0.path()));
         (container, scheduler_with_memory(1000, &memory.build().unwrap()))
     }

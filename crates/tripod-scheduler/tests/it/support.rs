@@ -22,8 +22,15 @@ pub(crate) fn scheduler(concurrency: usize) -> TaskScheduler {
     TaskScheduler::builder().concurrency(tasks(concurrency)).build().unwrap()
 }
 
+/// Only a test on threads has the collector. A paused clock would jump while that thread updates the budget.
 pub(crate) fn memory(budget_bytes: u64) -> MemoryManager {
-    MemoryManager::builder().budget_bytes(budget_bytes).build().unwrap()
+    let may_pause = tokio::runtime::Handle::try_current()
+        .is_ok_and(|it| it.runtime_flavor() == tokio::runtime::RuntimeFlavor::CurrentThread);
+    MemoryManager::builder()
+        .budget_bytes(budget_bytes)
+        .background_collection(!may_pause)
+        .build()
+        .unwrap()
 }
 
 pub(crate) fn scheduler_with_memory(concurrency: usize, memory: &MemoryManager) -> TaskScheduler {
