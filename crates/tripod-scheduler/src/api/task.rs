@@ -225,6 +225,19 @@ impl<T> Task<T> {
         self
     }
 
+    /// Keeps the task from taking [memory](Self::memory_bytes) while one of higher priority waits for that. By default, up
+    /// to 16 tasks that fit go first, which suits only short ones.
+    ///
+    /// # Examples
+    /// ```
+    /// let task = tripod_scheduler::Task::new(async {}).memory_bytes(64 << 20).strict_priority();
+    /// # drop(task);
+    /// ```
+    pub fn strict_priority(mut self) -> Self {
+        self.cold_fields().has_strict_priority = true;
+        self
+    }
+
     /// Limits how many bytes an attempt may have on the heap; default: no limit.
     ///
     /// No allocation fails. A task that has more at an `await` where it yields is cancelled, and ends as

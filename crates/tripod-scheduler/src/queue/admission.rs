@@ -302,7 +302,10 @@ impl<P: Copy> Queue<P> {
     /// Whether a task may ask for memory although others wait for it.
     fn may_ask_for_memory(&self, slot: u32) -> bool {
         self.first_memory_waiter().is_none_or(|first| {
-            self.slots[slot].priority > self.slots[first].priority || self.overtakes < OVERTAKES_MAX
+            let (own, first) = (&self.slots[slot], &self.slots[first]);
+            let is_strict = own.cold.as_deref().is_some_and(|cold| cold.has_strict_priority);
+            own.priority > first.priority
+                || (self.overtakes < OVERTAKES_MAX && !(is_strict && own.priority < first.priority))
         })
     }
 

@@ -76,6 +76,8 @@ pub(crate) struct ColdFields {
     pub(super) key_limiter: Option<u32>,
     /// It got its memory before a task that already waited for some.
     pub(super) has_overtaken: bool,
+    /// Whether it takes no memory while a task of higher priority waits for that.
+    pub(crate) has_strict_priority: bool,
     pub(super) has_memory: bool,
     /// How many tasks it still waits for.
     pub(super) missing: u32,
@@ -115,6 +117,7 @@ impl Default for ColdFields {
             hold: None,
             key_limiter: None,
             has_overtaken: false,
+            has_strict_priority: false,
             has_memory: false,
             missing: 0,
             dependents: Vec::new(),

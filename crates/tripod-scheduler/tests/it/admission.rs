@@ -70,6 +70,25 @@ async fn sixteen_smaller_tasks_may_pass_one_that_waits_for_memory_and_no_more() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_task_with_strict_priority_passes_no_higher_one_that_waits_for_memory() {
+    let memory = memory(100);
+    let (scheduler, log) = (scheduler_with_memory(1, &memory), Log::default());
+    let taken = memory.try_reserve(60).unwrap();
+    let submit = |name: &str, bytes, priority| {
+        scheduler
+            .submit(log.task(name).memory_bytes(bytes).priority(priority).strict_priority())
+            .unwrap()
+    };
+    let _big = submit("big", 100, Priority::Normal);
+    settle().await;
+    let (low, _equal) = (submit("low", 1, Priority::Low), submit("equal", 1, Priority::Normal));
+    settle().await;
+    drop(taken);
+    soon(low).await.unwrap();
+    assert_eq!(log.entries(), ["equal", "big", "low"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stream_of_small_tasks_does_not_keep_a_big_one_out_for_ever() {
     let memory = memory(100);
     let scheduler = scheduler_with_memory(10, &memory);
