@@ -209,6 +209,7 @@ pub struct Runner {
     stuck_since: Option<Instant>,
     /// When the task of a warm command last waited for the ledger.
     last_request: Option<Instant>,
+    turn_of_others: Option<warm::TurnOfOthers>,
     is_pressed: bool,
 }
 
@@ -279,6 +280,7 @@ impl Runner {
             is_stopping: false,
             stuck_since: None,
             last_request: None,
+            turn_of_others: None,
             is_pressed: false,
         })
     }

@@ -131,6 +131,13 @@ impl Sharing {
         self.lock().memory.member.entry(number).copied().filter(|entry| entry.budget_bytes > 0)
     }
 
+    /// See [`LedgerView::crowds_out`].
+    pub(super) fn crowds_out(&self, entry: &Entry) -> bool {
+        let membership = &mut self.lock().memory;
+        let ledger = membership.turn().or_else(|| membership.member.turn().ok());
+        ledger.is_some_and(|ledger| ledger.crowds_out(entry))
+    }
+
     pub(super) fn member(&self) -> u64 {
         self.lock().memory.member.id()
     }

@@ -14,6 +14,19 @@ const INSTANT: Duration = Duration::from_millis(1);
 /// How long memory that the ledger has granted waits for its task.
 const GRANT_LASTS: Duration = Duration::from_secs(2);
 
+/// Others need this long to start their next command, or to find that memory has become free.
+const GAP_MAX: Duration = Duration::from_secs(1);
+
+/// The time after a warm command has made way, in which no other asks for its memory.
+#[derive(Debug)]
+pub(super) struct TurnOfOthers {
+    /// The last one of that command.
+    entry: Entry,
+    /// When they were last seen to use that memory.
+    used: Instant,
+    end: Instant,
+}
+
 /// The task that a warm command is about to run.
 #[derive(Debug, Clone, Copy)]
 pub struct Assignment {
@@ -99,6 +112,30 @@ impl Runner {
     /// Whether other callers lack memory. The owner then has to end the resting commands that are not small.
     pub fn is_pressed(&self) -> bool {
         self.is_pressed
+    }
+
+    /// Leaves the memory of a command that is about to end to other callers, for up to `time`. Otherwise they would get
+    /// only one command for each of its turns.
+    pub fn give_turn(&mut self, number: u64, priority: Priority, time: Duration) {
+        let (entry, now) = (self.environment.sharing.entry(number), Instant::now());
+        self.turn_of_others = entry.map(|entry| TurnOfOthers {
+            entry: Entry { priority, ..entry },
+            used: now,
+            end: now + time,
+        });
+    }
+
+    /// Ends that turn if it is over, or if they do not use it.
+    pub fn watch_turn(&mut self) {
+        let (Some(turn), now) = (&mut self.turn_of_others, Instant::now()) else { return };
+        if self.environment.sharing.crowds_out(&turn.entry) {
+            turn.used = now;
+        }
+        self.turn_of_others.take_if(|turn| now >= turn.end.min(turn.used + GAP_MAX));
+    }
+
+    pub fn is_turn_of_others(&self) -> bool {
+        self.turn_of_others.is_some()
     }
 
     /// Whether a task still waits for the machine's ledger. Gives up a grant that no task has taken.

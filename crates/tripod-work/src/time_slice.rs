@@ -17,19 +17,17 @@ const LENGTH_MAX: Duration = Duration::from_secs(120);
 pub(crate) struct TimeSlice {
     /// The position of the task with which it began, among all that have started.
     pub(crate) turn: u64,
-    priority: Priority,
+    /// That of its latest task.
+    pub(crate) priority: Priority,
+    pub(crate) length: Duration,
     used: Instant,
     end: Instant,
 }
 
 impl TimeSlice {
     pub(crate) fn new(turn: u64, priority: Priority, loading: Duration, now: Instant) -> Self {
-        Self {
-            turn,
-            priority,
-            used: now,
-            end: now + (loading * LOADS).clamp(LENGTH_MIN, LENGTH_MAX),
-        }
+        let length = (loading * LOADS).clamp(LENGTH_MIN, LENGTH_MAX);
+        Self { turn, priority, length, used: now, end: now + length }
     }
 
     pub(crate) fn note_use(&mut self, priority: Priority, now: Instant) {

@@ -117,7 +117,7 @@ impl Worker {
 
     /// Returns false when the worker is done.
     fn advance(&mut self, now: Instant) -> bool {
-        self.waits_for_machine = self.runner.waits_for_machine();
+        self.waits_for_machine = self.runner.waits_for_machine() || self.runner.is_turn_of_others();
         self.stop_overdue(now);
         self.make_way(now);
         self.server.flush(now);
@@ -147,6 +147,7 @@ impl Worker {
         for message in self.runner.take_messages() {
             tracing::info!("{message}");
         }
+        self.runner.watch_turn();
         self.watch_starts();
         while self.saves.try_join_next().is_some() {}
     }

@@ -121,6 +121,23 @@ impl LedgerView {
         })
     }
 
+    /// Whether other members are at work, with at least the priority of `entry`, and leave no room for it.
+    pub fn crowds_out(&self, entry: &Entry) -> bool {
+        let is_at_work = |other: &Entry| {
+            !other.is_service()
+                && other.priority >= entry.priority
+                && self.readings.now < other.started.max(other.active) + PRESSES_AFTER
+        };
+        entry.pools().any(|pool| {
+            let others =
+                || self.holders_in(pool.group).filter(|other| other.member != entry.member);
+            let wanted_bytes =
+                others().map(Entry::held_bytes).fold(entry.held_bytes(), u64::saturating_add);
+            others().any(is_at_work)
+                && wanted_bytes > pool.budget_bytes - kept_for_small_bytes(pool.budget_bytes)
+        })
+    }
+
     /// The claims of the commands that may start now.
     pub fn ready(&self) -> impl Iterator<Item = Entry> {
         self.queue().filter_map(|(_, claim)| claim.ok())

@@ -132,6 +132,9 @@ impl Worker {
     fn wanted_process(&self) -> Option<(u64, Priority)> {
         let (pool, bytes) = (self.pool(), self.starts.peak_bytes.max(RESERVATION_BYTES_MIN));
         if self.is_dormant() {
+            if self.runner.is_turn_of_others() {
+                return None;
+            }
             // If they asked twice, two workers could each hold their imports, and wait for the rest.
             let bytes = bytes.max(pool.whole_bytes(self.first_awaited()?.0));
             return Some((
@@ -240,6 +243,9 @@ impl Worker {
             if process.used_bytes >= SMALL_BYTES && (for_others || for_own_task) {
                 self.starts.is_on_demand = self.starts.fresh_bytes >= SMALL_BYTES;
                 in_the_way.push(number);
+                if let Some(slice) = process.slice.filter(|_| !is_unused) {
+                    self.runner.give_turn(number, slice.priority, slice.length);
+                }
             }
         }
         in_the_way.into_iter().for_each(|number| self.stop(number, None));
