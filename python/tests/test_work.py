@@ -114,11 +114,12 @@ class Memory(ServerCase):
     def test_small_tasks_do_not_starve_a_large_one(self):
         self.work("--jobs", "3", "--mem", "260M")
         self.assertEqual((self.result("len(fill(150))", "large"), self.result("0")), (150, 0))
+        self.assert_ends(self.start(TRIPOD, "queues", "--set", "default", "--key-rate", "1/h"))
         # Each waits for a while, and adds its successor.
         for seconds in (0.11, 0.17, 0.23, 0.29):
             last = self.add(f"app.tasks['run'].add(code).id, __import__('threading').Event().wait({seconds})")
         last.result(DEADLINE)
-        self.assertEqual(self.result("7", "large"), 7)
+        self.assertEqual(self.result("7", "large", key="acme"), 7)
 
     def test_a_process_that_leaks_is_replaced_between_tasks_and_one_with_a_cache_is_not(self):
         self.work("--jobs", "1", "--mem", "300M")
@@ -142,12 +143,13 @@ class Memory(ServerCase):
         pid = self.result("kept.append(fill(150)) or os.getpid()")
         self.assert_ends(self.start(TRIPOD, "share", "--mem", "300M", "--", "sh", "-c", f"! kill -0 {pid}"))
 
-    def test_a_busy_process_with_a_cache_makes_way_after_its_time_slice(self):
+    def test_a_busy_process_with_a_cache_makes_way_after_its_time_slice_for_more_than_one_command(self):
         self.environment["TRIPOD_SHARE_MEM"] = "400M"
         self.work("--jobs", "1")
-        load = "kept or kept.append(fill(150))"
+        load = "kept or kept.append(fill(150)) or os.mkdir(f'pid{os.getpid()}')"
         pid = self.result(f"({load}, app.tasks['run'].options(delay=0.2).add(code), os.getpid())[2]")
-        self.assert_ends(self.start(TRIPOD, "share", "--mem", "300M", "--", "sh", "-c", f"! kill -0 {pid}"))
+        is_alone = f"! kill -0 {pid} && sleep {{}} && test pid* = pid{pid}"
+        self.assert_ends(self.start(TRIPOD, "map", "-j", "1", "--task-mem", "300M", is_alone, ":::", *["0.5"] * 4))
 
     def test_large_imports_make_way_and_return_for_a_task(self):
         self.environment["TRIPOD_SHARE_MEM"] = "400M"
@@ -196,6 +198,16 @@ class Memory(ServerCase):
         for _ in range(2):
             self.work("--jobs", "1")
         self.assertLess(len({handle.result(DEADLINE) for handle in handles}), 6)
+
+    def test_a_model_that_is_large_only_with_its_imports_gets_a_time_slice(self):
+        self.environment["TRIPOD_SHARE_MEM"] = "300M"
+        program = [sys.executable, "-c", "import tasks, tripod; held = tasks.fill(35); tripod.work(tasks.app)"]
+        self.work("--jobs", "1", program=program)
+        code = "(kept or kept.append(fill(50)), len(fill(70)), threading.Event().wait(0.2), os.getpid())[3]"
+        handles = self.app.tasks["run"].options(attempts=1).add_all([code] * 12)
+        pid = handles[0].result(DEADLINE)
+        self.start(TRIPOD, "share", "--mem", "250M", "--", "true")
+        self.assertEqual(handles[-1].result(DEADLINE), pid)
 
     def test_the_tasks_of_a_key_that_run_one_by_one_keep_their_order(self):
         self.assert_ends(self.start(TRIPOD, "queues", "--set", "default", "--key-concurrency", "1"))

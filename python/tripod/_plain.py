@@ -77,7 +77,7 @@ class PlainWorker:
                 held = Held(self._client, lease, self._lease_ms, self._loop, lambda: self._is_stopping)
                 self._held.add(held)
                 close_old_connections()
-                held.report(*(("release", {}) if self._is_stopping else held.run(self._apps)))
+                held.report(*(("release", {"unstarted": True}) if self._is_stopping else held.run(self._apps)))
                 self._held.remove(held)
                 close_old_connections()
         except BaseException as error:  # noqa: BLE001

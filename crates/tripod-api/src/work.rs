@@ -264,6 +264,10 @@ pub struct Release {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[cfg_attr(feature = "schema", schemars(transform = limits::steps))]
     pub steps: BTreeMap<String, Box<RawValue>>,
+    /// No code of the task has run under this lease. Its key keeps its turn, and rate limits get the start back, less the
+    /// time that has passed. It has no effect beside steps, a delay or children.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unstarted: bool,
     /// How long the task sleeps; default: 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delay_ms: Option<u64>,

@@ -60,8 +60,12 @@ pub(crate) enum Action {
         error: Arc<str>,
         retry: AfterFailure,
     },
-    /// Returns tasks to their queue as if they had not been started.
+    /// Returns tasks to their queue without using up an attempt.
     Release {
+        held: Vec<Claim>,
+    },
+    /// Releases tasks that have not begun, and refunds their rates and the time of their keys.
+    Decline {
         held: Vec<Claim>,
     },
     Cancel {
@@ -187,7 +191,7 @@ impl Action {
     /// the tasks that others need, and retries none whose dependency is lost. It concerns all
     /// actions that can end a task, since each end applies the retention. Level 3 has steps,
     /// children and leases by kind. It changes nothing for tasks without steps or a parent. Level 4
-    /// has turns and notices, and changes nothing while no queue has a policy.
+    /// has turns and notices, and changes nothing while no queue has a policy. Level 5 can decline a lease.
     pub(crate) const fn level(&self) -> u8 {
         match self {
             Self::Complete { .. }
@@ -201,6 +205,7 @@ impl Action {
             | Self::Abandon { .. } => 2,
             Self::Save { .. } | Self::LeaseKinds { .. } => 3,
             Self::SetPolicy { .. } | Self::Notify { .. } => 4,
+            Self::Decline { .. } => 5,
             _ => 1,
         }
     }
@@ -208,6 +213,16 @@ impl Action {
     /// The same request at level 1, which every version can read. Those above level 2 have no such form, and stay.
     pub(crate) fn lowered(self) -> Self {
         if self.level() == 2 { Self::Lowered(Box::new(self)) } else { self }
+    }
+
+    /// The nearest request that a table of this level knows, if there is one.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn at_level(self, level: u8) -> Self {
+        match self {
+            known if known.level() <= level => known,
+            Self::Decline { held } => Self::Release { held }.at_level(level),
+            newer => newer.lowered(),
+        }
     }
 
     /// What it asks for, if it is a request for tasks.
@@ -281,6 +296,7 @@ variants!(only Action {
     27 => LeaseKinds { queues, kinds, worker, tasks_max, duration_ms },
     28 => SetPolicy { queue, policy },
     29 => Notify { queue, topic, count, payload },
+    30 => Decline { held },
 } inside Lowered);
 
 /// What happens to a task after a failed attempt.

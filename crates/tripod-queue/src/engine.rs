@@ -102,7 +102,7 @@ impl Drop for Grant {
         let held: Vec<_> = self.leases.iter().map(|lease| lease.claim).collect();
         if !held.is_empty() {
             let (reply, _) = oneshot::channel();
-            let action = Action::Release { held };
+            let action = Action::Decline { held };
             let ask = Ask { action, durability: Durability::None, reply };
             self.engine.inbox.put_back(Request::Act(ask));
             self.engine.wake_front();

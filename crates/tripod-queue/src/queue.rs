@@ -542,13 +542,21 @@ impl DurableQueue {
         self.one(Action::Fail { held: claim, error, retry }).await
     }
 
-    /// Returns leased tasks to their queue as if they had not been started; returns a result for
-    /// each.
+    /// Returns leased tasks to their queue without using up an attempt; returns a result for each.
     ///
     /// # Errors
     /// As [`heartbeat`](Self::heartbeat).
     pub async fn release(&self, claims: &[Claim]) -> Result<Answers, QueueError> {
         self.each(Action::Release { held: claims.to_vec() }, claims.len()).await
+    }
+
+    /// [Releases](Self::release) tasks of which no code has run. Their keys keep their turn, and rate limits get the starts
+    /// back, less the time that has passed. Until all members of a cluster are upgraded, it only releases them.
+    ///
+    /// # Errors
+    /// As [`heartbeat`](Self::heartbeat).
+    pub async fn decline(&self, claims: &[Claim]) -> Result<Answers, QueueError> {
+        self.each(Action::Decline { held: claims.to_vec() }, claims.len()).await
     }
 
     /// Ends the attempts of all tasks leased to `worker` as failed. Call it when the worker is

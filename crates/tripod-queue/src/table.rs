@@ -182,6 +182,7 @@ impl Table {
             Action::Complete { held } => self.complete(held),
             Action::Fail { held, error, retry } => self.fail(held, error, retry),
             Action::Release { held } => self.release(&held),
+            Action::Decline { held } => self.decline(&held),
             Action::Cancel { tasks } => self.each(&tasks, Self::cancel),
             Action::Retry { tasks } => self.each(&tasks, Self::retry),
             Action::Reschedule { tasks, run_at } => {

@@ -18,6 +18,7 @@ mod scheduled;
 mod shutdown;
 mod source;
 mod steps;
+mod vacancies;
 
 use std::collections::BTreeMap;
 use std::fmt;

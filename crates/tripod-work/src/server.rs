@@ -155,13 +155,22 @@ impl Server {
 
     /// Returns tasks to their queues without using up an attempt.
     pub(crate) fn give_back(&mut self, claims: Vec<Claim>) {
+        self.release(claims, false);
+    }
+
+    /// The same for tasks that have not started, so that they use up no rate either.
+    pub(crate) fn decline(&mut self, claims: Vec<Claim>) {
+        self.release(claims, true);
+    }
+
+    fn release(&mut self, claims: Vec<Claim>, is_unstarted: bool) {
         if claims.is_empty() {
             return;
         }
         let requests = self.requests.clone();
         self.returning += 1;
         self.pending.spawn(async move {
-            requests.give_back(&claims).await;
+            requests.give_back(&claims, is_unstarted).await;
             ServerEvent::Returned(claims)
         });
     }
@@ -185,6 +194,7 @@ impl Server {
                             task,
                             token,
                             steps,
+                            unstarted: false,
                             delay_ms,
                             children,
                             memory_peak_bytes,

@@ -16,6 +16,8 @@ use tripod_client::{Address, Client};
 use crate::harness::{Bench, run_on, stdout};
 use crate::serve::Server;
 
+mod waiting;
+
 pub(crate) fn client(urls: &str, token: Option<&str>) -> Client {
     Client::new(Address::parse_list(urls).unwrap(), token, false).unwrap()
 }

@@ -94,14 +94,24 @@ fn turns_and_notices_outlast_a_kill_and_are_in_a_backup() {
     check();
 }
 
+fn serve_stored(bench: &Bench, name: &str) -> Server {
+    let archive = format!("{}/tests/stored/{name}.tar.xz", env!("CARGO_MANIFEST_DIR"));
+    let mut tar = Command::new("tar");
+    assert!(tar.args(["-xof", &archive]).current_dir(bench.path()).status().unwrap().success());
+    Server::start(bench, &[])
+}
+
+#[test]
+fn a_stored_refund_opens() {
+    let bench = Bench::new();
+    assert_eq!(lease(&serve_stored(&bench, "declined/killed"), "default")["key"], "declined");
+}
+
 #[test]
 fn a_stored_policy_opens_from_its_log_and_from_its_snapshot() {
     for name in ["killed", "stopped"] {
         let bench = Bench::new();
-        let archive = format!("{}/tests/stored/policy/{name}.tar.xz", env!("CARGO_MANIFEST_DIR"));
-        let mut tar = Command::new("tar");
-        assert!(tar.args(["-xof", &archive]).current_dir(bench.path()).status().unwrap().success());
-        let server = Server::start(&bench, &[]);
+        let server = serve_stored(&bench, &format!("policy/{name}"));
         assert_eq!(policy(&server)["on_late"], json!({ "command": { "script": "true" } }));
         assert_eq!(lease(&server, "default")["key"], "b");
         // A new recipient does not have to wait for the minute, whatever the date of this machine.

@@ -19,7 +19,7 @@ use crate::time::Timestamp;
 
 /// The highest level of the rules that this version knows. A request that an earlier version does not know, or applies
 /// otherwise, needs a new level, and is only proposed once all members have reported that.
-pub(super) const LEVEL: u8 = 4;
+pub(super) const LEVEL: u8 = 5;
 
 /// Why a removal must be thought over.
 pub(super) const OVERTAKEN: &str = "another member was removed meanwhile";

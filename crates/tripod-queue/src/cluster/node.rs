@@ -235,7 +235,7 @@ impl Node {
 
     /// The same request by those rules, if it has such a form.
     pub(super) fn fit(&self, action: Action) -> Action {
-        if action.level() > self.level() { action.lowered() } else { action }
+        action.at_level(self.level())
     }
 
     /// Finds a member. One that is being removed counts until that is committed, since it may be the leader.

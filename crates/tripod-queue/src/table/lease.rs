@@ -16,7 +16,7 @@ use super::{LeaseOutcome, TICK_TASKS_MAX, Table};
 use crate::command::{AfterFailure, Claim, Wanted};
 use crate::effect::{Effect, Refusal};
 use crate::holder;
-use crate::task::{Attempts, EndInfo, LeaseInfo, TaskId, TaskState};
+use crate::task::{Attempts, EndInfo, LeaseInfo, TaskId, TaskState, whole_ms};
 use crate::time::Timestamp;
 
 impl Table {
@@ -230,9 +230,25 @@ impl Table {
     }
 
     pub(super) fn release(&mut self, held: &[Claim]) -> Vec<Effect> {
+        self.release_after(held, |_, _| {})
+    }
+
+    pub(super) fn decline(&mut self, held: &[Claim]) -> Vec<Effect> {
+        self.release_after(held, |table, held| {
+            let now = table.now;
+            if let Ok((task, queue)) = table.task_mut(held.task)
+                && let Some(lease) = task.lease.as_ref().filter(|lease| lease.token == held.token)
+            {
+                queue.refund(now, task.key(), whole_ms(now.since(lease.started_at)));
+            }
+        })
+    }
+
+    fn release_after(&mut self, held: &[Claim], prepare: fn(&mut Self, Claim)) -> Vec<Effect> {
         let mut consequences = Vec::new();
         let mut effects = Vec::with_capacity(held.len());
         for held in held {
+            prepare(self, *held);
             effects.push(match self.release_one(*held, &mut consequences) {
                 Ok(state) => Effect::Done(held.task, state),
                 Err(refusal) => Effect::Refused(refusal),

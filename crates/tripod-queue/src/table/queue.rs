@@ -175,6 +175,21 @@ impl Queue {
         }
     }
 
+    /// Takes back what a lease of `held_ms` has cost, since its task has not begun. [`stopped`](Self::stopped) must follow.
+    pub(super) fn refund(&mut self, now: Timestamp, key: Option<&Arc<str>>, held_ms: u64) {
+        if let Some(turns) = &mut self.turns {
+            turns.usage.refund(now, &key.cloned(), held_ms);
+        }
+        if let Some(rate) = self.settings.rate {
+            self.rate_limiter.refund(rate, held_ms);
+        }
+        if let Some((rate, key)) =
+            self.settings.key_rate.zip(key.and_then(|name| self.keys.get_mut(name)))
+        {
+            key.rate_limiter.refund(rate, held_ms);
+        }
+    }
+
     /// Counts a task that has stopped running.
     pub(super) fn stopped(&mut self, now: Timestamp, key: Option<&Arc<str>>) {
         if let Some(turns) = &mut self.turns {

@@ -26,6 +26,12 @@ impl RateLimiter {
         self.0 = self.0.max(now.as_ms().saturating_mul(1_000)).saturating_add(interval_us(rate));
     }
 
+    /// Takes back a start of `ago_ms` ago. The time since then may have made up for a part of it, which must not count twice.
+    pub(super) fn refund(&mut self, rate: Rate, ago_ms: u64) {
+        self.0 =
+            self.0.saturating_sub(interval_us(rate).saturating_sub(ago_ms.saturating_mul(1_000)));
+    }
+
     /// Adjusts the state after the clock was ahead by `by_ms` and is now back at `now`.
     pub(super) fn set_back(&mut self, now: Timestamp, by_ms: u64) {
         let now_us = now.as_ms().saturating_mul(1_000);
@@ -85,6 +91,34 @@ mod tests {
                 assert_eq!(rate_limiter.room(rate, now), left);
             }
             assert!(rate_limiter.open_at(rate) > now);
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn refunds_never_let_more_begin_than_the_rate(
+            tasks in 1..5u32,
+            steps in proptest::collection::vec((0..30u64, 0..3u8), 0..200),
+        ) {
+            let rate = Rate::new(tasks, Duration::from_millis(60));
+            let (mut leased, mut begun) = (RateLimiter::default(), RateLimiter::default());
+            let (mut now, mut unstarted) = (Timestamp::from_ms(1_000), Vec::new());
+            for (pass_ms, step) in steps {
+                now = now.plus_ms(pass_ms.saturating_sub(15));
+                match step {
+                    0 => unstarted.pop().into_iter().for_each(|at_ms: u64| leased.refund(rate, now.as_ms() - at_ms)),
+                    _ if leased.open_at(rate) > now => {}
+                    1 => {
+                        leased.start(rate, now);
+                        unstarted.push(now.as_ms());
+                    }
+                    _ => {
+                        assert!(begun.open_at(rate) <= now, "the rate is exceeded");
+                        leased.start(rate, now);
+                        begun.start(rate, now);
+                    }
+                }
+            }
         }
     }
 

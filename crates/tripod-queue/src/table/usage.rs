@@ -99,6 +99,12 @@ impl Usage {
         self.floor_ms = floor_ms;
     }
 
+    /// Takes back the time of a lease that is about to stop. This is a rule of level 5.
+    pub(super) fn refund(&mut self, now: Timestamp, party: &Party, held_ms: u64) {
+        let account = self.settle(now, party);
+        account.used_ms = account.used_ms.saturating_sub(held_ms).saturating_sub(START_MS);
+    }
+
     /// Counts a task that was running before the snapshot, or before the queue became fair.
     pub(super) fn resume(&mut self, party: &Party) {
         self.open(party).running += 1;

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use tokio::task::AbortHandle;
 
 use super::lease_worker::{Event, Events, Handler, tell};
+use super::vacancies::Vacancies;
 
 /// Tasks that start within this time may be leased ahead. An urgent task that arrives later waits
 /// up to this long for them.
@@ -33,6 +34,8 @@ pub(super) struct Wanted {
     pub(super) tasks_max: u32,
     /// Whether a kind may be missing, because its tasks cannot start or its handler is yet to come.
     pub(super) may_overtake: bool,
+    /// Whether it waits for a task.
+    pub(super) waits: bool,
 }
 
 impl Wanted {
@@ -46,6 +49,7 @@ impl Wanted {
             lease: handlers.iter().map(|state| state.handler.lease).max()?,
             tasks_max: active.map(|state| state.room()).min().unwrap_or(asking.room()).max(1),
             may_overtake: asking.handler.kind.is_some() && (is_new || !is_complete),
+            waits: true,
         })
     }
 }
@@ -58,6 +62,7 @@ pub(super) struct HandlerState {
     leased: Option<Instant>,
     /// Ends that wait, if it can be ended.
     pub(super) request: Option<AbortHandle>,
+    pub(super) vacancies: Vacancies,
     held: u32,
     /// The tasks that have not started; decremented when a task starts or is returned.
     unstarted: Arc<AtomicU32>,
@@ -67,7 +72,7 @@ pub(super) struct HandlerState {
 }
 
 impl HandlerState {
-    pub(super) fn new(handler: Arc<Handler>, events: Events) -> Self {
+    pub(super) fn new(handler: Arc<Handler>, vacancies: Vacancies, events: Events) -> Self {
         let (unstarted, request) = (Arc::default(), None);
         Self {
             handler,
@@ -75,6 +80,7 @@ impl HandlerState {
             registered: Instant::now(),
             leased: None,
             request,
+            vacancies,
             held: 0,
             unstarted,
             run_time: None,
@@ -95,7 +101,11 @@ impl HandlerState {
     }
 
     pub(super) fn is_crowded(&self) -> bool {
-        self.unstarted.load(Ordering::Relaxed) > self.ahead() / 2
+        self.unstarted.load(Ordering::Relaxed) > self.ahead() / 2 || self.vacancies.are_waiting()
+    }
+
+    pub(super) fn has_unstarted(&self) -> bool {
+        self.unstarted.load(Ordering::Relaxed) > 0
     }
 
     /// Whether it has got more than it has asked for, by the request of another kind.

@@ -7,24 +7,27 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, timeout_at};
-use tripod_scheduler::{Drain, SubmitError, Task, TaskError, TaskScheduler};
+use tokio::time::timeout_at;
+use tripod_scheduler::{Drain, SubmitError, Task, TaskError, TaskId, TaskScheduler};
 
 use super::attempt::Attempt;
 use super::failure::Failure;
 use super::handler_state::{FOR_ROOM, HandlerState, STARTS_WITHIN, Start, Wanted};
 use super::leased::{Ended, Ending, Leased};
 use super::report;
-use super::scheduled::{Occupant, Place, VACANT_FOR};
+use super::scheduled::{Occupant, Place};
 use super::source::{Source, WORKER};
+use super::vacancies::{Found, Vacancies};
 use crate::command::Claim;
 use crate::engine::Change;
 use crate::error::QueueError;
-use crate::task::{TaskId, TaskState};
+use crate::task::TaskState;
+
+mod late;
 
 /// The maximum number of events to process before writing the results.
 const EVENTS_MAX: usize = 1024;
@@ -56,6 +59,13 @@ pub(super) struct Handler {
     pub(super) lease: Duration,
 }
 
+impl Handler {
+    fn takes(&self, lease: &Leased) -> bool {
+        self.queue == lease.task.queue
+            && self.kind.as_ref().is_none_or(|kind| *kind == lease.task.kind)
+    }
+}
+
 /// An event for the lease thread.
 pub(super) enum Event {
     Register(Arc<Handler>),
@@ -63,11 +73,13 @@ pub(super) enum Event {
     Leased(u64, Vec<Leased>),
     /// The scheduler has room again.
     Room,
-    Ended(Key, Result<Measured, TaskError>),
-    /// Unless this task has started, it goes back, since its time limit is running.
-    Late(Key, Place),
+    Ended(TaskId, Result<Measured, TaskError>),
+    /// The answer to a check for the [`Vacancies`] of this handler.
+    Checked(Arc<str>, Vec<Leased>, Found),
+    /// Tasks that have not started are back in their queue.
+    Declined,
     /// These leases were lost, or their tasks cancelled.
-    Stop(Vec<Key>),
+    Stop(Vec<(TaskId, Claim)>),
     /// A leased task was cancelled, or such an event may have been missed.
     Cancelled,
     /// A write has completed or failed.
@@ -82,17 +94,15 @@ pub(super) enum Event {
 
 pub(super) type Events = mpsc::UnboundedSender<Event>;
 
-/// A task and the token of its lease. The same task may be leased again while an old attempt is
-/// still stopping.
-pub(super) type Key = (TaskId, u64);
-
 /// How an attempt has ended, and the peak of its heap in bytes if that is counted.
 pub(super) type Measured = (Ending, Option<u64>);
 
 /// A leased task that was submitted to the scheduler.
 struct Held {
-    handler: Arc<str>,
-    scheduled: tripod_scheduler::TaskId,
+    claim: Claim,
+    place: Place,
+    /// When it goes back, unless it has started.
+    late_at: Instant,
     start: Arc<Start>,
     /// The task was lost or cancelled, and the attempt was notified.
     is_told: bool,
@@ -104,6 +114,8 @@ struct PendingResults {
     done: Vec<(Ended, Vec<u8>)>,
     done_bytes: usize,
     given_back: Vec<Claim>,
+    /// Those that go back without having started.
+    declined: Vec<Claim>,
     failed: Vec<(Ended, Failure)>,
 }
 
@@ -112,9 +124,12 @@ pub(super) struct LeaseWorker {
     scheduler: TaskScheduler,
     events: Events,
     stations: BTreeMap<Arc<str>, HandlerState>,
-    held: BTreeMap<Key, Held>,
-    /// The places of tasks that were late, and until when they are kept.
-    vacant: Vec<(Instant, Place)>,
+    /// By their IDs in the scheduler.
+    held: BTreeMap<TaskId, Held>,
+    /// None of them is late before this time.
+    late_at: Option<Instant>,
+    /// How many writes are returning tasks that have not started.
+    declining: usize,
     renew_at: Instant,
     requests: u64,
     /// When to look again at a queue whose tasks are about to start.
@@ -139,7 +154,8 @@ impl LeaseWorker {
             events,
             stations: BTreeMap::new(),
             held: BTreeMap::new(),
-            vacant: Vec::new(),
+            late_at: None,
+            declining: 0,
             renew_at: Instant::now(),
             requests: FOR_ROOM,
             ask_at: None,
@@ -164,7 +180,7 @@ impl LeaseWorker {
                 tracing::warn!(%error, "cannot end the leases of the previous process; its tasks run again after they expire");
             }
         }
-        let mut events = Vec::new();
+        let (mut events, mut check_at) = (Vec::new(), None);
         while !self.is_closing || !self.held.is_empty() || self.writing > 0 {
             if self.close_by.is_some_and(|deadline| deadline <= Instant::now()) {
                 tracing::warn!(
@@ -174,13 +190,12 @@ impl LeaseWorker {
             }
             let until =
                 if self.held.is_empty() { Instant::now() + PATIENCE_MAX } else { self.renew_at };
-            let until =
-                [self.close_by, self.ask_at.take(), self.vacant.first().map(|(until, _)| *until)]
-                    .into_iter()
-                    .flatten()
-                    .fold(until, Instant::min);
+            let until = [self.close_by, self.ask_at.take(), self.late_at, check_at]
+                .into_iter()
+                .flatten()
+                .fold(until, Instant::min);
             // On timeout there are no events.
-            let _ = timeout_at(until, inbox.recv_many(&mut events, EVENTS_MAX)).await;
+            let _ = timeout_at(until.into(), inbox.recv_many(&mut events, EVENTS_MAX)).await;
             events.drain(..).for_each(|event| self.handle(event));
             if std::mem::take(&mut self.is_cancelled_sought) {
                 self.stop_cancelled();
@@ -188,8 +203,9 @@ impl LeaseWorker {
             if !self.held.is_empty() && self.renew_at <= Instant::now() {
                 self.renew();
             }
-            self.cancel_vacant();
+            self.decline_late(Instant::now());
             self.write_ends();
+            check_at = self.check_vacancies(Instant::now());
             self.take_more();
         }
         self.closed
@@ -200,22 +216,18 @@ impl LeaseWorker {
             Event::Register(handler) => match self.stations.get_mut(&handler.name) {
                 Some(handler_state) => handler_state.handler = handler,
                 None => {
-                    let name = Arc::clone(&handler.name);
-                    self.stations.insert(name, HandlerState::new(handler, self.events.clone()));
+                    let (name, vacancies) =
+                        (Arc::clone(&handler.name), Vacancies::new(self.scheduler.clone()));
+                    self.stations
+                        .insert(name, HandlerState::new(handler, vacancies, self.events.clone()));
                 }
             },
-            Event::Leased(number, leases) => self.start_all(number, leases),
+            Event::Leased(number, leases) => self.on_leased(number, leases),
             Event::Room => {}
-            Event::Ended(key, end) => self.end(key, end),
-            Event::Late(key, place) => {
-                if self.held.get(&key).is_some_and(|held| !held.is_told) && place.vacate() {
-                    self.end(key, Ok((Ending::GivenBack, None)));
-                    self.vacant.push((Instant::now() + VACANT_FOR, place));
-                } else {
-                    self.watch(key, place, None);
-                }
-            }
-            Event::Stop(keys) => keys.into_iter().for_each(|key| self.tell(key)),
+            Event::Ended(id, end) => self.end(id, end),
+            Event::Checked(name, leases, found) => self.on_checked(&name, leases, found),
+            Event::Declined => self.declining -= 1,
+            Event::Stop(lost) => lost.into_iter().for_each(|(id, claim)| self.tell(id, claim)),
             Event::Cancelled => self.is_cancelled_sought = true,
             Event::Written => self.writing -= 1,
             Event::Drain(drain, reply) => {
@@ -281,23 +293,24 @@ impl LeaseWorker {
         }
     }
 
-    fn start_all(&mut self, number: u64, leases: Vec<Leased>) {
+    fn on_leased(&mut self, number: u64, leases: Vec<Leased>) {
         for state in self.stations.values_mut().filter(|state| state.waits == Some(number)) {
             (state.waits, state.request) = (None, None);
         }
+        // None may overtake the tasks that have gone back since the request.
+        self.start_all(leases, |state| !state.is_overfull() && !state.vacancies.are_waiting());
+    }
+
+    fn start_all(&mut self, leases: Vec<Leased>, accepts: fn(&HandlerState) -> bool) {
         // A task may have been cancelled while it was being leased.
         self.is_cancelled_sought |= !leases.is_empty();
         for lease in leases {
-            let takes = |Handler { queue, kind, .. }: &Handler| {
-                *queue == lease.task.queue
-                    && kind.as_ref().is_none_or(|kind| *kind == lease.task.kind)
-            };
-            match self.stations.values_mut().find(|state| takes(&state.handler)) {
-                Some(state) if self.drain.is_none() && !state.is_overfull() => {
+            match self.stations.values().find(|state| state.handler.takes(&lease)) {
+                Some(state) if self.drain.is_none() && accepts(state) => {
                     let name = Arc::clone(&state.handler.name);
                     self.start(&name, lease);
                 }
-                _ => self.ends.given_back.push(lease.claim),
+                _ => self.ends.declined.push(lease.claim),
             }
         }
     }
@@ -306,22 +319,25 @@ impl LeaseWorker {
     fn start(&mut self, name: &Arc<str>, lease: Leased) {
         let Some(handler_state) = self.stations.get_mut(name) else { return };
         let (claim, start) = (lease.claim, handler_state.add());
-        let (handler, key) = (Arc::clone(&handler_state.handler), (claim.task, claim.token));
-        let patience = lease.task.timeout.map(|timeout| (timeout / 4).max(STARTS_WITHIN));
+        let (handler, patience) =
+            (Arc::clone(&handler_state.handler), late::patience(lease.task.timeout));
         let occupant = Occupant::new(lease, Arc::clone(&start));
-        let place = match self.vacant.iter().position(|(_, place)| place.suits(&handler, &occupant))
+        let (source, events) = (self.source.clone(), self.events.clone());
+        let (place, patience) = match handler_state
+            .vacancies
+            .take(|place| place.suits(&handler, &occupant))
         {
-            Some(index) => Ok(self.vacant.remove(index).1.fill(occupant)),
-            None => Place::submit(&self.scheduler, handler, self.source.clone(), occupant),
+            Some(place) => (Ok(place.fill(occupant)), STARTS_WITHIN),
+            None => (Place::submit(&self.scheduler, handler, source, events, occupant), patience),
         };
         match place {
             Ok(place) => {
                 if self.held.is_empty() {
                     self.renew_at = Instant::now() + self.renewal_interval();
                 }
-                let (handler, scheduled) = (Arc::clone(name), place.handle.id());
-                self.held.insert(key, Held { handler, scheduled, start, is_told: false });
-                self.watch(key, place, patience);
+                let late_at = Instant::now() + patience;
+                self.late_at = Some(self.late_at.map_or(late_at, |at| at.min(late_at)));
+                self.held.insert(place.id, Held { claim, place, late_at, start, is_told: false });
             }
             Err(error) => {
                 handler_state.remove(&start);
@@ -330,32 +346,14 @@ impl LeaseWorker {
         }
     }
 
-    fn watch(&self, key: Key, mut place: Place, patience: Option<Duration>) {
-        let events = self.events.clone();
-        tokio::spawn(async move {
-            let end = match patience {
-                Some(patience) => tokio::time::timeout(patience, &mut place.handle).await.ok(),
-                None => Some((&mut place.handle).await),
-            };
-            tell(&events, end.map_or(Event::Late(key, place), |end| Event::Ended(key, end)));
-        });
-    }
-
-    fn cancel_vacant(&mut self) {
-        let is_over = |until: Instant| self.drain.is_some() || until <= Instant::now();
-        for (_, place) in self.vacant.extract_if(.., |(until, _)| is_over(*until)) {
-            self.scheduler.cancel(place.handle.id());
-        }
-    }
-
     fn refused(&mut self, name: &Arc<str>, claim: Claim, error: SubmitError) {
         match error {
             SubmitError::QueueFull { .. } => {
-                self.ends.given_back.push(claim);
+                self.ends.declined.push(claim);
                 self.wait_for_room(name);
             }
             SubmitError::ShuttingDown => {
-                self.ends.given_back.push(claim);
+                self.ends.declined.push(claim);
                 self.drain(Drain::FinishRunning);
             }
             error => self.ends.failed.push((Ended { claim, heap_peak_bytes: None }, error.into())),
@@ -378,18 +376,18 @@ impl LeaseWorker {
     }
 
     /// Records how an attempt has ended.
-    fn end(&mut self, key: Key, end: Result<Measured, TaskError>) {
-        // The task may have been returned before.
-        let Some(held) = self.held.remove(&key) else { return };
-        let is_given_back = held.start.is_given_back();
-        if let Some(handler_state) = self.stations.get_mut(&held.handler) {
+    fn end(&mut self, id: TaskId, end: Result<Measured, TaskError>) {
+        let Some(held) = self.held.remove(&id) else {
+            return self.stations.values_mut().for_each(|state| state.vacancies.forget(id));
+        };
+        let (claim, is_given_back) = (held.claim, held.start.is_given_back());
+        if let Some(handler_state) = self.stations.get_mut(&held.place.handler.name) {
             handler_state.remove(&held.start);
         }
-        let claim = Claim { task: key.0, token: key.1 };
         let ended =
             Ended { claim, heap_peak_bytes: end.as_ref().ok().and_then(|(_, bytes)| *bytes) };
         match end.map(|(ending, _)| ending) {
-            _ if is_given_back => self.ends.given_back.push(claim),
+            _ if is_given_back => self.ends.declined.push(claim),
             Ok(Ending::Done(result)) => {
                 self.ends.done_bytes += result.len();
                 self.ends.done.push((ended, result));
@@ -410,13 +408,23 @@ impl LeaseWorker {
     }
 
     fn write_ends(&mut self) {
-        let PendingResults { done, given_back, failed, .. } = std::mem::take(&mut self.ends);
+        let PendingResults { done, given_back, declined, failed, .. } =
+            std::mem::take(&mut self.ends);
         if !done.is_empty() {
             self.write(report::complete(self.source.clone(), done));
         }
         if !given_back.is_empty() {
             let source = self.source.clone();
-            self.write(async move { source.release(&given_back).await });
+            self.write(async move { source.release(&given_back, false).await });
+        }
+        if !declined.is_empty() {
+            let (source, events) = (self.source.clone(), self.events.clone());
+            self.declining += 1;
+            self.write(async move {
+                let released = source.release(&declined, true).await;
+                tell(&events, Event::Declined);
+                released
+            });
         }
         for (ended, failure) in failed {
             let source = self.source.clone();
@@ -449,21 +457,20 @@ impl LeaseWorker {
 
     fn renew(&mut self) {
         self.renew_at = Instant::now() + self.renewal_interval();
-        let mut by_handler: BTreeMap<&Arc<str>, Vec<Claim>> = BTreeMap::new();
-        for ((task, token), held) in &self.held {
-            let claim = Claim { task: *task, token: *token };
-            by_handler.entry(&held.handler).or_default().push(claim);
+        let mut by_handler: BTreeMap<&Arc<str>, (Vec<TaskId>, Vec<Claim>)> = BTreeMap::new();
+        for (id, held) in &self.held {
+            by_handler.entry(&held.place.handler.name).or_default().extend([(*id, held.claim)]);
         }
-        for (name, claims) in by_handler {
+        for (name, (ids, claims)) in by_handler {
             let Some(handler_state) = self.stations.get(name) else { continue };
             let source = self.source.clone();
             let (lease, events) = (handler_state.handler.lease, self.events.clone());
             tokio::spawn(async move {
                 match source.renew(&claims, lease).await {
                     Ok(answers) => {
-                        let answers = claims.iter().zip(answers);
+                        let answers = ids.into_iter().zip(claims).zip(answers);
                         let lost = answers.filter(|(_, goes_on)| !goes_on);
-                        let lost = lost.map(|(claim, _)| (claim.task, claim.token)).collect();
+                        let lost = lost.map(|(held, _)| held).collect();
                         tell(&events, Event::Stop(lost));
                     }
                     Err(error) => tracing::warn!(%error, "cannot renew leases"),
@@ -473,29 +480,31 @@ impl LeaseWorker {
     }
 
     /// Tells an attempt to stop.
-    fn tell(&mut self, key: Key) {
-        if let Some(held) = self.held.get_mut(&key) {
+    fn tell(&mut self, id: TaskId, claim: Claim) {
+        // Its place may have another task by now.
+        if let Some(held) = self.held.get_mut(&id).filter(|held| held.claim == claim) {
             held.is_told = true;
-            self.scheduler.cancel(held.scheduled);
+            self.scheduler.cancel(id);
         }
     }
 
     fn stop_cancelled(&mut self) {
         let Some(queue) = self.source.local() else { return };
-        let cancelled: Vec<Key> = queue.look(|table| {
+        let cancelled: Vec<_> = queue.look(|table| {
             let is_stopping =
                 |task| table.state_of(task).is_some_and(|(_, state)| state == TaskState::Stopping);
-            self.held.keys().filter(|(task, _)| is_stopping(*task)).copied().collect()
+            let claims = self.held.iter().map(|(id, held)| (*id, held.claim));
+            claims.filter(|(_, claim)| is_stopping(claim.task)).collect()
         });
-        cancelled.into_iter().for_each(|key| self.tell(key));
+        cancelled.into_iter().for_each(|(id, claim)| self.tell(id, claim));
     }
 
     /// Requests no more tasks, and handles the present ones as `drain` says.
     fn drain(&mut self, drain: Drain) {
         let drain = self.drain.map_or(drain, |before| before.max(drain));
         self.drain = Some(drain);
-        self.cancel_vacant();
         for handler_state in self.stations.values_mut() {
+            handler_state.vacancies.truncate(0);
             // Leases that are still on their way are released automatically ...
             handler_state.request.take().inspect(|request| request.abort());
         }
@@ -507,7 +516,7 @@ impl LeaseWorker {
         for held in self.held.values() {
             let is_unstarted = drain > Drain::Finish && held.start.give_back();
             if is_unstarted || drain == Drain::Now {
-                self.scheduler.cancel(held.scheduled);
+                self.scheduler.cancel(held.place.id);
             }
         }
     }
@@ -521,12 +530,12 @@ impl LeaseWorker {
         }
         let scheduler = &self.scheduler;
         let given_up = self.held.extract_if(.., |_, held| {
-            all || scheduler.status(held.scheduled).is_some_and(|status| !status.is_final())
+            all || scheduler.status(held.place.id).is_some_and(|status| !status.is_final())
         });
-        for ((task, token), held) in given_up {
+        for (_, held) in given_up {
             // Even if it is handed out in the scheduler's report, it will not run.
             held.start.give_back();
-            self.ends.given_back.push(Claim { task, token });
+            self.ends.given_back.push(held.claim);
         }
     }
 }

@@ -1,22 +1,19 @@
 //! A leased task as a task of the scheduler.
 //!
-//! A time limit runs from the lease, so a task that waits for long goes back to its queue. Its [`Place`] in the scheduler
-//! stays for the next lease. Otherwise smaller tasks could overtake it for ever.
+//! A task that waits for long goes back to its queue. Its [`Place`] in the scheduler stays for the next lease. Otherwise
+//! smaller tasks could overtake it for ever.
 
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use tokio::sync::Notify;
-use tripod_scheduler::{Priority, SubmitError, Task, TaskContext, TaskHandle, TaskScheduler};
+use tripod_scheduler::{Priority, SubmitError, Task, TaskContext, TaskId, TaskScheduler};
 
 use super::attempt::Attempt;
 use super::handler_state::Start;
-use super::lease_worker::{Handler, Measured};
+use super::lease_worker::{Event, Events, Handler, tell};
 use super::leased::{Ending, Leased};
 use super::source::Source;
-
-/// How long a place waits for the next lease. Another worker may have got the task.
-pub(super) const VACANT_FOR: Duration = Duration::from_secs(2);
 
 pub(super) struct Occupant {
     lease: Leased,
@@ -33,24 +30,28 @@ impl Occupant {
 }
 
 struct Slot {
-    occupant: Mutex<Option<Occupant>>,
+    content: Mutex<Content>,
     filled: Notify,
 }
 
+struct Content {
+    occupant: Option<Occupant>,
+    ready_since: Option<Instant>,
+}
+
 impl Slot {
-    fn replace(&self, occupant: Option<Occupant>) -> Option<Occupant> {
-        std::mem::replace(
-            &mut self.occupant.lock().unwrap_or_else(PoisonError::into_inner),
-            occupant,
-        )
+    fn lock(&self) -> MutexGuard<'_, Content> {
+        self.content.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns `None` if the place is cancelled while it is vacant.
-    async fn take(&self, context: &TaskContext) -> Option<Occupant> {
+    async fn take(&self, context: &TaskContext, events: &Events) -> Option<Occupant> {
+        self.lock().ready_since = Some(Instant::now());
         loop {
-            if let Some(occupant) = self.replace(None) {
+            if let Some(occupant) = self.lock().occupant.take() {
                 return Some(occupant);
             }
+            tell(events, Event::Room);
             tokio::select! {
                 () = self.filled.notified() => {}
                 () = context.cancelled() => return None,
@@ -60,26 +61,33 @@ impl Slot {
 }
 
 pub(super) struct Place {
-    pub(super) handle: TaskHandle<Measured>,
-    handler: Arc<Handler>,
-    priority: Priority,
+    pub(super) id: TaskId,
+    /// Its latest occupant.
+    pub(super) task: crate::TaskId,
+    pub(super) handler: Arc<Handler>,
+    pub(super) priority: Priority,
+    pub(super) submitted: Instant,
     slot: Arc<Slot>,
 }
 
 impl Place {
+    /// Its end comes as [`Event::Ended`].
     pub(super) fn submit(
         scheduler: &TaskScheduler,
         handler: Arc<Handler>,
         source: Source,
+        events: Events,
         occupant: Occupant,
     ) -> Result<Self, SubmitError> {
-        let priority = occupant.lease.task.priority;
-        let slot = Arc::new(Slot { occupant: Mutex::new(Some(occupant)), filled: Notify::new() });
-        let (own_slot, own_handler) = (Arc::clone(&slot), Arc::clone(&handler));
+        let (durable, priority) = (occupant.lease.task.id, occupant.lease.task.priority);
+        let content = Mutex::new(Content { occupant: Some(occupant), ready_since: None });
+        let slot = Arc::new(Slot { content, filled: Notify::new() });
+        let (own_slot, own_handler, own_events) =
+            (Arc::clone(&slot), Arc::clone(&handler), events.clone());
         let lease_thread = tokio::runtime::Handle::current();
         let task = Task::with_context(move |context: TaskContext| async move {
             let Some(Occupant { lease, deadline, .. }) =
-                own_slot.take(&context).await.filter(|it| it.start.begin())
+                own_slot.take(&context, &own_events).await.filter(|it| it.start.begin())
             else {
                 return (Ending::GivenBack, None);
             };
@@ -94,22 +102,35 @@ impl Place {
             .kind(Arc::clone(&handler.name))
             .priority(priority)
             .cancel_grace(handler.cancel_grace);
-        let task =
-            if handler.memory_bytes > 0 { task.memory_bytes(handler.memory_bytes) } else { task };
-        Ok(Self { handle: scheduler.submit(task)?, handler, priority, slot })
+        let task = if handler.memory_bytes > 0 {
+            task.memory_bytes(handler.memory_bytes).strict_priority()
+        } else {
+            task
+        };
+        let handle = scheduler.submit(task)?;
+        let id = handle.id();
+        tokio::spawn(async move { tell(&events, Event::Ended(id, handle.await)) });
+        Ok(Self { id, task: durable, handler, priority, submitted: Instant::now(), slot })
     }
 
-    /// Returns false if the attempt has started.
+    /// When the scheduler has started it.
+    pub(super) fn ready_since(&self) -> Option<Instant> {
+        self.slot.lock().ready_since
+    }
+
+    /// Returns false if the scheduler has started it.
     pub(super) fn vacate(&self) -> bool {
-        self.slot.replace(None).is_some()
+        let mut content = self.slot.lock();
+        content.ready_since.is_none() && content.occupant.take().is_some()
     }
 
     pub(super) fn suits(&self, handler: &Arc<Handler>, occupant: &Occupant) -> bool {
         Arc::ptr_eq(&self.handler, handler) && self.priority == occupant.lease.task.priority
     }
 
-    pub(super) fn fill(self, occupant: Occupant) -> Self {
-        self.slot.replace(Some(occupant));
+    pub(super) fn fill(mut self, occupant: Occupant) -> Self {
+        self.task = occupant.lease.task.id;
+        self.slot.lock().occupant = Some(occupant);
         self.slot.filled.notify_one();
         self
     }

@@ -14,7 +14,7 @@ use crate::engine::Durability;
 use crate::error::QueueError;
 use crate::queue::{DurableQueue, Enqueued, LeaseRequest};
 use crate::step::AfterSave;
-use crate::task::{NewTask, TaskInfo, TaskState, whole_ms};
+use crate::task::{NewTask, TaskId, TaskInfo, TaskState, whole_ms};
 
 /// The worker name of all tasks leased from a queue in this process. The next process finds the tasks of its
 /// predecessor by this name.
@@ -78,6 +78,30 @@ impl Source {
             Self::Local(queue) => lease(queue, wanted).await,
             #[cfg(feature = "remote")]
             Self::Remote(server) => Some(server.lease(wanted).await),
+        }
+    }
+
+    /// Leases only this kind, unless that could break the order of a key.
+    pub(super) async fn lease_preferring(
+        &self,
+        kind: Option<Arc<str>>,
+        mut wanted: Wanted,
+    ) -> Option<Vec<Leased>> {
+        if let Some(kind) = kind
+            && !self.keeps_order(&wanted.queue).await
+        {
+            wanted.kinds = Some(vec![kind]);
+        }
+        self.lease(wanted).await
+    }
+
+    pub(super) async fn is_queued(&self, task: TaskId) -> bool {
+        match self {
+            Self::Local(queue) => {
+                queue.look(|table| matches!(table.state_of(task), Some((_, TaskState::Queued))))
+            }
+            #[cfg(feature = "remote")]
+            Self::Remote(server) => server.is_queued(task).await,
         }
     }
 
@@ -173,11 +197,16 @@ impl Source {
         }
     }
 
-    pub(super) async fn release(&self, claims: &[Claim]) -> Result<(), QueueError> {
+    pub(super) async fn release(
+        &self,
+        claims: &[Claim],
+        is_unstarted: bool,
+    ) -> Result<(), QueueError> {
         match self {
+            Self::Local(queue) if is_unstarted => queue.decline(claims).await.map(drop),
             Self::Local(queue) => queue.release(claims).await.map(drop),
             #[cfg(feature = "remote")]
-            Self::Remote(server) => server.release(claims).await,
+            Self::Remote(server) => server.release(claims, is_unstarted).await,
         }
     }
 }
@@ -196,8 +225,15 @@ async fn lease(queue: &DurableQueue, wanted: Wanted) -> Option<Vec<Leased>> {
         request = request.kinds(kinds);
     }
     loop {
-        match queue.lease(&request).await {
+        let answer = if wanted.waits {
+            queue.lease(&request).await
+        } else {
+            queue.try_lease(&request).await
+        };
+        match answer {
             Ok(leases) => return Some(leases.into_iter().map(Leased::from).collect()),
+            // The next ordinary request reports it.
+            Err(_) if !wanted.waits => return None,
             Err(QueueError::DiskFull(_) | QueueError::NotUpgraded) => {
                 tokio::time::sleep(RETRY_DELAY).await
             }

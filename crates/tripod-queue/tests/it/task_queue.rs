@@ -95,7 +95,7 @@ async fn a_panic_and_a_timeout_fail_the_attempt() {
 }
 
 #[tokio::test]
-async fn a_task_that_goes_back_for_its_time_limit_keeps_its_place_in_the_scheduler() {
+async fn a_task_that_goes_back_keeps_its_place_in_the_scheduler() {
     let directory = tempfile::tempdir().unwrap();
     let scheduler = TaskScheduler::builder().concurrency(NonZeroUsize::MIN).build().unwrap();
     let queue = TaskQueue::new(DurableQueue::open(directory.path()).unwrap(), &scheduler).unwrap();
@@ -110,8 +110,7 @@ async fn a_task_that_goes_back_for_its_time_limit_keeps_its_place_in_the_schedul
     let blocker = scheduler.submit(Task::new(std::future::pending::<()>())).unwrap();
     let mut changes = queue.durable().changes();
     let mut leased = async || while changes.recv().await.unwrap().state != TaskState::Running {};
-    let task = NewTask::json("run", &()).unwrap().timeout(Duration::from_secs(2));
-    queue.durable().enqueue(task).await.unwrap();
+    queue.enqueue("run", &()).await.unwrap();
     leased().await;
     leased().await;
     let _later = scheduler.submit(Task::new(async move { say_later("later") })).unwrap();

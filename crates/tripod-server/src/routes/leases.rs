@@ -133,7 +133,7 @@ async fn deliver(server: &Server, leases: Vec<queue::Lease>) -> ApiResult<Vec<Le
     }
     let rest = Vec::from_iter(leases[fitting.len()..].iter().map(|lease| lease.claim));
     if !rest.is_empty() {
-        server.queue.release(&rest).await?;
+        server.queue.decline(&rest).await?;
         if fitting.is_empty() {
             return Err(busy().into());
         }

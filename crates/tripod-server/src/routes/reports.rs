@@ -81,14 +81,15 @@ async fn release(call: AuthorizedCall, request: Releases) -> ApiResult<TaskAnswe
     let queue = &call.server.queue;
     let claims = Claims::new(&call, &request.claims, |held| (held.task, held.token)).await?;
     claims.note_memory(&call, request.claims.iter().map(|held| held.memory_peak_bytes));
-    if request.claims.iter().all(is_plain) {
-        return claims.respond(each(queue.release(&claims.own).await?));
+    let is_unstarted = request.claims.iter().any(|held| held.unstarted);
+    if request.claims.iter().all(|held| is_plain(held) && held.unstarted == is_unstarted) {
+        return claims.respond(each(give_back(queue, &claims.own, is_unstarted).await?));
     }
     request.claims.iter().try_for_each(|held| allow_children(&call, held))?;
     let answers = join_all(claims.own.iter().zip(request.claims).map(async |(claim, held)| {
         // The queue also answers for a task that does not exist.
         let Some(parent) = queue.task(claim.task).filter(|_| !is_plain(&held)) else {
-            return Ok(queue.release(&[*claim]).await?.remove(0)?);
+            return Ok(give_back(queue, &[*claim], held.unstarted).await?.remove(0)?);
         };
         let children = held.children.into_iter().map(move |(step, children)| {
             (step.into(), children.into_iter().map(|child| wire::child(child, &parent)).collect())
@@ -100,6 +101,14 @@ async fn release(call: AuthorizedCall, request: Releases) -> ApiResult<TaskAnswe
         save(queue, *claim, &held.steps, then).await
     }));
     claims.respond(answers.await)
+}
+
+async fn give_back(
+    queue: &DurableQueue,
+    claims: &[Claim],
+    is_unstarted: bool,
+) -> Result<Answers, QueueError> {
+    if is_unstarted { queue.decline(claims).await } else { queue.release(claims).await }
 }
 
 /// Whether it only returns the task, which a cluster also accepts during an upgrade.

@@ -103,9 +103,12 @@ impl Requests {
             .naming(heartbeat.steps.keys().next(), "the progress")
     }
 
-    pub(super) async fn give_back(&self, claims: &[Claim]) {
+    pub(super) async fn give_back(&self, claims: &[Claim], unstarted: bool) {
+        let release =
+            |&Claim { task, token }| Release { task, token, unstarted, ..Release::default() };
+        let claims = Vec::from_iter(claims.iter().map(release));
         // After a refusal, the leases expire.
-        let _ = self.persist(|| self.send("release", claims)).await;
+        let _ = self.persist(|| self.send("release", &claims)).await;
     }
 
     pub(super) async fn complete(&self, batch: Vec<Completion>) -> Vec<Claim> {

@@ -77,7 +77,7 @@ impl Worker {
                     priority(lease.priority),
                     self.turn,
                 );
-                self.server.give_back(vec![lease.claim()]);
+                self.server.decline(vec![lease.claim()]);
                 self.give_back(|other, leased| {
                     other.kind == lease.kind || now > leased + START_WITHIN
                 });
@@ -97,7 +97,7 @@ impl Worker {
         let returned: std::collections::VecDeque<_>;
         (returned, self.waiting) =
             self.waiting.drain(..).partition(|(lease, leased)| unwanted(lease, *leased));
-        self.server.give_back(returned.iter().map(|(lease, _)| lease.claim()).collect());
+        self.server.decline(returned.iter().map(|(lease, _)| lease.claim()).collect());
     }
 
     fn start(&mut self, number: u64, lease: Lease, leased: Instant, memory: Assignment) {

@@ -321,3 +321,24 @@ fn a_policy_waits_for_all_members_and_its_turns_and_deaths_outlast_the_leader() 
         assert_eq!(reported().await, "[3,4]");
     });
 }
+
+#[test]
+fn a_declined_lease_gets_its_rate_back_once_all_members_know_how() {
+    with_three(async |world| {
+        let member = world.process(1);
+        let (queue, node) = (&member.queue, &member.cluster.node);
+        let key_rate = Some(crate::Rate::new(1, ms(3_600_000)));
+        queue
+            .configure("default", QueueSettings { key_rate, ..QueueSettings::default() })
+            .await
+            .unwrap();
+        let request = LeaseRequest::new(["default"], "w", ms(600_000));
+        for (level, leases) in [(1, 0), (4, 0), (5, 1)] {
+            queue.enqueue(NewTask::new("default", "").key(level.to_string())).await.unwrap();
+            let claim = queue.lease(&request).await.unwrap()[0].claim;
+            node.store.confirmed.change(|promises| promises.level = level).unwrap();
+            assert_eq!(queue.decline(&[claim]).await.unwrap(), [Ok(crate::TaskState::Queued)]);
+            assert_eq!(queue.try_lease(&request).await.unwrap().len(), leases, "{level}");
+        }
+    });
+}

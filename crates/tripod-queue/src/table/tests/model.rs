@@ -132,6 +132,9 @@ impl Model {
             Action::Release { held } => {
                 held.iter().map(|held| done(held.task, self.release(*held, &mut more))).collect()
             }
+            Action::Decline { held } => {
+                held.iter().map(|held| done(held.task, self.decline(*held, &mut more))).collect()
+            }
             Action::Cancel { tasks } => {
                 tasks.iter().map(|id| done(*id, self.cancel(*id, &mut more))).collect()
             }
@@ -700,6 +703,21 @@ impl Model {
     fn fail_and_tell(&mut self, id: TaskId, error: String, more: &mut More) {
         let state = self.fail_attempt(id, error.into(), AfterFailure::Backoff, more);
         more.push(Effect::Moved(id, state));
+    }
+
+    fn decline(&mut self, held: Claim, more: &mut More) -> Result<TaskState, Refusal> {
+        if self.is_held(held) {
+            let TaskInfo { queue, key, lease, .. } = self.there(held.task).info.clone();
+            let held_ms = self.now.since(lease.unwrap().started_at).as_millis() as u64;
+            self.refund_time(&queue, &key, held_ms + 1);
+            let queue = self.queue_mut(&queue).unwrap();
+            queue.settings.rate.inspect(|rate| queue.limiter.refund(*rate, held_ms));
+            let own = queue.key_limiters.iter_mut().find(|(other, _)| Some(other) == key.as_ref());
+            if let Some((rate, (_, limiter))) = queue.settings.key_rate.zip(own) {
+                limiter.refund(rate, held_ms);
+            }
+        }
+        self.release(held, more)
     }
 
     fn release(&mut self, held: Claim, more: &mut More) -> Result<TaskState, Refusal> {

@@ -53,7 +53,9 @@ impl History {
                 held.iter_mut().for_each(|(held, _)| *held = self.lease(*held));
             }
             Action::Fail { held, .. } | Action::Save { held, .. } => *held = self.lease(*held),
-            Action::Release { held } => held.iter_mut().for_each(|held| *held = self.lease(*held)),
+            Action::Release { held } | Action::Decline { held } => {
+                held.iter_mut().for_each(|held| *held = self.lease(*held))
+            }
             _ => {}
         }
         if let Action::Reschedule { run_at, .. } = &mut action {
@@ -206,6 +208,7 @@ fn action() -> impl Strategy<Value = Action> {
         (prop::collection::vec((claim(), maybe(bytes())), 1..3), ms())
             .prop_map(|(held, duration_ms)| Action::Heartbeat { held, duration_ms }),
         prop::collection::vec(claim(), 1..3).prop_map(|held| Action::Release { held }),
+        prop::collection::vec(claim(), 1..3).prop_map(|held| Action::Decline { held }),
         worker().prop_map(|worker| Action::Abandon { worker }),
         ms().prop_map(|forward_ms| Action::ClockSet { forward_ms }),
         ms().prop_map(|by_ms| Action::ClockSetBack { by_ms }),
@@ -281,7 +284,9 @@ fn action_of_keys() -> BoxedStrategy<Action> {
         prop::collection::vec(task.boxed(), 1..4).prop_map(|tasks| Action::Enqueue { tasks });
     let lease = LeaseRequest::new([DEFAULT_QUEUE], "w", Duration::from_millis(20)).action();
     let complete = claim().prop_map(|held| Action::Complete { held: vec![(held, [].into())] });
-    prop_oneof![2 => enqueue, 2 => Just(lease), 2 => complete, 4 => action().boxed()].boxed()
+    let decline = claim().prop_map(|held| Action::Decline { held: vec![held] });
+    prop_oneof![2 => enqueue, 2 => Just(lease), 2 => complete, 1 => decline, 4 => action().boxed()]
+        .boxed()
 }
 
 /// Actions on tasks that save steps, sleep and have children.

@@ -38,6 +38,16 @@ impl Fixture {
 }
 
 #[test]
+fn a_declined_lease_keeps_the_turn_of_its_key() {
+    let mut fixture = fair();
+    fixture.add_keys("aaabbb");
+    let held = fixture.lease_all(1);
+    fixture.now_ms += 100;
+    fixture.apply(Action::Decline { held });
+    assert_eq!(fixture.run(4, 10), "abab");
+}
+
+#[test]
 fn keys_alternate_only_while_the_queue_is_fair() {
     let mut fixture = Fixture::new();
     fixture.add_keys("aaaaaabbb---");

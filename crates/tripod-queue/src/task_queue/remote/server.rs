@@ -102,6 +102,11 @@ impl Server {
         }
     }
 
+    pub(in crate::task_queue) async fn is_queued(&self, id: TaskId) -> bool {
+        let task = self.send_once::<api::Task>("GET", &format!("/v1/tasks/{id}"), b"").await;
+        task.is_ok_and(|task| task.state == api::TaskState::Queued)
+    }
+
     /// It is also true while the server does not answer.
     pub(in crate::task_queue) async fn keeps_order(&self, queue: &Arc<str>) -> bool {
         let ordered = || self.ordered.lock().unwrap_or_else(PoisonError::into_inner);
@@ -129,7 +134,7 @@ impl Server {
             worker: self.worker.clone(),
             tasks_max: wanted.tasks_max.min(LEASES_MAX),
             duration_ms: whole_ms(wanted.lease),
-            wait_ms: LEASE_WAIT_MS,
+            wait_ms: if wanted.waits { LEASE_WAIT_MS } else { 0 },
         };
         let answer = async { self.send_once("POST", "/v1/leases", &body(request)?).await }.await;
         let has_warned = self.has_warned.swap(answer.is_err(), Ordering::Relaxed);
@@ -242,8 +247,15 @@ impl Server {
         self.post::<IgnoredAny>("/v1/leases/release", request).await.map(drop)
     }
 
-    pub(in crate::task_queue) async fn release(&self, claims: &[Claim]) -> Result<(), QueueError> {
-        let claims = claims.iter().copied().map(wire::release).collect();
+    pub(in crate::task_queue) async fn release(
+        &self,
+        claims: &[Claim],
+        unstarted: bool,
+    ) -> Result<(), QueueError> {
+        let claims = claims
+            .iter()
+            .map(|claim| work::Release { unstarted, ..wire::release(*claim) })
+            .collect();
         self.end("/v1/leases/release", work::Releases { claims }).await
     }
 

@@ -70,6 +70,11 @@ impl Model {
         ledger.charge(&key, 1);
     }
 
+    pub(super) fn refund_time(&mut self, queue: &Arc<str>, key: &Option<Arc<str>>, ms: u64) {
+        let used_ms = self.charge_all(queue).used_ms.get_mut(key).unwrap();
+        *used_ms = used_ms.saturating_sub(ms);
+    }
+
     pub(super) fn before_stop(&mut self, id: TaskId) {
         self.there(id).requeued_at = None;
         let TaskInfo { queue, key, .. } = self.there(id).info.clone();
