@@ -92,7 +92,9 @@ impl Table {
         let now = self.now;
         let progress = Arc::clone(&self.no_bytes);
         let (task, queue) = self.task_mut(id).expect("a queued task exists");
+        let requeued_at = queue.watch.requeued_at(id);
         queue.remove(now, id, task);
+        queue.watch.set_requeued_at(id, requeued_at);
         queue.started(now, task.key());
         Self::set_state(queue, task, TaskState::Running);
         task.attempts = task.attempts.saturating_add(1);
@@ -230,26 +232,22 @@ impl Table {
     }
 
     pub(super) fn release(&mut self, held: &[Claim]) -> Vec<Effect> {
-        self.release_after(held, |_, _| {})
+        self.return_each(held, Self::release_one)
     }
 
     pub(super) fn decline(&mut self, held: &[Claim]) -> Vec<Effect> {
-        self.release_after(held, |table, held| {
-            let now = table.now;
-            if let Ok((task, queue)) = table.task_mut(held.task)
-                && let Some(lease) = task.lease.as_ref().filter(|lease| lease.token == held.token)
-            {
-                queue.refund(now, task.key(), whole_ms(now.since(lease.started_at)));
-            }
-        })
+        self.return_each(held, Self::decline_one)
     }
 
-    fn release_after(&mut self, held: &[Claim], prepare: fn(&mut Self, Claim)) -> Vec<Effect> {
+    fn return_each(
+        &mut self,
+        held: &[Claim],
+        return_one: impl Fn(&mut Self, Claim, &mut Vec<Effect>) -> Result<TaskState, Refusal>,
+    ) -> Vec<Effect> {
         let mut consequences = Vec::new();
         let mut effects = Vec::with_capacity(held.len());
         for held in held {
-            prepare(self, *held);
-            effects.push(match self.release_one(*held, &mut consequences) {
+            effects.push(match return_one(self, *held, &mut consequences) {
                 Ok(state) => Effect::Done(held.task, state),
                 Err(refusal) => Effect::Refused(refusal),
             });
@@ -274,6 +272,32 @@ impl Table {
         Ok(self.put_in_line(held.task))
     }
 
+    /// The task has waited all along, so it can still be late, and the metrics of its kind leave the lease out.
+    fn decline_one(
+        &mut self,
+        held: Claim,
+        consequences: &mut Vec<Effect>,
+    ) -> Result<TaskState, Refusal> {
+        let (now, id) = (self.now, held.task);
+        let (task, queue) = self.task_mut(id).map_err(|_| lost(held))?;
+        let lease = task
+            .lease
+            .as_ref()
+            .filter(|lease| lease.token == held.token)
+            .ok_or_else(|| lost(held))?;
+        queue.refund(now, task.key(), whole_ms(now.since(lease.started_at)));
+        if task.state == TaskState::Stopping || task.waits() {
+            return self.release_one(held, consequences);
+        }
+        task.attempts -= 1;
+        let requeued_at = queue.watch.requeued_at(id);
+        self.stop(id);
+        let (task, queue) = self.task_mut(id).expect("it was leased");
+        queue.watch.set_requeued_at(id, requeued_at);
+        queue.insert(now, id, task);
+        Ok(TaskState::Queued)
+    }
+
     /// Ends the lease of a task; returns its token and the previous state. The caller sets the new
     /// state.
     fn stop(&mut self, id: TaskId) -> (u64, TaskState) {
@@ -284,6 +308,7 @@ impl Table {
         // Update the count of running tasks before the queue checks its limits.
         Self::set_state(queue, task, TaskState::Queued);
         queue.stopped(now, task.key());
+        queue.watch.set_requeued_at(id, None);
         self.leases.remove(&(lease.until, id));
         (lease.token, state)
     }

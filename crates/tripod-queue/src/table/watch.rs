@@ -46,6 +46,18 @@ impl Watch {
         *if topic == Topic::Dead { &mut self.last_dead } else { &mut self.last_late } = last;
     }
 
+    pub(super) fn requeued_at(&self, id: TaskId) -> Option<Timestamp> {
+        self.waits.as_ref()?.requeued.get(&id).copied()
+    }
+
+    /// Only for a task that is not queued.
+    pub(super) fn set_requeued_at(&mut self, id: TaskId, at: Option<Timestamp>) {
+        if let Some(waits) = &mut self.waits {
+            waits.requeued.remove(&id);
+            waits.requeued.extend(at.map(|at| (id, at)));
+        }
+    }
+
     /// Adjusts the times after the clock was ahead by `by_ms` and is now back at `now`.
     pub(super) fn set_back(&mut self, now: Timestamp, by_ms: u64) {
         for (at, _) in self.last_dead.iter_mut().chain(&mut self.last_late) {
@@ -53,9 +65,9 @@ impl Watch {
         }
         let Some(Waits { requeued, line }) = &mut self.waits else { return };
         for (id, at) in requeued.iter_mut().filter(|(_, at)| **at > now) {
-            line.remove(&(*at, *id));
+            let is_queued = line.remove(&(*at, *id));
             *at = at.minus_ms(by_ms);
-            line.insert((*at, *id));
+            line.extend(is_queued.then_some((*at, *id)));
         }
     }
 }
@@ -87,7 +99,8 @@ impl Deaths {
 /// Since when the queued tasks have been ready.
 #[derive(Debug, Default)]
 pub(super) struct Waits {
-    /// When tasks were queued that keep an earlier place in line, such as a parent after its children.
+    /// When tasks were queued that keep an earlier place in line, such as a parent after its children. The time stays
+    /// during a lease, since that may be declined.
     requeued: BTreeMap<TaskId, Timestamp>,
     /// Not stored, since it follows from the tasks.
     pub(super) line: BTreeSet<(Timestamp, TaskId)>,

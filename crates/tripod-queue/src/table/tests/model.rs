@@ -717,7 +717,12 @@ impl Model {
                 limiter.refund(rate, held_ms);
             }
         }
-        self.release(held, more)
+        let requeued_at = self.task(held.task).ok().and_then(|task| task.requeued_at);
+        let state = self.release(held, more)?;
+        if state == TaskState::Queued {
+            self.there(held.task).requeued_at = requeued_at;
+        }
+        Ok(state)
     }
 
     fn release(&mut self, held: Claim, more: &mut More) -> Result<TaskState, Refusal> {

@@ -105,6 +105,25 @@ fn a_parent_is_late_only_by_the_time_since_its_children_ended() {
     );
 }
 
+#[test]
+fn a_declined_lease_counts_as_waiting_and_not_as_work() {
+    for is_parent in [false, true] {
+        let mut fixture = watched();
+        fixture.add(task());
+        if is_parent {
+            let child = fixture.lease_child();
+            fixture.now_ms += 1_000_000;
+            fixture.complete(child);
+        }
+        fixture.now_ms += 299_000;
+        let held = fixture.lease_all(1);
+        assert!(fixture.notices_after(500).is_empty());
+        fixture.apply(Action::Decline { held });
+        assert!(fixture.table.ended_leases().is_empty());
+        assert_eq!([499, 1].map(|ms| fixture.notices_after(ms).len()), [0, 1]);
+    }
+}
+
 #[cfg(feature = "cluster")]
 #[test]
 fn notices_follow_a_queue_that_is_renamed() {
