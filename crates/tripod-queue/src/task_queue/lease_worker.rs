@@ -26,6 +26,7 @@ use crate::command::Claim;
 use crate::engine::Change;
 use crate::error::QueueError;
 use crate::task::TaskState;
+use late::Origin;
 
 mod late;
 
@@ -75,7 +76,7 @@ pub(super) enum Event {
     Room,
     Ended(TaskId, Result<Measured, TaskError>),
     /// The answer to a check for the [`Vacancies`] of this handler.
-    Checked(Arc<str>, Vec<Leased>, Found),
+    Checked(Arc<str>, Vec<Leased>, Origin, Found),
     /// Tasks that have not started are back in their queue.
     Declined,
     /// These leases were lost, or their tasks cancelled.
@@ -101,6 +102,7 @@ pub(super) type Measured = (Ending, Option<u64>);
 struct Held {
     claim: Claim,
     place: Place,
+    origin: Origin,
     /// When it goes back, unless it has started.
     late_at: Instant,
     start: Arc<Start>,
@@ -225,7 +227,9 @@ impl LeaseWorker {
             Event::Leased(number, leases) => self.on_leased(number, leases),
             Event::Room => {}
             Event::Ended(id, end) => self.end(id, end),
-            Event::Checked(name, leases, found) => self.on_checked(&name, leases, found),
+            Event::Checked(name, leases, origin, found) => {
+                self.on_checked(&name, leases, origin, found)
+            }
             Event::Declined => self.declining -= 1,
             Event::Stop(lost) => lost.into_iter().for_each(|(id, claim)| self.tell(id, claim)),
             Event::Cancelled => self.is_cancelled_sought = true,
@@ -264,6 +268,9 @@ impl LeaseWorker {
             .values_mut()
             .filter(|it| it.handler.queue == *queue && it.waits != Some(FOR_ROOM));
         let (crowded, free): (Vec<_>, Vec<_>) = all.partition(|state| state.is_crowded());
+        if crowded.iter().any(|state| state.vacancies.are_for_any_kind()) {
+            return;
+        }
         if crowded.iter().any(|state| state.has_leased_within(STARTS_WITHIN)) {
             return self.ask_at = Some(Instant::now() + STARTS_WITHIN);
         }
@@ -297,18 +304,21 @@ impl LeaseWorker {
         for state in self.stations.values_mut().filter(|state| state.waits == Some(number)) {
             (state.waits, state.request) = (None, None);
         }
-        // None may overtake the tasks that have gone back since the request.
-        self.start_all(leases, |state| !state.is_overfull() && !state.vacancies.are_waiting());
+        self.start_all(leases, Origin::Request);
     }
 
-    fn start_all(&mut self, leases: Vec<Leased>, accepts: fn(&HandlerState) -> bool) {
+    fn start_all(&mut self, leases: Vec<Leased>, origin: Origin) {
+        // None may overtake the tasks that have gone back since its request.
+        let accepts = |state: &HandlerState| {
+            origin != Origin::Request || !(state.is_overfull() || state.vacancies.are_waiting())
+        };
         // A task may have been cancelled while it was being leased.
         self.is_cancelled_sought |= !leases.is_empty();
         for lease in leases {
             match self.stations.values().find(|state| state.handler.takes(&lease)) {
                 Some(state) if self.drain.is_none() && accepts(state) => {
                     let name = Arc::clone(&state.handler.name);
-                    self.start(&name, lease);
+                    self.start(&name, lease, origin);
                 }
                 _ => self.ends.declined.push(lease.claim),
             }
@@ -316,7 +326,7 @@ impl LeaseWorker {
     }
 
     /// Submits a leased task to the scheduler, with its own options.
-    fn start(&mut self, name: &Arc<str>, lease: Leased) {
+    fn start(&mut self, name: &Arc<str>, lease: Leased, origin: Origin) {
         let Some(handler_state) = self.stations.get_mut(name) else { return };
         let (claim, start) = (lease.claim, handler_state.add());
         let (handler, patience) =
@@ -337,7 +347,10 @@ impl LeaseWorker {
                 }
                 let late_at = Instant::now() + patience;
                 self.late_at = Some(self.late_at.map_or(late_at, |at| at.min(late_at)));
-                self.held.insert(place.id, Held { claim, place, late_at, start, is_told: false });
+                self.held.insert(
+                    place.id,
+                    Held { claim, place, origin, late_at, start, is_told: false },
+                );
             }
             Err(error) => {
                 handler_state.remove(&start);

@@ -81,16 +81,14 @@ impl Source {
         }
     }
 
-    /// Leases only this kind, unless that could break the order of a key.
+    /// Leases only these kinds, unless that could break the order of a key.
     pub(super) async fn lease_preferring(
         &self,
-        kind: Option<Arc<str>>,
+        kinds: Option<Vec<Arc<str>>>,
         mut wanted: Wanted,
     ) -> Option<Vec<Leased>> {
-        if let Some(kind) = kind
-            && !self.keeps_order(&wanted.queue).await
-        {
-            wanted.kinds = Some(vec![kind]);
+        if kinds != wanted.kinds && !self.keeps_order(&wanted.queue).await {
+            wanted.kinds = kinds;
         }
         self.lease(wanted).await
     }

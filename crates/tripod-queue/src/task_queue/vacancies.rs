@@ -2,11 +2,14 @@
 //!
 //! While a handler has such places, it leases only for them, by a *check*. A check comes when the scheduler has started a
 //! place, and otherwise once a second, since the task may be gone or a more urgent one may have come.
+//!
+//! A check names all kinds that could start instead, so the queue decides whose turn it is. Only a kind that lacks memory, or
+//! is at its own limit, is checked alone, and lets the others lease meanwhile.
 
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
-use tripod_scheduler::{Priority, TaskId, TaskScheduler};
+use tripod_scheduler::{Priority, TaskId, TaskScheduler, TaskStatus};
 
 use super::scheduled::Place;
 
@@ -14,7 +17,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// How long a started place keeps its memory while the queue does not answer.
 const READY_LASTS: Duration = Duration::from_secs(2);
 
-/// What a check has found for its handler.
+/// What a check has found.
 #[derive(Clone, Copy)]
 pub(super) enum Found {
     /// With their highest priority.
@@ -41,6 +44,26 @@ impl Vacancies {
     /// Whether the handler leases only by checks.
     pub(super) fn are_waiting(&self) -> bool {
         self.is_checking || !self.places.is_empty()
+    }
+
+    /// Whether the first place has started, or waits only for a slot that any other kind would need too.
+    pub(super) fn are_for_any_kind(&self) -> bool {
+        let status = self.places.first().and_then(|place| self.scheduler.status(place.id));
+        self.count_ready() > 0
+            || status.is_some_and(|status| !matches!(status, TaskStatus::WaitingFor(_)))
+    }
+
+    pub(super) fn is_checking(&self) -> bool {
+        self.is_checking
+    }
+
+    fn count_ready(&self) -> usize {
+        self.places.iter().filter(|place| place.ready_since().is_some()).count()
+    }
+
+    /// Frees the slots and the memory of the places that have started.
+    pub(super) fn make_way(&mut self) {
+        self.cancel(|place| place.ready_since().is_some());
     }
 
     /// Adds places, and keeps the first `most` of all.
@@ -72,17 +95,17 @@ impl Vacancies {
         (!self.places.is_empty()).then(|| due.unwrap_or(now + CHECK_EVERY))
     }
 
-    /// Returns how many tasks to ask for, and the last task of the first place, if a check is due.
-    pub(super) fn begin_check(&mut self) -> Option<(u32, crate::TaskId)> {
-        if self.is_checking || self.places.is_empty() {
-            return None;
-        }
-        let ready = self.places.iter().filter(|place| place.ready_since().is_some()).count();
-        if ready == 0 && self.checked.elapsed() < CHECK_EVERY {
-            return None;
-        }
+    /// `None` unless a check is due. The least goes first.
+    pub(super) fn urgency(&self) -> Option<impl Ord + use<>> {
+        let is_ready = self.count_ready() > 0;
+        let is_due = is_ready || (!self.places.is_empty() && self.checked.elapsed() >= CHECK_EVERY);
+        is_due.then_some((!is_ready, self.checked))
+    }
+
+    /// Returns how many places have started, and the last task of the first one.
+    pub(super) fn begin_check(&mut self) -> (usize, crate::TaskId) {
         (self.is_checking, self.checked) = (true, Instant::now());
-        Some((ready.max(1) as u32, self.places[0].task))
+        (self.count_ready(), self.places[0].task)
     }
 
     /// Ends a check whose tasks have taken their places.
@@ -91,7 +114,7 @@ impl Vacancies {
         self.is_checking = false;
         self.cancel(|place| match found {
             _ if place.ready_since().is_some_and(|since| since <= begun) => true,
-            Found::Tasks(highest) => highest < place.priority,
+            Found::Tasks(highest) => highest != place.priority,
             Found::Limit => false,
             Found::Nothing => true,
         });

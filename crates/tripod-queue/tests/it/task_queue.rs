@@ -120,6 +120,37 @@ async fn a_task_that_goes_back_keeps_its_place_in_the_scheduler() {
 }
 
 #[tokio::test]
+async fn the_queue_decides_which_kind_gets_a_slot_that_becomes_free() {
+    let directory = tempfile::tempdir().unwrap();
+    let scheduler = TaskScheduler::builder().concurrency(NonZeroUsize::MIN).build().unwrap();
+    let queue = TaskQueue::new(DurableQueue::open(directory.path()).unwrap(), &scheduler).unwrap();
+    let started = Arc::new(AtomicU32::new(0));
+    let count = move |_, ()| std::future::ready(Ok(started.fetch_add(1, Ordering::Relaxed)));
+    for kind in ["busy", "new"] {
+        queue.register("default", count.clone()).kind(kind).concurrency(64).await.unwrap();
+    }
+    let (durable, task) =
+        (queue.durable(), |name| NewTask::json("default", &()).unwrap().kind(name).key(name));
+    durable.set_policy("default", tripod_queue::Policy::default().fair(true)).await.unwrap();
+    let blocker = scheduler.submit(Task::new(std::future::pending::<()>())).unwrap();
+    let mut changes = durable.changes();
+    let mut until_leased = async |id, times| {
+        for _ in 0..times {
+            while changes.recv().await.map(|it| (it.task, it.state)) != Ok((id, TaskState::Running))
+            {
+            }
+        }
+    };
+    let first = durable.enqueue_all(vec![task("busy"); 40]).await.unwrap()[0].id;
+    until_leased(first, 2).await;
+    let new = durable.enqueue(task("new")).await.unwrap().id;
+    until_leased(first, 1).await;
+    scheduler.cancel(blocker.id());
+    let position = durable.wait(new).await.unwrap().result::<u32>().unwrap();
+    assert!(position < 20, "{position}");
+}
+
+#[tokio::test]
 async fn a_cancel_reaches_the_handler() {
     let directory = tempfile::tempdir().unwrap();
     let queue = open(directory.path());

@@ -119,3 +119,17 @@ async fn a_key_keeps_its_order_while_its_first_task_goes_back() {
     drop(crowd);
     assert!(worker.token(first).await < worker.token(second).await);
 }
+
+#[tokio::test]
+async fn urgent_tasks_are_not_leased_one_by_one_while_others_wait_for_a_slot() {
+    let bench = Bench::new();
+    let server = serve(&bench, &json!({}));
+    let mut worker = Worker::start(&server).await;
+    let block = |_| worker.tripod.submit(tripod::Task::new(std::future::pending::<()>())).unwrap();
+    let _blockers =
+        Vec::from_iter((0..std::thread::available_parallelism().unwrap().get()).map(block));
+    let first = worker.declines(task("small")).await;
+    let urgent = vec![json!({ "kind": "small", "priority": "high" }); 100];
+    assert!(server.post("/v1/tasks", &json!({ "tasks": urgent })).status < 300);
+    worker.token(TaskId::new(first.get() + 100)).await;
+}

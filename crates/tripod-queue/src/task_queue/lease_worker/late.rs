@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::{Event, Held, LeaseWorker, tell};
+use super::{Event, Handler, Held, LeaseWorker, tell};
 use crate::task_queue::handler_state::{STARTS_WITHIN, Wanted};
 use crate::task_queue::leased::Leased;
 use crate::task_queue::vacancies::Found;
@@ -16,6 +16,16 @@ const WAIT_MAX: Duration = Duration::from_millis(250);
 /// How long a task with this time limit may wait in a new place.
 pub(super) fn patience(timeout: Option<Duration>) -> Duration {
     timeout.map_or(WAIT_MAX, |timeout| (timeout / 20).clamp(STARTS_WITHIN, WAIT_MAX))
+}
+
+/// Why a task was leased.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::task_queue) enum Origin {
+    Request,
+    /// A check while no place had started.
+    Look,
+    /// A check for a place that had started, so the task is next.
+    Turn,
 }
 
 impl LeaseWorker {
@@ -46,42 +56,99 @@ impl LeaseWorker {
     /// Begins the checks that are due, and returns when to call it again.
     pub(super) fn check_vacancies(&mut self, now: Instant) -> Option<Instant> {
         let due = self.stations.values_mut().filter_map(|state| state.vacancies.review(now)).min();
-        // A check would miss the tasks that are on their way back.
-        let settled = self
-            .stations
-            .values_mut()
-            .filter(|state| self.declining == 0 && !state.has_unstarted());
-        let checks = settled
-            .filter_map(|state| Some((state.vacancies.begin_check()?, Arc::clone(&state.handler))));
-        for ((tasks_max, task), handler) in Vec::from_iter(checks) {
-            let all = self.stations.values().filter(|state| state.handler.queue == handler.queue);
-            let wanted = Wanted {
-                queue: Arc::clone(&handler.queue),
-                kinds: all.map(|state| state.handler.kind.clone()).collect(),
-                lease: handler.lease,
-                tasks_max,
-                may_overtake: false,
-                waits: false,
-            };
-            let (source, events) = (self.source.clone(), self.events.clone());
-            self.write(async move {
-                let leases =
-                    source.lease_preferring(handler.kind.clone(), wanted).await.unwrap_or_default();
-                let own = leases.iter().filter(|lease| handler.takes(lease));
-                let found = match own.map(|lease| lease.task.priority).max() {
-                    Some(highest) => Found::Tasks(highest),
-                    None if leases.is_empty() && source.is_queued(task).await => Found::Limit,
-                    None => Found::Nothing,
-                };
-                tell(&events, Event::Checked(Arc::clone(&handler.name), leases, found));
-                Ok(())
-            });
+        let states = self.stations.values().filter(|state| state.vacancies.urgency().is_some());
+        for queue in BTreeSet::from_iter(states.map(|state| Arc::clone(&state.handler.queue))) {
+            self.check_queue(&queue);
         }
         due
     }
 
-    pub(super) fn on_checked(&mut self, name: &str, leases: Vec<Leased>, found: Found) {
-        self.start_all(leases, |_| true);
+    /// A check would miss the tasks that another one has leased, and those on their way back.
+    fn check_queue(&mut self, queue: &Arc<str>) {
+        let waits = |origin| {
+            let mut held = self
+                .held
+                .values()
+                .filter(|held| held.origin == origin && held.place.handler.queue == *queue);
+            held.any(|held| held.place.ready_since().is_none())
+        };
+        let states = Vec::from_iter(
+            self.stations.values_mut().filter(|state| state.handler.queue == *queue),
+        );
+        if waits(Origin::Turn) {
+            return states.into_iter().for_each(|state| state.vacancies.make_way());
+        }
+        if self.declining > 0
+            || waits(Origin::Look)
+            || states.iter().any(|state| state.vacancies.is_checking())
+        {
+            return;
+        }
+        let settled = states.into_iter().filter(|state| !state.has_unstarted());
+        let due = settled.filter_map(|state| Some((state.vacancies.urgency()?, state)));
+        if let Some((_, state)) = due.min_by(|one, other| one.0.cmp(&other.0)) {
+            let (ready, task) = state.vacancies.begin_check();
+            let (handler, is_for_any_kind) =
+                (Arc::clone(&state.handler), state.vacancies.are_for_any_kind());
+            self.check(handler, ready, task, is_for_any_kind);
+        }
+    }
+
+    fn check(
+        &mut self,
+        handler: Arc<Handler>,
+        ready: usize,
+        task: crate::TaskId,
+        is_for_any_kind: bool,
+    ) {
+        let all = self
+            .stations
+            .values()
+            .map(|state| &state.handler)
+            .filter(|other| other.queue == handler.queue);
+        let able = all.clone().filter(|other| {
+            other.name == handler.name || (is_for_any_kind && self.is_below_limit(other))
+        });
+        let kinds = able.map(|other| other.kind.clone()).collect();
+        let wanted = Wanted {
+            queue: Arc::clone(&handler.queue),
+            kinds: all.map(|other| other.kind.clone()).collect(),
+            lease: handler.lease,
+            tasks_max: ready.max(1) as u32,
+            may_overtake: false,
+            waits: false,
+        };
+        let (source, events) = (self.source.clone(), self.events.clone());
+        self.write(async move {
+            let leases = source.lease_preferring(kinds, wanted).await.unwrap_or_default();
+            let suitable = leases.iter().filter(|lease| is_for_any_kind || handler.takes(lease));
+            let found = match suitable.map(|lease| lease.task.priority).max() {
+                Some(highest) => Found::Tasks(highest),
+                None if leases.is_empty() && source.is_queued(task).await => Found::Limit,
+                None => Found::Nothing,
+            };
+            let origin = if ready > 0 { Origin::Turn } else { Origin::Look };
+            tell(&events, Event::Checked(Arc::clone(&handler.name), leases, origin, found));
+            Ok(())
+        });
+    }
+
+    /// The scheduler knows of the end of a task before this thread does.
+    fn is_below_limit(&self, handler: &Handler) -> bool {
+        let own = self.held.iter().filter(|(_, held)| held.place.handler.name == handler.name);
+        let live = own
+            .filter(|(id, _)| self.scheduler.status(**id).is_some_and(|status| !status.is_final()));
+        live.count() < handler.concurrency as usize
+    }
+
+    pub(super) fn on_checked(
+        &mut self,
+        name: &str,
+        leases: Vec<Leased>,
+        origin: Origin,
+        found: Found,
+    ) {
+        self.start_all(leases, origin);
         if let Some(state) = self.stations.get_mut(name) {
             state.vacancies.end_check(found);
         }
