@@ -15,6 +15,7 @@ use crate::error::QueueError;
 use crate::queue::{DurableQueue, Enqueued, LeaseRequest};
 use crate::step::AfterSave;
 use crate::task::{NewTask, TaskId, TaskInfo, TaskState, whole_ms};
+use crate::{Obstacle, Reason};
 
 /// The worker name of all tasks leased from a queue in this process. The next process finds the tasks of its
 /// predecessor by this name.
@@ -93,13 +94,18 @@ impl Source {
         self.lease(wanted).await
     }
 
-    pub(super) async fn is_queued(&self, task: TaskId) -> bool {
+    /// Whether a task waits only for a worker, or for limits that others may use up first.
+    pub(super) async fn is_in_line(&self, task: TaskId) -> bool {
         match self {
             Self::Local(queue) => {
-                queue.look(|table| matches!(table.state_of(task), Some((_, TaskState::Queued))))
+                let reasons = queue.look(|table| table.why(task, table.now())).unwrap_or_default();
+                matches!(
+                    reasons.first().map(Reason::obstacle),
+                    Some(Obstacle::Full | Obstacle::Rate | Obstacle::InLine)
+                )
             }
             #[cfg(feature = "remote")]
-            Self::Remote(server) => server.is_queued(task).await,
+            Self::Remote(server) => server.is_in_line(task).await,
         }
     }
 

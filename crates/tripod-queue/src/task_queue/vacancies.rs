@@ -22,7 +22,7 @@ const READY_LASTS: Duration = Duration::from_secs(2);
 pub(super) enum Found {
     /// With their highest priority.
     Tasks(Priority),
-    /// The task is still queued, but a limit holds it back.
+    /// The task is still in line, but a limit holds it back.
     Limit,
     Nothing,
 }

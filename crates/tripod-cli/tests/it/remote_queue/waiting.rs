@@ -108,6 +108,18 @@ async fn no_room_is_kept_for_a_cancelled_task() {
 }
 
 #[tokio::test]
+async fn no_room_is_kept_for_a_paused_queue() {
+    let bench = Bench::new();
+    let server = serve(&bench, &json!({}));
+    let mut worker = Worker::start(&server).await;
+    let _crowd = worker.crowd();
+    worker.declines(task("large").priority(Priority::High)).await;
+    assert_eq!(server.ask_at_socket("POST", "/v1/queues/default/pause").status, 200);
+    let other = tripod::Task::new(async {}).memory_bytes(MIB).strict_priority();
+    soon(worker.tripod.submit(other).unwrap()).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_key_keeps_its_order_while_its_first_task_goes_back() {
     let bench = Bench::new();
     let server = serve(&bench, &json!({ "key_concurrency": 1 }));

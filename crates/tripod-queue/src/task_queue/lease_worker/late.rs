@@ -124,7 +124,7 @@ impl LeaseWorker {
             let suitable = leases.iter().filter(|lease| is_for_any_kind || handler.takes(lease));
             let found = match suitable.map(|lease| lease.task.priority).max() {
                 Some(highest) => Found::Tasks(highest),
-                None if leases.is_empty() && source.is_queued(task).await => Found::Limit,
+                None if leases.is_empty() && source.is_in_line(task).await => Found::Limit,
                 None => Found::Nothing,
             };
             let origin = if ready > 0 { Origin::Turn } else { Origin::Look };

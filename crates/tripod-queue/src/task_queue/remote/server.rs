@@ -102,9 +102,12 @@ impl Server {
         }
     }
 
-    pub(in crate::task_queue) async fn is_queued(&self, id: TaskId) -> bool {
-        let task = self.send_once::<api::Task>("GET", &format!("/v1/tasks/{id}"), b"").await;
-        task.is_ok_and(|task| task.state == api::TaskState::Queued)
+    pub(in crate::task_queue) async fn is_in_line(&self, id: TaskId) -> bool {
+        use api::ReasonKind::{Full, InLine, Rate};
+        let why = self.send_once::<api::Why>("GET", &format!("/v1/tasks/{id}/why"), b"").await;
+        why.is_ok_and(|why| {
+            matches!(why.reasons.first().map(|it| it.kind), Some(Full | Rate | InLine))
+        })
     }
 
     /// It is also true while the server does not answer.
