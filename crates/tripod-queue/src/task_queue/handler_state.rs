@@ -104,6 +104,10 @@ impl HandlerState {
         self.unstarted.load(Ordering::Relaxed) > self.ahead() / 2 || self.vacancies.are_waiting()
     }
 
+    pub(super) fn is_below_limit(&self) -> bool {
+        self.held < self.handler.concurrency
+    }
+
     pub(super) fn has_unstarted(&self) -> bool {
         self.unstarted.load(Ordering::Relaxed) > 0
     }
@@ -120,7 +124,7 @@ impl HandlerState {
     }
 
     /// How many tasks beyond the limit will start soon, estimated from the average duration.
-    fn ahead(&self) -> u32 {
+    pub(super) fn ahead(&self) -> u32 {
         let Some(run_time) = self.run_time else { return 0 };
         let each = AHEAD.as_nanos() / run_time.as_nanos().max(1);
         (each * u128::from(self.handler.concurrency)).min(AHEAD_MAX) as u32

@@ -18,7 +18,7 @@ use super::attempt::Attempt;
 use super::failure::Failure;
 use super::handler_state::{FOR_ROOM, HandlerState, STARTS_WITHIN, Start, Wanted};
 use super::leased::{Ended, Ending, Leased};
-use super::report;
+use super::report::{self, Reports};
 use super::scheduled::{Occupant, Place};
 use super::source::{Source, WORKER};
 use super::vacancies::{Found, Vacancies};
@@ -139,6 +139,7 @@ pub(super) struct LeaseWorker {
     /// Leased tasks may have been cancelled, so check them.
     is_cancelled_sought: bool,
     ends: PendingResults,
+    reports: Reports,
     /// The number of pending writes, including requests for the tasks of a server.
     writing: usize,
     drain: Option<Drain>,
@@ -163,6 +164,7 @@ impl LeaseWorker {
             ask_at: None,
             is_cancelled_sought: false,
             ends: PendingResults::default(),
+            reports: Reports::default(),
             writing: 0,
             drain: None,
             is_closing: false,
@@ -280,7 +282,13 @@ impl LeaseWorker {
         // Tasks in an answer of a server that nobody reads would each lose an attempt.
         let is_abortable = source.local().is_some();
         self.writing += usize::from(!is_abortable);
+        // A local queue gets both in order, and short tasks would lose too much time.
+        let follows_reports = !is_abortable && free.iter().all(|state| state.ahead() == 0);
+        let reported = follows_reports.then(|| self.reports.arrival());
         let asked = tokio::spawn(async move {
+            if let Some(reported) = reported {
+                reported.await;
+            }
             if let Some(leases) = source.lease(wanted).await {
                 tell(&events, Event::Leased(number, leases));
             }
@@ -409,7 +417,7 @@ impl LeaseWorker {
                 }
             }
             Ok(Ending::Waits(wait)) => {
-                self.write(report::suspend(self.source.clone(), ended, wait))
+                self.report(report::suspend(self.source.clone(), ended, wait))
             }
             Ok(Ending::GivenBack) => self.ends.given_back.push(claim),
             Ok(Ending::Failed(failure)) => self.ends.failed.push((ended, failure)),
@@ -424,7 +432,7 @@ impl LeaseWorker {
         let PendingResults { done, given_back, declined, failed, .. } =
             std::mem::take(&mut self.ends);
         if !done.is_empty() {
-            self.write(report::complete(self.source.clone(), done));
+            self.report(report::complete(self.source.clone(), done));
         }
         if !given_back.is_empty() {
             let source = self.source.clone();
@@ -441,8 +449,16 @@ impl LeaseWorker {
         }
         for (ended, failure) in failed {
             let source = self.source.clone();
-            self.write(async move { source.fail(ended, &failure).await });
+            self.report(async move { source.fail(ended, &failure).await });
         }
+    }
+
+    fn report(&mut self, report: impl Future<Output = Result<(), QueueError>> + Send + 'static) {
+        let on_its_way = self.reports.add();
+        self.write(async move {
+            let _on_its_way = on_its_way;
+            report.await
+        });
     }
 
     /// Starts a write without waiting for it.

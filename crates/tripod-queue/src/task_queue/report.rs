@@ -1,11 +1,49 @@
 //! Records results and waits. One that the queue refuses becomes a failure of its attempt.
 
+use std::time::Duration;
+
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::failure::Failure;
 use super::leased::{Ended, Wait};
 use super::source::Source;
 use crate::error::QueueError;
+
+/// How long reports may hold up a request for tasks.
+const ARRIVAL_MAX: Duration = Duration::from_secs(1);
+
+/// The reports that are on their way. Until they arrive, a fair queue counts their tasks as running, and passes over their keys.
+#[derive(Default)]
+pub(super) struct Reports(Vec<watch::Receiver<()>>);
+
+impl Reports {
+    /// The report has arrived when the result is dropped.
+    pub(super) fn add(&mut self) -> impl Send + use<> {
+        if self.0.len() == self.0.capacity() {
+            self.forget_arrived();
+        }
+        let (sender, receiver) = watch::channel(());
+        self.0.push(receiver);
+        sender
+    }
+
+    /// Waits for those that have been added so far.
+    pub(super) fn arrival(&mut self) -> impl Future<Output = ()> + use<> {
+        self.forget_arrived();
+        let pending = self.0.clone();
+        let all = async {
+            for mut report in pending {
+                let _ = report.changed().await;
+            }
+        };
+        async { _ = tokio::time::timeout(ARRIVAL_MAX, all).await }
+    }
+
+    fn forget_arrived(&mut self) {
+        self.0.retain(|report| report.has_changed().is_ok());
+    }
+}
 
 pub(super) async fn complete(
     source: Source,
@@ -48,5 +86,20 @@ pub(super) async fn suspend(source: Source, ended: Ended, wait: Wait) -> Result<
         Ok(()) => Ok(()),
         // If only the answer was lost, the lease has ended, and this has no effect.
         Err(error) => source.fail(ended, &Failure::unsaved(&steps, &error)).await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_waits_only_for_earlier_reports_and_not_for_ever() {
+        let (mut reports, begun) = (Reports::default(), tokio::time::Instant::now());
+        let (earlier, arrival, _later) = (reports.add(), reports.arrival(), reports.add());
+        tokio::join!(arrival, async { drop(earlier) });
+        assert_eq!(begun.elapsed(), Duration::ZERO);
+        reports.arrival().await;
+        assert_eq!(begun.elapsed(), ARRIVAL_MAX);
     }
 }

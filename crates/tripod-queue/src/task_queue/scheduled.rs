@@ -3,7 +3,7 @@
 //! A task that waits for long goes back to its queue. Its [`Place`] in the scheduler stays for the next lease. Otherwise
 //! smaller tasks could overtake it for ever.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 
 use tokio::sync::Notify;
@@ -32,6 +32,7 @@ impl Occupant {
 struct Slot {
     content: Mutex<Content>,
     filled: Notify,
+    returned: OnceLock<Instant>,
 }
 
 struct Content {
@@ -81,7 +82,7 @@ impl Place {
     ) -> Result<Self, SubmitError> {
         let (durable, priority) = (occupant.lease.task.id, occupant.lease.task.priority);
         let content = Mutex::new(Content { occupant: Some(occupant), ready_since: None });
-        let slot = Arc::new(Slot { content, filled: Notify::new() });
+        let slot = Arc::new(Slot { content, filled: Notify::new(), returned: OnceLock::new() });
         let (own_slot, own_handler, own_events) =
             (Arc::clone(&slot), Arc::clone(&handler), events.clone());
         let lease_thread = tokio::runtime::Handle::current();
@@ -96,6 +97,7 @@ impl Place {
             }
             let ending =
                 Attempt::run(context.clone(), source, lease_thread, lease, &own_handler).await;
+            own_slot.returned.get_or_init(Instant::now);
             (ending, context.heap_peak_bytes())
         });
         let task = task
@@ -116,6 +118,11 @@ impl Place {
     /// When the scheduler has started it.
     pub(super) fn ready_since(&self) -> Option<Instant> {
         self.slot.lock().ready_since
+    }
+
+    /// Whether its attempt was over by then. [`Event::Ended`] comes a little later.
+    pub(super) fn has_returned_by(&self, time: Instant) -> bool {
+        self.slot.returned.get().is_some_and(|returned| *returned <= time)
     }
 
     /// Returns false if the scheduler has started it.

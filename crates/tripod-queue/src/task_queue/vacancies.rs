@@ -57,6 +57,10 @@ impl Vacancies {
         self.is_checking
     }
 
+    pub(super) fn ready_since(&self) -> Option<Instant> {
+        self.places.iter().filter_map(Place::ready_since).min()
+    }
+
     fn count_ready(&self) -> usize {
         self.places.iter().filter(|place| place.ready_since().is_some()).count()
     }

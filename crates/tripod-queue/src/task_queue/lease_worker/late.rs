@@ -84,7 +84,11 @@ impl LeaseWorker {
         {
             return;
         }
-        let settled = states.into_iter().filter(|state| !state.has_unstarted());
+        // The queue has to hear first of the task that has made room.
+        let is_unreported = |time| self.held.values().any(|held| held.place.has_returned_by(time));
+        let settled = states.into_iter().filter(|state| {
+            !state.has_unstarted() && !state.vacancies.ready_since().is_some_and(is_unreported)
+        });
         let due = settled.filter_map(|state| Some((state.vacancies.urgency()?, state)));
         if let Some((_, state)) = due.min_by(|one, other| one.0.cmp(&other.0)) {
             let (ready, task) = state.vacancies.begin_check();
@@ -101,25 +105,23 @@ impl LeaseWorker {
         task: crate::TaskId,
         is_for_any_kind: bool,
     ) {
-        let all = self
-            .stations
-            .values()
-            .map(|state| &state.handler)
-            .filter(|other| other.queue == handler.queue);
-        let able = all.clone().filter(|other| {
-            other.name == handler.name || (is_for_any_kind && self.is_below_limit(other))
+        let all = self.stations.values().filter(|state| state.handler.queue == handler.queue);
+        let able = all.clone().filter(|state| {
+            state.handler.name == handler.name || (is_for_any_kind && state.is_below_limit())
         });
-        let kinds = able.map(|other| other.kind.clone()).collect();
+        let kinds = able.map(|state| state.handler.kind.clone()).collect();
         let wanted = Wanted {
             queue: Arc::clone(&handler.queue),
-            kinds: all.map(|other| other.kind.clone()).collect(),
+            kinds: all.map(|state| state.handler.kind.clone()).collect(),
             lease: handler.lease,
             tasks_max: ready.max(1) as u32,
             may_overtake: false,
             waits: false,
         };
         let (source, events) = (self.source.clone(), self.events.clone());
+        let reported = self.reports.arrival();
         self.write(async move {
+            reported.await;
             let leases = source.lease_preferring(kinds, wanted).await.unwrap_or_default();
             let suitable = leases.iter().filter(|lease| is_for_any_kind || handler.takes(lease));
             let found = match suitable.map(|lease| lease.task.priority).max() {
@@ -131,14 +133,6 @@ impl LeaseWorker {
             tell(&events, Event::Checked(Arc::clone(&handler.name), leases, origin, found));
             Ok(())
         });
-    }
-
-    /// The scheduler knows of the end of a task before this thread does.
-    fn is_below_limit(&self, handler: &Handler) -> bool {
-        let own = self.held.iter().filter(|(_, held)| held.place.handler.name == handler.name);
-        let live = own
-            .filter(|(id, _)| self.scheduler.status(**id).is_some_and(|status| !status.is_final()));
-        live.count() < handler.concurrency as usize
     }
 
     pub(super) fn on_checked(
