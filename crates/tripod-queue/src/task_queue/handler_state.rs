@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use tokio::task::AbortHandle;
+use tripod_scheduler::Priority;
 
 use super::lease_worker::{Event, Events, Handler, tell};
 use super::vacancies::Vacancies;
@@ -58,8 +59,12 @@ pub(super) struct HandlerState {
     pub(super) handler: Arc<Handler>,
     /// The number of the request for which it waits, or [`FOR_ROOM`].
     pub(super) waits: Option<u64>,
+    /// The number of the last request before late tasks went back.
+    pub(super) declined_after: u64,
     registered: Instant,
     leased: Option<Instant>,
+    /// That of its latest task.
+    priority: Priority,
     /// Ends that wait, if it can be ended.
     pub(super) request: Option<AbortHandle>,
     pub(super) vacancies: Vacancies,
@@ -77,8 +82,10 @@ impl HandlerState {
         Self {
             handler,
             waits: None,
+            declined_after: 0,
             registered: Instant::now(),
             leased: None,
+            priority: Priority::Normal,
             request,
             vacancies,
             held: 0,
@@ -108,6 +115,10 @@ impl HandlerState {
         self.held < self.handler.concurrency
     }
 
+    pub(super) fn unstarted_priority(&self) -> Option<Priority> {
+        self.has_unstarted().then_some(self.priority)
+    }
+
     pub(super) fn has_unstarted(&self) -> bool {
         self.unstarted.load(Ordering::Relaxed) > 0
     }
@@ -130,7 +141,8 @@ impl HandlerState {
         (each * u128::from(self.handler.concurrency)).min(AHEAD_MAX) as u32
     }
 
-    pub(super) fn add(&mut self) -> Arc<Start> {
+    pub(super) fn add(&mut self, priority: Priority) -> Arc<Start> {
+        self.priority = priority;
         (self.held, self.leased) = (self.held + 1, Some(Instant::now()));
         self.unstarted.fetch_add(1, Ordering::Relaxed);
         let (unstarted, events) = (Arc::clone(&self.unstarted), self.events.clone());

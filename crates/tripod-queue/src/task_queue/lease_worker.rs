@@ -19,7 +19,7 @@ use super::failure::Failure;
 use super::handler_state::{FOR_ROOM, HandlerState, STARTS_WITHIN, Start, Wanted};
 use super::leased::{Ended, Ending, Leased};
 use super::report::{self, Reports};
-use super::scheduled::{Occupant, Place};
+use super::scheduled::{Occupant, Place, Site};
 use super::source::{Source, WORKER};
 use super::vacancies::{Found, Vacancies};
 use crate::command::Claim;
@@ -74,6 +74,8 @@ pub(super) enum Event {
     Leased(u64, Vec<Leased>),
     /// The scheduler has room again.
     Room,
+    /// An attempt is over, and keeps its slot and its memory until the sender is dropped.
+    Leaving(TaskId, oneshot::Sender<()>),
     Ended(TaskId, Result<Measured, TaskError>),
     /// The answer to a check for the [`Vacancies`] of this handler.
     Checked(Arc<str>, Vec<Leased>, Origin, Found),
@@ -125,6 +127,7 @@ pub(super) struct LeaseWorker {
     source: Source,
     scheduler: TaskScheduler,
     events: Events,
+    site: Arc<Site>,
     stations: BTreeMap<Arc<str>, HandlerState>,
     /// By their IDs in the scheduler.
     held: BTreeMap<TaskId, Held>,
@@ -152,6 +155,7 @@ pub(super) struct LeaseWorker {
 impl LeaseWorker {
     pub(super) fn new(source: Source, scheduler: TaskScheduler, events: Events) -> Self {
         Self {
+            site: Site::new(source.clone(), events.clone()),
             source,
             scheduler,
             events,
@@ -228,6 +232,7 @@ impl LeaseWorker {
             },
             Event::Leased(number, leases) => self.on_leased(number, leases),
             Event::Room => {}
+            Event::Leaving(id, hold) => self.keep_place_after(id, hold),
             Event::Ended(id, end) => self.end(id, end),
             Event::Checked(name, leases, origin, found) => {
                 self.on_checked(&name, leases, origin, found)
@@ -312,13 +317,14 @@ impl LeaseWorker {
         for state in self.stations.values_mut().filter(|state| state.waits == Some(number)) {
             (state.waits, state.request) = (None, None);
         }
-        self.start_all(leases, Origin::Request);
+        self.start_all(leases, Origin::Request(number));
     }
 
     fn start_all(&mut self, leases: Vec<Leased>, origin: Origin) {
         // None may overtake the tasks that have gone back since its request.
-        let accepts = |state: &HandlerState| {
-            origin != Origin::Request || !(state.is_overfull() || state.vacancies.are_waiting())
+        let accepts = |state: &HandlerState| match origin {
+            Origin::Request(number) => number > state.declined_after && !state.is_overfull(),
+            Origin::Look | Origin::Turn => true,
         };
         // A task may have been cancelled while it was being leased.
         self.is_cancelled_sought |= !leases.is_empty();
@@ -336,18 +342,25 @@ impl LeaseWorker {
     /// Submits a leased task to the scheduler, with its own options.
     fn start(&mut self, name: &Arc<str>, lease: Leased, origin: Origin) {
         let Some(handler_state) = self.stations.get_mut(name) else { return };
-        let (claim, start) = (lease.claim, handler_state.add());
+        let (claim, priority) = (lease.claim, lease.task.priority);
+        let start = handler_state.add(priority);
         let (handler, patience) =
             (Arc::clone(&handler_state.handler), late::patience(lease.task.timeout));
         let occupant = Occupant::new(lease, Arc::clone(&start));
-        let (source, events) = (self.source.clone(), self.events.clone());
-        let (place, patience) = match handler_state
-            .vacancies
-            .take(|place| place.suits(&handler, &occupant))
-        {
-            Some(place) => (Ok(place.fill(occupant)), STARTS_WITHIN),
-            None => (Place::submit(&self.scheduler, handler, source, events, occupant), patience),
-        };
+        let (place, patience) =
+            match handler_state.vacancies.take(|place| place.suits(&handler, &occupant)) {
+                Some(place) => (Ok(place.fill(occupant)), STARTS_WITHIN),
+                None => (
+                    Place::submit(
+                        &self.scheduler,
+                        handler,
+                        &self.site,
+                        (claim.task, priority),
+                        Some(occupant),
+                    ),
+                    patience,
+                ),
+            };
         match place {
             Ok(place) => {
                 if self.held.is_empty() {

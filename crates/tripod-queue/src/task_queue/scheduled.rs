@@ -3,10 +3,11 @@
 //! A task that waits for long goes back to its queue. Its [`Place`] in the scheduler stays for the next lease. Otherwise
 //! smaller tasks could overtake it for ever.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tripod_scheduler::{Priority, SubmitError, Task, TaskContext, TaskId, TaskScheduler};
 
 use super::attempt::Attempt;
@@ -14,6 +15,34 @@ use super::handler_state::Start;
 use super::lease_worker::{Event, Events, Handler, tell};
 use super::leased::{Ending, Leased};
 use super::source::Source;
+
+/// Shorter tasks are leased ahead, and end without [`Event::Leaving`].
+const ANNOUNCES_AFTER: Duration = Duration::from_millis(1);
+
+/// What all places of a worker share.
+pub(super) struct Site {
+    source: Source,
+    events: Events,
+    /// The index of the lowest priority that a place has had.
+    lowest: AtomicUsize,
+}
+
+impl Site {
+    pub(super) fn new(source: Source, events: Events) -> Arc<Self> {
+        Arc::new(Self { source, events, lowest: AtomicUsize::new(usize::MAX) })
+    }
+
+    async fn announce_end(&self, context: &TaskContext, slot: &Slot) {
+        if self.lowest.load(Ordering::Relaxed) < context.priority().index()
+            && !context.is_cancelled()
+            && slot.lock().ready_since.is_some_and(|since| since.elapsed() >= ANNOUNCES_AFTER)
+        {
+            let (hold, dropped) = oneshot::channel();
+            tell(&self.events, Event::Leaving(context.id(), hold));
+            let _ = dropped.await;
+        }
+    }
+}
 
 pub(super) struct Occupant {
     lease: Leased,
@@ -76,27 +105,34 @@ impl Place {
     pub(super) fn submit(
         scheduler: &TaskScheduler,
         handler: Arc<Handler>,
-        source: Source,
-        events: Events,
-        occupant: Occupant,
+        site: &Arc<Site>,
+        (durable, priority): (crate::TaskId, Priority),
+        occupant: Option<Occupant>,
     ) -> Result<Self, SubmitError> {
-        let (durable, priority) = (occupant.lease.task.id, occupant.lease.task.priority);
-        let content = Mutex::new(Content { occupant: Some(occupant), ready_since: None });
+        site.lowest.fetch_min(priority.index(), Ordering::Relaxed);
+        let content = Mutex::new(Content { occupant, ready_since: None });
         let slot = Arc::new(Slot { content, filled: Notify::new(), returned: OnceLock::new() });
-        let (own_slot, own_handler, own_events) =
-            (Arc::clone(&slot), Arc::clone(&handler), events.clone());
+        let (own_slot, own_handler, own_site) =
+            (Arc::clone(&slot), Arc::clone(&handler), Arc::clone(site));
         let lease_thread = tokio::runtime::Handle::current();
         let task = Task::with_context(move |context: TaskContext| async move {
             let Some(Occupant { lease, deadline, .. }) =
-                own_slot.take(&context, &own_events).await.filter(|it| it.start.begin())
+                own_slot.take(&context, &own_site.events).await.filter(|it| it.start.begin())
             else {
                 return (Ending::GivenBack, None);
             };
             if let Some(deadline) = deadline {
                 context.set_timeout(deadline.saturating_duration_since(Instant::now()));
             }
-            let ending =
-                Attempt::run(context.clone(), source, lease_thread, lease, &own_handler).await;
+            let ending = Attempt::run(
+                context.clone(),
+                own_site.source.clone(),
+                lease_thread,
+                lease,
+                &own_handler,
+            )
+            .await;
+            own_site.announce_end(&context, &own_slot).await;
             own_slot.returned.get_or_init(Instant::now);
             (ending, context.heap_peak_bytes())
         });
@@ -110,7 +146,7 @@ impl Place {
             task
         };
         let handle = scheduler.submit(task)?;
-        let id = handle.id();
+        let (id, events) = (handle.id(), site.events.clone());
         tokio::spawn(async move { tell(&events, Event::Ended(id, handle.await)) });
         Ok(Self { id, task: durable, handler, priority, submitted: Instant::now(), slot })
     }

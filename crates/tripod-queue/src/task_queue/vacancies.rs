@@ -61,6 +61,10 @@ impl Vacancies {
         self.places.iter().filter_map(Place::ready_since).min()
     }
 
+    pub(super) fn lowest_priority(&self) -> Option<Priority> {
+        self.places.last().map(|place| place.priority)
+    }
+
     fn count_ready(&self) -> usize {
         self.places.iter().filter(|place| place.ready_since().is_some()).count()
     }

@@ -151,6 +151,34 @@ async fn the_queue_decides_which_kind_gets_a_slot_that_becomes_free() {
 }
 
 #[tokio::test]
+async fn no_lower_priority_starts_between_two_tasks_of_another_queue() {
+    let directory = tempfile::tempdir().unwrap();
+    let queue =
+        open_with(directory.path(), TaskScheduler::builder().concurrency(NonZeroUsize::MIN));
+    let started = Arc::new(AtomicU32::new(0));
+    let handler = move |attempt: Attempt, ()| {
+        let position = started.fetch_add(1, Ordering::Relaxed);
+        async move {
+            if position == 0 {
+                let mut changes = attempt.queue().changes();
+                attempt.enqueue(NewTask::json("low", &())?).await?;
+                // It is added, and goes back.
+                for _ in 0..2 {
+                    while changes.recv().await?.state != TaskState::Queued {}
+                }
+            }
+            Ok(position)
+        }
+    };
+    for name in ["high", "low"] {
+        queue.register(name, handler.clone()).concurrency(1).await.unwrap();
+    }
+    let high = NewTask::json("high", &()).unwrap().priority(tripod_scheduler::Priority::High);
+    let second = queue.durable().enqueue_all(vec![high; 2]).await.unwrap()[1].id;
+    assert_eq!(queue.durable().wait(second).await.unwrap().result::<u32>().unwrap(), 1);
+}
+
+#[tokio::test]
 async fn a_cancel_reaches_the_handler() {
     let directory = tempfile::tempdir().unwrap();
     let queue = open(directory.path());

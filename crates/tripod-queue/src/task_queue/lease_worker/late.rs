@@ -6,12 +6,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use tokio::sync::oneshot;
+
 use super::{Event, Handler, Held, LeaseWorker, tell};
-use crate::task_queue::handler_state::{STARTS_WITHIN, Wanted};
+use crate::task_queue::handler_state::{FOR_ROOM, STARTS_WITHIN, Wanted};
 use crate::task_queue::leased::Leased;
+use crate::task_queue::scheduled::Place;
 use crate::task_queue::vacancies::Found;
 
 const WAIT_MAX: Duration = Duration::from_millis(250);
+/// The scheduler usually takes less to ask for the memory of a new place.
+const ASKS_WITHIN: Duration = Duration::from_millis(1);
 
 /// How long a task with this time limit may wait in a new place.
 pub(super) fn patience(timeout: Option<Duration>) -> Duration {
@@ -21,7 +26,8 @@ pub(super) fn patience(timeout: Option<Duration>) -> Duration {
 /// Why a task was leased.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::task_queue) enum Origin {
-    Request,
+    /// The request with this number.
+    Request(u64),
     /// A check while no place had started.
     Look,
     /// A check for a place that had started, so the task is next.
@@ -47,10 +53,52 @@ impl LeaseWorker {
                 self.ends.declined.push(held.claim);
                 places.push(held.place);
             }
+            state.declined_after = self.requests;
             let most = if self.drain.is_some() { 0 } else { state.handler.concurrency };
             state.vacancies.keep(places, most as usize);
         }
         self.late_at = self.held.values().filter(is_waiting).map(|held| held.late_at).min();
+    }
+
+    /// Queues a place for the successor of a task that ends. Otherwise a lower priority would start while that is being leased.
+    pub(super) fn keep_place_after(
+        &mut self,
+        id: tripod_scheduler::TaskId,
+        hold: oneshot::Sender<()>,
+    ) {
+        let Some(Held { place, .. }) = self.held.get(&id).filter(|_| self.drain.is_none()) else {
+            return;
+        };
+        let waiting = self
+            .stations
+            .values()
+            .flat_map(|state| [state.unstarted_priority(), state.vacancies.lowest_priority()]);
+        if waiting.flatten().any(|priority| priority < place.priority)
+            && let Some(state) = self.stations.get_mut(&place.handler.name)
+            && state.unstarted_priority() < Some(place.priority)
+            && let Ok(next) = Place::submit(
+                &self.scheduler,
+                Arc::clone(&state.handler),
+                &self.site,
+                (place.task, place.priority),
+                None,
+            )
+        {
+            state.vacancies.keep(vec![next], state.handler.concurrency as usize);
+            if state.handler.memory_bytes > 0 {
+                tokio::spawn(async move {
+                    tokio::time::sleep(ASKS_WITHIN).await;
+                    drop(hold);
+                });
+            }
+            // A request that waits at a local queue would get the successor, and answer only after the check.
+            if let Some(request) = state.request.take_if(|_| state.waits != Some(FOR_ROOM)) {
+                request.abort();
+                state
+                    .waits
+                    .inspect(|number| tell(&self.events, Event::Leased(*number, Vec::new())));
+            }
+        }
     }
 
     /// Begins the checks that are due, and returns when to call it again.
