@@ -113,12 +113,8 @@ impl Lab {
         Ok(())
     }
 
-    /// The largest limit from `number` on with which the server survives, in steps of a quarter.
-    fn largest(&self, limit: &str, mut number: u32) -> Result<u32> {
-        while self.run(limit, number + number / 4)?.is_some() {
-            number += number / 4;
-        }
-        Ok(number)
+    fn largest(&self, limit: &str, guess: u32) -> Result<u32> {
+        largest_surviving(guess, |number| Ok(self.run(limit, number)?.is_some()))
     }
 
     fn run(&self, limit: &str, number: u32) -> Result<Outcome> {
@@ -178,5 +174,30 @@ impl Lab {
             }
         }
         Ok(())
+    }
+}
+
+/// Searches from `guess`, in steps of about a quarter. Returns 1 if no limit survives.
+fn largest_surviving(guess: u32, survives: impl Fn(u32) -> Result<bool>) -> Result<u32> {
+    let step = |number: u32| (number / 4).max(1);
+    let mut number = guess;
+    while survives(number + step(number))? {
+        number += step(number);
+    }
+    while (2..=guess).contains(&number) && !survives(number)? {
+        number -= step(number);
+    }
+    Ok(number)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rival_gets_a_limit_that_survives_also_below_the_guess() {
+        for (most, found) in [(0, 1), (1, 1), (3, 3), (4, 4), (5, 5), (11, 10)] {
+            assert_eq!(largest_surviving(4, |number| Ok(number <= most)).unwrap(), found);
+        }
     }
 }

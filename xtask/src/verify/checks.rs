@@ -130,6 +130,11 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
         datafusion(),
         miri_of_allocator(),
         small_bench("heap"),
+        Check::new(
+            "heap-bench-tests",
+            Load::Machine,
+            cargo(&["test", "--manifest-path=bench/heap/Cargo.toml", "--locked"]),
+        ),
         small_bench("scaling"),
         hot_paths(),
         Check::new("models", Load::Machine, cargo(&["xtask", "models"])),
@@ -402,7 +407,9 @@ fn miri_of_allocator() -> Check {
 
 /// Lints a workspace within `bench`.
 fn small_bench(name: &str) -> Check {
-    let command = format!("clippy --manifest-path=bench/{name}/Cargo.toml --locked -- -D warnings");
+    let command = format!(
+        "clippy --manifest-path=bench/{name}/Cargo.toml --all-targets --locked -- -D warnings"
+    );
     Check::new(&format!("{name}-bench"), Load::Machine, cargo(&Vec::from_iter(command.split(' '))))
 }
 
