@@ -98,17 +98,22 @@ const change = {
 /** An address below that of the page. A password in that one, which a proxy may want, must not be in it. */
 const address = (path) => new URL(path, location.origin + location.pathname);
 
+const headersOf = (token) => ({ 'x-tripod-dashboard': '1', ...(token && { 'x-tripod-token': token }) });
+
+/** The server sends its 401 as a 403 with a challenge, or the browser would forget the password of a proxy. */
+const statusOf = ({ status, headers }) => status === 403 && headers.get('www-authenticate') === 'Bearer' ? 401 : status;
+
 const perform = {
   async request({ request, method, path, body, token }) {
     const begin = performance.now();
-    const headers = { ...(body && { 'content-type': 'application/json' }), ...(token && { 'x-tripod-token': token }) };
+    const headers = { ...(body && { 'content-type': 'application/json' }), ...headersOf(token) };
     const answer = { status: 0, text: '', took: undefined };
     const own = new AbortController();
     const timer = method === 'GET' && setTimeout(() => own.abort(), PATIENCE);
     requests.set(request, own);
     try {
       const response = await fetch(address(path), { method, headers, body, signal: own.signal, cache: 'no-store' });
-      Object.assign(answer, { status: response.status, text: await response.text() });
+      Object.assign(answer, { status: statusOf(response), text: await response.text() });
       // What it has cost the server, without the time on the line.
       answer.took = response.headers.get('server-timing')?.match(/tripod;dur=([\d.]+)/)?.[1];
     } catch {
@@ -126,10 +131,9 @@ const perform = {
     streams.set(stream, own);
     let status = 0;
     try {
-      const headers = token ? { 'x-tripod-token': token } : {};
-      const response = await fetch(address(path), { headers, signal: own.signal, cache: 'no-store' });
+      const response = await fetch(address(path), { headers: headersOf(token), signal: own.signal, cache: 'no-store' });
       if (response.ok) await read(stream, own, response.body.getReader());
-      else status = response.status;
+      else status = statusOf(response);
     } catch {
       // The connection is lost, which the end says as well.
     }

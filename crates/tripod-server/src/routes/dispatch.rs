@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::Request;
-use axum::http::Method;
-use axum::http::header::ALLOW;
+use axum::http::header::{ALLOW, HeaderName};
+use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use axum::routing::{MethodFilter, on};
 use hyper::body::Incoming;
@@ -19,6 +19,10 @@ use crate::access::ListenerKind;
 use crate::http::linger::Lingering;
 use crate::http::route::{Route, refuse};
 use crate::server::Server;
+
+/// Marks the requests of the dashboard, which gets 403 instead of 401. After a 401, its browser would forget the password
+/// of a proxy.
+const DASHBOARD: HeaderName = HeaderName::from_static("x-tripod-dashboard");
 
 /// Handles the requests of a listener.
 pub(crate) struct RequestHandler {
@@ -52,11 +56,17 @@ impl RequestHandler {
     pub(crate) async fn answer(&self, request: Request<Incoming>) -> Result<Response, Infallible> {
         let request = Lingering::wrap(request, &self.server);
         let path = request.uri().path();
-        match self.posts.iter().find(|route| route.path == path && route.method == request.method())
-        {
-            Some(route) => Ok(route.serve(&self.server, self.listener_kind, request).await),
-            None => self.router.call(request).await,
+        let is_dashboard = request.headers().contains_key(DASHBOARD);
+        let post =
+            self.posts.iter().find(|route| route.path == path && route.method == request.method());
+        let mut response = match post {
+            Some(route) => route.serve(&self.server, self.listener_kind, request).await,
+            None => self.router.call(request).await?,
+        };
+        if is_dashboard && response.status() == StatusCode::UNAUTHORIZED {
+            *response.status_mut() = StatusCode::FORBIDDEN;
         }
+        Ok(response)
     }
 }
 

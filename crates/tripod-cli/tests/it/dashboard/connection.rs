@@ -65,6 +65,20 @@ fn the_page_works_below_a_path_of_nginx_with_tls_a_password_and_a_token() {
     scene.browser.click("dialog button", "Cancel 1 task");
     scene.browser.until("!!document.querySelector('h1 .cancelled')");
     scene.browser.assert_faultless();
+
+    // No refusal may cost the browser its password, since nobody is here to type it again.
+    scene.browser.click("button", "Sign out");
+    scene.browser.type_into("input[type=password]", "wrong");
+    scene.browser.click("button", "Open");
+    scene.browser.until_text("You are signed out");
+    scene.browser.type_into("input[type=password]", &token);
+    scene.browser.click("button", "Open");
+    scene.browser.until(IS_LIVE);
+    scene.browser.evaluate("location.hash = '#code=used'");
+    scene.browser.until_text("the code was used before");
+    scene.browser.click("nav a", "Queues");
+    scene.browser.click("td button", "Pause");
+    scene.browser.until_text("default paused");
 }
 
 #[test]
