@@ -14,6 +14,9 @@ use crate::task::{TaskId, TaskState};
 /// Searching this many bytes takes about as long as looking at a task.
 const BYTES_PER_LOOK: usize = 128;
 
+/// Up to this many dead tasks are found without a look at the others. Each portion of a search sorts them.
+const FEW_DEAD_MAX: usize = 4096;
+
 /// Tells queues by their names.
 type IsQueue = fn(&str) -> bool;
 
@@ -171,13 +174,34 @@ impl Table {
         }
         let top = below.map_or(self.last_id, |below| below.get().saturating_sub(1));
         let mut is_over = false;
-        for (id, task) in self.tasks.down_from(top) {
+        let look = |(id, task): (TaskId, &Task)| {
             if is_over || matcher.looks() >= looks_max {
-                return Ok(Some(TaskId::new(id.get() + 1)));
+                return Some(TaskId::new(id.get() + 1));
             }
             is_over = matcher.matches(task) && visit(id, task).is_break();
+            None
+        };
+        // Every overview of the dashboard asks for the dead tasks.
+        if search.filter.states == [TaskState::Dead]
+            && let Some(ids) = self.few_dead()
+        {
+            let ids = ids.into_iter().rev().skip_while(|id| id.get() > top);
+            return Ok(ids.filter_map(|id| Some((id, self.tasks.get(id)?))).find_map(look));
         }
-        Ok(None)
+        Ok(self.tasks.down_from(top).find_map(look))
+    }
+
+    /// The IDs of all dead tasks in ascending order; `None` if it takes a look at all tasks to find them.
+    fn few_dead(&self) -> Option<Vec<TaskId>> {
+        let count: usize =
+            self.queues.iter().map(|queue| queue.count(TaskState::Dead) as usize).sum();
+        if count > FEW_DEAD_MAX {
+            return None;
+        }
+        let mut ids = Vec::from_iter(self.queues.iter().flat_map(|queue| queue.dead.ids()));
+        ids.sort_unstable();
+        // A task that is kept only for its unique key is on no shelf.
+        (ids.len() == count).then_some(ids)
     }
 
     /// Adds the IDs of matching tasks to `found`, as [`visit`](Self::visit) finds them.

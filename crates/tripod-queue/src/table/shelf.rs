@@ -38,6 +38,10 @@ impl Shelf {
         &self.spare
     }
 
+    pub(super) fn ids(&self) -> impl Iterator<Item = TaskId> {
+        self.spare.iter().chain(&self.needed).map(|(_, id)| *id)
+    }
+
     /// The number of tasks that the retention applies to.
     pub(super) fn len(&self, needs: Needs) -> usize {
         self.spare.len() + if needs == Needs::Ignored { self.needed.len() } else { 0 }

@@ -117,6 +117,19 @@ fn a_search_lets_go_of_the_table_after_a_long_payload() {
 }
 
 #[test]
+fn a_few_dead_tasks_are_found_without_a_look_at_the_others() {
+    let mut fixture = Fixture::new();
+    let dead = fixture.add(task().attempts(1));
+    fail_with(&mut fixture, "broken");
+    for _ in 0..10 {
+        fixture.add(task());
+    }
+    let filter = Filter { states: vec![TaskState::Dead], ..Filter::default() };
+    let page = fixture.table.tasks(&filter, None, 100, 1).unwrap();
+    assert_eq!((page.tasks, page.next), (vec![fixture.table.task(dead).unwrap()], None));
+}
+
+#[test]
 fn each_waiting_task_counts_for_its_first_reason() {
     let mut fixture = Fixture::new();
     fixture.configure(QueueSettings { key_concurrency: Some(1), ..QueueSettings::default() });

@@ -377,6 +377,14 @@ fn compare(table: &Table, model: &Model) -> Result<(), TestCaseError> {
     for entry in &model.tasks {
         prop_assert_eq!(table.task(entry.info.id), Some(entry.info.clone()));
     }
+    let filter = Filter { states: vec![TaskState::Dead], ..Filter::default() };
+    let page = |below| table.tasks(&filter, below, 1, 100).unwrap();
+    let pages = std::iter::successors(Some(page(None)), |last| Some(page(Some(last.next?))));
+    let dead = model.tasks.iter().rev().filter(|entry| entry.info.state == TaskState::Dead);
+    prop_assert_eq!(
+        Vec::from_iter(pages.flat_map(|page| page.tasks).map(|task| task.id)),
+        Vec::from_iter(dead.map(|entry| entry.info.id))
+    );
     let queues: Vec<_> = table.queues().collect();
     prop_assert_eq!(queues.len(), model.queues.len());
     for (queue, expected) in queues.iter().zip(&model.queues) {
