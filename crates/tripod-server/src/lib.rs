@@ -51,6 +51,7 @@ mod peaks;
 mod problems;
 mod routes;
 mod server;
+mod troubles;
 mod watchdog;
 mod wire;
 mod worker;

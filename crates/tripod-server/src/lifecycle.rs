@@ -36,6 +36,7 @@ use crate::memory::BodyBudgets;
 use crate::peaks::Peaks;
 use crate::routes::{self, RequestHandler, history};
 use crate::server::Server;
+use crate::troubles::Troubles;
 use crate::watchdog;
 use crate::{Options, ServeError, demand, worker};
 use listeners::{ConnectionContext, Listeners, listener_kind};
@@ -234,6 +235,7 @@ fn create_server(
         shutdown: CancellationToken::new(),
         command_error: watch::Sender::new(None),
         demands: demand::Demands::new(),
+        troubles: Troubles::default(),
         is_disk_full: AtomicBool::new(false),
     })
 }

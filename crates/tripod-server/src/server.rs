@@ -19,6 +19,7 @@ use crate::demand::Demands;
 use crate::members::Membership;
 use crate::memory::BodyBudgets;
 use crate::peaks::Peaks;
+use crate::troubles::Troubles;
 
 /// The state of the server that requests and background tasks share.
 #[derive(Debug)]
@@ -36,6 +37,7 @@ pub(crate) struct Server {
     pub(crate) output: PathBuf,
     pub(crate) demands: Demands,
     pub(crate) peaks: Peaks,
+    pub(crate) troubles: Troubles,
     /// The address for a browser on this machine.
     pub(crate) url: OnceLock<String>,
     pub(crate) openapi: String,

@@ -1,15 +1,16 @@
 //! The route that lists incidents, for the dashboard and `tripod top`.
 
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use tripod::queue::{QueueInfo, TaskState, Timestamp, Trouble};
 use tripod_api::{Incident, IncidentKind, Incidents, Workers, is_command_queue};
 use tripod_text::units::{Elapsed, Size};
 
-use super::{tasks, workers};
+use super::workers;
 use crate::access::tokens::Role;
 use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::route::Route;
+use crate::problems::unavailable;
 use crate::{watchdog, wire};
 
 /// How long tasks may wait while none is running before that counts as an incident.
@@ -23,7 +24,7 @@ pub(crate) fn routes() -> Vec<Route> {
 
 async fn list(call: AuthorizedCall) -> ApiResult<Incidents> {
     let server = &call.server;
-    let troubles = tasks::search_off_thread(&call, |queue| Ok(queue.troubles())).await?;
+    let troubles = server.troubles.get(Instant::now(), &server.queue).await.map_err(unavailable)?;
     let workers = workers::all(server).await;
     let now = Timestamp::from(SystemTime::now());
     let command_error = server.command_error.borrow().clone();
