@@ -5,7 +5,7 @@
 
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -25,12 +25,19 @@ mod service;
 
 const HAS_NUMBERS: &str = "document.querySelector('.figures dd') !== null";
 
+/// Takes the binary, the number of rounds, and how long to count processor time.
+type Part = fn(&Path, u32, Duration) -> Result<Vec<Target>, BenchError>;
+
 /// Measure the dashboard in a browser
 #[derive(Debug, Args)]
 pub(crate) struct DashboardArgs {
     /// Measure for a shorter time; the results are not reliable
     #[arg(long)]
     quick: bool,
+
+    /// Measure only the parts with TEXT in their name: first visit, idle, ten pages, many tasks, service
+    #[arg(long, value_name = "TEXT")]
+    only: Option<String>,
 
     /// The binary to measure [default: the release build, which is built first]
     #[arg(long, value_name = "PATH")]
@@ -44,15 +51,25 @@ pub(crate) struct DashboardArgs {
 pub(crate) fn run(args: &DashboardArgs, out: &mut impl Write) -> Result<Vec<Target>, BenchError> {
     let (rounds, span) =
         if args.quick { (3, Duration::from_secs(5)) } else { (9, Duration::from_secs(20)) };
+    let mut parts: Vec<(&str, Part)> = vec![
+        ("first visit", |tripod, rounds, _| server::first_visit(tripod, rounds)),
+        ("idle", |tripod, _, span| server::idle(tripod, span)),
+        ("ten pages", |tripod, rounds, _| pages::throughput(tripod, rounds)),
+        ("many tasks", |tripod, rounds, _| server::many_tasks(tripod, rounds)),
+        ("service", |_, _, span| service::cost(span)),
+        ("service", |_, _, _| service::memory()),
+    ];
+    parts.retain(|(name, _)| args.only.as_deref().is_none_or(|only| name.contains(only)));
+    if parts.is_empty() {
+        return Err(BenchError::NoRow);
+    }
     let tripod = map::find_tripod(args.tripod.as_deref())?;
     writeln!(out, "{}\nmedians of {rounds}; processor time over {span:?}\n", machine::describe())
         .map_err(BenchError::Output)?;
-    let mut targets = server::first_visit(&tripod, rounds)?;
-    targets.extend(server::idle(&tripod, span)?);
-    targets.extend(pages::throughput(&tripod, rounds)?);
-    targets.extend(server::many_tasks(&tripod, rounds)?);
-    targets.extend(service::cost(span)?);
-    targets.extend(service::memory()?);
+    let mut targets = Vec::new();
+    for (_, measure) in parts {
+        targets.extend(measure(&tripod, rounds, span)?);
+    }
     Ok(targets)
 }
 

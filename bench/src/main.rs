@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn a_filter_that_matches_no_row_is_refused() {
-        for subject in ["durable", "memory", "metrics", "scheduler", "sealed"] {
+        for subject in ["dashboard", "durable", "memory", "metrics", "scheduler", "sealed"] {
             let cli = Cli::parse_from(["tripod-bench", subject, "--only", "no such row"]);
             assert!(
                 matches!(run(&cli.subject, &mut io::sink()), Err(BenchError::NoRow)),

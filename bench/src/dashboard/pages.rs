@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 
 use super::{browser, visit};
-use crate::durable::http::{enqueue, start};
+use crate::durable::http::{self, enqueue};
+use crate::durable::server::Server;
 use crate::error::BenchError;
 use crate::report::note;
 use crate::series::{Series, until_decided};
@@ -32,7 +33,7 @@ pub(super) fn throughput(tripod: &Path, rounds: u32) -> Result<Vec<Target>, Benc
     let requests = record(tripod, &runtime)?;
     note(&format!("a page makes {} requests in {TURN:?}", requests.len()));
     let measure = |index: usize| {
-        let ((server, address), requests) = (start(tripod)?, &requests);
+        let ((server, address), requests) = (start(tripod, &runtime)?, &requests);
         thread::scope(|scope| {
             let open = |_| scope.spawn(move || repeat(address, requests));
             let pages = Vec::from_iter((0..[PAGES, 0][index]).map(open));
@@ -52,8 +53,15 @@ pub(super) fn throughput(tripod: &Path, rounds: u32) -> Result<Vec<Target>, Benc
     until_decided(2, rounds, measure, judge).map(|(_, targets)| targets)
 }
 
+/// Starts a server with a dead task, as most have. Without one, the overview needs no search for them.
+fn start(tripod: &Path, runtime: &Runtime) -> Result<(Server, SocketAddr), BenchError> {
+    let (server, address) = http::start(tripod)?;
+    runtime.block_on(async { http::Callers::connect(&server).await?.add_dead_job().await })?;
+    Ok((server, address))
+}
+
 fn record(tripod: &Path, runtime: &Runtime) -> Result<Vec<Request>, BenchError> {
-    let ((server, address), mut browser) = (start(tripod)?, browser()?);
+    let ((server, address), mut browser) = (start(tripod, runtime)?, browser()?);
     visit(&mut browser, address);
     browser.evaluate(BEGIN);
     enqueue(runtime, &server, TURN)?;

@@ -99,6 +99,15 @@ impl Callers {
         Ok(Self { connections, request: post("/v1/tasks", &job()), held })
     }
 
+    /// Lets the first job of an empty server fail for good.
+    pub(crate) async fn add_dead_job(&self) -> Result<(), BenchError> {
+        self.ask(0, &post("/v1/tasks", r#"{"attempts":1}"#), "201").await?;
+        let lease = self.ask(0, &post("/v1/leases", "{}"), "200").await?;
+        let token = number(&lease, "\"token\":").expect("the job was due");
+        let claims = format!(r#"{{"claims":[{{"task":1,"token":{token},"error":"broken"}}]}}"#);
+        self.ask(0, &post("/v1/leases/fail", &claims), "200").await.map(drop)
+    }
+
     /// Sends a request and returns the body of the response, which must have `status`.
     async fn ask(&self, caller: usize, request: &[u8], status: &str) -> Result<String, BenchError> {
         let mut connection = self.connections[caller].lock().await;

@@ -33,7 +33,7 @@ pub(crate) enum Task {
     /// Measure the CPU time with few tasks
     Trickle { at: Where, wait_ms: u64 },
     /// Serve connections
-    Echo { at: Where, work: Work, connections: u64 },
+    Echo { at: echo::Runner, work: Work, connections: u64 },
     /// Run the clients of these connections
     Clients { port: u16, connections: u64 },
 }
@@ -115,7 +115,7 @@ mod tests {
             Task::Cancel { tasks: 20 },
             Task::Idle { wait_ms: 100 },
             Task::Trickle { at: Where::Tripod, wait_ms: 100 },
-            Task::Echo { at: Where::Tripod, work: Work::Blocking, connections: 10 },
+            Task::Echo { at: echo::Runner::TokioInTripod, work: Work::Blocking, connections: 10 },
             Task::Clients { port: 80, connections: 10 },
         ] {
             let words = std::iter::once("scheduler".to_owned()).chain(task.words());

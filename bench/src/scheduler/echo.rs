@@ -17,7 +17,6 @@ use tokio::task;
 
 use super::alone::{self, Task};
 use super::tripod::{Tasks, Tripod};
-use super::waiting::Where;
 use super::{Amounts, competitors, done};
 use crate::allocator::Malloc;
 use crate::error::BenchError;
@@ -42,16 +41,26 @@ pub(crate) enum Work {
     Blocking,
 }
 
+/// What polls the connections.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Runner {
+    Tripod,
+    /// Each task of Tripod awaits one of tokio, so priorities apply only to its start.
+    TokioInTripod,
+    Tokio,
+}
+
 /// Measures both variants, alternating; returns a table and the targets.
 ///
 /// # Errors
 /// If a child fails, or a message was lost.
 pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchError> {
     let cases = [
-        (Work::None, Where::Tripod),
-        (Work::None, Where::Tokio),
-        (Work::Blocking, Where::Tripod),
-        (Work::Blocking, Where::Tokio),
+        (Work::None, Runner::Tripod),
+        (Work::None, Runner::Tokio),
+        (Work::Blocking, Runner::Tripod),
+        (Work::Blocking, Runner::Tokio),
+        (Work::None, Runner::TokioInTripod),
     ];
     let measure = |index: usize| {
         let (work, at) = cases[index];
@@ -64,7 +73,11 @@ pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchEr
     for ((work, at), samples) in cases.into_iter().zip(&taken) {
         let series = |index: usize| Series::new(samples.iter().map(|figures| figures[index]));
         let (wall, cpu) = (series(0), series(1));
-        let name = if at == Where::Tripod { "tripod" } else { "tokio::spawn" };
+        let name = match at {
+            Runner::Tripod => "tripod",
+            Runner::TokioInTripod => "tripod, polled by tokio",
+            Runner::Tokio => "tokio::spawn",
+        };
         let mixed = if work == Work::Blocking { ", mixed with blocking work" } else { "" };
         let cells = report::cells(&wall, 2).into_iter().chain(report::cells(&cpu, 2));
         rows.push(std::iter::once(format!("{name}{mixed}")).chain(cells).collect());
@@ -87,21 +100,25 @@ fn targets(taken: &[Vec<[f64; 2]>]) -> Vec<Target> {
             SPEED_MIN,
         )
     };
-    vec![target("", 0, 1), target(", mixed", 2, 3)]
+    vec![target("", 0, 1), target(", mixed", 2, 3), target(", polled by tokio", 4, 1)]
 }
 
 /// Returns the microseconds of wall time and of this process's CPU time per message.
 ///
 /// # Errors
 /// If the limit on open files is too low for the connections, or a message was lost.
-pub(crate) fn run(at: Where, work: Work, connections: u64) -> Result<[f64; 2], BenchError> {
+pub(crate) fn run(at: Runner, work: Work, connections: u64) -> Result<[f64; 2], BenchError> {
     client::allow_files(connections)?;
     match at {
-        Where::Tripod => {
+        Runner::Tripod => {
             let tripod = Tripod::start(connections as usize)?;
             tripod.runtime.block_on(serve(&tripod.tasks, work, connections))
         }
-        Where::Tokio => {
+        Runner::TokioInTripod => {
+            let tripod = Tripod::start(connections as usize)?;
+            tripod.runtime.block_on(serve(&TokioIn(&tripod.tasks), work, connections))
+        }
+        Runner::Tokio => {
             let runtime = competitors::runtime()?;
             runtime.block_on(serve(runtime.handle(), work, connections))
         }
@@ -116,6 +133,15 @@ trait Serve {
 impl Serve for Tasks {
     fn serve(&self, connection: impl Future<Output = ()> + Send + 'static) {
         self.lasting(connection);
+    }
+}
+
+struct TokioIn<'a>(&'a Tasks);
+
+impl Serve for TokioIn<'_> {
+    fn serve(&self, connection: impl Future<Output = ()> + Send + 'static) {
+        // A timeout drops the set, which aborts the connection.
+        self.0.lasting(async { drop(task::JoinSet::from_iter([connection]).join_all().await) });
     }
 }
 
