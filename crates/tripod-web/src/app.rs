@@ -367,6 +367,7 @@ impl App {
 
     fn use_token(&mut self, token: String, is_lasting: bool) {
         self.outbox.change_token(Some(token), is_lasting);
+        self.notice = None;
         self.restart();
     }
 
@@ -382,7 +383,7 @@ impl App {
         if self.has_token() {
             self.outbox.change_token(None, false);
             self.restart();
-            self.notify("You are signed out; `tripod dashboard` in a terminal signs you in again");
+            self.notify("You are signed out, since the token is not valid; `tripod dashboard` in a terminal signs you in");
             return;
         }
         self.token.is_needed = true;

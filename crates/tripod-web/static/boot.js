@@ -98,7 +98,8 @@ const change = {
 /** An address below that of the page. A password in that one, which a proxy may want, must not be in it. */
 const address = (path) => new URL(path, location.origin + location.pathname);
 
-const headersOf = (token) => ({ 'x-tripod-dashboard': '1', ...(token && { 'x-tripod-token': token }) });
+/** A pasted token may have invisible characters, with which `fetch` would send nothing at all. */
+const headersOf = (token) => ({ 'x-tripod-dashboard': '1', ...(token && { 'x-tripod-token': token.replace(/[^!-~]/g, '') }) });
 
 /** The server sends its 401 as a 403 with a challenge, or the browser would forget the password of a proxy. */
 const statusOf = ({ status, headers }) => status === 403 && headers.get('www-authenticate') === 'Bearer' ? 401 : status;

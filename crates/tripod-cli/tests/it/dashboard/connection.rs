@@ -68,11 +68,12 @@ fn the_page_works_below_a_path_of_nginx_with_tls_a_password_and_a_token() {
 
     // No refusal may cost the browser its password, since nobody is here to type it again.
     scene.browser.click("button", "Sign out");
-    scene.browser.type_into("input[type=password]", "wrong");
+    scene.browser.type_into("input[type=password]", "wrong…");
     scene.browser.click("button", "Open");
-    scene.browser.until_text("You are signed out");
-    scene.browser.type_into("input[type=password]", &token);
+    scene.browser.until_text("the token is not valid");
+    scene.browser.type_into("input[type=password]", &format!("{token}\u{200b}"));
     scene.browser.click("button", "Open");
+    assert_eq!(scene.browser.evaluate("document.body.innerText.includes('not valid')"), false);
     scene.browser.until(IS_LIVE);
     scene.browser.evaluate("location.hash = '#code=used'");
     scene.browser.until_text("the code was used before");
