@@ -56,7 +56,12 @@ pub(crate) const ROWS: [Row; 3] = [
     },
     Row {
         title: "from outside",
-        ways: &[Way::TripodOutside, Way::Outside, Way::TripodOutsideWaiting],
+        ways: &[
+            Way::TripodOutside,
+            Way::Outside,
+            Way::TripodOutsideWaiting,
+            Way::TripodOutsidePlain,
+        ],
         competitors: &[Way::Outside],
         speed_min: 1.0,
         cpu_max: None,

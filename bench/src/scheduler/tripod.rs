@@ -1,7 +1,7 @@
 //! All uses of Tripod's scheduler in the benchmarks.
 //!
-//! Each task has one of five priorities and a timeout of a second. The number of running tasks is
-//! limited, and status and metrics are enabled.
+//! Unless a function says otherwise, each task has one of five priorities and a timeout of a second.
+//! The number of running tasks is limited, and status and metrics are enabled.
 
 use std::future::Future;
 use std::num::NonZeroUsize;
@@ -183,5 +183,20 @@ pub(crate) fn outside() -> Result<Submit, BenchError> {
     Ok(Box::new(move |tasks| {
         let _runtime = &runtime;
         (0..tasks).for_each(|number| drop(scheduler.mixed(number, async { done::count() })));
+    }))
+}
+
+/// As [`outside`], but without priorities and timeouts, to show what they cost.
+///
+/// # Errors
+/// If it cannot be started.
+pub(crate) fn outside_plain() -> Result<Submit, BenchError> {
+    let Tripod { runtime, tasks: Tasks(scheduler) } = Tripod::start(LIMIT)?;
+    Ok(Box::new(move |tasks| {
+        let _runtime = &runtime;
+        for _ in 0..tasks {
+            let task = Task::new(async { done::count() });
+            drop(scheduler.submit(task).expect("the queue has room for all"));
+        }
     }))
 }
