@@ -126,8 +126,9 @@ impl Row {
                 let best = self
                     .of_side(Side::Competitor, column)
                     .map(|(_, own)| own.median())
-                    .fold(f64::NAN, f64::min);
-                cells.push(format!("{:.2}", series.median() / best));
+                    .reduce(f64::min);
+                cells
+                    .push(best.map_or("-".into(), |best| format!("{:.2}", series.median() / best)));
             }
             rows.push(cells);
         }
@@ -232,6 +233,15 @@ mod tests {
         assert_eq!(row(Limit::BEST_PEER).target(&column), expected);
         let expected = Target::at_most("inc, 1 thread: ns of CPU time", Series::new([50.0]), 1.5);
         assert_eq!(row(Limit::Figure(1.5)).target(&column), expected);
+    }
+
+    #[test]
+    fn a_table_without_a_competitor_has_no_ratio() {
+        let mut row = row(Limit::Figure(1.5));
+        row.contenders.truncate(1);
+        let taken = vec![vec![Sample { ns: 2.0, drain_ns: None, is_disturbed: false }]];
+        let table = row.table(&[Column::new(1, taken, Unit::CPU_NANOS)]);
+        assert_eq!(table.split_whitespace().last(), Some("-"), "{table}");
     }
 
     #[test]
