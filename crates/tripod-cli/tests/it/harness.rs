@@ -96,6 +96,10 @@ impl Bench {
             .env_remove("TRIPOD_SHARED")
             .env_remove("MAKEFLAGS")
             .env_remove("CUDA_VISIBLE_DEVICES");
+        // Tests set these in dotenv files, which the developer's environment would override.
+        for name in ["A", "B", "FOLDER", "NAME", "TOKEN", "URL"] {
+            command.env_remove(name);
+        }
         heed_signals(&mut command);
         command
     }
