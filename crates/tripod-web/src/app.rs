@@ -75,11 +75,17 @@ enum Effect {
         place: String,
         is_new: bool,
     },
-    /// Keeps the token for this tab, or for longer; without one, forgets all.
+    /// Keeps the token for this tab, or for longer.
     Keep {
-        token: Option<String>,
+        token: String,
         is_lasting: bool,
     },
+    /// Forgets this token, but not one that another tab has kept since.
+    Forget {
+        token: String,
+    },
+    /// Signs out all tabs of this server, each by [`App::sign_out`].
+    SignOut,
     Copy {
         text: String,
     },
@@ -206,6 +212,15 @@ impl App {
             self.act(action.clone(), value);
         }
         self.refresh();
+    }
+
+    /// Goes on without a token, since the user has signed out in this tab or another.
+    pub fn sign_out(&mut self) {
+        if self.outbox.replace_token(None).is_some() {
+            self.restart();
+            self.notify("You are signed out");
+            self.refresh();
+        }
     }
 
     /// Takes the answer to a request; the status is 0 if there was none.
@@ -356,7 +371,10 @@ impl App {
 
     fn sign_in(&mut self, code: &str) {
         let body = to_json(&SignIn { code: code.to_owned() });
+        // A proxy may refuse any request with the token that the link is to replace.
+        let token = self.outbox.token.take();
         self.signing_in = Some(self.outbox.send("POST", "v1/access/tokens", Some(body)));
+        self.outbox.token = token;
     }
 
     /// Replaces an address with a secret, which nobody should keep or send on.
@@ -366,7 +384,8 @@ impl App {
     }
 
     fn use_token(&mut self, token: String, is_lasting: bool) {
-        self.outbox.change_token(Some(token), is_lasting);
+        self.outbox.replace_token(Some(token.clone()));
+        self.outbox.effects.push(Effect::Keep { token, is_lasting });
         self.notice = None;
         self.restart();
     }
@@ -380,10 +399,10 @@ impl App {
 
     /// Goes on without a token that is of no use, and asks for one if that is not possible either.
     fn need_token(&mut self) {
-        if self.has_token() {
-            self.outbox.change_token(None, false);
+        if let Some(token) = self.outbox.replace_token(None) {
+            self.outbox.effects.push(Effect::Forget { token });
             self.restart();
-            self.notify("You are signed out, since the token is not valid; `tripod dashboard` in a terminal signs you in");
+            self.notify("The token is not valid; \"tripod dashboard\" in a terminal signs you in");
             return;
         }
         self.token.is_needed = true;

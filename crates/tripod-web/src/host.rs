@@ -78,6 +78,11 @@ exports! {
         page.app.act_on(node, value);
     }
 
+    /// Goes on without a token.
+    fn sign_out(page) {
+        page.app.sign_out();
+    }
+
     /// Notes where the pointer is on a plot.
     fn point(page, place: i32) {
         page.app.point(place);

@@ -136,7 +136,14 @@ fn header(app: &App) -> Element {
         .with(state(app))
         .with(button(zone, Action::SwitchZone).set("title", "Switch between local time and UTC"))
         .with(button(pause, Action::SwitchPause).set("title", "Stop or continue updates"))
-        .all((app.has_token() && app.has_tasks()).then(|| button("Sign out", Action::SignOut)))
+        .all(sign_out(app))
+}
+
+fn sign_out(app: &App) -> Option<Element> {
+    // The token may be the cause, for example if it is too long for a proxy.
+    let cannot_load = app.data.host.value().is_none() && app.data.host.problem().is_some();
+    (app.has_token() && (app.has_tasks() || cannot_load))
+        .then(|| button("Sign out", Action::SignOut))
 }
 
 /// Says why buttons are missing.

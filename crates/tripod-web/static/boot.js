@@ -6,7 +6,6 @@ const nodes = [page];
 const ids = new WeakMap();
 const streams = new Map();
 const requests = new Map();
-const TOKEN = 'tripod-token';
 /** How long a question may take, in milliseconds. A change may take longer. */
 const PATIENCE = 30_000;
 let program;
@@ -149,12 +148,13 @@ const perform = {
   },
   go: ({ place, is_new }) => is_new ? location.hash = place : location.replace(place),
   keep({ token, is_lasting }) {
-    for (const name of ['sessionStorage', 'localStorage']) {
-      withStore(name, (store) => {
-        if (!token) store.removeItem(TOKEN);
-        else if (is_lasting || name === 'sessionStorage') store.setItem(TOKEN, token);
-      });
-    }
+    // A tab has no copy of a remembered token, which would outlast a sign-out while the tab is closed.
+    withStore(is_lasting ? 'localStorage' : 'sessionStorage', (store) => store.setItem(TOKEN, token));
+  },
+  forget: ({ token }) => PLACES.filter((place) => keptAt(place) === token).forEach(clear),
+  sign_out() {
+    signOut();
+    signOuts?.postMessage(null);
   },
   async copy({ text }) {
     // The clipboard is there only on secure connections.
@@ -185,6 +185,18 @@ function withStore(name, use) {
   } catch {
     return null;
   }
+}
+
+/** A proxy may have several servers under one host name, so each path has its own token. */
+const TOKEN = `tripod-token ${address('.').pathname}`;
+/** Where a token may be; the first counts. Earlier versions have stored it without the path. */
+const PLACES = [TOKEN, 'tripod-token'].flatMap((key) => [['sessionStorage', key], ['localStorage', key]]);
+const keptAt = ([name, key]) => withStore(name, (store) => store.getItem(key));
+const clear = ([name, key]) => withStore(name, (store) => store.removeItem(key));
+
+function signOut() {
+  PLACES.forEach(clear);
+  tell('sign_out', '');
 }
 
 /** What an element has to say besides its action. */
@@ -223,8 +235,10 @@ const { instance } = await load().catch((error) => {
 });
 program = instance.exports;
 page.replaceChildren();
-const kept = (name) => withStore(name, (store) => store.getItem(TOKEN));
-const token = kept('sessionStorage') ?? kept('localStorage') ?? '';
+const token = PLACES.map(keptAt).find(Boolean) ?? '';
+// A browser that blocks storage may refuse the channel too.
+const signOuts = withStore('BroadcastChannel', (Channel) => new Channel(TOKEN));
+signOuts?.addEventListener('message', signOut);
 const tellVisible = () => tell('set_visible', '', Date.now(), Number(!document.hidden));
 // A page that was opened in the background needs no connection yet.
 if (document.hidden) tellVisible();

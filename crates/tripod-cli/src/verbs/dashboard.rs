@@ -17,7 +17,7 @@ use super::output::print;
 use super::remote::ServerArgs;
 
 const AFTER_HELP: &str = "\
-The address contains a code that is good once, for 30 seconds. The browser then stays signed in for 12 hours, and may \
+The address contains a code that is good once, for 30 seconds. Its tab then stays signed in for 12 hours, and may \
 do what you may. Without a screen, the address is printed.
 
 Exit codes: 0 done, 1 failed, 2 bad usage, 3 server unreachable.";

@@ -9,6 +9,7 @@ mod on_call;
 mod program;
 mod run;
 mod tasks;
+mod tokens;
 
 use serde_json::{Value, json};
 

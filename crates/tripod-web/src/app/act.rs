@@ -18,7 +18,7 @@ impl App {
             Action::TypeToken => self.token.draft = value,
             Action::RememberToken => self.token.is_lasting = value == "true",
             Action::SendToken => self.send_token(),
-            Action::SignOut => self.need_token(),
+            Action::SignOut => self.outbox.effects.push(Effect::SignOut),
             Action::Reload => self.outbox.effects.push(Effect::Reload),
             Action::Reconnect => self.link.reset(),
             Action::SwitchZone => self.zone.is_utc ^= true,

@@ -171,10 +171,12 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    /// Uses this token from now on, and has the browser keep or forget it.
-    pub(super) fn change_token(&mut self, token: Option<String>, is_lasting: bool) {
-        self.effects.push(Effect::Keep { token: token.clone(), is_lasting });
-        (self.token, self.last_of_other_token) = (token, self.last_request);
+    /// Uses this token from now on, and returns the previous one.
+    pub(super) fn replace_token(&mut self, token: Option<String>) -> Option<String> {
+        if token != self.token {
+            self.last_of_other_token = self.last_request;
+        }
+        std::mem::replace(&mut self.token, token)
     }
 
     /// Whether a request was sent with the token of now.

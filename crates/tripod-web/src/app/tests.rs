@@ -260,10 +260,10 @@ fn a_late_refusal_of_an_earlier_token_leaves_the_new_one_alone() {
     page.app.end_stream(METRICS, 401);
     page.turn();
     page.app.answer(earlier, 401, "{}", 1.0);
-    assert!(page.app.has_token() && !page.says("signed out"));
+    assert!(page.app.has_token() && !page.says("not valid"));
 
     page.app.answer(page.app.outbox.last_request, 401, "{}", 1.0);
-    assert!(!page.app.has_token() && page.says("signed out"));
+    assert!(!page.app.has_token() && page.says("not valid"));
 }
 
 #[test]

@@ -70,7 +70,7 @@ fn the_page_works_below_a_path_of_nginx_with_tls_a_password_and_a_token() {
     scene.browser.click("button", "Sign out");
     scene.browser.type_into("input[type=password]", "wrong…");
     scene.browser.click("button", "Open");
-    scene.browser.until_text("the token is not valid");
+    scene.browser.until_text("The token is not valid");
     scene.browser.type_into("input[type=password]", &format!("{token}\u{200b}"));
     scene.browser.click("button", "Open");
     assert_eq!(scene.browser.evaluate("document.body.innerText.includes('not valid')"), false);
