@@ -218,6 +218,9 @@ impl App {
     pub fn sign_out(&mut self) {
         if self.outbox.replace_token(None).is_some() {
             self.restart();
+            // Neither may go on with the rights of whoever signs in next.
+            self.dialog = None;
+            self.bulk.iter_mut().for_each(Bulk::stop);
             self.notify("You are signed out");
             self.refresh();
         }

@@ -166,7 +166,7 @@ fn state(app: &App) -> Element {
     let (class, state) = match (app.is_paused, app.link.is_live(app.now_ms)) {
         _ if app.has_ended() => ("state off", "ended"),
         (true, _) => ("state off", "paused"),
-        (_, true) => ("state on", "live"),
+        (_, true) if !app.token.is_needed => ("state on", "live"),
         _ => ("state off", "not live"),
     };
     let time = app.zone.time_of_day(app.server_ms());

@@ -148,12 +148,13 @@ const perform = {
   },
   go: ({ place, is_new }) => is_new ? location.hash = place : location.replace(place),
   keep({ token, is_lasting }) {
-    // A tab has no copy of a remembered token, which would outlast a sign-out while the tab is closed.
     withStore(is_lasting ? 'localStorage' : 'sessionStorage', (store) => store.setItem(TOKEN, token));
+    withStore('sessionStorage', (store) => store.setItem(SIGNED_OUT, lastSignOut('localStorage')));
   },
   forget: ({ token }) => PLACES.filter((place) => keptAt(place) === token).forEach(clear),
   sign_out() {
     signOut();
+    withStore('localStorage', (store) => store.setItem(SIGNED_OUT, Date.now()));
     signOuts?.postMessage(null);
   },
   async copy({ text }) {
@@ -193,6 +194,9 @@ const TOKEN = `tripod-token ${address('.').pathname}`;
 const PLACES = [TOKEN, 'tripod-token'].flatMap((key) => [['sessionStorage', key], ['localStorage', key]]);
 const keptAt = ([name, key]) => withStore(name, (store) => store.getItem(key));
 const clear = ([name, key]) => withStore(name, (store) => store.removeItem(key));
+/** The time of the last sign-out. A tab keeps the value from when it signed in. */
+const SIGNED_OUT = `tripod-signed-out ${address('.').pathname}`;
+const lastSignOut = (name) => keptAt([name, SIGNED_OUT]) ?? '';
 
 function signOut() {
   PLACES.forEach(clear);
@@ -235,9 +239,13 @@ const { instance } = await load().catch((error) => {
 });
 program = instance.exports;
 page.replaceChildren();
+// A tab that was closed, or showed another site, has missed the message of a sign-out.
+if (lastSignOut('sessionStorage') !== lastSignOut('localStorage')) {
+  PLACES.filter(([name]) => name === 'sessionStorage').forEach(clear);
+}
 const token = PLACES.map(keptAt).find(Boolean) ?? '';
 // A browser that blocks storage may refuse the channel too.
-const signOuts = withStore('BroadcastChannel', (Channel) => new Channel(TOKEN));
+const signOuts = withStore('BroadcastChannel', (Channel) => new Channel(SIGNED_OUT));
 signOuts?.addEventListener('message', signOut);
 const tellVisible = () => tell('set_visible', '', Date.now(), Number(!document.hidden));
 // A page that was opened in the background needs no connection yet.

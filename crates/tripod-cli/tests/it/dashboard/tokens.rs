@@ -20,10 +20,20 @@ fn remember(browser: &mut Browser, token: &str) {
 fn signing_out_reaches_all_tabs_and_a_refusal_only_its_own() {
     let Some(mut scene) = Scene::new() else { return };
     let token = scene.sh("tripod token add tasks all --role admin");
+    let is_forgotten =
+        format!("!JSON.stringify([sessionStorage, localStorage]).includes('{token}')");
+    scene.sh("tripod add -- sleep 1000");
     let first = scene.browser.new_tab();
-    scene.open("/");
+    scene.open("/#/tasks/1");
     remember(&mut scene.browser, &token);
+    scene.browser.click(".actions button", "Cancel");
+    scene.browser.until("!!document.querySelector('dialog')");
+
+    let away = scene.browser.new_tab();
+    scene.open(&format!("/#token={token}"));
     scene.browser.until(IS_LIVE);
+    scene.browser.open("data:,", "elsewhere");
+    scene.browser.until_text("elsewhere");
 
     scene.browser.new_tab();
     scene.open("/#token=wrong");
@@ -38,13 +48,24 @@ fn signing_out_reaches_all_tabs_and_a_refusal_only_its_own() {
     scene.browser.drive(&first);
     scene.browser.send("Page.bringToFront", json!({}));
     scene.browser.until_text(FORM);
-    assert_eq!(scene.browser.evaluate("sessionStorage.length + localStorage.length"), 0);
+    assert_eq!(scene.browser.evaluate("!document.querySelector('dialog, .state.on')"), true);
+
+    scene.browser.drive(&away);
+    scene.browser.send("Page.bringToFront", json!({}));
+    scene.open("/");
+    scene.browser.until_text(FORM);
+    scene.browser.until(&is_forgotten);
+
+    // A sign-in after the sign-out lasts.
+    scene.sign_in();
+    scene.open("/?later");
+    scene.browser.click("button", "Sign out");
 
     // This is how `bb1ed0f` remembers a token.
     scene.browser.evaluate(&format!("localStorage.setItem('tripod-token', '{token}')"));
     scene.open("/?again");
     scene.browser.click("button", "Sign out");
-    scene.browser.until("localStorage.length === 0");
+    scene.browser.until(&is_forgotten);
 }
 
 #[test]
