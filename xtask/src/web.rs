@@ -30,7 +30,9 @@ pub(crate) fn run(root: &Path, is_check: bool) -> Result<bool, TaskError> {
     let mut files = vec![(PROGRAM.to_owned(), program)];
     for path in list(&root.join(STATIC))? {
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        files.push((name, read(&path)?));
+        let content = read(&path)?;
+        let is_script = path.extension().is_some_and(|extension| extension == "js");
+        files.push((name, if is_script { without_comments(&content) } else { content }));
     }
     let (mut is_same, mut total) = (true, 0);
     for (name, content) in files {
@@ -114,6 +116,17 @@ fn ask_compiler(root: &Path, arguments: &[&str]) -> Result<String, TaskError> {
     let output = Command::new(program).args(arguments).current_dir(root).output();
     let output = output.map_err(|source| TaskError::Start { command, source })?;
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// Empties the lines that are only a comment, so the line numbers of errors stay right. No string may span lines.
+fn without_comments(script: &[u8]) -> Vec<u8> {
+    let is_comment = |line: &[u8]| {
+        line.starts_with(b"//") || (line.starts_with(b"/**") && line.ends_with(b"*/"))
+    };
+    let lines = script.split(|byte| *byte == b'\n');
+    let kept: Vec<&[u8]> =
+        lines.map(|line| if is_comment(line.trim_ascii()) { &[] } else { line }).collect();
+    kept.join(&b'\n')
 }
 
 fn pack(content: &[u8]) -> Vec<u8> {

@@ -80,7 +80,7 @@ enum Effect {
         token: String,
         is_lasting: bool,
     },
-    /// Forgets this token, but not one that another tab has kept since.
+    /// Forgets this token, but not one that another tab has kept since. That one goes to [`App::fall_back`].
     Forget {
         token: String,
     },
@@ -100,6 +100,8 @@ pub(crate) struct TokenForm {
     pub(crate) is_needed: bool,
     pub(crate) draft: String,
     pub(crate) is_lasting: bool,
+    /// The token to remember once the server has accepted it. A mistyped one must not replace a good one.
+    on_trial: Option<String>,
 }
 
 /// The output of a command that is shown.
@@ -218,12 +220,19 @@ impl App {
     pub fn sign_out(&mut self) {
         if self.outbox.replace_token(None).is_some() {
             self.restart();
-            // Neither may go on with the rights of whoever signs in next.
-            self.dialog = None;
+            // It must not go on with the rights of whoever signs in next.
             self.bulk.iter_mut().for_each(Bulk::stop);
             self.notify("You are signed out");
             self.refresh();
         }
+    }
+
+    /// Goes on with the token that the browser remembers, as a reload would, after another was refused.
+    pub fn fall_back(&mut self, token: String) {
+        self.outbox.replace_token(Some(token));
+        self.restart();
+        self.notify("The token is not valid, so the remembered one is used");
+        self.refresh();
     }
 
     /// Takes the answer to a request; the status is 0 if there was none.
@@ -253,6 +262,12 @@ impl App {
         }
     }
 
+    /// Notes whether other windows need the connections of this one.
+    pub fn set_crowded_out(&mut self, is_crowded_out: bool) {
+        self.link.is_crowded_out = is_crowded_out;
+        self.refresh();
+    }
+
     /// Takes bytes of a stream.
     pub fn take_chunk(&mut self, stream: u32, chunk: &[u8]) {
         if self.outbox.replaces(stream) {
@@ -276,6 +291,7 @@ impl App {
 
     fn take_frame(&mut self, is_back: bool) {
         self.link.hear(self.now_ms, true);
+        self.note_token_accepted();
         self.ahead_ms = self.live.time_ms() as f64 - self.now_ms;
         if is_back {
             // It may be another process, even of another version.
@@ -354,7 +370,8 @@ impl App {
             question.query.clone_into(&mut self.draft);
             self.stop_query();
         }
-        (self.place, self.intent, self.pointer) = (place, None, None);
+        (self.place, self.pointer) = (place, None);
+        self.drop_dialog();
         let title = format!("{} · Tripod", self.place.title());
         self.outbox.effects.push(Effect::Title { title });
     }
@@ -388,15 +405,28 @@ impl App {
 
     fn use_token(&mut self, token: String, is_lasting: bool) {
         self.outbox.replace_token(Some(token.clone()));
-        self.outbox.effects.push(Effect::Keep { token, is_lasting });
+        self.outbox.effects.push(Effect::Keep { token: token.clone(), is_lasting: false });
         self.notice = None;
         self.restart();
+        self.token.on_trial = is_lasting.then_some(token);
+    }
+
+    fn note_token_accepted(&mut self) {
+        if let Some(token) = self.token.on_trial.take() {
+            self.outbox.effects.push(Effect::Keep { token, is_lasting: true });
+        }
+    }
+
+    /// Closes the dialog, and keeps one from opening whose tasks are being counted.
+    fn drop_dialog(&mut self) {
+        (self.intent, self.dialog) = (None, None);
     }
 
     /// Begins anew, as after the page was opened.
     fn restart(&mut self) {
         self.token = TokenForm { is_lasting: self.token.is_lasting, ..TokenForm::default() };
         self.data = Data::default();
+        self.drop_dialog();
         self.link.reset();
     }
 
@@ -409,6 +439,7 @@ impl App {
             return;
         }
         self.token.is_needed = true;
+        self.drop_dialog();
         self.link.close();
     }
 
@@ -419,7 +450,7 @@ impl App {
     /// Opens the output of the shown task if it is a command, and closes that of another.
     fn follow_output(&mut self) {
         let task = match self.place {
-            Place::Task(id) if !self.link.is_hidden() => self.data.task(id),
+            Place::Task(id) if !self.link.is_suspended() => self.data.task(id),
             _ => None,
         };
         let task = task.filter(|task| task.command.is_some() && task.attempts > 0);
@@ -470,6 +501,10 @@ impl App {
         }
         self.data.take(answer);
         self.take_preview(answer);
+        self.save_rules(answer);
+        if self.data.access.value().is_some() {
+            self.note_token_accepted();
+        }
         if let Some(host) = self.data.host.value() {
             self.own_page.get_or_insert_with(|| host.page.clone());
         }

@@ -33,8 +33,13 @@ pub(crate) struct Field {
 #[derive(Debug)]
 pub(crate) enum Order {
     Change(Bulk),
-    /// With the rules so far.
-    EditRules(String, Box<QueueSettings>),
+    EditRules {
+        name: String,
+        /// The rules that the dialog was opened with.
+        shown: Box<QueueSettings>,
+        /// The request for the current rules, once the user has agreed.
+        reading: Option<u32>,
+    },
     RemoveSchedule(String),
 }
 
@@ -102,7 +107,11 @@ impl Dialog {
             button: "Save".to_owned(),
             is_destructive: false,
             fields: rules::fields(&queue.settings),
-            order: Order::EditRules(queue.name.clone(), Box::new(queue.settings)),
+            order: Order::EditRules {
+                name: queue.name.clone(),
+                shown: Box::new(queue.settings),
+                reading: None,
+            },
         }
     }
 
@@ -124,8 +133,8 @@ impl Dialog {
 
     /// How to correct what was typed.
     pub(crate) fn mistake(&self) -> Option<&'static str> {
-        let Order::EditRules(_, old) = &self.order else { return None };
-        rules::read(old, &self.fields).err()
+        let Order::EditRules { shown, .. } = &self.order else { return None };
+        rules::apply(&self.fields, shown, **shown).err()
     }
 }
 

@@ -83,6 +83,12 @@ exports! {
         page.app.sign_out();
     }
 
+    /// Goes on with the remembered token in the buffer.
+    fn fall_back(page) {
+        let (token, _) = page.texts(page.buffer.len());
+        page.app.fall_back(token);
+    }
+
     /// Notes where the pointer is on a plot.
     fn point(page, place: i32) {
         page.app.point(place);
@@ -107,6 +113,11 @@ exports! {
     /// Notes whether anybody can see the page.
     fn set_visible(page, now_ms: f64, is_visible: u32) {
         page.app.set_visible(now_ms, is_visible != 0);
+    }
+
+    /// Notes whether other windows need the connections of this one.
+    fn set_crowded_out(page, is_crowded_out: u32) {
+        page.app.set_crowded_out(is_crowded_out != 0);
     }
 
     /// Puts what the browser has to do into the buffer, as JSON, and returns its length.

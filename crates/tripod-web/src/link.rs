@@ -16,6 +16,8 @@ pub(crate) struct Link {
     last_frame_ms: Option<f64>,
     /// A hidden page has no connection, since a browser has only six for all pages of a server.
     is_hidden: bool,
+    /// Neither has a visible one, if other windows use them up.
+    pub(crate) is_crowded_out: bool,
 }
 
 #[derive(Debug, Default, PartialEq)]
@@ -43,9 +45,9 @@ pub(crate) enum Order {
 impl Link {
     /// Decides at least once a second.
     pub(crate) fn tick(&mut self, now_ms: f64) -> Option<Order> {
-        let is_hidden = self.is_hidden;
+        let is_suspended = self.is_suspended();
         match self.state {
-            State::Open { .. } if is_hidden => {
+            State::Open { .. } if is_suspended => {
                 self.state = State::New;
                 Some(Order::Close)
             }
@@ -53,8 +55,10 @@ impl Link {
                 self.lose(now_ms);
                 Some(Order::Close)
             }
-            State::New if !is_hidden => Some(self.open(now_ms)),
-            State::Lost { retry_ms } if !is_hidden && now_ms >= retry_ms => Some(self.open(now_ms)),
+            State::New if !is_suspended => Some(self.open(now_ms)),
+            State::Lost { retry_ms } if !is_suspended && now_ms >= retry_ms => {
+                Some(self.open(now_ms))
+            }
             _ => None,
         }
     }
@@ -93,8 +97,9 @@ impl Link {
         self.state = State::New;
     }
 
-    pub(crate) fn is_hidden(&self) -> bool {
-        self.is_hidden
+    /// Whether the page has to do without streams.
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.is_hidden || self.is_crowded_out
     }
 
     pub(crate) fn set_visible(&mut self, is_visible: bool) {

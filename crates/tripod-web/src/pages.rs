@@ -29,7 +29,7 @@ use tripod_api::TaskQuery;
 /// The whole page.
 pub(crate) fn page(app: &App) -> Vec<Node> {
     let mut page = vec![header(app).into()];
-    page.extend(warning(app).map(Into::into));
+    page.extend(crowded_out(app).or_else(|| warning(app)).map(Into::into));
     if app.is_outdated() {
         let banner = block("section", "lost")
             .key("outdated")
@@ -171,6 +171,16 @@ fn state(app: &App) -> Element {
     };
     let time = app.zone.time_of_day(app.server_ms());
     block("span", class).text(format!("{state} ")).with(text("time", time))
+}
+
+fn crowded_out(app: &App) -> Option<Element> {
+    const SAYS: &str =
+        "Other windows use the browser's connections to this server, so this one is not updated.";
+    (app.link.is_crowded_out && !app.token.is_needed).then(|| {
+        // `boot.js` gives the connections to the window with the last click.
+        let update = button("Update this one", Action::Reconnect);
+        block("section", "lost").key("crowded").set("role", "alert").text(SAYS).with(update)
+    })
 }
 
 /// Says that the server is gone, once there was one.

@@ -151,7 +151,10 @@ const perform = {
     withStore(is_lasting ? 'localStorage' : 'sessionStorage', (store) => store.setItem(TOKEN, token));
     withStore('sessionStorage', (store) => store.setItem(SIGNED_OUT, lastSignOut('localStorage')));
   },
-  forget: ({ token }) => PLACES.filter((place) => keptAt(place) === token).forEach(clear),
+  forget({ token }) {
+    PLACES.filter((place) => keptAt(place) === token).forEach(clear);
+    if (keptToken()) tell('fall_back', keptToken());
+  },
   sign_out() {
     signOut();
     withStore('localStorage', (store) => store.setItem(SIGNED_OUT, Date.now()));
@@ -188,11 +191,15 @@ function withStore(name, use) {
   }
 }
 
+/** A browser that blocks storage may refuse a channel too. */
+const openChannel = (name) => withStore('BroadcastChannel', (Channel) => new Channel(name));
+
 /** A proxy may have several servers under one host name, so each path has its own token. */
 const TOKEN = `tripod-token ${address('.').pathname}`;
 /** Where a token may be; the first counts. Earlier versions have stored it without the path. */
 const PLACES = [TOKEN, 'tripod-token'].flatMap((key) => [['sessionStorage', key], ['localStorage', key]]);
 const keptAt = ([name, key]) => withStore(name, (store) => store.getItem(key));
+const keptToken = () => PLACES.map(keptAt).find(Boolean) ?? '';
 const clear = ([name, key]) => withStore(name, (store) => store.removeItem(key));
 /** The time of the last sign-out. A tab keeps the value from when it signed in. */
 const SIGNED_OUT = `tripod-signed-out ${address('.').pathname}`;
@@ -230,6 +237,39 @@ for (const event of ['pointermove', 'pointerdown', 'pointerleave']) {
   });
 }
 
+// Over HTTP/1, a browser has six connections for all windows of a host, and requests need one of them. So the windows
+// tell each other how many streams they have, and those that were used longest ago give theirs up.
+const STREAMS_MAX = 5;
+/** A window that has said nothing for this many milliseconds is gone. */
+const SILENCE_MAX = 5_000;
+const isMultiplexed = /^h[23]/.test(performance.getEntriesByType('navigation')[0]?.nextHopProtocol);
+const windows = isMultiplexed ? null : openChannel('tripod-streams');
+const otherWindows = new Map();
+const windowId = Math.random();
+let usedAt = 0;
+let streamsWanted = 0;
+let isCrowdedOut = false;
+
+function shareStreams() {
+  const now = performance.now();
+  let taken = 0;
+  for (const [id, other] of otherWindows) {
+    if (now - other.heardAt > SILENCE_MAX) otherWindows.delete(id);
+    else if (other.usedAt > usedAt) taken += other.count;
+  }
+  if (!isCrowdedOut) streamsWanted = streams.size;
+  const lacksRoom = streamsWanted > 0 && taken + streamsWanted > STREAMS_MAX;
+  if (lacksRoom !== isCrowdedOut) tell('set_crowded_out', '', Number(lacksRoom));
+  isCrowdedOut = lacksRoom;
+  windows?.postMessage({ id: windowId, usedAt, count: isCrowdedOut || document.hidden ? 0 : streamsWanted });
+}
+
+function noteUse() {
+  // The clock may have been set back. The ID, which is below 1, breaks ties.
+  usedAt = Math.max(Date.now(), ...[...otherWindows.values()].map((other) => other.usedAt)) + windowId;
+  shareStreams();
+}
+
 const imports = { browser: { offset_minutes: (ms) => -new Date(ms).getTimezoneOffset() } };
 const load = async () => WebAssembly.instantiateStreaming(fetch(new URL('tripod.wasm', import.meta.url)), imports);
 const { instance } = await load().catch((error) => {
@@ -243,15 +283,19 @@ page.replaceChildren();
 if (lastSignOut('sessionStorage') !== lastSignOut('localStorage')) {
   PLACES.filter(([name]) => name === 'sessionStorage').forEach(clear);
 }
-const token = PLACES.map(keptAt).find(Boolean) ?? '';
-// A browser that blocks storage may refuse the channel too.
-const signOuts = withStore('BroadcastChannel', (Channel) => new Channel(SIGNED_OUT));
+const signOuts = openChannel(SIGNED_OUT);
 signOuts?.addEventListener('message', signOut);
 const tellVisible = () => tell('set_visible', '', Date.now(), Number(!document.hidden));
 // A page that was opened in the background needs no connection yet.
 if (document.hidden) tellVisible();
-tell('start', location.hash + token, Date.now(), encode(location.hash).length);
-setInterval(() => tell('tick', '', Date.now()), 1000);
+tell('start', location.hash + keptToken(), Date.now(), encode(location.hash).length);
+noteUse();
+addEventListener('click', noteUse);
+windows?.addEventListener('message', ({ data }) => otherWindows.set(data.id, { ...data, heardAt: performance.now() }));
+setInterval(() => {
+  tell('tick', '', Date.now());
+  if (!document.hidden) shareStreams();
+}, 1000);
 // The browser would scroll before the page is there. Entries of the history that were shown before have a state.
 history.scrollRestoration = 'manual';
 history.replaceState(true, '');
@@ -269,4 +313,5 @@ document.addEventListener('visibilitychange', () => {
   // A frame that was due may never come.
   isDue = false;
   tellVisible();
+  noteUse();
 });

@@ -17,8 +17,8 @@ use super::output::print;
 use super::remote::ServerArgs;
 
 const AFTER_HELP: &str = "\
-The address contains a code that is good once, for 30 seconds. Its tab then stays signed in for 12 hours, and may \
-do what you may. Without a screen, the address is printed.
+The address contains a code that is good once, for 30 seconds. Its tab then stays signed in for 12 hours or until \
+the server restarts, and may do what you may. Without a screen, the address is printed.
 
 Exit codes: 0 done, 1 failed, 2 bad usage, 3 server unreachable.";
 

@@ -92,6 +92,11 @@ impl Browser {
         self.create(json!({ "url": "about:blank" }))
     }
 
+    /// Opens a window beside the others, which stay visible, and drives it.
+    pub(crate) fn new_window(&mut self) -> Tab {
+        self.create(json!({ "url": "about:blank", "newWindow": true }))
+    }
+
     /// Opens a window with a profile of its own, as somebody else has it, and drives it.
     pub(crate) fn new_profile(&mut self) -> Tab {
         let context = self.send_to_browser("Target.createBrowserContext", json!({}));

@@ -1,6 +1,6 @@
 //! What the user does.
 
-use tripod_api::{Preview, PreviewRequest, Task, TaskQuery, TaskState};
+use tripod_api::{Preview, PreviewRequest, Queue, Task, TaskQuery, TaskState};
 
 use super::ask::{ROWS_MAX, rows_max};
 use super::{App, Effect, METRICS};
@@ -203,25 +203,44 @@ impl App {
     }
 
     /// Does what a dialog has asked for.
-    fn begin(&mut self, dialog: Dialog) {
+    fn begin(&mut self, mut dialog: Dialog) {
         match dialog.order {
             Order::Change(bulk) => {
                 self.selected.clear();
                 self.bulk = Some(bulk);
             }
-            Order::EditRules(name, old) => {
-                let Ok(new) = rules::read(&old, &dialog.fields) else { return };
-                let (path, done) = (
-                    format!("v1/queues/{}", segment(&name)),
-                    format!("The limits of {name} are saved"),
-                );
-                self.send("PUT", &path, Some(to_json(&new)), done);
+            Order::EditRules { ref name, ref mut reading, .. } => {
+                // A PUT replaces all settings, so it has to start from the current ones.
+                *reading = Some(self.outbox.send("GET", &queue_path(name), None));
+                self.dialog = Some(dialog);
             }
             Order::RemoveSchedule(name) => {
                 let path = format!("v1/schedules/{}", segment(&name));
                 self.send("DELETE", &path, None, format!("{name} is removed"));
             }
         }
+    }
+
+    /// Saves the edited limits, if this is the answer with the current settings of their queue.
+    pub(super) fn save_rules(&mut self, answer: &Answer) {
+        let Some(Dialog { order: Order::EditRules { name, shown, reading }, fields, .. }) =
+            &self.dialog
+        else {
+            return;
+        };
+        if *reading != Some(answer.request) {
+            return;
+        }
+        match answer.read::<Queue>() {
+            Ok(queue) => {
+                // If the user has typed a mistake since, the dialog stays and names it.
+                let Ok(new) = rules::apply(fields, shown, queue.settings) else { return };
+                let (path, done) = (queue_path(name), format!("The limits of {name} are saved"));
+                self.send("PUT", &path, Some(to_json(&new)), done);
+            }
+            Err(problem) => self.notify(format!("Nothing was saved: {}", problem.detail)),
+        }
+        self.dialog = None;
     }
 
     /// Sends a request for the user, who hears that it was refused, or what it has `done`.
@@ -232,6 +251,10 @@ impl App {
 
 fn unless_empty(text: String) -> Option<String> {
     (!text.is_empty()).then_some(text)
+}
+
+fn queue_path(name: &str) -> String {
+    format!("v1/queues/{}", segment(name))
 }
 
 /// A text as a part of a path.

@@ -269,7 +269,11 @@ impl Asker<'_> {
             }
             Place::Kinds(_) | Place::Metrics(_) | Place::Unreadable { .. } => return,
         }
-        self.ask(&mut data.queues, "v1/queues");
+        match place {
+            // They show limits, whose changes are not in the metrics.
+            Place::Queues | Place::Queue(_) => self.every(5_000.0, &mut data.queues, "v1/queues"),
+            _ => self.ask(&mut data.queues, "v1/queues"),
+        }
         self.every(5_000.0, &mut data.workers, "v1/workers");
         match has_commands {
             true => self.every(2_000.0, &mut data.workload, "v1/commands"),
@@ -308,7 +312,7 @@ impl App {
     /// Asks for what the page shows, if it may have changed.
     pub(super) fn ask(&mut self) {
         let (now_ms, server_ms) = (self.now_ms, self.server_ms() as f64);
-        let only_new = self.is_paused || self.link.is_hidden() || self.link.is_lost(now_ms);
+        let only_new = self.is_paused || self.link.is_suspended() || self.link.is_lost(now_ms);
         let Self { data, outbox, place, live, .. } = self;
         let mut asker = Asker { outbox, now_ms, stamp: live.stamp(), only_new };
         asker.once(&mut data.host, "dashboard/host.json");

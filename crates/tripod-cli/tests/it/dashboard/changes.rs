@@ -1,4 +1,4 @@
-//! A change of many tasks touches those that were counted, on the page and in a terminal.
+//! A change touches only what the user has seen and chosen, on the page and in a terminal.
 
 use serde_json::json;
 
@@ -44,6 +44,37 @@ fn tasks_that_come_or_change_while_the_dialog_is_open_are_left_alone() {
     assert_eq!(ids(&scene.server, "queue=mail"), [2_510, 2_507, 2_506]);
     assert_eq!(ids(&scene.server, "queue=mail&error=exit+code+1"), [2_506]);
     scene.browser.assert_faultless();
+}
+
+#[test]
+fn a_dialog_keeps_settings_made_elsewhere_and_closes_with_its_page() {
+    let Some(mut scene) = Scene::new() else { return };
+    let settings = |server: &Server| server.get("/v1/queues/mail").body["settings"].take();
+    scene.sh("tripod queues --add mail");
+    scene.open("/#/queues");
+    scene.browser.click("th a", "mail");
+    scene.browser.click("button", "Edit limits");
+    scene.browser.type_into("dialog input", "7");
+    let history = json!({ "history": { "tasks_max": 4, "age_ms": 3_600_000 } });
+    assert_eq!(scene.server.ask("PUT", "/v1/queues/mail", JSON, &history.to_string()).status, 200);
+    scene.sh("tripod queues --set mail --rate 100/min");
+    let mut expected = settings(&scene.server);
+    expected["concurrency"] = json!(7);
+    scene.browser.click("dialog button", "Save");
+    scene.browser.until_text("The limits of mail are saved");
+    assert_eq!(settings(&scene.server), expected);
+
+    scene.browser.click("button", "Edit limits");
+    scene.browser.until("!!document.querySelector('dialog')");
+    scene.browser.evaluate("history.back()");
+    scene.browser.until("!document.querySelector('dialog')");
+
+    scene.browser.click("th a", "mail");
+    scene.browser.click("button", "Edit limits");
+    assert_eq!(scene.server.ask("DELETE", "/v1/queues/mail", "", "").status, 204);
+    scene.browser.click("dialog button", "Save");
+    scene.browser.until_text("Nothing was saved");
+    assert_eq!(scene.server.get("/v1/queues/mail").status, 404);
 }
 
 #[test]

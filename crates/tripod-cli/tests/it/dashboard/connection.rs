@@ -106,6 +106,38 @@ fn hidden_tabs_leave_the_connections_to_the_one_in_front() {
 }
 
 #[test]
+fn visible_windows_leave_a_connection_for_requests() {
+    const SHOWS_OUTPUT: &str =
+        "document.querySelector('[data-follow]').innerText.includes('begun')";
+    const WAITS: &str = "Other windows use";
+    let Some(mut scene) = Scene::new() else { return };
+    scene.sh("tripod add -- 'echo begun; sleep 1000'");
+    let token = scene.sh("tripod token add tasks all --role admin");
+    // Each wants two streams, for metrics and output.
+    let [first, second, _] = [(); 3].map(|()| {
+        let window = scene.browser.new_window();
+        scene.open(&format!("/#token={token}"));
+        scene.browser.until(IS_LIVE);
+        scene.open("/#/tasks/1");
+        scene.browser.until(SHOWS_OUTPUT);
+        window
+    });
+    scene.browser.drive(&first);
+    scene.browser.until_text(WAITS);
+    scene.browser.click("button", "Update this one");
+    scene.browser.until(SHOWS_OUTPUT);
+    scene.browser.drive(&second);
+    scene.browser.until_text(WAITS);
+
+    scene.browser.drive(&first);
+    scene.browser.click(".actions button", "Cancel");
+    scene.browser.click("dialog button", "Cancel 1 task");
+    // The output has ended, so all three fit.
+    scene.browser.drive(&second);
+    scene.browser.until(&format!("{IS_LIVE} && !!document.querySelector('h1 .cancelled')"));
+}
+
+#[test]
 fn a_link_on_another_site_opens_its_list() {
     let Some(mut scene) = Scene::new() else { return };
     scene.add(&json!({ "kind": "letter" }), 2);

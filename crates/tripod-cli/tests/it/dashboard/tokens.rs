@@ -23,6 +23,9 @@ fn signing_out_reaches_all_tabs_and_a_refusal_only_its_own() {
     let is_forgotten =
         format!("!JSON.stringify([sessionStorage, localStorage]).includes('{token}')");
     scene.sh("tripod add -- sleep 1000");
+    let mistyping = scene.browser.new_tab();
+    scene.open("/");
+    scene.browser.until_text(FORM);
     let first = scene.browser.new_tab();
     scene.open("/#/tasks/1");
     remember(&mut scene.browser, &token);
@@ -35,9 +38,11 @@ fn signing_out_reaches_all_tabs_and_a_refusal_only_its_own() {
     scene.browser.open("data:,", "elsewhere");
     scene.browser.until_text("elsewhere");
 
-    scene.browser.new_tab();
-    scene.open("/#token=wrong");
-    scene.browser.until_text("The token is not valid");
+    scene.browser.drive(&mistyping);
+    scene.browser.send("Page.bringToFront", json!({}));
+    remember(&mut scene.browser, "wrong");
+    scene.browser.until_text("the remembered one is used");
+    scene.browser.until(IS_LIVE);
 
     scene.browser.new_tab();
     scene.open("/");
