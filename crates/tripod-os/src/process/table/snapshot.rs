@@ -2,7 +2,7 @@
 //!
 //! Reading all processes of a Mac is too slow for each measurement. So a scan lists their IDs, and reads only the
 //! descendants and those that are new. A descendant whose parent has ended is shown as a child of this process, as it
-//! would be under a child subreaper. One that lost its parent before any scan is recognised by its [marks](super::marks).
+//! would be under a child subreaper. One that lost its parent before any scan is recognised by its [marks].
 
 use std::collections::{HashMap, HashSet};
 use std::io;
