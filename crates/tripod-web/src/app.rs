@@ -4,6 +4,7 @@
 
 mod act;
 pub(crate) mod ask;
+pub(crate) mod follow;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -18,11 +19,11 @@ use crate::json::to_json;
 use crate::link::{Link, Order};
 use crate::list::List;
 use crate::live::Live;
-use crate::output::OutputText;
 use crate::place::Place;
 use crate::tree::{self, Tree};
 use crate::{pages, query};
 use ask::{Data, Outbox};
+use follow::CommandOutput;
 
 /// The streams of the page: the live metrics, and the output of a command.
 const METRICS: u32 = 0;
@@ -35,9 +36,6 @@ const TOKEN: &str = "#token=";
 
 /// How long a notice stays.
 const NOTICE_MS: f64 = 8_000.0;
-
-/// How often to open the output of a command that has not ended.
-const REOPEN_MS: f64 = 2_000.0;
 
 /// What the browser has to do.
 #[derive(Debug, Default, Serialize)]
@@ -102,16 +100,6 @@ pub(crate) struct TokenForm {
     pub(crate) is_lasting: bool,
     /// The token to remember once the server has accepted it. A mistyped one must not replace a good one.
     on_trial: Option<String>,
-}
-
-/// The output of a command that is shown.
-#[derive(Debug)]
-pub(crate) struct CommandOutput {
-    task: u64,
-    /// The attempts that it covers.
-    attempts: u32,
-    opened_ms: f64,
-    pub(crate) text: OutputText,
 }
 
 /// The whole state of the page.
@@ -246,7 +234,7 @@ impl App {
         self.pointer = place.try_into().ok();
     }
 
-    /// Notes the end of a stream, with a status if it was refused.
+    /// Notes the end of a stream; the status is 0 if its connection was lost.
     pub fn end_stream(&mut self, stream: u32, status: u16) {
         if !self.outbox.replaces(stream) {
             self.close(stream, status);
@@ -274,7 +262,7 @@ impl App {
             return;
         }
         if stream == OUTPUT {
-            self.output.iter_mut().for_each(|output| output.text.push(chunk));
+            self.output.iter_mut().for_each(|output| output.push(chunk));
             return;
         }
         let is_back = self.live.is_new() && self.live.time_ms() != 0;
@@ -447,40 +435,9 @@ impl App {
         self.notice = Some((text.into(), self.now_ms));
     }
 
-    /// Opens the output of the shown task if it is a command, and closes that of another.
-    fn follow_output(&mut self) {
-        let task = match self.place {
-            Place::Task(id) if !self.link.is_suspended() => self.data.task(id),
-            _ => None,
-        };
-        let task = task.filter(|task| task.command.is_some() && task.attempts > 0);
-        if let (Some(output), Some(task)) = (&mut self.output, task)
-            && output.task == task.id
-        {
-            if !output.text.is_over() {
-                output.attempts = task.attempts;
-                return;
-            }
-            // The connection was lost, or the task has run again.
-            let is_whole = task.state.is_final() && output.attempts == task.attempts;
-            if is_whole || self.now_ms - output.opened_ms < REOPEN_MS {
-                return;
-            }
-        }
-        let task = task.map(|task| (task.id, task.attempts));
-        if self.output.take().is_some_and(|output| !output.text.is_over()) {
-            self.outbox.effects.push(Effect::Close { stream: OUTPUT });
-        }
-        if let Some((task, attempts)) = task {
-            let (opened_ms, text) = (self.now_ms, OutputText::default());
-            self.output = Some(CommandOutput { task, attempts, opened_ms, text });
-            self.outbox.open(OUTPUT, format!("v1/tasks/{task}/output?follow=true"));
-        }
-    }
-
     fn close(&mut self, stream: u32, status: u16) {
         if stream == OUTPUT {
-            self.output.iter_mut().for_each(|output| output.text.finish());
+            self.output.iter_mut().for_each(|output| output.end(status));
             return;
         }
         self.live.restart();
@@ -526,7 +483,11 @@ impl App {
             }
         }
         if let Some((_, done)) = self.asked.take_if(|(request, _)| *request == answer.request) {
-            let notice = answer.problem().map_or(done, |problem| problem.detail);
+            let notice = answer.problem().map_or(done, |problem| match problem.status {
+                // The last two come from a proxy that has got no answer.
+                0 | 502 | 504 => format!("{}; it may have made the change", problem.detail),
+                _ => problem.detail,
+            });
             if !notice.is_empty() {
                 self.notify(notice);
             }

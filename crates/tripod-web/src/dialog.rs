@@ -1,11 +1,11 @@
 //! Questions before something that cannot be undone, or that concerns many tasks.
 
-use tripod_api::{Filter, Preview, Queue, QueueSettings, TaskQuery};
+use tripod_api::{Filter, Preview, Queue, TaskQuery};
 
 use crate::action::{Change, Target};
 use crate::bulk::Bulk;
 use crate::format::{count, many};
-use crate::rules;
+use crate::rules::{self, Edit};
 
 /// From this number of tasks on, the number has to be typed before they are deleted.
 const TYPED_FROM: u64 = 1_000;
@@ -33,13 +33,7 @@ pub(crate) struct Field {
 #[derive(Debug)]
 pub(crate) enum Order {
     Change(Bulk),
-    EditRules {
-        name: String,
-        /// The rules that the dialog was opened with.
-        shown: Box<QueueSettings>,
-        /// The request for the current rules, once the user has agreed.
-        reading: Option<u32>,
-    },
+    EditRules(Box<Edit>),
     RemoveSchedule(String),
 }
 
@@ -107,11 +101,7 @@ impl Dialog {
             button: "Save".to_owned(),
             is_destructive: false,
             fields: rules::fields(&queue.settings),
-            order: Order::EditRules {
-                name: queue.name.clone(),
-                shown: Box::new(queue.settings),
-                reading: None,
-            },
+            order: Order::EditRules(Box::new(Edit::of(queue))),
         }
     }
 
@@ -133,8 +123,14 @@ impl Dialog {
 
     /// How to correct what was typed.
     pub(crate) fn mistake(&self) -> Option<&'static str> {
-        let Order::EditRules { shown, .. } = &self.order else { return None };
-        rules::apply(&self.fields, shown, **shown).err()
+        let Order::EditRules(edit) = &self.order else { return None };
+        rules::read(&edit.shown, &self.fields).err()
+    }
+
+    /// Why the dialog is still open, although the user has agreed.
+    pub(crate) fn refusal(&self) -> Option<&str> {
+        let Order::EditRules(edit) = &self.order else { return None };
+        edit.refusal.as_deref()
     }
 }
 

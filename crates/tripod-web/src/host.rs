@@ -105,7 +105,7 @@ exports! {
         page.app.take_chunk(stream, &page.buffer);
     }
 
-    /// Notes the end of a stream, with a status if it was refused.
+    /// Notes the end of a stream; the status is 0 if its connection was lost.
     fn end_stream(page, stream: u32, status: u32) {
         page.app.end_stream(stream, status as u16);
     }

@@ -10,7 +10,6 @@ pub(crate) struct OutputText {
     /// The beginning of a character or of a sequence of control characters.
     rest: Vec<u8>,
     is_cut: bool,
-    is_over: bool,
 }
 
 impl OutputText {
@@ -47,7 +46,6 @@ impl OutputText {
     pub(crate) fn finish(&mut self) {
         let rest = std::mem::take(&mut self.rest);
         self.add(&String::from_utf8_lossy(&rest));
-        self.is_over = true;
     }
 
     pub(crate) fn text(&self) -> &str {
@@ -57,10 +55,6 @@ impl OutputText {
     /// Whether the beginning is missing.
     pub(crate) fn is_cut(&self) -> bool {
         self.is_cut
-    }
-
-    pub(crate) fn is_over(&self) -> bool {
-        self.is_over
     }
 }
 

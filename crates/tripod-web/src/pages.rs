@@ -166,7 +166,7 @@ fn state(app: &App) -> Element {
     let (class, state) = match (app.is_paused, app.link.is_live(app.now_ms)) {
         _ if app.has_ended() => ("state off", "ended"),
         (true, _) => ("state off", "paused"),
-        (_, true) if !app.token.is_needed => ("state on", "live"),
+        (_, true) if !app.token.is_needed && !app.link.is_crowded_out => ("state on", "live"),
         _ => ("state off", "not live"),
     };
     let time = app.zone.time_of_day(app.server_ms());
@@ -244,8 +244,8 @@ fn dialog(dialog: &Dialog) -> Element {
             .text(&field.label)
             .with(element("input").set("value", &field.typed).on("data-input", Action::Type(place)))
     });
-    let mistake =
-        block("p", "problem").set("role", "status").text(dialog.mistake().unwrap_or_default());
+    let mistake = dialog.mistake().or(dialog.refusal()).unwrap_or_default();
+    let mistake = block("p", "problem").set("role", "status").text(mistake);
     let class = if dialog.is_destructive { "strong danger" } else { "strong" };
     let agree = text("button", &dialog.button).set("class", class);
     // The harmless answer has the focus.

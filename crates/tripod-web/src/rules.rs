@@ -2,9 +2,41 @@
 
 use std::str::FromStr;
 
-use tripod_api::QueueSettings;
+use tripod_api::{Queue, QueueSettings};
 
 use crate::dialog::Field;
+
+/// The state of the form, besides its fields.
+#[derive(Debug)]
+pub(crate) struct Edit {
+    pub(crate) queue: String,
+    /// The rules that the labels name.
+    pub(crate) shown: QueueSettings,
+    /// The request for the current rules, once the user has agreed.
+    pub(crate) reading: Option<u32>,
+    /// Why nothing was saved.
+    pub(crate) refusal: Option<String>,
+}
+
+impl Edit {
+    pub(crate) fn of(queue: &Queue) -> Self {
+        Self { queue: queue.name.clone(), shown: queue.settings, reading: None, refusal: None }
+    }
+
+    /// Shows the `current` rules, but keeps what the user has edited. Returns whether a limit had changed.
+    pub(crate) fn catch_up(&mut self, form: &mut [Field], current: QueueSettings) -> bool {
+        let mut has_changed = false;
+        for ((field, old), new) in form.iter_mut().zip(fields(&self.shown)).zip(fields(&current)) {
+            has_changed |= old.typed != new.typed;
+            field.label = new.label;
+            if field.typed == old.typed {
+                field.typed = new.typed;
+            }
+        }
+        self.shown = current;
+        has_changed
+    }
+}
 
 pub(crate) fn fields(rules: &QueueSettings) -> Vec<Field> {
     let field = |name: &str, value: Option<&dyn ToString>| {
@@ -20,30 +52,20 @@ pub(crate) fn fields(rules: &QueueSettings) -> Vec<Field> {
     ]
 }
 
-/// Returns `current` with the [`fields`] that differ from those of `shown`, or how to correct them.
-pub(crate) fn apply(
-    typed: &[Field],
-    shown: &QueueSettings,
-    current: QueueSettings,
-) -> Result<QueueSettings, &'static str> {
+/// The rules with what was typed into their [`fields`], or how to correct that.
+pub(crate) fn read(old: &QueueSettings, fields: &[Field]) -> Result<QueueSettings, &'static str> {
     const COUNT: &str = "Write the number of tasks in digits, such as 8.";
     const RATE: &str = "Write a rate as tasks and a period, such as 10/s or 500/15min.";
-    let shown = fields(shown);
-    let edit =
-        |place: usize| Some(typed[place].typed.trim()).filter(|text| *text != shown[place].typed);
     Ok(QueueSettings {
-        concurrency: limit(edit(0), current.concurrency).map_err(|_| COUNT)?,
-        rate: limit(edit(1), current.rate).map_err(|_| RATE)?,
-        key_concurrency: limit(edit(2), current.key_concurrency).map_err(|_| COUNT)?,
-        key_rate: limit(edit(3), current.key_rate).map_err(|_| RATE)?,
-        ..current
+        concurrency: limit(&fields[0]).ok_or(COUNT)?,
+        rate: limit(&fields[1]).ok_or(RATE)?,
+        key_concurrency: limit(&fields[2]).ok_or(COUNT)?,
+        key_rate: limit(&fields[3]).ok_or(RATE)?,
+        ..*old
     })
 }
 
-fn limit<T: FromStr>(edit: Option<&str>, current: Option<T>) -> Result<Option<T>, T::Err> {
-    match edit {
-        None => Ok(current),
-        Some("") => Ok(None),
-        Some(text) => text.parse().map(Some),
-    }
+/// An empty field means no limit.
+fn limit<T: FromStr>(field: &Field) -> Option<Option<T>> {
+    Some(field.typed.trim()).filter(|typed| !typed.is_empty()).map(str::parse).transpose().ok()
 }

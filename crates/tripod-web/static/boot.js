@@ -133,7 +133,7 @@ const perform = {
     try {
       const response = await fetch(address(path), { headers: headersOf(token), signal: own.signal, cache: 'no-store' });
       if (response.ok) await read(stream, own, response.body.getReader());
-      else status = statusOf(response);
+      status = statusOf(response);
     } catch {
       // The connection is lost, which the end says as well.
     }

@@ -209,9 +209,10 @@ impl App {
                 self.selected.clear();
                 self.bulk = Some(bulk);
             }
-            Order::EditRules { ref name, ref mut reading, .. } => {
+            Order::EditRules(ref mut edit) => {
                 // A PUT replaces all settings, so it has to start from the current ones.
-                *reading = Some(self.outbox.send("GET", &queue_path(name), None));
+                edit.reading = Some(self.outbox.send("GET", &queue_path(&edit.queue), None));
+                edit.refusal = None;
                 self.dialog = Some(dialog);
             }
             Order::RemoveSchedule(name) => {
@@ -223,24 +224,27 @@ impl App {
 
     /// Saves the edited limits, if this is the answer with the current settings of their queue.
     pub(super) fn save_rules(&mut self, answer: &Answer) {
-        let Some(Dialog { order: Order::EditRules { name, shown, reading }, fields, .. }) =
-            &self.dialog
-        else {
+        const CHANGED: &str = "the limits were changed elsewhere. Check them, and save again.";
+        let Some(Dialog { order: Order::EditRules(edit), fields, .. }) = &mut self.dialog else {
             return;
         };
-        if *reading != Some(answer.request) {
+        if edit.reading != Some(answer.request) {
             return;
         }
-        match answer.read::<Queue>() {
-            Ok(queue) => {
-                // If the user has typed a mistake since, the dialog stays and names it.
-                let Ok(new) = rules::apply(fields, shown, queue.settings) else { return };
-                let (path, done) = (queue_path(name), format!("The limits of {name} are saved"));
+        let new = match answer.read::<Queue>() {
+            Ok(queue) if edit.catch_up(fields, queue.settings) => Err(CHANGED.to_owned()),
+            Ok(queue) => rules::read(&queue.settings, fields).map_err(str::to_owned),
+            Err(problem) => Err(problem.detail),
+        };
+        match new {
+            Ok(new) => {
+                let (path, done) =
+                    (queue_path(&edit.queue), format!("The limits of {} are saved", edit.queue));
                 self.send("PUT", &path, Some(to_json(&new)), done);
+                self.dialog = None;
             }
-            Err(problem) => self.notify(format!("Nothing was saved: {}", problem.detail)),
+            Err(reason) => edit.refusal = Some(format!("Nothing was saved: {reason}")),
         }
-        self.dialog = None;
     }
 
     /// Sends a request for the user, who hears that it was refused, or what it has `done`.

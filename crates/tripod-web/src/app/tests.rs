@@ -286,6 +286,45 @@ fn the_output_of_a_task_has_nothing_of_the_task_shown_before() {
 }
 
 #[test]
+fn output_stays_during_an_outage_and_is_read_again_until_it_is_whole() {
+    let mut ended = task(3, "dead");
+    ended["command"] = json!({ "argv": ["make"] });
+    let mut page = Page::open("#/tasks/3");
+    page.answer("v1/tasks/3", &ended);
+    page.app.take_chunk(OUTPUT, b"first ");
+    let reopens = |page: &mut Page| {
+        page.app.tick(page.app.now_ms + 2_000.0);
+        let reopens = page.app.outbox.replaces(OUTPUT);
+        page.turn();
+        reopens
+    };
+    for status in [0, 0, 502] {
+        page.app.end_stream(OUTPUT, status);
+        assert!(page.says("Output so far") && page.says("first "));
+        assert!(reopens(&mut page));
+    }
+    page.app.take_chunk(OUTPUT, b"first second");
+    page.app.end_stream(OUTPUT, 200);
+    assert!(page.says("\"first second\"") && !reopens(&mut page));
+
+    ended["attempts"] = json!(2);
+    page.app.answer(page.app.data.task.request().unwrap(), 200, &ended.to_string(), 1.0);
+    page.turn();
+    page.app.end_stream(OUTPUT, 200);
+    assert!(page.says("(none)") && !page.says("first second"));
+}
+
+#[test]
+fn a_change_without_an_answer_may_have_been_made() {
+    for (status, is_unsure) in [(0, true), (504, true), (403, false)] {
+        let mut page = Page::open("#/schedules");
+        page.act(&Action::RunSchedule("nightly".to_owned()));
+        page.app.answer(page.app.asked.as_ref().unwrap().0, status, "", 1.0);
+        assert_eq!(page.says("may have made the change"), is_unsure, "{status}");
+    }
+}
+
+#[test]
 fn rows_stay_when_their_tasks_stop_matching_and_others_begin_to() {
     let tasks = |ids: &[u64]| json!({ "tasks": ids.iter().map(|id| task(*id, "dead")).collect::<Vec<_>>() });
     let rows = |page: &Page| -> Vec<_> {

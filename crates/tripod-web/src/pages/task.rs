@@ -10,6 +10,7 @@ use super::queues::{queue_link, silence};
 use super::tasks::{may_change, shown_state};
 use crate::action::{Action, Change, Target};
 use crate::app::App;
+use crate::app::follow::Flow;
 use crate::format::{bytes, duration};
 use crate::json::indented;
 use crate::output::OutputText;
@@ -42,7 +43,7 @@ pub(super) fn page(app: &App, id: u64) -> Vec<Node> {
     page.push(facts(app, task).into());
     page.extend(family::section(app, id).map(Into::into));
     page.extend(task.command.as_ref().map(|command| section("Command", command.line()).into()));
-    page.extend(app.output.as_ref().map(|output| shown_output(&output.text).into()));
+    page.extend(app.output.as_ref().map(|output| shown_output(output.flow, &output.text).into()));
     page.extend(failures(app, id).map(Into::into));
     // The progress of a command is among its facts.
     let lease = task
@@ -174,10 +175,14 @@ fn facts(app: &App, task: &Task) -> Element {
     facts
 }
 
-fn shown_output(output: &OutputText) -> Element {
-    let name = if output.is_over() { "Output" } else { "Output, live" };
+fn shown_output(flow: Flow, output: &OutputText) -> Element {
+    let name = match flow {
+        Flow::Opening | Flow::Open => "Output, live",
+        Flow::Interrupted => "Output so far",
+        Flow::Ended => "Output",
+    };
     let content = match output.text() {
-        "" if output.is_over() => "(none)",
+        "" if flow == Flow::Ended => "(none)",
         text => text,
     };
     let cut = output

@@ -57,8 +57,12 @@ fn a_dialog_keeps_settings_made_elsewhere_and_closes_with_its_page() {
     scene.browser.type_into("dialog input", "7");
     let history = json!({ "history": { "tasks_max": 4, "age_ms": 3_600_000 } });
     assert_eq!(scene.server.ask("PUT", "/v1/queues/mail", JSON, &history.to_string()).status, 200);
-    scene.sh("tripod queues --set mail --rate 100/min");
+    scene.sh("tripod queues --set mail --rate 100/min --concurrency 1");
     let mut expected = settings(&scene.server);
+    scene.browser.click("dialog button", "Save");
+    scene.browser.until_text("changed elsewhere");
+    scene.browser.until_text("Tasks at once (now: 1)");
+    assert_eq!(settings(&scene.server), expected);
     expected["concurrency"] = json!(7);
     scene.browser.click("dialog button", "Save");
     scene.browser.until_text("The limits of mail are saved");
@@ -73,7 +77,7 @@ fn a_dialog_keeps_settings_made_elsewhere_and_closes_with_its_page() {
     scene.browser.click("button", "Edit limits");
     assert_eq!(scene.server.ask("DELETE", "/v1/queues/mail", "", "").status, 204);
     scene.browser.click("dialog button", "Save");
-    scene.browser.until_text("Nothing was saved");
+    scene.browser.until("document.querySelector('dialog').innerText.includes('Nothing was saved')");
     assert_eq!(scene.server.get("/v1/queues/mail").status, 404);
 }
 

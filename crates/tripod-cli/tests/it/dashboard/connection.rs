@@ -124,8 +124,9 @@ fn visible_windows_leave_a_connection_for_requests() {
     });
     scene.browser.drive(&first);
     scene.browser.until_text(WAITS);
+    assert_eq!(scene.browser.evaluate(&format!("{SHOWS_OUTPUT} && !({IS_LIVE})")), true);
     scene.browser.click("button", "Update this one");
-    scene.browser.until(SHOWS_OUTPUT);
+    scene.browser.until_text("Output, live");
     scene.browser.drive(&second);
     scene.browser.until_text(WAITS);
 
@@ -135,6 +136,9 @@ fn visible_windows_leave_a_connection_for_requests() {
     // The output has ended, so all three fit.
     scene.browser.drive(&second);
     scene.browser.until(&format!("{IS_LIVE} && !!document.querySelector('h1 .cancelled')"));
+    scene.browser.until(
+        "[...document.querySelectorAll('h2')].some((node) => node.textContent === 'Output')",
+    );
 }
 
 #[test]

@@ -1,0 +1,96 @@
+//! Follows the output of the command that is shown.
+
+use super::{App, Effect, OUTPUT};
+use crate::output::OutputText;
+use crate::place::Place;
+
+/// How often to open output that may not be whole.
+const REOPEN_MS: f64 = 2_000.0;
+
+#[derive(Debug)]
+pub(crate) struct CommandOutput {
+    task: u64,
+    /// The attempts that it covers.
+    attempts: u32,
+    opened_ms: f64,
+    pub(crate) flow: Flow,
+    pub(crate) text: OutputText,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Flow {
+    /// The text is that of the previous stream, until this one repeats it.
+    Opening,
+    Open,
+    /// The stream was lost or given up before its end.
+    Interrupted,
+    Ended,
+}
+
+impl CommandOutput {
+    pub(super) fn push(&mut self, chunk: &[u8]) {
+        if self.flow == Flow::Opening {
+            (self.flow, self.text) = (Flow::Open, OutputText::default());
+        }
+        self.text.push(chunk);
+    }
+
+    pub(super) fn end(&mut self, status: u16) {
+        // A refusal would only be repeated.
+        self.flow = if (200..500).contains(&status) { Flow::Ended } else { Flow::Interrupted };
+        self.text.finish();
+    }
+
+    /// An open stream goes on with the new attempt. Any other text is outdated.
+    fn begin_attempt(&mut self, attempts: u32) {
+        self.attempts = attempts;
+        if self.flow != Flow::Open {
+            self.text = OutputText::default();
+        }
+        if self.flow == Flow::Ended {
+            self.flow = Flow::Interrupted;
+        }
+    }
+
+    fn has_stream(&self) -> bool {
+        matches!(self.flow, Flow::Opening | Flow::Open)
+    }
+}
+
+impl App {
+    /// Opens the output of the shown task if it is a command, and closes that of another.
+    pub(super) fn follow_output(&mut self) {
+        let task = match self.place {
+            Place::Task(id) => self.data.task(id),
+            _ => None,
+        };
+        let task = task.filter(|task| task.command.is_some() && task.attempts > 0);
+        let other = self.output.take_if(|output| task.is_none_or(|task| task.id != output.task));
+        if other.is_some_and(|output| output.has_stream()) {
+            self.outbox.effects.push(Effect::Close { stream: OUTPUT });
+        }
+        let Some(task) = task else { return };
+        let output = self.output.get_or_insert_with(|| CommandOutput {
+            task: task.id,
+            attempts: task.attempts,
+            opened_ms: f64::NEG_INFINITY,
+            flow: Flow::Interrupted,
+            text: OutputText::default(),
+        });
+        if output.attempts != task.attempts {
+            output.begin_attempt(task.attempts);
+        }
+        if output.has_stream() {
+            if self.link.is_suspended() {
+                output.flow = Flow::Interrupted;
+                self.outbox.effects.push(Effect::Close { stream: OUTPUT });
+            }
+            return;
+        }
+        let is_whole = output.flow == Flow::Ended && task.state.is_final();
+        if !is_whole && !self.link.is_suspended() && self.now_ms - output.opened_ms >= REOPEN_MS {
+            (output.flow, output.opened_ms) = (Flow::Opening, self.now_ms);
+            self.outbox.open(OUTPUT, format!("v1/tasks/{}/output?follow=true", task.id));
+        }
+    }
+}
