@@ -480,7 +480,7 @@ fn a_command_that_is_leased_ahead_is_shown_as_queued() {
     assert!(Command::new("mkfifo").arg(&fifo).status().unwrap().success());
     // One more than can run at once.
     for _ in 0..3 {
-        server.ok(&["add", "--", "echo > fifo; exec sleep 600 > fifo"]);
+        server.ok(&["add", "--", "exec > fifo; echo; exec sleep 600"]);
     }
     Ears::open(&fifo).lines(2);
     let deadline = Instant::now() + SOON;

@@ -212,7 +212,7 @@ impl Ears {
             let mut reader = self.0;
             let lines = (0..count).map(|_| {
                 let mut line = String::new();
-                reader.read_line(&mut line).unwrap();
+                assert_ne!(reader.read_line(&mut line).unwrap(), 0, "no process holds the pipe");
                 line.trim_end().to_owned()
             });
             let lines = lines.collect();
@@ -220,7 +220,8 @@ impl Ears {
         })
     }
 
-    /// Waits until no process holds the pipe, and returns the remaining text.
+    /// Waits until no process holds the pipe, and returns the remaining text. No process may open the pipe anew
+    /// meanwhile: a pipe does not remember that it had no writer.
     pub(crate) fn until_all_are_gone(self) -> String {
         within_deadline(move || {
             let mut rest = String::new();

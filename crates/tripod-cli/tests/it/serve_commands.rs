@@ -9,9 +9,11 @@ use serde_json::json;
 use crate::harness::{Bench, Ears, run_on, runner_of, send, stderr, stdout, within_deadline};
 use crate::serve::Server;
 
-/// Adds a command that writes its process ID to `fifo` and does not end.
+/// Adds a command that writes its process ID to `fifo` and does not end. If an earlier attempt still holds its lock,
+/// it closes `fifo` without a line.
 fn add_sleeper(server: &Server) {
-    let script = "echo $$ > fifo; exec sleep 1000 > fifo";
+    let script =
+        "exec 9> lock; flock -n 9 || exec true > fifo; exec > fifo; echo $$; exec sleep 1000";
     let added = server.post_at_socket("/v1/tasks", &json!({ "command": { "script": script } }));
     assert_eq!(added.status, 201, "{added:?}");
 }
@@ -46,7 +48,7 @@ fn leftover_commands_are_stopped_before_they_run_again() {
     let fifo = bench.fifo();
     let server = Server::start(&bench, &[]);
     add_sleeper(&server);
-    let (ears, pids) = Ears::open(&fifo).lines(1);
+    let (_, pids) = Ears::open(&fifo).lines(1);
     let runner = runner_of(server.id()).unwrap();
     // Suspend the supervisor first; otherwise, it would kill the commands.
     send("-STOP", server.id());
@@ -55,9 +57,9 @@ fn leftover_commands_are_stopped_before_they_run_again() {
     assert!(is_alive(&pids[0]));
 
     let next = Server::start(&bench, &[]);
-    ears.until_all_are_gone();
+    assert!(!is_alive(&pids[0]));
     let (_, again) = Ears::open(&fifo).lines(1);
-    assert!(!is_alive(&pids[0]) && again != pids, "{again:?} after {pids:?}");
+    assert_ne!(again, pids);
     drop((server, next));
 }
 
