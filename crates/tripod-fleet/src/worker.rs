@@ -8,7 +8,7 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::process::ExitCode;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::net::unix::pipe;
@@ -112,8 +112,11 @@ fn own_space() -> String {
     format!("{}/{}", host::process_space(), process::own_user())
 }
 
-/// Whether another worker has ended. If its processes were killed at once, this kills its commands first.
+/// Whether another worker has ended. If its processes were killed at once, this kills its commands and waits for them.
 fn is_gone(other: &Identity) -> bool {
+    // The client repeats its question, and a second search would not recognise the commands that are exiting.
+    static SEARCH: Mutex<()> = Mutex::new(());
+    let _search = SEARCH.lock().unwrap_or_else(PoisonError::into_inner);
     let has_ended = other.space == own_space()
         && table::is_own_namespace()
         && !other.pids.into_iter().any(table::is_alive);

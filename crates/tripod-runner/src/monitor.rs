@@ -265,8 +265,8 @@ pub(crate) fn own_marker(number: u64, attempt: u32) -> String {
 
 /// Kills the commands of an earlier `runner` process, which was killed together with its supervisor.
 pub fn kill_leftovers_of(runner: Option<i32>) {
-    // A process that is alive is another one, which has reused the ID.
-    if let Some(runner) = runner.filter(|runner| !table::is_alive(*runner)) {
+    // The runner process releases its lock while it exits. A process that lives on is another one, which has reused the ID.
+    if let Some(runner) = runner.filter(|it| table::is_exiting(*it) || !table::is_alive(*it)) {
         table::kill_marked(MARKER, &format!("{runner}-"));
     }
 }

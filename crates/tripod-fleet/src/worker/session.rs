@@ -284,9 +284,12 @@ impl Session {
             FromClient::Slots { after } => self.runner.environment().slots.begin_after(after),
             FromClient::Discard { ticket } => drop(self.luggage.remove(&Some(ticket))),
             FromClient::Ask(other) => {
-                if super::is_gone(&other) {
-                    self.outbox.send(&FromWorker::Gone(other));
-                }
+                let outbox = Arc::clone(&self.outbox);
+                tokio::task::spawn_blocking(move || {
+                    if super::is_gone(&other) {
+                        outbox.send(&FromWorker::Gone(other));
+                    }
+                });
             }
             FromClient::Suspend => {
                 Vec::from_iter(self.submitted.keys().copied())

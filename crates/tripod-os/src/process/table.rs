@@ -22,11 +22,14 @@ use crate::portable::is_selected as is_portable;
 use crate::process::freebsd::all_pids;
 #[cfg(target_os = "macos")]
 use crate::process::macos::all_pids;
-use crate::signal::{self, SIGKILL};
+use crate::signal;
 
+mod kill;
 pub(super) mod marks;
 mod procfs;
 pub(crate) mod snapshot;
+
+pub use kill::{kill_all_descendants, kill_marked};
 
 /// How long a process may take to obey SIGSTOP before its children get the signal anyway.
 const STOPPED_WITHIN: Duration = Duration::from_millis(100);
@@ -36,6 +39,8 @@ const STOPPED_WITHIN: Duration = Duration::from_millis(100);
 struct Stat {
     parent: i32,
     is_zombie: bool,
+    /// Whether its first thread has begun to exit.
+    is_exiting: bool,
     /// Whether it is stopped by a signal such as SIGSTOP.
     is_stopped: bool,
     /// Whether it runs, or waits for a processor or a disk.
@@ -264,43 +269,14 @@ pub fn name(pid: i32) -> Option<String> {
     Some(kernel_file::read(format!("/proc/{pid}/comm")).ok()?.trim_end().to_owned())
 }
 
-/// Kills everything below this process with SIGKILL, and returns the number of processes.
-///
-/// The caller is a child subreaper and adopts all orphans, so the rounds end when no process is
-/// left. The caller must reap them.
-pub fn kill_all_descendants() -> usize {
-    kill_all(own_descendants)
-}
-
-/// Stops every process that was started with a variable `name` whose value begins with `prefix`,
-/// regardless of its parent, and waits until it has ended.
-pub fn kill_marked(name: &str, prefix: &str) {
-    let is_marked =
-        |pid: &i32| environment_variable(*pid, name).is_some_and(|value| value.starts_with(prefix));
-    kill_all(|| all_pids().into_iter().flatten().filter(is_marked).collect());
-}
-
-fn kill_all(find: impl Fn() -> Vec<i32>) -> usize {
-    let mut killed = HashSet::new();
-    // A process may fork during the scan; each round finds those that the last one missed. The
-    // limit is for processes that cannot be killed (uninterruptible sleep).
-    for _ in 0..1000 {
-        let found = find();
-        if found.is_empty() {
-            break;
-        }
-        for pid in found {
-            signal::send(pid, SIGKILL);
-            killed.insert(pid);
-        }
-        std::thread::yield_now();
-    }
-    killed.len()
-}
-
 /// Whether there is a process `pid` that has not ended.
 pub fn is_alive(pid: i32) -> bool {
     current_stat(pid).is_some_and(|stat| !stat.is_zombie)
+}
+
+/// Whether the first thread of `pid` has begun to exit. Only Linux tells.
+pub fn is_exiting(pid: i32) -> bool {
+    !is_portable() && current_stat(pid).is_some_and(|stat| stat.is_exiting)
 }
 
 /// Whether `pid` has executed no program since it was forked.
@@ -430,13 +406,19 @@ pub(super) fn own_descendants() -> Vec<i32> {
 
 /// The initial value of `name` in the environment of `pid`.
 pub fn environment_variable(pid: i32, name: &str) -> Option<String> {
-    let environment = if is_portable() {
-        snapshot::detail(pid, |process| {
-            Some(process.environ().join(OsStr::new("\0")).into_encoded_bytes())
-        })?
-    } else {
-        fs::read(format!("/proc/{pid}/environ")).ok()?
-    };
+    variable_in(&environment(pid)?, name)
+}
+
+/// The initial environment of `pid`, which is empty if it is hidden. `None` if Linux tells that an exec is replacing it.
+fn environment(pid: i32) -> Option<Vec<u8>> {
+    if !is_portable() {
+        return procfs::read_environment(pid);
+    }
+    let joined = snapshot::detail(pid, |process| Some(process.environ().join(OsStr::new("\0"))));
+    Some(joined.unwrap_or_default().into_encoded_bytes())
+}
+
+fn variable_in(environment: &[u8], name: &str) -> Option<String> {
     let mut entries = environment.split(|byte| *byte == 0);
     let value = entries.find_map(|entry| {
         entry.strip_prefix(name.as_bytes()).and_then(|rest| rest.strip_prefix(b"="))

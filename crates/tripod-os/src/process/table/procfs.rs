@@ -4,7 +4,7 @@ use std::fs;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use super::{Stat, Usage, is_own_namespace};
 use crate::kernel_file;
 use crate::process::is_shortage;
 
-/// A flag of a process, from the kernel's `sched.h`.
+// Flags of a process, from the kernel's `sched.h`.
+const PF_EXITING: u64 = 0x4;
 const PF_FORKNOEXEC: u64 = 0x40;
 
 /// Whether two processes have one address space, as from `vfork` until the child executes a program. Both then report
@@ -89,12 +90,15 @@ pub(super) fn read_stat(pid: i32) -> io::Result<Option<Stat>> {
     Ok(unless_shortage(read)?.and_then(|len| parse_stat(&line[..len])))
 }
 
-/// Parses proc_pid_stat(5). The name in parentheses may hold anything, so fields are counted from
-/// the last closing one.
-fn parse_stat(line: &[u8]) -> Option<Stat> {
+/// The fields of proc_pid_stat(5), from the third on. The name in parentheses may hold anything, so they are counted
+/// from the last closing one.
+fn stat_fields(line: &[u8]) -> Option<impl Iterator<Item = &str>> {
     let name_end = line.iter().rposition(|byte| *byte == b')')?;
-    let rest = std::str::from_utf8(&line[name_end + 1..]).ok()?;
-    let mut fields = rest.split_ascii_whitespace();
+    Some(std::str::from_utf8(&line[name_end + 1..]).ok()?.split_ascii_whitespace())
+}
+
+fn parse_stat(line: &[u8]) -> Option<Stat> {
+    let mut fields = stat_fields(line)?;
     let state = fields.next()?;
     let parent = fields.next()?.parse().ok()?;
     let flags: u64 = fields.nth(4)?.parse().ok()?;
@@ -107,6 +111,7 @@ fn parse_stat(line: &[u8]) -> Option<Stat> {
     Some(Stat {
         parent,
         is_zombie,
+        is_exiting: flags & PF_EXITING != 0,
         is_stopped,
         is_busy,
         processor_time: Duration::from_millis(
@@ -115,6 +120,45 @@ fn parse_stat(line: &[u8]) -> Option<Stat> {
         threads,
         is_fork: flags & PF_FORKNOEXEC != 0,
     })
+}
+
+/// The environment of `pid`, which is empty if it is hidden; `None` in the middle of an exec.
+pub(super) fn read_environment(pid: i32) -> Option<Vec<u8>> {
+    let process = PathBuf::from(format!("/proc/{pid}"));
+    match read_at_once(&process.join("environ")) {
+        Ok(environment) if !environment.is_empty() => return Some(environment),
+        Ok(_) if fs::read(process.join("stat")).is_ok_and(|line| expects_environment(&line)) => {
+            return None;
+        }
+        _ => {}
+    }
+    let mut of_other_thread = None;
+    if matches!(read_stat(pid), Ok(Some(Stat { is_exiting: true, threads: 2.., .. }))) {
+        let threads = fs::read_dir(process.join("task")).into_iter().flatten().flatten();
+        let mut all = threads.flat_map(|thread| read_at_once(&thread.path().join("environ")));
+        of_other_thread = all.find(|environment| !environment.is_empty());
+    }
+    Some(of_other_thread.unwrap_or_default())
+}
+
+/// Reads an environment in one call, since an exec between two calls would cut it short.
+fn read_at_once(path: &Path) -> io::Result<Vec<u8>> {
+    let (file, mut bytes) = (File::open(path)?, vec![0; 16 << 10]);
+    loop {
+        let len = file.read_at(&mut bytes, 0)?;
+        if len < bytes.len() {
+            bytes.truncate(len);
+            return Ok(bytes);
+        }
+        bytes.resize(4 * len, 0);
+    }
+}
+
+/// Whether the process with this line of proc_pid_stat(5) has an environment by now, or is still loading its program.
+fn expects_environment(line: &[u8]) -> bool {
+    let [size, code_start, environment_start, environment_end] =
+        [23, 26, 50, 51].map(|number| stat_fields(line)?.nth(number - 3));
+    size != Some("0") && (code_start == Some("0") || environment_start != environment_end)
 }
 
 pub(super) fn read_usage(pid: i32, stat: Stat) -> io::Result<Usage> {
@@ -179,6 +223,7 @@ mod tests {
             Stat {
                 parent: 7,
                 is_zombie,
+                is_exiting: false,
                 is_stopped,
                 is_busy,
                 processor_time: Duration::from_millis(260),
@@ -188,6 +233,20 @@ mod tests {
         );
         let stopped = String::from_utf8_lossy(line).replace(" S ", " T ");
         assert!(parse_stat(stopped.as_bytes()).expect("a good line").is_stopped);
+        let exiting = String::from_utf8_lossy(line).replace("4194560", "4194564");
+        assert!(parse_stat(exiting.as_bytes()).expect("a good line").is_exiting);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn an_empty_environment_is_not_taken_for_an_exec() {
+        use std::process::{Command, Stdio};
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", "echo; read line"]).env_clear();
+        let mut child = shell.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        child.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+        assert_eq!(read_environment(child.id().cast_signed()), Some(Vec::new()));
+        child.wait().unwrap();
     }
 
     #[test]

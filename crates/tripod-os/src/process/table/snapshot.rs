@@ -247,6 +247,7 @@ fn read_rows(pids: &[i32]) -> HashMap<i32, Row> {
         let stat = Stat {
             parent: parent.unwrap_or(0),
             is_zombie: matches!(status, ProcessStatus::Zombie | ProcessStatus::Dead),
+            is_exiting: false,
             is_stopped: status == ProcessStatus::Stop,
             is_busy: matches!(status, ProcessStatus::Run | ProcessStatus::UninterruptibleDiskSleep),
             processor_time: Duration::from_millis(process.accumulated_cpu_time()),
