@@ -18,6 +18,8 @@ use crate::commands::output_log;
 /// The folder with the output of commands.
 pub(crate) const OUTPUT: &str = "output";
 
+/// How long a process that was killed may still look healthy: `kill` returns before its target has had a processor.
+const SIGNAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the system may take to release the lock of a process that has ended.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a server may take to answer its requests, stop its commands and write a snapshot.
@@ -44,7 +46,7 @@ pub(crate) fn last_server(directory: &Path) -> Option<i32> {
     fs::read_to_string(directory.join("log.lock")).ok()?.trim().parse().ok()
 }
 
-/// How long to wait for the lock of the last server; zero if that server is not about to end.
+/// How long to wait for the lock of the last server, judging by its current state.
 pub(crate) fn lock_timeout(directory: &Path) -> Duration {
     let Some(server) = last_server(directory).filter(|server| table::is_alive(*server)) else {
         return RELEASE_TIMEOUT;
@@ -52,7 +54,7 @@ pub(crate) fn lock_timeout(directory: &Path) -> Duration {
     // The lock belongs to the runner process, a fork of the supervisor. It stops when it loses that parent.
     let (name, parent) = (table::name(server), table::ancestors(server).next());
     let is_orphan = name == table::name(own_id()) && name != parent.and_then(table::name);
-    if is_orphan { STOP_TIMEOUT } else { Duration::ZERO }
+    if is_orphan || table::is_exiting(server) { STOP_TIMEOUT } else { SIGNAL_TIMEOUT }
 }
 
 /// Refuses a directory that is in use, and that of another user, whose server could not read new files.
@@ -158,6 +160,27 @@ mod tests {
     use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 
     use super::*;
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_healthy_server_is_awaited_briefly_and_one_that_exits_for_long() {
+        use std::process::{Command, Stdio};
+        // Its second thread keeps it in the state of a killed server whose memory is being freed.
+        let script = "import ctypes, sys, threading, time; threading.Thread(target=time.sleep, args=[60]).start(); \
+            sys.stdin.read(); ctypes.CDLL(None).pthread_exit(0)";
+        let mut server =
+            Command::new("python3").args(["-c", script]).stdin(Stdio::piped()).spawn().unwrap();
+        let (directory, pid) = (tempfile::tempdir().unwrap(), server.id().cast_signed());
+        fs::write(directory.path().join("log.lock"), pid.to_string()).unwrap();
+        let healthy = lock_timeout(directory.path());
+        drop(server.stdin.take());
+        while table::is_alive(pid) && !table::is_exiting(pid) {
+            std::thread::yield_now();
+        }
+        let exiting = lock_timeout(directory.path());
+        server.kill().and_then(|()| server.wait()).unwrap();
+        assert_eq!((healthy, exiting), (SIGNAL_TIMEOUT, STOP_TIMEOUT));
+    }
 
     /// A directory that was created with a umask of 022, with the additional file `more`.
     fn open_directory(more: &str) -> tempfile::TempDir {
