@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use tripod::{Budget, TaskContext};
 use tripod_machine::rules::{Entry, State};
 use tripod_os::process::cgroup::CommandGroup;
-use tripod_os::process::{descriptor_table, table, thread_priority};
+use tripod_os::process::{descriptor_table, own_id, spares_leftovers, table, thread_priority};
 use tripod_os::signal::Signal;
 
 use command::MonitoredCommand;
@@ -260,20 +260,30 @@ impl MemoryMonitor {
 /// The marker of an attempt at a command. Processes of other runs have other markers and are left
 /// alone: this run may itself be a command of another.
 pub(crate) fn own_marker(number: u64, attempt: u32) -> String {
-    format!("{}-{number}-{attempt}", std::process::id())
+    format!("{}{number}-{attempt}", marker_prefix(own_id()))
 }
 
-/// Kills the commands of an earlier `runner` process, which was killed together with its supervisor.
-pub fn kill_leftovers_of(runner: Option<i32>) {
+/// The marker of a process that belongs to the run but to no command, such as a check whether a service is ready.
+pub fn helper_marker() -> String {
+    marker_prefix(own_id()) + "helper"
+}
+
+/// Daemons that a run spares outlive its process ID. A leading zero tells them from the leftovers of a run with the same ID.
+fn marker_prefix(runner: i32) -> String {
+    format!("{}{runner}-", if spares_leftovers() { "0" } else { "" })
+}
+
+/// Kills the commands of an earlier `runner` process, which was killed together with its supervisor. Returns the number
+/// of processes.
+pub fn kill_leftovers_of(runner: Option<i32>) -> usize {
     // The runner process releases its lock while it exits. A process that lives on is another one, which has reused the ID.
-    if let Some(runner) = runner.filter(|it| table::is_exiting(*it) || !table::is_alive(*it)) {
-        table::kill_marked(MARKER, &format!("{runner}-"));
-    }
+    let runner = runner.filter(|it| table::is_exiting(*it) || !table::is_alive(*it));
+    runner.map_or(0, |runner| table::kill_marked(MARKER, &marker_prefix(runner)))
 }
 
+/// Whether `marker` is that of a command of this run.
 fn is_own(marker: &str) -> bool {
-    let own = std::process::id().to_string();
-    marker.strip_prefix(&own).is_some_and(|rest| rest.starts_with('-'))
+    marker.starts_with(&marker_prefix(own_id())) && marker != helper_marker()
 }
 
 impl MonitorHandle {

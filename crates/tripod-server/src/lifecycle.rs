@@ -84,7 +84,10 @@ pub fn run(
         return Ok(());
     }
     let opened = open_queue(options)?;
-    monitor::kill_leftovers_of(last_server);
+    let processes = monitor::kill_leftovers_of(last_server);
+    if processes > 0 {
+        tracing::info!(processes, "killed the commands that the last server has left");
+    }
     // Leave one processor to the writer thread, which clients that add tasks wait for.
     let workers = available_parallelism().map_or(1, NonZeroUsize::get).saturating_sub(1).max(1);
     let mut runtime = tokio::runtime::Builder::new_multi_thread();

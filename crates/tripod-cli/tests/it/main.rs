@@ -20,6 +20,7 @@ mod harness;
 mod input;
 mod key;
 mod learning;
+mod leftovers;
 mod log;
 mod manual;
 mod memory;

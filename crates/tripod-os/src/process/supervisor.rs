@@ -160,6 +160,7 @@ fn byte_of(signal: libc::c_int) -> u8 {
 
 /// Makes this process adopt its orphaned descendants. Must be called while it has a single thread.
 pub fn become_subreaper() -> io::Result<()> {
+    table::spare_present_children();
     on_linux!(return Ok(rustix::process::set_child_subreaper(Some(getpid()))?));
     table::marks::begin()
 }

@@ -29,6 +29,7 @@ pub(super) mod marks;
 mod procfs;
 pub(crate) mod snapshot;
 
+pub(super) use kill::spare_present_children;
 pub use kill::{kill_all_descendants, kill_marked};
 
 /// How long a process may take to obey SIGSTOP before its children get the signal anyway.
@@ -354,6 +355,10 @@ fn wait_while_parent_runs(pid: i32, deadline: Instant) {
 const ONLY_LOOK: WaitIdOptions =
     WaitIdOptions::EXITED.union(WaitIdOptions::NOHANG).union(WaitIdOptions::NOWAIT);
 
+fn has_children() -> bool {
+    !waitid(WaitId::All, ONLY_LOOK).is_err_and(|error| error == rustix::io::Errno::CHILD)
+}
+
 /// Whether `pid` is a child of this process that was not reaped. Needs no file descriptor.
 fn is_own_child(pid: Pid) -> bool {
     waitid(WaitId::Pid(pid), ONLY_LOOK).is_ok()
@@ -379,7 +384,7 @@ pub(super) fn own_descendants() -> Vec<i32> {
             .map(|()| snapshot::descendants(|stat| !stat.is_zombie))
             .unwrap_or_default();
     }
-    if waitid(WaitId::All, ONLY_LOOK).is_err_and(|error| error == rustix::io::Errno::CHILD) {
+    if !has_children() {
         return Vec::new();
     }
     let ancestor = own_id();

@@ -6,7 +6,7 @@
 use std::fs::{File, TryLockError};
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
@@ -81,14 +81,9 @@ impl RunLock {
 impl Holder {
     /// Opens the file anew, since NFS may answer from its cache otherwise.
     pub(crate) fn of(folder: &Path) -> io::Result<Self> {
-        let (file, mut text) = (File::open(folder.join(LOCK))?, Vec::new());
-        (&file).take(200).read_to_end(&mut text)?;
-        let text = String::from_utf8_lossy(&text);
-        let mut lines = text.lines();
-        let pid = lines.next().and_then(|line| line.trim().parse().ok());
-        let mut holder =
-            Self { pid, space: pid.and(lines.next()).map(String::from), ..Self::default() };
-        if pid.is_some() {
+        let file = File::open(folder.join(LOCK))?;
+        let mut holder = Self::named_in(&file)?;
+        if holder.pid.is_some() {
             // The clocks of machines differ, so ask that of the file system.
             let now = tempfile::tempfile_in(folder).and_then(|new| new.metadata()?.modified());
             let now = now.unwrap_or_else(|_| SystemTime::now());
@@ -98,10 +93,27 @@ impl Holder {
         Ok(holder)
     }
 
+    fn named_in(file: &File) -> io::Result<Self> {
+        let mut text = Vec::new();
+        file.take(200).read_to_end(&mut text)?;
+        let text = String::from_utf8_lossy(&text);
+        let mut lines = text.lines();
+        let pid = lines.next().and_then(|line| line.trim().parse().ok());
+        Ok(Self { pid, space: pid.and(lines.next()).map(String::from), ..Self::default() })
+    }
+
     /// The process that ran the commands, unless that was on another machine.
     pub(crate) fn local_pid(&self) -> Option<i32> {
         self.pid.filter(|_| self.space.as_ref().is_none_or(|it| *it == host::process_space()))
     }
+}
+
+/// The local processes of the runs in `folders` that are alive or were killed, up to the first run with an orderly end.
+pub(crate) fn unfinished(folders: impl Iterator<Item = PathBuf>) -> impl Iterator<Item = i32> {
+    folders
+        .flat_map(|folder| Holder::named_in(&File::open(folder.join(LOCK))?))
+        .take_while(|holder| holder.pid.is_none() || holder.space.is_some())
+        .filter_map(|holder| holder.local_pid())
 }
 
 /// Whether a process of the run in `folder` is alive.

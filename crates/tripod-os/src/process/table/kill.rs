@@ -1,10 +1,15 @@
 //! Kills sets of processes that may still fork, and waits until they have ended.
 
 use std::collections::HashSet;
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use super::{all_pids, current_stat, environment, is_exiting, own_descendants, variable_in};
+use super::{
+    all_pids, ancestors, current_stat, environment, environment_variable, has_children, is_exiting,
+    marks, own_descendants, variable_in,
+};
 use crate::process::groups::{group_of, has_members};
+use crate::process::own_id;
 use crate::signal::{self, SIGKILL};
 
 /// How long to wait for a process that does not react, such as that of another user, or one that waits for a disk.
@@ -13,25 +18,49 @@ const REACTS_WITHIN: Duration = Duration::from_secs(2);
 const EXITS_WITHIN: Duration = Duration::from_secs(30);
 const ROUND_EVERY: Duration = Duration::from_millis(1);
 
-/// Kills everything below this process with SIGKILL, and returns the number of processes.
+/// The process that has children to spare, and the variable that its other descendants have.
+static SPARING: OnceLock<(i32, &[String; 2])> = OnceLock::new();
+
+/// Keeps [`kill_all_descendants`] from the present children of this process, and from all that they start. A program
+/// inherits those of the shell that executes it, as in `tripod map > >(sort)` or `helper & exec tripod serve`.
+///
+/// Must be called while the process has a single thread.
+pub(crate) fn spare_present_children() {
+    if has_children() {
+        SPARING.get_or_init(|| (own_id(), marks::variable()));
+    }
+}
+
+/// Kills everything that this process has started with SIGKILL, and returns the number of processes.
 ///
 /// The caller is a child subreaper and adopts all orphans, so the rounds end when no process is
 /// left. The caller must reap them.
 pub fn kill_all_descendants() -> usize {
+    // It adopts the orphans of spared children too, so only the variable tells them from its own.
+    if let Some((_, [name, value])) = SPARING.get().filter(|(pid, _)| *pid == own_id()) {
+        return kill_marked(name, value);
+    }
     kill_in_rounds(|| Some(own_descendants()).filter(|found| !found.is_empty()))
 }
 
 /// Kills every process that was started with a variable `name` whose value begins with `prefix`, regardless of its
 /// parent. Its descendants and the process group that it leads are killed too, since they may have dropped the variable.
-pub fn kill_marked(name: &str, prefix: &str) {
-    let mut family = Family::default();
-    kill_in_rounds(|| {
+/// Returns the number of processes.
+///
+/// The marked tree in which this process runs is spared: it may be a terminal multiplexer that a command has started.
+pub fn kill_marked(name: &str, prefix: &str) -> usize {
+    let is_marked =
+        |pid: &i32| environment_variable(*pid, name).is_some_and(|it| it.starts_with(prefix));
+    let spared = [own_id()].into_iter().chain(ancestors(own_id())).filter(is_marked).last();
+    let mut family = Family { spared, ..Family::default() };
+    let killed = kill_in_rounds(|| {
         let is_complete = family.scan(name, prefix);
         (!is_complete || !family.living.is_empty()).then(|| Vec::from_iter(family.living.clone()))
     });
     for pid in family.living {
-        tracing::warn!(pid, "cannot kill a process that an earlier command has left");
+        tracing::warn!(pid, "cannot kill a process that a command has left");
     }
+    killed
 }
 
 /// Kills what `find` returns until that is `None`, and returns the number of processes. A process may fork during a
@@ -60,6 +89,8 @@ struct Family {
     living: HashSet<i32>,
     /// The process groups of which one of them was the leader.
     groups: HashSet<i32>,
+    /// The root of a tree that does not belong to them.
+    spared: Option<i32>,
 }
 
 impl Family {
@@ -92,6 +123,9 @@ impl Family {
     }
 
     fn add(&mut self, pid: i32) {
+        if self.spared.is_some_and(|root| pid == root || ancestors(pid).any(|it| it == root)) {
+            return;
+        }
         self.living.insert(pid);
         self.groups.extend(group_of(pid).filter(|group| *group == pid));
     }
@@ -132,7 +166,7 @@ mod tests {
 
     #[test]
     fn a_large_process_has_released_its_locks() {
-        assert_ends("exec python3 -uc 'import time; b = b\"x\" * 2**29; print(); time.sleep(60)'");
+        assert_ends("python3 -uc 'import time; b = b\"x\" * 2**29; print(); time.sleep(60)' &");
     }
 
     #[test]

@@ -19,8 +19,7 @@ const PIDS: usize = 1 << 22;
 static MARKS: OnceLock<Marks> = OnceLock::new();
 
 struct Marks {
-    /// Its name and value.
-    variable: [String; 2],
+    variable: &'static [String; 2],
     /// By process ID. Relaxed, since the other process reads them only after this one has ended.
     is_noted: &'static [AtomicBool],
     /// Those that this process has noted.
@@ -40,12 +39,21 @@ pub(crate) fn begin() -> io::Result<()> {
     }
     // SAFETY: the mapping is full of zeroes, is used only through these atomics, and is never removed.
     let is_noted = unsafe { std::slice::from_raw_parts(start.cast(), PIDS) };
-    let variable =
-        [format!("TRIPOD_BELOW_{}", own_id()), crate::clock::now().as_nanos().to_string()];
-    // SAFETY: there is no other thread (the caller's promise).
-    unsafe { std::env::set_var(&variable[0], &variable[1]) };
-    MARKS.get_or_init(|| Marks { variable, is_noted, noted: Mutex::default() });
+    MARKS.get_or_init(|| Marks { variable: variable(), is_noted, noted: Mutex::default() });
     Ok(())
+}
+
+/// The name and value of a variable that all future descendants inherit. The first call sets it, and must be made while
+/// the process has a single thread.
+pub(super) fn variable() -> &'static [String; 2] {
+    static VARIABLE: OnceLock<[String; 2]> = OnceLock::new();
+    VARIABLE.get_or_init(|| {
+        let variable =
+            [format!("TRIPOD_BELOW_{}", own_id()), crate::clock::now().as_nanos().to_string()];
+        // SAFETY: there is no other thread (the caller's promise).
+        unsafe { std::env::set_var(&variable[0], &variable[1]) };
+        variable
+    })
 }
 
 /// Notes a descendant, if descendants are marked.

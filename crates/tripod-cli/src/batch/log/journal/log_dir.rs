@@ -2,8 +2,9 @@
 //!
 //! It is opened and locked before the process splits into supervisor and runner process, so that both hold the
 //! lock. The lock is free only when both have ended, and with them all their commands. If both were
-//! killed at once, the next run that takes the lock stops their commands.
+//! killed at once, the next run stops their commands.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::{DirBuilder, File};
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -20,9 +21,10 @@ use tripod_text::console::say;
 use super::old_runs;
 use crate::batch::log::event::{Event, Line, RunBegan, VERSION};
 use crate::batch::log::location::{
-    EVENTS, JOBLOG, LOCK, LogLocation, PROJECT_DIR, RUNS, latest_begun, numbers, of_number,
+    EVENTS, JOBLOG, LOCK, LogLocation, PROJECT_DIR, RUNS, latest_begun, numbers, numbers_in,
+    of_number,
 };
-use crate::batch::log::lock::{Holder, RunLock};
+use crate::batch::log::lock::{self, Holder, RunLock};
 use crate::batch::output::joblog;
 use crate::batch::template;
 
@@ -156,9 +158,23 @@ impl RunLogDir {
         log_dir.check()?;
         let holder = Holder::of(&log_dir.files()).unwrap_or_default();
         log_dir.silent_for = holder.silent_for;
-        // Both processes of the previous run may have been killed at once.
-        monitor::kill_leftovers_of(holder.local_pid());
+        log_dir.kill_leftovers(&holder);
         Ok(log_dir)
+    }
+
+    /// Kills the commands of runs whose processes were both killed at once: of the last `holder` of this log, and of the
+    /// latest runs beside it. They would write the same files as the commands of this run.
+    fn kill_leftovers(&self, holder: &Holder) {
+        let beside = self.runs.iter().map(private::path_of).flat_map(|runs| {
+            let numbers = BTreeSet::from_iter(numbers_in(&runs));
+            numbers.into_iter().rev().map(move |number| runs.join(number.to_string()))
+        });
+        let runners = BTreeSet::from_iter(lock::unfinished(beside).chain(holder.local_pid()));
+        match runners.into_iter().map(Some).map(monitor::kill_leftovers_of).sum() {
+            0_usize => {}
+            1 => say("killed 1 process that an earlier run has left"),
+            count => say(format_args!("killed {count} processes that an earlier run has left")),
+        }
     }
 
     /// The path for opening files, which stays valid if the directory is renamed.
