@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::harness::{Bench, stderr, stdout};
+use crate::harness::{Bench, lacks_linux, stderr, stdout};
 
 /// `sh hold NAME` is a command that keeps the lock NAME and writes its process ID to `fifo`. `state NAME` asks the kernel
 /// about that lock. `crash` waits for such a command, and kills both processes of the last job at once.
@@ -37,21 +37,26 @@ fn a_process_substitution_gets_all_output() {
 }
 
 #[test]
-fn inherited_children_and_their_orphans_outlive_the_commands() {
-    for (verb, target) in [
-        ("map sh hold ::: command", "-TERM $!"),
-        ("map sh hold ::: command", "-KILL $runner"),
-        ("share -- sh -c 'sh hold command & wait'", "-KILL $runner"),
-    ] {
-        let script = format!(
-            r#"mkfifo go go2
-            ({{ : < go; (sh hold orphan &); : < go2; exec sh hold child; }} & echo $! > helper; exec tripod {verb}) &
-            read <&8; runner=$(pgrep -P $! | grep -vxf helper)
-            : > go; read orphan <&8; : > go2; read child <&8
-            kill {target}; wait $!
-            state command; state child; state orphan; kill $child $orphan"#
-        );
-        check(&script, "command ended\nchild lives\norphan lives\n");
+fn inherited_children_and_their_daemons_outlive_a_run() {
+    let script = "
+        mkfifo go
+        ({ : < go; (sh hold daemon &); exec sh hold child; } & exec tripod map env -i sh hold ::: command) &
+        read <&8; : > go; read one <&8; read other <&8; kill $!; wait $!
+        state command; state child; state daemon; kill $one $other";
+    check(script, "command ended\nchild lives\ndaemon lives\n");
+}
+
+#[test]
+fn a_killed_runner_process_takes_its_commands_along_but_no_inherited_child() {
+    let script = "
+        (sh hold child & read <&8; echo $! > helper; exec tripod VERB) &
+        until [ -s helper ]; do :; done; read <&8
+        kill -KILL $(pgrep -P $! | grep -vxf helper); wait $!
+        state command; state child; kill $(< helper)";
+    let verbs =
+        ["map env -i sh hold ::: command", "share -- sh -c 'env -i sh hold command & wait'"];
+    for verb in &verbs[..if lacks_linux() { 1 } else { 2 }] {
+        check(&script.replace("VERB", verb), "command ended\nchild lives\n");
     }
 }
 

@@ -190,13 +190,17 @@ fn finish(status: libc::c_int) -> ExitCode {
     let is_orderly = !libc::WIFSIGNALED(status) || libc::WTERMSIG(status) == libc::SIGINT;
     let deadline =
         Instant::now() + PATIENCE.get().copied().filter(|_| !is_orderly).unwrap_or_default();
-    while Instant::now() < deadline
-        && table::own_children().is_ok_and(|children| !children.is_empty())
-    {
+    while Instant::now() < deadline && !table::started_descendants().is_empty() {
         std::thread::sleep(Duration::from_millis(10));
     }
     let are_spared = is_orderly && super::spares_leftovers();
-    let stopped = if are_spared { 0 } else { table::kill_all_descendants() };
+    let stopped = if are_spared {
+        0
+    } else if is_orderly {
+        table::kill_known_descendants()
+    } else {
+        table::kill_all_descendants()
+    };
     while reap_any().is_some() {}
     if are_spared {
         super::oom::spare_descendants();

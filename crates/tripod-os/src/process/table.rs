@@ -29,8 +29,8 @@ pub(super) mod marks;
 mod procfs;
 pub(crate) mod snapshot;
 
-pub(super) use kill::spare_present_children;
 pub use kill::{kill_all_descendants, kill_marked};
+pub(super) use kill::{kill_known_descendants, spare_present_children, started_descendants};
 
 /// How long a process may take to obey SIGSTOP before its children get the signal anyway.
 const STOPPED_WITHIN: Duration = Duration::from_millis(100);

@@ -18,29 +18,61 @@ const REACTS_WITHIN: Duration = Duration::from_secs(2);
 const EXITS_WITHIN: Duration = Duration::from_secs(30);
 const ROUND_EVERY: Duration = Duration::from_millis(1);
 
-/// The process that has children to spare, and the variable that its other descendants have.
-static SPARING: OnceLock<(i32, &[String; 2])> = OnceLock::new();
+static INHERITED: OnceLock<Inherited> = OnceLock::new();
 
-/// Keeps [`kill_all_descendants`] from the present children of this process, and from all that they start. A program
-/// inherits those of the shell that executes it, as in `tripod map > >(sort)` or `helper & exec tripod serve`.
-///
-/// Must be called while the process has a single thread.
+/// The children that a program inherits from the shell that executes it, as in `tripod map > >(sort)` or
+/// `helper & exec tripod serve`.
+struct Inherited {
+    /// The process that has them; its forks do not.
+    heir: i32,
+    /// They and their descendants at the start.
+    pids: HashSet<i32>,
+    /// The name and value of a variable that only the other descendants get.
+    variable: &'static [String; 2],
+}
+
+fn inherited() -> Option<&'static Inherited> {
+    INHERITED.get().filter(|it| it.heir == own_id())
+}
+
+/// Keeps the present children of this process from being killed. Must be called while it has a single thread.
 pub(crate) fn spare_present_children() {
     if has_children() {
-        SPARING.get_or_init(|| (own_id(), marks::variable()));
+        let pids = HashSet::from_iter(own_descendants());
+        INHERITED.get_or_init(|| Inherited { heir: own_id(), pids, variable: marks::variable() });
     }
 }
 
-/// Kills everything that this process has started with SIGKILL, and returns the number of processes.
+/// The living processes below this one, except for the trees of the inherited ones.
+pub(crate) fn started_descendants() -> Vec<i32> {
+    let mut all = own_descendants();
+    if let Some(Inherited { pids, .. }) = inherited() {
+        all.retain(|pid| !lineage(*pid).any(|it| pids.contains(&it)));
+    }
+    all
+}
+
+/// Kills everything below this process with SIGKILL, except for the trees of children that it has inherited. Returns
+/// the number of processes.
 ///
 /// The caller is a child subreaper and adopts all orphans, so the rounds end when no process is
 /// left. The caller must reap them.
 pub fn kill_all_descendants() -> usize {
-    // It adopts the orphans of spared children too, so only the variable tells them from its own.
-    if let Some((_, [name, value])) = SPARING.get().filter(|(pid, _)| *pid == own_id()) {
-        return kill_marked(name, value);
+    kill_in_rounds(|| Some(started_descendants()).filter(|found| !found.is_empty()))
+}
+
+/// As [`kill_all_descendants`], but also spares the daemons that inherited children have started. Those look like
+/// commands that hide their environment, so this is for when the commands should have ended anyway.
+pub(crate) fn kill_known_descendants() -> usize {
+    match inherited() {
+        Some(Inherited { variable: [name, value], .. }) => kill_marked(name, value),
+        None => kill_all_descendants(),
     }
-    kill_in_rounds(|| Some(own_descendants()).filter(|found| !found.is_empty()))
+}
+
+/// `pid` and its ancestors.
+fn lineage(pid: i32) -> impl Iterator<Item = i32> {
+    [pid].into_iter().chain(ancestors(pid))
 }
 
 /// Kills every process that was started with a variable `name` whose value begins with `prefix`, regardless of its
@@ -51,7 +83,7 @@ pub fn kill_all_descendants() -> usize {
 pub fn kill_marked(name: &str, prefix: &str) -> usize {
     let is_marked =
         |pid: &i32| environment_variable(*pid, name).is_some_and(|it| it.starts_with(prefix));
-    let spared = [own_id()].into_iter().chain(ancestors(own_id())).filter(is_marked).last();
+    let spared = lineage(own_id()).filter(is_marked).last();
     let mut family = Family { spared, ..Family::default() };
     let killed = kill_in_rounds(|| {
         let is_complete = family.scan(name, prefix);
@@ -123,7 +155,7 @@ impl Family {
     }
 
     fn add(&mut self, pid: i32) {
-        if self.spared.is_some_and(|root| pid == root || ancestors(pid).any(|it| it == root)) {
+        if self.spared.is_some_and(|root| lineage(pid).any(|it| it == root)) {
             return;
         }
         self.living.insert(pid);
@@ -131,7 +163,8 @@ impl Family {
     }
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use std::fs::File;
     use std::io::{BufRead, BufReader};
