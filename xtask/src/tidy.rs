@@ -13,6 +13,7 @@ mod machine_paths;
 mod manifests;
 mod map;
 mod module_layers;
+mod pre_releases;
 mod system_calls;
 mod test_modules;
 mod tree;
@@ -53,7 +54,7 @@ impl fmt::Display for Finding {
 /// A rule of the tree: its name and how it is checked.
 type Check = (&'static str, fn(&Tree) -> Vec<Finding>);
 
-const CHECKS: [Check; 12] = [
+const CHECKS: [Check; 13] = [
     ("map", map::check),
     ("layers", layers::check),
     ("module-layers", module_layers::check),
@@ -61,6 +62,7 @@ const CHECKS: [Check; 12] = [
     ("system-calls", system_calls::check),
     ("manifests", manifests::check),
     ("lock", lock::check),
+    ("pre-releases", pre_releases::check),
     ("test-modules", test_modules::check),
     ("mod-files", check_mod_files),
     ("links", links::check),

@@ -13,10 +13,8 @@ const MIRI_FOLDER: &str = "--target-dir=target/miri";
 const THREAD_SANITIZER_FOLDER: &str = "--target-dir=target/tsan";
 const ADDRESS_SANITIZER_FOLDER: &str = "--target-dir=target/asan";
 
-/// The commits of the releases, and their libraries that others build on.
+/// The commits of the releases.
 const RELEASES: [&str; 2] = ["2755bf6", "bb1ed0f"];
-const RELEASED_LIBRARIES: [&str; 5] =
-    ["tripod", "tripod-memory", "tripod-metrics", "tripod-queue", "tripod-scheduler"];
 
 /// Tests that Miri gets through in minutes: by package, how it is built and which tests are run.
 const MIRI_TESTS: [(&str, &[&str], &[&str]); 4] = [
@@ -462,8 +460,6 @@ fn install() -> Check {
 
 /// Whether programs that were written for a release still compile, as far as signatures tell.
 fn released_library(release: &str) -> Check {
-    let baseline = ["semver-checks", "--baseline-rev", release, "--release-type", "minor"];
-    let packages = RELEASED_LIBRARIES.iter().flat_map(|package| ["--package", package]);
     Check {
         tool: Some(Tool {
             probe: cargo(&["semver-checks", "--version"]),
@@ -472,7 +468,7 @@ fn released_library(release: &str) -> Check {
         ..Check::new(
             &format!("released-library-{release}"),
             Load::Machine,
-            cargo(&baseline.into_iter().chain(packages).collect::<Vec<_>>()),
+            words(&format!("xtask/verify/released-library.sh {release}")),
         )
     }
 }
