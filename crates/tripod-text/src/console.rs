@@ -79,10 +79,15 @@ pub fn ignore_broken_pipe(printed: io::Result<()>) -> io::Result<()> {
 
 /// Prints `text` on standard error, on one line. May block; errors are ignored.
 pub fn say(text: impl Display) {
-    let _ = writeln!(io::stderr(), "tripod: {}", printable::one_line(text.to_string()));
+    write_message(printable::one_line(text.to_string()));
 }
 
 /// Prints a message of [several lines](printable::lines).
 pub fn say_lines(message: impl Display) {
-    let _ = writeln!(io::stderr(), "tripod: {}", printable::lines(&message.to_string()));
+    write_message(printable::lines(&message.to_string()));
+}
+
+/// Uses one write, so that the messages of several processes do not mix.
+fn write_message(text: impl Display) {
+    let _ = io::stderr().write_all(format!("tripod: {text}\n").as_bytes());
 }

@@ -51,7 +51,9 @@ impl ConsoleWriter {
 
     /// Like [`printable`](Self::printable), but writes on the calling thread, and so may block.
     pub(crate) fn write_printable(&self, text: &str) {
-        let _ = self.with_bar_hidden(Stream::Err, || writeln!(io::stderr().lock(), "{text}"));
+        let _ = self.with_bar_hidden(Stream::Err, || {
+            io::stderr().write_all(format!("{text}\n").as_bytes())
+        });
     }
 
     /// Writes the output of a command; may block.
