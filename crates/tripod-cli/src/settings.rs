@@ -27,8 +27,15 @@ const PROJECT_FILE: &str = "tripod.toml";
 /// The prefix of the environment variables for settings.
 const PREFIX: &str = "TRIPOD_";
 /// Variables with the same prefix that are not settings.
-const OTHER_VARIABLES: [&str; 6] =
-    ["TRIPOD_BROWSER", "TRIPOD_KEYS", "TRIPOD_LOG", "TRIPOD_TASK", "TRIPOD_TOKEN", "TRIPOD_URL"];
+const OTHER_VARIABLES: [&str; 7] = [
+    "TRIPOD_BROWSER",
+    "TRIPOD_KEYS",
+    "TRIPOD_LOG",
+    "TRIPOD_TASK",
+    "TRIPOD_TOKEN",
+    "TRIPOD_URL",
+    "TRIPOD_WITHIN",
+];
 const LEDGER_PREFIXES: [&str; 2] = ["TRIPOD_SHARE", "TRIPOD_USING_"];
 
 /// A value for an option from a file or the environment.

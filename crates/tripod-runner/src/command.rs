@@ -27,7 +27,9 @@ use tripod_os::signal::{SIGKILL, Signal};
 use super::child::Child;
 use super::gate::Gate;
 use super::leftovers::{self, Messages};
-use super::monitor::{MARKER, MemoryMonitor, MonitorHandle, NewCommand, own_marker};
+use super::monitor::{
+    MemoryMonitor, MonitorHandle, NewCommand, OUTER_MARKERS, marking, own_marker,
+};
 use super::sharing::Sharing;
 use super::slots::{Slot, Slots};
 use super::{CommandError, STOP_GRACE};
@@ -185,7 +187,9 @@ async fn start(
         shared.groups.as_ref().and_then(|groups| tripod_machine::cgroups::take(groups, &entry));
     let slot = shared.slots.take();
     let mut variables = vec![(SLOT.into(), slot.number().to_string().into())];
-    variables.extend(spec.variables.iter().cloned().chain([(MARKER.into(), (&marker).into())]));
+    // The markers of a client name the processes of another machine.
+    variables.extend(spec.variables.iter().filter(|(name, _)| name != OUTER_MARKERS).cloned());
+    variables.extend(marking(&marker));
     let stdin = match &spec.terminal {
         Some(terminal) => Some(terminal.input()?),
         None => spec.stdin.as_deref().map(File::try_clone).transpose()?,

@@ -8,6 +8,7 @@
 //! Each sample applies the rules for the run's cap. Those for the machine need the ledger's files, so
 //! [`Sharing`](crate::sharing::Sharing) asks them every 100 ms, and passes on what they decide.
 
+use std::ffi::OsString;
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
@@ -29,6 +30,8 @@ mod starting;
 /// The environment variable that identifies the command of a process, even if the process has lost
 /// its parent.
 pub const MARKER: &str = "TRIPOD_TASK";
+/// If the run is itself a command of other runs, this variable has their markers, separated by spaces.
+pub(crate) const OUTER_MARKERS: &str = "TRIPOD_WITHIN";
 
 /// The running commands and their memory.
 #[derive(Debug)]
@@ -268,6 +271,13 @@ pub fn helper_marker() -> String {
     marker_prefix(own_id()) + "helper"
 }
 
+/// The variables by which a process with `marker` is found, also by the successors of the runs around this one.
+pub fn marking(marker: &str) -> impl Iterator<Item = (OsString, OsString)> {
+    let outer = Vec::from_iter([OUTER_MARKERS, MARKER].into_iter().flat_map(std::env::var));
+    let outer = (!outer.is_empty()).then(|| (OUTER_MARKERS.into(), outer.join(" ").into()));
+    [(MARKER.into(), marker.into())].into_iter().chain(outer)
+}
+
 /// Daemons that a run spares outlive its process ID. A leading zero tells them from the leftovers of a run with the same ID.
 fn marker_prefix(runner: i32) -> String {
     format!("{}{runner}-", if spares_leftovers() { "0" } else { "" })
@@ -276,9 +286,13 @@ fn marker_prefix(runner: i32) -> String {
 /// Kills the commands of an earlier `runner` process, which was killed together with its supervisor. Returns the number
 /// of processes.
 pub fn kill_leftovers_of(runner: Option<i32>) -> usize {
-    // The runner process releases its lock while it exits. A process that lives on is another one, which has reused the ID.
-    let runner = runner.filter(|it| table::is_exiting(*it) || !table::is_alive(*it));
-    runner.map_or(0, |runner| table::kill_marked(MARKER, &marker_prefix(runner)))
+    let Some(runner) = runner else { return 0 };
+    // The runner process releases its lock while it exits. A process that lives on is another one, which has reused the
+    // ID. It may have commands of its own, but none that are older than itself.
+    let is_reused = !table::is_exiting(runner) && table::is_alive(runner);
+    let started_before = is_reused.then(|| table::start_tick(runner).unwrap_or(0));
+    let (names, prefix) = (&[MARKER, OUTER_MARKERS], &marker_prefix(runner));
+    table::kill_marked(table::Mark { names, prefix, started_before })
 }
 
 /// Whether `marker` is that of a command of this run.

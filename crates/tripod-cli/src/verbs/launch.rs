@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::num::NonZeroUsize;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -276,8 +276,7 @@ fn open_run_log(args: &BatchArgs, command: &[OsString]) -> Result<Option<RunLogD
         // GNU parallel resumes from the job log.
         resumed: match &args.output.joblog {
             None => ResumeTarget::Latest,
-            Some(joblog) if joblog.path().is_none_or(Path::exists) => ResumeTarget::SameCommand,
-            Some(_) => ResumeTarget::Nothing,
+            Some(joblog) => ResumeTarget::SameCommand { joblog: joblog.path() },
         },
     };
     match RunLogDir::open(choice, args.resume(), command).map_err(log_failure) {

@@ -97,3 +97,53 @@ fn a_daemon_of_xargs_is_not_taken_for_the_leftover_of_a_run_with_the_same_proces
         tripod map --resume true ::: a; state daemon; kill $daemon";
     check(script, "daemon lives\n");
 }
+
+#[test]
+fn a_leftover_is_killed_if_another_run_has_its_process_id_by_now() {
+    if lacks_linux() {
+        return;
+    }
+    // A test cannot choose a process ID. So the older process takes its marker afterwards, and the lock is rewritten.
+    let script = r#"
+        mkfifo id; tripod map sh hold ::: first & crash; kill $REPLY
+        (read id < id; TRIPOD_TASK=$id-1-1 exec sh hold left) &
+        tick() { cut -d' ' -f22 /proc/$1/stat; }
+        while (( $(tick self) == $(tick $!) )); do :; done
+        tripod map --no-log sh hold ::: live & read <&8
+        pgrep -P $! > id; read left <&8; sed -i "1c$(pgrep -P $!)" .tripod/runs/1/lock
+        tripod map FLAG sh hold < /dev/null; state left; state live; kill $! $left"#;
+    for flag in ["", "--resume"] {
+        check(&script.replace("FLAG", flag), "left ended\nlive lives\n");
+    }
+}
+
+#[test]
+fn the_commands_of_nested_runs_are_killed_after_all_processes_of_tripod() {
+    let script = r#"
+        echo 'tripod map --no-log tripod xargs sh hold ::: left' > inner
+        tripod map sh ::: inner & read left <&8
+        all=$(pid=$left; while (( pid != $! )); do pid=$(ps -o ppid= -p $((pid))); echo $pid; done)
+        kill -STOP $all; kill -KILL $all; wait $!
+        for pid in $all; do while [[ $(ps -o state= -p $pid) == [^Z] ]]; do :; done; done
+        state left; tripod map true ::: a; state left; kill $left"#;
+    check(script, "left lives\nleft ended\n");
+}
+
+#[test]
+fn runs_that_are_resumed_at_the_same_moment_run_a_command_once() {
+    let script = r#"
+        echo 'task.a.command = "echo a >> ran"' > tasks.toml
+        for _ in 1 2 3 4; do tripod VERB & done; wait; cat ran"#;
+    let map = |flags| format!("map --resume {flags} 'echo {{}} >> ran' ::: a");
+    for verb in [&map(""), &map("--joblog jobs"), &map("--logs home"), "run --resume a"] {
+        check(&script.replace("VERB", verb), "a\n");
+    }
+}
+
+#[test]
+fn a_run_with_nothing_to_resume_holds_up_no_other_command() {
+    let script = "
+        tripod map --resume --joblog one sh hold ::: first & read <&8
+        tripod map --resume --joblog other echo ::: ran; state first; kill $!";
+    check(script, "ran\nfirst lives\n");
+}

@@ -29,7 +29,7 @@ pub(super) mod marks;
 mod procfs;
 pub(crate) mod snapshot;
 
-pub use kill::{kill_all_descendants, kill_marked};
+pub use kill::{Mark, kill_all_descendants, kill_marked};
 pub(super) use kill::{kill_known_descendants, spare_present_children, started_descendants};
 
 /// How long a process may take to obey SIGSTOP before its children get the signal anyway.
@@ -278,6 +278,11 @@ pub fn is_alive(pid: i32) -> bool {
 /// Whether the first thread of `pid` has begun to exit. Only Linux tells.
 pub fn is_exiting(pid: i32) -> bool {
     !is_portable() && current_stat(pid).is_some_and(|stat| stat.is_exiting)
+}
+
+/// When `pid` was created, in clock ticks since the boot. Only Linux tells.
+pub fn start_tick(pid: i32) -> Option<u64> {
+    if is_portable() { None } else { procfs::read_start_tick(pid) }
 }
 
 /// Whether `pid` has executed no program since it was forked.

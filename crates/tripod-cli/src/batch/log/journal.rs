@@ -326,6 +326,7 @@ impl OpenLog {
         let at_ms = now_unix_ms.saturating_sub(run.started_unix_ms);
         let at_ms = if is_resumed { at_ms.max(earlier.at_ms + 1) } else { 0 };
         files.append(Event::Run(run), at_ms)?;
+        log_dir.announce();
         for number in &earlier.lost {
             files.append(Event::Lost { number: *number }, at_ms)?;
         }

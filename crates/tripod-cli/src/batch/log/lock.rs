@@ -108,12 +108,17 @@ impl Holder {
     }
 }
 
-/// The local processes of the runs in `folders` that are alive or were killed, up to the first run with an orderly end.
-pub(crate) fn unfinished(folders: impl Iterator<Item = PathBuf>) -> impl Iterator<Item = i32> {
+/// The local processes of the runs in `folders` that were killed, up to the first run with an orderly end.
+pub(crate) fn killed(folders: impl Iterator<Item = PathBuf>) -> impl Iterator<Item = i32> {
     folders
-        .flat_map(|folder| Holder::named_in(&File::open(folder.join(LOCK))?))
-        .take_while(|holder| holder.pid.is_none() || holder.space.is_some())
-        .filter_map(|holder| holder.local_pid())
+        .flat_map(|folder| File::open(folder.join(LOCK)))
+        .flat_map(|file| Holder::named_in(&file).map(|holder| (holder, file)))
+        .take_while(|(holder, _)| holder.pid.is_none() || holder.space.is_some())
+        .filter_map(|(holder, file)| {
+            holder
+                .local_pid()
+                .filter(|pid| table::is_exiting(*pid) || !table::has_open(*pid, &file))
+        })
 }
 
 /// Whether a process of the run in `folder` is alive.

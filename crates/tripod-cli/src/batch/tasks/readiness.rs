@@ -14,7 +14,7 @@ use tripod_os::process::reaper::{ExitStatus, Leftovers, Reaper};
 use tripod_os::signal::{self, SIGKILL};
 use tripod_runner::child::Child;
 use tripod_runner::command::Program;
-use tripod_runner::monitor::{MARKER, helper_marker};
+use tripod_runner::monitor::{helper_marker, marking};
 use tripod_text::units::Elapsed;
 
 /// The pause between two checks starts at the minimum, and doubles up to the maximum.
@@ -131,7 +131,7 @@ async fn run(
 ) -> Result<(), CheckError> {
     let mut command = program.command();
     command.envs(variables.iter().map(|(name, value)| (name, value))).process_group(0);
-    command.env(MARKER, helper_marker());
+    command.envs(marking(&helper_marker()));
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let child =
         Child::start(reaper, move || id_of(command.spawn()), Leftovers::Killed, drop, async {})

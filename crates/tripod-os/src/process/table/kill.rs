@@ -5,8 +5,8 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use super::{
-    all_pids, ancestors, current_stat, environment, environment_variable, has_children, is_exiting,
-    marks, own_descendants, variable_in,
+    all_pids, ancestors, current_stat, environment, has_children, is_exiting, marks,
+    own_descendants, start_tick, variable_in,
 };
 use crate::process::groups::{group_of, has_members};
 use crate::process::own_id;
@@ -65,7 +65,9 @@ pub fn kill_all_descendants() -> usize {
 /// commands that hide their environment, so this is for when the commands should have ended anyway.
 pub(crate) fn kill_known_descendants() -> usize {
     match inherited() {
-        Some(Inherited { variable: [name, value], .. }) => kill_marked(name, value),
+        Some(Inherited { variable: [name, value], .. }) => {
+            kill_marked(Mark { names: &[name], prefix: value, started_before: None })
+        }
         None => kill_all_descendants(),
     }
 }
@@ -75,18 +77,34 @@ fn lineage(pid: i32) -> impl Iterator<Item = i32> {
     [pid].into_iter().chain(ancestors(pid))
 }
 
-/// Kills every process that was started with a variable `name` whose value begins with `prefix`, regardless of its
-/// parent. Its descendants and the process group that it leads are killed too, since they may have dropped the variable.
-/// Returns the number of processes.
+/// Describes processes by the environment with which they were started.
+#[derive(Debug, Clone, Copy)]
+pub struct Mark<'a> {
+    /// One of these variables has a word that begins with `prefix`.
+    pub names: &'a [&'a str],
+    pub prefix: &'a str,
+    /// A limit for the [`start_tick`] of the processes.
+    pub started_before: Option<u64>,
+}
+
+impl Mark<'_> {
+    fn is_on(self, pid: i32, environment: &[u8]) -> bool {
+        let mut values = self.names.iter().filter_map(|name| variable_in(environment, name));
+        values.any(|value| value.split(' ').any(|word| word.starts_with(self.prefix)))
+            && self.started_before.is_none_or(|limit| start_tick(pid).is_some_and(|it| it < limit))
+    }
+}
+
+/// Kills every process with `mark`, regardless of its parent. Its descendants and the process group that it leads are
+/// killed too, since they may have dropped the variable. Returns the number of processes.
 ///
 /// The marked tree in which this process runs is spared: it may be a terminal multiplexer that a command has started.
-pub fn kill_marked(name: &str, prefix: &str) -> usize {
-    let is_marked =
-        |pid: &i32| environment_variable(*pid, name).is_some_and(|it| it.starts_with(prefix));
+pub fn kill_marked(mark: Mark<'_>) -> usize {
+    let is_marked = |pid: &i32| environment(*pid).is_some_and(|all| mark.is_on(*pid, &all));
     let spared = lineage(own_id()).filter(is_marked).last();
     let mut family = Family { spared, ..Family::default() };
     let killed = kill_in_rounds(|| {
-        let is_complete = family.scan(name, prefix);
+        let is_complete = family.scan(mark);
         (!is_complete || !family.living.is_empty()).then(|| Vec::from_iter(family.living.clone()))
     });
     for pid in family.living {
@@ -127,7 +145,7 @@ struct Family {
 
 impl Family {
     /// Drops the processes that have ended, and adds new ones. Returns false if it may have missed one.
-    fn scan(&mut self, name: &str, prefix: &str) -> bool {
+    fn scan(&mut self, mark: Mark<'_>) -> bool {
         let known = std::mem::take(&mut self.living);
         let (mut others, mut is_complete) = (Vec::new(), true);
         self.groups.retain(|group| has_members(*group));
@@ -136,9 +154,7 @@ impl Family {
             let mut is_marked = || {
                 let environment = environment(pid);
                 is_complete &= environment.is_some();
-                environment
-                    .and_then(|all| variable_in(&all, name))
-                    .is_some_and(|value| value.starts_with(prefix))
+                environment.is_some_and(|all| mark.is_on(pid, &all))
             };
             if known.contains(&pid) || is_marked() {
                 self.add(pid);
@@ -173,6 +189,10 @@ mod tests {
 
     use super::*;
 
+    fn kill(prefix: &str) {
+        kill_marked(Mark { names: &["MARK"], prefix, started_before: None });
+    }
+
     /// Starts `script` in a process group, or in a new one for 0, and waits for its first line.
     fn start(script: &str, mark: &str, group: i32) -> Child {
         let mut command = Command::new("sh");
@@ -190,7 +210,7 @@ mod tests {
         let mut child = start(&format!("exec 9> \"$MARK\"; flock 9; {script}"), mark, 0);
         let lock = File::open(&lock).unwrap();
         assert!(lock.try_lock().is_err());
-        kill_marked("MARK", mark);
+        kill(mark.split(' ').next_back().unwrap());
         let is_free = lock.try_lock().is_ok();
         signal::send(-child.id().cast_signed(), SIGKILL);
         child.wait().unwrap();
@@ -238,7 +258,7 @@ threading.Thread(target=stay).start(); ctypes.CDLL(None).pthread_exit(0)'"#,
         let mark = format!("joined-{}-", std::process::id());
         let mut leader = start("echo; exec sleep 60", "other", 0);
         let mut member = start("echo; exec sleep 60", &mark, leader.id().cast_signed());
-        kill_marked("MARK", &mark);
+        kill(&mark);
         let ended = [&mut leader, &mut member].map(|it| it.try_wait().unwrap().is_some());
         signal::send(-leader.id().cast_signed(), SIGKILL);
         leader.wait().and(member.wait()).unwrap();

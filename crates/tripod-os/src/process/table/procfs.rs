@@ -90,6 +90,10 @@ pub(super) fn read_stat(pid: i32) -> io::Result<Option<Stat>> {
     Ok(unless_shortage(read)?.and_then(|len| parse_stat(&line[..len])))
 }
 
+pub(super) fn read_start_tick(pid: i32) -> Option<u64> {
+    stat_fields(&fs::read(format!("/proc/{pid}/stat")).ok()?)?.nth(22 - 3)?.parse().ok()
+}
+
 /// The fields of proc_pid_stat(5), from the third on. The name in parentheses may hold anything, so they are counted
 /// from the last closing one.
 fn stat_fields(line: &[u8]) -> Option<impl Iterator<Item = &str>> {

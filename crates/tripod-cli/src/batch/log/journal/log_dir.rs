@@ -72,18 +72,16 @@ pub(crate) struct LogDirChoice<'a> {
     /// How much disk space older runs may take.
     pub(crate) old_bytes_max: u64,
     /// Which run to resume if no directory is named.
-    pub(crate) resumed: ResumeTarget,
+    pub(crate) resumed: ResumeTarget<'a>,
 }
 
 /// Which run to resume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ResumeTarget {
+pub(crate) enum ResumeTarget<'a> {
     /// The latest run of the same command. If there are only runs of other commands, that is an error.
     Latest,
-    /// The latest run of the same command. If there is none, a new run begins.
-    SameCommand,
-    /// No run is resumed, and a new one begins.
-    Nothing,
+    /// The latest run of the same command. If there is none, or the file `joblog` does not exist, a new run begins.
+    SameCommand { joblog: Option<&'a Path> },
 }
 
 /// Why the directory cannot be used.
@@ -128,14 +126,6 @@ impl RunLogDir {
         resume: Resume,
         command: &[OsString],
     ) -> Result<Self, RunLogDirError> {
-        let resumed = match choice.resumed {
-            _ if resume == Resume::No => None,
-            ResumeTarget::Latest if array_task_of(command).is_none() => {
-                latest_of(command).or_else(latest_begun)
-            }
-            ResumeTarget::Latest | ResumeTarget::SameCommand => latest_of(command),
-            ResumeTarget::Nothing => None,
-        };
         let (path, handle, runs) = match choice.named {
             // An existing directory keeps its mode: it may also have other uses.
             Some(path) => match private::create_folders(path).and_then(|()| File::open(path)) {
@@ -143,7 +133,7 @@ impl RunLogDir {
                 Err(error) => return Err(RunLogDirError::Unusable { path: path.into(), error }),
             },
             None => {
-                let (path, runs) = resumed.map_or_else(|| create_run(choice.location), find_run)?;
+                let (path, runs) = choose_run(choice, resume, command)?;
                 let handle = PrivateFolder::open_existing(&path)?.handle;
                 (path, handle, Some(runs))
             }
@@ -169,7 +159,7 @@ impl RunLogDir {
             let numbers = BTreeSet::from_iter(numbers_in(&runs));
             numbers.into_iter().rev().map(move |number| runs.join(number.to_string()))
         });
-        let runners = BTreeSet::from_iter(lock::unfinished(beside).chain(holder.local_pid()));
+        let runners = BTreeSet::from_iter(lock::killed(beside).chain(holder.local_pid()));
         match runners.into_iter().map(Some).map(monitor::kill_leftovers_of).sum() {
             0_usize => {}
             1 => say("killed 1 process that an earlier run has left"),
@@ -180,6 +170,12 @@ impl RunLogDir {
     /// The path for opening files, which stays valid if the directory is renamed.
     pub(super) fn files(&self) -> PathBuf {
         private::path_of(&self.handle)
+    }
+
+    /// Lets other runs go on looking for one to resume. The log must have its first event by now.
+    pub(super) fn announce(&self) {
+        // This fails only on a file system on which locking has failed too.
+        let _ = self.runs.as_ref().map(File::unlock);
     }
 
     /// Whether the user has chosen this directory by name.
@@ -305,9 +301,22 @@ fn array_task_of(command: &[OsString]) -> Option<u64> {
     array_task().filter(|_| command.iter().any(|word| word.to_string_lossy().contains(ARRAY_TASK)))
 }
 
-/// Creates the directory of the next run. Returns its path, and the directory of all runs.
-fn create_run(location: LogLocation) -> Result<(PathBuf, File), RunLogDirError> {
-    let latest = numbers().last().copied();
+/// Finds the run to resume, or creates the directory of the next one. Returns its path, and the directory of all runs.
+fn choose_run(
+    LogDirChoice { location, resumed, .. }: LogDirChoice<'_>,
+    resume: Resume,
+    command: &[OsString],
+) -> Result<(PathBuf, File), RunLogDirError> {
+    let same = || match resumed {
+        ResumeTarget::SameCommand { joblog: Some(joblog) } if !joblog.exists() => None,
+        _ => latest_of(command),
+    };
+    let takes_any = resumed == ResumeTarget::Latest && array_task_of(command).is_none();
+    if resume != Resume::No
+        && let Some(number) = same().or_else(|| takes_any.then(latest_begun)?)
+    {
+        return find_run(number);
+    }
     let path = location.directory("runs").ok_or(RunLogDirError::NoHome)?;
     let unusable = |error| RunLogDirError::Unusable { path: path.clone(), error };
     match location {
@@ -315,11 +324,18 @@ fn create_run(location: LogLocation) -> Result<(PathBuf, File), RunLogDirError> 
         LogLocation::Home => private::create_folders(&path).map_err(unusable)?,
     }
     let runs = PrivateFolder::open(&path)?.handle;
-    let number = create_next(&runs, latest).map_err(unusable)?;
+    // Another `--resume` may have found nothing too. It keeps this lock until `RunLogDir::announce`.
+    if resume != Resume::No
+        && runs.lock().is_ok()
+        && let Some(number) = same()
+    {
+        return find_run(number);
+    }
+    let number = create_next(&runs, numbers().last().copied()).map_err(unusable)?;
     Ok((path.join(number.to_string()), runs))
 }
 
-/// Like [`create_run`], for a run that exists.
+/// Like [`choose_run`], for a run that exists.
 fn find_run(number: u64) -> Result<(PathBuf, File), RunLogDirError> {
     let path = of_number(number);
     let runs = path.parent().unwrap_or(&path);
