@@ -295,7 +295,9 @@ fn log_failure(error: RunLogDirError) -> Failure {
         }
         RunLogDirError::NoHome => "use --logs here, or --no-log",
         RunLogDirError::Taken { .. } => "resume it with --resume, or choose a new --log directory",
-        RunLogDirError::OtherFile { .. } => "choose another directory with --log",
+        RunLogDirError::OtherFile { .. } | RunLogDirError::Enclosing { .. } => {
+            "choose another directory with --log"
+        }
         RunLogDirError::Newer { .. } => "use a newer tripod",
         RunLogDirError::OtherCommand { own: None, .. } => return Failure::usage(error),
         RunLogDirError::OtherCommand { own: Some(log), .. } => {

@@ -144,6 +144,15 @@ fn runs_that_are_resumed_at_the_same_moment_run_a_command_once() {
 fn a_run_with_nothing_to_resume_holds_up_no_other_command() {
     let script = "
         tripod map --resume --joblog one sh hold ::: first & read <&8
-        tripod map --resume --joblog other echo ::: ran; state first; kill $!";
+        flock -n .tripod/runs tripod map --resume --joblog other echo ::: ran; state first; kill $!";
+    // `flock` shows that the first run has released the directory, and then acts as one that is stuck at its start.
     check(script, "ran\nfirst lives\n");
+}
+
+#[test]
+fn a_command_does_not_wait_for_its_own_run() {
+    let script = "
+        echo 'tripod map --resume sh ::: other 2>&1 | head -1' > inner
+        tripod map sh ::: inner | grep -o 'cannot resume.*commands'";
+    check(script, "cannot resume the run in .tripod/runs/1 from one of its own commands\n");
 }

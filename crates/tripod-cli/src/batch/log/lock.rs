@@ -8,7 +8,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use tripod_os::process::table;
 use tripod_os::{files, host, private};
@@ -119,6 +119,21 @@ pub(crate) fn killed(folders: impl Iterator<Item = PathBuf>) -> impl Iterator<It
                 .local_pid()
                 .filter(|pid| table::is_exiting(*pid) || !table::has_open(*pid, &file))
         })
+}
+
+/// Locks the directory of all runs. Returns false if its file system cannot, or if the run that has it is stuck.
+pub(crate) fn take_turn(runs: &File) -> bool {
+    const BEGINS_WITHIN: Duration = Duration::from_secs(5);
+    const RETRY_EVERY: Duration = Duration::from_millis(5);
+    let start = Instant::now();
+    loop {
+        match runs.try_lock() {
+            Err(TryLockError::WouldBlock) if start.elapsed() < BEGINS_WITHIN => {
+                std::thread::sleep(RETRY_EVERY)
+            }
+            tried => return tried.is_ok(),
+        }
+    }
 }
 
 /// Whether a process of the run in `folder` is alive.

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use tripod_machine::allocation::{ARRAY_TASK, array_task};
 use tripod_os::private::{self, NotPrivate, PrivateFolder};
+use tripod_os::process::table;
 use tripod_runner::monitor;
 use tripod_text::console::say;
 
@@ -96,6 +97,8 @@ pub(crate) enum RunLogDirError {
     NoHome,
     #[error("{path} contains the log of another run")]
     Taken { path: PathBuf },
+    #[error("cannot resume the run in {path} from one of its own commands")]
+    Enclosing { path: PathBuf },
     /// `own` is the latest log of the command itself, if there is one.
     #[error(
         "the run in {path} has another command:\n  {}\ninstead of\n  {}\nrepeat that \
@@ -199,6 +202,10 @@ impl RunLogDir {
         }
         // Refuse a run that cannot be resumed before waiting for it: that run may be waiting for this one.
         self.find_begun()?;
+        if Holder::of(&self.files()).is_ok_and(|it| it.local_pid().is_some_and(table::is_ancestor))
+        {
+            return Err(RunLogDirError::Enclosing { path: self.path.clone() });
+        }
         say(format_args!("waiting until the run in {} ends", self.path.display()));
         self.lock.take(&self.files()).map_err(unusable)
     }
@@ -326,7 +333,7 @@ fn choose_run(
     let runs = PrivateFolder::open(&path)?.handle;
     // Another `--resume` may have found nothing too. It keeps this lock until `RunLogDir::announce`.
     if resume != Resume::No
-        && runs.lock().is_ok()
+        && lock::take_turn(&runs)
         && let Some(number) = same()
     {
         return find_run(number);
