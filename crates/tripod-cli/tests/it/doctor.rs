@@ -27,3 +27,18 @@ fn it_names_the_budget_and_why_the_kernel_does_not_hold_it() {
     pauses    stop a command with SIGSTOP, and free no memory
     ");
 }
+
+/// valgrind gives the program an auxiliary vector of its own, with other addresses than that of the kernel. The metrics
+/// of a process read the page size in the same way as this verb, and do so in programs of users.
+#[test]
+#[cfg(target_os = "linux")]
+fn it_runs_under_valgrind() {
+    let bench = Bench::new();
+    let arguments = ["--quiet", "--tool=none", env!("CARGO_BIN_EXE_tripod"), "doctor"];
+    let Ok(output) = bench.program("valgrind").args(arguments).output() else {
+        assert!(std::env::var_os("CI").is_none(), "valgrind is missing");
+        eprintln!("skipped: valgrind is not installed");
+        return;
+    };
+    assert!(output.status.success() && stdout(&output).contains("iB available"), "{output:?}");
+}
