@@ -3,10 +3,14 @@
 //! Any thread may submit requests and read the table; only the writer changes it.
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::task::Poll;
+use std::thread;
 use std::time::Duration;
 
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, broadcast, oneshot};
 
 use crate::command::{Action, Claim};
@@ -152,6 +156,31 @@ pub(crate) struct State {
     pub(crate) is_over: bool,
 }
 
+/// Makes the writer take the gathered requests when it is dropped, so also if its runtime shuts down.
+struct Announcement(Arc<Engine>);
+
+impl Announcement {
+    /// Lets the tasks run first that are ready now. Tokio may start a new task before them, and `yield_now` would also
+    /// wait for up to 61 polls of tasks that become ready later.
+    async fn after_ready_tasks(self) {
+        let mut has_queued = false;
+        poll_fn(|context| {
+            if std::mem::replace(&mut has_queued, true) {
+                return Poll::Ready(());
+            }
+            context.waker().wake_by_ref();
+            Poll::Pending
+        })
+        .await;
+    }
+}
+
+impl Drop for Announcement {
+    fn drop(&mut self) {
+        self.0.inbox.announce();
+    }
+}
+
 impl Engine {
     pub(crate) fn new(table: Table, applied: u64, memory_bytes_max: u64) -> Self {
         Self {
@@ -173,6 +202,17 @@ impl Engine {
     pub(crate) fn post(&self, request: Request) {
         self.inbox.post(request);
         self.wake_front();
+    }
+
+    /// Queues a request for the writer, which takes it together with those of the other tasks that are ready on this
+    /// thread. A separate task wakes the writer, so the request does not depend on another poll of its caller.
+    pub(crate) fn post_with_others(self: &Arc<Self>, request: Request) {
+        if self.inbox.post_quietly(request, thread::current().id()) {
+            let announcement = Announcement(Arc::clone(self));
+            if let Ok(runtime) = Handle::try_current() {
+                runtime.spawn(announcement.after_ready_tasks());
+            }
+        }
     }
 
     pub(crate) fn wake_front(&self) {

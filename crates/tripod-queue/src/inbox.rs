@@ -2,12 +2,13 @@
 //!
 //! Before the receiver sleeps, it marks itself as idle under the lock. The thread that clears the
 //! mark must wake it. So no item is added without an active receiver, and the receiver is never
-//! woken twice.
+//! woken twice. An item that is added quietly waits for the next announcement instead.
 
 #[cfg(all(test, loom))]
 mod model;
 
 use std::sync::PoisonError;
+use std::thread::ThreadId;
 use std::time::{Duration, Instant};
 
 use crate::sync::{Condvar, Mutex, MutexGuard};
@@ -21,6 +22,10 @@ pub(crate) struct Inbox<T> {
 #[derive(Debug)]
 struct State<T> {
     waiting: Vec<T>,
+    /// The receiver must take the waiting items before it sleeps.
+    is_announced: bool,
+    /// The threads that have added items quietly since the last announcement. None relies on another, which may be busy.
+    announcers: Vec<ThreadId>,
     is_closed: bool,
     /// The receiver has ended.
     is_over: bool,
@@ -28,9 +33,23 @@ struct State<T> {
     is_idle: bool,
 }
 
+impl<T> State<T> {
+    fn take(&mut self) -> Vec<T> {
+        self.is_announced = false;
+        std::mem::take(&mut self.waiting)
+    }
+}
+
 impl<T> Inbox<T> {
     pub(crate) fn new() -> Self {
-        let state = State { waiting: Vec::new(), is_closed: false, is_over: false, is_idle: false };
+        let state = State {
+            waiting: Vec::new(),
+            is_announced: false,
+            announcers: Vec::new(),
+            is_closed: false,
+            is_over: false,
+            is_idle: false,
+        };
         Self { state: Mutex::new(state), wake: Condvar::new() }
     }
 
@@ -46,6 +65,29 @@ impl<T> Inbox<T> {
         }
     }
 
+    /// As [`post`](Self::post), but the receiver may sleep on. Returns whether the caller has to arrange a call of
+    /// [`announce`](Self::announce); otherwise the thread `sender` has one under way.
+    #[must_use]
+    pub(crate) fn post_quietly(&self, item: T, sender: ThreadId) -> bool {
+        let mut state = self.state();
+        if state.is_closed {
+            return false;
+        }
+        state.waiting.push(item);
+        let is_first = !state.announcers.contains(&sender);
+        state.announcers.extend(is_first.then_some(sender));
+        is_first
+    }
+
+    /// Makes the receiver take the items that were added quietly.
+    pub(crate) fn announce(&self) {
+        let mut state = self.state();
+        state.announcers.clear();
+        if !state.waiting.is_empty() {
+            self.alert(state);
+        }
+    }
+
     /// Adds an item that must be processed as long as there is a receiver, even after closing.
     pub(crate) fn put_back(&self, item: T) {
         let state = self.state();
@@ -56,6 +98,11 @@ impl<T> Inbox<T> {
 
     fn push(&self, mut state: MutexGuard<'_, State<T>>, item: T) {
         state.waiting.push(item);
+        self.alert(state);
+    }
+
+    fn alert(&self, mut state: MutexGuard<'_, State<T>>) {
+        state.is_announced = true;
         if std::mem::take(&mut state.is_idle) {
             drop(state);
             self.wake.notify_one();
@@ -64,20 +111,20 @@ impl<T> Inbox<T> {
 
     /// Takes all items. Waits for one up to `patience`, or until the queue is closed.
     pub(crate) fn take(&self, patience: Duration) -> Vec<T> {
-        std::mem::take(&mut self.wait(patience).waiting)
+        self.wait(patience).take()
     }
 
     /// As [`take`](Self::take), but returns `None` once the queue is closed and empty.
     pub(crate) fn receive(&self, patience: Duration) -> Option<Vec<T>> {
         let mut state = self.wait(patience);
-        let taken = std::mem::take(&mut state.waiting);
+        let taken = state.take();
         state.is_over = taken.is_empty() && state.is_closed;
         (!state.is_over).then_some(taken)
     }
 
     fn wait(&self, patience: Duration) -> MutexGuard<'_, State<T>> {
         let mut state = self.state();
-        if state.waiting.is_empty() && !state.is_closed && !patience.is_zero() {
+        if !state.is_announced && !state.is_closed && !patience.is_zero() {
             state.is_idle = true;
             state = self.sleep(state, patience);
             state.is_idle = false;
@@ -107,10 +154,7 @@ impl<T> Inbox<T> {
     pub(crate) fn close(&self) {
         let mut state = self.state();
         state.is_closed = true;
-        if std::mem::take(&mut state.is_idle) {
-            drop(state);
-            self.wake.notify_one();
-        }
+        self.alert(state);
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -121,7 +165,7 @@ impl<T> Inbox<T> {
     pub(crate) fn leave(&self) {
         let mut state = self.state();
         (state.is_closed, state.is_over) = (true, true);
-        let waiting = std::mem::take(&mut state.waiting);
+        let waiting = state.take();
         let is_idle = std::mem::take(&mut state.is_idle);
         // Dropping an item may call `put_back`.
         drop(state);

@@ -61,6 +61,7 @@ pub struct DurableQueueBuilder {
     pub(crate) log: LogOptions,
     pub(crate) snapshot_after_bytes: u64,
     payload_bytes_max: usize,
+    gathers_calls: bool,
     pub(crate) memory_bytes_max: u64,
     pub(crate) metrics: Option<MetricsCollector>,
     #[cfg(feature = "cluster")]
@@ -97,6 +98,16 @@ impl DurableQueueBuilder {
     /// stay. Beyond the limit, errors are cut to 1 KiB, and new progress of a task is not stored.
     pub fn memory_bytes_max(mut self, bytes: u64) -> Self {
         self.memory_bytes_max = bytes;
+        self
+    }
+
+    /// Sets whether a call waits for those of the other tokio tasks that are ready on its thread; default: no.
+    ///
+    /// The calls then share one write, which saves processor time if each task has other work too, as in a server. A task
+    /// must not block its thread until its call has taken effect, except within `block_in_place`: it would wait for
+    /// itself. The setting has no effect on a member of a cluster.
+    pub fn gather_calls(mut self, gathers: bool) -> Self {
+        self.gathers_calls = gathers;
         self
     }
 
@@ -180,8 +191,10 @@ impl DurableQueueBuilder {
         engine: Arc<Engine>,
         threads: Vec<JoinHandle<()>>,
     ) -> DurableQueue {
-        let Self { directory, payload_bytes_max, .. } = self;
-        let inner = Inner { engine, directory, payload_bytes_max, threads: Mutex::new(threads) };
+        let Self { directory, payload_bytes_max, gathers_calls, .. } = self;
+        let gathers_calls = gathers_calls && engine.front.get().is_none();
+        let threads = Mutex::new(threads);
+        let inner = Inner { engine, gathers_calls, directory, payload_bytes_max, threads };
         DurableQueue { inner: Arc::new(inner), durability: Durability::default() }
     }
 }
@@ -250,12 +263,21 @@ impl fmt::Debug for DurableQueue {
 #[derive(Debug)]
 struct Inner {
     engine: Arc<Engine>,
+    gathers_calls: bool,
     directory: PathBuf,
     payload_bytes_max: usize,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
 impl Inner {
+    fn post(&self, request: Request) {
+        if self.gathers_calls {
+            self.engine.post_with_others(request);
+        } else {
+            self.engine.post(request);
+        }
+    }
+
     /// Waits for the writer to finish all queued requests, then runs `last`, unless the queue was
     /// already stopped.
     fn stop<T>(&self, last: impl FnOnce() -> T) -> Option<T> {
@@ -381,6 +403,7 @@ impl DurableQueue {
             log: LogOptions::default(),
             snapshot_after_bytes: 64 << 20,
             payload_bytes_max: 1 << 20,
+            gathers_calls: false,
             memory_bytes_max: u64::MAX,
             metrics: None,
             #[cfg(feature = "cluster")]
@@ -454,7 +477,7 @@ impl DurableQueue {
         waits: bool,
     ) -> Result<Vec<Lease>, QueueError> {
         let (ask, answer) = self.ask(request.action());
-        self.inner.engine.post(Request::Lease { ask, waits });
+        self.inner.post(Request::Lease { ask, waits });
         let answer = self.answer(answer).await?;
         if let [Effect::Refused(refusal)] = &answer.effects[..] {
             return Err(refusal.clone().into());
@@ -870,7 +893,7 @@ impl DurableQueue {
     /// Performs an action that is accepted or refused as a whole.
     async fn act(&self, action: Action) -> Result<Vec<Effect>, QueueError> {
         let (ask, answer) = self.ask(action);
-        self.inner.engine.post(Request::Act(ask));
+        self.inner.post(Request::Act(ask));
         let mut effects = self.answer(answer).await?.effects;
         match &effects[..] {
             [Effect::Refused(_)] => Err(refusal(effects.remove(0))),
@@ -890,7 +913,7 @@ impl DurableQueue {
     /// Performs an action on `len` tasks.
     async fn each(&self, action: Action, len: usize) -> Result<Answers, QueueError> {
         let (ask, answer) = self.ask(action);
-        self.inner.engine.post(Request::Act(ask));
+        self.inner.post(Request::Act(ask));
         let effects = self.answer(answer).await?.effects;
         Ok(effects.into_iter().take(len).map(state).collect())
     }

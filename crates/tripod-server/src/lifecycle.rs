@@ -132,7 +132,8 @@ fn open_queue(options: &Options) -> Result<OpenedQueue, ServeError> {
     let memory_bytes_max = memory_bytes_max.unwrap_or(u64::MAX);
     loop {
         let metrics = MetricsCollector::new();
-        let queue = DurableQueue::builder(directory).metrics(&metrics);
+        // So no task of this server may block its thread until a change of the queue is done.
+        let queue = DurableQueue::builder(directory).gather_calls(true).metrics(&metrics);
         let queue = queue.election_timeout(options.member.election_timeout);
         match Membership::open(directory, queue.memory_bytes_max(memory_bytes_max)) {
             Err(MemberError::Open(OpenError::Log(LogError::InUse { .. }))) if may_wait() => {

@@ -34,6 +34,27 @@ fn whatever_is_put_in_line_is_taken() {
 }
 
 #[test]
+fn what_is_added_quietly_is_taken_once_it_is_announced() {
+    loom::model(|| {
+        let (inbox, sender) = (Arc::new(Inbox::new()), std::thread::current().id());
+        let posters = [1, 2].map(|item| {
+            let inbox = Arc::clone(&inbox);
+            thread::spawn(move || {
+                // Both count as one thread, so one may rely on the announcement of the other.
+                if inbox.post_quietly(item, sender) {
+                    inbox.announce();
+                }
+            })
+        });
+        let mut taken = Vec::new();
+        while taken.len() < 2 {
+            taken.extend(inbox.receive(LONG).expect("it is open"));
+        }
+        posters.into_iter().for_each(|poster| poster.join().unwrap());
+    });
+}
+
+#[test]
 fn who_takes_hears_that_the_line_was_closed() {
     loom::model(|| {
         let inbox = Arc::new(Inbox::new());

@@ -1,6 +1,7 @@
 //! The behaviour towards callers when the log fails, or at critical moments.
 
 mod clock;
+mod gathering;
 mod power;
 
 use std::io;
