@@ -61,7 +61,7 @@ impl BodyBudgets {
 
 /// Reserves memory for a request, and waits for it if necessary.
 pub(crate) async fn reserve(bytes: usize, budget: &Budget) -> Result<Reservation, Problem> {
-    match tokio::time::timeout(WAIT_MAX, budget.reserve(bytes as u64)).await {
+    match Box::pin(tokio::time::timeout(WAIT_MAX, budget.reserve(bytes as u64))).await {
         Ok(Ok(memory)) => Ok(memory),
         Ok(Err(error)) => Err(too_costly(&error)),
         Err(_) => Err(busy()),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
 use axum::http::header::CONTENT_TYPE;
-use futures_util::StreamExt;
+use futures_util::{FutureExt, StreamExt};
 use tokio::time::{Instant, timeout_at};
 use tripod::{Budget, Reservation};
 use tripod_api::limits::BODY_BYTES_MAX;
@@ -132,7 +132,11 @@ async fn collect(
     let (mut bytes, mut memory) = (Vec::new(), None);
     let mut parts = body.into_data_stream();
     loop {
-        let part = timeout_at(deadline.until(), parts.next()).await;
+        // Most bodies arrive with their head, and need no timer.
+        let part = match parts.next().now_or_never() {
+            Some(part) => Ok(part),
+            None => Box::pin(timeout_at(deadline.until(), parts.next())).await,
+        };
         let Some(part) = part.map_err(|_| too_slow(bytes.len()))? else { break };
         let part = part.map_err(|error| malformed(format!("the body is incomplete: {error}")))?;
         let len = bytes.len() + part.len();

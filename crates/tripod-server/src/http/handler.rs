@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use axum::http::request;
 use axum::response::Response;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::Serialize;
@@ -24,7 +25,8 @@ use crate::server::Server;
 pub(crate) struct AuthorizedCall {
     pub(crate) server: Arc<Server>,
     pub(crate) caller: Caller,
-    pub(crate) head: request::Parts,
+    /// Boxed, because each future that a call passes copies it.
+    pub(crate) head: Box<request::Parts>,
     /// The value of `{id}` or `{name}` in the path; empty if the path has neither.
     pub(crate) path_parameter: String,
     /// The reservation for the body, until the request is answered.
@@ -138,5 +140,6 @@ where
 fn serialized<R: Serialize>(
     result: impl Future<Output = ApiResult<R>> + Send + 'static,
 ) -> ReplyFuture {
-    Box::pin(async move { Ok(Reply::Json(serde_json::to_vec(&result.await?))) })
+    // An async block would be twice as large as `result`.
+    Box::pin(result.map(|value| Ok(Reply::Json(serde_json::to_vec(&value?)))))
 }

@@ -1,5 +1,6 @@
 //! Checks the lengths of the parameters in the path, the query and the headers of a request.
 
+use axum::http::HeaderName;
 use axum::http::request::Parts;
 
 use super::limits::Excess;
@@ -11,8 +12,11 @@ pub(crate) fn check(parameters: &[Parameter], head: &Parts, in_path: &str) -> Re
         match parameter.location {
             "path" => parameter.limits.check_text(parameter.name, in_path)?,
             "header" => {
-                let values = head.headers.get_all(parameter.name).iter();
-                for value in values.filter_map(|value| value.to_str().ok()) {
+                // The name has capitals, which a lookup would have to convert first.
+                let is_named =
+                    |name: &HeaderName| name.as_str().eq_ignore_ascii_case(parameter.name);
+                let values = head.headers.iter().filter(|(name, _)| is_named(name));
+                for value in values.filter_map(|(_, value)| value.to_str().ok()) {
                     parameter.limits.check_text(parameter.name, value)?;
                 }
             }

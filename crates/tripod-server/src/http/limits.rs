@@ -36,9 +36,8 @@ pub(crate) struct SchemaLimits {
     values: Option<Box<Self>>,
     /// The memory of a parsed value without its texts.
     built_bytes: usize,
-    /// The lowest limit of any string, list or map, and of any JSON text, including inner values.
-    len_limit_min: usize,
-    text_limit_min: usize,
+    /// The lowest of all limits, including those of inner values. A text of no more bytes exceeds none.
+    limit_min: usize,
 }
 
 impl SchemaLimits {
@@ -84,18 +83,16 @@ impl SchemaLimits {
         }
     }
 
-    /// Computes `built_bytes`, `len_limit_min` and `text_limit_min`, for this value and for the values inside it.
+    /// Computes `built_bytes` and `limit_min`, for this value and for the values inside it.
     fn summarize(&mut self) {
-        let least = |limits: &[Option<usize>]| limits.iter().flatten().min().copied();
         self.built_bytes = VALUE_BYTES * (1 + self.fields.len());
-        self.len_limit_min =
-            least(&[self.chars_max, self.items_max, self.entries_max]).unwrap_or(usize::MAX);
-        self.text_limit_min = least(&[self.bytes_max, self.depth_max]).unwrap_or(usize::MAX);
+        let own =
+            [self.chars_max, self.items_max, self.entries_max, self.bytes_max, self.depth_max];
+        self.limit_min = own.into_iter().flatten().min().unwrap_or(usize::MAX);
         let below = [&mut self.names, &mut self.items, &mut self.values].into_iter().flatten();
         for below in below.map(AsMut::as_mut).chain(self.fields.values_mut()) {
             below.summarize();
-            self.len_limit_min = self.len_limit_min.min(below.len_limit_min);
-            self.text_limit_min = self.text_limit_min.min(below.text_limit_min);
+            self.limit_min = self.limit_min.min(below.limit_min);
         }
     }
 
@@ -103,7 +100,7 @@ impl SchemaLimits {
     ///
     /// Invalid JSON is checked up to the first error, which the parser reports later.
     pub(crate) fn check(&self, text: &[u8]) -> Result<usize, Excess> {
-        if self.is_short(text) {
+        if text.len() <= self.limit_min {
             return Ok(0);
         }
         let mut found = CheckState::default();
@@ -112,21 +109,8 @@ impl SchemaLimits {
         found.excess.map_or(Ok(found.built_bytes), Err)
     }
 
-    /// A fast check that covers most requests: whether a text is too short to exceed any limit.
-    fn is_short(&self, text: &[u8]) -> bool {
-        // Without escapes, strings are the parts between quotation marks.
-        let (mut piece_bytes, mut commas) = (0, 0);
-        let mut bytes = text.iter();
-        text.len() <= self.text_limit_min
-            && bytes.all(|byte| {
-                piece_bytes = if *byte == b'"' { 0 } else { piece_bytes + 1 };
-                commas += usize::from(*byte == b',');
-                *byte != b'\\' && piece_bytes <= self.len_limit_min && commas < self.len_limit_min
-            })
-    }
-
     pub(crate) fn has_limit(&self) -> bool {
-        self.len_limit_min.min(self.text_limit_min) < usize::MAX
+        self.limit_min < usize::MAX
     }
 
     /// The limits of an item if the value is a list, otherwise those of the value.

@@ -25,7 +25,8 @@ const BYTES_MAX: usize = 64 << 20;
 /// A request body. If it is dropped early, the rest is read in the background.
 #[derive(Debug)]
 pub(crate) struct Lingering {
-    body: Body,
+    /// `None` only on drop.
+    body: Option<Incoming>,
     server: Arc<Server>,
 }
 
@@ -36,36 +37,36 @@ impl Lingering {
         if request.headers().contains_key(EXPECT) {
             return request.map(Body::new);
         }
-        request.map(|body| Body::new(Self { body: Body::new(body), server: Arc::clone(server) }))
+        request.map(|body| Body::new(Self { body: Some(body), server: Arc::clone(server) }))
     }
 }
 
 impl HttpBody for Lingering {
     type Data = Bytes;
-    type Error = axum::Error;
+    type Error = hyper::Error;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        Pin::new(&mut self.body).poll_frame(context)
+    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+        self.body.as_mut().map_or(Poll::Ready(None), |body| Pin::new(body).poll_frame(context))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+        self.body.as_ref().is_none_or(Incoming::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
+        self.body.as_ref().map(Incoming::size_hint).unwrap_or_default()
     }
 }
 
 impl Drop for Lingering {
     fn drop(&mut self) {
-        if !self.body.is_end_stream()
+        if let Some(body) = self.body.take_if(|body| !body.is_end_stream())
             && let Ok(runtime) = Handle::try_current()
         {
-            let (body, server) = (std::mem::take(&mut self.body), Arc::clone(&self.server));
+            let (body, server) = (Body::new(body), Arc::clone(&self.server));
             runtime.spawn(async move {
                 server.shutdown.run_until_cancelled(timeout(TIME_MAX, drain(body))).await
             });

@@ -2,7 +2,11 @@
 //!
 //! The router and the OpenAPI document are generated from the same routes, and the schemas from the types of the
 //! handlers. Unlike annotations for `utoipa`, a route's role and limits are also what the server enforces.
+//!
+//! Every request copies the futures of its path, several times. So those of rare waits are boxed, and large ones are
+//! pinned before they are passed on.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -262,7 +266,7 @@ impl Route {
         {
             return Ok(());
         }
-        Ok(cluster.catch_up().await?)
+        Ok(Box::pin(cluster.catch_up()).await?)
     }
 
     /// Handles a request. A waiting request ends when its token is removed.
@@ -297,13 +301,14 @@ impl Route {
         let call = AuthorizedCall {
             server: Arc::clone(server),
             caller: caller.clone(),
-            head,
+            head: Box::new(head),
             path_parameter,
             memory: None,
         };
+        let reply = pin!(self.call_handler(call, body));
         let reply = tokio::select! {
             biased;
-            reply = self.call_handler(call, body) => reply?,
+            reply = reply => reply?,
             problem = caller.expired(), if self.is_abortable => return Err(problem.into()),
         };
         let has_changed = self.method != Method::GET;
@@ -328,9 +333,10 @@ impl Route {
     async fn call_handler(&self, mut call: AuthorizedCall, body: Body) -> ApiResult<Reply> {
         let mut text = Vec::new();
         if self.handler.body.is_some() {
-            let read = body::read(&call, body, &self.body_limits, self.role);
-            (text, call.memory) =
-                body::unless_interrupted(&call.server, &call.caller, read).await??;
+            (text, call.memory) = {
+                let read = pin!(body::read(&call, body, &self.body_limits, self.role));
+                body::unless_interrupted(&call.server, &call.caller, read).await??
+            };
         }
         (self.handler.start)(call, text)?.await
     }

@@ -176,10 +176,12 @@ impl ConnectionContext {
         builder.max_buf_size(HEAD_BYTES_MAX);
         let connection = builder.serve_connection(TokioIo::new(stream), service);
         let mut connection = std::pin::pin!(connection);
+        // Each poll locks the token, so connections on different processors must not share one.
+        let shutdown = self.server.shutdown.child_token();
         let ended = tokio::select! {
             biased;
             ended = connection.as_mut() => ended,
-            () = self.server.shutdown.cancelled() => {
+            () = shutdown.cancelled() => {
                 connection.as_mut().graceful_shutdown();
                 connection.await
             }

@@ -1,5 +1,6 @@
 //! The routes by which workers lease tasks.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use tripod::queue::{self, Step};
@@ -50,15 +51,15 @@ async fn next(mut call: AuthorizedCall, request: NextRequest) -> ApiResult<NextL
     check(&request.lease)?;
     let claims = Claims::new(&call, &request.complete, |held| (held.task, held.token)).await?;
     let memory = call.memory.take();
-    let completed = async {
+    let completed = pin!(async {
         let _memory = memory;
         if request.complete.is_empty() {
             return Ok(Vec::new());
         }
         claims.complete(&call, request.complete).await
-    };
+    });
     // The results are saved even if no task can be leased, as when the server stops.
-    let leased = async { Ok(wait_for_tasks(&call, &request.lease).await) };
+    let leased = pin!(async { Ok(wait_for_tasks(&call, &request.lease).await) });
     let (answers, leases) = tokio::try_join!(biased; completed, leased)?;
     Ok(NextLeases { answers, leases: leases? })
 }
@@ -106,10 +107,12 @@ async fn wait_for_tasks(call: &AuthorizedCall, request: &LeaseRequest) -> ApiRes
     let leases = if wait.is_zero() || !at_once.as_ref().is_ok_and(Vec::is_empty) {
         at_once
     } else {
+        // Boxed, since it is large, and every request would copy it.
+        let sleep = Box::pin(call.server.sleep_while_connected(wait.min(WAIT_LONGEST)));
         tokio::select! {
             biased;
             leases = queue.lease(&wanted) => leases,
-            slept = call.server.sleep_while_connected(wait.min(WAIT_LONGEST)) => slept.map(|()| Ok(Vec::new()))?,
+            slept = sleep => slept.map(|()| Ok(Vec::new()))?,
         }
     };
     deliver(&call.server, leases?).await

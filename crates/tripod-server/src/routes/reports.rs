@@ -176,7 +176,7 @@ impl Claims {
         if let Some(cluster) = call.server.cluster()
             && sent.iter().map(|claim| claim.token).max() > Some(cluster.index())
         {
-            cluster.catch_up().await?;
+            Box::pin(cluster.catch_up()).await?;
         }
         let caller = call.caller.lease_owner();
         let queue = &call.server.queue;

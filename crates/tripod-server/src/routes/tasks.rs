@@ -123,13 +123,10 @@ pub(crate) fn with_filter(route: Route) -> Route {
 
 async fn add(call: AuthorizedCall, submission: Submission) -> ApiResult<AddedTasks> {
     let key = idempotency_key(&call.head.headers)?;
-    let queue = &call.server.queue;
     let tasks = match submission {
-        Submission::One(task) => vec![add_one(queue, accept(&call, *task)?, key).await?],
+        Submission::One(task) => vec![accept(&call, *task)?],
         Submission::All(all) if key.is_none() => {
-            let tasks: Result<Vec<_>, _> =
-                all.tasks.into_iter().map(|task| accept(&call, task)).collect();
-            add_all(queue, &tasks?).await?
+            all.tasks.into_iter().map(|task| accept(&call, task)).collect::<Result<_, _>>()?
         }
         Submission::All(_) => {
             let detail = format!(
@@ -137,6 +134,11 @@ async fn add(call: AuthorizedCall, submission: Submission) -> ApiResult<AddedTas
             );
             return Err(invalid(detail).into());
         }
+    };
+    let queue = &call.server.queue;
+    let tasks = match key {
+        Some(key) => vec![Box::pin(add_once(queue, &tasks[0], key)).await?],
+        None => add_all(queue, &tasks).await?,
     };
     Ok(AddedTasks { tasks })
 }
@@ -148,16 +150,15 @@ pub(crate) fn accept(call: &AuthorizedCall, task: NewTask) -> Result<NewTask, Pr
     Ok(task)
 }
 
-async fn add_one(queue: &DurableQueue, task: NewTask, key: Option<&str>) -> ApiResult<Added> {
+/// Adds a task, unless an earlier request had the same `key`.
+async fn add_once(queue: &DurableQueue, task: &NewTask, key: &str) -> ApiResult<Added> {
     let queue = queue.with(wire::durability(task.durability));
-    let new = wire::new_task(&task);
-    let Some(key) = key else { return Ok(wire::added(&queue.enqueue(new).await?)) };
     if task.unique.is_some() {
         return Err(invalid(format!("use either {IDEMPOTENCY_KEY} or `unique`, not both")).into());
     }
-    let new = new.unique(format!("{IDEMPOTENCY_KEY}: {key}"), IDEMPOTENCY_WINDOW);
+    let new = wire::new_task(task).unique(format!("{IDEMPOTENCY_KEY}: {key}"), IDEMPOTENCY_WINDOW);
     let added = queue.enqueue(new).await?;
-    if !added.is_new && queue.task(added.id).is_some_and(|first| !is_same(&first, &task)) {
+    if !added.is_new && queue.task(added.id).is_some_and(|first| !is_same(&first, task)) {
         let detail = format!(
             "{IDEMPOTENCY_KEY} {key:?} was already used for another request, which added task {}; \
              use a new key",
