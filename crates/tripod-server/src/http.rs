@@ -5,6 +5,7 @@ pub(crate) mod body;
 mod freshness;
 pub(crate) mod handler;
 mod head;
+pub(crate) mod input;
 pub(crate) mod limits;
 pub(crate) mod linger;
 pub(crate) mod openapi;

@@ -9,9 +9,9 @@ mod lab;
 use serde_json::json;
 
 use crate::browser::Browser;
-use crate::harness::Ears;
+use crate::harness::{Ears, until};
 use crate::serve::JSON;
-use lab::{Lab, THREE, until};
+use lab::{Lab, THREE};
 
 #[test]
 fn a_server_grows_to_three_and_loses_nothing_with_its_first_machine() {

@@ -49,6 +49,7 @@ mod serve_clients;
 mod serve_commands;
 mod serve_faults;
 mod serve_kill;
+mod serve_leaving;
 mod serve_limits;
 mod serve_policy;
 mod serve_problems;

@@ -58,7 +58,7 @@ pub(crate) struct Route {
     /// The errors of this route, besides those that [`problems`](Self::problems) adds.
     errors: Vec<ProblemKind>,
     /// Whether the handler's future may be dropped at any point: it changes nothing, or rolls back on drop.
-    is_abortable: bool,
+    pub(crate) is_abortable: bool,
     /// Whether a member of a cluster answers without asking the others.
     is_local: bool,
     /// Whether the route reads nothing before it writes. Its entry in the log follows all acknowledged changes, so the

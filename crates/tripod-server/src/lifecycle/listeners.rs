@@ -21,6 +21,7 @@ use tripod_os::socket::{BoundSocket, SocketName};
 use tripod_text::pem::{self, PemError};
 
 use crate::access::ListenerKind;
+use crate::http::input::ClientInput;
 use crate::routes::RequestHandler;
 use crate::server::Server;
 use crate::{Options, ServeError, TlsError, wait_on_shortage};
@@ -169,8 +170,11 @@ impl ConnectionContext {
     }
 
     /// Answers the requests of a connection. When the server stops, the current request is still answered.
-    async fn serve(self, stream: impl AsyncRead + AsyncWrite + Unpin) {
-        let service = service_fn(|request| self.handler.answer(request));
+    async fn serve(self, stream: impl AsyncRead + AsyncWrite + Send + 'static) {
+        let (input, output) = tokio::io::split(stream);
+        let input = ClientInput::new(input);
+        let stream = tokio::io::join(input.clone(), output);
+        let service = service_fn(|request| self.handler.answer(request, &input));
         let mut builder = http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
         builder.max_buf_size(HEAD_BYTES_MAX);

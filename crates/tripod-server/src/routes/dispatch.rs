@@ -16,6 +16,7 @@ use tripod_api::{Problem, ProblemKind};
 
 use super::{dashboard, history};
 use crate::access::ListenerKind;
+use crate::http::input::ClientInput;
 use crate::http::linger::Lingering;
 use crate::http::route::{Route, refuse};
 use crate::server::Server;
@@ -52,13 +53,20 @@ impl RequestHandler {
     /// Handles a request.
     ///
     /// Those that add, lease and end tasks are the most frequent. They bypass the router, whose layers are a noticeable
-    /// part of the processor time of a small task.
-    pub(crate) async fn answer(&self, request: Request<Incoming>) -> Result<Response, Infallible> {
-        let request = Lingering::wrap(request, &self.server);
+    /// part of the processor time of a small task. The abortable ones among them get `input` as an extension.
+    pub(crate) async fn answer(
+        &self,
+        request: Request<Incoming>,
+        input: &ClientInput,
+    ) -> Result<Response, Infallible> {
+        let mut request = Lingering::wrap(request, &self.server);
         let path = request.uri().path();
         let is_dashboard = request.headers().contains_key(DASHBOARD);
         let post =
             self.posts.iter().find(|route| route.path == path && route.method == request.method());
+        if post.is_some_and(|route| route.is_abortable) {
+            request.extensions_mut().insert(input.clone());
+        }
         let mut response = match post {
             Some(route) => route.serve(&self.server, self.listener_kind, request).await,
             None => self.router.call(request).await?,

@@ -13,6 +13,7 @@ use super::tasks::{WAIT_LONGEST, WAIT_MAX};
 use crate::access::tokens::Role;
 use crate::http::answer::LIST_BYTES_MAX;
 use crate::http::handler::{ApiResult, AuthorizedCall};
+use crate::http::input::ClientInput;
 use crate::http::route::Route;
 use crate::memory::busy;
 use crate::problems::{invalid, unavailable};
@@ -98,24 +99,21 @@ async fn wait_for_tasks(call: &AuthorizedCall, request: &LeaseRequest) -> ApiRes
     }
     let queue = &call.server.queue;
     let _waiting = call.server.demands.begin(queue, request);
-    // A cluster may take longer than a short wait to grant a task that is ready.
-    let at_once = if wait.is_zero() || call.server.membership.is_some() {
-        queue.try_lease(&wanted).await
-    } else {
-        Ok(Vec::new())
-    };
-    let leases = if wait.is_zero() || !at_once.as_ref().is_ok_and(Vec::is_empty) {
-        at_once
-    } else {
+    // A task that is ready is granted even if the wait ends first: because it is short, or because the client has closed its
+    // direction after the request.
+    let mut leases = queue.try_lease(&wanted).await?;
+    if leases.is_empty() && !wait.is_zero() {
+        let input: &ClientInput = call.head.extensions.get().expect("the route is abortable");
         // Boxed, since it is large, and every request would copy it.
         let sleep = Box::pin(call.server.sleep_while_connected(wait.min(WAIT_LONGEST)));
         tokio::select! {
             biased;
-            leases = queue.lease(&wanted) => leases,
-            slept = sleep => slept.map(|()| Ok(Vec::new()))?,
+            () = input.ended() => {}
+            granted = queue.lease(&wanted) => leases = granted?,
+            slept = sleep => slept?,
         }
-    };
-    deliver(&call.server, leases?).await
+    }
+    deliver(&call.server, leases).await
 }
 
 /// Converts the leases that fit in one response and in the memory for responses, and releases the others.

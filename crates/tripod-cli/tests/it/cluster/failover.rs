@@ -6,8 +6,8 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Stdio;
 
-use super::lab::{Lab, until};
-use crate::harness::{runner_of, send, wait};
+use super::lab::Lab;
+use crate::harness::{runner_of, send, until, wait};
 
 /// Stands before a member, and loses its answers to changes. Returns its address.
 fn losing_answers(socket: &Path) -> String {

@@ -7,10 +7,10 @@ use std::{fs, thread};
 
 use serde_json::json;
 
-use super::lab::{Lab, Name, THREE, ip, until};
+use super::lab::{Lab, Name, THREE, ip};
 use crate::book::{Book, Event};
 use crate::dice::Dice;
-use crate::harness::{runner_of, send};
+use crate::harness::{runner_of, send, until};
 use crate::serve::Server;
 use crate::serve_kill::{Client, Worker, check, finish, produce};
 

@@ -5,8 +5,8 @@ use std::process::{Child, Stdio};
 
 use serde_json::Value;
 
-use super::lab::{Lab, Name, THREE, until};
-use crate::harness::{runner_of, send, stdout, wait};
+use super::lab::{Lab, Name, THREE};
+use crate::harness::{runner_of, send, stdout, until, wait};
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef";
 

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::process::{Command, Output};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::harness::{Bench, shared_machine, stderr, stdout};
+use crate::harness::{Bench, shared_machine, stderr, stdout, until};
 use crate::serve::Server;
 use crate::serve_faults::add_shim;
 
@@ -36,19 +36,6 @@ pub(super) struct Lab {
 
 pub(super) fn ip(name: Name) -> String {
     format!("10.0.0.{}", name.as_bytes()[0] - b'a' + 1)
-}
-
-/// Polls for what another process brings about.
-#[track_caller]
-pub(super) fn until<T>(mut look: impl FnMut() -> Option<T>) -> T {
-    let begin = Instant::now();
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(begin.elapsed() < DEADLINE, "it never happens");
-        std::thread::park_timeout(Duration::from_millis(100));
-    }
 }
 
 impl Lab {
