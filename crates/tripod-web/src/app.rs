@@ -55,6 +55,12 @@ enum Effect {
         body: Option<String>,
         token: Option<String>,
     },
+    /// A `GET` that outlasts outages, and whose answer all tabs with this token share. It replaces the previous one.
+    Wait {
+        request: u32,
+        path: &'static str,
+        token: String,
+    },
     /// Gives up a request, so that the server stops working on it.
     Abort {
         request: u32,
@@ -505,6 +511,9 @@ impl App {
         }
         if self.notice.as_ref().is_some_and(|(_, since)| self.now_ms - since > NOTICE_MS) {
             self.notice = None;
+        }
+        if !self.is_paused && self.data.run_end.value().is_some() {
+            self.data.run = std::mem::take(&mut self.data.run_end);
         }
         if self.has_ended() {
             self.link.close();

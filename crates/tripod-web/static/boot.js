@@ -8,7 +8,10 @@ const streams = new Map();
 const requests = new Map();
 /** How long a question may take, in milliseconds. A change may take longer. */
 const PATIENCE = 30_000;
+const RETRY = 1_000;
 let program;
+/** Aborts the request that waits for the end of a run. */
+let waiting;
 
 /** Copies bytes into the memory of the program. */
 function write(bytes) {
@@ -123,6 +126,25 @@ const perform = {
     requests.delete(request);
     tell('answer', answer.text, request, answer.status, Number(answer.took ?? performance.now() - begin));
   },
+  async wait({ request, path, token }) {
+    // One tab asks for all, or six hidden ones would use up the connections. Only HTTPS and loopback have locks.
+    const tabs = navigator.locks && openChannel(`${path} ${token}`);
+    if (!tabs) return;
+    waiting?.abort();
+    const own = waiting = new AbortController();
+    let answer = { status: 0, text: '' };
+    tabs.addEventListener('message', ({ data }) => {
+      answer = data;
+      own.abort();
+    });
+    // Other pages of the host can list the names of locks, so this has only enough of the token to tell runs apart.
+    await navigator.locks.request(`${path} ${token.slice(0, 6)}`, { signal: own.signal }, async () => {
+      answer = await fetchPatiently(path, token, own.signal);
+      tabs.postMessage(answer);
+    }).catch(() => {});
+    tabs.close();
+    tell('answer', answer.text, request, answer.status, 0);
+  },
   abort: ({ request }) => requests.get(request)?.abort(),
   reload: () => location.reload(),
   async open({ stream, path, token }) {
@@ -171,6 +193,20 @@ const perform = {
   },
   title: ({ title }) => document.title = title,
 };
+
+/** Repeats a request until the server answers it; a status from 500 is that of a proxy. Throws if it is aborted. */
+async function fetchPatiently(path, token, signal) {
+  for (;;) {
+    try {
+      const response = await fetch(address(path), { headers: headersOf(token), signal, cache: 'no-store' });
+      const text = await response.text();
+      if (response.status < 500) return { status: statusOf(response), text };
+    } catch (error) {
+      if (signal.aborted) throw error;
+    }
+    await new Promise((done) => setTimeout(done, RETRY));
+  }
+}
 
 async function read(stream, own, reader) {
   for (;;) {
@@ -252,7 +288,7 @@ let isCrowdedOut = false;
 
 function shareStreams() {
   const now = performance.now();
-  let taken = 0;
+  let taken = waiting ? 1 : 0;
   for (const [id, other] of otherWindows) {
     if (now - other.heardAt > SILENCE_MAX) otherWindows.delete(id);
     else if (other.usedAt > usedAt) taken += other.count;
@@ -308,7 +344,7 @@ addEventListener('hashchange', ({ oldURL, newURL }) => {
   tell('go_to', location.hash);
 });
 // The browser may keep a page that was left, with its connections, of which there are few.
-addEventListener('pagehide', () => streams.forEach((own) => own.abort()));
+addEventListener('pagehide', () => [...streams.values(), waiting].forEach((own) => own?.abort()));
 document.addEventListener('visibilitychange', () => {
   // A frame that was due may never come.
   isDue = false;

@@ -802,16 +802,14 @@ impl Engine<'_> {
         if let Err(error) = self.executor.runner.learning().take_unsaved().save() {
             tracing::warn!(%error, "cannot save the learned estimates");
         }
-        // After a signal, do not keep the user waiting for the sake of the dashboard.
-        let dashboard = self.displays.dashboard.filter(|_| self.stopping.exit_signal.is_none());
         let written = async {
             if let Some(joblog) = self.reporter.joblog {
                 joblog.finish().await;
             }
             self.journal.finish(&summary).await;
             self.stderr.flush().await;
-            if let Some(dashboard) = dashboard {
-                dashboard.linger(last_state).await;
+            if let Some(dashboard) = self.displays.dashboard {
+                dashboard.linger(last_state, self.stopping.exit_signal.is_some()).await;
             }
         };
         tokio::select! {

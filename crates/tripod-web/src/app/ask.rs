@@ -33,6 +33,8 @@ pub(crate) struct Host {
 pub(crate) struct Data {
     pub(crate) host: Fetched<Host>,
     pub(crate) run: Fetched<Run>,
+    /// The last state of the run, on its way to `run`.
+    pub(super) run_end: Fetched<Run>,
     pub(crate) workload: Fetched<Workload>,
     pub(crate) workers: Fetched<Workers>,
     pub(crate) access: Fetched<Access>,
@@ -71,6 +73,7 @@ impl Data {
             || self.host.take(answer)
             || self.cluster.take(answer)
             || self.run.take(answer)
+            || self.run_end.take(answer)
             || self.workload.take(answer)
             || self.workers.take(answer)
             || self.newest.take(answer)
@@ -198,6 +201,13 @@ impl Outbox {
         request
     }
 
+    fn wait(&mut self, path: &'static str, token: String) -> u32 {
+        self.last_request += 1;
+        let request = self.last_request;
+        self.effects.push(Effect::Wait { request, path, token });
+        request
+    }
+
     pub(super) fn open(&mut self, stream: u32, path: String) {
         self.effects.push(Effect::Open { stream, path, token: self.token.clone() });
     }
@@ -296,6 +306,22 @@ impl Asker<'_> {
         self.ask(&mut data.queues, "v1/queues");
     }
 
+    fn ask_run(&mut self, data: &mut Data) {
+        const END: &str = "v1/run/end";
+        // A run answers only for a moment after its end, which a hidden or busy page would miss.
+        let end = &mut data.run_end;
+        if !end.is_settled()
+            && end.is_due(END, self.now_ms, 0)
+            && let Some(token) = self.outbox.token.clone()
+        {
+            end.ask(END, self.outbox.wait(END, token), self.now_ms, 0);
+        }
+        if !self.only_new && data.run.request().is_none() {
+            // The time makes it a new question at every tick.
+            self.ask_at(&mut data.run, &(self.now_ms as u64).to_string(), "v1/run", 0);
+        }
+    }
+
     /// Asks until there is an answer.
     fn once<T: DeserializeOwned>(&mut self, fetched: &mut Fetched<T>, path: &str) {
         if !fetched.is_settled() {
@@ -340,9 +366,8 @@ impl App {
                 _ => {}
             }
         }
-        // At every tick, since a run waits only for a moment to tell its end.
-        if has_run && !only_new && data.run.request().is_none() {
-            asker.ask_at(&mut data.run, &(now_ms as u64).to_string(), "v1/run", 0);
+        if has_run {
+            asker.ask_run(data);
         }
         if has_tasks {
             asker.ask_server(data, place, live.running() + live.waiting() > 0.0);

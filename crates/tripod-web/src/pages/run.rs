@@ -31,8 +31,12 @@ pub(super) fn page(app: &App, run: &Run) -> Vec<Node> {
     let hint =
         "To see arguments and output, open the link that the run has printed, with its token.";
     let page = page.all((!run.has_texts).then(|| block("p", "quiet").text(hint)));
+    let other_run = (app.has_token() && !run.has_texts).then(|| {
+        let says = "This is not the run whose link you have opened: it has another token.";
+        block("p", "attention").set("role", "alert").text(says)
+    });
     vec![
-        text("h1", "Run").into(),
+        element("div").with(text("h1", "Run")).all(other_run).into(),
         page.all(run.machines.is_empty().then(|| curves::section(app))).all(failures(run)).into(),
     ]
 }

@@ -1,4 +1,4 @@
-//! Shows a run to its dashboard: `GET /v1/run`.
+//! Shows a run to its dashboard: `GET /v1/run`, and `/v1/run/end` to wait for its last state.
 //!
 //! Every user of the machine can reach the address. So arguments and output are only for requests with the token
 //! that the run has printed; others get the numbers.
@@ -8,13 +8,17 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use axum::Router;
+use axum::body::Body;
+use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, StatusCode};
+use axum::response::IntoResponse;
 use axum::routing::get;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use futures_util::stream;
 use sha2::{Digest, Sha256};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tripod_api::{FailedCommand, Run};
 use tripod_dashboard::Host;
 use tripod_runner::command::Stream;
@@ -24,10 +28,12 @@ use super::report::CommandReport;
 const FAILURES_MAX: usize = 20;
 const OUTPUT_BYTES_MAX: u64 = 2 << 10;
 
-/// How long the run answers after its end. An open page asks every second.
+/// How long the run answers after its end. A visible page asks every second.
 const LINGER: Duration = Duration::from_millis(1_500);
-/// After this time without a request, no page is open.
+/// After this time without a request, no page is visible.
 const WATCHED_FOR: Duration = Duration::from_secs(3);
+/// How often a client that waits for the end gets a line break, since proxies close a silent connection.
+const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 pub(crate) type StateRequest = oneshot::Sender<Run>;
 
@@ -36,6 +42,8 @@ pub(crate) type StateRequest = oneshot::Sender<Run>;
 pub(crate) struct Dashboard {
     requests: mpsc::Receiver<StateRequest>,
     last_request: Option<Instant>,
+    /// Has a receiver for each client that waits for the end.
+    has_ended: watch::Sender<bool>,
     failures: VecDeque<FailedCommand>,
 }
 
@@ -45,18 +53,18 @@ impl Dashboard {
         let mut secret = [0; 18];
         tripod_os::random::fill(&mut secret)?;
         let token = URL_SAFE_NO_PAD.encode(secret);
-        // The time to compare hashes says nothing about the token.
-        let hash = Sha256::digest(&token);
         let (sender, requests) = mpsc::channel(1);
-        let route = get(move |headers: HeaderMap| async move {
-            let has_token =
-                headers.get("x-tripod-token").is_some_and(|token| Sha256::digest(token) == hash);
-            let json = ask(&sender, has_token).await.ok_or(StatusCode::SERVICE_UNAVAILABLE);
-            json.map(|json| ([(CONTENT_TYPE, "application/json")], json))
+        let has_ended = watch::Sender::new(false);
+        let routes = Router::new().route("/v1/run", get(state)).route("/v1/run/end", get(end));
+        let routes = routes.with_state(RunHandle {
+            token_hash: Sha256::digest(&token).into(),
+            requests: sender,
+            has_ended: has_ended.clone(),
         });
         let host = Host { has_run: true, has_queries: cfg!(feature = "serve"), has_tasks: false };
-        let router = tripod_dashboard::router(host).route("/v1/run", route);
-        Ok((Self { requests, last_request: None, failures: VecDeque::new() }, router, token))
+        let router = tripod_dashboard::router(host).merge(routes);
+        let dashboard = Self { requests, last_request: None, has_ended, failures: VecDeque::new() };
+        Ok((dashboard, router, token))
     }
 
     /// Waits for a request. Cancel-safe.
@@ -84,17 +92,64 @@ impl Dashboard {
         let _ = request.send(Run { failures: self.failures.iter().cloned().collect(), ..run });
     }
 
-    /// Gives open pages the time to ask for the last state. Returns at once if there is none.
-    pub(crate) async fn linger(mut self, last: Run) {
-        if self.last_request.is_some_and(|last| last.elapsed() < WATCHED_FOR) {
-            let answers = async {
-                while let Some(request) = self.requests.recv().await {
-                    self.answer(request, last.clone());
+    /// Gives the last state to the clients that wait for it. Those that poll get the time to ask, unless the user has
+    /// interrupted the run.
+    pub(crate) async fn linger(mut self, last: Run, is_interrupted: bool) {
+        let is_polled = self.last_request.is_some_and(|last| last.elapsed() < WATCHED_FOR);
+        self.has_ended.send_replace(true);
+        let answers = async {
+            loop {
+                tokio::select! {
+                    Some(request) = self.requests.recv() => self.answer(request, last.clone()),
+                    // The server runs on this thread, so it has written their responses by then.
+                    () = self.has_ended.closed(), if is_interrupted || !is_polled => break,
+                    else => break,
                 }
-            };
-            let _elapsed = tokio::time::timeout(LINGER, answers).await;
-        }
+            }
+        };
+        let _elapsed = tokio::time::timeout(LINGER, answers).await;
     }
+}
+
+/// What the routes need of the run.
+#[derive(Clone, Debug)]
+struct RunHandle {
+    /// The time to compare hashes says nothing about the token.
+    token_hash: [u8; 32],
+    requests: mpsc::Sender<StateRequest>,
+    has_ended: watch::Sender<bool>,
+}
+
+impl RunHandle {
+    fn is_token_in(&self, headers: &HeaderMap) -> bool {
+        headers
+            .get("x-tripod-token")
+            .is_some_and(|token| Sha256::digest(token)[..] == self.token_hash)
+    }
+}
+
+async fn state(State(run): State<RunHandle>, headers: HeaderMap) -> impl IntoResponse {
+    let json = ask(&run.requests, run.is_token_in(&headers)).await;
+    json.map(|json| ([(CONTENT_TYPE, "application/json")], json))
+        .ok_or(StatusCode::SERVICE_UNAVAILABLE)
+}
+
+/// Sends the headers at once, and the state when the run has ended.
+async fn end(State(run): State<RunHandle>, headers: HeaderMap) -> impl IntoResponse {
+    // Otherwise the tabs of earlier runs at this address would each hold one of the browser's few connections.
+    if !run.is_token_in(&headers) {
+        return Err((StatusCode::FORBIDDEN, "X-Tripod-Token needs the token of this run's link\n"));
+    }
+    let waiting = Some((run.has_ended.subscribe(), run.requests));
+    let chunks = stream::unfold(waiting, |waiting| async move {
+        let (mut has_ended, requests) = waiting?;
+        if tokio::time::timeout(KEEP_ALIVE, has_ended.wait_for(|it| *it)).await.is_err() {
+            return Some((Ok("\n".to_owned()), Some((has_ended, requests))));
+        }
+        Some((ask(&requests, true).await.ok_or("the run is gone"), None))
+    });
+    let headers = [("content-type", "application/json"), ("x-accel-buffering", "no")];
+    Ok((headers, Body::from_stream(chunks)))
 }
 
 /// The state as JSON; `None` if the run is gone.
