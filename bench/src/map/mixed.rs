@@ -59,7 +59,11 @@ pub(super) fn run(
             let (run, peak_bytes) = run_in(group.as_ref(), contender, input.path(), home.path())?;
             let found = sizes(contender, &run, files.paths.len())?;
             check_lines(contender, &run, expected.get_or_insert(found))?;
-            let kills = group.as_ref().map_or(0, Group::kills) + stopped(&run.stderr);
+            let mut kills = group.as_ref().map_or(0, Group::kills);
+            if name.starts_with("tripod") {
+                kills += take_memory_stops(home.path())
+                    .map_err(BenchError::prepare("read the run log"))?;
+            }
             note(&format!("{name}: {:.1?}", run.measurement.wall));
             let [wall_s, cpu_s] =
                 [run.measurement.wall, run.measurement.cpu].map(|time| time.as_secs_f64());
@@ -114,10 +118,17 @@ fn run_in(
     })
 }
 
-/// The number of commands that `tripod` reports as killed for lack of memory.
-fn stopped(stderr: &str) -> u64 {
-    let before = stderr.split(" stopped for memory").next().filter(|before| *before != stderr);
-    before.and_then(|before| before.rsplit(' ').next()?.parse().ok()).unwrap_or(0)
+/// Removes the log of the one run in `home`, and returns how many commands it killed for memory.
+fn take_memory_stops(home: &Path) -> io::Result<u64> {
+    let logs = home.join(".tripod");
+    let events = fs::read_to_string(logs.join("runs/1/events.jsonl"))?;
+    fs::remove_dir_all(logs)?;
+    memory_stops(&events).ok_or_else(|| io::Error::other("it ends without a summary"))
+}
+
+fn memory_stops(events: &str) -> Option<u64> {
+    let last: serde_json::Value = serde_json::from_str(events.lines().last()?).ok()?;
+    last["memory_stops"].as_u64().filter(|_| last["type"] == "summary")
 }
 
 fn text(files: &Files, all: &[Taken], rounds: usize, is_limited: bool) -> String {
@@ -221,11 +232,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stopped_commands_are_counted_as_tripod_says() {
-        assert_eq!(
-            stopped("tripod: 9 commands: 9 succeeded; 12 stopped for memory and run again"),
-            12
-        );
-        assert_eq!(stopped("tripod: 9 commands: 9 succeeded"), 0);
+    fn a_log_without_the_count_of_kills_does_not_pass_for_none() {
+        assert_eq!(memory_stops(r#"{"type":"summary","memory_stops":12}"#), Some(12));
+        for events in ["", r#"{"type":"summary"}"#, r#"{"type":"command","memory_stops":0}"#] {
+            assert_eq!(memory_stops(events), None, "{events}");
+        }
     }
 }
