@@ -90,12 +90,14 @@ pub(crate) fn run(args: &ClusterArgs, out: &mut impl Write) -> Result<Vec<Target
             "leader killed: seconds to an acknowledgement",
             Series::new(failovers.iter().map(|ms| ms / 1e3)),
             2.0,
-        ),
+        )
+        .guideline(),
         Target::at_most(
             format!("{missed} requests missed: seconds to be level"),
             bench.catch_up(missed)?,
             15.0,
-        ),
+        )
+        .guideline(),
     ]);
     Ok(targets)
 }

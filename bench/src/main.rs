@@ -136,7 +136,19 @@ fn run(subject: &Subject, out: &mut impl Write) -> Result<Vec<Target>, BenchErro
     if targets.is_empty() {
         return Err(BenchError::NoRow);
     }
-    writeln!(out, "targets\n{}", report::targets(&targets)).map_err(BenchError::Output)?;
+    conclude(targets, out)
+}
+
+/// Prints the guidelines and the targets, and returns the latter.
+fn conclude(all: Vec<Target>, out: &mut impl Write) -> Result<Vec<Target>, BenchError> {
+    let (guidelines, targets): (Vec<_>, Vec<_>) = all.into_iter().partition(Target::is_guideline);
+    for (title, rows) in
+        [("guidelines, which depend on the machine", &guidelines), ("targets", &targets)]
+    {
+        if !rows.is_empty() {
+            writeln!(out, "{title}\n{}", report::targets(rows)).map_err(BenchError::Output)?;
+        }
+    }
     Ok(targets)
 }
 
@@ -160,6 +172,19 @@ mod tests {
         assert_eq!(exit_code(std::slice::from_ref(&met), true), 0);
         assert_eq!(exit_code(&[met, missed], true), 1);
         assert_eq!(exit_code(&[], true), 0);
+    }
+
+    #[test]
+    fn a_guideline_is_printed_but_is_no_target() {
+        let (lost, mut out) = (Target::at_most("ratio", 2.0, 1.0), Vec::new());
+        let all = vec![lost.clone(), Target::at_most("ms", 2.0, 1.0).guideline()];
+        assert_eq!(conclude(all, &mut out).expect("it is written"), [lost]);
+        let text = String::from_utf8_lossy(&out);
+        let rows = text.lines().filter(|line| line.contains("2.000"));
+        assert_eq!(
+            Vec::from_iter(rows.filter_map(|row| row.rsplit(' ').next())),
+            ["beyond", "MISSED"]
+        );
     }
 
     #[test]

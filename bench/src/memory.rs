@@ -85,7 +85,7 @@ impl Amounts {
                 of_row: Amount { rounds: 11, burst: Duration::from_millis(30) },
                 idle_ttl: Duration::from_secs(10),
                 idle_wait: Duration::from_secs(14),
-                collect_rounds: 5,
+                collect_rounds: 7,
                 collect_alone: Duration::from_millis(300),
             }
         }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use clap::Args;
 
 use crate::error::BenchError;
-use crate::row::{self, Limit, Row, Unit};
+use crate::row::{self, Row, Unit};
 use crate::target::Target;
 use crate::{cpu, machine};
 use competitors::{measured, metrics_exporter, opentelemetry, prometheus, prometheus_client};
@@ -123,7 +123,7 @@ fn counter() -> Row {
             floors::own_cell(),
         ],
         unit: Unit::CPU_NANOS,
-        limit: Limit::BEST_PEER,
+        of_best_max: 1.0,
     }
 }
 
@@ -141,7 +141,7 @@ fn typed_labels() -> Row {
             floors::label_values(),
         ],
         unit: Unit::CPU_NANOS,
-        limit: Limit::BEST_PEER,
+        of_best_max: 1.0,
     }
 }
 
@@ -159,7 +159,7 @@ fn text_labels() -> Row {
             floors::label_values(),
         ],
         unit: Unit::CPU_NANOS,
-        limit: Limit::BEST_PEER,
+        of_best_max: 1.0,
     }
 }
 
@@ -178,7 +178,7 @@ fn histogram() -> Row {
             floors::observations(),
         ],
         unit: Unit::CPU_NANOS,
-        limit: Limit::OfBest(0.7),
+        of_best_max: 0.7,
     }
 }
 
@@ -189,7 +189,7 @@ fn summary() -> Row {
         threads: &[1, 2],
         contenders: vec![tripod::summary(), metrics_exporter::summary(), floors::observations()],
         unit: Unit::CPU_NANOS,
-        limit: Limit::BEST_PEER,
+        of_best_max: 1.0,
     }
 }
 
@@ -206,7 +206,7 @@ fn timer() -> Row {
             floors::two_clock_reads(),
         ],
         unit: Unit::CPU_NANOS,
-        limit: Limit::BEST_PEER,
+        of_best_max: 1.0,
     }
 }
 

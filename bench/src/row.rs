@@ -29,8 +29,8 @@ pub(crate) struct Row {
     pub(crate) threads: &'static [usize],
     pub(crate) contenders: Vec<Contender>,
     pub(crate) unit: Unit,
-    /// The most time that Tripod may take with each number of threads.
-    pub(crate) limit: Limit,
+    /// The most time that Tripod may take with each number of threads, relative to the best competitor.
+    pub(crate) of_best_max: f64,
 }
 
 /// The unit of the results, and the size of a burst.
@@ -54,19 +54,6 @@ impl Unit {
     fn burst(&self, threads: usize, operations: u64) -> Burst {
         Burst { threads, operations, warm_up: self.warm_up }
     }
-}
-
-/// A target for Tripod's time.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Limit {
-    /// In the unit of the row, where there is nothing to compare with.
-    Figure(f64),
-    /// Relative to the competitor against which Tripod does worst.
-    OfBest(f64),
-}
-
-impl Limit {
-    pub(crate) const BEST_PEER: Self = Self::OfBest(1.0);
 }
 
 /// The samples of one contender for one number of threads.
@@ -126,9 +113,8 @@ impl Row {
                 let best = self
                     .of_side(Side::Competitor, column)
                     .map(|(_, own)| own.median())
-                    .reduce(f64::min);
-                cells
-                    .push(best.map_or("-".into(), |best| format!("{:.2}", series.median() / best)));
+                    .fold(f64::INFINITY, f64::min);
+                cells.push(format!("{:.2}", series.median() / best));
             }
             rows.push(cells);
         }
@@ -169,20 +155,11 @@ impl Row {
     fn target(&self, column: &Column) -> Target {
         let (_, tripod) = self.of_side(Side::Tripod, column).next().expect("Tripod is in each row");
         let what = format!("{}, {}", self.title, report::counted(column.threads, "thread"));
-        match self.limit {
-            Limit::Figure(at_most) => {
-                Target::at_most(format!("{what}: {}", self.unit.name), tripod.clone(), at_most)
-            }
-            Limit::OfBest(at_most) => {
-                let ratios = self
-                    .of_side(Side::Competitor, column)
-                    .map(|(name, own)| (name, tripod.over(own)));
-                let worst =
-                    ratios.max_by(|(_, one), (_, other)| one.median().total_cmp(&other.median()));
-                let (name, ratio) = worst.expect("the row has a competitor");
-                Target::at_most(format!("{what}: tripod / {name}"), ratio, at_most)
-            }
-        }
+        let ratios =
+            self.of_side(Side::Competitor, column).map(|(name, own)| (name, tripod.over(own)));
+        let worst = ratios.max_by(|(_, one), (_, other)| one.median().total_cmp(&other.median()));
+        let (name, ratio) = worst.expect("the row has a competitor");
+        Target::at_most(format!("{what}: tripod / {name}"), ratio, self.of_best_max)
     }
 }
 
@@ -210,7 +187,7 @@ fn operations(ns_each: f64, burst: Duration, least: u64) -> u64 {
 mod tests {
     use super::*;
 
-    fn row(limit: Limit) -> Row {
+    fn row() -> Row {
         let sides = [
             ("tripod", Side::Tripod),
             ("slow", Side::Competitor),
@@ -218,7 +195,7 @@ mod tests {
             ("floor", Side::Beside),
         ];
         let contenders = sides.map(|(name, side)| Contender::new(name, side, || |_| {})).into();
-        Row { title: "inc", threads: &[1, 2], contenders, unit: Unit::CPU_NANOS, limit }
+        Row { title: "inc", threads: &[1, 2], contenders, unit: Unit::CPU_NANOS, of_best_max: 1.0 }
     }
 
     #[test]
@@ -230,23 +207,12 @@ mod tests {
         let taken = [[50.0, 10.0, 50.0], [150.0, 30.0, 30.0], [100.0, 20.0, 100.0], [1.0; 3]];
         let column = Column::new(1, taken.map(samples).into(), Unit::CPU_NANOS);
         let expected = Target::at_most("inc, 1 thread: tripod / fast", Series::new([0.5]), 1.0);
-        assert_eq!(row(Limit::BEST_PEER).target(&column), expected);
-        let expected = Target::at_most("inc, 1 thread: ns of CPU time", Series::new([50.0]), 1.5);
-        assert_eq!(row(Limit::Figure(1.5)).target(&column), expected);
-    }
-
-    #[test]
-    fn a_table_without_a_competitor_has_no_ratio() {
-        let mut row = row(Limit::Figure(1.5));
-        row.contenders.truncate(1);
-        let taken = vec![vec![Sample { ns: 2.0, drain_ns: None, is_disturbed: false }]];
-        let table = row.table(&[Column::new(1, taken, Unit::CPU_NANOS)]);
-        assert_eq!(table.split_whitespace().last(), Some("-"), "{table}");
+        assert_eq!(row().target(&column), expected);
     }
 
     #[test]
     fn what_takes_too_many_threads_is_left_out() {
-        let mut row = row(Limit::BEST_PEER);
+        let mut row = row();
         row.threads_max(2);
         assert_eq!(row.threads, [1, 2]);
         row.threads_max(1);

@@ -10,6 +10,7 @@ pub(crate) struct Target {
     what: String,
     estimate: Estimate,
     limit: Limit,
+    is_guideline: bool,
 }
 
 /// A single figure, or the median of a series with its [interval](Series::interval).
@@ -75,7 +76,12 @@ impl Target {
         result: impl Into<Estimate>,
         limit: f64,
     ) -> Self {
-        Self { what: what.into(), estimate: result.into(), limit: Limit::AtMost(limit) }
+        Self {
+            what: what.into(),
+            estimate: result.into(),
+            limit: Limit::AtMost(limit),
+            is_guideline: false,
+        }
     }
 
     /// A result that must be at least `limit`, such as Tripod's speed relative to a competitor.
@@ -84,7 +90,22 @@ impl Target {
         result: impl Into<Estimate>,
         limit: f64,
     ) -> Self {
-        Self { what: what.into(), estimate: result.into(), limit: Limit::AtLeast(limit) }
+        Self {
+            what: what.into(),
+            estimate: result.into(),
+            limit: Limit::AtLeast(limit),
+            is_guideline: false,
+        }
+    }
+
+    /// Marks a fixed limit on a time, which has neither a peer nor a floor. A slower machine alone can exceed it, so it
+    /// is reported apart from the targets.
+    pub(crate) fn guideline(self) -> Self {
+        Self { is_guideline: true, ..self }
+    }
+
+    pub(crate) fn is_guideline(&self) -> bool {
+        self.is_guideline
     }
 
     #[cfg(test)]
@@ -100,6 +121,8 @@ impl Target {
     /// Its name, result, limit and verdict.
     pub(crate) fn cells(&self) -> Vec<String> {
         let verdict = match (self.is_decided(), self.is_met()) {
+            (_, true) if self.is_guideline => "within",
+            (_, false) if self.is_guideline => "beyond",
             (false, _) => "undecided",
             (true, true) => "met",
             (true, false) => "MISSED",

@@ -50,8 +50,8 @@ pub(super) fn run(out: &mut impl Write) -> Result<Vec<Target>, BenchError> {
     )
     .map_err(BenchError::Output)?;
     Ok(vec![
-        Target::at_most("a decision, p50 in us", p50, 1.0),
-        Target::at_most("a decision, p99 in us", p99, 5.0),
+        Target::at_most("a decision, p50 in us", p50, 1.0).guideline(),
+        Target::at_most("a decision, p99 in us", p99, 5.0).guideline(),
     ])
 }
 

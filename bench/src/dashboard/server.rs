@@ -35,8 +35,9 @@ pub(super) fn first_visit(tripod: &Path, rounds: u32) -> Result<Vec<Target>, Ben
         let judge = |taken: &[Vec<[f64; 2]>]| {
             let [paint, numbers] = Series::each(&taken[0]);
             vec![
-                Target::at_most(format!("first paint, {line}, ms"), paint, limits[0]),
-                Target::at_most(format!("first numbers, {line}, ms"), numbers, limits[1]),
+                Target::at_most(format!("first paint, {line}, ms"), paint, limits[0]).guideline(),
+                Target::at_most(format!("first numbers, {line}, ms"), numbers, limits[1])
+                    .guideline(),
             ]
         };
         targets.extend(until_decided(1, rounds, measure, judge)?.1);
@@ -52,11 +53,14 @@ pub(super) fn idle(tripod: &Path, span: Duration) -> Result<Vec<Target>, BenchEr
     let (mut browser, mut open) = (browser()?, 0);
     for (pages, limit) in [(0, 0.3), (1, 0.6), (50, 3.0)] {
         open_pages(&mut browser, address, pages - std::mem::replace(&mut open, pages));
-        targets.push(Target::at_most(
-            format!("server: % of a core, {pages} open"),
-            percent(span, || server.cpu_time()),
-            limit,
-        ));
+        targets.push(
+            Target::at_most(
+                format!("server: % of a core, {pages} open"),
+                percent(span, || server.cpu_time()),
+                limit,
+            )
+            .guideline(),
+        );
     }
     Ok(targets)
 }
@@ -91,11 +95,13 @@ pub(super) fn many_tasks(tripod: &Path, rounds: u32) -> Result<Vec<Target>, Benc
         let measure = |_| Ok::<_, BenchError>(browser.evaluate(CLICK).as_f64().expect("a time"));
         let judge = |taken: &[Vec<f64>]| {
             let times = Series::new(taken[0].clone());
-            vec![Target::at_most(format!("{tasks} tasks: a filter, ms"), times, 150.0)]
+            vec![Target::at_most(format!("{tasks} tasks: a filter, ms"), times, 150.0).guideline()]
         };
         targets.extend(until_decided(1, rounds, measure, judge)?.1);
         let long = browser.evaluate("long").as_f64().unwrap_or(f64::NAN);
-        targets.push(Target::at_most(format!("{tasks} tasks: stalls of over 50 ms"), long, 0.0));
+        targets.push(
+            Target::at_most(format!("{tasks} tasks: stalls of over 50 ms"), long, 0.0).guideline(),
+        );
     }
     Ok(targets)
 }

@@ -63,7 +63,7 @@ pub(super) fn cost(span: Duration) -> Result<Vec<Target>, BenchError> {
     let (_runtime, address) = start(SECOND).map_err(BenchError::prepare("start a service"))?;
     let mut targets = Vec::new();
     let mut at_most = |what: &str, figure, limit| {
-        targets.push(Target::at_most(format!("10,000 series: {what}"), figure, limit))
+        targets.push(Target::at_most(format!("10,000 series: {what}"), figure, limit).guideline())
     };
     let begin = Instant::now();
     let readers = [(); 50].map(|()| thread::spawn(move || frame_bytes(address, 0)));
@@ -71,7 +71,7 @@ pub(super) fn cost(span: Duration) -> Result<Vec<Target>, BenchError> {
         .into_iter()
         .try_for_each(|reader| reader.join().expect("it does not panic").map(drop))?;
     at_most("50 streams begin at once, ms", begin.elapsed().as_secs_f64() * 1e3, 2_000.0);
-    at_most("bytes a tick", frame_bytes(address, 3)?, 5_000.0);
+    let bytes = Target::at_most("10,000 series: bytes a tick", frame_bytes(address, 3)?, 5_000.0);
     at_most("% of a core, 0 open", percent(span, cpu::process_time), 0.3);
     let mut browser = browser()?;
     let tab = browser.new_tab();
@@ -84,6 +84,7 @@ pub(super) fn cost(span: Duration) -> Result<Vec<Target>, BenchError> {
     at_most("a hidden page, % of a core", percent(span, || page_time(&mut browser)), 0.1);
     open_pages(&mut browser, address, 50);
     at_most("% of a core, 50 open", percent(span, cpu::process_time), 3.0);
+    targets.push(bytes);
     Ok(targets)
 }
 

@@ -144,7 +144,7 @@ fn targets(few: &Figures, many: &Figures) -> Vec<Target> {
     let ratio = many.lease_us.over(&few.lease_us);
     let target = |what, figure, limit| Target::at_most(format!("{TITLE}: {what}"), figure, limit);
     vec![
-        target("seconds to open many", many.recovery_s.clone(), RECOVERY_S_MAX),
+        target("seconds to open many", many.recovery_s.clone(), RECOVERY_S_MAX).guideline(),
         target("bytes of each beyond its payload", many.task_bytes.clone(), TASK_BYTES_MAX),
         target("lease p99, many / few", ratio, LEASE_RATIO_MAX),
     ]

@@ -240,7 +240,8 @@ const THOUSAND: Plan = Plan {
     ],
     targets: |it| {
         vec![
-            Target::at_least("1,000 workers: commands per second", it[0].clone(), 10_000.0),
+            Target::at_least("1,000 workers: commands per second", it[0].clone(), 10_000.0)
+                .guideline(),
             Target::at_most("1,000 workers: MiB of the client", it[1].clone(), 500.0),
         ]
     },

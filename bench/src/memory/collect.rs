@@ -1,6 +1,7 @@
 //! Collection of a million idle buffers, concurrent with a thread that acquires and releases.
 //!
-//! There are two results: the longest step of the collection, and the 99.9th percentile of the
+//! There are two results: the longest step of the collection relative to that of a loop which only
+//! reads the clock, and so shows the pauses of the machine; and the 99.9th percentile of the
 //! other thread's latency relative to that without a collection. Each thread is pinned to its own
 //! processor. At the end, no idle buffers may remain.
 
@@ -22,9 +23,9 @@ const IDLE: usize = 1_000_000;
 const IDLE_LEN: usize = 1_024;
 const ACQUIRED_LEN: usize = 4_096;
 const TTL: Duration = Duration::from_secs(30);
-/// The time budget of a step, and its maximum duration.
+/// The time budget of a step.
 const STEP: Duration = Duration::from_micros(500);
-const STEP_MS_MAX: f64 = 1.0;
+const STEP_OF_FLOOR_MAX: f64 = 2.0;
 const BESIDE_PER_ALONE_MAX: f64 = 2.0;
 /// The maximum number of successive steps without progress while there are idle buffers.
 const VAIN_STEPS_MAX: u32 = 1_000;
@@ -43,14 +44,15 @@ pub(crate) fn measure(rounds: u32, alone: Duration) -> Result<(String, Vec<Targe
     note("collection");
     let measure = |_| alone::start(Task::Collect { alone_ms: alone.as_millis() as u64 })?.figures();
     let (taken, targets) = until_decided(1, rounds, measure, |taken| targets(&taken[0]))?;
-    let (rounds, [longest, steps, total, alone, beside]) =
+    let (rounds, [longest, floor, steps, total, alone, beside]) =
         (taken[0].len(), Series::each(&taken[0]));
     let row = |name: &str, series: &Series, decimals: usize| {
         std::iter::once(name.to_owned()).chain(report::cells(series, decimals)).collect()
     };
-    let rows: [Vec<String>; 6] = [
+    let rows: [Vec<String>; 7] = [
         ["", "median", "min", "max", "spread"].map(str::to_owned).to_vec(),
         row("longest step, ms", &longest, 3),
+        row("the same of an empty loop, ms", &floor, 3),
         row("steps", &steps, 0),
         row("all steps, ms", &total, 1),
         row("acquire and release meanwhile, p99.9, ns", &beside, 0),
@@ -66,10 +68,14 @@ pub(crate) fn measure(rounds: u32, alone: Duration) -> Result<(String, Vec<Targe
 }
 
 fn targets(rounds: &[[f64; FIGURES]]) -> Vec<Target> {
-    let [longest, _, _, alone, beside] = Series::each(rounds);
+    let [longest, floor, _, _, alone, beside] = Series::each(rounds);
     let ratio = beside.over(&alone);
     vec![
-        Target::at_most("collection: ms of the longest step", longest.max(), STEP_MS_MAX),
+        Target::at_most(
+            "collection: longest step / that of an empty loop",
+            longest.over(&floor),
+            STEP_OF_FLOOR_MAX,
+        ),
         Target::at_most(
             "collection: p99.9 of acquire, beside / alone",
             ratio,
@@ -78,10 +84,10 @@ fn targets(rounds: &[[f64; FIGURES]]) -> Vec<Target> {
     ]
 }
 
-const FIGURES: usize = 5;
+const FIGURES: usize = 6;
 
-/// Returns the longest step in milliseconds, the number of steps, their total in milliseconds, and
-/// the nanoseconds of an acquire and release before and during the collection.
+/// Returns the longest step and its floor in milliseconds, the number of steps, their total in milliseconds,
+/// and the nanoseconds of an acquire and release before and during the collection.
 ///
 /// # Errors
 /// If not all idle buffers were collected.
@@ -102,8 +108,19 @@ pub(crate) fn run(alone: Duration) -> Result<[f64; FIGURES], BenchError> {
         neighbour.is_over.store(true, Ordering::SeqCst);
         let [alone, beside] = acquiring.join().expect("it acquires");
         let [longest, steps, total] = collecting?;
-        Ok([longest, steps, total, alone.p999(), beside.p999()])
+        let floor = longest_empty_step_ms(steps as u32);
+        Ok([longest, floor, steps, total, alone.p999(), beside.p999()])
     })
+}
+
+fn longest_empty_step_ms(steps: u32) -> f64 {
+    cpu::take_precedence();
+    let step = |_| {
+        let begin = Instant::now();
+        while begin.elapsed() < STEP {}
+        begin.elapsed().as_secs_f64() * 1e3
+    };
+    (0..steps).map(step).fold(0.0, f64::max)
 }
 
 /// Leaves a million buffers idle.

@@ -22,8 +22,6 @@ use crate::target::Target;
 
 /// The memory that the thread touches.
 const TOUCHED_BYTES: usize = 32 << 20;
-/// The maximum that may remain at the end.
-const HELD_MIB_MAX: f64 = 2.0;
 const MIB: f64 = (1 << 20) as f64;
 
 const LENGTHS: [(usize, &str); 2] = [(64 << 10, "64 KiB"), (1 << 20, "1 MiB")];
@@ -60,20 +58,17 @@ pub(crate) fn measure(ttl: Duration, wait: Duration) -> Result<(String, Vec<Targ
     let start = |of| LENGTHS.map(|(len, _)| alone::start(Task::Idle { of, len, ttl_ms, wait_ms }));
     let children: Vec<_> = Of::ALL.into_iter().map(|of| (of, start(of))).collect();
     let mut rows = vec![header()];
-    let mut targets = Vec::new();
+    let mut held_bytes = LENGTHS.map(|_| Vec::new());
     for (of, children) in children {
         let mut row = vec![of.word().to_owned()];
-        for (child, (_, length)) in children.into_iter().zip(LENGTHS) {
+        for (child, all) in children.into_iter().zip(&mut held_bytes) {
             let [touched, held] = child?.figures()?;
             if touched < TOUCHED_BYTES as f64 {
                 let how = format!("its thread touched {touched} bytes of {TOUCHED_BYTES}");
                 return Err(BenchError::Differs { command: of.word().to_owned(), how });
             }
             row.extend([touched, held].map(|bytes| format!("{:+.1}", bytes / MIB)));
-            if of == Of::Tripod {
-                let what = format!("idle, {length}: MiB held after one TTL");
-                targets.push(Target::at_most(what, held / MIB, HELD_MIB_MAX));
-            }
+            all.push((of, held));
         }
         rows.push(row);
     }
@@ -84,7 +79,16 @@ pub(crate) fn measure(ttl: Duration, wait: Duration) -> Result<(String, Vec<Targ
         ttl.as_secs(),
         report::table(&rows),
     );
-    Ok((text, targets))
+    let targets = LENGTHS.iter().zip(&held_bytes).map(|((_, length), all)| target(length, all));
+    Ok((text, targets.collect()))
+}
+
+/// Compares the first, which is Tripod, with the allocator that holds the least.
+fn target(length: &str, held_bytes: &[(Of, f64)]) -> Target {
+    let best = held_bytes[1..].iter().min_by(|one, other| one.1.total_cmp(&other.1));
+    let (best, least) = best.expect("there are allocators");
+    let what = format!("idle, {length}: MiB held after one TTL, beside {}", best.word());
+    Target::at_most(what, held_bytes[0].1 / MIB, least / MIB)
 }
 
 fn header() -> Vec<String> {

@@ -16,7 +16,7 @@ use super::source::Source;
 use super::tripod::{self, Pool};
 use super::{across, budget, source};
 use crate::contender::{Contender, Side};
-use crate::row::{Limit, Row, Unit};
+use crate::row::{Row, Unit};
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
@@ -105,7 +105,7 @@ fn own(memory: &MemoryManager, title: &'static str, len: usize) -> Row {
         threads: &[1, 2],
         contenders: contenders(memory, len, Way::Own),
         unit: Unit::CPU_NANOS,
-        limit: Limit::BEST_PEER,
+        of_best_max: 1.0,
     }
 }
 
@@ -135,13 +135,7 @@ fn micros_per_buffer(count: usize) -> Unit {
 
 fn burst(memory: &MemoryManager, title: &'static str, (count, len): (usize, usize)) -> Row {
     let contenders = contenders(memory, len, Way::Burst(count));
-    Row {
-        title,
-        threads: &[1],
-        contenders,
-        unit: micros_per_buffer(count),
-        limit: Limit::BEST_PEER,
-    }
+    Row { title, threads: &[1], contenders, unit: micros_per_buffer(count), of_best_max: 1.0 }
 }
 
 fn burst_1m(memory: &MemoryManager) -> Row {
@@ -163,7 +157,7 @@ fn across(memory: &MemoryManager, title: &'static str, (len, is_touched): (usize
         threads: &[2],
         contenders: contenders(memory, len, Way::Across { is_touched }),
         unit: Unit { name, ns: 1.0, operations_min: 1_000, warm_up: 500 },
-        limit: Limit::BEST_PEER,
+        of_best_max: 1.0,
     }
 }
 
@@ -204,7 +198,7 @@ fn hand_off(memory: &MemoryManager) -> Row {
             source::own("(commonware iobuf alone)", Side::Beside, LEN, Iobuf::new(LEN)),
         ],
         unit: Unit::CPU_NANOS,
-        limit: Limit::BEST_PEER,
+        of_best_max: 1.0,
     }
 }
 
@@ -219,7 +213,7 @@ fn reserve(memory: &MemoryManager) -> Row {
             budget::one_mutex(BYTES),
         ],
         unit: Unit::CPU_NANOS,
-        limit: Limit::BEST_PEER,
+        of_best_max: 1.0,
     }
 }
 

@@ -1,15 +1,17 @@
 //! Tasks that are cancelled while they wait.
 //!
 //! There are two results: the time of the call itself, and the time until the scheduler has
-//! forgotten the tasks, which includes deferred work.
+//! forgotten the tasks, which includes deferred work. The call is compared with tokio's `abort`.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+use tokio::task::JoinHandle;
 
 use super::alone::{self, Task};
 use super::gate::Gate;
 use super::tripod::Tripod;
 use super::way::LIMIT;
-use super::{Amounts, done};
+use super::{Amounts, competitors, done};
 use crate::allocator::Malloc;
 use crate::error::BenchError;
 use crate::report::{self, thousands};
@@ -18,27 +20,27 @@ use crate::target::Target;
 
 pub(crate) const TITLE: &str = "cancelling";
 const TASKS: u64 = 100_000;
-const CALL_US_MAX: f64 = 1.0;
 
 /// Runs each round in a separate process; returns a table and the target.
 ///
 /// # Errors
 /// If a child fails.
 pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchError> {
-    let measure = |_| alone::start(Task::Cancel { tasks: TASKS }, Malloc::System)?.figures::<2>();
-    let judge = |taken: &[Vec<[f64; 2]>]| {
-        let [call, _] = Series::each(&taken[0]);
-        vec![Target::at_most(format!("{TITLE}: us for each call"), call, CALL_US_MAX)]
+    let measure = |_| alone::start(Task::Cancel { tasks: TASKS }, Malloc::System)?.figures::<3>();
+    let judge = |taken: &[Vec<[f64; 3]>]| {
+        let [call, _, abort] = Series::each(&taken[0]);
+        vec![Target::at_most(format!("{TITLE}: a call, tripod / tokio"), call.over(&abort), 1.0)]
     };
     let (taken, targets) = until_decided(1, amounts.rounds, measure, judge)?;
-    let [call, all] = Series::each(&taken[0]);
+    let [call, all, abort] = Series::each(&taken[0]);
     let row = |name: &str, series| {
         std::iter::once(name.to_owned()).chain(report::cells(series, 3)).collect()
     };
-    let rows: [Vec<String>; 3] = [
+    let rows: [Vec<String>; 4] = [
         ["", "us", "min", "max", "spread"].map(str::to_owned).to_vec(),
         row("the call", &call),
         row("until the scheduler has shut down", &all),
+        row("the call of tokio", &abort),
     ];
     let text = format!(
         "{TITLE}: each of {} queued tasks, median of {}\n{}\n",
@@ -49,11 +51,11 @@ pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchEr
     Ok((text, targets))
 }
 
-/// Returns the microseconds per task: for the call, and until the end of the scheduler.
+/// Returns the microseconds per task: for the call, until the end of the scheduler, and for tokio's call.
 ///
 /// # Errors
 /// If a task could not be cancelled, or ran.
-pub(crate) fn run(tasks: u64) -> Result<[f64; 2], BenchError> {
+pub(crate) fn run(tasks: u64) -> Result<[f64; 3], BenchError> {
     let tripod = Tripod::start(LIMIT)?;
     let gate = Gate::close(tripod.runtime.handle());
     let submit = |number| tripod.tasks.mixed(number, async { done::count() });
@@ -69,5 +71,16 @@ pub(crate) fn run(tasks: u64) -> Result<[f64; 2], BenchError> {
         let how = format!("of {tasks} tasks it cancelled {cancelled} and ran {}", done::total());
         return Err(BenchError::Differs { command: "tripod".to_owned(), how });
     }
-    Ok([call, all].map(|time| time.as_secs_f64() * 1e6 / tasks as f64))
+    Ok([call, all, abort(tasks)?].map(|time| time.as_secs_f64() * 1e6 / tasks as f64))
+}
+
+fn abort(tasks: u64) -> Result<Duration, BenchError> {
+    let runtime = competitors::runtime()?;
+    let gate = Gate::close(runtime.handle());
+    let handles = Vec::from_iter((0..tasks).map(|_| runtime.spawn(async { done::count() })));
+    let begin = Instant::now();
+    handles.iter().for_each(JoinHandle::abort);
+    let calls = begin.elapsed();
+    gate.open();
+    Ok(calls)
 }

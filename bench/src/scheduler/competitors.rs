@@ -106,3 +106,13 @@ pub(crate) fn outside() -> Result<Submit, BenchError> {
         }
     }))
 }
+
+/// Like [`outside`], with the limit that Tripod has.
+///
+/// # Errors
+/// If the runtime cannot be created.
+pub(crate) fn outside_permit() -> Result<Submit, BenchError> {
+    let runtime = runtime()?;
+    // The thread that calls `block_on` is no worker.
+    Ok(Box::new(move |tasks| runtime.block_on(permit_within(tasks))))
+}

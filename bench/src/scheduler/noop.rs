@@ -28,7 +28,7 @@ pub(crate) struct Row {
 }
 
 /// All comparisons with no-op tasks.
-pub(crate) const ROWS: [Row; 3] = [
+pub(crate) const ROWS: [Row; 4] = [
     Row {
         title: "detached",
         ways: &[
@@ -63,6 +63,13 @@ pub(crate) const ROWS: [Row; 3] = [
             Way::TripodOutsidePlain,
         ],
         competitors: &[Way::Outside],
+        speed_min: 1.0,
+        cpu_max: None,
+    },
+    Row {
+        title: "from outside, both with a limit",
+        ways: &[Way::TripodOutside, Way::OutsidePermit],
+        competitors: &[Way::OutsidePermit],
         speed_min: 1.0,
         cpu_max: None,
     },

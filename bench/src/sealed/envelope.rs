@@ -16,7 +16,7 @@ use tripod_memory::sealed::{Identity, Opener, Sealer};
 use super::SealedArgs;
 use crate::contender::{Contender, Side};
 use crate::error::BenchError;
-use crate::row::{Limit, Row, Unit};
+use crate::row::{Row, Unit};
 use crate::target::Target;
 
 const MICROS: Unit = Unit { name: "µs of CPU time", ns: 1000.0, operations_min: 100, warm_up: 20 };
@@ -33,16 +33,15 @@ pub(super) fn run(args: &SealedArgs, out: &mut impl Write) -> Result<Vec<Target>
         threads: &[1],
         contenders: vec![empty_envelope(), bare_keys()],
         unit: MICROS,
-        limit: Limit::OfBest(2.0),
+        of_best_max: 2.0,
     };
-    // Seven tenths of the speed.
-    let limit = Limit::OfBest(1.0 / 0.7);
     let export = Row {
         title: "1 MiB exported",
         threads: &[1],
         contenders: vec![export(), export_with_new_sealer(), bare_gcm()],
         unit: MICROS,
-        limit,
+        // Seven tenths of the speed.
+        of_best_max: 1.0 / 0.7,
     };
     super::measure([keys, export], args, out)
 }

@@ -12,9 +12,8 @@ use tripod_memory::protected::{
 
 use super::SealedArgs;
 use crate::contender::{Contender, Side};
-use crate::cpu;
 use crate::error::BenchError;
-use crate::row::{Limit, Row, Unit};
+use crate::row::{Row, Unit};
 use crate::target::Target;
 
 /// The number of data blocks per stripe, 64 KiB in total.
@@ -25,13 +24,7 @@ const DATA: usize = 16;
 /// # Errors
 /// As [`super::run`].
 pub(super) fn run(args: &SealedArgs, out: &mut impl Write) -> Result<Vec<Target>, BenchError> {
-    let mut targets = super::measure([commit(), read()], args, out)?;
-    if args.wants(SCRUB) {
-        let percent = scrub();
-        super::print(out, &format!("{SCRUB}: {percent:.2} % of a core\n\n"))?;
-        targets.push(Target::at_most(format!("{SCRUB}: % of a core"), percent, 1.0));
-    }
-    Ok(targets)
+    super::measure([commit(), read(), scrub()], args, out)
 }
 
 /// Both sides write bytes that change each time; Tripod's are stored, first in a buffer and then in
@@ -63,7 +56,7 @@ fn commit() -> Row {
         threads: &[1],
         contenders: vec![tripod, bare],
         unit: Unit::CPU_NANOS,
-        limit: Limit::OfBest(1.0 / 0.35),
+        of_best_max: 1.0 / 0.35,
     }
 }
 
@@ -85,7 +78,7 @@ fn read() -> Row {
         threads: &[1],
         contenders: vec![tripod, bare],
         unit: Unit::CPU_NANOS,
-        limit: Limit::OfBest(1.0 / 0.8),
+        of_best_max: 1.0 / 0.8,
     }
 }
 
@@ -104,15 +97,29 @@ fn stripe() -> Vec<ProtectedBlock> {
     (0..DATA).map(|_| pool.acquire().expect("it has as many")).collect()
 }
 
-const SCRUB: &str = "scrubbing at its default rate, 1 GiB in 30 s";
-
-/// The CPU time that the scrubber takes for 1 GiB of uncached memory, as a share of 30 seconds.
-fn scrub() -> f64 {
-    // 288 MiB including parity: all of it is due after 30 seconds.
-    let pool = pool(256 << 20 >> 12);
-    let (start, begun) = (Instant::now(), cpu::thread_time());
-    (1..=4).for_each(|pass| pool.scrub(start + pass * Duration::from_secs(31)));
-    let used = (cpu::thread_time() - begun).as_secs_f64();
-    let scrubbed = pool.stats().scrubbed_bytes as f64 / f64::from(1 << 30);
-    100.0 * used / scrubbed / 30.0
+/// A pass over more memory than the caches hold.
+fn scrub() -> Row {
+    const BLOCKS: usize = (256 << 20) / BLOCK_BYTES;
+    const WITH_PARITY: usize = BLOCKS / DATA * (DATA + 2);
+    let tripod = Contender::new("tripod", Side::Tripod, || {
+        let (pool, mut now) = (pool(BLOCKS), Instant::now());
+        move |_| {
+            let before = pool.stats().scrubbed_bytes;
+            // All of it is due after 30 seconds.
+            now += Duration::from_secs(31);
+            pool.scrub(now);
+            assert_eq!(pool.stats().scrubbed_bytes - before, (WITH_PARITY * BLOCK_BYTES) as u64);
+        }
+    });
+    let bare = Contender::new("bare CRC-64", Side::Competitor, || {
+        let blocks = vec![[7; BLOCK_BYTES]; WITH_PARITY];
+        move |_| blocks.iter().for_each(|block| _ = black_box(sum(block)))
+    });
+    Row {
+        title: "256 MiB scrubbed, 16 + 2",
+        threads: &[1],
+        contenders: vec![tripod, bare],
+        unit: Unit { name: "ms of CPU time", ns: 1e6, operations_min: 4, warm_up: 1 },
+        of_best_max: 1.0 / 0.8,
+    }
 }

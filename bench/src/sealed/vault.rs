@@ -23,7 +23,7 @@ use crate::burst::Took;
 use crate::contender::{Contender, Side};
 use crate::cpu;
 use crate::error::BenchError;
-use crate::row::{Limit, Row, Unit};
+use crate::row::{Row, Unit};
 use crate::target::Target;
 
 const KEY: [u8; 32] = [7; 32];
@@ -59,8 +59,7 @@ fn rows() -> Vec<Row> {
 const WIPED: [&str; 2] = ["AEGIS-256X4, then wiped", "AES-256-GCM, then wiped"];
 
 fn row(title: &'static str, share: f64, contenders: Vec<Contender>) -> Row {
-    let limit = Limit::OfBest(1.0 / share);
-    Row { title, threads: &[1, 2], contenders, unit: Unit::CPU_NANOS, limit }
+    Row { title, threads: &[1, 2], contenders, unit: Unit::CPU_NANOS, of_best_max: 1.0 / share }
 }
 
 fn vault(suite: Suite) -> (MemoryManager, Vault) {
@@ -203,7 +202,7 @@ fn open_aegis(name: &'static str, side: Side, len: usize) -> Contender {
 }
 
 /// Only the destruction of a buffer, timed individually: each is sealed before the measurement.
-/// Reading the clock is included.
+/// Reading the clock is included. A program without sealed buffers has to overwrite the contents instead.
 fn shred() -> Row {
     let of = |name, side, len| {
         let (memory, vault) = vault(Suite::default());
@@ -228,9 +227,13 @@ fn shred() -> Row {
         contenders: vec![
             of("tripod, 1 MiB", Side::Tripod, 1 << 20),
             of("tripod, 64 bytes", Side::Beside, 64),
+            Contender::new("1 MiB wiped", Side::Competitor, || {
+                let mut bytes = vec![7; 1 << 20];
+                move |_| close(Side::Competitor, &mut bytes)
+            }),
         ],
         unit: Unit { name: "ns", ns: 1.0, operations_min: 200, warm_up: 0 },
-        limit: Limit::Figure(200.0),
+        of_best_max: 1.0,
     }
 }
 
