@@ -16,6 +16,7 @@ import tempfile
 from collections import Counter
 from collections.abc import Iterable
 
+import server
 from build import HERE, build
 
 STORED = HERE / "paths.json"
@@ -25,7 +26,7 @@ LINE_BYTES = 64
 COUNTED_ROUNDS, TRACED_ROUNDS = 200, 8
 # The last one is a counter behind a mutex, which shows that the trace finds lines and locks.
 TRACED = ["counter", "labels", "histogram", "buffer", "budget", "reservation", "task", "limited", "shared-counter"]
-PATHS = [*TRACED, "awaited", "wake", "durable"]
+PATHS = [*TRACED, "awaited", "wake", "durable", "request"]
 TOLERANCE = {"instructions": 0.03, "moved_lines": 0.25, "locked_share": 0.1}
 
 
@@ -99,7 +100,10 @@ def main() -> None:
     steps, stored = lock_steps(program), json.loads(STORED.read_text())
     counts, changes = {}, []
     for path in PATHS:
-        counts[path] = {"instructions": instructions(program, path)}
+        if path == "request":
+            counts[path] = {"instructions": server.instructions(build("tripod", HERE.parents[1]), COUNTED_ROUNDS)}
+        else:
+            counts[path] = {"instructions": instructions(program, path)}
         if path in TRACED:
             counts[path] |= sharing(program, path, steps)
         print(f"{path:15}", ", ".join(f"{name} {count}" for name, count in counts[path].items()), flush=True)
