@@ -31,8 +31,8 @@ pub(crate) fn run(root: &Path, is_check: bool) -> Result<bool, TaskError> {
     for path in list(&root.join(STATIC))? {
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let content = read(&path)?;
-        let is_script = path.extension().is_some_and(|extension| extension == "js");
-        files.push((name, if is_script { without_comments(&content) } else { content }));
+        let is_code = name.ends_with(".js") || name.ends_with(".css");
+        files.push((name, if is_code { minify(&content) } else { content }));
     }
     let (mut is_same, mut total) = (true, 0);
     for (name, content) in files {
@@ -67,6 +67,8 @@ fn build(root: &Path) -> Result<Vec<u8>, TaskError> {
         "--",
         // Otherwise each call and each address takes five bytes.
         "-Clink-arg=--compress-relocations",
+        // Constants follow the stack. With 896 KiB instead of 1 MiB, their addresses take three bytes instead of four.
+        "-Clink-arg=-zstack-size=917504",
     ];
     let command = format!("cargo {}", arguments.join(" "));
     let built = Command::new(cargo_program())
@@ -118,14 +120,12 @@ fn ask_compiler(root: &Path, arguments: &[&str]) -> Result<String, TaskError> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Empties the lines that are only a comment, so the line numbers of errors stay right. No string may span lines.
-fn without_comments(script: &[u8]) -> Vec<u8> {
-    let is_comment = |line: &[u8]| {
-        line.starts_with(b"//") || (line.starts_with(b"/**") && line.ends_with(b"*/"))
-    };
-    let lines = script.split(|byte| *byte == b'\n');
-    let kept: Vec<&[u8]> =
-        lines.map(|line| if is_comment(line.trim_ascii()) { &[] } else { line }).collect();
+/// Removes indentation and the comments that fill a line. Line numbers stay right. No string may span lines.
+fn minify(script: &[u8]) -> Vec<u8> {
+    let is_comment =
+        |line: &[u8]| line.starts_with(b"//") || (line.starts_with(b"/*") && line.ends_with(b"*/"));
+    let lines = script.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+    let kept: Vec<&[u8]> = lines.map(|line| if is_comment(line) { &[] } else { line }).collect();
     kept.join(&b'\n')
 }
 

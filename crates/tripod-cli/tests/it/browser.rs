@@ -228,6 +228,11 @@ impl Browser {
         self.faults.clear();
     }
 
+    /// Forgets the faults that contain all of these texts.
+    pub(crate) fn forgive_only(&mut self, texts: &[&str]) {
+        self.faults.retain(|fault| !texts.iter().all(|text| fault.contains(text)));
+    }
+
     pub(crate) fn send_to_browser(&mut self, method: &str, params: Value) -> Value {
         let session = self.session.take();
         let result = self.send(method, params);

@@ -89,7 +89,7 @@ fn a_run_shows_its_commands_to_its_owner_and_leaves_its_last_state() {
 
     run.open_link(&mut browser);
     // The browser has logged the refusal of the guessed token.
-    browser.forgive();
+    browser.forgive_only(&["status of 403", "/v1/run/end"]);
     browser.until_text("/fifo");
     inspect(&mut browser, "run");
     browser.assert_faultless();
