@@ -2,16 +2,17 @@
 //!
 //! The result lies in the repository, so nobody else needs a compiler for WebAssembly. The same source has to give the
 //! same bytes on every machine, so that `--check` can tell whether both belong together. Therefore no path of a machine
-//! gets into the program, and the compressor is the one of the lock file.
+//! gets into the program.
 
 use std::env;
 use std::ffi::OsString;
 use std::fs;
-use std::io::Write;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use flate2::{Compression, GzBuilder};
+use flate2::read::GzDecoder;
+use zopfli::{Format, Options};
 
 use crate::ci::{build_folder, cargo_program};
 use crate::error::TaskError;
@@ -37,20 +38,26 @@ pub(crate) fn run(root: &Path, is_check: bool) -> Result<bool, TaskError> {
     let (mut is_same, mut total) = (true, 0);
     for (name, content) in files {
         let path = root.join(DIST).join(format!("{name}.gz"));
-        let packed = pack(&content);
-        total += packed.len();
-        if fs::read(&path).ok().as_ref() == Some(&packed) {
+        let stored = fs::read(&path).unwrap_or_default();
+        // Packing is slow, and its floating-point numbers may differ between machines.
+        if unpack(&stored).as_ref() == Some(&content) {
+            total += stored.len();
             continue;
         }
         is_same = false;
         if is_check {
             println!("web: {name} is not what its source gives; run `cargo xtask web`");
         } else {
+            let packed = pack(&content);
+            total += packed.len();
             fs::write(&path, packed).map_err(|source| TaskError::Write { path, source })?;
         }
     }
-    println!("web: {total} bytes in all, compressed");
-    Ok(is_same || !is_check)
+    let is_current = is_same || !is_check;
+    if is_current {
+        println!("web: {total} bytes in all, compressed");
+    }
+    Ok(is_current)
 }
 
 /// Compiles the program for the browser.
@@ -130,9 +137,16 @@ fn minify(script: &[u8]) -> Vec<u8> {
 }
 
 fn pack(content: &[u8]) -> Vec<u8> {
-    let mut packer = GzBuilder::new().write(Vec::new(), Compression::best());
-    let packed = packer.write_all(content).and_then(|()| packer.finish());
-    packed.expect("memory can be written")
+    let mut packed = Vec::new();
+    zopfli::compress(Options::default(), Format::Gzip, content, &mut packed)
+        .expect("memory can be written");
+    packed
+}
+
+fn unpack(packed: &[u8]) -> Option<Vec<u8>> {
+    let mut content = Vec::new();
+    GzDecoder::new(packed).read_to_end(&mut content).ok()?;
+    Some(content)
 }
 
 /// The paths in a folder, sorted.
