@@ -116,7 +116,8 @@ pub struct App {
     /// The last place that was not a single task.
     listed: Place,
     pub(crate) zone: Zone,
-    pub(crate) is_paused: bool,
+    /// While updates are paused, the time at the server that the page shows.
+    paused_ms: Option<u64>,
     pub(crate) link: Link,
     pub(crate) live: Live,
     pub(crate) data: Data,
@@ -154,7 +155,7 @@ impl App {
             place: Place::default(),
             listed: Place::default(),
             zone: Zone { offset, is_utc: false },
-            is_paused: false,
+            paused_ms: None,
             link: Link::default(),
             live: Live::default(),
             data: Data::default(),
@@ -231,7 +232,8 @@ impl App {
 
     /// Takes the answer to a request; the status is 0 if there was none.
     pub fn answer(&mut self, request: u32, status: u16, body: &str, took_ms: f64) {
-        self.take(&Answer { request, status, body: body.to_owned(), took_ms });
+        let is_in_pause = self.is_paused();
+        self.take(&Answer { request, status, body: body.to_owned(), took_ms, is_in_pause });
         self.refresh();
     }
 
@@ -307,8 +309,17 @@ impl App {
         to_json(&output).into_bytes()
     }
 
-    /// The time at the server, which the clock of this machine may not know.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.paused_ms.is_some()
+    }
+
+    /// The time at the server, as the page shows it. Ages and estimates count from it.
     pub(crate) fn server_ms(&self) -> u64 {
+        self.paused_ms.unwrap_or_else(|| self.server_now_ms())
+    }
+
+    /// The time at the server, which the clock of this machine may not know.
+    fn server_now_ms(&self) -> u64 {
         match self.link.is_live(self.now_ms) {
             true => self.live.time_ms().unsigned_abs(),
             false => (self.now_ms + self.ahead_ms) as u64,
@@ -512,14 +523,14 @@ impl App {
         if self.notice.as_ref().is_some_and(|(_, since)| self.now_ms - since > NOTICE_MS) {
             self.notice = None;
         }
-        if !self.is_paused && self.data.run_end.value().is_some() {
+        if !self.is_paused() && self.data.run_end.value().is_some() {
             self.data.run = std::mem::take(&mut self.data.run_end);
         }
         if self.has_ended() {
             self.link.close();
             return self.outbox.effects.push(Effect::Close { stream: METRICS });
         }
-        if !self.is_paused {
+        if !self.is_paused() {
             match self.link.tick(self.now_ms) {
                 Some(Order::Open) => {
                     self.live.restart();
@@ -529,7 +540,12 @@ impl App {
                 None => {}
             }
         }
+        let last_request = self.outbox.last_request;
         self.ask();
+        if self.is_paused() && self.outbox.last_request != last_request {
+            // The user wants to see something new, which must not seem to lie in the future.
+            self.paused_ms = Some(self.server_now_ms());
+        }
         self.follow_output();
         let next = self.outbox.last_request + 1;
         if let Some((path, body)) = self.bulk.as_mut().and_then(|bulk| bulk.next_request(next)) {

@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     fn answer(request: u32, body: &str) -> Answer {
-        Answer { request, status: 200, body: body.to_owned(), took_ms: 1.0 }
+        Answer { request, status: 200, body: body.to_owned(), took_ms: 1.0, is_in_pause: false }
     }
 
     #[test]

@@ -28,6 +28,8 @@ struct State {
     question: String,
     /// The request that is under way.
     request: Option<u32>,
+    /// Whether that request only updates what is shown.
+    is_update: bool,
     asked_ms: f64,
     took_ms: f64,
     stamp: u64,
@@ -51,7 +53,7 @@ impl State {
             && (self.stamp != stamp || age_ms >= AGE_MAX_MS || self.problem.is_some())
     }
 
-    /// Notes an answer; returns whether it is the one that was waited for.
+    /// Notes an answer; returns whether it is the one that was waited for, and still wanted.
     fn take(&mut self, answer: &Answer) -> bool {
         if self.request != Some(answer.request) {
             return false;
@@ -60,7 +62,12 @@ impl State {
         if answer.status != 0 {
             self.took_ms = answer.took_ms;
         }
-        true
+        let is_wanted = !(self.is_update && answer.is_in_pause);
+        if !is_wanted {
+            // It is due as soon as the pause ends.
+            self.asked_ms = f64::NEG_INFINITY;
+        }
+        is_wanted
     }
 }
 
@@ -75,8 +82,14 @@ impl<T: DeserializeOwned> Fetched<T> {
         self.state.is_due(question, now_ms, stamp)
     }
 
+    /// Whether the last request is older than this tick, and has its answer.
+    pub(crate) fn is_older_than(&self, now_ms: f64) -> bool {
+        self.state.request.is_none() && self.state.asked_ms.total_cmp(&now_ms).is_ne()
+    }
+
     /// Notes a request.
     pub(crate) fn ask(&mut self, question: &str, request: u32, now_ms: f64, stamp: u64) {
+        self.state.is_update = !self.is_new(question) && self.state.answered == question;
         question.clone_into(&mut self.state.question);
         (self.state.request, self.state.asked_ms, self.state.stamp) =
             (Some(request), now_ms, stamp);
@@ -153,6 +166,8 @@ pub(crate) struct Answer {
     pub(crate) status: u16,
     pub(crate) body: String,
     pub(crate) took_ms: f64,
+    /// Whether it has come while the user has paused updates.
+    pub(crate) is_in_pause: bool,
 }
 
 impl Answer {
@@ -200,7 +215,7 @@ mod tests {
     use super::*;
 
     fn answer(request: u32, status: u16, body: &str) -> Answer {
-        Answer { request, status, body: body.to_owned(), took_ms: 30.0 }
+        Answer { request, status, body: body.to_owned(), took_ms: 30.0, is_in_pause: false }
     }
 
     #[test]

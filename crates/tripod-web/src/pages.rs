@@ -129,7 +129,7 @@ fn header(app: &App) -> Element {
             if is_here { link.set("aria-current", "page") } else { link }
         });
     let zone = if app.zone.is_utc { "UTC" } else { "Local time" };
-    let pause = if app.is_paused { "Go on" } else { "Pause updates" };
+    let pause = if app.is_paused() { "Go on" } else { "Pause updates" };
     element("header")
         .with(block("a", "brand").set("href", Place::default().address()).text("tripod"))
         .with(element("nav").set("aria-label", "Pages").all(links))
@@ -163,7 +163,7 @@ fn needs_tasks(place: &Place) -> bool {
 
 /// Whether what is shown is what is.
 fn state(app: &App) -> Element {
-    let (class, state) = match (app.is_paused, app.link.is_live(app.now_ms)) {
+    let (class, state) = match (app.is_paused(), app.link.is_live(app.now_ms)) {
         _ if app.has_ended() => ("state off", "ended"),
         (true, _) => ("state off", "paused"),
         (_, true) if !app.token.is_needed && !app.link.is_crowded_out => ("state on", "live"),
@@ -185,7 +185,7 @@ fn crowded_out(app: &App) -> Option<Element> {
 
 /// Says that the server is gone, once there was one.
 fn warning(app: &App) -> Option<Element> {
-    if app.is_paused || app.token.is_needed || !app.link.is_lost(app.now_ms) {
+    if app.is_paused() || app.token.is_needed || !app.link.is_lost(app.now_ms) {
         return None;
     }
     let last = match app.live.time_ms() {

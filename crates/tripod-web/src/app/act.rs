@@ -78,8 +78,8 @@ impl App {
     }
 
     fn switch_pause(&mut self) {
-        self.is_paused ^= true;
-        if self.is_paused {
+        self.paused_ms = (!self.is_paused()).then(|| self.server_now_ms());
+        if self.is_paused() {
             self.outbox.effects.push(Effect::Close { stream: METRICS });
         }
         self.link.reset();

@@ -307,6 +307,7 @@ impl Asker<'_> {
     }
 
     fn ask_run(&mut self, data: &mut Data) {
+        const STATE: &str = "v1/run";
         const END: &str = "v1/run/end";
         // A run answers only for a moment after its end, which a hidden or busy page would miss.
         let end = &mut data.run_end;
@@ -316,9 +317,8 @@ impl Asker<'_> {
         {
             end.ask(END, self.outbox.wait(END, token), self.now_ms, 0);
         }
-        if !self.only_new && data.run.request().is_none() {
-            // The time makes it a new question at every tick.
-            self.ask_at(&mut data.run, &(self.now_ms as u64).to_string(), "v1/run", 0);
+        if data.run.is_new(STATE) || (!self.only_new && data.run.is_older_than(self.now_ms)) {
+            data.run.ask(STATE, self.outbox.send("GET", STATE, None), self.now_ms, 0);
         }
     }
 
@@ -337,8 +337,8 @@ pub(super) fn rows_max(search: &TaskQuery) -> u32 {
 impl App {
     /// Asks for what the page shows, if it may have changed.
     pub(super) fn ask(&mut self) {
-        let (now_ms, server_ms) = (self.now_ms, self.server_ms() as f64);
-        let only_new = self.is_paused || self.link.is_suspended() || self.link.is_lost(now_ms);
+        let (now_ms, server_ms) = (self.now_ms, self.server_now_ms() as f64);
+        let only_new = self.is_paused() || self.link.is_suspended() || self.link.is_lost(now_ms);
         let Self { data, outbox, place, live, .. } = self;
         let mut asker = Asker { outbox, now_ms, stamp: live.stamp(), only_new };
         asker.once(&mut data.host, "dashboard/host.json");

@@ -12,7 +12,10 @@ pub(crate) struct CommandOutput {
     task: u64,
     /// The attempts that it covers.
     attempts: u32,
-    opened_ms: f64,
+    /// When it was last opened for this attempt.
+    opened_ms: Option<f64>,
+    /// Whether the stream goes on to the end of the command.
+    follows: bool,
     pub(crate) flow: Flow,
     pub(crate) text: OutputText,
 }
@@ -37,7 +40,8 @@ impl CommandOutput {
 
     pub(super) fn end(&mut self, status: u16) {
         // A refusal would only be repeated.
-        self.flow = if (200..500).contains(&status) { Flow::Ended } else { Flow::Interrupted };
+        let has_ended = self.follows && (200..500).contains(&status);
+        self.flow = if has_ended { Flow::Ended } else { Flow::Interrupted };
         self.text.finish();
     }
 
@@ -45,7 +49,7 @@ impl CommandOutput {
     fn begin_attempt(&mut self, attempts: u32) {
         self.attempts = attempts;
         if self.flow != Flow::Open {
-            self.text = OutputText::default();
+            (self.opened_ms, self.text) = (None, OutputText::default());
         }
         if self.flow == Flow::Ended {
             self.flow = Flow::Interrupted;
@@ -70,10 +74,13 @@ impl App {
             self.outbox.effects.push(Effect::Close { stream: OUTPUT });
         }
         let Some(task) = task else { return };
+        // A paused page reads the output of a running command once, as far as it has got.
+        let follows = !self.is_paused() || task.state.is_final();
         let output = self.output.get_or_insert_with(|| CommandOutput {
             task: task.id,
             attempts: task.attempts,
-            opened_ms: f64::NEG_INFINITY,
+            opened_ms: None,
+            follows,
             flow: Flow::Interrupted,
             text: OutputText::default(),
         });
@@ -81,16 +88,18 @@ impl App {
             output.begin_attempt(task.attempts);
         }
         if output.has_stream() {
-            if self.link.is_suspended() {
+            if self.link.is_suspended() || (output.follows && !follows) {
                 output.flow = Flow::Interrupted;
                 self.outbox.effects.push(Effect::Close { stream: OUTPUT });
             }
             return;
         }
         let is_whole = output.flow == Flow::Ended && task.state.is_final();
-        if !is_whole && !self.link.is_suspended() && self.now_ms - output.opened_ms >= REOPEN_MS {
-            (output.flow, output.opened_ms) = (Flow::Opening, self.now_ms);
-            self.outbox.open(OUTPUT, format!("v1/tasks/{}/output?follow=true", task.id));
+        let is_due = output.opened_ms.is_none_or(|ms| follows && self.now_ms - ms >= REOPEN_MS);
+        if is_due && !is_whole && !self.link.is_suspended() {
+            output.flow = Flow::Opening;
+            (output.opened_ms, output.follows) = (Some(self.now_ms), follows);
+            self.outbox.open(OUTPUT, format!("v1/tasks/{}/output?follow={follows}", task.id));
         }
     }
 }

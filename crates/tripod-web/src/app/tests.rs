@@ -9,11 +9,17 @@ use crate::action::{Action, Change, Target};
 struct Page {
     app: App,
     sent: Vec<Value>,
+    /// The streams that it has opened and not closed, with their paths.
+    streams: Vec<(u32, String)>,
 }
 
 impl Page {
+    fn new() -> Self {
+        Self { app: App::new(|_| 0), sent: Vec::new(), streams: Vec::new() }
+    }
+
     fn open(address: &str) -> Self {
-        let mut page = Self { app: App::new(|_| 0), sent: Vec::new() };
+        let mut page = Self::new();
         page.app.start(1e9, address, None);
         page.turn();
         page.answer("dashboard/host.json", &host("a"));
@@ -30,6 +36,11 @@ impl Page {
             match effect["type"].as_str().unwrap() {
                 "request" => self.sent.push(effect.clone()),
                 "go" => self.app.go_to(effect["place"].as_str().unwrap()),
+                "open" | "close" => {
+                    let stream = effect["stream"].as_u64().unwrap() as u32;
+                    self.streams.retain(|(other, _)| *other != stream);
+                    self.streams.extend(effect["path"].as_str().map(|path| (stream, path.into())));
+                }
                 _ => {}
             }
         }
@@ -61,13 +72,17 @@ impl Page {
         posts.map(|post| (post["path"].as_str().unwrap(), post["body"].as_str().unwrap())).collect()
     }
 
+    fn content(&self) -> String {
+        format!("{:?}", pages::page(&self.app))
+    }
+
     fn says(&self, text: &str) -> bool {
-        format!("{:?}", pages::page(&self.app)).contains(text)
+        self.content().contains(text)
     }
 
     fn buttons(&self) -> String {
-        let page = format!("{:?}", pages::page(&self.app));
-        page.split("action: Some")
+        self.content()
+            .split("action: Some")
             .skip(1)
             .map(|rest| rest.split("children").next().unwrap())
             .collect()
@@ -83,6 +98,12 @@ fn task(id: u64, state: &str) -> Value {
         "id": id, "queue": "mail", "kind": "letter", "state": state, "priority": "normal", "attempts": 1,
         "attempts_max": 1, "added_at": "2026-01-01T00:00:00Z", "run_at": "2026-01-01T00:00:00Z"
     })
+}
+
+fn running(id: u64) -> Value {
+    let mut task = task(id, "running");
+    task["command"] = json!({ "argv": ["yes"] });
+    task
 }
 
 fn preview(tasks: &[u64]) -> Value {
@@ -130,6 +151,45 @@ fn a_paused_page_asks_for_what_it_has_not_shown_and_for_nothing_else() {
     assert_eq!(page.buttons().matches("One(3)").count(), 0, "{}", page.buttons());
     page.answer("v1/tasks/5", &task(5, "dead"));
     assert!(page.buttons().contains("One(5)"), "{}", page.buttons());
+}
+
+#[test]
+fn a_paused_page_stays_as_it_is_whatever_was_on_its_way() {
+    let mut page = Page::open("#/tasks/3");
+    page.answer("v1/tasks/3", &running(3));
+    page.app.take_chunk(OUTPUT, b"before\n");
+    page.sent.clear();
+    page.app.tick(1e9 + 2_000.0);
+    page.act(&Action::SwitchPause);
+    assert_eq!(page.streams, []);
+    let shown = page.content();
+    page.answer("v1/tasks/3", &task(3, "dead"));
+    page.app.tick(1e9 + 600_000.0);
+    page.turn();
+    assert_eq!(page.content(), shown, "the paused page has changed");
+    assert_eq!(page.streams, []);
+
+    page.act(&Action::SwitchPause);
+    assert!(page.streams.contains(&(OUTPUT, "v1/tasks/3/output?follow=true".to_owned())));
+    page.answer("v1/tasks/3", &task(3, "dead"));
+    assert!(page.says("dead"));
+}
+
+#[test]
+fn a_task_that_is_opened_during_a_pause_is_shown_as_of_that_moment() {
+    let mut page = Page::open("#/tasks");
+    page.act(&Action::SwitchPause);
+    page.app.tick(1e9 + 60_000.0);
+    page.app.go_to("#/tasks/3");
+    page.turn();
+    page.answer("v1/tasks/3", &running(3));
+    assert_eq!(page.streams.pop(), Some((OUTPUT, "v1/tasks/3/output?follow=false".to_owned())));
+    page.app.take_chunk(OUTPUT, b"begun\n");
+    page.app.end_stream(OUTPUT, 200);
+    page.app.tick(1e9 + 120_000.0);
+    page.turn();
+    assert!(page.says("Output so far") && page.says("begun"));
+    assert_eq!((page.app.server_ms(), page.streams), (1_000_060_000, vec![]));
 }
 
 #[test]
@@ -242,7 +302,7 @@ fn a_change_that_is_answered_without_a_body_has_succeeded() {
 
 #[test]
 fn a_link_signs_in_once_and_leaves_no_trace() {
-    let mut page = Page { app: App::new(|_| 0), sent: Vec::new() };
+    let mut page = Page::new();
     page.app.start(1e9, "#code=x", None);
     let output = String::from_utf8(page.app.turn()).unwrap();
     assert!(output.contains(r##"{"type":"go","place":"#/","is_new":false}"##), "{output}");
@@ -268,11 +328,6 @@ fn a_late_refusal_of_an_earlier_token_leaves_the_new_one_alone() {
 
 #[test]
 fn the_output_of_a_task_has_nothing_of_the_task_shown_before() {
-    let running = |id| {
-        let mut task = task(id, "running");
-        task["command"] = json!({ "argv": ["yes"] });
-        task
-    };
     let mut page = Page::open("#/tasks/3");
     page.answer("v1/tasks/3", &running(3));
     page.app.go_to("#/tasks/5");

@@ -168,3 +168,28 @@ async fn ask(sender: &mpsc::Sender<StateRequest>, has_token: bool) -> Option<Str
     }
     serde_json::to_string(&run).ok()
 }
+
+#[cfg(test)]
+mod tests {
+    use futures_util::StreamExt;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_that_waits_for_the_end_gets_a_line_break_every_15_seconds() {
+        let run = RunHandle {
+            token_hash: Sha256::digest("token").into(),
+            requests: mpsc::channel(1).0,
+            has_ended: watch::Sender::new(false),
+        };
+        let mut headers = HeaderMap::new();
+        headers.insert("x-tripod-token", "token".parse().unwrap());
+        let response = end(State(run.clone()), headers).await.into_response();
+        let mut chunks = response.into_body().into_data_stream();
+        let begin = tokio::time::Instant::now();
+        for seconds in [15, 30] {
+            assert_eq!(chunks.next().await.unwrap().unwrap(), "\n");
+            assert_eq!(begin.elapsed().as_secs(), seconds);
+        }
+    }
+}

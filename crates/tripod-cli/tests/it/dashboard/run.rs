@@ -106,6 +106,49 @@ fn a_run_shows_its_commands_to_its_owner_and_leaves_its_last_state() {
 }
 
 #[test]
+fn an_answer_that_was_on_its_way_does_not_change_a_paused_page() {
+    let bench = Bench::new();
+    let Some(mut browser) = Browser::start() else { return };
+    let run = Run::start(&bench);
+    run.open_link(&mut browser);
+    browser.evaluate(
+        "const direct = fetch;
+        window.fetch = async (url, options) => {
+            const response = await direct(url, options);
+            if (!response.url.endsWith('/run')) return response;
+            const later = JSON.stringify({ ...await response.json(), done: 2 });
+            response.text = () => new Promise((done) => window.deliver = () => done(later));
+            return response;
+        };",
+    );
+    browser.until("'deliver' in window");
+    browser.click("button", "Pause");
+    let shown = browser.evaluate("document.body.innerText");
+    browser.evaluate("deliver()");
+    browser.evaluate("new Promise(requestAnimationFrame)");
+    assert_eq!(browser.evaluate("document.body.innerText"), shown, "the paused page has changed");
+    run.finish();
+}
+
+#[test]
+fn the_wait_for_the_end_counts_among_the_streams_of_visible_windows() {
+    let bench = Bench::new();
+    let Some(mut browser) = Browser::start() else { return };
+    let run = Run::start(&bench);
+    // With a stream for each, the browser would have no connection left for a request.
+    let [first, ..] = [(); 5].map(|()| {
+        let window = browser.new_window();
+        run.open_link(&mut browser);
+        window
+    });
+    browser.drive(&first);
+    browser.until_text("Other windows use");
+    assert_eq!(browser.evaluate("fetch('v1/run').then((answer) => answer.status)"), 200);
+    run.finish();
+    browser.until_text(ENDED);
+}
+
+#[test]
 fn hidden_tabs_wait_for_the_end_on_one_connection() {
     let bench = Bench::new();
     let Some(mut browser) = Browser::start() else { return };
