@@ -23,10 +23,19 @@ pub(crate) struct Alone {
 /// # Errors
 /// If it cannot be started.
 pub(crate) fn start(words: &[String], malloc: Malloc) -> Result<Alone, BenchError> {
+    start_with(words, malloc, Stdio::null())
+}
+
+/// Like [`start`], with a standard input.
+pub(crate) fn start_with(
+    words: &[String],
+    malloc: Malloc,
+    input: Stdio,
+) -> Result<Alone, BenchError> {
     let command = format!("tripod-bench alone {}", words.join(" "));
     let spawn = || {
         let mut child = Command::new(env::current_exe()?);
-        child.arg("alone").args(words).stdin(Stdio::null());
+        child.arg("alone").args(words).stdin(input);
         malloc.choose_for(&mut child);
         child.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()
     };

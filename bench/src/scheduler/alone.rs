@@ -1,6 +1,7 @@
 //! The measurements in separate processes. Every sample is one, so that no contender is affected by
 //! the heap of another.
 
+use std::process::Stdio;
 use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
@@ -89,8 +90,13 @@ fn word(value: impl ValueEnum) -> String {
 /// # Errors
 /// If it cannot be started.
 pub(crate) fn start(task: Task, malloc: Malloc) -> Result<Alone, BenchError> {
+    start_with(task, malloc, Stdio::null())
+}
+
+/// Like [`start`], with a standard input.
+pub(crate) fn start_with(task: Task, malloc: Malloc, input: Stdio) -> Result<Alone, BenchError> {
     let words = std::iter::once("scheduler".to_owned()).chain(task.words());
-    alone::start(&words.collect::<Vec<_>>(), malloc)
+    alone::start_with(&words.collect::<Vec<_>>(), malloc, input)
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@
 
 use std::future::Future;
 use std::io;
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
@@ -19,20 +20,33 @@ use super::alone::{self, Task};
 use super::tripod::{Tasks, Tripod};
 use super::{Amounts, competitors, done};
 use crate::allocator::Malloc;
+use crate::alone::Alone;
 use crate::error::BenchError;
 use crate::series::{Series, rounds_of, until_decided};
 use crate::target::Target;
 use crate::{cpu, report};
+use turns::Turns;
 
 pub(crate) mod client;
+mod turns;
 
 pub(crate) const TITLE: &str = "echo";
 /// Bytes of a message.
 const MESSAGE: usize = 64;
+/// Per connection, without the first message, which only shows that the connection is served.
+const MESSAGES: u64 = 20;
 /// One in this many messages goes to the blocking pool, and occupies a thread for this time.
 const BLOCKING_EVERY: u64 = 10;
 const BLOCKING: Duration = Duration::from_micros(50);
 const SPEED_MIN: f64 = 0.99;
+/// The second runner of each is the one to compare with.
+const VARIANTS: [(Work, &[Runner]); 2] = [
+    (Work::None, &[Runner::Tripod, Runner::Tokio, Runner::TokioInTripod]),
+    (Work::Blocking, &[Runner::Tripod, Runner::Tokio]),
+];
+
+/// The result of [`run`] for each runner of a variant.
+type Round = Vec<[f64; 2]>;
 
 /// The processing of a message before it is sent back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -55,32 +69,25 @@ pub(crate) enum Runner {
 /// # Errors
 /// If a child fails, or a message was lost.
 pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchError> {
-    let cases = [
-        (Work::None, Runner::Tripod),
-        (Work::None, Runner::Tokio),
-        (Work::Blocking, Runner::Tripod),
-        (Work::Blocking, Runner::Tokio),
-        (Work::None, Runner::TokioInTripod),
-    ];
     let measure = |index: usize| {
-        let (work, at) = cases[index];
-        let task = Task::Echo { at, work, connections: amounts.connections };
-        alone::start(task, Malloc::System)?.figures::<2>()
+        let (work, runners) = VARIANTS[index];
+        take_turns(work, runners, amounts.connections)
     };
-    let (taken, targets) = until_decided(cases.len(), amounts.rounds, measure, targets)?;
+    let (taken, targets) = until_decided(VARIANTS.len(), amounts.rounds, measure, targets)?;
     let header = ["", "wall us", "min", "max", "spread", "CPU us", "min", "max", "spread"];
     let mut rows = vec![header.map(str::to_owned).to_vec()];
-    for ((work, at), samples) in cases.into_iter().zip(&taken) {
-        let series = |index: usize| Series::new(samples.iter().map(|figures| figures[index]));
-        let (wall, cpu) = (series(0), series(1));
-        let name = match at {
-            Runner::Tripod => "tripod",
-            Runner::TokioInTripod => "tripod, polled by tokio",
-            Runner::Tokio => "tokio::spawn",
-        };
-        let mixed = if work == Work::Blocking { ", mixed with blocking work" } else { "" };
-        let cells = report::cells(&wall, 2).into_iter().chain(report::cells(&cpu, 2));
-        rows.push(std::iter::once(format!("{name}{mixed}")).chain(cells).collect());
+    for ((work, runners), rounds) in VARIANTS.into_iter().zip(&taken) {
+        for (place, at) in runners.iter().enumerate() {
+            let [wall, cpu] = series(rounds, place);
+            let name = match at {
+                Runner::Tripod => "tripod",
+                Runner::TokioInTripod => "tripod, polled by tokio",
+                Runner::Tokio => "tokio::spawn",
+            };
+            let mixed = if work == Work::Blocking { ", mixed with blocking work" } else { "" };
+            let cells = report::cells(&wall, 2).into_iter().chain(report::cells(&cpu, 2));
+            rows.push(std::iter::once(format!("{name}{mixed}")).chain(cells).collect());
+        }
     }
     let text = format!(
         "{TITLE}: each message of {} connections, processor time without the clients', median of {}\n{}\n",
@@ -91,16 +98,39 @@ pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchEr
     Ok((text, targets))
 }
 
-fn targets(taken: &[Vec<[f64; 2]>]) -> Vec<Target> {
-    let wall = |case: usize| Series::new(taken[case].iter().map(|[wall, _]| *wall));
-    let target = |what, tripod, tokio| {
+/// Starts a server and its clients for each runner, and lets them alternate message by message.
+fn take_turns(work: Work, runners: &[Runner], connections: u64) -> Result<Round, BenchError> {
+    let mut turns = Turns::default();
+    let mut servers = Vec::new();
+    for &at in runners {
+        let input = turns.add().map_err(BenchError::prepare("create a socket"))?;
+        servers.push(alone::start_with(
+            Task::Echo { at, work, connections },
+            Malloc::System,
+            input,
+        )?);
+    }
+    let given = turns.give(MESSAGES);
+    // The error of a child says more than its closed socket.
+    let round = servers.into_iter().map(Alone::figures).collect::<Result<_, _>>()?;
+    given.map_err(BenchError::prepare("give the clients their turns"))?;
+    Ok(round)
+}
+
+fn series(rounds: &[Round], place: usize) -> [Series; 2] {
+    Series::each(&rounds.iter().map(|round| round[place]).collect::<Vec<_>>())
+}
+
+fn targets(taken: &[Vec<Round>]) -> Vec<Target> {
+    let target = |what, variant: usize, place| {
+        let [[tripod, _], [tokio, _]] = [place, 1].map(|place| series(&taken[variant], place));
         Target::at_least(
             format!("{TITLE}{what}: messages/s, tripod / tokio"),
-            wall(tokio).over(&wall(tripod)),
+            tokio.over(&tripod),
             SPEED_MIN,
         )
     };
-    vec![target("", 0, 1), target(", mixed", 2, 3), target(", polled by tokio", 4, 1)]
+    vec![target("", 0, 0), target(", mixed", 1, 0), target(", polled by tokio", 0, 2)]
 }
 
 /// Returns the microseconds of wall time and of this process's CPU time per message.
@@ -159,7 +189,8 @@ async fn serve(
     let prepare = BenchError::prepare;
     let listener = TcpListener::bind("127.0.0.1:0").await.map_err(prepare("listen"))?;
     let port = listener.local_addr().map_err(prepare("listen"))?.port();
-    let clients = alone::start(Task::Clients { port, connections }, Malloc::System)?;
+    let clients =
+        alone::start_with(Task::Clients { port, connections }, Malloc::System, Stdio::inherit())?;
     for number in 0..connections {
         let (stream, _) = listener.accept().await.map_err(prepare("accept a connection"))?;
         scheduler.serve(async move {
@@ -173,7 +204,7 @@ async fn serve(
     let [wall_us] = figures.expect("it waits and does not panic")?;
     let cpu = cpu::process_time() - cpu;
     task::spawn_blocking(move || done::wait(0, connections)).await.expect("it does not panic")?;
-    let messages = (connections * client::MESSAGES) as f64;
+    let messages = (connections * MESSAGES) as f64;
     Ok([wall_us, cpu.as_secs_f64() * 1e6 / messages])
 }
 

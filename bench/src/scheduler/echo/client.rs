@@ -6,49 +6,40 @@ use std::net::{Ipv4Addr, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::MESSAGE;
-use crate::burst::Start;
+use super::{MESSAGE, turns};
 use crate::error::BenchError;
 
-/// Per connection, without the first message, which only shows that the connection is served.
-pub(crate) const MESSAGES: u64 = 10;
-const THREADS: usize = 2;
-/// The number of connections that each thread opens before it waits until they are served.
-const AT_ONCE: usize = 32;
+/// The number of connections to open before waiting until they are served.
+const AT_ONCE: usize = 64;
 /// The number of files that a process has open besides its connections.
 const FILES_BESIDES: u64 = 100;
 
-/// Returns the wall time per message in microseconds, over all connections.
+/// Returns the wall time per message in microseconds, over all connections. Each connection sends
+/// one message in each [turn](turns).
 ///
 /// # Errors
 /// If a connection is refused, or the response differs from the message.
 pub(crate) fn run(port: u16, connections: u64) -> Result<[f64; 1], BenchError> {
     allow_files(connections)?;
-    let start = Start::new(THREADS);
-    let taken: io::Result<Vec<Duration>> = thread::scope(|scope| {
-        let share = |index| connections * (index as u64 + 1) / THREADS as u64;
-        let threads: Vec<_> = (0..THREADS)
-            .map(|index| {
-                let own = share(index) - if index == 0 { 0 } else { share(index - 1) };
-                let start = &start;
-                scope.spawn(move || exchange(port, own, start))
-            })
-            .collect();
-        threads.into_iter().map(|thread| thread.join().expect("no client panics")).collect()
-    });
-    let taken = taken.map_err(BenchError::prepare("exchange messages"))?;
-    let slowest = taken.into_iter().max().unwrap_or_default();
-    Ok([slowest.as_secs_f64() * 1e6 / (connections * MESSAGES) as f64])
+    let streams = connect(port, connections as usize).map_err(BenchError::prepare("connect"))?;
+    let (mut taken, mut messages) = (Duration::ZERO, 0);
+    let turn = || {
+        messages += 1;
+        let begin = Instant::now();
+        exchange(&streams, messages as u8)?;
+        taken += begin.elapsed();
+        Ok(())
+    };
+    turns::take(turn).map_err(BenchError::prepare("exchange messages"))?;
+    Ok([taken.as_secs_f64() * 1e6 / (connections * messages) as f64])
 }
 
-fn exchange(port: u16, connections: u64, start: &Start) -> io::Result<Duration> {
-    let connected = connect(port, connections as usize);
-    // Also after an error, because the other thread waits here.
-    start.wait();
-    let streams = connected?;
-    let begin = Instant::now();
-    (1..=MESSAGES).try_for_each(|number| send_to_all(&streams, number as u8))?;
-    Ok(begin.elapsed())
+fn exchange(streams: &[TcpStream], number: u8) -> io::Result<()> {
+    let (own, other) = streams.split_at(streams.len() / 2);
+    thread::scope(|scope| {
+        let other = scope.spawn(|| send_to_all(other, number));
+        send_to_all(own, number).and(other.join().expect("no client panics"))
+    })
 }
 
 /// Opens connections a few at a time: if the server's backlog is full, the system drops connection
