@@ -1,7 +1,7 @@
 //! Tasks that are cancelled while they wait.
 //!
 //! There are two results: the time of the call itself, and the time until the scheduler has
-//! forgotten the tasks, which includes deferred work. The call is compared with tokio's `abort`.
+//! forgotten the tasks, which includes deferred work. Both are compared with tokio's `abort`.
 
 use std::time::{Duration, Instant};
 
@@ -21,26 +21,34 @@ use crate::target::Target;
 pub(crate) const TITLE: &str = "cancelling";
 const TASKS: u64 = 100_000;
 
-/// Runs each round in a separate process; returns a table and the target.
+/// Runs each round in a separate process; returns a table and the targets.
 ///
 /// # Errors
 /// If a child fails.
 pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchError> {
-    let measure = |_| alone::start(Task::Cancel { tasks: TASKS }, Malloc::System)?.figures::<3>();
-    let judge = |taken: &[Vec<[f64; 3]>]| {
-        let [call, _, abort] = Series::each(&taken[0]);
-        vec![Target::at_most(format!("{TITLE}: a call, tripod / tokio"), call.over(&abort), 1.0)]
+    let measure = |_| alone::start(Task::Cancel { tasks: TASKS }, Malloc::System)?.figures::<4>();
+    let judge = |taken: &[Vec<[f64; 4]>]| {
+        let [call, all, abort, aborted] = Series::each(&taken[0]);
+        vec![
+            Target::at_most(format!("{TITLE}: a call, tripod / tokio"), call.over(&abort), 1.0),
+            Target::at_most(
+                format!("{TITLE}: until all are gone, tripod / tokio"),
+                all.over(&aborted),
+                1.0,
+            ),
+        ]
     };
     let (taken, targets) = until_decided(1, amounts.rounds, measure, judge)?;
-    let [call, all, abort] = Series::each(&taken[0]);
+    let [call, all, abort, aborted] = Series::each(&taken[0]);
     let row = |name: &str, series| {
         std::iter::once(name.to_owned()).chain(report::cells(series, 3)).collect()
     };
-    let rows: [Vec<String>; 4] = [
+    let rows: [Vec<String>; 5] = [
         ["", "us", "min", "max", "spread"].map(str::to_owned).to_vec(),
         row("the call", &call),
         row("until the scheduler has shut down", &all),
         row("the call of tokio", &abort),
+        row("until tokio has dropped them", &aborted),
     ];
     let text = format!(
         "{TITLE}: each of {} queued tasks, median of {}\n{}\n",
@@ -51,11 +59,11 @@ pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchEr
     Ok((text, targets))
 }
 
-/// Returns the microseconds per task: for the call, until the end of the scheduler, and for tokio's call.
+/// Returns the microseconds per task: for the call, until the end of the scheduler, and both for tokio.
 ///
 /// # Errors
 /// If a task could not be cancelled, or ran.
-pub(crate) fn run(tasks: u64) -> Result<[f64; 3], BenchError> {
+pub(crate) fn run(tasks: u64) -> Result<[f64; 4], BenchError> {
     let tripod = Tripod::start(LIMIT)?;
     let gate = Gate::close(tripod.runtime.handle());
     let submit = |number| tripod.tasks.mixed(number, async { done::count() });
@@ -71,16 +79,21 @@ pub(crate) fn run(tasks: u64) -> Result<[f64; 3], BenchError> {
         let how = format!("of {tasks} tasks it cancelled {cancelled} and ran {}", done::total());
         return Err(BenchError::Differs { command: "tripod".to_owned(), how });
     }
-    Ok([call, all, abort(tasks)?].map(|time| time.as_secs_f64() * 1e6 / tasks as f64))
+    let [abort, aborted] = abort(tasks)?;
+    Ok([call, all, abort, aborted].map(|time| time.as_secs_f64() * 1e6 / tasks as f64))
 }
 
-fn abort(tasks: u64) -> Result<Duration, BenchError> {
+fn abort(tasks: u64) -> Result<[Duration; 2], BenchError> {
     let runtime = competitors::runtime()?;
     let gate = Gate::close(runtime.handle());
     let handles = Vec::from_iter((0..tasks).map(|_| runtime.spawn(async { done::count() })));
     let begin = Instant::now();
     handles.iter().for_each(JoinHandle::abort);
     let calls = begin.elapsed();
+    drop(handles);
     gate.open();
-    Ok(calls)
+    while runtime.metrics().num_alive_tasks() > 0 {
+        std::thread::sleep(Duration::from_micros(100));
+    }
+    Ok([calls, begin.elapsed()])
 }
