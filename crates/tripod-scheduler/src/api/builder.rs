@@ -556,7 +556,7 @@ impl TaskSchedulerBuilder {
         let needs_watchdog = has_threads || shared.heap.is_some() || report_after < Duration::MAX;
         // Miri takes a thread that outlives the program for an error.
         if needs_watchdog && (cfg!(miri) || !shared.watchdog.start(&shared)) {
-            shared.drivers.stand_ins.arm();
+            shared.drivers.stand_ins.expect_blocking();
         }
         // With a single worker, a search would block the tasks that could create work.
         let may_search = has_threads && workers > 1;

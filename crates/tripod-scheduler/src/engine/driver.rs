@@ -144,7 +144,9 @@ impl Driver {
             polls_left -= 1;
             // A paused clock never reaches the end.
             if self.now >= end || polls_left == 0 || !has_budget_remaining() {
-                if self.must_report || self.shared.closing.is_cancelled() {
+                // `is_cancelled` takes a lock that all drivers share.
+                let has_completed = !self.remote().completed.is_empty();
+                if self.must_report || (has_completed && self.shared.closing.is_cancelled()) {
                     self.finalize();
                 }
                 return Pause::Yield;
@@ -200,7 +202,10 @@ impl Driver {
         if shared.woken.occupied(Ordering::Relaxed) & bit != 0 {
             // Half of the space is for new tasks, so that neither kind starves the other.
             let room = if has_pending { fair.div_ceil(2) } else { fair };
-            shared.woken.take(level, room, |token| remote.run_queue.put(cursor, level, token));
+            shared.woken.take(level, room, |token| {
+                token.task().ptr().prefetch();
+                remote.run_queue.put(cursor, level, token);
+            });
         }
         if has_pending {
             self.start_new(Priority::ALL[level], fair);

@@ -5,11 +5,14 @@
 //! are at work, the runtime has a thread more than there are drivers. Otherwise it ends at once.
 //!
 //! That would cost a busy scheduler a spawn for each time slice, so stand-ins are called only for a second after a long
-//! poll. The [watchdog](super::watchdog) notices the first one. No model of loom has long polls.
+//! poll. The [watchdog](super::watchdog) notices the first one. Most long polls only compute or are preempted, so the first
+//! needless stand-in ends that second, unless the program is known to block in place. No model of loom has long polls.
 
+use std::collections::HashSet;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU32};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::thread::{self, ThreadId};
 
 use tripod_model::Priority;
 
@@ -28,6 +31,9 @@ pub(crate) struct StandIns {
     armed_ticks: AtomicU32,
     /// Whether one is spawned and has not begun.
     is_called: AtomicBool,
+    expects_blocking: AtomicBool,
+    /// The threads that had long polls. If there are more than drivers, `block_in_place` has moved a worker.
+    threads: Mutex<HashSet<ThreadId>>,
 }
 
 impl StandIns {
@@ -36,7 +42,23 @@ impl StandIns {
         let _ = self.shared.set(Arc::downgrade(shared));
     }
 
-    pub(crate) fn arm(&self) {
+    /// Arms them, and lets only ticks disarm them from now on.
+    pub(crate) fn expect_blocking(&self) {
+        self.expects_blocking.store(true, Relaxed);
+        self.arm();
+    }
+
+    /// Called on the thread of that poll.
+    pub(crate) fn note_long_poll(&self, drivers: usize) {
+        if !self.expects_blocking.load(Relaxed) {
+            let mut threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
+            threads.insert(thread::current().id());
+            self.expects_blocking.fetch_or(threads.len() > drivers, Relaxed);
+        }
+        self.arm();
+    }
+
+    fn arm(&self) {
         self.armed_ticks.store(ARMED_TICKS, Relaxed);
     }
 
@@ -45,6 +67,13 @@ impl StandIns {
             return self.arm();
         }
         let _ = self.armed_ticks.fetch_update(Relaxed, Relaxed, |ticks| ticks.checked_sub(1));
+    }
+
+    fn note_needless(&self) {
+        if !self.expects_blocking.load(Relaxed) {
+            // If all drivers block just now, the watchdog arms them again.
+            self.armed_ticks.store(0, Relaxed);
+        }
     }
 
     /// Called when there is work, and no driver sleeps.
@@ -79,8 +108,9 @@ fn stand_in(shared: &Shared) {
     // A driver that begins to work after this calls another one, if it leaves tasks.
     shared.drivers.stand_ins.is_called.store(false, SeqCst);
     if !shared.drivers.are_all_working() {
-        return;
+        return shared.drivers.stand_ins.note_needless();
     }
+    shared.drivers.stand_ins.expect_blocking();
     let token = take(shared);
     shared.call_stand_in();
     let Some(token) = token else { return };
@@ -114,4 +144,33 @@ fn take(shared: &Shared) -> Option<Token> {
         });
         shared.begin(&starts.pop()?)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn stays_armed(stand_ins: &StandIns) -> bool {
+        assert_eq!(stand_ins.armed_ticks.load(Relaxed), ARMED_TICKS);
+        stand_ins.note_needless();
+        stand_ins.armed_ticks.load(Relaxed) > 0
+    }
+
+    #[test]
+    fn a_long_poll_costs_one_needless_stand_in_until_a_worker_has_moved_to_another_thread() {
+        let stand_ins = StandIns::default();
+        for _ in 0..3 {
+            stand_ins.note_long_poll(1);
+            assert!(!stays_armed(&stand_ins));
+        }
+        thread::scope(|scope| _ = scope.spawn(|| stand_ins.note_long_poll(1)));
+        assert!(stays_armed(&stand_ins));
+    }
+
+    #[test]
+    fn without_a_watchdog_they_stay_armed() {
+        let stand_ins = StandIns::default();
+        stand_ins.expect_blocking();
+        assert!(stays_armed(&stand_ins));
+    }
 }

@@ -126,7 +126,7 @@ impl Shared {
     ) {
         self.telemetry.polled_long();
         kind.inspect(|kind| kind.numbers.long_polls.inc());
-        self.drivers.stand_ins.arm();
+        self.drivers.stand_ins.note_long_poll(self.drivers.remotes().len());
         let kind = kind.map(|kind| Arc::clone(kind.shared_name()));
         self.watchdog.note(LongPoll {
             id,
