@@ -564,6 +564,7 @@ impl TaskSchedulerBuilder {
             let turns = Turns::new(self.policy, max_wait);
             runtime.spawn(Driver::new(Arc::clone(&shared), number, turns, may_search).drive());
         }
+        runtime.spawn(Arc::clone(&shared).watch_runtime());
         runtime.spawn(alarm::ring(Arc::clone(&shared)));
         if shared.memory.is_some() {
             inner_waits::observe(&shared);

@@ -124,6 +124,7 @@ pub(crate) struct Shared {
     /// Cancelled when a shutdown begins.
     pub(crate) closing: CancellationToken,
     drivers_left: AtomicUsize,
+    has_runtime_ended: AtomicBool,
     jitter: RandomState,
     #[cfg(feature = "rayon")]
     pub(crate) compute_pool: crate::engine::compute_pool::ComputePool,
@@ -230,6 +231,7 @@ impl Shared {
             termination: Termination::default(),
             closing: CancellationToken::new(),
             drivers_left: AtomicUsize::new(parts.drivers),
+            has_runtime_ended: AtomicBool::new(false),
             jitter: RandomState::new(),
             #[cfg(feature = "rayon")]
             compute_pool: crate::engine::compute_pool::ComputePool::new(parts.compute_pool),
@@ -629,9 +631,8 @@ impl Shared {
     pub(crate) fn wake(&self, token: Token) {
         if self.woken.push(token) {
             self.drivers.wake_one();
-            // `remove_driver` finds the token, or this thread sees that no driver is left: both use the lock of the
-            // woken queue.
-            if self.drivers_left.load(Ordering::Relaxed) == 0 {
+            // `end_with_runtime` finds the token, or this thread sees its flag: both use the lock of the woken queue.
+            if self.has_runtime_ended.load(Ordering::Relaxed) {
                 self.drop_woken();
             }
         }

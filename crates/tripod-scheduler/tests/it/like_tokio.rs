@@ -1,7 +1,8 @@
 //! Patterns of tokio's documentation. Each runs under `tokio::spawn` and as tasks, and must end with the same result.
 
 use std::pin::Pin;
-use std::sync::{Arc, Barrier, mpsc};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -209,6 +210,38 @@ fn the_end_of_the_runtime_drops_every_task_after_those_that_block_in_place_have_
         assert_eq!(
             Builder::new_current_thread().build().unwrap().block_on(join_all(handles)),
             [None, None]
+        );
+    }
+}
+
+#[test]
+fn the_end_of_the_runtime_drops_the_task_that_one_in_block_in_place_waits_for() {
+    for (has_scheduler, workers) in [(false, 1), (true, 1), (true, 2)] {
+        let runtime =
+            Builder::new_multi_thread().worker_threads(workers).enable_time().build().unwrap();
+        let ((sender, receiver), (report, reported)) = (mpsc::channel::<()>(), mpsc::channel());
+        let _spawner = runtime.block_on(async {
+            let spawner = Spawner(has_scheduler.then(|| scheduler(10)));
+            let (blocks, has_blocked) = oneshot::channel();
+            drop(spawner.spawn(async move {
+                sender.send(()).unwrap();
+                std::future::pending::<()>().await;
+            }));
+            receiver.recv().unwrap();
+            drop(spawner.spawn(async move {
+                block_in_place(|| {
+                    blocks.send(()).unwrap();
+                    report.send(receiver.recv_timeout(Duration::from_secs(30))).unwrap();
+                });
+            }));
+            has_blocked.await.unwrap();
+            spawner
+        });
+        drop(runtime);
+        assert_eq!(
+            reported.recv(),
+            Ok(Err(RecvTimeoutError::Disconnected)),
+            "the sender has stayed"
         );
     }
 }

@@ -67,7 +67,7 @@ fn a_permit_is_never_left_in_a_completion_ring_while_a_task_waits_for_it() {
     });
 }
 
-/// Fails if `wake` does not check for drivers after it has queued the task.
+/// Fails if `wake` does not check for the end of the runtime after it has queued the task.
 #[test]
 fn a_task_that_is_woken_while_its_runtime_ends_ends_with_it() {
     check(3, || {
@@ -83,6 +83,23 @@ fn a_task_that_is_woken_while_its_runtime_ends_ends_with_it() {
         });
         drop(driver);
         waker.join().unwrap();
+        let now = handle.poll(&mut Context::from_waker(Waker::noop()));
+        assert_eq!(now, Poll::Ready(Err(TaskError::Cancelled)));
+    });
+}
+
+/// Fails if only the first driver that goes drops the tasks.
+#[test]
+fn a_task_that_is_polled_while_another_driver_goes_ends_with_its_own() {
+    check(2, || {
+        let shared = shared(2, 1);
+        let mut handle = submit(&shared, std::future::pending::<()>());
+        let [mut polling, idle] = [0, 1].map(|number| driver(&shared, number));
+        let token = start(&shared).unwrap();
+        let other = spawn(move || drop(idle));
+        polling.run(token);
+        drop(polling);
+        other.join().unwrap();
         let now = handle.poll(&mut Context::from_waker(Waker::noop()));
         assert_eq!(now, Poll::Ready(Err(TaskError::Cancelled)));
     });

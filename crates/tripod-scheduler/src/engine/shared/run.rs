@@ -289,17 +289,42 @@ impl Shared {
         });
     }
 
-    /// Notes that a driver is gone. The runtime goes with the last one, and all tasks are dropped.
+    /// Notes that a driver is gone. Its runtime ends then, unless it has panicked and others remain.
     pub(crate) fn remove_driver(&self) {
-        if self.drivers_left.fetch_sub(1, Ordering::SeqCst) > 1 || self.termination.is_over() {
+        let is_last = self.drivers_left.fetch_sub(1, Ordering::SeqCst) == 1;
+        if is_last || !std::thread::panicking() {
+            self.end_with_runtime();
+        }
+    }
+
+    /// Returns a future for the runtime to drop at its end. It cannot drop drivers within `block_in_place`, and their
+    /// tasks may wait for the destructor of another one.
+    pub(crate) fn watch_runtime(self: Arc<Self>) -> impl Future<Output = ()> {
+        struct Guard(Arc<Shared>);
+        impl Drop for Guard {
+            fn drop(&mut self) {
+                self.0.end_with_runtime();
+            }
+        }
+        let guard = Guard(self);
+        async move {
+            guard.0.termination.tally().await;
+            drop(guard);
+        }
+    }
+
+    /// Drops all tasks. One that is being polled is dropped after that poll.
+    fn end_with_runtime(&self) {
+        if self.termination.is_over() {
             return;
         }
         self.close(Drain::Now, false);
         for task in self.running_tasks() {
-            if let (_, Some(token)) = task.request_stop(Outcome::Cancelled) {
-                self.drop_running(token);
-            }
+            let (_, token) = task.request_stop(Outcome::Cancelled);
+            [token, task.abort()].into_iter().flatten().for_each(|token| self.wake(token));
         }
+        // As late as possible: from now on a thread that wakes a task drops it, whatever locks it holds.
+        self.has_runtime_ended.store(true, Ordering::SeqCst);
         self.drop_woken();
     }
 
