@@ -5,6 +5,7 @@
 mod act;
 pub(crate) mod ask;
 pub(crate) mod follow;
+mod pause;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -24,6 +25,7 @@ use crate::tree::{self, Tree};
 use crate::{pages, query};
 use ask::{Data, Outbox};
 use follow::CommandOutput;
+use pause::Pause;
 
 /// The streams of the page: the live metrics, and the output of a command.
 const METRICS: u32 = 0;
@@ -116,8 +118,7 @@ pub struct App {
     /// The last place that was not a single task.
     listed: Place,
     pub(crate) zone: Zone,
-    /// While updates are paused, the time at the server that the page shows.
-    paused_ms: Option<u64>,
+    pause: Option<Pause>,
     pub(crate) link: Link,
     pub(crate) live: Live,
     pub(crate) data: Data,
@@ -155,7 +156,7 @@ impl App {
             place: Place::default(),
             listed: Place::default(),
             zone: Zone { offset, is_utc: false },
-            paused_ms: None,
+            pause: None,
             link: Link::default(),
             live: Live::default(),
             data: Data::default(),
@@ -273,6 +274,9 @@ impl App {
             self.output.iter_mut().for_each(|output| output.push(chunk));
             return;
         }
+        if !self.wants_frames() {
+            return;
+        }
         let is_back = self.live.is_new() && self.live.time_ms() != 0;
         match self.live.take(chunk) {
             Ok(false) => self.link.hear(self.now_ms, false),
@@ -296,6 +300,7 @@ impl App {
             self.data.earlier.expire();
             self.data.expire();
         }
+        self.note_caught_up();
         self.refresh();
     }
 
@@ -309,13 +314,9 @@ impl App {
         to_json(&output).into_bytes()
     }
 
-    pub(crate) fn is_paused(&self) -> bool {
-        self.paused_ms.is_some()
-    }
-
     /// The time at the server, as the page shows it. Ages and estimates count from it.
     pub(crate) fn server_ms(&self) -> u64 {
-        self.paused_ms.unwrap_or_else(|| self.server_now_ms())
+        self.pause.map_or_else(|| self.server_now_ms(), |pause| pause.shown_ms)
     }
 
     /// The time at the server, which the clock of this machine may not know.
@@ -376,6 +377,7 @@ impl App {
             self.stop_query();
         }
         (self.place, self.pointer) = (place, None);
+        self.catch_up();
         self.drop_dialog();
         let title = format!("{} · Tripod", self.place.title());
         self.outbox.effects.push(Effect::Title { title });
@@ -433,6 +435,7 @@ impl App {
         self.data = Data::default();
         self.drop_dialog();
         self.link.reset();
+        self.catch_up();
     }
 
     /// Goes on without a token that is of no use, and asks for one if that is not possible either.
@@ -490,6 +493,7 @@ impl App {
             self.live.add_earlier(earlier);
         }
         if self.bulk.as_mut().is_some_and(|bulk| bulk.take(answer)) {
+            self.catch_up();
             if let Some(bulk) = self.bulk.take_if(|bulk| bulk.is_plain()) {
                 self.notify(bulk.report());
                 self.data.expire();
@@ -508,6 +512,7 @@ impl App {
             if !notice.is_empty() {
                 self.notify(notice);
             }
+            self.catch_up();
             self.data.expire();
         }
         if answer.status == 401 && self.outbox.had_token(answer.request) {
@@ -530,7 +535,7 @@ impl App {
             self.link.close();
             return self.outbox.effects.push(Effect::Close { stream: METRICS });
         }
-        if !self.is_paused() {
+        if self.wants_frames() {
             match self.link.tick(self.now_ms) {
                 Some(Order::Open) => {
                     self.live.restart();
@@ -540,12 +545,7 @@ impl App {
                 None => {}
             }
         }
-        let last_request = self.outbox.last_request;
         self.ask();
-        if self.is_paused() && self.outbox.last_request != last_request {
-            // The user wants to see something new, which must not seem to lie in the future.
-            self.paused_ms = Some(self.server_now_ms());
-        }
         self.follow_output();
         let next = self.outbox.last_request + 1;
         if let Some((path, body)) = self.bulk.as_mut().and_then(|bulk| bulk.next_request(next)) {

@@ -3,7 +3,7 @@
 use tripod_api::{Preview, PreviewRequest, Queue, Task, TaskQuery, TaskState};
 
 use super::ask::{ROWS_MAX, rows_max};
-use super::{App, Effect, METRICS};
+use super::{App, Effect};
 use crate::action::{Action, Change, Target};
 use crate::bulk::Bulk;
 use crate::dialog::{Dialog, Intent, Order};
@@ -75,14 +75,6 @@ impl App {
         if !token.is_empty() {
             self.use_token(token, self.token.is_lasting);
         }
-    }
-
-    fn switch_pause(&mut self) {
-        self.paused_ms = (!self.is_paused()).then(|| self.server_now_ms());
-        if self.is_paused() {
-            self.outbox.effects.push(Effect::Close { stream: METRICS });
-        }
-        self.link.reset();
     }
 
     fn switch(&mut self, what: &str, name: &str, verb: &str) {

@@ -1,5 +1,7 @@
 //! Follows the output of the command that is shown.
 
+use tripod_api::Time;
+
 use super::{App, Effect, OUTPUT};
 use crate::output::OutputText;
 use crate::place::Place;
@@ -10,8 +12,8 @@ const REOPEN_MS: f64 = 2_000.0;
 #[derive(Debug)]
 pub(crate) struct CommandOutput {
     task: u64,
-    /// The attempts that it covers.
-    attempts: u32,
+    /// The number and the earliest start of the last attempt that it covers. Retry counts from 1 again.
+    attempt: (u32, Time),
     /// When it was last opened for this attempt.
     opened_ms: Option<f64>,
     /// Whether the stream goes on to the end of the command.
@@ -46,8 +48,8 @@ impl CommandOutput {
     }
 
     /// An open stream goes on with the new attempt. Any other text is outdated.
-    fn begin_attempt(&mut self, attempts: u32) {
-        self.attempts = attempts;
+    fn begin_attempt(&mut self, attempt: (u32, Time)) {
+        self.attempt = attempt;
         if self.flow != Flow::Open {
             (self.opened_ms, self.text) = (None, OutputText::default());
         }
@@ -76,16 +78,17 @@ impl App {
         let Some(task) = task else { return };
         // A paused page reads the output of a running command once, as far as it has got.
         let follows = !self.is_paused() || task.state.is_final();
+        let attempt = (task.attempts, task.run_at);
         let output = self.output.get_or_insert_with(|| CommandOutput {
             task: task.id,
-            attempts: task.attempts,
+            attempt,
             opened_ms: None,
             follows,
             flow: Flow::Interrupted,
             text: OutputText::default(),
         });
-        if output.attempts != task.attempts {
-            output.begin_attempt(task.attempts);
+        if output.attempt != attempt {
+            output.begin_attempt(attempt);
         }
         if output.has_stream() {
             if self.link.is_suspended() || (output.follows && !follows) {

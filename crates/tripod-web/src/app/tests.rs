@@ -58,6 +58,17 @@ impl Page {
         self.turn();
     }
 
+    /// Sends the first frame of the stream of metrics, which must be open.
+    fn frame(&mut self, time_ms: i64) {
+        assert!(self.streams.iter().any(|(stream, _)| *stream == METRICS));
+        let mut encoder = crate::frames::Encoder::new(1);
+        encoder.tick(time_ms, &[]);
+        let frame = encoder.key_frame();
+        self.app.take_chunk(METRICS, &(frame.bytes.len() as u32).to_le_bytes());
+        self.app.take_chunk(METRICS, &frame.bytes);
+        self.turn();
+    }
+
     fn act(&mut self, action: &Action) {
         self.app.act(action.clone(), String::new());
         self.app.refresh();
@@ -182,6 +193,7 @@ fn a_task_that_is_opened_during_a_pause_is_shown_as_of_that_moment() {
     page.app.tick(1e9 + 60_000.0);
     page.app.go_to("#/tasks/3");
     page.turn();
+    page.frame(1_000_060_000);
     page.answer("v1/tasks/3", &running(3));
     assert_eq!(page.streams.pop(), Some((OUTPUT, "v1/tasks/3/output?follow=false".to_owned())));
     page.app.take_chunk(OUTPUT, b"begun\n");
@@ -189,6 +201,24 @@ fn a_task_that_is_opened_during_a_pause_is_shown_as_of_that_moment() {
     page.app.tick(1e9 + 120_000.0);
     page.turn();
     assert!(page.says("Output so far") && page.says("begun"));
+    assert_eq!((page.app.server_ms(), page.streams), (1_000_060_000, vec![]));
+}
+
+#[test]
+fn a_paused_page_renews_its_data_when_its_clock_moves() {
+    let mut page = Page::open("#/");
+    page.frame(1_000_000_000);
+    page.answer("v1/queues", &queues(5, true));
+    page.act(&Action::SwitchPause);
+    page.sent.clear();
+    page.app.tick(1e9 + 60_000.0);
+    page.app.go_to("#/schedules");
+    page.app.go_to("#/");
+    page.turn();
+    assert_eq!(page.app.server_ms(), 1_000_000_000);
+    page.frame(1_000_060_000);
+    page.answer("v1/queues", &queues(7, true));
+    assert!(page.says("7 waiting tasks"));
     assert_eq!((page.app.server_ms(), page.streams), (1_000_060_000, vec![]));
 }
 
@@ -411,13 +441,8 @@ fn a_server_that_is_back_with_another_page_offers_a_reload() {
 #[test]
 fn a_long_range_is_drawn_from_the_history() {
     let mut page = Page::open("#/?minutes=360");
-    let mut encoder = crate::frames::Encoder::new(1);
-    encoder.tick(1_000_000_000, &[]);
-    let frame = encoder.key_frame();
     page.app.data.host.expire();
-    page.app.take_chunk(METRICS, &(frame.bytes.len() as u32).to_le_bytes());
-    page.app.take_chunk(METRICS, &frame.bytes);
-    page.turn();
+    page.frame(1_000_000_000);
     let mut host = host("a");
     host["has_queries"] = true.into();
     page.answer("dashboard/host.json", &host);

@@ -152,7 +152,7 @@ fn facts(app: &App, task: &Task) -> Element {
         }
     }
     if let Some(end) = &task.end {
-        add("Ended", time(app, end.at));
+        add(if task.state.is_final() { "Ended" } else { "Last attempt ended" }, time(app, end.at));
     }
     if let Some(timeout_ms) = task.timeout_ms {
         add("Time limit", plain(duration(timeout_ms)));

@@ -123,10 +123,12 @@ fn an_answer_that_was_on_its_way_does_not_change_a_paused_page() {
     );
     browser.until("'deliver' in window");
     browser.click("button", "Pause");
-    let shown = browser.evaluate("document.body.innerText");
+    // The charts may still get their first data.
+    let figures = "document.querySelector('.figures').innerText";
+    let shown = browser.evaluate(figures);
     browser.evaluate("deliver()");
     browser.evaluate("new Promise(requestAnimationFrame)");
-    assert_eq!(browser.evaluate("document.body.innerText"), shown, "the paused page has changed");
+    assert_eq!(browser.evaluate(figures), shown, "the paused page has changed");
     run.finish();
 }
 

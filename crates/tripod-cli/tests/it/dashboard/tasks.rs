@@ -160,3 +160,20 @@ fn the_overview_says_when_commands_will_be_done_and_why_the_next_waits() {
     scene.browser.until_text("Usually takes");
     scene.browser.assert_faultless();
 }
+
+#[test]
+fn a_retry_that_ends_unseen_replaces_the_output() {
+    let Some(mut scene) = Scene::new() else { return };
+    let shows =
+        |text| format!("document.querySelector('[data-follow]').innerText.trim() === '{text}'");
+    scene.sh("echo bad > input; tripod add -- 'cat input; grep -q good input'; ! tripod wait 1");
+    let token = scene.sh("tripod token add tasks all --role admin");
+    scene.open(&format!("/#token={token}"));
+    scene.browser.until(IS_LIVE);
+    scene.open("/#/tasks/1");
+    scene.browser.until(&shows("bad"));
+    scene.browser.click("button", "Pause updates");
+    scene.sh("echo good > input; tripod retry 1; tripod wait 1");
+    scene.browser.click("button", "Go on");
+    scene.browser.until(&shows("good"));
+}
