@@ -1,6 +1,6 @@
 //! Follows the output of the command that is shown.
 
-use tripod_api::Time;
+use tripod_api::{Task, Time};
 
 use super::{App, Effect, OUTPUT};
 use crate::output::OutputText;
@@ -9,12 +9,23 @@ use crate::place::Place;
 /// How often to open output that may not be whole.
 const REOPEN_MS: f64 = 2_000.0;
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Attempt {
+    task: u64,
+    number: u32,
+    /// Retry counts from 1 again, but changes this.
+    run_at: Time,
+}
+
+impl Attempt {
+    fn of(task: &Task) -> Self {
+        Self { task: task.id, number: task.attempts, run_at: task.run_at }
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct CommandOutput {
-    task: u64,
-    /// The number and the earliest start of the last attempt that it covers. Retry counts from 1 again.
-    attempt: (u32, Time),
-    /// When it was last opened for this attempt.
+    attempt: Attempt,
     opened_ms: Option<f64>,
     /// Whether the stream goes on to the end of the command.
     follows: bool,
@@ -47,49 +58,33 @@ impl CommandOutput {
         self.text.finish();
     }
 
-    /// An open stream goes on with the new attempt. Any other text is outdated.
-    fn begin_attempt(&mut self, attempt: (u32, Time)) {
-        self.attempt = attempt;
-        if self.flow != Flow::Open {
-            (self.opened_ms, self.text) = (None, OutputText::default());
-        }
-        if self.flow == Flow::Ended {
-            self.flow = Flow::Interrupted;
-        }
-    }
-
     fn has_stream(&self) -> bool {
         matches!(self.flow, Flow::Opening | Flow::Open)
     }
 }
 
 impl App {
-    /// Opens the output of the shown task if it is a command, and closes that of another.
+    /// Opens the output of the shown task if it is a command, and closes that of another task or attempt.
     pub(super) fn follow_output(&mut self) {
         let task = match self.place {
             Place::Task(id) => self.data.task(id),
             _ => None,
         };
         let task = task.filter(|task| task.command.is_some() && task.attempts > 0);
-        let other = self.output.take_if(|output| task.is_none_or(|task| task.id != output.task));
+        let other = self.output.take_if(|output| task.map(Attempt::of) != Some(output.attempt));
         if other.is_some_and(|output| output.has_stream()) {
             self.outbox.effects.push(Effect::Close { stream: OUTPUT });
         }
         let Some(task) = task else { return };
         // A paused page reads the output of a running command once, as far as it has got.
         let follows = !self.is_paused() || task.state.is_final();
-        let attempt = (task.attempts, task.run_at);
         let output = self.output.get_or_insert_with(|| CommandOutput {
-            task: task.id,
-            attempt,
+            attempt: Attempt::of(task),
             opened_ms: None,
             follows,
             flow: Flow::Interrupted,
             text: OutputText::default(),
         });
-        if output.attempt != attempt {
-            output.begin_attempt(attempt);
-        }
         if output.has_stream() {
             if self.link.is_suspended() || (output.follows && !follows) {
                 output.flow = Flow::Interrupted;

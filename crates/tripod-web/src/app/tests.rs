@@ -371,6 +371,20 @@ fn the_output_of_a_task_has_nothing_of_the_task_shown_before() {
 }
 
 #[test]
+fn live_output_begins_anew_with_each_attempt() {
+    let mut page = Page::open("#/tasks/3");
+    let mut task = running(3);
+    page.answer("v1/tasks/3", &task);
+    page.app.take_chunk(OUTPUT, b"first\nsecond\n");
+    page.app.tick(1e9 + 2_000.0);
+    task["attempts"] = json!(2);
+    page.app.answer(page.app.data.task.request().unwrap(), 200, &task.to_string(), 1.0);
+    page.turn();
+    page.app.take_chunk(OUTPUT, b"second\n");
+    assert!(page.says("second") && !page.says("first"));
+}
+
+#[test]
 fn output_stays_during_an_outage_and_is_read_again_until_it_is_whole() {
     let mut ended = task(3, "dead");
     ended["command"] = json!({ "argv": ["make"] });
