@@ -142,6 +142,8 @@ impl<T> TaskHandle<T> {
     /// task has ended or was told to stop before. Its children are cancelled as well. Costs O(1), apart from
     /// [deadlines](crate::Task::deadline).
     ///
+    /// This call drops the future of a waiting task, so hold no lock that its destructor needs.
+    ///
     /// # Examples
     /// ```
     /// # use tripod_scheduler::{Task, TaskScheduler};

@@ -109,6 +109,9 @@ impl<T> Task<T> {
     /// [`is_cancelled`](TaskContext::is_cancelled). Until it returns, its status is
     /// [`Cancelling`](crate::TaskStatus::Cancelling), and it holds its permits and memory.
     ///
+    /// Only [`shutdown`](crate::TaskScheduler::shutdown) waits for it. Unlike with `spawn_blocking`, the end of the
+    /// runtime does not.
+    ///
     /// # Examples
     /// ```
     /// # use tripod_scheduler::{Task, TaskScheduler};
