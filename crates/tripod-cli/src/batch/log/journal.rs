@@ -279,8 +279,7 @@ impl Journal {
     /// Records the end of the run, and waits until everything is written.
     pub(crate) async fn finish(&self, summary: &Summary) {
         let Some(log) = &self.log else { return };
-        log.writer.add(Event::Summary(summary.clone()));
-        log.writer.close().await;
+        log.writer.close(Event::Summary(summary.clone())).await;
         // Otherwise a run on another machine only waits a little longer.
         let _ = log.log_dir.lock.release();
         if let Some(removed) = &log.removed {

@@ -128,9 +128,13 @@ impl LogWriter {
         }
     }
 
-    /// Closes the log, and waits until the thread has written everything.
-    pub(super) async fn close(&self) {
-        self.lock().is_closed = true;
+    /// Closes the log with its `last` event, and waits until the thread has written everything.
+    pub(super) async fn close(&self, last: Event<'_>) {
+        // Under one lock, so that the thread cannot add a sample after the event.
+        self.add_with(|lines| {
+            lines.is_closed = true;
+            last
+        });
         self.woken.notify_one();
         self.written.notified().await;
     }
@@ -166,7 +170,7 @@ impl LogWriter {
 
     fn write_until_closed(&self, files: &mut LogFiles, sampler: &Sampler) -> io::Result<()> {
         let mut last_sample = None;
-        let mut sample_due = Instant::now() + SAMPLE_EVERY;
+        let mut sample_due = self.clock + SAMPLE_EVERY;
         loop {
             let mut lines = self.gather(sample_due);
             let (mut events, joblog) = (take(&mut lines.events), take(&mut lines.joblog));
@@ -175,7 +179,7 @@ impl LogWriter {
                 (lines.unfinished, lines.is_closed, self.now_ms());
             // The monitor may take a moment to respond, and no lock may be held meanwhile.
             drop(lines);
-            if Instant::now() >= sample_due {
+            if !is_closed && Instant::now() >= sample_due {
                 sample_due = Instant::now() + SAMPLE_EVERY;
                 let sample = sampler();
                 let sample =
@@ -216,4 +220,40 @@ fn add_line(events: &mut Vec<u8>, event: Event<'_>, at_ms: u64) {
     // Writing to memory cannot fail, and all fields can be serialized.
     let _ = serde_json::to_writer(&mut *events, &Line { event, at_ms });
     events.push(b'\n');
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::batch::output::Summary;
+
+    #[tokio::test]
+    async fn the_summary_is_the_last_line_even_if_a_sample_is_due() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::create_dir(folder.path().join(location::OUTPUT)).unwrap();
+        let mut files = LogFiles::open(folder.path()).unwrap();
+        let writer = LogWriter {
+            lines: Mutex::default(),
+            woken: Condvar::new(),
+            clock: Instant::now().checked_sub(SAMPLE_EVERY).unwrap(),
+            began_ms: 0,
+            stderr: ConsoleWriter::start(None).unwrap(),
+            written: Notify::new(),
+        };
+        let sampler: Sampler = Box::new(|| Sample {
+            running: 0,
+            waiting: 0,
+            memory_used_bytes: 0,
+            memory_reserved_bytes: 0,
+            memory_budget_bytes: 1,
+        });
+        // The test does the work of the thread afterwards, so `close` must not wait for it.
+        writer.written.notify_one();
+        writer.close(Event::Summary(Summary::default())).await;
+        writer.write_until_closed(&mut files, &sampler).unwrap();
+
+        let events = std::fs::read_to_string(folder.path().join(EVENTS)).unwrap();
+        let last: serde_json::Value = serde_json::from_str(events.lines().last().unwrap()).unwrap();
+        assert_eq!(last["type"], "summary", "{events}");
+    }
 }
