@@ -155,15 +155,16 @@ fn a_link_signs_in_the_owner_who_may_cancel_a_command() {
         "add",
         &["--", "sh", "-c", "seq -f %099g 100000; printf '\\033[31mred\\033[0m <b>'; sleep 100"],
     );
-    let link = client("dashboard", &["--print"]);
-    let (origin, path) = link.split_once("/#").unwrap();
-    assert_eq!(origin, self::origin(&server));
     // Who is only on the same machine may look, but not stop a command, nor get such a link.
     assert_eq!(server.post("/v1/access/codes", &Value::Null).status, 403);
-    browser.open(origin, &format!("/#/tasks/{id}"));
+    browser.open(&origin(&server), &format!("/#/tasks/{id}"));
     browser.until_text("red <b>");
     assert_eq!(browser.evaluate("document.querySelectorAll('.actions button').length"), json!(0));
 
+    // A link lasts only 30 s, which a busy machine may need for the first page.
+    let link = client("dashboard", &["--print"]);
+    let (origin, path) = link.split_once("/#").unwrap();
+    assert_eq!(origin, self::origin(&server));
     browser.open(origin, &format!("/#{path}"));
     browser.until("location.hash === '#/' && document.querySelector('.state.on')");
     browser.click("nav a", "Tasks");
