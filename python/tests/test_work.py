@@ -84,14 +84,22 @@ class Processes(ServerCase):
 
 
 class Memory(ServerCase):
-    def test_a_task_that_outgrows_its_share_runs_again_with_more_and_its_neighbour_lives(self):
+    def test_a_task_with_a_timeout_that_outgrows_its_share_runs_again_with_more_and_its_neighbour_lives(self):
         worker = self.work("--jobs", "2", "--mem", "240M")
         neighbour, task = self.add("(fill(60), meet(), os.getpid())[2]"), self.meet()
         pid = int(task.recv(10))
-        grower = self.add("(tripod.step('once', os.mkdir, 'once'), kept.append(fill(160)), 1)[2]", "large")
+        grower = self.add("(tripod.step('once', os.mkdir, 'once'), kept.append(fill(160)), 1)[2]", "large", timeout="1h")
         until_logged(worker, "killed for memory")
         task.close()
         self.assertEqual((neighbour.result(DEADLINE), grower.result(DEADLINE)), (pid, 1))
+
+    def test_a_task_that_outgrows_its_share_is_paused_until_its_neighbour_ends(self):
+        worker = self.work("--jobs", "2", "--mem", "240M", TRIPOD_LOG="tripod_runner=debug")
+        _, task = self.add("(fill(60), meet(), 0)[2]"), self.meet()
+        grower = self.add("os.mkdir('once') or len(fill(160))", "large")
+        until_logged(worker, "Pause")
+        task.close()
+        self.assertEqual(grower.result(DEADLINE), 160)
 
     def test_a_task_beyond_the_budget_fails_and_the_worker_goes_on(self):
         self.work("--jobs", "2", "--mem", "100M")

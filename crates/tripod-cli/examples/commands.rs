@@ -66,7 +66,7 @@ fn settings() -> Option<CommandSettings> {
     let budget_bytes = arguments.next()?.parse::<u64>().ok()? << 20;
     let jobs: NonZeroUsize = arguments.next()?.parse().ok()?;
     Some(CommandSettings {
-        limits: Limits::in_equal_shares(jobs, budget_bytes),
+        limits: Limits::strict(jobs, budget_bytes),
         ledger: ledger::Settings::load().ok()?,
         folder,
         output_bytes_max: OUTPUT_BYTES_MAX,

@@ -67,8 +67,6 @@ pub struct Config {
     pub delay: Duration,
     /// Whether a failure may end the run.
     pub halts: bool,
-    /// Whether learned estimates determine reservations.
-    pub reserves_learned: bool,
 }
 
 /// What the client gets from the run around it.
@@ -134,7 +132,6 @@ struct Client<O> {
     common_files: Vec<PathBuf>,
     common_root: Option<Bytes>,
     delay: Duration,
-    reserves_learned: bool,
     tag: String,
     program: Rc<OwnProgram>,
     logins: Rc<Semaphore>,
@@ -176,8 +173,7 @@ opaque_debug!(Surroundings, Job, Fleet<O>);
 impl<O: Output> Fleet<O> {
     /// Begins to ask for workers.
     pub async fn start(config: Config, surroundings: Surroundings) -> io::Result<Self> {
-        let Config { plan, setup, common_files, common_root, delay, halts, reserves_learned } =
-            config;
+        let Config { plan, setup, common_files, common_root, delay, halts } = config;
         // Each carrier has three pipes.
         tripod_os::files::raise_open_limit(4 * plan.workers() as u64 + 1024);
         let (mut janitors, reaper) = (Vec::new(), &surroundings.reaper);
@@ -200,7 +196,6 @@ impl<O: Output> Fleet<O> {
                 common_files,
                 common_root,
                 delay,
-                reserves_learned,
                 window_bytes: ((256 << 20) / plan.workers() as u64).clamp(128 << 10, 4 << 20),
                 tag: plan.tag,
                 program: Rc::new(plan.program),

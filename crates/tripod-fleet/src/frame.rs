@@ -12,7 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use tripod_machine::rules::bank::Bound;
 use tripod_runner::Demand;
+use tripod_runner::command::Paused;
 use tripod_runner::command::Program;
 
 pub use decoder::{Decoder, FrameError, Limits};
@@ -63,6 +65,8 @@ pub enum FromWorker {
     Ping {
         sent: Duration,
         usage: Vec<(Ticket, u64, u64)>,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        paused: Vec<(Ticket, Bound)>,
         used_bytes: u64,
     },
     Started {
@@ -283,6 +287,8 @@ pub struct Ended {
     pub reserved_bytes: u64,
     /// The elapsed, user and system time in microseconds.
     pub times_us: [u64; 3],
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused: Option<Paused>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,6 +3,9 @@
 //! Commands of the same template are treated as similar; the size of the file that the argument
 //! names explains their differences. The estimates are stored in the user's data directory. Runs
 //! that end at the same time update the file one after the other.
+//!
+//! The memory of a command is estimated in two steps. [`Peaks`] gives a [`Prior`] from the commands that have ended.
+//! While commands run, their [courses](Course) turn that into an [`Estimate`].
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -16,6 +19,18 @@ use tripod_model::{Forecast, Learner, Opened, Slope, TaskProfile};
 use tripod_os::private::{self, FILE_MODE};
 use tripod_os::user_dirs;
 use tripod_text::units::{Elapsed, Size};
+
+pub use course::{Activity, Course, Observation};
+pub use need::{Estimate, Prior};
+pub(crate) use need::{Peers, Space};
+pub use peaks::{Features, Peak, Peaks, hash};
+
+mod course;
+mod need;
+mod peaks;
+mod peaks_file;
+#[cfg(test)]
+mod tests;
 
 const NAME: &str = "learned";
 /// The maximum number of results to add to the file; more would hardly improve the estimates.
@@ -50,6 +65,7 @@ pub struct Learning {
 #[derive(Debug)]
 #[must_use = "it is lost unless it is saved"]
 pub struct UnsavedEstimates {
+    peaks: Vec<Peak>,
     file: Option<PathBuf>,
     measurements: Vec<Measurement>,
 }
@@ -125,9 +141,16 @@ impl Learning {
         self.count == 1 || (self.count.is_power_of_two() && self.ran / self.count >= SHORT)
     }
 
-    /// Takes the results that other runs should learn from.
-    pub fn take_unsaved(&mut self) -> UnsavedEstimates {
+    /// Reads the peaks of earlier runs.
+    pub fn stored_peaks(&self) -> Peaks {
+        let folder = self.file.as_ref().and_then(|file| file.parent());
+        Peaks::of(folder.map(peaks_file::read).unwrap_or_default())
+    }
+
+    /// Takes the results that other runs should learn from, together with these `peaks`.
+    pub fn take_unsaved(&mut self, peaks: Vec<Peak>) -> UnsavedEstimates {
         UnsavedEstimates {
+            peaks,
             file: self.file.clone(),
             measurements: std::mem::take(&mut self.measurements),
         }
@@ -142,7 +165,7 @@ impl Learning {
             Some(Slope { at_zero, per_mib }) => format!("{}{per_mib:.2} s/MiB", base(at_zero, "s")),
             None => format!("{}, 95 % in {}", Elapsed(forecast.duration), Elapsed(forecast.p95)),
         };
-        let memory = match (growth.memory_mib, forecast.memory_bytes) {
+        let memory = match (growth.memory_mib, forecast.memory_peak_bytes) {
             (Some(Slope { at_zero, per_mib }), _) => {
                 format!(", {}{per_mib:.1} MiB/MiB", base(at_zero, "MiB"))
             }
@@ -153,15 +176,7 @@ impl Learning {
     }
 }
 
-/// The memory to reserve for a command with this `forecast`.
-pub fn need_bytes(forecast: &Forecast, may_be_killed: bool) -> Option<u64> {
-    if may_be_killed {
-        return forecast.memory_bytes;
-    }
-    forecast.memory_peak_bytes.map(|peak_bytes| with_margin(peak_bytes, false))
-}
-
-/// The memory to reserve for a command with this peak. One that may be killed when it needs more gets a wide margin, 10 %
+/// What `share` and `work` reserve for a command with this peak. One that may be killed when it needs more gets a wide margin, 10 %
 /// and 50 MiB, as in a [`Forecast`]. One that is at worst paused gets 3 %.
 pub fn with_margin(peak_bytes: u64, may_be_killed: bool) -> u64 {
     peak_bytes.saturating_add(if may_be_killed {
@@ -188,6 +203,9 @@ impl UnsavedEstimates {
         let lock = file.with_extension("lock");
         let lock = options.write(true).create(true).truncate(false).mode(FILE_MODE).open(lock)?;
         tripod_os::files::lock_if_possible(&lock)?;
+        if !self.peaks.is_empty() {
+            peaks_file::extend(folder, &self.peaks)?;
+        }
         let (learner, _) = Learner::open(&file)?;
         self.measurements.iter().for_each(|measurement| measurement.teach(&learner));
         learner.save(&file)
@@ -218,20 +236,5 @@ fn base(at_zero: f64, unit: &str) -> String {
         small if small < 0.05 => String::new(),
         some if some < 10.0 => format!("{some:.1} {unit} + "),
         much => format!("{much:.0} {unit} + "),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_kind_is_called_after_its_program() {
-        let program = |words: &[&str]| {
-            Kind::of(&words.iter().map(OsString::from).collect::<Vec<_>>()).program
-        };
-        assert_eq!(program(&["LC_ALL=C /usr/bin/sort -u {} | uniq"]), "sort");
-        assert_eq!(program(&["grep", "-c", "a b"]), "grep");
-        assert_eq!(program(&["X=1"]), "");
     }
 }

@@ -1,7 +1,6 @@
 //! One budget for all commands of a machine.
 //!
-//! - [`rules`] decides which command starts, is paused or is killed. It is pure. Only starts within a run's `--mem` are
-//!   decided elsewhere, by its scheduler.
+//! - [`rules`] decides which command starts, is paused or is killed. It is pure. [`tuning`] has its numbers.
 //! - [`ledger`] is the file through which the processes of a machine show each other their commands.
 //! - [`estimates`] learns what commands need, and [`resources`] names things such as GPUs.
 //!
@@ -19,3 +18,4 @@ pub mod estimates;
 pub mod ledger;
 pub mod resources;
 pub mod rules;
+pub mod tuning;

@@ -1,17 +1,12 @@
-//! The rules for `map`, `run`, `serve` and `share`: which command starts, is paused, or is killed to run again.
+//! Which command starts, is paused, or is killed to run again. All of it is pure.
 //!
-//! They are pure functions of [entries](Entry), one for each command, and of [readings](Readings) of the machine. Three
-//! things bound the memory of a command, and the strictest decision counts:
+//! **[`bank`] is the rule for memory.** It decides for all commands of a run or a server: within their own budget, the one
+//! of all callers, and the memory that other programs leave. [`accounts`] gives it the run's commands with their
+//! estimates, and [`rivals`] those of other callers.
 //!
-//! | bound | who starts | who is paused or killed |
-//! |---|---|---|
-//! | the budget of the machine, and of the control group: [`pool`] | [`queue`] | [`growth`] |
-//! | the memory that other programs leave: [`readings`] | [`queue`]; [`throttle`] for the many commands of a run | [`growth`] |
-//! | the `--mem` of a run, over its own commands | the run's scheduler, by reservation | [`cap`] |
-//!
-//! All of them protect commands in the order of [`Entry::seniority`], and kill the one that [`victim`] chooses.
-//! [`queue`] does not see two kinds of commands: those of a run that has the machine to itself, and those of a run that
-//! are known to be small. Only the cap and the throttle hold them back.
+//! The other modules work on the [entries](Entry) of the ledger, and on [readings](Readings) of the machine. [`queue`]
+//! lets callers take turns at the budgets that they share ([`pool`]), and at resources. [`growth`] and [`victim`] pause
+//! and kill the commands of `tripod share`.
 //!
 //! [`progress`] says which commands are worth waiting for. [`processors`] makes long commands take turns, [`tokens`]
 //! divides the processors among their jobs, and [`forecast`] says when a waiting command will start.
@@ -21,7 +16,8 @@ pub(crate) use pool::MACHINE;
 pub use queue::WaitCause;
 pub use readings::Readings;
 
-pub mod cap;
+pub mod accounts;
+pub mod bank;
 mod entry;
 mod forecast;
 mod growth;
@@ -32,9 +28,9 @@ pub mod processors;
 mod progress;
 mod queue;
 mod readings;
+mod rivals;
 #[cfg(test)]
 pub(crate) mod tests;
-pub mod throttle;
 mod tokens;
 mod victim;
 

@@ -38,7 +38,7 @@ pub fn default_budget_of(available_bytes: u64) -> u64 {
 }
 
 /// The memory that this process may use, for repeated measurements.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Memory {
     /// This process's control groups and their ancestors, of the hierarchies that set a limit.
     groups: Vec<Cgroup>,

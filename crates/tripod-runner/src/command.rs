@@ -12,9 +12,10 @@ use std::time::{Duration, Instant};
 
 use tokio::net::unix::pipe;
 use tokio::sync::{Notify, oneshot};
-use tripod::{MemoryManager, Priority, StopReason, TaskContext};
+use tripod::{Priority, StopReason, TaskContext};
 use tripod_machine::resources::Uses;
-use tripod_machine::rules::{Entry, State};
+use tripod_machine::rules::Entry;
+use tripod_machine::rules::bank::Bound;
 use tripod_os::process::cgroup::{CommandGroup, CommandGroups};
 use tripod_os::process::groups;
 use tripod_os::process::launch::{Redirected, id_of};
@@ -27,6 +28,7 @@ use tripod_os::signal::{SIGKILL, Signal};
 use super::child::Child;
 use super::gate::Gate;
 use super::leftovers::{self, Messages};
+pub use super::monitor::Paused;
 use super::monitor::{
     MemoryMonitor, MonitorHandle, NewCommand, OUTER_MARKERS, marking, own_marker,
 };
@@ -52,13 +54,14 @@ const GROUP_GRACE: Duration = Duration::from_secs(5);
 const GROUP_POLL_EVERY: Duration = Duration::from_millis(1);
 /// How long to wait for the exit of a process that looks ended. It also does if only its first thread has ended.
 const REAP_GRACE: Duration = Duration::from_millis(500);
+/// How often to look at a paused command whose time is nearly up.
+const TIMEOUT_PRECISION: Duration = Duration::from_millis(5);
 /// How often to repeat SIGKILL, for processes that were forked during the scan.
 const KILL_AGAIN_AFTER: Duration = Duration::from_millis(20);
 
 /// The parts of the runner that all commands share.
 #[derive(Debug)]
 pub struct RunnerContext {
-    pub memory: MemoryManager,
     pub reaper: Reaper,
     pub monitor: Arc<MemoryMonitor>,
     /// The parent of the commands' control groups, if the system permits them.
@@ -103,7 +106,7 @@ pub struct Spec {
     pub priority: Priority,
     /// The resources that it waits for.
     pub uses: Uses,
-    /// Counted from its start, not while it waits.
+    /// Counted from its start, and not while it is paused.
     pub timeout: Option<Duration>,
     /// The time between SIGTERM and SIGKILL if the command is cancelled; `None` to kill it at once.
     pub cancel_grace: Option<Duration>,
@@ -148,10 +151,17 @@ pub(crate) async fn run<O: Output>(
         // For a start that hangs. The timeout itself begins when the process exists.
         context.set_timeout(timeout.saturating_add(STOP_GRACE));
     }
-    finished.outcome = match start(shared, &spec, entry, context).await {
-        Ok(started) => supervise(shared, started, &spec, context, &mut finished).await,
-        Err(error) if is_shortage(&error) => Outcome::Starved(start_error(&spec, &error)),
-        Err(error) => Outcome::Error(start_error(&spec, &error)),
+    let work = async {
+        match start(shared, &spec, entry, context).await {
+            Ok(started) => supervise(shared, started, &spec, context, &mut finished).await,
+            Err(error) if is_shortage(&error) => Outcome::Starved(start_error(&spec, &error)),
+            Err(error) => Outcome::Error(start_error(&spec, &error)),
+        }
+    };
+    finished.outcome = tokio::select! {
+        biased;
+        outcome = work => outcome,
+        never = time_out(&shared.monitor, &spec, context) => match never {},
     };
     finished.wall_time = clock.elapsed();
     if finished.has_cut_work {
@@ -159,6 +169,21 @@ pub(crate) async fn run<O: Output>(
     }
     finished.output.ended(&finished.outcome);
     finished
+}
+
+/// Lets the task time out once the command has run for its time. Pauses do not count.
+async fn time_out(
+    monitor: &MemoryMonitor,
+    spec: &Spec,
+    context: &TaskContext,
+) -> std::convert::Infallible {
+    if let Some(timeout) = spec.timeout {
+        while let Some(left) = timeout.checked_sub(monitor.ran(spec.number)) {
+            tokio::time::sleep(left.max(TIMEOUT_PRECISION)).await;
+        }
+        context.set_timeout(Duration::ZERO);
+    }
+    std::future::pending().await
 }
 
 /// A started command and its resources.
@@ -205,14 +230,16 @@ async fn start(
         stderr: err_writer,
         group: group.as_ref().map(CommandGroup::entrance).transpose()?,
     };
-    let monitor = shared.monitor.add(NewCommand { entry, marker, context: context.clone(), group });
+    let monitor = shared.monitor.add(NewCommand { entry, marker, group });
     let in_order = shared.gate.start().await;
     let (starter, terminal) = (spec.starter.clone(), spec.terminal.clone());
     let spawn = move || spawn(child, starter.as_deref(), terminal.as_deref());
-    let (timed, register) =
-        (spec.timeout.map(|timeout| (context.clone(), timeout)), monitor.on_start());
+    let timed = spec.timeout.map(|_| context.clone());
+    let register = monitor.on_start();
     let on_start = move |pid| {
-        timed.inspect(|(context, timeout)| context.set_timeout(*timeout));
+        if let Some(context) = timed {
+            context.set_timeout(Duration::MAX);
+        }
         register(pid);
     };
     let is_wanted = async {
@@ -284,6 +311,7 @@ async fn supervise<O: Output>(
         let mut ended = pin!(async {
             let mut end = wait_or_stop(&mut child, &monitor, spec, context).await?;
             monitor.reaped(child.pid, end.exit.leaves_group);
+            finish_cleanup(&monitor).await;
             finish_leftovers(&mut end, &monitor, &shared.leftovers, spec, context).await;
             monitor.end();
             if end.has_leftovers {
@@ -311,10 +339,14 @@ async fn supervise<O: Output>(
     finished.system_time = exit.system_time;
     let peak_bytes = monitor.peak_bytes(exit.process_peak_bytes.unwrap_or(0));
     finished.memory_peak_bytes = Some(peak_bytes).filter(|bytes| *bytes > 0);
-    finished.memory_reserved_bytes = context.memory().map_or(0, |reservation| reservation.bytes());
+    finished.memory_reserved_bytes = monitor.reserved_bytes().max(peak_bytes);
+    finished.paused = monitor.paused();
     // A command that has just ended by itself is not rerun.
-    let was_stopped = monitor.state() == State::Evicted
-        && (was_killed_with_leftovers || exit.status == ExitStatus::Signal(SIGKILL));
+    let has_died = monitor.was_terminated()
+        || was_killed_with_leftovers
+        || exit.status == ExitStatus::Signal(SIGKILL);
+    finished.killed_for = monitor.killed_for().filter(|_| has_died);
+    let was_stopped = finished.killed_for.is_some();
     let by_kernel = || {
         monitor
             .was_killed_for_memory()
@@ -322,6 +354,11 @@ async fn supervise<O: Output>(
     };
     finished.was_killed_by_system =
         !was_stopped && exit.status != ExitStatus::Code(0) && by_kernel();
+    if finished.was_killed_by_system && monitor.has_hit_limit() {
+        // The kernel has only held the run's own budget.
+        finished.was_killed_by_system = false;
+        finished.killed_for = Some(Bound::Budget);
+    }
     drop(monitor);
     if let Some(terminal) = &spec.terminal {
         terminal.take_back();
@@ -334,7 +371,9 @@ async fn supervise<O: Output>(
         (Some(error), _) => Outcome::Error(CommandError::Output(error.to_string())),
         (None, Some(StopReason::TimedOut)) => Outcome::TimedOut,
         (None, Some(_)) => Outcome::Killed,
-        (None, None) if was_stopped || finished.was_killed_by_system => Outcome::OutOfMemory,
+        (None, None) if finished.killed_for.is_some() || finished.was_killed_by_system => {
+            Outcome::OutOfMemory
+        }
         (None, None) => problem.map_or(Outcome::Exited(exit.status), Outcome::Error),
     }
 }
@@ -370,6 +409,14 @@ impl End {
     }
 }
 
+/// After SIGTERM for memory, waits for the programs whose shell has died first. The monitor kills them in time.
+async fn finish_cleanup(monitor: &MonitorHandle) {
+    let deadline = Instant::now() + GROUP_GRACE;
+    while monitor.was_terminated() && !monitor.leftovers().is_empty() && Instant::now() < deadline {
+        tokio::time::sleep(KILL_AGAIN_AFTER).await;
+    }
+}
+
 /// If a command has ended by itself, lets its background processes finish.
 async fn finish_leftovers(
     end: &mut End,
@@ -390,7 +437,7 @@ async fn finish_leftovers(
     if let Some(grace) = end.reason.and_then(|reason| spec.grace(reason)) {
         let _ = tokio::time::timeout(grace, leftovers::terminate(monitor)).await;
     }
-    end.was_killed_with_leftovers = had_work && monitor.state() == State::Evicted;
+    end.was_killed_with_leftovers = had_work && monitor.killed_for().is_some();
 }
 
 /// Kills the processes that an ended command has left in its groups, and waits until their memory is free.
@@ -452,6 +499,7 @@ async fn wait_or_stop(
 
 /// Sends each of `signals` to the whole process tree, and waits for its time.
 async fn ask_to_end(monitor: &MonitorHandle, signals: &[(Signal, Duration)]) {
+    monitor.let_end();
     for (signal, time) in signals {
         monitor.signal(*signal);
         // A paused process receives the signal only when it resumes.

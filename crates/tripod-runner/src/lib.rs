@@ -1,15 +1,16 @@
 //! Runs commands under a memory budget, for `tripod map`, `run`, `serve` and `work`.
 //!
-//! The [`Runner`] decides how much memory to reserve for a command, when to submit it, and whether to rerun it with
-//! more. The caller chooses the commands, handles retries and reports results. A command passes these modules:
+//! The [`Runner`] starts, pauses and kills commands as [the rule](tripod_machine::rules::bank) says, and decides whether
+//! to rerun them. The caller chooses the commands, handles retries and reports results. A command passes these modules:
 //!
 //! | module | job |
 //! |---|---|
-//! | `need` | estimates its memory; the scheduler starts it once that reservation fits the run's cap |
+//! | `need` | keeps what is known of its memory |
+//! | [`monitor`] | holds its task in the scheduler until the rule has a job and memory for it |
 //! | `sharing` | asks the ledger of the machine |
 //! | [`gate`], [`slots`] | space out the starts, and number the commands that run at once |
 //! | [`command`], [`child`] | start its process, read its output, and wait for its end |
-//! | [`monitor`] | measures it, and carries out what the [rules](tripod_machine::rules) decide |
+//! | [`monitor`] | measures it, and carries out what the rule decides |
 //! | `leftovers` | decides which of its background processes may finish |
 //! | [`warm`] | changes its reservation, if it runs one task after the other |
 //!
@@ -23,42 +24,46 @@
     reason = "a part of the program `tripod`, without a stable API"
 )]
 
+use std::cell::Cell;
 use std::io;
-use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use tripod::scheduler::adaptive::Forecast;
 use tripod::{
-    Drain, KindLimits, MetricsCollector, SubmitError, Task, TaskContext, TaskError, TaskScheduler,
+    Drain, KindLimits, MetricsCollector, Reservation, SubmitError, Task, TaskError, TaskScheduler,
     TaskStatus, Tripod,
 };
-use tripod_machine::allocation::Allocation;
-use tripod_machine::estimates::{Learning, Measurement};
-use tripod_machine::ledger;
-use tripod_machine::rules::throttle::{Shortage, Throttle};
-use tripod_machine::rules::{Entry, cap};
-use tripod_os::capacity;
+use tripod_machine::estimates::{Learning, Measurement, Peaks, UnsavedEstimates};
+use tripod_machine::{ledger, tuning};
+use tripod_os::capacity::Memory;
 use tripod_os::process::cgroup::CommandGroups;
 use tripod_os::process::oom::KillCounter;
 use tripod_os::process::reaper::Reaper;
+use tripod_text::units::Size;
 
+use attempt::Attempt;
+pub use attempt::Start;
 use command::{Finished, Outcome, Output, RunnerContext, Spec};
 pub use error::CommandError;
 use gate::Gate;
-use monitor::MemoryMonitor;
-pub use need::{Demand, Need, SMALL_BYTES};
+pub use limits::{Cap, Limits};
+use monitor::{MemoryMonitor, Shortage, Ticket};
+pub use need::{Demand, Need};
 use sharing::Sharing;
 use slots::Slots;
 use submitted::{Submitted, SubmittedCommand};
 use telemetry::Telemetry;
+pub use warm::SMALL_BYTES;
 
+mod attempt;
 pub mod child;
 pub mod command;
 mod error;
 pub mod eta;
 pub mod gate;
 mod leftovers;
+mod limits;
 pub mod monitor;
 mod need;
 mod sharing;
@@ -71,63 +76,14 @@ mod workload;
 
 /// The smallest reservation: less than any process needs.
 pub const RESERVATION_BYTES_MIN: u64 = 1 << 20;
-/// How often to measure the machine's memory and apply the rules. A command can allocate 100 MiB in that time.
+/// How often to take a turn in the ledger.
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);
-/// The interval while the machine is short of memory, so that a command is killed before the kernel kills anything.
-const SAMPLE_EVERY_WHEN_SHORT: Duration = Duration::from_millis(10);
 
 /// A command that was just submitted seems to wait for a job, so a deadlock has to last this long.
 const DEADLOCK_AFTER: Duration = Duration::from_secs(1);
 
 /// How long after a command's own grace period the scheduler drops its task.
 const STOP_GRACE: Duration = Duration::from_secs(10);
-
-/// Limits of the number and the memory of commands.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limits {
-    pub jobs: NonZeroUsize,
-    pub budget_bytes: u64,
-    /// The reservation of a command without a forecast.
-    pub reservation_bytes: u64,
-    /// The [default](default_budget_bytes) from which the budget comes, unless the user has given one. Commands may grow
-    /// beyond the budget by as much as the default rises.
-    pub default_bytes: Option<u64>,
-}
-
-impl Limits {
-    /// Divides the budget equally among the commands, after a part for output in memory.
-    pub fn in_equal_shares(jobs: NonZeroUsize, budget_bytes: u64) -> Self {
-        let commands_bytes = budget_bytes - cap::spare_bytes(budget_bytes);
-        let reservation_bytes = (commands_bytes / jobs.get() as u64).max(RESERVATION_BYTES_MIN);
-        Self { jobs, budget_bytes, reservation_bytes, default_bytes: None }
-    }
-
-    /// The limits for `--jobs` and `--mem`, with their defaults; `None` if the budget is unknown or too small.
-    pub fn of_options(
-        jobs: Option<NonZeroUsize>,
-        given_bytes: Option<u64>,
-        ledger: &ledger::Settings,
-    ) -> Option<Self> {
-        let budget_bytes = given_bytes.or_else(|| default_budget_bytes(ledger));
-        let budget_bytes = budget_bytes.filter(|bytes| *bytes >= RESERVATION_BYTES_MIN)?;
-        let limits = Self::in_equal_shares(jobs.unwrap_or_else(capacity::processors), budget_bytes);
-        Some(Self { default_bytes: given_bytes.is_none().then_some(budget_bytes), ..limits })
-    }
-
-    /// Whether only one command runs at a time, so that commands keep their order.
-    pub fn is_one_by_one(&self) -> bool {
-        self.jobs == NonZeroUsize::MIN
-    }
-}
-
-/// The cap of a run without `--mem`: the machine's budget, or that of Slurm's allocation. The available memory alone would be too low while other
-/// members of the ledger run. `None` if the available memory is unknown.
-pub fn default_budget_bytes(settings: &ledger::Settings) -> Option<u64> {
-    let own_bytes = capacity::default_budget_of(capacity::available_memory_bytes()?);
-    let shared_bytes = || ledger::Viewer::new(settings.clone()).current_budget_bytes().ok();
-    let bytes = settings.is_enabled.then(shared_bytes).flatten().unwrap_or(own_bytes);
-    Some(bytes.min(Allocation::own().budget_bytes().unwrap_or(u64::MAX)))
-}
 
 /// Why a command has no result.
 #[derive(Debug)]
@@ -157,7 +113,7 @@ pub enum RetryReason {
 }
 
 /// From this duration on, a command counts as long.
-const LONG_COMMAND_MIN: Duration = Duration::from_millis(500);
+pub const LONG_COMMAND_MIN: Duration = Duration::from_millis(50);
 /// How many long commands are submitted beyond those that run.
 const AHEAD_MAX_OF_LONG: usize = 2;
 
@@ -187,22 +143,24 @@ pub struct Setup {
 pub struct Runner {
     name: &'static str,
     limits: Limits,
-    /// The default budget never rises above this.
-    allocated_bytes: u64,
+    /// Shows what the commands have reserved in the metrics of memory, and leaves the rest to their output.
+    reserved: Reservation,
     tripod: Tripod,
     environment: Arc<RunnerContext>,
     telemetry: Telemetry,
     learning: Learning,
-    /// Whether estimates determine reservations.
-    reserves_learned: bool,
     submitted: Submitted,
     /// The maximum number of submitted commands. A shortage, such as of file descriptors, lowers
     /// it.
     submitted_max_now: usize,
     /// The maximum number of submitted commands without a shortage.
     submitted_max: usize,
-    throttle: Throttle,
-    /// When to check the system memory again.
+    /// Whether commands were submitted since the rule was last asked.
+    has_new_commands: bool,
+    /// Each of these is said once.
+    has_told_shortage: bool,
+    has_told_excess: Cell<bool>,
+    /// When to take the next turn in the ledger.
     sample_due: Instant,
     is_stopping: bool,
     /// Since when all commands wait for the resources of services.
@@ -236,20 +194,26 @@ impl Runner {
             .metrics(setup.metrics)
             .build()
             .map_err(io::Error::other)?;
-        let monitor = MemoryMonitor::start(tripod.memory().root().clone())?;
+        let learning = Learning::start(remembers, &warn);
+        let monitor =
+            MemoryMonitor::start(limits, learning.stored_peaks(), tripod.scheduler().clone())?;
         let telemetry = Telemetry::register(tripod.metrics(), name, &monitor);
         let telemetry = telemetry.map_err(io::Error::other)?;
         let sharing = Sharing::new(setup.ledger);
         // A group cannot be removed while processes are left in it.
         let groups = (!tripod_os::process::spares_leftovers())
-            .then(|| sharing.create_cgroups(limits.budget_bytes))
+            .then(|| sharing.create_cgroups(limits.strict_bytes()))
             .flatten();
         if let Some(problem) = tripod_os::process::measuring_problem().filter(|_| groups.is_none())
         {
             warn(problem.to_owned());
         }
+        let has_moved = groups.as_ref().is_some_and(CommandGroups::is_in_own_scope);
+        monitor.watch(
+            if has_moved { Memory::find() } else { sharing.memory() },
+            sharing.budget_bytes(),
+        );
         let environment = RunnerContext {
-            memory: tripod.memory().clone(),
             groups,
             kernel_kills: Mutex::new(KillCounter::open()),
             reaper: Reaper::start()?,
@@ -260,22 +224,23 @@ impl Runner {
             leftovers: leftovers::Messages::default(),
         };
         let submitted_max = limits.jobs.get().saturating_add(setup.queued_max);
-        let throttle = Throttle::new(limits.jobs, environment.sharing.budget_bytes());
-        // Other commands must not take the permits that were added for services.
-        limit_commands(&tripod, name, throttle.places());
+        // The rule keeps to the jobs. This shows their number in the scheduler's metrics.
+        let jobs = u32::try_from(limits.jobs.get()).unwrap_or(u32::MAX);
+        tripod.scheduler().limit_kind(name, KindLimits::new().concurrency(jobs));
         Ok(Self {
             name,
             limits,
-            allocated_bytes: Allocation::own().budget_bytes().unwrap_or(u64::MAX),
+            reserved: tripod.memory().try_reserve(0).map_err(io::Error::other)?,
             tripod,
             environment: Arc::new(environment),
             telemetry,
-            learning: Learning::start(remembers, warn),
-            reserves_learned: remembers,
+            learning,
             submitted: Submitted::default(),
             submitted_max_now: submitted_max,
             submitted_max,
-            throttle,
+            has_new_commands: false,
+            has_told_shortage: false,
+            has_told_excess: Cell::new(false),
             sample_due: Instant::now(),
             is_stopping: false,
             stuck_since: None,
@@ -291,7 +256,7 @@ impl Runner {
     }
 
     /// Whether this command can be submitted. A long command is submitted only shortly before it can
-    /// start, so that its reservation uses the latest estimates. With one job, no command is
+    /// start, so that the latest forecasts decide which is next. With one job, no command is
     /// submitted ahead, since it would overtake a command that has to run again.
     pub fn has_room_for(&self, need: &Need) -> bool {
         if self.limits.is_one_by_one() {
@@ -306,16 +271,14 @@ impl Runner {
         need.expected = self.learning.forecast(&need.kind, need.size_bytes);
     }
 
-    /// Sets the reservation of a command that is about to be submitted.
-    pub fn reserve(&self, need: &mut Need) {
+    /// Renews what is known of a command that is about to be submitted.
+    pub fn estimate(&self, need: &mut Need) {
         self.update_forecast(need);
-        if self.reserves_learned {
-            need.reserve_learned(self.limits);
-        }
+        need.set_prior(self.monitor().with_peaks(|peaks| peaks.prior(need.features)));
     }
 
     /// Submits a command, which starts when the budget has room for it. Its output goes to
-    /// `output`, and `on_start` receives its reservation and how long it has waited for the ledger.
+    /// `output`. Call [`sample_machine`](Self::sample_machine) after the last of several, so that they start by priority.
     ///
     /// The future completes when the command and all processes that it started have ended. The
     /// command runs even if the future is not polled. Pass the result to [`ended`](Self::ended) or
@@ -323,7 +286,7 @@ impl Runner {
     ///
     /// # Errors
     /// If the runner was stopped.
-    pub fn submit<O: Output, S: FnOnce(u64, Duration) + Send + 'static>(
+    pub fn submit<O: Output, S: FnOnce(Start) + Send + 'static>(
         &mut self,
         spec: Spec,
         need: &Need,
@@ -332,15 +295,20 @@ impl Runner {
     ) -> Result<impl Future<Output = Result<Finished<O>, NoResult>> + Send + use<O, S>, SubmitError>
     {
         let (number, label) = (spec.number, spec.label.clone());
-        let (priority, entry) = (spec.priority, need.entry(&spec, self.limits));
+        let request = need.request(&spec);
         let grace = STOP_GRACE + spec.cancel_grace.unwrap_or_default();
-        let environment = Arc::clone(&self.environment);
+        let attempt = Attempt {
+            environment: Arc::clone(&self.environment),
+            ticket: Ticket::new(&self.environment.monitor, number),
+            spec,
+            need: need.clone(),
+            awaited_bytes: need.awaited_bytes(self.limits.budget_bytes),
+        };
         let scheduler = self.tripod.scheduler().clone();
         let slot = Arc::new(Mutex::new(None));
         let result_slot = Arc::clone(&slot);
         let task = Task::with_context(move |context| async move {
-            let finished =
-                run_when_admitted(&environment, spec, entry, output, on_start, &context).await;
+            let finished = attempt.run(output, on_start, &context).await;
             if finished.is_none() {
                 // Cancel the task, or the metrics would count a command that never started as a success.
                 scheduler.cancel(context.id());
@@ -348,12 +316,14 @@ impl Runner {
             *result_slot.lock().unwrap_or_else(PoisonError::into_inner) = finished;
         })
         .kind(if need.is_service { "service" } else { self.name })
-        .priority(priority)
-        .memory_bytes(need.reservation_bytes)
+        .priority(request.priority)
+        .run_after(Duration::MAX)
         .cancel_grace(grace);
         let handle = self.tripod.submit(task)?;
-        let (task, need, since) = (handle.id(), need.clone(), Instant::now());
-        self.submitted.add(number, SubmittedCommand { task, label, need, since });
+        let task = handle.id();
+        self.monitor().enqueue(number, request, task);
+        self.submitted.add(number, SubmittedCommand { task, label, need: need.clone() });
+        self.has_new_commands = true;
         Ok(async move {
             let result = handle.await;
             let finished = slot.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -372,42 +342,42 @@ impl Runner {
         need: &mut Need,
         finished: &Finished<O>,
     ) -> RetryDecision {
-        let evicted_at_bytes = self.release(number);
+        self.release(number);
         let forecasts_changed = self.learn(need, finished);
-        RetryDecision {
-            forecasts_changed,
-            again: self.prepare_rerun(need, finished, evicted_at_bytes),
-        }
+        RetryDecision { forecasts_changed, again: self.prepare_rerun(need, finished) }
     }
 
-    /// Removes a command, and learns nothing from it. Returns how much it used, if it was killed because the machine was
-    /// short of memory.
-    pub fn release(&mut self, number: u64) -> Option<u64> {
+    /// Removes a command, and learns nothing of its duration.
+    pub fn release(&mut self, number: u64) {
         self.submitted.remove(number);
-        self.environment.sharing.take_evicted(number)
+        if self.submitted.is_empty() {
+            self.show_reserved();
+        }
     }
 
     /// Learns from a command that has ended here or elsewhere. Returns whether forecasts may have changed much.
     pub fn learn<O>(&mut self, need: &Need, finished: &Finished<O>) -> bool {
         self.telemetry.record(finished, need.expected.as_ref());
+        // A local command has taught its peak before the next one could start.
+        if let Some(peak) = finished.peak(need.features).filter(|_| finished.remote.is_some()) {
+            self.monitor().with_peaks(|peaks| peaks.add(peak));
+        }
         matches!(finished.outcome, Outcome::Exited(_))
             && self.learning.add(Measurement {
                 kind: Arc::clone(&need.kind),
                 size_bytes: need.size_bytes,
-                ran: finished.wall_time,
+                ran: finished.ran(),
                 peak_bytes: finished.memory_peak_bytes,
             })
     }
 
-    fn prepare_rerun<O>(
-        &mut self,
-        need: &mut Need,
-        finished: &Finished<O>,
-        evicted_at_bytes: Option<u64>,
-    ) -> Option<RetryReason> {
+    fn prepare_rerun<O>(&mut self, need: &mut Need, finished: &Finished<O>) -> Option<RetryReason> {
         match finished.outcome {
             Outcome::OutOfMemory => need
-                .recover(finished, evicted_at_bytes, self.limits.budget_bytes)
+                .recover(
+                    finished,
+                    self.limits.budget_bytes.max(self.monitor().totals().budget_bytes),
+                )
                 .then_some(RetryReason::OutOfMemory),
             Outcome::Starved(_) if self.submitted.jobs() > 0 && !self.is_stopping => {
                 // The running commands will release the missing resource; until then, run no more
@@ -479,23 +449,15 @@ impl Runner {
         self.environment.gate.reopen();
     }
 
-    /// How many commands could run now, including the running ones, if all need as much as those
-    /// submitted.
+    /// How many commands could run now, including the running ones, if all need as much as those.
     pub fn capacity(&self) -> usize {
-        let typical_bytes = match self.submitted.len() as u64 {
-            0 => self.limits.reservation_bytes,
-            count => self.submitted.reservation_bytes() / count,
-        };
-        let fitting = self.room_bytes() / typical_bytes.max(RESERVATION_BYTES_MIN);
-        let running = self.monitor().running().len();
-        let by_budget = running.saturating_add(usize::try_from(fitting).unwrap_or(usize::MAX));
-        by_budget.min(self.throttle.places()).min(self.submitted_max_now)
-    }
-
-    /// What is left of the budget.
-    fn room_bytes(&self) -> u64 {
-        let budget = self.tripod.memory().root();
-        budget.limit_bytes().saturating_sub(budget.used_bytes())
+        let monitor = self.monitor();
+        let running = monitor.running().len().max(1);
+        let typical_bytes = (monitor.reserved_bytes() / running as u64).max(RESERVATION_BYTES_MIN);
+        let fitting =
+            usize::try_from(monitor.totals().budget_bytes / typical_bytes).unwrap_or(usize::MAX);
+        let by_memory = if monitor.blocked().is_some() { running } else { fitting.max(running) };
+        by_memory.min(self.limits.jobs.get()).min(self.submitted_max_now)
     }
 
     /// Waits until the next [sample](Self::sample_machine) is due; forever while there is nothing
@@ -510,42 +472,33 @@ impl Runner {
         }
     }
 
-    /// Checks the system memory if that is due, regardless of the budget. Returns the shortage when
-    /// it first delays a command.
+    /// Starts new commands, and takes a turn in the ledger if that is due. Returns the shortage of system memory when
+    /// one first delays a command.
     pub fn sample_machine(&mut self) -> Option<Shortage> {
         let now = Instant::now();
-        if self.submitted.is_empty() || now < self.sample_due {
+        let is_due = !self.submitted.is_empty() && now >= self.sample_due;
+        if is_due {
+            self.sample_due = now + SAMPLE_EVERY;
+            self.environment.kernel_kills().update(now);
+            self.environment.groups.iter().for_each(CommandGroups::make_room_for_mapped_files);
+            self.is_pressed =
+                self.environment.sharing.take_turn(self.monitor(), self.limits.cap == Cap::Strict);
+        }
+        if !std::mem::take(&mut self.has_new_commands) && !is_due {
             return None;
         }
-        self.sample_due = now + SAMPLE_EVERY;
-        self.environment.kernel_kills().update(now);
-        self.environment.groups.iter().for_each(CommandGroups::make_room_for_mapped_files);
-        let ledger = self.environment.sharing.take_turn(self.monitor());
-        self.is_pressed = ledger.presses_on(self.environment.sharing.member());
-        // A failed measurement triggers no action.
-        if ledger.readings().available_bytes == u64::MAX {
-            return None;
-        }
-        if let Some(first_bytes) = self.limits.default_bytes {
-            let budget_bytes = self.environment.sharing.available_budget_bytes(&ledger);
-            let raised_bytes = budget_bytes.min(self.allocated_bytes).saturating_sub(first_bytes);
-            if let Some(groups) = &self.environment.groups {
-                groups.raise_limit(raised_bytes);
-            }
-            self.monitor().raise_cap(raised_bytes);
-        }
-        let running = self.monitor().running();
-        // The system memory matters only for a command that the jobs and the budget let start.
-        let next = self.submitted.next(&running).filter(|next| {
-            running.len() < self.limits.jobs.get() && next.reservation_bytes <= self.room_bytes()
-        });
-        let next_bytes = next.map(|next| next.known_bytes(self.limits).unwrap_or(0));
-        self.throttle.update(&ledger, running.len(), next_bytes);
-        limit_commands(&self.tripod, self.name, self.throttle.places());
-        if self.throttle.is_braking() && running.len() > 1 {
-            self.sample_due = now + SAMPLE_EVERY_WHEN_SHORT;
-        }
-        self.throttle.shortage().filter(|_| self.throttle.delay().is_zero())
+        self.monitor().start_what_fits();
+        self.show_reserved();
+        self.monitor().shortage().filter(|_| !std::mem::replace(&mut self.has_told_shortage, true))
+    }
+
+    fn show_reserved(&self) {
+        let bytes_max =
+            self.limits.budget_bytes - tuning::output_bytes_max(self.limits.budget_bytes);
+        let bytes = self.monitor().reserved_bytes().min(bytes_max);
+        self.reserved.shrink(self.reserved.bytes().saturating_sub(bytes));
+        // Output may hold the memory. No command waits for that.
+        let _ = self.reserved.try_grow(bytes - self.reserved.bytes());
     }
 
     /// The new messages for the user: about other members of the ledger, and about processes that commands have left
@@ -557,7 +510,14 @@ impl Runner {
             leftovers.left_files(left_bytes);
         }
         monitor.take_killed_stray().iter().for_each(|name| leftovers.stopped_stray(name));
-        [sharing.take_messages(), leftovers.take()].concat()
+        let beyond = monitor
+            .first_beyond_budget()
+            .filter(|_| self.limits.cap != Cap::Strict && !self.has_told_excess.replace(true));
+        let excess = beyond.map(|number| {
+            let budget = Size(monitor.totals().budget_bytes);
+            format!("pausing is not enough, so the command for `{}` goes on beyond the memory budget of {budget}", self.label(number))
+        });
+        [Vec::from_iter(excess), sharing.take_messages(), leftovers.take()].concat()
     }
 
     /// The message that belongs after the output of a command that has just ended, if there is one.
@@ -587,8 +547,10 @@ impl Runner {
         &self.environment.monitor
     }
 
-    pub fn throttle(&self) -> &Throttle {
-        &self.throttle
+    /// Takes what other runs should learn from this one.
+    pub fn take_unsaved(&mut self) -> UnsavedEstimates {
+        let peaks = self.monitor().with_peaks(Peaks::take_unsaved);
+        self.learning.take_unsaved(peaks)
     }
 
     pub fn learning(&mut self) -> &mut Learning {
@@ -602,43 +564,6 @@ impl Runner {
 
     /// The forecast of each submitted command, and how long it has run.
     pub fn submitted(&self) -> impl Iterator<Item = (Option<&Forecast>, Duration)> {
-        self.submitted.progress(self.monitor().running(), Instant::now())
+        self.submitted.progress(self.monitor().running())
     }
-}
-
-/// Lets the scheduler run at most `count` tasks of this `kind`. Waiting ones keep their position, and their timeout has
-/// not begun.
-fn limit_commands(tripod: &Tripod, kind: &'static str, count: usize) {
-    let count = u32::try_from(count).unwrap_or(u32::MAX);
-    tripod.scheduler().limit_kind(kind, KindLimits::new().concurrency(count));
-}
-
-/// Runs a command that the scheduler has started, once the ledger and the gate let it; `None` if they never do.
-async fn run_when_admitted<O: Output>(
-    environment: &RunnerContext,
-    mut spec: Spec,
-    entry: Entry,
-    output: O,
-    on_start: impl FnOnce(u64, Duration),
-    context: &TaskContext,
-) -> Option<Finished<O>> {
-    let asked = Instant::now();
-    let admission = tokio::select! {
-        biased;
-        admission = environment.sharing.enter(&entry) => admission,
-        () = environment.gate.until_closed() => return None,
-        () = context.cancelled() => return None,
-    };
-    let waited = asked.elapsed();
-    if !environment.gate.enter().await || context.is_cancelled() {
-        return None;
-    }
-    on_start(context.memory().map_or(0, |reservation| reservation.bytes()), waited);
-    Some(match admission {
-        Ok(admission) => {
-            spec.variables.extend(admission.variables());
-            command::run(environment, spec, entry, output, context).await
-        }
-        Err(problem) => Finished::without_a_run(output, Outcome::Error(problem)),
-    })
 }

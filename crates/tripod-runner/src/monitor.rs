@@ -1,31 +1,44 @@
-//! The driver of the [rules](tripod_machine::rules) for many commands: a thread that measures them, and pauses, resumes
-//! and kills them.
+//! The driver of the [rule](tripod_machine::rules::bank): a thread that measures the commands of a run, and starts,
+//! pauses, resumes and kills them.
 //!
 //! The thread has a priority as high as the system allows, so that commands that use every processor do not delay it.
 //! Commands can grow unnoticed between two samples. To limit that, samples become more frequent as a growing command
-//! approaches its reservation while the cap has little room for more.
+//! uses up its room.
 //!
-//! Each sample applies the rules for the run's cap. Those for the machine need the ledger's files, so
-//! [`Sharing`](crate::sharing::Sharing) asks them every 100 ms, and passes on what they decide.
+//! To see other callers takes the ledger's files, so [`Sharing`](crate::sharing::Sharing) reports them every 100 ms.
 
 use std::ffi::OsString;
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
-use tripod::{Budget, TaskContext};
-use tripod_machine::rules::{Entry, State};
+use serde::{Deserialize, Serialize};
+use tripod::{TaskId, TaskScheduler};
+use tripod_machine::estimates::Peaks;
+use tripod_machine::rules::Entry;
+use tripod_machine::rules::accounts::Request;
+use tripod_machine::rules::bank::Bound;
+use tripod_machine::tuning;
+use tripod_os::capacity::Memory;
 use tripod_os::process::cgroup::CommandGroup;
 use tripod_os::process::{descriptor_table, own_id, spares_leftovers, table, thread_priority};
-use tripod_os::signal::Signal;
 
+use crate::Limits;
 use command::MonitoredCommand;
 use commands::Commands;
+pub(crate) use handle::MonitorHandle;
+pub(crate) use surroundings::Others;
+pub(crate) use ticket::Ticket;
 
 mod command;
 mod commands;
+mod handle;
 mod orphans;
+mod queue;
 mod starting;
+mod surroundings;
+mod ticket;
+mod warm;
 
 /// The environment variable that identifies the command of a process, even if the process has lost
 /// its parent.
@@ -39,6 +52,8 @@ pub struct MemoryMonitor {
     shared: Mutex<Shared>,
     /// Notified when the next sample becomes due earlier.
     rescheduled: Condvar,
+    /// It has a delayed task for each waiting command.
+    scheduler: TaskScheduler,
 }
 
 #[derive(Debug)]
@@ -53,6 +68,8 @@ struct Shared {
 /// The memory of all commands together, as of the last sample.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Totals {
+    /// The budget of the run at present.
+    pub budget_bytes: u64,
     pub used_bytes: u64,
     pub peak_bytes: u64,
 }
@@ -62,8 +79,36 @@ pub struct Totals {
 pub struct Running {
     pub number: u64,
     pub started: Instant,
+    /// The time since then, without pauses.
+    pub ran: Duration,
     pub used_bytes: u64,
     pub reserved_bytes: u64,
+    pub paused_for: Option<Bound>,
+}
+
+/// How long a command was paused in all, and why it was the last time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Paused {
+    pub time: Duration,
+    pub bound: Bound,
+}
+
+/// What must happen on the machine before another command starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Shortage {
+    /// This number of bytes must be free.
+    Free(u64),
+    /// Memory pressure must drop.
+    Stalls,
+}
+
+impl std::fmt::Display for Shortage {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Free(bytes) => write!(f, "until {} are free", tripod_text::units::Size(*bytes)),
+            Self::Stalls => f.write_str("until memory pressure drops"),
+        }
+    }
 }
 
 /// The memory of a warm command after a task.
@@ -80,25 +125,21 @@ pub(crate) struct NewCommand {
     pub(crate) entry: Entry,
     /// The value of [`MARKER`] in its environment, from [`own_marker`].
     pub(crate) marker: String,
-    pub(crate) context: TaskContext,
     pub(crate) group: Option<CommandGroup>,
 }
 
-/// Registers a command with the monitor until dropped. Paused commands then get its reservation.
-#[derive(Debug)]
-pub(crate) struct MonitorHandle {
-    monitor: Arc<MemoryMonitor>,
-    id: u64,
-}
-
 impl MemoryMonitor {
-    /// Starts a thread that monitors the commands whose reservations count against `budget`. It has
+    /// Starts a thread that monitors the commands within these `limits`. It has
     /// its own file descriptors, because the threads that start commands may use up all others.
     ///
     /// # Errors
     /// If the system refuses a thread.
-    pub(crate) fn start(budget: Budget) -> io::Result<Arc<Self>> {
-        let monitor = Self::idle(budget);
+    pub(crate) fn start(
+        limits: Limits,
+        peaks: Peaks,
+        scheduler: TaskScheduler,
+    ) -> io::Result<Arc<Self>> {
+        let monitor = Self::idle(limits, peaks, scheduler);
         let watching = Arc::clone(&monitor);
         let (ready, is_ready) = mpsc::channel();
         let thread = std::thread::Builder::new().name("watch".to_owned());
@@ -116,13 +157,46 @@ impl MemoryMonitor {
     }
 
     /// A monitor without a thread.
-    pub(crate) fn idle(budget: Budget) -> Arc<Self> {
+    pub(crate) fn idle(limits: Limits, peaks: Peaks, scheduler: TaskScheduler) -> Arc<Self> {
         let shared = Mutex::new(Shared {
-            commands: Commands::new(budget),
+            commands: Commands::new(limits, peaks),
             sample_due: None,
             rested: Instant::now(),
         });
-        Arc::new(Self { shared, rescheduled: Condvar::new() })
+        Arc::new(Self { shared, rescheduled: Condvar::new(), scheduler })
+    }
+
+    /// Names the memory in which the commands run, on a machine with this budget.
+    pub(crate) fn watch(&self, memory: Memory, machine_budget_bytes: u64) {
+        let commands = &mut self.lock().commands;
+        commands.surroundings.memory = Some(memory);
+        commands.surroundings.floor_bytes = tuning::floor_bytes(machine_budget_bytes);
+        commands.totals.budget_bytes = commands.surroundings.budget_bytes();
+    }
+
+    /// Lets a command wait. The delay of its `task` ends when the rule admits it.
+    pub(crate) fn enqueue(&self, number: u64, request: Request, task: TaskId) {
+        let commands = &mut self.lock().commands;
+        commands.accounts.add(number, request);
+        commands.queue.add(number, task);
+    }
+
+    /// Starts the waiting commands that fit.
+    pub fn start_what_fits(&self) {
+        self.admit(self.lock());
+    }
+
+    fn admit(&self, mut shared: MutexGuard<'_, Shared>) {
+        shared.commands.decide(Instant::now());
+        self.start_admitted(shared);
+    }
+
+    fn start_admitted(&self, mut shared: MutexGuard<'_, Shared>) {
+        let admitted = std::mem::take(&mut shared.commands.queue.admitted);
+        drop(shared);
+        for waiter in admitted {
+            self.scheduler.end_delay(waiter.task, waiter.lacks_memory_since.is_some());
+        }
     }
 
     /// Registers a command before it starts: a process whose marker belongs to no registered command counts as a
@@ -130,12 +204,13 @@ impl MemoryMonitor {
     pub(crate) fn add(self: &Arc<Self>, command: NewCommand) -> MonitorHandle {
         let now = Instant::now();
         let mut shared = self.lock();
+        let number = command.entry.number;
         let id = shared.commands.add(command, now);
-        // The new reservation leaves the other commands less room, so sample them sooner too.
-        if let Some(wait) = shared.commands.next_sample() {
+        // The new command leaves the other commands less room, so sample them sooner too.
+        if let Some(wait) = shared.commands.next_sample(now) {
             self.sample_by(&mut shared, now + wait);
         }
-        MonitorHandle { monitor: Arc::clone(self), id }
+        MonitorHandle { monitor: Arc::clone(self), id, number }
     }
 
     /// Makes the next sample due at `due` at the latest, or after the rest that follows a sample.
@@ -163,7 +238,8 @@ impl MemoryMonitor {
                     let earliest = Instant::now() + shared.commands.rest_after(now.elapsed());
                     shared.rested = earliest;
                     shared.sample_due = wait.map(|wait| earliest.max(now + wait));
-                    shared
+                    self.start_admitted(shared);
+                    self.lock()
                 }
             }
         }
@@ -180,69 +256,98 @@ impl MemoryMonitor {
 
     /// The running commands, the oldest first.
     pub fn running(&self) -> Vec<Running> {
+        let commands = &self.lock().commands;
+        let now = Instant::now();
         let running = |command: &MonitoredCommand| Running {
             number: command.entry.number,
             started: command.started,
+            ran: command.ran(now),
             used_bytes: command.tree.used_bytes(),
-            reserved_bytes: command.reserved_bytes(),
+            reserved_bytes: commands.accounts[command.entry.number].reserved_bytes(),
+            paused_for: command.paused_for(),
         };
-        self.lock().commands.all.iter().map(running).collect()
+        commands.all.iter().map(running).collect()
     }
 
     /// The entry of each running command, and its processor time so far.
     pub(crate) fn entries(&self) -> Vec<(Entry, Option<Duration>)> {
+        let commands = &self.lock().commands;
         let measured = |command: &MonitoredCommand| {
-            (
-                Entry { used_bytes: command.tree.confirmed_bytes(), ..command.entry },
-                Some(command.tree.processor_time()),
-            )
-        };
-        self.lock().commands.all.iter().map(measured).collect()
-    }
-
-    /// Carries out what the rules for the machine have decided for the command with each number.
-    pub(crate) fn apply_decisions(&self, decision: impl Fn(u64) -> State) {
-        let now = Instant::now();
-        let mut shared = self.lock();
-        let mut has_changed = false;
-        for command in &mut shared.commands.all {
-            let state = decision(command.entry.number);
-            has_changed |= command.is_held != (state == State::Paused);
-            command.is_held = state == State::Paused;
-            if state == State::Evicted {
-                command.apply(state, now);
+            let mut entry = Entry { used_bytes: command.tree.confirmed_bytes(), ..command.entry };
+            if entry.is_guess {
+                entry.need_bytes =
+                    entry.need_bytes.min(commands.accounts[entry.number].reserved_bytes());
             }
-        }
-        if has_changed {
-            self.sample_by(&mut shared, now);
-        }
+            (entry, Some(command.tree.processor_time()))
+        };
+        commands.all.iter().map(measured).collect()
     }
 
-    /// Begins a task of a warm command with this reservation; false if there is no room, or the command is ending.
-    pub(crate) fn assign(&self, entry: Entry, reservation_bytes: u64) -> bool {
-        let now = Instant::now();
+    pub(crate) fn set_others(&self, others: Others) {
         let mut shared = self.lock();
-        let is_free = shared.commands.paused_by_cap().next().is_none();
-        let command = shared.commands.numbered(entry.number).filter(|_| is_free);
-        if !command.is_some_and(|command| command.assign(entry, reservation_bytes, now)) {
-            return false;
+        let earlier = std::mem::replace(&mut shared.commands.surroundings.others, others);
+        if shared.commands.all.is_empty() {
+            shared.commands.measure_machine();
+        } else if !earlier.rivals.is_empty() {
+            self.sample_by(&mut shared, Instant::now());
         }
-        if let Some(wait) = shared.commands.next_sample() {
-            self.sample_by(&mut shared, now + wait);
-        }
-        true
     }
 
-    /// Ends the task of a warm command.
-    pub(crate) fn rest(&self, entry: Entry, was_instant: bool) -> Usage {
-        let commands = &mut self.lock().commands;
-        commands.numbered(entry.number).map(|it| it.rest(entry, was_instant)).unwrap_or_default()
+    pub(crate) fn with_peaks<T>(&self, use_peaks: impl FnOnce(&mut Peaks) -> T) -> T {
+        use_peaks(&mut self.lock().commands.accounts.peaks)
     }
 
-    /// Lets the commands grow beyond the cap by `bytes` together, unless they already may by more.
-    pub(crate) fn raise_cap(&self, bytes: u64) {
+    /// What the commands have reserved together.
+    pub fn reserved_bytes(&self) -> u64 {
+        self.lock().commands.reserved_bytes()
+    }
+
+    /// The expected size of the first command that waits for memory, and the reason.
+    pub fn blocked(&self) -> Option<(u64, Bound)> {
+        let commands = &self.lock().commands;
+        commands
+            .queue
+            .blocked
+            .map(|(number, bound)| (commands.accounts[number].reserved_bytes(), bound))
+    }
+
+    /// What has to happen, if the next command waits because the machine is short of memory.
+    pub fn shortage(&self) -> Option<Shortage> {
+        let (bytes, _) = self.blocked().filter(|(_, bound)| *bound == Bound::Machine)?;
+        let surroundings = &self.lock().commands.surroundings;
+        let is_stalled = surroundings.others.is_stalled;
+        Some(if is_stalled {
+            Shortage::Stalls
+        } else {
+            Shortage::Free(bytes + surroundings.floor_bytes)
+        })
+    }
+
+    /// For how long there was a [shortage](Self::shortage) in all.
+    pub fn machine_delay(&self) -> Duration {
+        self.lock().commands.queue.machine_delay
+    }
+
+    pub fn is_machine_short(&self) -> bool {
+        let surroundings = &self.lock().commands.surroundings;
+        surroundings.is_short || surroundings.others.is_stalled
+    }
+
+    /// Whether other programs leave at least `bytes`.
+    pub(crate) fn machine_has(&self, bytes: u64) -> bool {
         let commands = &mut self.lock().commands;
-        commands.raised_bytes = commands.raised_bytes.max(bytes);
+        commands.measure_machine();
+        commands.surroundings.capacity_bytes.is_none_or(|capacity_bytes| capacity_bytes >= bytes)
+    }
+
+    /// The first command that has gone on beyond the run's budget.
+    pub(crate) fn first_beyond_budget(&self) -> Option<u64> {
+        self.lock().commands.first_beyond_budget
+    }
+
+    /// How long a command has run, without pauses.
+    pub(crate) fn ran(&self, number: u64) -> Duration {
+        self.lock().commands.numbered(number).map(|it| it.ran(Instant::now())).unwrap_or_default()
     }
 
     /// Pauses or resumes all commands, for Ctrl-Z and `fg`.
@@ -298,87 +403,4 @@ pub fn kill_leftovers_of(runner: Option<i32>) -> usize {
 /// Whether `marker` is that of a command of this run.
 fn is_own(marker: &str) -> bool {
     marker.starts_with(&marker_prefix(own_id())) && marker != helper_marker()
-}
-
-impl MonitorHandle {
-    /// A callback that receives the process ID of the command as soon as it is known.
-    pub(crate) fn on_start(&self) -> impl FnOnce(i32) + Send + 'static {
-        let (monitor, id) = (Arc::clone(&self.monitor), self.id);
-        move |pid| {
-            if let Some(command) = monitor.lock().commands.get(id) {
-                command.set_running(pid);
-            }
-        }
-    }
-
-    /// Records that the first process `pid` was reaped. Those that it has left behind count as the command until that
-    /// has [ended](Self::end).
-    pub(crate) fn reaped(&self, pid: i32, leaves_group: bool) {
-        self.with(|command| command.set_finishing(pid, leaves_group));
-    }
-
-    /// The roots of the trees of processes that the first process has left behind. Also kills the leftovers of ended
-    /// commands, without waiting for the next sample.
-    pub(crate) fn leftovers(&self) -> Vec<i32> {
-        let commands = &mut self.monitor.lock().commands;
-        commands.find_orphans(Instant::now());
-        let command = commands.all.iter().find(|command| command.id == self.id);
-        command.map(|command| commands.orphans.of(&command.marker).collect()).unwrap_or_default()
-    }
-
-    /// Records that the command has ended, so that its remaining processes are killed when they are found.
-    pub(crate) fn end(&self) {
-        self.with(MonitoredCommand::set_ended);
-    }
-
-    /// Kills what is left in the command's process group or control group. Returns whether there was anything.
-    pub(crate) fn kill_remains(&self) -> bool {
-        let kill = |command: &mut MonitoredCommand| {
-            let has_remains = !command.tree.is_empty();
-            if has_remains {
-                command.tree.kill();
-            }
-            has_remains
-        };
-        self.with(kill)
-    }
-
-    /// Sends `signal` to all processes of the command.
-    pub(crate) fn signal(&self, signal: Signal) {
-        self.with(|command| drop(command.tree.signal(signal)));
-    }
-
-    /// What the rules have decided for the command.
-    pub(crate) fn state(&self) -> State {
-        self.with(|command| command.entry.state)
-    }
-
-    /// See [`Tree::peak_bytes`](tripod_os::process::tree::Tree::peak_bytes).
-    pub(crate) fn peak_bytes(&self, largest_process_bytes: u64) -> u64 {
-        self.with(|command| command.tree.peak_bytes(largest_process_bytes))
-    }
-
-    /// Whether the system has killed a process of the command for memory; `None` without a control group.
-    pub(crate) fn was_killed_for_memory(&self) -> Option<bool> {
-        self.with(|command| command.tree.was_killed_for_memory())
-    }
-
-    fn with<T>(&self, use_command: impl FnOnce(&mut MonitoredCommand) -> T) -> T {
-        use_command(
-            self.monitor.lock().commands.get(self.id).expect("only its handle removes a command"),
-        )
-    }
-}
-
-impl Drop for MonitorHandle {
-    fn drop(&mut self) {
-        let mut shared = self.monitor.lock();
-        let _ended = shared.commands.remove(self.id);
-        if shared.commands.paused_by_cap().next().is_some() {
-            // The next sample resumes the commands that fit now, or kills another one.
-            self.monitor.sample_by(&mut shared, Instant::now());
-        }
-        // The control group of the command is removed without the lock, since that may wait.
-        drop(shared);
-    }
 }

@@ -2,7 +2,7 @@
 //!
 //! A command that the run's cap lets start asks the ledger for what it is expected to need. One that is known to be
 //! small does not ask, which would cost as much as its start; it gets an entry if it is still there at the next turn.
-//! Where nothing is shared, the same rules are applied to the run's own entries in memory.
+//! The monitor pauses and kills the commands. Each turn shows that to other callers, and their commands to the monitor.
 //!
 //! A run within another command asks the machine's ledger only for resources, and the ledger of that command for memory.
 
@@ -16,11 +16,13 @@ use tripod_machine::ledger::label::Label;
 use tripod_machine::ledger::reason::{Reason, describe_yield};
 use tripod_machine::ledger::{self, Member, Settings};
 use tripod_machine::resources::{Name, Uses};
+use tripod_machine::rules::bank::Bound;
 use tripod_machine::rules::{Entry, LedgerView, State};
-use tripod_os::capacity;
+use tripod_machine::tuning::STALLED_PERCENT;
+use tripod_os::capacity::Memory;
 use tripod_os::process::cgroup::CommandGroups;
 
-use super::monitor::MemoryMonitor;
+use super::monitor::{MemoryMonitor, Others};
 use super::{CommandError, SMALL_BYTES};
 
 /// The number of the entry that asks for more memory for a warm command. Those have numbers from 1.
@@ -49,8 +51,6 @@ struct Membership {
     waiting: BTreeMap<u64, oneshot::Sender<Result<(), CommandError>>>,
     /// What the last [`REQUEST`] has asked for.
     requested_bytes: u64,
-    /// How much each evicted command used.
-    evicted: BTreeMap<u64, u64>,
     /// Why the first waiting command waits, as of the last turn.
     reason: Option<String>,
     /// Messages for the user, and the kinds of message that were already given.
@@ -77,8 +77,8 @@ impl Sharing {
     }
 
     /// Creates the control groups of the run's commands, which can use `limit_bytes` together.
-    pub(super) fn create_cgroups(&self, limit_bytes: u64) -> Option<CommandGroups> {
-        tripod_machine::cgroups::create(&mut self.lock().memory.member, Some(limit_bytes))
+    pub(super) fn create_cgroups(&self, limit_bytes: Option<u64>) -> Option<CommandGroups> {
+        tripod_machine::cgroups::create(&mut self.lock().memory.member, limit_bytes)
     }
 
     /// The budget of the machine when the run began.
@@ -86,12 +86,9 @@ impl Sharing {
         self.lock().memory.budget_bytes
     }
 
-    /// The part of the budget that a run would find available now.
-    pub(super) fn available_budget_bytes(&self, ledger: &LedgerView) -> u64 {
-        let readings = ledger.readings();
-        let budget_bytes =
-            self.lock().memory.member.viewer().budget_bytes(ledger.entries(), readings);
-        budget_bytes.min(capacity::default_budget_of(readings.available_bytes))
+    /// The memory of the control group in which the run was started.
+    pub(super) fn memory(&self) -> Memory {
+        self.lock().memory.member.viewer().memory().clone()
     }
 
     /// Waits until the command may start. Cancel-safe.
@@ -138,10 +135,6 @@ impl Sharing {
         ledger.is_some_and(|ledger| ledger.crowds_out(entry))
     }
 
-    pub(super) fn member(&self) -> u64 {
-        self.lock().memory.member.id()
-    }
-
     pub(super) fn request_waits(&self) -> bool {
         self.lock().memory.waiting.contains_key(&REQUEST)
     }
@@ -173,9 +166,9 @@ impl Sharing {
         }
     }
 
-    /// Reports what the commands use, and admits, pauses, resumes and kills them as the rules for the machine say.
-    /// Returns what the rules have seen.
-    pub(super) fn take_turn(&self, monitor: &MemoryMonitor) -> LedgerView {
+    /// Reports what the commands use, and tells the monitor of other callers. A run that `may_kill` does so for a budget
+    /// of the machine that the user has set. Returns whether other callers lack memory.
+    pub(super) fn take_turn(&self, monitor: &MemoryMonitor, may_kill: bool) -> bool {
         // With the lock held, no command that the monitor lists can have left the ledger.
         let mut memberships = self.lock();
         memberships.outlive_enclosing_command();
@@ -184,24 +177,19 @@ impl Sharing {
         if let Some(resources) = resources {
             resources.report(&running);
         }
-        let (ledger, decided) = match membership.report(&running) {
-            Some(ledger) if membership.accounts => {
-                (ledger, membership.member.entries().copied().collect())
-            }
-            _ => membership.decide_alone(&running),
-        };
-        for entry in decided.iter().filter(|entry| entry.state == State::Evicted) {
-            membership.evicted.entry(entry.number).or_insert(entry.used_bytes);
+        let ledger = membership.report(&running).filter(|_| membership.accounts);
+        let viewer = membership.member.viewer();
+        let member = membership.member.id();
+        let strict_bytes = viewer.settings().budget_bytes.filter(|_| may_kill);
+        let is_stalled = viewer.memory().stalled_percent() >= STALLED_PERCENT;
+        let seen =
+            ledger.as_ref().map(|it| (it.rivals_of(member), it.shared_pools(member, strict_bytes)));
+        let (rivals, pools) = seen.unwrap_or_default();
+        monitor.set_others(Others { rivals, pools, is_stalled });
+        if let Some(ledger) = &ledger {
+            membership.explain_pause(ledger, monitor);
         }
-        let states: BTreeMap<u64, State> =
-            decided.iter().map(|entry| (entry.number, entry.state)).collect();
-        monitor.apply_decisions(|number| states.get(&number).copied().unwrap_or(State::Running));
-        ledger
-    }
-
-    /// How much a command used when it was evicted, if its last attempt was.
-    pub(super) fn take_evicted(&self, number: u64) -> Option<u64> {
-        self.lock().memory.evicted.remove(&number)
+        ledger.is_some_and(|ledger| ledger.presses_on(member))
     }
 
     /// The waiting commands for which the run's services leave too little of a resource, with its name.
@@ -235,8 +223,7 @@ impl Memberships {
     fn outlive_enclosing_command(&mut self) {
         let outermost = self.outermost.as_ref().filter(|_| self.memory.waiting.is_empty());
         let Some(settings) = outermost.and_then(Settings::after_enclosing_command) else { return };
-        let mut earlier = std::mem::replace(&mut self.memory, Membership::new(settings));
-        self.memory.evicted.append(&mut earlier.evicted);
+        let earlier = std::mem::replace(&mut self.memory, Membership::new(settings));
         self.resources.get_or_insert(earlier);
         self.outermost = None;
     }
@@ -257,7 +244,6 @@ impl Membership {
             member,
             waiting: BTreeMap::new(),
             requested_bytes: 0,
-            evicted: BTreeMap::new(),
             reason: None,
             messages: Vec::new(),
             told: BTreeSet::new(),
@@ -307,25 +293,15 @@ impl Membership {
                     ..*entry
                 });
             }
+            if let Some(own) = self.member.entry_mut(entry.number) {
+                own.state = entry.state;
+                if own.is_guess {
+                    own.need_bytes = own.need_bytes.min(entry.need_bytes);
+                }
+            }
             self.member.observe(entry.number, entry.used_bytes, *processor_time);
         }
         self.turn().inspect(|ledger| self.explain(ledger))
-    }
-
-    /// Applies the rules to this run's commands only. Returns the ledger that was used, and the changed entries.
-    fn decide_alone(&self, running: &[(Entry, Option<Duration>)]) -> (LedgerView, Vec<Entry>) {
-        let (member, readings) = (self.member.id(), self.member.viewer().readings());
-        let (group, active, budget_bytes) = (readings.group, readings.now, self.budget_bytes);
-        let own = running.iter().map(|(entry, _)| Entry {
-            member,
-            group,
-            active,
-            budget_bytes,
-            ..*entry
-        });
-        let ledger = LedgerView::new(own.collect(), readings);
-        let decided = ledger.enforce(member);
-        (ledger, decided)
     }
 
     /// Takes a turn if there is an entry, and lets those start that may.
@@ -367,24 +343,18 @@ impl Membership {
         let waits = reason.filter(|reason| {
             reason.blockers.iter().any(|rival| rival.member != own || rival.is_service())
         });
-        let mut found = vec![waits.map(|reason| ("waits", reason.describe(viewer)))];
-        for (state, word) in
-            [(State::Paused, "is paused"), (State::Evicted, "is killed and run again")]
-        {
-            let entry = self
-                .member
-                .entries()
-                .find(|entry| entry.state == state && !self.told.contains(word));
-            found.push(
-                entry.map(|entry| {
-                    (word, format!("{word} {}", describe_yield(viewer, ledger, entry)))
-                }),
-            );
+        if let Some(reason) = waits.filter(|_| self.told.insert("waits")) {
+            self.messages
+                .push(format!("a command {} (see `tripod share ls`)", reason.describe(viewer)));
         }
-        for (kind, text) in found.into_iter().flatten() {
-            if self.told.insert(kind) {
-                self.messages.push(format!("a command {text} (see `tripod share ls`)"));
-            }
+    }
+
+    fn explain_pause(&mut self, ledger: &LedgerView, monitor: &MemoryMonitor) {
+        let paused = monitor.running().into_iter().find(|it| it.paused_for == Some(Bound::Others));
+        let entry = paused.and_then(|command| self.member.entry(command.number));
+        if let Some(entry) = entry.filter(|_| self.told.insert("is paused")) {
+            let details = describe_yield(self.member.viewer(), ledger, entry);
+            self.messages.push(format!("a command is paused {details} (see `tripod share ls`)"));
         }
     }
 }

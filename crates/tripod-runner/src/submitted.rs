@@ -1,7 +1,7 @@
 //! The commands that were submitted to the scheduler, running or waiting.
 
-use std::collections::{HashMap, HashSet};
-use std::time::{Duration, Instant};
+use std::collections::HashMap;
+use std::time::Duration;
 
 use tripod::TaskId;
 use tripod::scheduler::adaptive::Forecast;
@@ -22,7 +22,6 @@ pub(crate) struct SubmittedCommand {
     pub(crate) task: TaskId,
     pub(crate) label: String,
     pub(crate) need: Need,
-    pub(crate) since: Instant,
 }
 
 impl Submitted {
@@ -57,28 +56,15 @@ impl Submitted {
         self.entries.is_empty()
     }
 
-    /// The sum of their reservations.
-    pub(crate) fn reservation_bytes(&self) -> u64 {
-        self.entries.values().map(|entry| entry.need.reservation_bytes).sum()
-    }
-
     /// The forecast of each command, and how long it has run.
     pub(crate) fn progress(
         &self,
         running: Vec<Running>,
-        now: Instant,
     ) -> impl Iterator<Item = (Option<&Forecast>, Duration)> {
         let elapsed: HashMap<u64, Duration> =
-            running.into_iter().map(|c| (c.number, now - c.started)).collect();
+            running.into_iter().map(|c| (c.number, c.ran)).collect();
         self.entries.iter().map(move |(number, entry)| {
             (entry.need.expected.as_ref(), elapsed.get(number).copied().unwrap_or_default())
         })
-    }
-
-    /// The need of the command that has waited longest.
-    pub(crate) fn next(&self, running: &[Running]) -> Option<&Need> {
-        let running: HashSet<u64> = running.iter().map(|command| command.number).collect();
-        let waiting = self.entries.iter().filter(|(number, _)| !running.contains(number));
-        waiting.min_by_key(|(_, entry)| entry.since).map(|(_, entry)| &entry.need)
     }
 }

@@ -101,7 +101,7 @@ impl Telemetry {
         // The duration of a stopped command would distort the statistics.
         if let (Some(expected), Outcome::Exited(_)) = (expected, &finished.outcome) {
             let expected_seconds = expected.duration.as_secs_f64().max(EXPECTED_SECONDS_MIN);
-            self.duration_ratio.observe(seconds / expected_seconds);
+            self.duration_ratio.observe(finished.ran().as_secs_f64() / expected_seconds);
         }
         if let Some(bytes) = finished.memory_peak_bytes {
             self.peak_bytes.observe(bytes as f64);
@@ -115,17 +115,21 @@ impl Telemetry {
 mod tests {
     use std::time::Duration;
 
-    use tripod::MemoryManager;
+    use tripod::TaskScheduler;
     use tripod::scheduler::adaptive::{Learner, TaskProfile};
 
     use super::*;
     use tripod_os::process::reaper::ExitStatus;
 
-    #[test]
-    fn forecasts_and_reservations_can_be_compared_with_measurements() {
-        let (memory, metrics) =
-            (MemoryManager::builder().build().unwrap(), MetricsCollector::new());
-        let monitor = MemoryMonitor::idle(memory.root().clone());
+    #[tokio::test]
+    async fn forecasts_and_reservations_can_be_compared_with_measurements() {
+        let metrics = MetricsCollector::new();
+        let limits = crate::Limits::strict(std::num::NonZeroUsize::MIN, 1 << 30);
+        let monitor = MemoryMonitor::idle(
+            limits,
+            Default::default(),
+            TaskScheduler::builder().build().unwrap(),
+        );
         let telemetry = Telemetry::register(&metrics, "map", &monitor).unwrap();
         let (learner, task) = (Learner::new(), TaskProfile::new("any"));
         learner.note_duration(&task, Duration::from_secs(2));

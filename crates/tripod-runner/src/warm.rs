@@ -7,7 +7,11 @@ use tripod_machine::rules::Entry;
 
 use super::Runner;
 use super::monitor::Usage;
-use super::need::{GUESS_BYTES_MAX, unless_small};
+
+/// The most that a task without an estimate asks of the machine's ledger. If that is too little, it is rerun.
+const GUESS_BYTES_MAX: u64 = 256 << 20;
+/// Tasks that are estimated to need less do not ask the ledger. Their estimates include a margin of 50 MiB.
+pub const SMALL_BYTES: u64 = 64 << 20;
 
 /// A shorter task cannot allocate much, and measuring it would take as long as running it.
 const INSTANT: Duration = Duration::from_millis(1);
@@ -39,6 +43,10 @@ pub struct Assignment {
     pub has_asked: bool,
     pub priority: Priority,
     pub has_timeout: bool,
+}
+
+fn unless_small(bytes: u64) -> u64 {
+    if bytes < SMALL_BYTES { 0 } else { bytes }
 }
 
 impl Runner {

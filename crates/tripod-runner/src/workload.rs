@@ -1,6 +1,7 @@
 //! What a runner does now, for the dashboard.
 
 use tripod_api::{Estimate, RunningCommand, Workload};
+use tripod_machine::rules::bank::Bound;
 use tripod_text::units::{Size, whole_ms};
 
 use super::Runner;
@@ -35,14 +36,16 @@ impl Runner {
         let jobs = self.limits.jobs.get();
         let by_jobs =
             (running.len() >= jobs).then(|| format!("the limit is {jobs} at once (--jobs)"));
-        let Some(next) = self.submitted.next(running) else {
-            return by_jobs.filter(|_| has_more);
-        };
-        let (needed, room) = (Size(next.reservation_bytes), Size(self.room_bytes()));
-        let by_budget = (needed.0 > room.0)
-            .then(|| format!("it needs {needed}, and the budget has {room} left (--mem)"));
-        let by_system = |shortage| format!("system memory is low; it waits {shortage}");
-        let by_ledger = self.environment.sharing.reason();
-        by_ledger.or(by_jobs).or(by_budget).or_else(|| self.throttle.shortage().map(by_system))
+        let by_jobs = by_jobs.filter(|_| has_more || self.submitted.len() > running.len());
+        let by_memory = self.monitor().blocked().map(|(bytes, bound)| {
+            match (bound, self.monitor().shortage()) {
+                (_, Some(shortage)) => format!("system memory is low; it waits {shortage}"),
+                (Bound::Budget, _) => {
+                    format!("it needs {}, and {} (--mem)", Size(bytes), bound.reason())
+                }
+                _ => bound.reason().to_owned(),
+            }
+        });
+        self.environment.sharing.reason().or(by_jobs).or(by_memory)
     }
 }

@@ -85,13 +85,9 @@ impl Channel {
         socket.set_nonblocking(true)?;
         let (reader, mut writer) =
             tokio::net::UnixStream::from_std(socket.try_clone()?)?.into_split();
-        let need = Need::of_warm_start(bytes, options.limits);
-        let ended = runner.submit(
-            spec(options, number, priority, theirs.into()),
-            &need,
-            Inherited,
-            |_, _| {},
-        );
+        let need = Need::of_warm_start(bytes);
+        let ended =
+            runner.submit(spec(options, number, priority, theirs.into()), &need, Inherited, |_| {});
         let ended = ended.map_err(io::Error::other)?;
         let (lines, mut unsent) = mpsc::unbounded_channel::<String>();
         let unwritten = Arc::new(AtomicUsize::new(0));

@@ -8,7 +8,6 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use tripod_machine::estimates::with_margin;
-use tripod_machine::rules::cap;
 use tripod_runner::{Limits, RESERVATION_BYTES_MIN, SMALL_BYTES};
 
 /// What a task adds to the memory of a fresh process.
@@ -74,6 +73,17 @@ pub(crate) enum Placement {
     NoMemory,
 }
 
+/// How much the reservations of so many `processes` can still grow. Several leave a sixteenth for unforeseen growth.
+fn room_bytes(budget_bytes: u64, reserved_bytes: u64, processes: usize) -> u64 {
+    let spare_bytes = if processes > 1 { budget_bytes / 16 } else { 0 };
+    (budget_bytes - spare_bytes).saturating_sub(reserved_bytes)
+}
+
+/// The part of the budget for each job.
+pub(crate) fn equal_share_bytes(limits: Limits) -> u64 {
+    (room_bytes(limits.budget_bytes, 0, 2) / limits.jobs.get() as u64).max(RESERVATION_BYTES_MIN)
+}
+
 impl Kept {
     pub(crate) fn of(&self, kind: &str) -> u64 {
         self.0.get(kind).copied().unwrap_or(0)
@@ -92,7 +102,7 @@ impl Kept {
     /// Whether a process that has grown by `grown_bytes` in all keeps more with each task, and enough to matter.
     pub(crate) fn is_leak(&self, grown_bytes: u64, limits: Limits) -> bool {
         grown_bytes
-            > 2 * self.0.values().sum::<u64>() + SMALL_BYTES.max(limits.reservation_bytes / 4)
+            > 2 * self.0.values().sum::<u64>() + SMALL_BYTES.max(equal_share_bytes(limits) / 4)
     }
 }
 
@@ -170,8 +180,7 @@ impl Pool<'_> {
 
     /// How many tasks with this need fit beside the present reservations.
     pub(crate) fn room_for(&self, need: Need<'_>) -> usize {
-        let room_bytes =
-            cap::room_bytes(self.limits.budget_bytes, self.reserved_bytes(|_| true), 2);
+        let room_bytes = room_bytes(self.limits.budget_bytes, self.reserved_bytes(|_| true), 2);
         usize::try_from(room_bytes / self.more_bytes(need)).unwrap_or(usize::MAX)
     }
 
@@ -194,7 +203,7 @@ impl Pool<'_> {
 
     fn more_bytes(&self, need: Need<'_>) -> u64 {
         // A process reserves a little more than it uses.
-        let share_bytes = self.limits.reservation_bytes - self.limits.reservation_bytes / 16;
+        let share_bytes = equal_share_bytes(self.limits) - equal_share_bytes(self.limits) / 16;
         // Large imports leave little of a share, and their tasks are rarely small.
         let least_bytes =
             if self.fresh_bytes >= SMALL_BYTES { self.fresh_bytes.min(share_bytes) } else { 0 };
@@ -217,11 +226,7 @@ impl Pool<'_> {
 
     fn fits(&self, bytes: u64, others_bytes: u64) -> bool {
         bytes
-            <= cap::room_bytes(
-                self.limits.budget_bytes,
-                others_bytes,
-                1 + usize::from(others_bytes > 0),
-            )
+            <= room_bytes(self.limits.budget_bytes, others_bytes, 1 + usize::from(others_bytes > 0))
     }
 }
 

@@ -71,7 +71,6 @@ pub async fn run(options: Options, signals: OwnedFd) -> Result<(), WorkError> {
                 has_supervisor = signal.is_some();
                 worker.on_signal(signal);
             }
-            () = worker.runner.until_sample_due(), if worker.runner.throttle().is_braking() => worker.watch_machine(),
             _ = ticks.tick() => worker.watch_machine(),
         }
     }

@@ -17,7 +17,15 @@ const METRICS: &str = "crates/tripod-metrics/src";
 type Layer = (&'static str, &'static [&'static str]);
 
 const LAYERS: [(&str, &[Layer]); 5] = [
-    ("crates/tripod-machine/src", &[("resources", &[]), ("rules", &["resources"])]),
+    (
+        "crates/tripod-machine/src",
+        &[
+            ("resources", &[]),
+            ("tuning", &[]),
+            ("estimates", &["tuning"]),
+            ("rules", &["estimates", "resources", "tuning"]),
+        ],
+    ),
     (CLI, &[("batch", &[])]),
     (METRICS, &[("frames", &[])]),
     (

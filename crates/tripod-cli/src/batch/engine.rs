@@ -40,10 +40,10 @@ pub(crate) use plan::{
     Advice, BatchOptions, BatchPlan, FleetPlan, FrontEnd, OutputTiming, Reporting,
 };
 use reporter::Reporter;
-use reservations::Reservations;
 use signalled::SignalledResults;
 use statistics::Statistics;
 use stopping::Stopping;
+use submitted::Submitted;
 
 mod attempts;
 mod backlog;
@@ -52,10 +52,10 @@ pub(crate) mod halt;
 mod intake;
 mod plan;
 mod reporter;
-mod reservations;
 mod signalled;
 mod statistics;
 mod stopping;
+mod submitted;
 mod worker_file;
 
 /// How many commands to submit beyond those that run, so that one is always ready.
@@ -127,7 +127,7 @@ struct Engine<'a> {
     backlog: Backlog,
     /// No command is submitted before this time.
     backlog_due: Option<Instant>,
-    reservations: Reservations,
+    submitted: Submitted,
     attempts: Attempts<'a>,
     executor: Executor,
     signalled: SignalledResults,
@@ -209,7 +209,7 @@ impl<'a> Engine<'a> {
             intake,
             graph: TaskGraph::new(work, limits, journal.clone(), stderr.clone(), is_quiet),
             backlog: Backlog::new(Order::of(limits, keeps_order || !options.learns || is_composed)),
-            reservations: Reservations::new(limits, keeps_order),
+            submitted: Submitted::default(),
             attempts: Attempts::new(work, templates, journal.clone(), terminal, options.niceness),
             executor,
             backlog_due,
@@ -241,7 +241,7 @@ impl<'a> Engine<'a> {
             self.backlog_due.take_if(|due| now >= *due);
             self.on_fleet_events();
             self.submit_backlog();
-            self.reservations.withdraw_unfit(&self.executor.runner);
+            self.submitted.log_pauses(&self.executor.runner, &self.journal);
             if self.work.has_names() {
                 let is_quiet = self.graph.checks.is_empty() && self.backlog.next_due().is_none();
                 let at_rest = |number| is_quiet && self.graph.is_ready_service(number);
@@ -411,7 +411,7 @@ impl Engine<'_> {
             };
             self.statistics.counts.memory_stops += u64::from(history.memory_stops);
             self.statistics.counts.retries += u64::from(history.retries());
-            let mut job = Job::new(self.intake.count, argument, history, self.work, self.limits);
+            let mut job = Job::new(self.intake.count, argument, history, self.work);
             self.executor.runner.update_forecast(&mut job.need);
             self.graph.add(job);
         }
@@ -487,26 +487,16 @@ impl Engine<'_> {
             Ok(stdin) => stdin,
             Err(error) => return self.fail(job, JobError::Stdin(error)),
         };
-        self.executor.runner.reserve(&mut job.need);
-        let Some(reservation_bytes) = self.reservations.bytes_for(&job, &self.executor.runner)
-        else {
-            return self.fail(job, JobError::NoRoom);
-        };
-        if let Err(error) = self.reporter.pending.make_room(&job.need) {
-            // The command would wait for ever for the memory that buffered output holds.
-            self.reporter.pending.ended(&job.need);
-            self.abort(error, Stop::Starts);
-            return self.omit(job, OmissionCause::Stopped);
-        }
+        self.executor.runner.estimate(&mut job.need);
         let mut output = self.reporter.capture(&job);
         output.gate_closer = self.gate_closer(&job);
         let label_width_max = self.displays.progress.label_width_max();
-        let inputs = AttemptInputs { stdin, output, reservation_bytes, label_width_max };
-        self.reservations.add(&job, reservation_bytes);
+        let inputs = AttemptInputs { stdin, output, label_width_max };
+        self.submitted.add(&job);
         if let Err(refused) = self.attempts.submit(job, inputs, &mut self.executor, &mut self.graph)
         {
             let (job, error) = *refused;
-            self.reservations.remove(job.number);
+            self.submitted.remove(job.number);
             self.backlog.add_again(job);
             self.abort(io::Error::other(error), Stop::Everything);
         }
@@ -532,15 +522,19 @@ impl Engine<'_> {
 impl Engine<'_> {
     fn on_ended(&mut self, ended: EndedAttempt) {
         let EndedAttempt { mut job, result } = ended;
-        self.reporter.pending.ended(&job.need);
-        self.reservations.remove(job.number);
+        self.submitted.remove(job.number);
         let mut finished = match result {
             Ok(finished) => finished,
             Err(no_result) => return self.on_no_result(job, no_result),
         };
         let is_aborted = self.stopping.level == Some(Stop::Everything);
         finished.outcome = self.graph.correct_outcome(job.number, finished.outcome, is_aborted);
-        let decision = self.executor.ended(job.number, &mut job.need, &finished);
+        let mut decision = self.executor.ended(job.number, &mut job.need, &finished);
+        if decision.again == Some(RetryReason::OutOfMemory) && !self.announce_rerun(&job, &finished)
+        {
+            job.need.memory_stops -= 1;
+            decision.again = None;
+        }
         if decision.forecasts_changed {
             self.executor.runner.update_forecast(&mut job.need);
             self.statistics.typical = job.need.expected.or(self.statistics.typical);
@@ -556,12 +550,32 @@ impl Engine<'_> {
             };
         }
         if finished.outcome == Outcome::OutOfMemory
-            && self.reservations.room_beside_services(job.number, &self.executor.runner).is_some()
+            && !finished.was_killed_by_system
+            && self.submitted.has_services()
         {
             // Services held part of the budget, so the message of `OutOfMemory` would be wrong.
             finished.outcome = Outcome::Error(CommandError::Given(JobError::NoRoom.to_string()));
         }
         self.conclude_job(job, finished);
+    }
+
+    /// Says that a command was killed for memory. Returns whether it may run again: the programs that front ends imitate
+    /// never print anything twice.
+    fn announce_rerun(&self, job: &Job, finished: &Finished) -> bool {
+        let has_printed = job.composed.as_ref().is_some_and(|composed| {
+            composed.prints_directly()
+                || (self.reporter.is_passed_through(job) && finished.output.has_received_any())
+        });
+        let consequence = match (has_printed, job.need.is_service) {
+            (true, _) => "; it does not run again, since its output may have been passed on",
+            (false, true) => "",
+            (false, false) => "; it runs again",
+        };
+        let command = self.work.command_text(job.composed.as_deref(), &job.values, job.number);
+        let reason = finished.reason(self.limits.budget_bytes);
+        self.stderr
+            .line(format!("tripod: {reason}{consequence}: {}", printable::label(&command, 200)));
+        !has_printed
     }
 
     fn on_no_result(&mut self, mut job: Job, no_result: NoResult) {
@@ -570,7 +584,7 @@ impl Engine<'_> {
             NoResult::NotRun if self.executor.runner.environment().gate.is_closed() => {
                 self.omit(job, OmissionCause::Stopped);
             }
-            // The command was withdrawn to make room for a service.
+            // The command was withdrawn before its start.
             NoResult::NotRun => {
                 job.attempts -= 1;
                 self.backlog.add_again(job);
@@ -592,15 +606,7 @@ impl Engine<'_> {
         let has_failed =
             !outcome.is_success() && !matches!(outcome, Outcome::Killed | Outcome::OutOfMemory);
         match reason {
-            Some(RetryReason::OutOfMemory) => {
-                self.statistics.counts.memory_stops += 1;
-                // The output may be printed already, and the program that a front end imitates never reruns.
-                if let Some(composed) = &job.composed {
-                    let command = printable::label(composed.text(), 200);
-                    self.stderr
-                        .line(format!("tripod: killed for memory, and run again: {command}"));
-                }
-            }
+            Some(RetryReason::OutOfMemory) => self.statistics.counts.memory_stops += 1,
             Some(RetryReason::Starved) => job.attempts -= 1,
             None if has_failed && job.has_retries() && self.may_start() => {
                 self.statistics.counts.retries += 1;
@@ -705,8 +711,7 @@ impl Engine<'_> {
             return self.suspend();
         }
         self.signalled.note_signal(Instant::now());
-        let running =
-            || self.executor.count_running(|number| !self.reservations.is_service(number));
+        let running = || self.executor.count_running(|number| !self.submitted.is_service(number));
         let stop = self.stopping.on_signal(signal, running, &self.stderr);
         self.stop(stop);
     }
@@ -748,10 +753,10 @@ impl Engine<'_> {
             self.executor.kill_all();
         } else if !self.graph.is_in_cleanup() {
             self.executor.close(stop == Stop::Running);
-            for number in self.reservations.numbers() {
+            for number in self.submitted.numbers() {
                 self.executor.runner.withdraw(number);
                 // Services end after their users.
-                if stop == Stop::Running && !self.reservations.is_service(number) {
+                if stop == Stop::Running && !self.submitted.is_service(number) {
                     self.executor.runner.cancel(number);
                 }
             }
@@ -799,7 +804,7 @@ impl Engine<'_> {
         }
         let (summary, exit_code) = self.print_summary();
         let last_state = tripod_api::Run { exit_code: Some(exit_code), ..self.dashboard_state() };
-        if let Err(error) = self.executor.runner.learning().take_unsaved().save() {
+        if let Err(error) = self.executor.runner.take_unsaved().save() {
             tracing::warn!(%error, "cannot save the learned estimates");
         }
         let written = async {

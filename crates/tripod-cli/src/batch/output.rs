@@ -4,7 +4,7 @@
 //! order, and the [`Printer`] writes it on a thread of its own. Messages go through the [`ConsoleWriter`], which keeps
 //! them clear of the progress bar among the [`Displays`].
 
-pub(crate) use capture::{Capture, CapturedStream, Finished, GateCloser, MEMORY_BYTES_MAX};
+pub(crate) use capture::{Capture, CapturedStream, Finished, GateCloser};
 pub(crate) use composed::{ComposedCommand, Travel};
 pub(crate) use console_writer::ConsoleWriter;
 pub(crate) use displays::{Displays, Refresh};

@@ -63,6 +63,7 @@ pub(super) fn run(
     let kind = (!template.is_empty()).then(|| Kind::of(template));
     let work = Work::Map { template: Template::of_lines(Shell::default()), kind, options };
     launch.front_end = Some(front_end);
+    launch.limits = launch.limits.softened();
     process::spare_leftovers();
     launch.run(&work, Source::Stream(Box::new(commands)), template)
 }

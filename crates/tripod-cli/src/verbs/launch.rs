@@ -119,8 +119,8 @@ impl Launch {
     /// Takes memory for blocks of input out of the budget: one for each command, and one that is being read. Returns
     /// the number of blocks.
     pub(super) fn reserve_blocks(&mut self, block_bytes: usize) -> Result<NonZeroUsize, Failure> {
-        let (block_bytes, Limits { jobs, budget_bytes, reservation_bytes, default_bytes }) =
-            (block_bytes as u64, self.limits);
+        let block_bytes = block_bytes as u64;
+        let Limits { jobs, budget_bytes, .. } = self.limits;
         // Half of the budget stays for the commands.
         let fitting = usize::try_from(budget_bytes / 2 / block_bytes).unwrap_or(usize::MAX);
         let spare = self.fleet.as_ref().map_or(1, |fleet| WORKER_BLOCKS * fleet.workers());
@@ -128,9 +128,7 @@ impl Launch {
             return Err(LaunchError::BlockTooLarge { block_bytes, budget_bytes }
                 .hint("lower --block or raise --mem"));
         };
-        let shares = Limits::in_equal_shares(jobs, budget_bytes - count.get() as u64 * block_bytes);
-        let reservation_bytes = reservation_bytes.min(shares.reservation_bytes);
-        self.limits = Limits { reservation_bytes, default_bytes, ..shares };
+        self.limits.budget_bytes -= count.get() as u64 * block_bytes;
         Ok(count)
     }
 
@@ -214,20 +212,17 @@ fn limits(
     if let Some(fleet) = fleet.filter(|_| {
         [given_bytes, args.task_mem].into_iter().flatten().all(|it| it >= RESERVATION_BYTES_MIN)
     }) {
-        let budget_bytes =
-            tripod_runner::default_budget_bytes(ledger).ok_or(LaunchError::UnknownMemory)?;
         let jobs = fleet.expected_jobs(args.jobs.as_ref().map(|jobs| &*jobs.text));
-        return Ok(Limits::in_equal_shares(jobs, budget_bytes));
+        return Ok(Limits::of_machine(jobs, ledger).ok_or(LaunchError::UnknownMemory)?);
     }
-    let Some(budget_bytes) = given_bytes.or_else(|| tripod_runner::default_budget_bytes(ledger))
-    else {
+    let given = given_bytes.map(|bytes| Limits::strict(jobs, bytes));
+    let Some(limits) = given.or_else(|| Limits::of_machine(jobs, ledger)) else {
         return Err(LaunchError::UnknownMemory.hint("give a budget with --mem"));
     };
+    let budget_bytes = limits.budget_bytes;
     if budget_bytes < RESERVATION_BYTES_MIN {
         return Err(too_small("--mem", budget_bytes, "--mem 512M or --mem 2G"));
     }
-    let default_bytes = args.mem.is_none().then_some(budget_bytes);
-    let limits = Limits { default_bytes, ..Limits::in_equal_shares(jobs, budget_bytes) };
     match args.task_mem {
         Some(bytes) if bytes < RESERVATION_BYTES_MIN => {
             Err(too_small("--task-mem", bytes, "--task-mem 512M"))
@@ -236,8 +231,7 @@ fn limits(
             Err(LaunchError::NeverFits { needed_bytes, budget_bytes }
                 .hint("lower --task-mem or raise --mem"))
         }
-        Some(reservation_bytes) => Ok(Limits { reservation_bytes, ..limits }),
-        None => Ok(limits),
+        _ => Ok(limits),
     }
 }
 

@@ -9,7 +9,6 @@ use std::process::ExitCode;
 use std::{env, io};
 
 use clap::Args;
-use tripod_runner::Limits;
 use tripod_text::console::say;
 use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::printable::one_line;
@@ -94,13 +93,6 @@ pub(super) fn run(args: RunArgs) -> VerbResult {
         tasks.select(&names).map_err(Failure::usage)?.into_tasks(&shell, records, args.force);
     let source = Source::given(tasks.iter().map(|task| OsString::from(&task.name)).collect());
     let work = Work::Tasks { tasks, shell };
-    if launch.args.task_mem.is_none() {
-        // Services take no job, but a share of the memory.
-        let Limits { jobs, budget_bytes, .. } = launch.limits;
-        let shares =
-            Limits::in_equal_shares(jobs.saturating_add(work.services().count()), budget_bytes);
-        launch.limits.reservation_bytes = shares.reservation_bytes;
-    }
     launch.parse_templates(None, &Syntax::default())?;
     launch.run(&work, source, &["tripod".into(), "run".into(), file.path.into()])
 }

@@ -144,7 +144,7 @@ fn output_is_readable_during_the_run_and_limited() {
 }
 
 #[test]
-fn commands_that_exceed_their_memory_are_rerun_with_more() {
+fn commands_that_exceed_their_memory_take_turns() {
     let machine = quiet_machine();
     let mut server = Server::start_on(Bench::on_quiet_machine(&machine), 300, 4);
     for id in 1..=4 {
@@ -152,8 +152,6 @@ fn commands_that_exceed_their_memory_are_rerun_with_more() {
         server.order(&json!({"run": id, "script": script, "memory_mib": 20}));
     }
     let ends = server.answers(4);
-    let stops = |end: &Value| end["memory_stops"].as_u64().unwrap();
-    assert!(ends.iter().map(stops).sum::<u64>() > 0, "480 MiB do not fit: {ends:?}");
     for end in &ends {
         assert_eq!(end["ending"], "succeeded", "{end}");
         let reserved_mib = end["memory_reserved_bytes"].as_u64().unwrap() >> 20;

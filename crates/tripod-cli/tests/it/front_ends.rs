@@ -127,24 +127,18 @@ fn there_is_no_summary_and_no_log_unless_asked_for() {
 }
 
 #[test]
-fn the_budget_holds_for_both() {
+fn the_oldest_command_goes_on_beyond_the_budget_with_a_message() {
     let (bench, hog) = (Bench::new(), hog());
-    for (verb, code) in [("parallel", 1), ("xargs", 125)] {
-        let output = run(&bench, &[verb, "--mem", "40M", hog.to_str().unwrap()], b"200\n");
-        assert!(stderr(&output).contains("raise --mem"), "{verb}: {}", stderr(&output));
-        assert_eq!(output.status.code(), Some(code));
+    for verb in ["parallel", "xargs"] {
+        let output = run(
+            &bench,
+            &[verb, "--mem", "40M", "-P3", "-n1", hog.to_str().unwrap()],
+            b"100\n100\n100\n",
+        );
+        let said = "tripod: pausing is not enough, so the command for `100` goes on beyond the memory budget of 40 MiB\n";
+        assert_eq!(stderr(&output), said, "{verb}");
+        assert_eq!((output.status.code(), &output.stdout[..]), (Some(0), &b"100\n100\n100\n"[..]));
     }
-}
-
-#[test]
-fn a_command_that_shares_standard_input_is_not_run_again_without_it() {
-    let bench = Bench::new();
-    std::fs::write(bench.path().join("list"), "200\n").unwrap();
-    let line =
-        ["xargs", "--mem", "40M", "-a", "list", "-P2", hog().to_str().unwrap()].map(str::to_owned);
-    let output = run(&bench, &line.each_ref().map(String::as_str), b"data\n");
-    assert!(stderr(&output).contains("used up its standard input"), "{}", stderr(&output));
-    assert_eq!(output.status.code(), Some(126));
 }
 
 #[test]

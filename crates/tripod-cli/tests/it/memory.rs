@@ -4,6 +4,8 @@ use std::process::{Command, Output};
 
 use crate::harness::{Bench, hog, quiet_machine, records, run_on, stderr, within_deadline};
 
+mod pauses;
+
 const MIB: u64 = 1 << 20;
 
 /// Commands of the given sizes in MiB under a budget: all must finish within it plus a tenth.
@@ -33,10 +35,10 @@ fn check(arguments: &[&str], sizes: &[u64], budget_mib: u64) -> serde_json::Valu
 
 #[test]
 fn commands_that_together_want_three_times_the_budget_all_finish_within_it() {
-    // 12 x 150 MiB against 600 MiB: each grows far beyond the 70 MiB set aside for it.
+    // 12 x 150 MiB against 600 MiB, and nothing is known of them.
     let summary = check(&["-j", "8"], &[150; 12], 600);
     let (waits, stops) = (&summary["memory_waits"], &summary["memory_stops"]);
-    assert!(waits.as_u64().unwrap() + stops.as_u64().unwrap() > 0, "{summary}");
+    assert!(waits.as_u64().unwrap() > 0 && stops == 0, "{summary}");
 }
 
 #[test]
@@ -144,10 +146,15 @@ fn a_process_that_has_left_the_tree_is_held_to_the_budget_too() {
 /// Runs `tripod map` where /proc/meminfo says what the file `meminfo` in the folder does, which commands
 /// may change; `None` where the system gives nobody a view of files of their own.
 fn run_on_machine(available_kib: u64, arguments: &[&str]) -> Option<Output> {
+    verb_on_machine("map", available_kib, arguments)
+}
+
+fn verb_on_machine(verb: &str, available_kib: u64, arguments: &[&str]) -> Option<Output> {
     let bench = Bench::new();
     let meminfo = bench.path().join("meminfo");
     std::fs::write(&meminfo, format!("MemAvailable: {available_kib} kB\n")).unwrap();
-    let map = bench.map(arguments);
+    let mut map = bench.tripod(verb);
+    map.args(arguments);
     let mut command = Command::new("unshare");
     let view = r#"mount --bind meminfo /proc/meminfo || exit 99; exec "$0" "$@""#;
     command.args(["--map-root-user", "--mount", "sh", "-c", view]);
@@ -214,4 +221,35 @@ fn a_machine_that_runs_out_of_memory_has_the_youngest_run_again() {
         record["memory_stops"].as_u64().unwrap()
     };
     assert_eq!([stops(1), stops(2)], [0, 1], "{records:?}");
+}
+
+#[test]
+fn a_default_budget_kills_no_command_that_exceeds_it() {
+    let program = format!("{} {{}}", hog().display());
+    let Some(output) = run_on_machine(20_000, &[&program, ":::", "150"]) else { return };
+    assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
+    assert!(stderr(&output).contains("goes on beyond the memory budget"), "{}", stderr(&output));
+}
+
+#[test]
+fn when_the_machine_runs_out_parallel_repeats_only_a_command_whose_output_it_still_has() {
+    // The first command takes the machine's memory away, and ends when the second was killed.
+    let program = r#"case $TRIPOD_TASK in
+        *-1-1) until [ -s full ]; do sleep 0.01; done; echo 'MemAvailable: 1 kB' > meminfo; until flock -n lock true; do sleep 0.01; done;;
+        *-2-1) echo begun; exec 3> lock; flock 3; dd if=/dev/zero bs=60M count=1 iflag=fullblock | (head -c 1 > full; sleep 1000);;
+        *) echo begun; esac; :"#;
+    for (printing, code, said) in [
+        ("--group", 0, "it runs again"),
+        ("--line-buffer", 1, "does not run again"),
+        ("-u", 1, "does not run again"),
+    ] {
+        let arguments = [printing, "-j2", program, ":::", "1", "2"];
+        let Some(output) = verb_on_machine("parallel", 300_000, &arguments) else { return };
+        assert_eq!(
+            (output.status.code(), &output.stdout[..]),
+            (Some(code), &b"begun\n"[..]),
+            "{output:?}"
+        );
+        assert!(stderr(&output).contains(said), "{output:?}");
+    }
 }

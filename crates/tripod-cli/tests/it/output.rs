@@ -193,18 +193,9 @@ fn results_that_cannot_be_written_are_a_failure() {
 #[test]
 fn a_run_without_a_folder_for_temporary_files_ends_with_an_error() {
     let bench = Bench::new();
-    // The first needs the whole budget, which the held output of the others is in the way of. It
-    // waits for all of that (but once, should it be stopped and run again), then grows, and keeps
-    // what it has however late that is seen.
-    let fifo = bench.fifo();
-    let program = format!(
-        "if [ {{}} = 1 ]; then [ -e ready ] || head -n 49 0<>'{0}' > /dev/null; : > ready; \
-         {1} 61 1000; else head -c 60000 /dev/zero; echo x > '{0}'; fi",
-        fifo.display(),
-        crate::harness::hog().display()
-    );
-    let arguments = ["-k", "--mem", "64M", "-j", "2", "--task-mem", "8M", &program];
-    let mut command = bench.map(&arguments);
+    // The first outlasts the second, whose output is more than may wait in memory.
+    let program = "if [ {} = 1 ]; then until grep -qs is_fina[l] .tripod/runs/1/events.jsonl; do sleep 0.01; done; else head -c 900000 /dev/zero; fi";
+    let mut command = bench.map(&["-k", "--mem", "12M", "-j", "2", "--task-mem", "3M", program]);
     command.args([":::"]).args((1..=50).map(|number| number.to_string()));
     let child = command
         .env("TMPDIR", "/nonexistent")

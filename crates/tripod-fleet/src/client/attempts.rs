@@ -9,8 +9,10 @@ use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 use tripod::scheduler::adaptive::Forecast;
+use tripod_machine::estimates::Prior;
+use tripod_machine::rules::bank::Bound;
 use tripod_os::process::reaper::ExitStatus;
-use tripod_runner::command::{Finished, Outcome, Output, Remote, Stream};
+use tripod_runner::command::{Finished, Outcome, Output, Paused, Remote, Stream};
 use tripod_runner::{CommandError, Need, NoResult};
 use tripod_text::printable::one_line;
 use tripod_text::units::Size;
@@ -41,6 +43,7 @@ pub(super) struct Attempt<O> {
     upload: Option<AbortHandle>,
     pub(super) started: Option<Instant>,
     pub(super) used_bytes: u64,
+    pub(super) paused_for: Option<Bound>,
     returned: Arrival,
     output_error: Option<io::Error>,
 }
@@ -93,11 +96,13 @@ impl<O: Output> Client<O> {
             upload: None,
             started: None,
             used_bytes: 0,
+            paused_for: None,
             returned: Arrival::default(),
             output_error: None,
         };
         self.attempts.insert(number, Box::new(attempt));
-        let (bytes, is_given) = need.wanted_bytes(self.reserves_learned);
+        let bytes = need.prior.known().map(|known| known.expected_bytes);
+        let is_given = matches!(need.prior, Prior::Given(_));
         self.rules.submit(
             number,
             Want { bytes, is_given, duration: need.expected.map(|it| it.duration) },
@@ -120,12 +125,7 @@ impl<O: Output> Client<O> {
         attempt.delivery = Some((worker, ticket));
         attempt.finished.memory_reserved_bytes = reservation_bytes;
         let (name, budget_bytes) = (Arc::clone(&link.name), link.budget_bytes);
-        attempt.finished.remote = Some(Remote {
-            name,
-            budget_bytes,
-            asked_bytes: reservation_bytes,
-            evicted_at_bytes: None,
-        });
+        attempt.finished.remote = Some(Remote { name, budget_bytes });
         let run =
             FromClient::Run { ticket, reservation_bytes, command: Arc::clone(&attempt.command) };
         if attempt.files.is_empty() && attempt.input.is_none() {
@@ -237,12 +237,13 @@ impl<O: Output> Client<O> {
     }
 
     pub(super) fn on_ended(&mut self, worker: WorkerId, ended: Ended) {
-        let Ended { ticket, end, peak_bytes, reserved_bytes, times_us } = ended;
+        let Ended { ticket, end, peak_bytes, reserved_bytes, times_us, paused } = ended;
         let Some(Attempt { finished, .. }) = self.attempt(worker, ticket) else { return };
         [finished.wall_time, finished.user_time, finished.system_time] =
             times_us.map(|time| Duration::from_micros(time.min(FIGURE_MAX)));
         finished.memory_peak_bytes = peak_bytes.map(|bytes| bytes.min(FIGURE_MAX));
         finished.memory_reserved_bytes = reserved_bytes.min(FIGURE_MAX);
+        finished.paused = paused.map(|it| Paused { time: it.time.min(finished.wall_time), ..it });
         let ending;
         (finished.outcome, ending) = match end {
             End::Code(code @ (126 | 127)) => {
@@ -258,9 +259,8 @@ impl<O: Output> Client<O> {
             End::TimedOut => (Outcome::TimedOut, Ending::Failure),
             End::OutOfMemory { by_system, evicted_at_bytes } => {
                 finished.was_killed_by_system = by_system;
-                finished.remote.iter_mut().for_each(|it| {
-                    it.evicted_at_bytes = evicted_at_bytes.map(|it| it.min(FIGURE_MAX))
-                });
+                let bound = if evicted_at_bytes.is_some() { Bound::Machine } else { Bound::Budget };
+                finished.killed_for = (!by_system).then_some(bound);
                 (Outcome::OutOfMemory, Ending::Neutral)
             }
             End::Killed => (Outcome::Killed, Ending::Neutral),

@@ -303,7 +303,7 @@ impl<O: Output> Client<O> {
             }
         }
         match frame {
-            FromWorker::Ping { sent, usage, used_bytes } => {
+            FromWorker::Ping { sent, usage, paused, used_bytes } => {
                 // A worker that does not read gets no more answers.
                 if !self.links[&id].outbox().is_some_and(|outbox| outbox.is_clogged())
                     && self.rules.answer(now, id)
@@ -313,6 +313,8 @@ impl<O: Output> Client<O> {
                 self.link(id).used_bytes = used_bytes.min(FIGURE_MAX);
                 for (ticket, used_bytes, reserved_bytes) in usage {
                     let Some(attempt) = self.attempt(id, ticket) else { continue };
+                    attempt.paused_for =
+                        paused.iter().find(|it| it.0 == ticket).map(|(_, bound)| *bound);
                     attempt.used_bytes = used_bytes.min(FIGURE_MAX);
                     attempt.finished.memory_reserved_bytes = reserved_bytes.min(FIGURE_MAX);
                 }

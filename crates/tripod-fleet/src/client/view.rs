@@ -29,6 +29,7 @@ pub struct Running {
     pub elapsed: Duration,
     pub used_bytes: u64,
     pub reserved_bytes: u64,
+    pub paused_for: Option<tripod_machine::rules::bank::Bound>,
     pub expected: Option<Duration>,
 }
 
@@ -103,6 +104,7 @@ impl<O: Output> Fleet<O> {
                 label: format!("{worker}: {}", attempt.label),
                 elapsed: started.elapsed(),
                 used_bytes: attempt.used_bytes,
+                paused_for: attempt.paused_for,
                 reserved_bytes: attempt.finished.memory_reserved_bytes,
                 expected: attempt.expected.map(|forecast| forecast.duration),
             }

@@ -6,7 +6,6 @@
 
 use std::time::Duration;
 
-use tripod_machine::rules::cap;
 use tripod_runner::RESERVATION_BYTES_MIN;
 
 use super::{
@@ -46,8 +45,7 @@ impl Worker {
     }
 
     fn share_bytes(&self) -> u64 {
-        let commands_bytes = self.offer.budget_bytes - cap::spare_bytes(self.offer.budget_bytes);
-        (commands_bytes / self.offer.jobs.max(1) as u64)
+        (self.offer.budget_bytes / self.offer.jobs.max(1) as u64)
             .max(RESERVATION_BYTES_MIN)
             .min(self.offer.budget_bytes)
     }

@@ -231,13 +231,14 @@ fn link_tree(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The frame for a command that has ended. `evicted_at_bytes` is its use if the ledger has killed it.
-pub(super) fn ended(finished: &Finished<Forwarder>, evicted_at_bytes: Option<u64>) -> Ended {
+/// The frame for a command that has ended.
+pub(super) fn ended(finished: &Finished<Forwarder>) -> Ended {
     let end = match &finished.outcome {
         Outcome::Exited(ExitStatus::Code(code)) => End::Code(*code),
         Outcome::Exited(ExitStatus::Signal(signal)) => End::Signal(*signal),
         Outcome::TimedOut => End::TimedOut,
         Outcome::OutOfMemory => {
+            let evicted_at_bytes = finished.memory_peak_bytes.filter(|_| finished.was_evicted());
             End::OutOfMemory { by_system: finished.was_killed_by_system, evicted_at_bytes }
         }
         Outcome::Killed => End::Killed,
@@ -255,6 +256,7 @@ pub(super) fn ended(finished: &Finished<Forwarder>, evicted_at_bytes: Option<u64
         end,
         peak_bytes: finished.memory_peak_bytes,
         reserved_bytes: finished.memory_reserved_bytes,
+        paused: finished.paused,
         times_us: times.map(|time| time.as_micros().try_into().unwrap_or(u64::MAX)),
     }
 }

@@ -12,7 +12,7 @@ use tripod_machine::resources::{Request, Uses};
 use tripod_machine::{allocation, ledger};
 use tripod_os::capacity;
 use tripod_runner::command::Program;
-use tripod_runner::{Limits, RESERVATION_BYTES_MIN};
+use tripod_runner::{Cap, Limits, RESERVATION_BYTES_MIN};
 use tripod_text::printable::one_line;
 use tripod_text::units::{jobs_for_processors, parse_memory};
 
@@ -72,14 +72,18 @@ pub(super) fn limits(setup: &Setup, settings: &ledger::Settings) -> Result<Limit
     let processors = setup.processors.unwrap_or_else(|| allocation::processors().get());
     let jobs = setup.jobs.as_deref().and_then(|text| jobs_for_processors(text, processors));
     let jobs = jobs.or(NonZeroUsize::new(processors)).unwrap_or(NonZeroUsize::MIN);
-    let default_bytes = tripod_runner::default_budget_bytes(settings)
-        .ok_or("it cannot tell how much memory is available")?;
+    let default =
+        Limits::of_machine(jobs, settings).ok_or("it cannot tell how much memory is available")?;
     let allotted_bytes = setup.memory_bytes.map(capacity::default_budget_of);
     // The same `--mem` holds for all workers, and may be more than a small one has.
     let given_bytes = setup.memory.as_deref().map(parse_memory).transpose()?;
-    let budget_bytes =
-        [given_bytes, allotted_bytes].into_iter().flatten().fold(default_bytes, u64::min);
-    Ok(Limits::in_equal_shares(jobs, budget_bytes.max(RESERVATION_BYTES_MIN)))
+    let mut limits = default.at_most(allotted_bytes).at_most(given_bytes);
+    if given_bytes == Some(limits.budget_bytes) {
+        limits.cap = Cap::Strict;
+    }
+    limits.budget_bytes = limits.budget_bytes.max(RESERVATION_BYTES_MIN);
+    // Only the workers of `tripod parallel` spare leftovers.
+    Ok(if tripod_os::process::spares_leftovers() { limits.softened() } else { limits })
 }
 
 pub(super) fn uses(setup: &Setup, settings: &ledger::Settings) -> Result<Uses, Unfit> {

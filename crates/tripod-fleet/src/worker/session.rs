@@ -20,7 +20,7 @@ use tripod_os::process::{self, SIGNAL_PATIENCE, supervisor, table};
 use tripod_os::signal::{SIGTERM, SIGTSTP};
 use tripod_runner::command::{Finished, Outcome, Spec};
 use tripod_runner::signals::Signals;
-use tripod_runner::{Need, NoResult, Runner};
+use tripod_runner::{Need, NoResult, Runner, Start};
 
 use super::attempt::{self, Forwarder, Luggage, Workspace, brief};
 use super::machine::{self, Unfit};
@@ -196,7 +196,7 @@ impl Session {
                             && !submitted.workspace.has_returns()
                             && !supervisor::has_reached_both(SIGTERM) =>
                     {
-                        self.outbox.send(&FromWorker::Ended(attempt::ended(&finished, None)));
+                        self.outbox.send(&FromWorker::Ended(attempt::ended(&finished)));
                     }
                     Ok(finished) => {
                         is_sure &= finished.outcome
@@ -232,6 +232,11 @@ impl Session {
         self.outbox.send(&FromWorker::Ping {
             sent: clock::with_sleep(),
             usage: usage.collect(),
+            paused: running
+                .iter()
+                .take(USAGE_MAX)
+                .filter_map(|it| Some((it.number, it.paused_for?)))
+                .collect(),
             used_bytes,
         });
     }
@@ -272,6 +277,7 @@ impl Session {
                         peak_bytes: None,
                         reserved_bytes: 0,
                         times_us: [0; 3],
+                        paused: None,
                     };
                     self.outbox.send(&FromWorker::Ended(ended));
                 }
@@ -366,7 +372,7 @@ impl Session {
         let (has_started, outbox) = (Arc::new(AtomicBool::new(false)), Arc::clone(&self.outbox));
         let (started, output) =
             (Arc::clone(&has_started), Forwarder { ticket, outbox: Arc::clone(&outbox) });
-        let on_start = move |reserved_bytes, waited| {
+        let on_start = move |Start { reserved_bytes, waited_for_others: waited, .. }| {
             started.store(true, Ordering::Relaxed);
             outbox.send(&FromWorker::Started { ticket, reserved_bytes, waited });
         };
@@ -379,7 +385,7 @@ impl Session {
     }
 
     fn on_end(&mut self, ticket: Ticket, result: Result<Finished<Forwarder>, NoResult>) {
-        let evicted_at_bytes = self.runner.release(ticket);
+        self.runner.release(ticket);
         let Submitted { mut workspace, .. } =
             self.submitted.remove(&ticket).expect("each command ends once");
         self.ended += 1;
@@ -397,7 +403,7 @@ impl Session {
                 )
             }
         };
-        let mut ended = attempt::ended(&finished, evicted_at_bytes);
+        let mut ended = attempt::ended(&finished);
         let outcome = &finished.outcome;
         // If a signal reaches the worker meanwhile, the command has neither failed nor succeeded.
         let patience = match outcome.exit_code() {

@@ -37,6 +37,10 @@ impl Viewer {
         Self { settings, memory: Memory::find(), jobs, store: None, mirror: None }
     }
 
+    pub fn memory(&self) -> &Memory {
+        &self.memory
+    }
+
     pub fn settings(&self) -> &Settings {
         &self.settings
     }

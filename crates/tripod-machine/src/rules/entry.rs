@@ -61,7 +61,7 @@ pub struct Entry {
     pub may_rerun: bool,
     /// Whether the command is a part of another one, which already counts its memory and jobs.
     pub is_nested: bool,
-    /// Whether the command belongs to a run, which has a [cap](super::cap) on the memory of its own commands.
+    /// Whether the command belongs to a run, which has a cap on the memory of its own commands.
     pub has_cap: bool,
     /// Whether the command could use more job tokens: its jobserver has none left.
     pub wants_tokens: bool,

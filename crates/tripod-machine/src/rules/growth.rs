@@ -5,7 +5,7 @@
 //! command is paused for the budget only while a senior one is [expected to end](super::progress)**. While the machine
 //! itself is short of memory, a senior one that is not idle is enough.
 //!
-//! A run that has the machine to itself is not paused here. It kills a command instead, which frees memory.
+//! This is for the commands of `tripod share`. A run asks [`bank`](super::bank), and writes the result to its entries.
 
 use std::collections::BTreeSet;
 
@@ -31,9 +31,12 @@ fn yields_to(entry: &Entry, other: &Entry) -> bool {
 impl LedgerView {
     /// The entries of `member` that have to be paused, resumed or evicted, in their new states.
     pub fn enforce(&self, member: u64) -> Vec<Entry> {
-        let own = || self.holders().filter(|entry| entry.member == member && !entry.is_nested);
+        let own = || {
+            self.holders()
+                .filter(|entry| entry.member == member && !entry.is_nested && !entry.has_cap)
+        };
         let Some(first) = own().next() else { return Vec::new() };
-        let evicted = first.pools().find_map(|pool| self.victim(first, pool)).map(Entry::id);
+        let evicted = first.pools().find_map(|pool| self.victim(pool)).map(Entry::id);
         let paused: BTreeSet<EntryId> =
             first.pools().flat_map(|pool| self.paused_in(first, pool)).collect();
         let changed = own().filter_map(|entry| {
@@ -50,9 +53,6 @@ impl LedgerView {
 
     /// The commands of the member of `own` that are paused for `pool`.
     fn paused_in(&self, own: &Entry, pool: Pool) -> Vec<EntryId> {
-        if self.is_exempt(own, pool) {
-            return Vec::new();
-        }
         let mut holders: Vec<&Entry> = self.holders_in(pool.group).collect();
         holders.sort_by_key(|entry| (entry.may_pause, entry.seniority()));
         // The memory in use, plus what the commands visited so far have reserved but not yet allocated.
@@ -99,11 +99,11 @@ impl LedgerView {
         })
     }
 
-    /// The command to kill in a `pool` of `own`, if pauses have not been enough.
-    fn victim(&self, own: &Entry, pool: Pool) -> Option<&Entry> {
+    /// The command to kill in a `pool`, if pauses have not been enough.
+    fn victim(&self, pool: Pool) -> Option<&Entry> {
         let used_bytes = self.used_bytes(pool.group);
         let is_nearly_out = self.supply(pool).is_nearly_out(used_bytes);
-        let is_over_budget = used_bytes > pool.budget_bytes && !self.is_exempt(own, pool);
+        let is_over_budget = used_bytes > pool.budget_bytes;
         let holders: Vec<&Entry> = self.holders_in(pool.group).collect();
         if !(is_nearly_out || is_over_budget) || victim::is_one_ending(&holders) {
             return None;

@@ -207,7 +207,7 @@ impl Pass<'_> {
 
 impl PoolMemory {
     /// The need with which `entry` can start now, or why it cannot. A run that is alone, and the small commands of any run,
-    /// never get here: a rule for them belongs in `throttle` too.
+    /// never get here.
     fn admit(&self, entry: &Entry, pool: Pool, ledger: &LedgerView) -> Result<u64, WaitCause> {
         let (supply, free_bytes) = (ledger.supply(pool), self.free_bytes(pool));
         let machine_free_bytes = supply.room_bytes(self.unallocated_bytes);

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use super::pool::MACHINE;
-
-/// The machine is short of memory when all its processes stall for memory for this percentage of the time.
-pub(super) const STALLED_PERCENT: u8 = 10;
+use crate::tuning::{self, STALLED_PERCENT};
 
 /// What a member sees outside the ledger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -36,9 +34,7 @@ impl Readings {
     /// The supply of the control `group` with this budget. Only its own members can measure it, so to others it seems
     /// plentiful. All can measure the machine.
     pub(super) fn supply(&self, group: u64, budget_bytes: u64) -> Supply {
-        // An eighth of a default budget is a tenth of the memory that was available. Less than 32 MiB would not help
-        // other programs, and 4 GiB are enough to react in time.
-        let floor_bytes = (budget_bytes / 8).clamp(32 << 20, 4 << 30);
+        let floor_bytes = tuning::floor_bytes(budget_bytes);
         let (available_bytes, stalled_percent) = if group == self.group {
             (self.available_bytes, self.stalled_percent)
         } else if group == MACHINE {
@@ -62,7 +58,8 @@ impl Supply {
 
     /// Whether the kernel is about to kill, and commands that use `used_bytes` together are worth killing first.
     pub(super) fn is_nearly_out(self, used_bytes: u64) -> bool {
-        self.available_bytes < self.floor_bytes / 4 && used_bytes >= self.floor_bytes
+        self.available_bytes < tuning::exhausted_bytes(self.floor_bytes)
+            && used_bytes >= self.floor_bytes
     }
 
     /// The memory for new commands, once the running ones have allocated their `unallocated_bytes`.

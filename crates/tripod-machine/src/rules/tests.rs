@@ -290,10 +290,13 @@ fn a_run_that_is_alone_keeps_to_its_own_budget() {
     let run =
         [of_run(1, runs(1, 1000, 1000)), of_run(2, runs(2, 1000, 1000)), of_run(3, waits(3, 1000))];
     check_queue(PLENTY, &run, &["starts"]);
-    assert!(LedgerView::new(run.to_vec(), PLENTY).enforce(1).is_empty());
+    assert!(LedgerView::new(run.to_vec(), PLENTY).shared_pools(1, None).is_empty());
     let with_rival = [&run[..], &[runs(9, 1, 1)]].concat();
     check_queue(PLENTY, &with_rival, &["memory"]);
-    assert_eq!(LedgerView::new(with_rival, PLENTY).enforce(1)[0].state, State::Paused);
+    assert_eq!(
+        LedgerView::new(with_rival, PLENTY).shared_pools(1, None)[0].budget_bytes,
+        1600 * MIB
+    );
 }
 
 #[test]
@@ -340,9 +343,6 @@ fn only_a_command_that_allows_it_is_evicted_and_never_the_oldest() {
     check_states(PLENTY, &[rerun(a), b, c], &[Running, Paused, Paused]);
     check_states(PLENTY, &[a, rerun(b), c], &[Running, Evicted, Paused]);
     check_states(PLENTY, &[a, rerun(b), rerun(c)], &[Running, Paused, Evicted]);
-    let of_run = |need| Entry { has_cap: true, ..rerun(runs(3, need, 600)) };
-    check_states(PLENTY, &[a, b, of_run(599)], &[Running, Paused, Evicted]);
-    check_states(PLENTY, &[a, b, of_run(600)], &[Running, Paused, Paused]);
 }
 
 #[test]
@@ -353,28 +353,6 @@ fn a_machine_that_is_short_brakes_all_but_the_oldest() {
     check_states(available(200), &all, &[Running; 3]);
     check_states(available(199), &all, &[Running, Paused, Paused]);
     check_states(available(49), &all, &[Running, Paused, Evicted]);
-}
-
-#[test]
-fn a_run_that_is_alone_makes_way_for_other_programs_by_priority() {
-    use State::{Evicted, Running};
-    let of_run = |number, priority| Entry {
-        member: 1,
-        number,
-        priority,
-        has_cap: true,
-        may_rerun: true,
-        ..runs(number, 200, 200)
-    };
-    let run = [of_run(1, Priority::Low), of_run(2, Priority::Normal), of_run(3, Priority::High)];
-    let changes = |mib| -> Vec<_> {
-        let next = LedgerView::new(run.to_vec(), available(mib)).enforce(1);
-        (1..=3)
-            .map(|number| next.iter().find(|it| it.number == number).map_or(Running, |it| it.state))
-            .collect()
-    };
-    assert_eq!(changes(50), [Running; 3]);
-    assert_eq!(changes(49), [Evicted, Running, Running]);
 }
 
 #[test]

@@ -88,7 +88,6 @@ impl TaskProfile {
         &self.kind
     }
 
-    /// Returns the size in MiB, the unit of regressions.
     /// Returns the [size](Self::size_bytes) of the input, if it is set.
     #[must_use]
     pub fn input_bytes(&self) -> Option<u64> {

@@ -3,8 +3,8 @@
 //! ```text
 //! the delegated group     see `delegation`
 //! ├─ tripod-leaf          Tripod itself, and commands that are known to be short and small
-//! └─ tripod-run-PID       memory.max: the budget
-//!    └─ 1, 2, ...         a command; memory.high: its reservation and its part of the free room
+//! └─ tripod-run-PID       memory.max: the budget, if it is strict
+//!    └─ 1, 2, ...         a command; memory.high: its use and its part of the room
 //! ```
 //!
 //! The group of a command is used again for later ones, because a removed group stays in the kernel for as long as
@@ -53,8 +53,6 @@ struct Pool {
     retired: Vec<PathBuf>,
     /// The size of those files.
     left_bytes: u64,
-    /// By how much the limit has risen since the start.
-    raised_bytes: u64,
     /// How much of the limit is for mapped files that the commands keep reading.
     mapped_bytes: u64,
     /// How many pages of files were read again after the kernel had dropped them.
@@ -111,15 +109,6 @@ impl CommandGroups {
         fs::write(run.directory.join("cgroup.subtree_control"), run.subtree.controllers('+'))?;
         run.review(&mut run.lock())?;
         Ok(Self(Arc::new(run)))
-    }
-
-    /// Lets the commands use `bytes` more than the first limit, unless they already may use more.
-    pub fn raise_limit(&self, bytes: u64) {
-        let mut pool = self.0.lock();
-        if bytes > pool.raised_bytes {
-            pool.raised_bytes = bytes;
-            let _ = self.0.review(&mut pool);
-        }
     }
 
     /// Raises the limit by the mapped files of the commands if those do not fit beside them, since they are no memory
@@ -194,8 +183,7 @@ impl RunGroup {
                 None => pool.free.push(directory),
             }
         }
-        let limit_bytes =
-            self.limit_bytes.unwrap_or(0) + pool.raised_bytes + pool.mapped_bytes + pool.left_bytes;
+        let limit_bytes = self.limit_bytes.unwrap_or(0) + pool.mapped_bytes + pool.left_bytes;
         if self.limit_bytes.is_some()
             && std::mem::replace(&mut pool.applied_bytes, limit_bytes) != limit_bytes
         {

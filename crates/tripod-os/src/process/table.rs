@@ -138,6 +138,12 @@ impl Processes {
         Ok(())
     }
 
+    /// Whether all sleep, and one of them until it gets a file lock. False if the system does not tell.
+    pub(super) fn wait_for_lock(&self) -> bool {
+        let all_sleep = !self.has_busy && !self.has_stopped;
+        all_sleep && !is_portable() && self.pids.iter().any(|pid| procfs::waits_for_lock(*pid))
+    }
+
     /// The processor time of the processes, including those that they have reaped.
     pub fn processor_time(&self) -> Duration {
         self.processor_time

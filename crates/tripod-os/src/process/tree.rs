@@ -44,8 +44,6 @@ pub struct Tree {
     file_bytes_max: u64,
     shared: SharedPages,
     used_bytes: u64,
-    /// The growth between the last two measurements.
-    grown_bytes: u64,
     /// The part of `used_bytes` that is certain, however pages are shared.
     confirmed_bytes: u64,
     /// The highest of those.
@@ -93,7 +91,6 @@ impl Tree {
             processes: Processes::default(),
             shared: SharedPages::default(),
             used_bytes: 0,
-            grown_bytes: 0,
             confirmed_bytes: 0,
             peak_bytes: 0,
             escaped: Vec::new(),
@@ -161,12 +158,12 @@ impl Tree {
                 )
             }
         };
-        self.grown_bytes = used_bytes.saturating_sub(self.used_bytes);
+        let grown_bytes = used_bytes.saturating_sub(self.used_bytes);
         self.record(used_bytes, confirmed_bytes);
         let since = now.saturating_duration_since(std::mem::replace(&mut self.measured, now));
         // A command that is paused, or not found yet, shows nothing of its growth.
         if used_bytes > 0 && !self.run_state.is_paused() {
-            self.growth_rate.observe(self.grown_bytes, since);
+            self.growth_rate.observe(grown_bytes, since);
         }
         Ok(())
     }
@@ -177,7 +174,7 @@ impl Tree {
     }
 
     /// Whether enough of the measured memory may be shared between the processes to be worth a count.
-    fn has_doubt(&self) -> bool {
+    pub fn has_doubt(&self) -> bool {
         let Processes { pids, used_bytes, maybe_shared_bytes, .. } = &self.processes;
         self.group.is_none()
             && pids.len() > 1
@@ -250,9 +247,9 @@ impl Tree {
         self.group.as_ref().map(CommandGroup::was_killed_for_memory)
     }
 
-    /// The growth between the last two measurements.
-    pub fn grown_bytes(&self) -> u64 {
-        self.grown_bytes
+    /// Whether the command has needed more than its [hard limit](Self::limit_by_kernel), or that of its run.
+    pub fn has_hit_limit(&self) -> bool {
+        self.group.as_ref().is_some_and(|group| group.exceeded_bytes().is_some())
     }
 
     /// The processor time so far.
@@ -264,6 +261,16 @@ impl Tree {
     /// The processes as of the last measurement.
     pub fn pids(&self) -> &[i32] {
         &self.processes.pids
+    }
+
+    /// Whether the last measurement has found a process that runs, or waits for a processor or a disk.
+    pub fn has_busy_process(&self) -> bool {
+        self.processes.has_busy
+    }
+
+    /// Whether the command does nothing but wait for a file lock.
+    pub fn waits_for_lock(&self) -> bool {
+        !self.run_state.is_paused() && self.processes.wait_for_lock()
     }
 
     /// Whether the last measurement has found a process that a signal has stopped.

@@ -3,18 +3,21 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use tripod_machine::estimates::{Features, Peak};
+use tripod_machine::rules::bank::Bound;
 use tripod_os::process::reaper::ExitStatus;
 use tripod_os::signal::SIGINT;
 use tripod_text::units::{Elapsed, Size};
 
 use crate::CommandError;
+use crate::monitor::Paused;
 
 /// How a command ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
     Exited(ExitStatus),
     TimedOut,
-    /// It exceeded its reservation and the budget had no room, or the system has killed it for memory.
+    /// The rule or the system has killed it for memory.
     OutOfMemory,
     /// The run was interrupted.
     Killed,
@@ -89,6 +92,9 @@ pub struct Finished<O> {
     pub has_cut_work: bool,
     /// Whether the kernel or systemd-oomd has killed it for memory.
     pub was_killed_by_system: bool,
+    /// Why the rule has killed it, if it has.
+    pub killed_for: Option<Bound>,
+    pub paused: Option<Paused>,
     pub remote: Option<Remote>,
 }
 
@@ -97,10 +103,6 @@ pub struct Finished<O> {
 pub struct Remote {
     pub name: Arc<str>,
     pub budget_bytes: u64,
-    /// The reservation with which the command was sent.
-    pub asked_bytes: u64,
-    /// How much it used, if it was killed because that machine was short of memory.
-    pub evicted_at_bytes: Option<u64>,
 }
 
 impl<O> Finished<O> {
@@ -117,28 +119,52 @@ impl<O> Finished<O> {
             memory_reserved_bytes: 0,
             has_cut_work: false,
             was_killed_by_system: false,
+            killed_for: None,
+            paused: None,
             remote: None,
         }
+    }
+
+    /// How long it has run, without pauses.
+    pub fn ran(&self) -> Duration {
+        self.wall_time.saturating_sub(self.paused.map(|paused| paused.time).unwrap_or_default())
+    }
+
+    /// Whether it was killed to leave memory to other callers or programs, and not for the budget of its run.
+    pub fn was_evicted(&self) -> bool {
+        matches!(self.killed_for, Some(Bound::Others | Bound::Machine))
+    }
+
+    /// What it teaches about memory, if it has ended by itself.
+    pub(crate) fn peak(&self, features: Features) -> Option<Peak> {
+        // The same command may get further next time.
+        let arguments = if self.outcome.is_success() { features.arguments } else { 0 };
+        let bytes = self.memory_peak_bytes.unwrap_or(0).max(crate::RESERVATION_BYTES_MIN);
+        matches!(self.outcome, Outcome::Exited(_))
+            .then_some(Peak { features: Features { arguments, ..features }, bytes })
     }
 
     /// Why the command did not succeed under a budget of `budget_bytes`, or that of its worker, as a phrase.
     pub fn reason(&self, budget_bytes: u64) -> String {
         let budget_bytes = self.remote.as_ref().map_or(budget_bytes, |remote| remote.budget_bytes);
+        let peak = Size(self.memory_peak_bytes.unwrap_or(0));
         match &self.outcome {
             Outcome::Exited(ExitStatus::Code(code)) => format!("exit code {code}"),
             Outcome::Exited(ExitStatus::Signal(signal)) => format!("killed by signal {signal}"),
-            Outcome::TimedOut => format!("timed out after {}", Elapsed(self.wall_time)),
-            Outcome::OutOfMemory
-                if self.was_killed_by_system && self.memory_peak_bytes < Some(budget_bytes) =>
-            {
-                let peak = Size(self.memory_peak_bytes.unwrap_or(0));
-                format!("killed by the system for lack of memory at {peak}, running alone")
+            Outcome::TimedOut => format!("timed out after {}", Elapsed(self.ran())),
+            Outcome::OutOfMemory if self.was_killed_by_system => {
+                format!("killed by the system for lack of memory at {peak}")
             }
-            Outcome::OutOfMemory => format!(
-                "used {} running alone, more than the whole budget of {}",
-                Size(self.memory_peak_bytes.unwrap_or(0)),
-                Size(budget_bytes)
-            ),
+            Outcome::OutOfMemory if self.was_evicted() || peak.0 < budget_bytes => {
+                let bound = self.killed_for.unwrap_or(Bound::Budget);
+                format!("killed for memory at {peak}, because {}", bound.reason())
+            }
+            Outcome::OutOfMemory => {
+                format!(
+                    "used {peak} running alone, more than the whole budget of {}",
+                    Size(budget_bytes)
+                )
+            }
             Outcome::Killed => "killed when the run was stopped".to_owned(),
             Outcome::Starved(error) | Outcome::Error(error) => error.to_string(),
         }

@@ -24,7 +24,7 @@ impl Program {
     }
 
     /// The file to execute, and its arguments.
-    pub(crate) fn words(&self) -> Vec<OsString> {
+    pub fn words(&self) -> Vec<OsString> {
         let (first, rest): (&[&OsStr], _) = match self {
             Self::Script { shell, text, parameters } => {
                 (&[shell, "-c".as_ref(), "--".as_ref(), text, "sh".as_ref()], parameters)

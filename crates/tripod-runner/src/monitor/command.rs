@@ -1,18 +1,19 @@
-//! A monitored command: its processes, its reservation, and what the rules have decided for it.
+//! A monitored command: its processes, and what the rule has decided for it.
 
 use std::collections::HashSet;
 use std::io;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use tripod::{Priority, Reservation, TaskContext};
-use tripod_machine::rules::cap::Reserved;
+use tripod_machine::estimates::Observation;
+use tripod_machine::rules::bank::{Bound, Verdict};
 use tripod_machine::rules::{Entry, State};
+use tripod_machine::tuning::{CLEAN_UP_BYTES, CLEAN_UP_TIME};
 use tripod_os::clock;
 use tripod_os::process::table;
 use tripod_os::process::tree::Tree;
+use tripod_os::signal::Signal;
 
-use super::{NewCommand, Usage};
-use crate::RESERVATION_BYTES_MIN;
+use super::{NewCommand, Paused};
 
 #[derive(Debug)]
 pub(super) struct MonitoredCommand {
@@ -21,15 +22,23 @@ pub(super) struct MonitoredCommand {
     pub(super) marker: String,
     pub(super) started: Instant,
     pub(super) tree: Tree,
-    /// Its `state` is the strictest decision so far, and so what holds for the processes.
+    /// The command as other callers see it.
     pub(super) entry: Entry,
-    /// Whether the rules for the machine keep the command paused, whatever the cap allows.
-    pub(super) is_held: bool,
-    /// What it holds beside its reservation, of the memory by which the cap has risen.
-    pub(super) raised_bytes: u64,
+    /// What holds for its processes.
+    pub(super) verdict: Verdict,
+    /// When to measure it again, if it is steady.
+    pub(super) due: Instant,
+    pub(super) waits_for_lock: bool,
+    /// Whether it may get SIGTERM before a kill. A warm process would take that for a request to finish its task.
+    may_clean_up: bool,
+    /// If it has got that signal: the time and the size at which SIGKILL follows.
+    pub(super) cleans_up_until: Option<(Instant, u64)>,
     phase: Phase,
-    context: TaskContext,
-    first_reserved_bytes: u64,
+    /// When its process, or its current task, began.
+    began: Instant,
+    /// Its pauses that are over, and the beginning of the current one.
+    paused: Option<Paused>,
+    paused_since: Option<Instant>,
 }
 
 /// The life cycle of a command.
@@ -53,7 +62,7 @@ pub(super) fn unknown_children(commands: &[MonitoredCommand]) -> io::Result<Vec<
 impl MonitoredCommand {
     /// A command that is about to start; `id` is its position in the order of starts.
     pub(super) fn new(id: u64, command: NewCommand, started: Instant) -> Self {
-        let NewCommand { entry, marker, context, group } = command;
+        let NewCommand { entry, marker, group } = command;
         let now = clock::now();
         Self {
             id,
@@ -61,13 +70,15 @@ impl MonitoredCommand {
             started,
             tree: Tree::new(group, started),
             entry: Entry { state: State::Running, started: now, active: now, ..entry },
-            is_held: false,
-            raised_bytes: 0,
+            verdict: Verdict::Run { room_bytes: 0 },
+            due: started,
+            waits_for_lock: false,
+            may_clean_up: true,
+            cleans_up_until: None,
             phase: Phase::Starting,
-            first_reserved_bytes: context
-                .memory()
-                .map_or(u64::MAX, |reservation| reservation.bytes()),
-            context,
+            began: started,
+            paused: None,
+            paused_since: None,
         }
     }
 
@@ -75,13 +86,16 @@ impl MonitoredCommand {
         self.phase
     }
 
-    /// Whether it runs, and has stopped growing.
+    /// Whether it is paused, or has stopped growing.
     pub(super) fn is_steady(&self) -> bool {
-        self.entry.state == State::Running && self.tree.time_to_limit().is_none()
+        self.entry.state != State::Evicted && self.tree.time_to_limit().is_none()
     }
 
     /// Names the first process, unless it was already reaped.
     pub(super) fn set_running(&mut self, pid: i32) {
+        if self.phase == Phase::Starting {
+            self.began = Instant::now();
+        }
         if matches!(self.phase, Phase::Starting | Phase::Running(_)) {
             self.phase = Phase::Running(pid);
             self.tree.set_first(pid);
@@ -99,119 +113,133 @@ impl MonitoredCommand {
         self.phase = Phase::Ended;
     }
 
-    pub(super) fn reservation(&self) -> Option<&Reservation> {
-        self.context.memory()
+    /// Whether enough pages may have been counted twice to change a verdict.
+    pub(super) fn may_seem_too_large(&self) -> bool {
+        self.tree.has_doubt() && self.tree.may_count_pages_twice()
     }
 
-    pub(super) fn reserved_bytes(&self) -> u64 {
-        self.reservation().map_or(u64::MAX, |own| own.bytes() + self.raised_bytes)
+    pub(super) fn paused_for(&self) -> Option<Bound> {
+        if let Verdict::Pause(bound) = self.verdict { Some(bound) } else { None }
     }
 
-    /// Makes a warm command count as one that starts now, if its reservation can grow to `bytes`.
-    pub(super) fn assign(&mut self, entry: Entry, bytes: u64, now: Instant) -> bool {
-        let grows = |own: &Reservation| own.try_grow(bytes.saturating_sub(own.bytes())).is_ok();
-        let is_well = matches!(self.phase, Phase::Running(_)) && self.entry.state == State::Running;
-        let is_assigned = is_well && self.reservation().is_some_and(grows);
-        if is_assigned {
-            self.renew(entry, bytes);
-            self.tree.expect_growth(now);
-        }
-        is_assigned
-    }
-
-    /// Shrinks the reservation of a warm command to what it uses. It is the first to be killed if another needs room.
-    pub(super) fn rest(&mut self, entry: Entry, was_instant: bool) -> Usage {
-        let peak_bytes = if was_instant {
-            self.tree.confirmed_bytes()
-        } else {
-            self.tree.take_peak_bytes(Instant::now())
+    /// All its pauses so far.
+    pub(super) fn paused(&self, now: Instant) -> Option<Paused> {
+        let Some((bound, since)) = self.paused_for().zip(self.paused_since) else {
+            return self.paused;
         };
-        let kept_bytes = self.tree.used_bytes() + RESERVATION_BYTES_MIN;
-        if let Some(own) = self.context.memory() {
-            own.shrink(own.bytes().saturating_sub(kept_bytes));
-            self.raised_bytes = self.raised_bytes.min(kept_bytes - own.bytes());
+        let earlier = self.paused.map(|paused| paused.time).unwrap_or_default();
+        Some(Paused { time: earlier + now.saturating_duration_since(since), bound })
+    }
+
+    /// How long it has run, without pauses.
+    pub(super) fn ran(&self, now: Instant) -> Duration {
+        if self.phase == Phase::Starting {
+            return Duration::ZERO;
         }
-        self.renew(Entry { priority: Priority::Low, may_rerun: true, ..entry }, 0);
-        Usage { used_bytes: self.tree.confirmed_bytes(), peak_bytes }
+        let paused = self.paused(now).map(|paused| paused.time).unwrap_or_default();
+        now.saturating_duration_since(self.began).saturating_sub(paused)
     }
 
-    fn renew(&mut self, entry: Entry, promised_bytes: u64) {
-        let now = clock::now();
-        self.entry = Entry { state: self.entry.state, started: now, active: now, ..entry };
-        self.first_reserved_bytes = promised_bytes;
+    pub(super) fn observation(&self, now: Instant) -> Observation {
+        Observation {
+            ran: self.ran(now),
+            used_bytes: self.tree.used_bytes(),
+            confirmed_bytes: self.tree.confirmed_bytes(),
+            processor_time: self.tree.processor_time(),
+            is_busy: self.tree.has_busy_process(),
+            waits_for_lock: self.waits_for_lock,
+        }
     }
 
-    /// The command as the rules for the cap see it. An ended one needs nothing more.
-    pub(super) fn as_reserved(&self) -> Reserved {
-        let (used_bytes, grown_bytes) = if self.phase == Phase::Ended {
-            (0, 0)
-        } else {
-            (self.tree.used_bytes(), self.tree.grown_bytes())
-        };
-        let entry = Entry { need_bytes: self.first_reserved_bytes, used_bytes, ..self.entry };
-        Reserved { entry, reserved_bytes: self.reserved_bytes(), grown_bytes }
+    /// Makes a warm command count as one that starts now.
+    pub(super) fn renew(&mut self, entry: Entry, now: Instant) {
+        let started = clock::now();
+        self.entry = Entry { state: self.entry.state, started, active: started, ..entry };
+        self.began = now;
+        self.may_clean_up = false;
+        self.paused = None;
     }
 
-    /// Carries out a decision, or repeats its signal. A kill is final.
-    pub(super) fn apply(&mut self, state: State, now: Instant) {
+    /// Carries out a verdict, or repeats its signal. A kill is final.
+    pub(super) fn apply(&mut self, verdict: Verdict, now: Instant) {
         if self.phase == Phase::Ended {
             return;
         }
         if self.entry.state != State::Evicted {
-            self.entry.state =
-                if self.is_held && state == State::Running { State::Paused } else { state };
-            if state == State::Evicted {
-                let (used_bytes, reserved_bytes) = (self.tree.used_bytes(), self.reserved_bytes());
+            if std::mem::discriminant(&verdict) != std::mem::discriminant(&self.verdict) {
                 tracing::debug!(
                     number = self.entry.number,
-                    used_bytes,
-                    reserved_bytes,
-                    "stopped for memory"
+                    used_bytes = self.tree.used_bytes(),
+                    ?verdict
                 );
             }
+            // Only a paused command is known not to have finished just now.
+            if matches!(verdict, Verdict::Kill(_))
+                && self.paused_for().is_some()
+                && self.may_clean_up
+                && self.tree.used_bytes() > 0
+            {
+                // SIGKILL follows for any process that this misses.
+                let _ = self.tree.signal(Signal::TERM);
+                self.cleans_up_until =
+                    Some((now + CLEAN_UP_TIME, self.tree.used_bytes() + CLEAN_UP_BYTES));
+            }
+            self.paused = self.paused(now);
+            self.verdict = verdict;
+            self.paused_since = self.paused_for().map(|_| now);
         }
-        match self.entry.state {
-            State::Evicted => self.tree.kill(),
-            State::Paused => {
+        self.entry.state = match self.verdict {
+            Verdict::Kill(_) => {
+                match self.cleans_up_until {
+                    Some((end, bytes)) if now < end && self.tree.used_bytes() <= bytes => {
+                        self.tree.resume(now)
+                    }
+                    _ => self.tree.kill(),
+                }
+                State::Evicted
+            }
+            Verdict::Pause(_) => {
                 self.tree.pause(now);
                 self.tree.swap_out(now);
+                State::Paused
             }
-            _ => self.tree.resume(now),
-        }
+            Verdict::Run { .. } | Verdict::Overrun(_) => {
+                self.tree.resume(now);
+                State::Running
+            }
+        };
     }
 }
 
 #[cfg(test)]
 pub(super) mod tests {
-    use tripod::{Task, Tripod};
-
     use super::*;
 
-    /// The context that a task has with `reserved_bytes` reserved for it.
-    pub(crate) async fn context(tripod: &Tripod, reserved_bytes: u64) -> TaskContext {
-        let (sender, receiver) = tokio::sync::oneshot::channel();
-        let task = Task::with_context(|context| async move {
-            let _ = sender.send(context.clone());
-            // The reservation lives as long as the task.
-            context.cancelled().await;
-        });
-        drop(tripod.submit(task.memory_bytes(reserved_bytes)).unwrap());
-        receiver.await.unwrap()
-    }
-
     /// A command whose marker belongs to no process.
-    pub(crate) fn command(id: u64, context: &TaskContext, phase: Phase) -> MonitoredCommand {
-        let (marker, context) = (format!("marker-{id}"), context.clone());
-        let entry = Entry { number: id, has_cap: true, may_rerun: true, ..Entry::default() };
-        let mut command = MonitoredCommand::new(
-            id,
-            NewCommand { entry, marker, context, group: None },
-            Instant::now(),
-        );
+    pub(crate) fn command(id: u64, phase: Phase) -> MonitoredCommand {
+        let entry = Entry { number: id, ..Entry::default() };
+        let new = NewCommand { entry, marker: format!("marker-{id}"), group: None };
+        let mut command = MonitoredCommand::new(id, new, Instant::now());
         if let Phase::Running(pid) = phase {
             command.set_running(pid);
         }
         command.phase = phase;
         command
+    }
+
+    #[test]
+    fn a_pause_does_not_count_as_running() {
+        let mut command = command(1, Phase::Finishing(0));
+        let at = |seconds| command.began + Duration::from_secs(seconds);
+        let [first, second, third, end] = [1, 2, 5, 6].map(at);
+        command.apply(Verdict::Pause(Bound::Budget), first);
+        command.apply(Verdict::Pause(Bound::Machine), second);
+        assert_eq!(command.ran(third), Duration::from_secs(1));
+        command.apply(Verdict::Run { room_bytes: 1 }, third);
+        assert_eq!(command.ran(end), Duration::from_secs(2));
+        assert_eq!(
+            command.paused(end),
+            Some(Paused { time: Duration::from_secs(4), bound: Bound::Machine })
+        );
     }
 }

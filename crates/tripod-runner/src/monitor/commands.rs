@@ -1,41 +1,48 @@
-//! One sample of all running commands: measure them, ask the rules for the cap, and carry out the verdicts.
+//! One sample of all running commands: measure them, ask the rule, and carry out the verdicts.
 //!
-//! A failed measurement (a shortage of file descriptors) triggers no action: the command is neither paused nor resumed,
-//! and is measured again at once.
+//! If a measurement fails for a shortage of file descriptors, the earlier one counts, nothing is killed, and the command
+//! is measured again at once.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use tripod::Budget;
+use tripod_machine::estimates::Peaks;
 use tripod_machine::rules::State;
-use tripod_machine::rules::cap::{self, Verdict};
+use tripod_machine::rules::accounts::{Accounts, Bounds, Stage};
+use tripod_machine::rules::bank::{Bound, Verdict};
 use tripod_os::process::table::Processes;
 use tripod_os::process::tree::SharedPageCounter;
 use tripod_os::signal::{self, SIGCONT};
 
 use super::command::{MonitoredCommand, Phase, unknown_children};
 use super::orphans::Orphans;
+use super::queue::Queue;
+use super::surroundings::Surroundings;
 use super::{NewCommand, Totals, starting};
+use crate::Limits;
 
 /// The longest and shortest time between two samples; the timer cannot do less.
 pub(super) const SAMPLE_INTERVAL_MAX: Duration = Duration::from_millis(100);
 pub(super) const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(1);
 /// The longest interval while a command may be growing.
 const GROWING_SAMPLE_INTERVAL_MAX: Duration = Duration::from_millis(50);
+/// A steady command may begin to grow at this rate, so it is measured sooner when it has little room.
+const BURST_BYTES_PER_MS: u64 = 2 << 20;
+const STEADY_SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(10);
 
 /// With more commands, a sample takes milliseconds, in which none can start or end.
 const CROWD: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct Commands {
-    /// The cap of the run, against which the reservations count.
-    budget: Budget,
-    /// By how much the cap has risen. The limit of `budget` cannot, so commands hold this memory beside their reservations.
-    pub(super) raised_bytes: u64,
+    pub(super) accounts: Accounts,
+    pub(super) queue: Queue,
+    pub(super) surroundings: Surroundings,
     /// In the order in which they were started.
     pub(super) all: Vec<MonitoredCommand>,
     started: u64,
-    /// When the steady commands of a crowd are measured next.
-    steady_due: Instant,
+    /// The first command that has gone on beyond the run's budget.
+    pub(super) first_beyond_budget: Option<u64>,
     pub(super) totals: Totals,
     pub(super) orphans: Orphans,
     shared_pages: SharedPageCounter,
@@ -44,13 +51,14 @@ pub(super) struct Commands {
 }
 
 impl Commands {
-    pub(super) fn new(budget: Budget) -> Self {
+    pub(super) fn new(limits: Limits, peaks: Peaks) -> Self {
         Self {
-            budget,
-            raised_bytes: 0,
+            accounts: Accounts::new(peaks),
+            queue: Queue::default(),
+            surroundings: Surroundings::new(limits),
             all: Vec::new(),
             started: 0,
-            steady_due: Instant::now(),
+            first_beyond_budget: None,
             totals: Totals::default(),
             orphans: Orphans::default(),
             shared_pages: SharedPageCounter::default(),
@@ -61,7 +69,13 @@ impl Commands {
     /// Returns the ID of the command.
     pub(super) fn add(&mut self, command: NewCommand, now: Instant) -> u64 {
         self.started += 1;
-        self.all.push(MonitoredCommand::new(self.started, command, now));
+        let mut command = MonitoredCommand::new(self.started, command, now);
+        let account = &mut self.accounts[command.entry.number];
+        account.start(command.entry.started);
+        // Until its first verdict, it counts on what it was admitted with and on what nobody has reserved.
+        let room_bytes = account.reserved_bytes() + self.unreserved_bytes();
+        command.verdict = Verdict::Run { room_bytes };
+        self.all.push(command);
         self.started
     }
 
@@ -73,21 +87,42 @@ impl Commands {
         self.all.iter_mut().find(|command| command.entry.number == number)
     }
 
-    /// Removes a command. Its reservation goes to the paused commands, before any that has not started.
     pub(super) fn remove(&mut self, id: u64) -> Option<MonitoredCommand> {
-        let ended = self.all.remove(self.all.iter().position(|command| command.id == id)?);
-        let mut paused: Vec<_> = self.paused_by_cap().collect();
-        paused.sort_unstable_by_key(|command| command.entry.seniority());
-        for command in paused {
-            if let (Some(from), Some(to)) = (ended.reservation(), command.reservation()) {
-                from.move_to(to, command.as_reserved().wanted_bytes());
-            }
-        }
-        Some(ended)
+        Some(self.all.remove(self.all.iter().position(|command| command.id == id)?))
     }
 
-    pub(super) fn paused_by_cap(&self) -> impl Iterator<Item = &MonitoredCommand> {
-        self.all.iter().filter(|command| command.entry.state == State::Paused && !command.is_held)
+    pub(super) fn has_paused(&self) -> bool {
+        self.all.iter().any(|command| command.paused_for().is_some())
+    }
+
+    pub(super) fn reserved_bytes(&self) -> u64 {
+        self.accounts.holders().map(|account| account.reserved_bytes()).sum()
+    }
+
+    pub(super) fn unreserved_bytes(&self) -> u64 {
+        self.surroundings.budget_bytes().saturating_sub(self.reserved_bytes())
+    }
+
+    fn used_bytes(&self) -> u64 {
+        self.all.iter().map(|command| command.tree.confirmed_bytes()).sum()
+    }
+
+    pub(super) fn measure_machine(&mut self) {
+        self.surroundings.measure(self.used_bytes());
+        self.totals.budget_bytes = self.surroundings.budget_bytes();
+    }
+
+    /// Asks the rule. Admits the commands that may start, and returns the verdicts on the others.
+    pub(super) fn decide(&mut self, now: Instant) -> BTreeMap<u64, Verdict> {
+        let Surroundings { limits, others, .. } = &self.surroundings;
+        let orders = self.accounts.decide(&Bounds {
+            pools: &self.surroundings.pools(),
+            rivals: &others.rivals,
+            jobs: limits.jobs.get(),
+            is_stalled: others.is_stalled,
+        });
+        self.queue.update(&orders.starts, now);
+        orders.verdicts
     }
 
     pub(super) fn find_orphans(&mut self, now: Instant) {
@@ -119,16 +154,15 @@ impl Commands {
         if self.orphans.is_scan_due(now) {
             self.find_orphans(now);
         }
-        let is_settled = self.enforce_cap(now);
+        let is_settled = self.enforce(now);
         let mut unattributed = Processes::default();
         for pid in self.orphans.unattributed() {
             // Only displayed, so a process that cannot be read is skipped.
             let _ = unattributed.add_child_tree(pid);
         }
-        let of_commands: u64 = self.all.iter().map(|command| command.tree.confirmed_bytes()).sum();
-        self.totals.used_bytes = of_commands + unattributed.used_bytes;
+        self.totals.used_bytes = self.used_bytes() + unattributed.used_bytes;
         self.totals.peak_bytes = self.totals.peak_bytes.max(self.totals.used_bytes);
-        if is_settled { self.next_sample() } else { Some(SAMPLE_INTERVAL_MIN) }
+        if is_settled { self.next_sample(now) } else { Some(SAMPLE_INTERVAL_MIN) }
     }
 
     /// How long to leave the processor and the lock to others, after a sample that `took` so long.
@@ -140,95 +174,112 @@ impl Commands {
         }
     }
 
-    /// How long the commands may go on before one can use up its reservation and its part of the free room.
-    pub(super) fn next_sample(&mut self) -> Option<Duration> {
-        let part_bytes = self.room_bytes().checked_div(self.all.len() as u64)?;
-        let free_bytes = self.budget.limit_bytes().saturating_sub(self.budget.used_bytes())
-            + self.free_raised_bytes();
+    /// How long after `now` a command can have used up its part of the room. The kernel holds it there, if it can.
+    pub(super) fn next_sample(&mut self, now: Instant) -> Option<Duration> {
+        let growing = self.all.iter().filter(|command| !command.is_steady()).count().max(1) as u64;
+        let used_bytes = self.used_bytes();
+        let strict_bytes = self.surroundings.limits.strict_bytes();
+        let limit_bytes = self.surroundings.pools().iter().map(|pool| pool.limit_bytes).min()?;
         let interval = |command: &mut MonitoredCommand| {
-            let [soft_bytes, hard_bytes] =
-                [part_bytes, free_bytes].map(|more| command.reserved_bytes().saturating_add(more));
+            let room_bytes = match command.verdict {
+                Verdict::Run { room_bytes } => room_bytes / growing,
+                Verdict::Overrun(_) => limit_bytes.saturating_sub(used_bytes),
+                Verdict::Pause(_) | Verdict::Kill(_) => 0,
+            };
+            let own_bytes = command.tree.used_bytes();
+            let soft_bytes = own_bytes.saturating_add(room_bytes);
+            let hard_bytes =
+                strict_bytes.map_or(u64::MAX, |it| own_bytes + it.saturating_sub(used_bytes));
             command.tree.limit(soft_bytes);
             command.tree.limit_by_kernel(soft_bytes, hard_bytes);
-            let time = command.tree.time_to_limit().filter(|_| command.phase() != Phase::Ended);
-            time.map_or(SAMPLE_INTERVAL_MAX, |time| {
-                time.clamp(SAMPLE_INTERVAL_MIN, GROWING_SAMPLE_INTERVAL_MAX)
-            })
+            if let Some(time) =
+                command.tree.time_to_limit().filter(|_| command.phase() != Phase::Ended)
+            {
+                return time.clamp(SAMPLE_INTERVAL_MIN, GROWING_SAMPLE_INTERVAL_MAX);
+            }
+            let burst = Duration::from_millis(room_bytes / BURST_BYTES_PER_MS);
+            let time = if command.paused_for().is_some() { SAMPLE_INTERVAL_MAX } else { burst };
+            command.due =
+                command.due.min(now + time.clamp(STEADY_SAMPLE_INTERVAL_MIN, SAMPLE_INTERVAL_MAX));
+            command.due.saturating_duration_since(now)
         };
         self.all.iter_mut().map(interval).min()
     }
 
-    /// Measures the commands, and carries out the verdicts. Returns false if another sample has to follow at once.
-    fn enforce_cap(&mut self, now: Instant) -> bool {
-        // A verdict on a paused command needs current figures of all.
-        let is_whole = self.all.len() <= CROWD
-            || now >= self.steady_due
-            || self.paused_by_cap().next().is_some();
-        if is_whole {
-            self.steady_due = now + SAMPLE_INTERVAL_MAX;
-        }
+    /// Measures the commands that are due, and the machine. Returns whether each was measured, and whether none failed.
+    fn measure(&mut self, now: Instant) -> (Vec<bool>, bool) {
+        let mut is_complete = true;
+        let has_paused = self.has_paused();
         let measure = |command: &mut MonitoredCommand| {
-            (!is_whole && command.is_steady()) || command.tree.measure(now).is_ok()
+            // Those that are nearly due come along, so that all keep one rhythm.
+            if command.is_steady() && now + STEADY_SAMPLE_INTERVAL_MIN / 2 < command.due {
+                return false;
+            }
+            let is_measured = command.tree.measure(now).is_ok();
+            command.due = if is_measured { now + SAMPLE_INTERVAL_MAX } else { now };
+            is_complete &= is_measured;
+            command.waits_for_lock = (has_paused || command.waits_for_lock)
+                && command.is_steady()
+                && command.tree.waits_for_lock();
+            is_measured
         };
         let are_measured: Vec<bool> = self.all.iter_mut().map(measure).collect();
+        self.shared_pages.count_one(self.all.iter_mut().map(|command| &mut command.tree));
+        for (command, _) in self.all.iter().zip(&are_measured).filter(|(_, is)| **is) {
+            self.accounts[command.entry.number].observe(command.observation(now));
+        }
+        self.measure_machine();
+        (are_measured, is_complete)
+    }
+
+    /// Measures the commands, and carries out the verdicts. Returns false if another sample has to follow at once.
+    fn enforce(&mut self, now: Instant) -> bool {
+        let (are_measured, is_complete) = self.measure(now);
         if self.is_suspended {
             return true;
         }
-        self.shared_pages.count_one(self.all.iter_mut().map(|command| &mut command.tree));
-        let verdicts = self.grow_reservations();
-        let mut stopped = Vec::new();
-        for ((command, verdict), is_measured) in
-            self.all.iter_mut().zip(verdicts).zip(&are_measured)
-        {
-            if !is_measured || command.entry.state == State::Evicted {
-                command.apply(command.entry.state, now);
-            } else if verdict.state == State::Running {
-                command.apply(State::Running, now);
-            } else {
-                command.apply(State::Paused, now);
-                stopped.push((command, verdict.state));
+        let verdicts = self.decide(now);
+        let is_beyond_budget = self.used_bytes() > self.surroundings.budget_bytes();
+        // No command is killed while a measurement that led to the verdict may be old or too high.
+        let is_certain =
+            !are_measured.contains(&false) && !self.all.iter().any(|it| it.may_seem_too_large());
+        let is_kill_doubted =
+            !is_certain && verdicts.values().any(|it| matches!(it, Verdict::Kill(_)));
+        for (command, is_measured) in self.all.iter_mut().zip(are_measured) {
+            let number = command.entry.number;
+            let verdict = match verdicts[&number] {
+                Verdict::Kill(bound) | Verdict::Overrun(bound) if is_kill_doubted => {
+                    Verdict::Pause(bound)
+                }
+                // Its processes must stay the same until all are counted.
+                Verdict::Run { .. } if is_kill_doubted && command.tree.has_doubt() => {
+                    Verdict::Pause(Bound::Budget)
+                }
+                verdict => verdict,
+            };
+            match verdict {
+                Verdict::Kill(_) => self.accounts[number].stage = Stage::Ending,
+                Verdict::Pause(_) => {}
+                Verdict::Run { .. } | Verdict::Overrun(_) => self.accounts[number].grant(),
+            }
+            if verdict == Verdict::Overrun(Bound::Budget) && is_beyond_budget {
+                self.first_beyond_budget.get_or_insert(number);
+            }
+            if is_kill_doubted {
+                command.due = now;
+            }
+            if is_measured || verdict != command.verdict {
+                command.apply(verdict, now);
             }
         }
-        // No command is killed while a measurement that led to the verdict may be too high. One is corrected in each
-        // sample, so that the commands that still run are measured again soon.
-        if let Some((command, _)) =
-            stopped.iter_mut().find(|(command, _)| command.tree.may_count_pages_twice())
-        {
+        // One is corrected in each sample, so that the commands that still run are measured again soon.
+        let mut paused = self.all.iter_mut().filter(|command| command.paused_for().is_some());
+        if let Some(command) = paused.find(|command| command.may_seem_too_large()) {
             let _ = command.tree.count_shared_pages_once(now);
+            command.due = now;
             return false;
         }
-        if let Some((victim, _)) = stopped.into_iter().find(|(_, state)| *state == State::Evicted) {
-            victim.apply(State::Evicted, now);
-        }
-        !are_measured.contains(&false)
-    }
-
-    /// Asks the rules, and grows the reservations as they say.
-    fn grow_reservations(&mut self) -> Vec<Verdict> {
-        let decide = |all: &[MonitoredCommand], room_bytes| {
-            cap::decide(&Vec::from_iter(all.iter().map(MonitoredCommand::as_reserved)), room_bytes)
-        };
-        let verdicts = decide(&self.all, self.room_bytes());
-        let mut raised_bytes = self.free_raised_bytes();
-        let grows = |(command, verdict): (&mut MonitoredCommand, &Verdict)| {
-            let taken_bytes = verdict.more_bytes.min(raised_bytes);
-            raised_bytes -= taken_bytes;
-            command.raised_bytes += taken_bytes;
-            let more_bytes = verdict.more_bytes - taken_bytes;
-            more_bytes == 0
-                || command.reservation().is_none_or(|own| own.try_grow(more_bytes).is_ok())
-        };
-        // Another thread may have taken the room meanwhile, for a new command or for output.
-        if self.all.iter_mut().zip(&verdicts).all(grows) { verdicts } else { decide(&self.all, 0) }
-    }
-
-    fn room_bytes(&self) -> u64 {
-        cap::room_bytes(self.budget.limit_bytes(), self.budget.used_bytes(), self.all.len())
-            + self.free_raised_bytes()
-    }
-
-    fn free_raised_bytes(&self) -> u64 {
-        self.raised_bytes - self.all.iter().map(|command| command.raised_bytes).sum::<u64>()
+        is_complete && !is_kill_doubted
     }
 }
 
@@ -239,100 +290,82 @@ mod tests {
     use std::os::unix::process::CommandExt;
     use std::process::{Child, Command, Stdio};
 
-    use tripod::{Drain, Tripod};
+    use tripod_machine::rules::Entry;
+    use tripod_machine::rules::accounts::Request;
 
-    use super::super::command::tests::{command, context};
     use super::*;
 
-    /// A waiting process that uses more than a page of memory. It has reported that it is running, because during an
-    /// exec it uses none.
-    fn waiting_shell() -> Child {
+    const MIB: u64 = 1 << 20;
+
+    /// A shell that has run `script`, and waits for the end of its input.
+    fn waiting_shell(script: &str) -> Child {
         let mut command = Command::new("/bin/sh");
-        command.args(["-c", "echo up; read line"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        command.args(["-c", script]).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut shell = command.process_group(0).spawn().unwrap();
         BufReader::new(shell.stdout.take().unwrap()).read_line(&mut String::new()).unwrap();
         shell
     }
 
-    fn tripod(budget_bytes: u64) -> Tripod {
-        let builder = Tripod::builder().memory_budget_bytes(budget_bytes);
-        builder.concurrency(NonZeroUsize::new(5).unwrap()).build().unwrap()
+    fn commands(budget_bytes: u64, count: u64) -> Commands {
+        let mut commands =
+            Commands::new(Limits::strict(NonZeroUsize::MAX, budget_bytes), Peaks::default());
+        for number in 1..=count {
+            commands.accounts.add(number, Request { may_pause: true, ..Request::default() });
+            let entry = Entry { number, ..Entry::default() };
+            commands.add(NewCommand { entry, marker: String::new(), group: None }, Instant::now());
+        }
+        commands
     }
 
-    #[tokio::test]
-    async fn the_more_room_the_cap_has_the_later_is_the_next_sample() {
-        const MIB: u64 = 1 << 20;
-        let mut waits = Vec::new();
-        for (budget_bytes, count) in [(MIB, 1), (64 * MIB, 2), (64 * MIB, 1), (1024 * MIB, 1)] {
-            let tripod = tripod(budget_bytes);
-            let mut commands = Commands::new(tripod.memory().root().clone());
-            for id in 1..=count {
-                commands.all.push(command(id, &context(&tripod, MIB).await, Phase::Starting));
-            }
-            waits.push(commands.next_sample().unwrap());
-            tripod.shutdown(Drain::Now).await;
-        }
+    #[test]
+    fn the_more_room_the_cap_has_the_later_is_the_next_sample() {
+        let waits = [(MIB, 1), (64 * MIB, 2), (64 * MIB, 1), (1024 * MIB, 1)].map(
+            |(budget_bytes, count)| {
+                commands(budget_bytes, count).next_sample(Instant::now()).unwrap()
+            },
+        );
         assert_eq!((waits[0], waits[3]), (SAMPLE_INTERVAL_MIN, GROWING_SAMPLE_INTERVAL_MAX));
         assert!(waits.is_sorted_by(|one, next| one < next), "{waits:?}");
     }
 
-    #[tokio::test]
-    async fn a_steady_command_in_a_crowd_is_not_measured_for_the_sake_of_others() {
+    #[test]
+    fn a_steady_command_is_not_measured_for_the_sake_of_others() {
         // The portable code keeps a scan for a while.
         if tripod_os::portable::is_selected() {
             return;
         }
-        for (others, is_noticed_at_once) in [(1, true), (CROWD as u64, false)] {
-            let tripod = tripod(1 << 30);
-            let (context, mut shell) = (context(&tripod, 1 << 29).await, waiting_shell());
-            let mut commands = Commands::new(tripod.memory().root().clone());
-            commands.all.push(command(0, &context, Phase::Running(shell.id().cast_signed())));
-            commands.all.extend((1..=others).map(|id| command(id, &context, Phase::Starting)));
-            let mut now = Instant::now();
-            while !commands.all[0].is_steady() {
-                now += Duration::from_secs(1);
-                commands.enforce_cap(now);
-            }
-            shell.wait().unwrap();
-            let is_noticed = [SAMPLE_INTERVAL_MIN, SAMPLE_INTERVAL_MAX].map(|later| {
-                commands.enforce_cap(now + later);
-                commands.all[0].tree.used_bytes() == 0
-            });
-            assert_eq!(is_noticed, [is_noticed_at_once, true], "beside {others}");
-            tripod.shutdown(Drain::Now).await;
+        let mut shell = waiting_shell("echo up; read line");
+        let mut commands = commands(1 << 30, 2);
+        commands.all[0].set_running(shell.id().cast_signed());
+        let mut now = Instant::now();
+        while !commands.all[0].is_steady() {
+            now += Duration::from_secs(1);
+            commands.enforce(now);
         }
+        shell.wait().unwrap();
+        let is_noticed = [SAMPLE_INTERVAL_MIN, SAMPLE_INTERVAL_MAX].map(|later| {
+            commands.enforce(now + later);
+            commands.all[0].tree.used_bytes() == 0
+        });
+        assert_eq!(is_noticed, [false, true]);
     }
 
     // If shared pages were counted again after 100 ms, and counting them for all commands took longer than that, all
     // would stay paused for ever.
-    #[tokio::test]
-    async fn when_all_exceed_the_cap_one_is_killed_however_slow_the_samples_are() {
-        use State::{Evicted, Paused};
-        let tripod = tripod(4000);
-        let mut commands = Commands::new(tripod.memory().root().clone());
-        let mut shells: Vec<_> = (0..5).map(|_| waiting_shell()).collect();
-        for (id, shell) in (1..).zip(&shells) {
-            let phase = Phase::Running(shell.id().cast_signed());
-            commands.all.push(command(id, &context(&tripod, 800).await, phase));
+    #[test]
+    fn when_forked_commands_exceed_the_cap_one_is_killed_however_slow_the_samples_are() {
+        let script = "held=$(yes | head -c 3000000); (echo up; read line); :";
+        let mut shells: Vec<_> = (0..5).map(|_| waiting_shell(script)).collect();
+        let mut commands = commands(MIB, 5);
+        for (command, shell) in commands.all.iter_mut().zip(&shells) {
+            command.set_running(shell.id().cast_signed());
         }
         let start = Instant::now();
-        let settled = [0, 1, 2, 3, 4, 5]
-            .map(|second| commands.enforce_cap(start + Duration::from_secs(second)));
-        assert_eq!(settled, [false, false, false, false, false, true], "one count in each sample");
-        let states =
-            |commands: &Commands| Vec::from_iter(commands.all.iter().map(|it| it.entry.state));
-        assert_eq!(states(&commands), [Paused, Paused, Paused, Paused, Evicted]);
-        assert!(commands.enforce_cap(start + Duration::from_secs(60)));
-        assert_eq!(states(&commands), [Paused, Paused, Paused, Paused, Evicted], "one at a time");
-
-        // The oldest of the paused commands inherits the reservation.
-        commands.remove(5);
-        assert_eq!(
-            Vec::from_iter(commands.all.iter().map(|it| it.reserved_bytes())),
-            [1600, 800, 800, 800]
-        );
+        let is_settled =
+            (0..=5).any(|second| commands.enforce(start + Duration::from_secs(second)));
+        let killed = commands.all.iter().filter(|it| it.entry.state == State::Evicted).count();
         commands.all.iter_mut().for_each(|command| command.tree.kill());
         shells.iter_mut().for_each(|shell| drop(shell.wait()));
-        tripod.shutdown(Drain::Now).await;
+        assert_eq!((is_settled, killed), (true, 1));
     }
 }

@@ -145,16 +145,12 @@ fn belongs_to(owner: &Owner, commands: &[MonitoredCommand]) -> Belongs {
 
 #[cfg(test)]
 mod tests {
-    use tripod::{Drain, Tripod};
-
-    use super::super::command::tests::{command, context};
+    use super::super::command::tests::command;
     use super::*;
 
     // Decided on a table, not on processes: the children of other tests are own children too.
-    #[tokio::test]
-    async fn a_process_is_a_leftover_once_no_command_can_own_it() {
-        let tripod = Tripod::builder().build().unwrap();
-        let context = context(&tripod, 0).await;
+    #[test]
+    fn a_process_is_a_leftover_once_no_command_can_own_it() {
         let marked = |id: u64| Owner::Marked(format!("marker-{id}"));
         let (starting, running, ended) = (Phase::Starting, Phase::Running(4711), Phase::Ended);
         for (owner, phases, expected) in [
@@ -171,9 +167,8 @@ mod tests {
             (Owner::UpTo(0), &[running], Belongs::Nobody),
         ] {
             let commands: Vec<_> =
-                (1..).zip(phases).map(|(id, phase)| command(id, &context, *phase)).collect();
+                (1..).zip(phases).map(|(id, phase)| command(id, *phase)).collect();
             assert_eq!(belongs_to(&owner, &commands), expected, "{owner:?} {phases:?}");
         }
-        tripod.shutdown(Drain::Now).await;
     }
 }

@@ -33,18 +33,14 @@ pub(super) fn find(commands: &mut [MonitoredCommand]) {
 mod tests {
     use std::process::{Command, Stdio};
 
-    use tripod::{Drain, Tripod};
-
-    use super::super::command::tests::{command, context};
+    use super::super::command::tests::command;
     use super::*;
 
-    #[tokio::test]
-    async fn a_command_that_is_being_started_is_known_by_its_marker() {
-        let tripod = Tripod::builder().build().unwrap();
-        let context = context(&tripod, 0).await;
+    #[test]
+    fn a_command_that_is_being_started_is_known_by_its_marker() {
         let phases = [Phase::Running(1), Phase::Starting, Phase::Starting, Phase::Ended];
         let mut commands: Vec<_> =
-            (1..).zip(phases).map(|(id, phase)| command(id, &context, phase)).collect();
+            (1..).zip(phases).map(|(id, phase)| command(id, phase)).collect();
         let mut child = Command::new("/bin/sh")
             .args(["-c", "read line"])
             .env(MARKER, &commands[2].marker)
@@ -62,6 +58,5 @@ mod tests {
         assert_eq!(found, [phases[0], phases[1], Phase::Running(pid), phases[3]]);
         drop(child.stdin.take());
         child.wait().unwrap();
-        tripod.shutdown(Drain::Now).await;
     }
 }

@@ -261,6 +261,16 @@ impl<P: Copy> Queue<P> {
         }
     }
 
+    /// Queues a delayed task before it is due. Like a throttled one, it keeps its time of arrival.
+    pub(crate) fn end_delay(&mut self, now: u64, id: TaskId) {
+        if let Some(slot) = self.slots.find(id).filter(|it| self.slots[*it].state == State::Delayed)
+        {
+            self.step(now, slot, Event::Due);
+            self.enqueue(now, slot);
+            self.set_timer(slot, self.waiting_ns(slot));
+        }
+    }
+
     /// Returns when a task must have ended.
     pub(super) fn end_ns(&self, slot: u32) -> u64 {
         self.slots[slot].cold.as_deref().map_or(NEVER, |cold| cold.end_ns)

@@ -153,14 +153,14 @@ impl Driver {
                 () = until(self.stop_due) => self.stop_running(),
                 () = until(Some(self.save_due)) => {
                     self.save_due = Instant::now() + SAVE_EVERY;
-                    let estimates = self.runner.learning().take_unsaved();
+                    let estimates = self.runner.take_unsaved();
                     drop(tokio::task::spawn_blocking(|| save(estimates)));
                 }
             }
         }
         // This includes processes that no longer belong to a command's process tree.
         table::kill_all_descendants();
-        save(self.runner.learning().take_unsaved());
+        save(self.runner.take_unsaved());
         // `CommandThread::stop` waits for this.
         self.requests.close();
     }
@@ -177,11 +177,11 @@ impl Driver {
     fn submit(&mut self, number: u64) {
         let Some(pending) = self.pending.get_mut(&number) else { return };
         pending.command.spec.attempt += 1;
-        self.runner.reserve(&mut pending.need);
+        self.runner.estimate(&mut pending.need);
         let CommandTask { attempt, spec, .. } = &pending.command;
         let paths = output_log::files(&self.settings.folder, *attempt, spec.joins_streams);
         let output = OutputLog::begin(paths, self.settings.output_bytes_max);
-        match self.runner.submit(spec.clone(), &pending.need, output, |_, _| {}) {
+        match self.runner.submit(spec.clone(), &pending.need, output, |_| {}) {
             Ok(end) => self.in_flight.push(Box::pin(async move { (number, end.await) })),
             Err(error) => {
                 tracing::debug!(%error, "not started");
@@ -197,10 +197,15 @@ impl Driver {
     }
 
     pub(super) fn accept(&mut self, mut command: CommandTask, reply: oneshot::Sender<CommandEnd>) {
-        let (kind, limits) = (Arc::clone(&command.kind), self.settings.limits);
         // Without a reservation, the budget would not limit the command.
         let memory_bytes = command.memory_bytes.map(|bytes| bytes.max(RESERVATION_BYTES_MIN));
-        let need = Need::new(kind, None, memory_bytes, 0, limits);
+        let words = command.spec.program.words().join("\0".as_ref());
+        let need = Need::new(
+            Arc::clone(&command.kind),
+            Some(words.as_encoded_bytes()),
+            None,
+            memory_bytes,
+        );
         self.last_number += 1;
         let number = self.last_number;
         command.spec.number = number;
@@ -241,7 +246,7 @@ impl Driver {
         for (kind, elapsed) in accepted.chain(queued.into_iter().map(|kind| (kind, Duration::ZERO)))
         {
             let forecast = forecasts.entry(kind).or_insert_with_key(|kind| {
-                let mut need = Need::new(Arc::clone(kind), None, None, 0, self.settings.limits);
+                let mut need = Need::new(Arc::clone(kind), None, None, None);
                 self.runner.update_forecast(&mut need);
                 need.expected
             });
@@ -297,6 +302,11 @@ impl Driver {
         let decision = self.runner.ended(number, &mut pending.need, &finished);
         if matches!(finished.outcome, Outcome::Exited(_)) {
             self.runner.allow_one_more();
+        }
+        if finished.outcome == Outcome::OutOfMemory {
+            let CommandTask { attempt, kind, .. } = &pending.command;
+            let reason = finished.reason(self.settings.limits.budget_bytes);
+            tracing::warn!(task = attempt.id, %kind, runs_again = decision.again.is_some(), "{reason}");
         }
         let is_starved = matches!(finished.outcome, Outcome::Starved(_));
         if decision.again.is_some() || (is_starved && self.is_stopping) {

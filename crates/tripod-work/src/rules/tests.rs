@@ -16,7 +16,7 @@ fn pool<'a>(jobs: usize, kept: &'a Kept, processes: &[(Phase, u64)]) -> Pool<'a>
         kept,
     };
     Pool {
-        limits: Limits::in_equal_shares(jobs.try_into().unwrap(), 1024 * MIB),
+        limits: Limits::strict(jobs.try_into().unwrap(), 1024 * MIB),
         processes: (1..).zip(processes).map(seen).collect(),
         fresh_bytes: FRESH_BYTES,
         waits_for_machine: false,

@@ -119,7 +119,7 @@ impl Worker {
             processes: processes.collect(),
             fresh_bytes: self.starts.fresh_bytes,
             waits_for_machine: self.waits_for_machine,
-            is_braking: self.runner.throttle().is_braking(),
+            is_braking: self.runner.monitor().is_machine_short(),
         }
     }
 
@@ -188,6 +188,7 @@ impl Worker {
                 is_outdated: false,
             };
             self.processes.insert(number, process);
+            self.runner.monitor().start_what_fits();
         }
     }
 
@@ -327,7 +328,9 @@ impl Worker {
         result: Result<Finished<Inherited>, NoResult>,
         has_read_all: bool,
     ) {
-        let evicted_at_bytes = self.runner.release(number);
+        self.runner.release(number);
+        let evicted = result.as_ref().ok().filter(|finished| finished.was_evicted());
+        let evicted_at_bytes = evicted.map(|finished| finished.memory_peak_bytes.unwrap_or(0));
         let is_evicted = evicted_at_bytes.is_some();
         let Some(process) = self.processes.remove(&number) else { return };
         let budget_bytes = self.options.limits.budget_bytes;

@@ -253,7 +253,7 @@ impl Worker {
         if let Some(measurement) =
             self.estimates.learn(&task.kind, task.claim.task, needed_bytes, ran)
         {
-            if needed_bytes >= self.options.limits.reservation_bytes {
+            if needed_bytes >= crate::rules::equal_share_bytes(self.options.limits) {
                 let (task, kind) = (task.claim.task, task.kind);
                 tracing::info!(
                     task,
@@ -263,7 +263,7 @@ impl Worker {
                 );
             }
             self.runner.learning().add(measurement);
-            let unsaved = self.runner.learning().take_unsaved();
+            let unsaved = self.runner.learning().take_unsaved(Vec::new());
             self.saves.spawn_blocking(|| {
                 unsaved.save().unwrap_or_else(
                     |error| tracing::warn!(%error, "cannot save the learned estimates"),

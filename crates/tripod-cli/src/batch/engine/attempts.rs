@@ -12,8 +12,8 @@ use futures_util::{FutureExt, StreamExt};
 use tripod::SubmitError;
 use tripod_fleet::frame::{Bytes, Call, Command};
 use tripod_os::process::terminal::Terminal;
-use tripod_runner::NoResult;
 use tripod_runner::command::{Program, Spec};
+use tripod_runner::{NoResult, Start};
 use tripod_text::printable::argument_label;
 
 use super::executor::Executor;
@@ -39,7 +39,6 @@ pub(super) struct Attempts<'a> {
 pub(super) struct AttemptInputs {
     pub(super) stdin: Option<File>,
     pub(super) output: Capture,
-    pub(super) reservation_bytes: u64,
     /// The width that the progress display has for the label of a command.
     pub(super) label_width_max: usize,
 }
@@ -81,13 +80,21 @@ impl<'a> Attempts<'a> {
         executor: &mut Executor,
         graph: &mut TaskGraph<'_>,
     ) -> Result<(), Box<(Job, SubmitError)>> {
-        let AttemptInputs { stdin, mut output, reservation_bytes, label_width_max } = inputs;
+        let AttemptInputs { stdin, mut output, label_width_max } = inputs;
         let (spec, runner) = (self.spec(&job, stdin, label_width_max), &mut executor.runner);
         if let Some(fleet) = &executor.fleet {
             let (journal, attempt, expected) =
                 (self.journal.clone(), job.attempt(), job.need.expected);
-            let on_start = move |worker: &str, bytes, waited| {
-                journal.started(attempt, bytes, waited, expected, Some(worker))
+            let claim_bytes = job
+                .need
+                .prior
+                .known()
+                .filter(|_| job.need.memory_stops == 0)
+                .map(|it| it.claim_bytes);
+            let on_start = move |worker: &str, reserved_bytes, waited_for_others| {
+                let start =
+                    Start { reserved_bytes, claim_bytes, waited_for_others, ..Start::default() };
+                journal.started(attempt, start, expected, Some(worker));
             };
             let end = match self.for_worker(&job, spec) {
                 Ok(remote) => {
@@ -109,17 +116,14 @@ impl<'a> Attempts<'a> {
         let journal = self.journal.clone();
         let attempt = job.attempt();
         let expected = job.need.expected;
-        let on_start = move |bytes, waited| {
-            journal.started(attempt, bytes, waited, expected, None);
+        let on_start = move |start| {
+            journal.started(attempt, start, expected, None);
             if let Some(started) = started {
                 // The probe outlives the attempt, so it is still listening.
                 let _ = started.send(());
             }
         };
-        // The job keeps its whole need, so that it reaches the budget if it is doubled often.
-        let mut need = job.need.clone();
-        need.reservation_bytes = reservation_bytes;
-        let end = match runner.submit(spec, &need, output, on_start) {
+        let end = match runner.submit(spec, &job.need, output, on_start) {
             Ok(end) => end,
             Err(error) => return Err(Box::new((job, error))),
         };

@@ -4,16 +4,20 @@
 //! With `--keep-order` the oldest comes first, because the output of all others waits for its output.
 //! With one job no order is faster than another, and commands may rely on the earlier ones.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use tripod_runner::Limits;
+use tripod_runner::{LONG_COMMAND_MIN, Limits};
 use tripod_text::units::whole_ms;
 
 use crate::batch::tasks::Job;
 
 /// After this many commands the oldest one is taken, so that a stream of longer ones cannot starve it.
 const OLDEST_EVERY: u32 = 8;
+
+/// How urgent a job is. The lowest comes first.
+type Rank = Reverse<[u64; 2]>;
 
 /// Which command comes next.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -33,9 +37,9 @@ pub(crate) struct Backlog {
     /// Jobs to rerun later, each with the time at which it is due.
     later: Vec<(Instant, Job)>,
     /// Sorted by rank, the lowest first, then by number.
-    jobs: BTreeMap<(u64, u64), Job>,
+    jobs: BTreeMap<(Rank, u64), Job>,
     /// The rank of each number.
-    ranks: BTreeMap<u64, u64>,
+    ranks: BTreeMap<u64, Rank>,
     /// How many jobs were taken since the last oldest one.
     taken: u32,
 }
@@ -66,15 +70,19 @@ impl Backlog {
     }
 
     pub(crate) fn add(&mut self, job: Job) {
-        let urgency = match &job.need.expected {
-            _ if self.order == Order::OneByOne => job.options.priority as u64,
-            _ if self.order == Order::OldestFirst => 0,
+        let rank = Reverse(match &job.need.expected {
+            _ if self.order == Order::OneByOne => [job.options.priority as u64, 0],
+            _ if self.order == Order::OldestFirst => [0, 0],
             // Already done by an earlier run; only its output has to be printed.
-            _ if job.finished.is_some() => u64::MAX,
-            Some(expected) => whole_ms(expected.duration),
-            None => 0,
-        };
-        let rank = u64::MAX - urgency;
+            _ if job.finished.is_some() => [u64::MAX, 0],
+            Some(expected) => {
+                // The input comes first, because the forecast for one that is larger than all before is only the mean.
+                let size_bytes =
+                    job.need.size_bytes.filter(|_| expected.duration > LONG_COMMAND_MIN);
+                [size_bytes.unwrap_or(0), whole_ms(expected.duration)]
+            }
+            None => [0, 0],
+        });
         self.ranks.insert(job.number, rank);
         self.jobs.insert((rank, job.number), job);
     }
@@ -116,7 +124,7 @@ impl Backlog {
         self.jobs.remove(&key)
     }
 
-    fn next_key(&self) -> Option<(u64, u64)> {
+    fn next_key(&self) -> Option<(Rank, u64)> {
         if self.order == Order::OneByOne && !self.later.is_empty() {
             return None;
         }
@@ -154,7 +162,6 @@ impl Backlog {
 #[cfg(test)]
 mod tests {
     use std::ffi::OsString;
-    use std::num::NonZeroUsize;
 
     use tripod::scheduler::adaptive::{Learner, TaskProfile};
 
@@ -165,16 +172,12 @@ mod tests {
     use crate::batch::template::{Shell, Template, Values};
 
     fn backlog(order: Order, seconds: &[u64]) -> Backlog {
-        let limits = Limits {
-            reservation_bytes: 1 << 20,
-            ..Limits::in_equal_shares(NonZeroUsize::MIN, 1 << 30)
-        };
         let template = Template::of_lines(Shell::default());
         let work = Work::Map { template, kind: None, options: Box::default() };
         let mut backlog = Backlog::new(order);
         for (number, seconds) in (1..).zip(seconds) {
             let argument = Argument::from(Values::from(OsString::from("x")));
-            let mut job = Job::new(number, argument, JobHistory::default(), &work, limits);
+            let mut job = Job::new(number, argument, JobHistory::default(), &work);
             let (learner, task) = (Learner::new(), TaskProfile::new("any"));
             learner.note_duration(&task, Duration::from_secs(*seconds));
             job.need.expected = learner.forecast(&task);
@@ -199,6 +202,15 @@ mod tests {
         assert_eq!(order(backlog(Order::LongestFirst, &seconds)), [10, 9, 8, 7, 6, 4, 5, 1, 2, 3]);
         for by_age in [Order::OldestFirst, Order::OneByOne] {
             assert_eq!(order(backlog(by_age, &seconds)), (1..=10).collect::<Vec<_>>());
+        }
+    }
+
+    #[test]
+    fn a_larger_input_goes_first_unless_commands_are_short() {
+        for (seconds, expected) in [([2, 1, 1], [3, 2, 1]), ([0, 0, 0], [1, 2, 3])] {
+            let mut backlog = backlog(Order::LongestFirst, &seconds);
+            backlog.reorder(|job| job.need.size_bytes = Some(job.number));
+            assert_eq!(order(backlog), expected);
         }
     }
 

@@ -70,8 +70,8 @@ impl Executor {
             let here = || Totals {
                 running: context.monitor.running().len(),
                 used_bytes: context.monitor.totals().used_bytes,
-                reserved_bytes: context.memory.root().used_bytes(),
-                budget_bytes: context.memory.root().limit_bytes(),
+                reserved_bytes: context.monitor.reserved_bytes(),
+                budget_bytes: context.monitor.totals().budget_bytes,
                 ..Totals::default()
             };
             let totals = totals
@@ -115,11 +115,10 @@ impl Executor {
     ) -> RetryDecision {
         let Some(fleet) = &self.fleet else { return self.runner.ended(number, need, finished) };
         let forecasts_changed = self.runner.learn(need, finished);
-        let evicted_at_bytes = finished.remote.as_ref().and_then(|remote| remote.evicted_at_bytes);
         let again = match finished.outcome {
-            Outcome::OutOfMemory => need
-                .recover(finished, evicted_at_bytes, fleet.ceiling_bytes())
-                .then_some(RetryReason::OutOfMemory),
+            Outcome::OutOfMemory => {
+                need.recover(finished, fleet.ceiling_bytes()).then_some(RetryReason::OutOfMemory)
+            }
             Outcome::Starved(_) => Some(RetryReason::Starved),
             _ => None,
         };
@@ -167,7 +166,7 @@ impl Executor {
     }
 
     /// The running commands and their memory. Those that have names are shown without their numbers.
-    pub(super) fn progress(&self, budget_bytes: u64, has_names: bool) -> ProgressSnapshot {
+    pub(super) fn progress(&self, has_names: bool) -> ProgressSnapshot {
         let Some(fleet) = &self.fleet else {
             let (runner, now) = (&self.runner, Instant::now());
             let running = runner.monitor().running().into_iter().map(|command| RunningLine {
@@ -175,11 +174,12 @@ impl Executor {
                 label: runner.label(command.number).to_owned(),
                 elapsed: now.duration_since(command.started),
                 used_bytes: command.used_bytes,
+                paused_for: command.paused_for,
             });
             return ProgressSnapshot {
                 memory_used_bytes: runner.monitor().totals().used_bytes,
-                memory_budget_bytes: budget_bytes,
-                shortage: runner.throttle().shortage(),
+                memory_budget_bytes: runner.monitor().totals().budget_bytes,
+                shortage: runner.monitor().shortage(),
                 running: running.collect(),
                 ..ProgressSnapshot::default()
             };
@@ -190,6 +190,7 @@ impl Executor {
             label: it.label,
             elapsed: it.elapsed,
             used_bytes: it.used_bytes,
+            paused_for: it.paused_for,
         };
         ProgressSnapshot {
             memory_used_bytes: totals.used_bytes,
@@ -239,8 +240,11 @@ impl Executor {
         let runner = &self.runner;
         let summary = Summary {
             memory_peak_bytes: summary.memory_peak_bytes.max(runner.monitor().totals().peak_bytes),
+            memory_budget_bytes: summary
+                .memory_budget_bytes
+                .max(runner.monitor().totals().budget_bytes),
             memory_waits: runner.tripod().scheduler().stats().memory_waits,
-            machine_short_ms: whole_ms(runner.throttle().delay()),
+            machine_short_ms: whole_ms(runner.monitor().machine_delay()),
             ..summary
         };
         let Some((_, peak)) = self.fleet.as_ref().map(Fleet::totals) else { return summary };

@@ -37,7 +37,8 @@ impl Statistics {
     }
 
     pub(super) fn add_attempt(&mut self, finished: &Finished) {
-        self.busy += finished.wall_time;
+        self.busy += finished.ran();
+        self.counts.memory_pauses += u64::from(finished.paused.is_some());
         self.largest_peak_bytes =
             self.largest_peak_bytes.max(finished.memory_peak_bytes.unwrap_or(0));
     }
@@ -65,7 +66,7 @@ impl Statistics {
             done: self.counts.commands + self.counts.skipped,
             failed: self.counts.failed,
             elapsed: self.started.elapsed(),
-            ..executor.progress(self.limits.budget_bytes, has_names)
+            ..executor.progress(has_names)
         }
     }
 

@@ -12,6 +12,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use tripod_fleet::client::WorkerRecord;
+use tripod_machine::rules::bank::Bound;
 
 use super::change::Change;
 use super::output::KeptOutput;
@@ -34,6 +35,11 @@ pub(crate) enum Event<'a> {
     Run(RunBegan),
     Queued(Queued<'a>),
     Started(Started),
+    /// A command is paused for this reason, or goes on.
+    MemoryPause {
+        number: u64,
+        paused_for: Option<Bound>,
+    },
     Ended(Ended<'a>),
     Sample(Sample),
     Summary(Summary),
@@ -138,6 +144,9 @@ pub(crate) struct Started {
     /// How long the attempt has waited for the ledger of the machine.
     #[serde(default)]
     pub(crate) others_ms: u64,
+    /// How long it was the first to wait for the budget of the run, before that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) memory_ms: Option<u64>,
     /// The forecast for the command.
     pub(crate) predicted_ms: Option<u64>,
     pub(crate) predicted_memory_bytes: Option<u64>,
@@ -163,6 +172,10 @@ pub(crate) struct Ended<'a> {
     pub(crate) system_ms: u64,
     pub(crate) memory_peak_bytes: Option<u64>,
     pub(crate) memory_reserved_bytes: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) paused_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) paused_for: Option<Bound>,
     /// Where the output is kept. It is set only for a final result with output.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) stdout: Option<KeptOutput>,

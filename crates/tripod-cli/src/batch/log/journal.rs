@@ -15,9 +15,10 @@ use tokio::sync::Notify;
 use tripod::MemoryManager;
 use tripod::scheduler::adaptive::Forecast;
 use tripod_fleet::client::WorkerRecord;
+use tripod_machine::rules::bank::Bound;
 use tripod_os::private::PrivateFolder;
-use tripod_runner::Limits;
 use tripod_runner::command::Stream;
+use tripod_runner::{Limits, Start};
 use tripod_text::units::{Elapsed, plural, unix_ms, whole_ms};
 
 use super::change::Change;
@@ -196,12 +197,17 @@ impl Journal {
         log.writer.add(Event::Worker(record));
     }
 
-    /// Records the start of an attempt, which has `waited` for the ledger of the machine.
+    /// Records that a command is paused now, or goes on.
+    pub(crate) fn pause_changed(&self, number: u64, paused_for: Option<Bound>) {
+        let Some(log) = &self.log else { return };
+        log.writer.add(Event::MemoryPause { number, paused_for });
+    }
+
+    /// Records the start of an attempt.
     pub(crate) fn started(
         &self,
         attempt: AttemptId,
-        memory_reserved_bytes: u64,
-        waited: Duration,
+        start: Start,
         expected: Option<Forecast>,
         worker: Option<&str>,
     ) {
@@ -209,11 +215,12 @@ impl Journal {
         let started = Started {
             number: attempt.entry,
             attempt: attempt.number,
-            memory_reserved_bytes,
-            others_ms: whole_ms(waited),
+            memory_reserved_bytes: start.reserved_bytes,
+            others_ms: whole_ms(start.waited_for_others),
+            memory_ms: Some(whole_ms(start.waited_for_memory)).filter(|ms| *ms > 0),
             worker: worker.map(String::from),
             predicted_ms: expected.map(|expected| whole_ms(expected.duration)),
-            predicted_memory_bytes: expected.and_then(|expected| expected.memory_bytes),
+            predicted_memory_bytes: expected.and(start.claim_bytes),
             why: expected.map(|expected| {
                 let (runs, p95) = (expected.runs, Elapsed(expected.p95));
                 format!("{}, 95 % within {p95}", plural(runs as usize, "such command"))
@@ -359,6 +366,8 @@ impl OpenLog {
             system_ms: whole_ms(finished.system_time),
             memory_peak_bytes: finished.memory_peak_bytes,
             memory_reserved_bytes: finished.memory_reserved_bytes,
+            paused_ms: finished.paused.map(|paused| whole_ms(paused.time)),
+            paused_for: finished.paused.map(|paused| paused.bound),
             stdout: None,
             stderr: None,
         }

@@ -12,6 +12,7 @@ use std::path::{self, Path, PathBuf};
 use std::time::SystemTime;
 
 use serde::Serialize;
+use tripod_machine::rules::bank::Bound;
 use tripod_text::units::unix_ms;
 
 use super::event::{Ended, Event, Line, Outdated, Sample, Started, TaskFlags, VERSION};
@@ -119,12 +120,42 @@ pub(crate) struct LoggedAttempt {
     pub(crate) memory_asked_bytes: u64,
     /// The current or final reservation.
     pub(crate) memory_reserved_bytes: u64,
+    /// How long it was paused in all, and why the last time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) paused_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) paused_for: Option<Bound>,
+    /// Whether it is paused at the end of the log.
+    #[serde(skip)]
+    pub(crate) is_paused: bool,
     pub(crate) predicted_ms: Option<u64>,
     pub(crate) predicted_memory_bytes: Option<u64>,
     /// The source of the prediction.
     pub(crate) predicted_from: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) worker: Option<String>,
+}
+
+/// The pauses of an attempt.
+#[derive(Debug, Default)]
+struct Pauses {
+    /// The time of those that are over.
+    ms: u64,
+    /// The reason for the last one, and its beginning unless it is over.
+    bound: Option<Bound>,
+    since_ms: Option<u64>,
+}
+
+impl Pauses {
+    fn until(&self, now_ms: u64) -> u64 {
+        self.ms + self.since_ms.map_or(0, |since_ms| now_ms.saturating_sub(since_ms))
+    }
+
+    fn change(&mut self, now_ms: u64, paused_for: Option<Bound>) {
+        self.ms = self.until(now_ms);
+        self.since_ms = paused_for.map(|_| now_ms);
+        self.bound = paused_for.or(self.bound);
+    }
 }
 
 /// Why a log could not be read.
@@ -141,6 +172,20 @@ pub(crate) enum LogError {
 }
 
 impl RunLog {
+    /// Counts the pauses of an attempt, which has its details at `index`.
+    fn add_pauses(&mut self, index: Option<usize>, pauses: Pauses) {
+        let Some(bound) = pauses.bound else { return };
+        let paused_ms = pauses.until(self.end_ms);
+        let (count, total_ms) = self.timeline.pauses.entry(bound).or_default();
+        *count += 1;
+        *total_ms += paused_ms;
+        if let Some(attempt) = index.map(|index| &mut self.attempts[index]) {
+            attempt.paused_ms = Some(paused_ms);
+            attempt.paused_for = Some(bound);
+            attempt.is_paused = pauses.since_ms.is_some();
+        }
+    }
+
     /// Reads the log in `directory`.
     ///
     /// Lines that are not valid events are skipped: a killed process may leave an incomplete one.
@@ -232,6 +277,8 @@ struct EventReader {
     details: Details,
     /// The running attempts by the number of their command: their positions in the timeline, and among the details.
     running: HashMap<u64, (usize, Option<usize>)>,
+    /// The pauses of those attempts so far.
+    pauses: HashMap<u64, Pauses>,
     /// The format version in the last `run` event.
     version: u32,
 }
@@ -275,6 +322,9 @@ impl EventReader {
                 };
             }
             Event::Started(started) => self.start(now_ms, started),
+            Event::MemoryPause { number, paused_for } => {
+                self.change_pause(number, now_ms, paused_for)
+            }
             Event::Ended(ended) => self.end(now_ms, ended),
             Event::Worker(record) => self.log.machines.add(now_ms, record),
             Event::Sample(sample) => self.log.memory.push((now_ms, sample)),
@@ -298,6 +348,11 @@ impl EventReader {
         }
     }
 
+    fn change_pause(&mut self, number: u64, now_ms: u64, paused_for: Option<Bound>) {
+        self.pauses.entry(number).or_default().change(now_ms, paused_for);
+        self.log.timeline.set_paused(now_ms, self.pauses.values().any(|it| it.since_ms.is_some()));
+    }
+
     /// The details of a command, if they are wanted.
     fn command(&mut self, number: u64) -> Option<&mut LoggedCommand> {
         let is_wanted =
@@ -309,6 +364,7 @@ impl EventReader {
         let positions = (self.log.timeline.attempts.len(), self.log.attempts.len());
         let span = self.log.timeline.start(started.number, now_ms);
         span.others_ms = Small::new(started.others_ms);
+        span.memory_ms = Small::new(started.memory_ms.unwrap_or(0));
         span.asked_bytes = Small::new(started.memory_reserved_bytes);
         span.reserved_bytes = span.asked_bytes;
         let has_details = self.command(started.number).map(|command| command.skip = None).is_some();
@@ -336,6 +392,12 @@ impl EventReader {
             self.start(now_ms.saturating_sub(ended.wall_ms), started);
         }
         let Some((span, index)) = self.running.remove(&ended.number) else { return };
+        self.change_pause(ended.number, now_ms, None);
+        self.pauses.remove(&ended.number);
+        self.log.add_pauses(
+            index,
+            Pauses { ms: ended.paused_ms.unwrap_or(0), bound: ended.paused_for, since_ms: None },
+        );
         self.log.machines.count(&ended);
         self.log.timeline.processor_ms += ended.user_ms + ended.system_ms;
         let span = &mut self.log.timeline.attempts[span];
@@ -355,7 +417,9 @@ impl EventReader {
 
     /// Commands that were running at the end of the log count as running until then.
     fn close_running(&mut self) {
-        for (_, (span, index)) in self.running.drain() {
+        self.log.timeline.set_paused(self.log.end_ms, false);
+        for (number, (span, index)) in self.running.drain() {
+            self.log.add_pauses(index, self.pauses.remove(&number).unwrap_or_default());
             let span = &mut self.log.timeline.attempts[span];
             span.wall_ms = Small::new(self.log.end_ms.saturating_sub(span.start_ms));
             let Some(index) = index else { continue };

@@ -3,9 +3,10 @@
 //! The numbers of running and waiting commands come from here, because a run of a second has too few samples.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BTreeMap, BinaryHeap};
 
 use serde::Serialize;
+use tripod_machine::rules::bank::Bound;
 
 use super::event::Ended;
 
@@ -21,6 +22,10 @@ pub(crate) struct Timeline {
     /// When the last argument was read.
     pub(crate) read_ms: u64,
     pub(crate) processor_ms: u64,
+    /// How many attempts were paused for each reason, and for how many milliseconds together.
+    pub(crate) pauses: BTreeMap<Bound, (u64, u64)>,
+    /// The beginnings and ends of the periods in which some command was paused, in order.
+    paused_periods: Vec<(u64, u64)>,
 }
 
 #[derive(Debug, Default)]
@@ -41,6 +46,8 @@ pub(crate) struct AttemptSpan {
     pub(crate) wall_ms: Small,
     /// How long it waited for the machine's ledger before its start.
     pub(crate) others_ms: Small,
+    /// How long it waited for the budget of the run before that.
+    pub(crate) memory_ms: Small,
     /// Its reservation at the start, and at the end.
     pub(crate) asked_bytes: Small,
     pub(crate) reserved_bytes: Small,
@@ -111,6 +118,25 @@ impl AttemptSpan {
 }
 
 impl Timeline {
+    /// Records whether any command is paused from now on.
+    pub(super) fn set_paused(&mut self, now_ms: u64, is_paused: bool) {
+        match self.paused_periods.last_mut().filter(|(_, end_ms)| *end_ms == u64::MAX) {
+            Some((_, end_ms)) if !is_paused => *end_ms = now_ms,
+            None if is_paused => self.paused_periods.push((now_ms, u64::MAX)),
+            _ => {}
+        }
+    }
+
+    /// For how much of this time some command was paused.
+    pub(crate) fn paused_ms(&self, from_ms: u64, until_ms: u64) -> u64 {
+        let first = self.paused_periods.partition_point(|(_, end_ms)| *end_ms <= from_ms);
+        let periods =
+            self.paused_periods[first..].iter().take_while(|(start_ms, _)| *start_ms < until_ms);
+        periods
+            .map(|(start_ms, end_ms)| until_ms.min(*end_ms).saturating_sub(from_ms.max(*start_ms)))
+            .sum()
+    }
+
     /// Room that is never used takes no memory, but a list that grows is copied.
     pub(super) fn for_log_of(bytes: u64) -> Self {
         let (mut timeline, count) = (Self::default(), (bytes / EVENT_BYTES_MIN) as usize);

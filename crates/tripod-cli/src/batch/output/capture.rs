@@ -16,7 +16,7 @@ use super::section::Section;
 use super::text_watch::TextWatch;
 
 /// The maximum output of a command to keep in memory, for both streams together.
-pub(crate) const MEMORY_BYTES_MAX: usize = 1 << 20;
+const MEMORY_BYTES_MAX: usize = 1 << 20;
 
 /// The first buffer of a stream is small, because most commands print little.
 const FIRST_BUFFER_BYTES: usize = 4 << 10;
@@ -99,6 +99,11 @@ impl Capture {
     /// Whether nothing was written.
     pub(crate) fn is_empty(&self) -> bool {
         self.streams.iter().all(CapturedStream::is_empty)
+    }
+
+    /// Whether the command has written anything, be it kept or not.
+    pub(crate) fn has_received_any(&self) -> bool {
+        !self.is_empty() || self.discarded_bytes.is_some_and(|bytes| bytes != [0; 2])
     }
 
     /// Moves the output from memory to temporary files.

@@ -48,6 +48,9 @@ pub(crate) trait ComposedCommand: Starter {
         (None, Vec::new())
     }
 
+    /// Whether it writes to the caller's own streams, so that nobody knows what it has printed.
+    fn prints_directly(&self) -> bool;
+
     /// Completes the result of an attempt with the output that went to files.
     fn collect(&self, _finished: &mut Finished) {}
 

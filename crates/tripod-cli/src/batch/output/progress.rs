@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use console::truncate_str;
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
-use tripod_machine::rules::throttle::Shortage;
+use tripod_machine::rules::bank::Bound;
 use tripod_os::files;
 use tripod_runner::eta::Eta;
+use tripod_runner::monitor::Shortage;
 use tripod_text::units::{Elapsed, Size};
 
 use super::console_writer::ConsoleWriter;
@@ -65,6 +66,7 @@ pub(crate) struct RunningLine {
     pub(crate) label: String,
     pub(crate) elapsed: Duration,
     pub(crate) used_bytes: u64,
+    pub(crate) paused_for: Option<Bound>,
 }
 
 /// Shows the progress of a run.
@@ -203,13 +205,15 @@ impl ProgressSnapshot {
     fn parts(&self) -> Vec<String> {
         let open = if self.is_total_final { "" } else { "+" };
         let elapsed = Elapsed(self.elapsed);
+        let pauses: Vec<Bound> = self.running.iter().filter_map(|line| line.paused_for).collect();
+        let running = self.running.len() - pauses.len();
         let mut parts = vec![
             format!("{}/{}{open} done in {elapsed}", self.done, self.total),
             match self.elsewhere {
-                None => format!("{} running", self.running.len()),
+                None => format!("{running} running"),
                 Some((more, workers)) => format!(
                     "{} running on {}",
-                    self.running.len() + more,
+                    running + more,
                     tripod_text::units::plural(workers, "worker")
                 ),
             },
@@ -217,6 +221,9 @@ impl ProgressSnapshot {
         if self.failed > 0 {
             let failed = console::style(format!("{} failed", self.failed)).red().for_stderr();
             parts.push(failed.to_string());
+        }
+        if let Some(bound) = pauses.iter().max() {
+            parts.push(format!("{} paused for {}", pauses.len(), bound.subject()));
         }
         if let Some(shortage) = self.shortage {
             parts.push(format!("system memory is low: nothing starts {shortage}"));
@@ -266,11 +273,14 @@ impl fmt::Display for ProgressSnapshot {
 
 impl fmt::Display for RunningLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { number, label, elapsed, used_bytes } = self;
+        let Self { number, label, elapsed, used_bytes, paused_for } = self;
         if let Some(number) = number {
             write!(f, "#{number} ")?;
         }
-        write!(f, "{} {} {label}", Elapsed(*elapsed), Size(*used_bytes))
+        let pause = paused_for
+            .map(|bound| format!("(paused for {}) ", bound.subject()))
+            .unwrap_or_default();
+        write!(f, "{} {} {pause}{label}", Elapsed(*elapsed), Size(*used_bytes))
     }
 }
 
@@ -317,8 +327,13 @@ mod tests {
     fn a_line_names_the_tasks_that_run() {
         let line = |count, number| {
             let (elapsed, used_bytes) = (Duration::ZERO, 0);
-            let running =
-                |label: char| RunningLine { number, label: label.into(), elapsed, used_bytes };
+            let running = |label: char| RunningLine {
+                number,
+                label: label.into(),
+                elapsed,
+                used_bytes,
+                paused_for: None,
+            };
             ProgressSnapshot { running: ('a'..).take(count).map(running).collect(), ..view() }
                 .to_string()
         };
@@ -334,7 +349,12 @@ mod tests {
             label: "big.iso".to_owned(),
             elapsed: Duration::from_secs(75),
             used_bytes: 96 << 20,
+            paused_for: None,
         };
         assert_eq!(line.to_string(), "#7 1m 15s 96 MiB big.iso");
+        let paused = RunningLine { paused_for: Some(Bound::Machine), ..line.clone() };
+        assert_eq!(paused.to_string(), "#7 1m 15s 96 MiB (paused for system memory) big.iso");
+        let status = ProgressSnapshot { running: vec![line, paused], ..view() }.to_string();
+        assert!(status.contains(", 1 running, 1 paused for system memory, "), "{status}");
     }
 }

@@ -4,8 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use tripod_machine::rules::cap;
-use tripod_runner::Need;
+use tripod_machine::tuning;
 
 use super::report::JobResult;
 
@@ -26,8 +25,6 @@ pub(crate) struct ReorderBuffer {
     /// wait for it.
     services: BTreeSet<u64>,
     budget_bytes: u64,
-    /// The number of submitted commands that need so much of the budget that buffered output has to be in files.
-    large_commands: usize,
 }
 
 impl ReorderBuffer {
@@ -52,9 +49,8 @@ impl ReorderBuffer {
     /// # Errors
     /// If the file cannot be created. The result is still added.
     pub(crate) fn add(&mut self, mut record: JobResult) -> io::Result<()> {
-        let bytes_max =
-            if self.large_commands == 0 { cap::spare_bytes(self.budget_bytes) } else { 0 };
-        let fits = self.bytes + memory_bytes(&record) <= bytes_max;
+        let fits =
+            self.bytes + memory_bytes(&record) <= tuning::output_bytes_max(self.budget_bytes);
         let spilled = if fits { Ok(()) } else { spill(&mut record) };
         self.bytes += memory_bytes(&record);
         self.files += usize::from(is_in_files(&record));
@@ -82,28 +78,6 @@ impl ReorderBuffer {
     pub(crate) fn take_rest(&mut self) -> impl Iterator<Item = JobResult> + use<> {
         (self.bytes, self.files) = (0, 0);
         std::mem::take(&mut self.records).into_values()
-    }
-
-    /// Records that a command has ended, before its need changes.
-    pub(crate) fn ended(&mut self, need: &Need) {
-        self.large_commands -= usize::from(self.is_large(need));
-    }
-
-    fn is_large(&self, need: &Need) -> bool {
-        need.reservation_bytes > self.budget_bytes - cap::spare_bytes(self.budget_bytes)
-    }
-
-    /// Moves all output to files if a command that is about to be submitted needs the memory.
-    pub(crate) fn make_room(&mut self, need: &Need) -> io::Result<()> {
-        if !self.is_large(need) {
-            return Ok(());
-        }
-        self.large_commands += 1;
-        let in_memory = self.records.values_mut().filter(|record| memory_bytes(record) > 0);
-        let spilled = in_memory.map(spill).fold(Ok(()), Result::and);
-        self.bytes = self.records.values().map(memory_bytes).sum();
-        self.files = self.records.values().filter(|record| is_in_files(record)).count();
-        spilled
     }
 }
 

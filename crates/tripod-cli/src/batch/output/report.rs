@@ -155,6 +155,10 @@ impl Serialize for CommandReport {
         map.serialize_entry("system_ms", &whole_ms(finished.system_time))?;
         map.serialize_entry("memory_peak_bytes", &finished.memory_peak_bytes)?;
         map.serialize_entry("memory_reserved_bytes", &finished.memory_reserved_bytes)?;
+        if let Some(paused) = finished.paused {
+            map.serialize_entry("paused_ms", &whole_ms(paused.time))?;
+            map.serialize_entry("paused_for", &paused.bound)?;
+        }
         let output = &finished.output;
         serialize_stored(&mut map, ["stdout", "stdout_base64"], output.stream(Stream::Out))?;
         serialize_stored(&mut map, ["stderr", "stderr_base64"], output.stream(Stream::Err))?;
@@ -219,6 +223,7 @@ fn for_each_base64(
 pub(crate) fn reason_with_hint(finished: &Finished, budget_bytes: u64) -> String {
     let hint = match &finished.outcome {
         Outcome::OutOfMemory if finished.remote.is_some() => "; it needs a larger worker",
+        Outcome::OutOfMemory if finished.was_killed_by_system || finished.was_evicted() => "",
         Outcome::OutOfMemory => "; raise --mem",
         Outcome::Error(CommandError::NulByte) => "; separate arguments by NUL with -0",
         Outcome::Error(CommandError::WantedTerminal) => {
@@ -256,6 +261,8 @@ mod tests {
             system_time: Duration::from_millis(50),
             memory_peak_bytes: Some(4096),
             memory_reserved_bytes: 8192,
+            killed_for: None,
+            paused: None,
             has_cut_work: false,
             was_killed_by_system: false,
         };
@@ -318,7 +325,9 @@ mod tests {
     fn a_failure_is_one_line_with_the_reason() {
         let line = report(b"", Outcome::Exited(ExitStatus::Code(2))).failure_line();
         assert_eq!(line, "#3 failed (exit code 2, 2 attempts): gzip 'a b'");
-        let line = report(b"", Outcome::OutOfMemory).failure_line();
+        let mut too_large = report(b"", Outcome::OutOfMemory);
+        too_large.finished.memory_peak_bytes = Some(2 << 30);
+        let line = too_large.failure_line();
         assert!(line.contains("more than the whole budget of 1 GiB"), "{line}");
     }
 

@@ -29,7 +29,9 @@ pub(crate) struct Summary {
     pub(crate) memory_peak_bytes: u64,
     /// How many times a command waited because the budget had no room for it.
     pub(crate) memory_waits: u64,
-    /// How many times a command was killed because it exceeded its reservation.
+    /// How many attempts were paused for memory.
+    pub(crate) memory_pauses: u64,
+    /// How many times a command was killed for memory.
     pub(crate) memory_stops: u64,
     /// How long low system memory delayed commands, regardless of the budget.
     pub(crate) machine_short_ms: u64,
@@ -72,6 +74,7 @@ impl fmt::Display for Summary {
         }
         for (count, what) in [
             (self.memory_waits, "waited for memory"),
+            (self.memory_pauses, "paused for memory"),
             (self.memory_stops, "killed for memory and rerun"),
             (self.retries, "retried"),
         ] {

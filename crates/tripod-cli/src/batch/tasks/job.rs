@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tripod_runner::{Limits, Need};
+use tripod_runner::Need;
 
 use super::freshness::PendingRecord;
 use super::work::{CommandOptions, Work};
@@ -39,7 +39,6 @@ impl Job {
         argument: Argument,
         mut history: JobHistory,
         work: &Work,
-        limits: Limits,
     ) -> Self {
         let mut options = work.options(number);
         let kind = work.kind_of(&argument.values, number);
@@ -50,8 +49,13 @@ impl Job {
             let JobHistory { entry, is_resumed, .. } = history;
             history = JobHistory { entry, is_resumed, ..JobHistory::default() };
         }
-        let (size_bytes, memory_stops) = (argument.size_bytes, history.memory_stops);
-        let mut need = Need::new(kind, size_bytes, options.memory_bytes, memory_stops, limits);
+        let values = argument.values.text();
+        let text = argument.composed.as_ref().map_or(&*values, |composed| composed.text());
+        // Blocks of standard input differ although their commands look the same.
+        let arguments =
+            (argument.stdin.is_none() && !values.is_empty()).then_some(text.as_encoded_bytes());
+        let mut need = Need::new(kind, arguments, argument.size_bytes, options.memory_bytes);
+        need.memory_stops = history.memory_stops;
         need.is_service = flags.service;
         Self {
             number,

@@ -36,7 +36,7 @@ pub(crate) struct BatchArgs {
     pub(crate) mem: Option<PerMachine<u64>>,
 
     /// Memory to reserve per command; a command can exceed it while the budget has room
-    /// [default: estimated from earlier commands, or an equal share for each of --jobs]
+    /// [default: estimated from the commands that have run]
     #[arg(long, value_name = "SIZE", value_parser = parse_size, help_heading = HEADING, hide_short_help = true)]
     pub(crate) task_mem: Option<u64>,
 

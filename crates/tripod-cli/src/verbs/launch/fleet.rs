@@ -255,18 +255,10 @@ impl FleetRequest {
             starts_in_order: args.output_timing().is_live(),
             umask: marked.as_ref().and_then(|_| tripod_os::files::umask()),
         };
-        let (delay, reserves_learned) = (args.delay.unwrap_or_default(), !args.no_learn);
+        let delay = args.delay.unwrap_or_default();
         Ok(FleetPlan {
             worker_file,
-            config: Config {
-                plan,
-                setup,
-                common_files,
-                common_root,
-                delay,
-                halts,
-                reserves_learned,
-            },
+            config: Config { plan, setup, common_files, common_root, delay, halts },
             directory: marked,
         })
     }

@@ -392,6 +392,10 @@ impl ComposedCommand for ParallelJob {
         (self.tag.clone(), self.first_line())
     }
 
+    fn prints_directly(&self) -> bool {
+        self.setup.printing == Printing::Direct && !self.setup.is_remote
+    }
+
     fn collect(&self, finished: &mut Finished) {
         let mut resources = self.resources();
         resources.block_file = None;

@@ -195,6 +195,10 @@ struct AttemptColumns<'a> {
     memory_peak_bytes: Deltas,
     memory_reserved_bytes: Deltas,
     predicted_ms: Deltas,
+    paused_ms: Deltas,
+    /// An index into `pause_reasons`.
+    pause_reason: Deltas,
+    pause_reasons: Vec<Cow<'a, str>>,
 }
 
 impl<'a> AttemptColumns<'a> {
@@ -204,7 +208,12 @@ impl<'a> AttemptColumns<'a> {
         let (reason, reasons) = deduplicate(attempts.iter().map(|attempt| attempt.reason.as_str()));
         let (worker, workers) =
             deduplicate(attempts.iter().map(|it| it.worker.as_deref().unwrap_or_default()));
+        let (pause_reason, pause_reasons) =
+            deduplicate(attempts.iter().map(|it| it.paused_for.map_or("", |bound| bound.reason())));
         Self {
+            paused_ms: column(|a| a.paused_ms.unwrap_or(0)),
+            pause_reason,
+            pause_reasons,
             worker,
             workers,
             number: column(|a| a.number),

@@ -234,10 +234,9 @@ impl CommandExplanation<'_> {
             (AttemptEnd::Failed | AttemptEnd::Retried, _) => {
                 write!(f, "failed after {wall}: {}", one_line(&attempt.reason))
             }
-            (AttemptEnd::StoppedForMemory, _) => write!(
-                f,
-                "was killed after {wall}: it exceeded its reservation of {reserved}, and the budget had no room"
-            ),
+            (AttemptEnd::StoppedForMemory, _) => {
+                write!(f, "ended after {wall}: {}", one_line(&attempt.reason))
+            }
             (AttemptEnd::Unfinished, _)
                 if attempt.worker.is_some() && !attempt.reason.is_empty() =>
             {
@@ -248,6 +247,11 @@ impl CommandExplanation<'_> {
             }
         }?;
         writeln!(f, ".")?;
+        if let Some((paused_ms, bound)) = attempt.paused_ms.zip(attempt.paused_for) {
+            let is_paused = attempt.is_paused && self.state == CommandState::Running;
+            let verb = if is_paused { "is paused now, and has been" } else { "was paused" };
+            writeln!(f, "It {verb} for {} of that time: {}.", time(paused_ms), bound.reason())?;
+        }
         write_prediction(f, attempt)
     }
 }

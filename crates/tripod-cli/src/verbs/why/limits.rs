@@ -15,7 +15,7 @@ const HANDOVER_MS: u64 = 100;
 pub(super) enum Limit {
     /// The maximum number of commands was running.
     Jobs,
-    /// The reservations and the need of the next command exceed the budget.
+    /// The budget had no room for the next command, or a command was paused.
     Memory,
     /// Other commands of the machine held the memory, or a resource was taken.
     Others,
@@ -55,7 +55,12 @@ impl LimitTimes {
             let held_ms = until_ms.min(end_ms).saturating_sub(from_ms.max(start_ms));
             if held_ms > 0 {
                 let span = Span { queue, from_ms, until_ms };
-                *limits.ms_mut(span.limit(log)) += held_ms;
+                let paused_ms = log
+                    .timeline
+                    .paused_ms(from_ms.max(start_ms), until_ms.min(end_ms))
+                    .min(held_ms);
+                limits.memory_ms += paused_ms;
+                *limits.ms_mut(span.limit(log)) += held_ms - paused_ms;
             }
         }
         limits
@@ -115,7 +120,9 @@ impl Span {
             Limit::End
         } else if next.is_some_and(|next| self.is_wait_for_others(next)) {
             Limit::Others
-        } else if self.reserved_bytes(log) + workers * asked_bytes > budget_bytes {
+        } else if next.is_some_and(|next| self.is_wait_for_memory(next))
+            || self.reserved_bytes(log) + workers * asked_bytes > budget_bytes
+        {
             Limit::Memory
         } else if self.until_ms - self.from_ms < HANDOVER_MS {
             Limit::Jobs
@@ -132,6 +139,12 @@ impl Span {
     fn is_wait_for_others(&self, next: &AttemptSpan) -> bool {
         let asked_ms = next.start_ms.saturating_sub(next.others_ms.get());
         next.others_ms.get() >= HANDOVER_MS && asked_ms <= self.from_ms.midpoint(self.until_ms)
+    }
+
+    /// Whether the `next` attempt has spent most of this span waiting for the budget of the run.
+    fn is_wait_for_memory(&self, next: &AttemptSpan) -> bool {
+        let asked_ms = next.start_ms.saturating_sub(next.others_ms.get() + next.memory_ms.get());
+        asked_ms <= self.from_ms.midpoint(self.until_ms) && next.memory_ms.get() > 0
     }
 
     /// The larger of the attempts' reservations and the sampled total, which includes output in memory.

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use serde::Serialize;
+use tripod_machine::rules::bank::Bound;
 use tripod_text::printable::one_line;
 use tripod_text::units::{Size, plural};
 
@@ -25,10 +26,20 @@ pub(super) struct RunExplanation<'a> {
     processor_percent: u64,
     /// The command that ended last.
     last: Option<LastCommand>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pauses: Vec<Pauses>,
     /// The learned estimate for commands of this kind, such as `xz: 1.23 s/MiB`.
     learned: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     machines: Vec<&'a Machine>,
+}
+
+/// The attempts that were paused for one reason.
+#[derive(Debug, Serialize)]
+struct Pauses {
+    paused_for: Bound,
+    attempts: u64,
+    paused_ms: u64,
 }
 
 #[derive(Debug, Serialize)]
@@ -58,6 +69,9 @@ impl<'a> RunExplanation<'a> {
             jobs: log.jobs,
             processor_percent: log.timeline.processor_ms * 100 / busy_ms.max(1),
             last: last_command(log, text_of),
+            pauses: Vec::from_iter(log.timeline.pauses.iter().map(
+                |(&paused_for, &(attempts, paused_ms))| Pauses { paused_for, attempts, paused_ms },
+            )),
             learned,
             machines: log.machines.by_name.values().collect(),
         }
@@ -118,6 +132,15 @@ impl fmt::Display for RunExplanation<'_> {
                 time(last.alone_ms)
             )?;
         }
+        for Pauses { paused_for, attempts, paused_ms } in &self.pauses {
+            let attempts = plural(*attempts as usize, "attempt");
+            writeln!(
+                f,
+                "Paused: {attempts} for {} in all, because {}.",
+                time(*paused_ms),
+                paused_for.reason()
+            )?;
+        }
         if let Some(learned) = &self.learned {
             writeln!(f, "Learned: {}", one_line(learned))?;
         }
@@ -153,7 +176,7 @@ impl RunExplanation<'_> {
                  run faster"
             ),
             Limit::Memory => String::from(
-                "commands waited for memory while jobs were free; a higher --mem or a lower \
+                "commands waited for memory or were paused; a higher --mem or a fitting \
                  --task-mem lets more of them run at once",
             ),
             Limit::Others => String::from(

@@ -79,7 +79,7 @@ fn a_command_of_map_makes_way_and_runs_again() {
     ]));
     machine.until(|list| list[0]["used_bytes"].as_u64().unwrap() > 150 * MIB);
     older.type_in("grow");
-    map.skip_to("tripod: a command is killed and run again");
+    map.skip_to("tripod: killed for memory at ");
     older.end();
     let record: serde_json::Value = serde_json::from_str(&map.line()).unwrap();
     assert_eq!((&record["outcome"], &record["memory_stops"]), (&json!("succeeded"), &json!(1)));

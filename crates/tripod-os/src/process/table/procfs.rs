@@ -32,6 +32,20 @@ pub(super) fn have_same_memory(_: i32, _: i32) -> bool {
     false
 }
 
+/// Whether the first thread of `pid` sleeps in a call that takes a file lock (proc_pid_syscall(5)).
+#[cfg(target_os = "linux")]
+pub(super) fn waits_for_lock(pid: i32) -> bool {
+    let call = kernel_file::read(format!("/proc/{pid}/syscall")).unwrap_or_default();
+    // No other use of `fcntl` sleeps.
+    let number = call.split(' ').next().and_then(|number| number.parse().ok());
+    matches!(number, Some(libc::SYS_flock | libc::SYS_fcntl))
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn waits_for_lock(_: i32) -> bool {
+    false
+}
+
 pub(super) fn append_children(pid: i32, threads: u64, children: &mut Vec<i32>) -> io::Result<()> {
     if threads == 1 {
         return append_children_of_thread(pid, &pid.to_string(), children);

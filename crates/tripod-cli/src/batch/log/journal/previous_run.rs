@@ -21,7 +21,7 @@ use tripod_fleet::client::EarlierWorkers;
 use tripod_os::private;
 use tripod_os::process::reaper::ExitStatus;
 use tripod_runner::CommandError;
-use tripod_runner::command::{Outcome, Remote};
+use tripod_runner::command::{Outcome, Paused, Remote};
 
 use super::variables::{self, Variables};
 use crate::batch::log::event::{Ended, Event, Line, Queued, RunBegan};
@@ -290,10 +290,13 @@ impl PreviousRun {
             system_time: Duration::from_millis(ended.system_ms),
             memory_peak_bytes: ended.memory_peak_bytes,
             memory_reserved_bytes: ended.memory_reserved_bytes,
+            paused: ended
+                .paused_ms
+                .zip(ended.paused_for)
+                .map(|(ms, bound)| Paused { time: Duration::from_millis(ms), bound }),
             remote: ended.worker.as_deref().map(|name| Remote {
                 name: name.into(),
                 budget_bytes: ended.memory_reserved_bytes,
-                ..Remote::default()
             }),
             ..Finished::without_a_run(output, outcome(&ended))
         })

@@ -11,7 +11,7 @@ function numbers(differences) {
 /** The attempts, ordered by start time, and the queue and memory over time; each as columns. */
 const [attempts, queue, memory] = [data.attempts, data.queue, data.memory].map((table) =>
   Object.fromEntries(Object.entries(table).map(([name, values]) =>
-    [name, ['reasons', 'workers'].includes(name) ? values : numbers(values)])));
+    [name, ['reasons', 'pause_reasons', 'workers'].includes(name) ? values : numbers(values)])));
 const attemptsCount = attempts.number.length;
 
 /** The ends of an attempt, in the order of `End`. */

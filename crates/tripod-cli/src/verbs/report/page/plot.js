@@ -115,6 +115,8 @@ function aboutAttempt(attempt) {
     `memory ${used}, reserved ${size(value('memory_reserved_bytes'))}`,
     `started ${elapsed(value('start_ms'))} into the run, ${timeOfDay(value('start_ms'))}`,
   ];
+  const pause = attempts.pause_reasons[value('pause_reason')];
+  if (pause) lines.splice(3, 0, `paused for ${duration(value('paused_ms'))}: ${pause}`);
   const number = value('number');
   return [
     element('code', {}, `#${number} `, ...commandText(number)),

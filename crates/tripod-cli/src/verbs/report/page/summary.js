@@ -37,6 +37,8 @@ function figures() {
       : ['Memory budget', size(totals.memory_budget_bytes), 'the commands were too short to measure'],
     ['Reruns', count(again),
       `${count(totals.retries)} failed, ${count(totals.memory_stops)} for memory`],
+    ...totals.memory_pauses ? [['Paused', count(totals.memory_pauses),
+      `for ${duration(totals.paused_ms)} in all: ${attempts.pause_reasons.filter(Boolean).join('; ')}`]] : [],
   ];
 }
 

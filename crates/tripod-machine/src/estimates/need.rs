@@ -1,0 +1,157 @@
+//! What a command will need, from what was known before its start and from what it and its kind show while they run.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::Course;
+use crate::tuning;
+
+/// The memory that a command will need.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Estimate {
+    /// Its likely peak.
+    pub expected_bytes: u64,
+    /// The most that it may plausibly need.
+    pub claim_bytes: u64,
+}
+
+/// What is known of a command without watching it.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Prior {
+    #[default]
+    Unknown,
+    /// The user has given this size.
+    Given(u64),
+    /// The very same command has run before.
+    Repeated(Estimate),
+    /// Others of its kind have ended.
+    Similar(Estimate),
+}
+
+/// The memory in which a command runs. Guesses are parts of it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Space {
+    /// The budget of the run, and whether a command is killed beyond it.
+    pub(crate) budget_bytes: u64,
+    pub(crate) is_strict: bool,
+    /// The same, or less if the machine has less.
+    pub(crate) tightest_bytes: u64,
+}
+
+/// What the running commands of one kind show. Small commands end first, so the ended ones alone would mislead.
+#[derive(Debug, Default, Clone, Copy)]
+pub(crate) struct Peers {
+    /// The longest time that an unknown one has run.
+    watched: Duration,
+    /// How far they are heading beyond their expected sizes. Each counts by the time that it has run.
+    excess_byte_seconds: f64,
+    seconds: f64,
+    /// The most that one has used beyond its expected size.
+    excess_bytes_max: u64,
+}
+
+impl Estimate {
+    pub fn exactly(bytes: u64) -> Self {
+        Self { expected_bytes: bytes, claim_bytes: bytes }
+    }
+
+    /// The peak of a command, or the size that it may reach if it has exceeded this claim.
+    fn extrapolate(self, course: &Course) -> u64 {
+        let surprise_bytes = course.peak_bytes.saturating_sub(self.claim_bytes);
+        course.peak_bytes + surprise_bytes * (tuning::SURPRISE_FACTOR - 1)
+    }
+
+    /// The size for which a command seems to be heading.
+    fn heading_bytes(self, course: &Course) -> u64 {
+        if course.has_settled() { course.peak_bytes } else { self.extrapolate(course) }
+    }
+}
+
+impl Peers {
+    pub(crate) fn add(&mut self, prior: Prior, course: &Course) {
+        let known = prior.known().unwrap_or_default();
+        let excess = |bytes: u64| bytes.saturating_sub(known.expected_bytes);
+        let seconds = course.last.ran.as_secs_f64();
+        self.excess_byte_seconds += excess(known.heading_bytes(course)) as f64 * seconds;
+        self.seconds += seconds;
+        self.excess_bytes_max = self.excess_bytes_max.max(excess(course.peak_bytes));
+        if prior == Prior::Unknown {
+            self.watched = self.watched.max(course.last.ran);
+        }
+    }
+
+    fn mean_excess_bytes(&self) -> u64 {
+        if self.seconds > 0.0 { (self.excess_byte_seconds / self.seconds) as u64 } else { 0 }
+    }
+
+    /// The first guess, which fades as unknown commands show their real sizes.
+    fn guess_bytes(&self, budget_bytes: u64) -> u64 {
+        let half_lives = self.watched.div_duration_f64(tuning::GUESS_HALF_LIFE);
+        (tuning::first_guess_bytes(budget_bytes) as f64 / half_lives.exp2()) as u64
+    }
+}
+
+impl Prior {
+    pub fn known(self) -> Option<Estimate> {
+        match self {
+            Self::Unknown => None,
+            Self::Given(bytes) => Some(Estimate::exactly(bytes)),
+            Self::Repeated(estimate) | Self::Similar(estimate) => Some(estimate),
+        }
+    }
+
+    /// The prior of a command that was killed for memory so many times, last at `peak_bytes`.
+    pub fn after_kills(self, kills: u32, peak_bytes: u64) -> Self {
+        let claim_bytes = self.known().unwrap_or_default().claim_bytes;
+        match claim_bytes.max(peak_bytes * tuning::RERUN_FACTOR) {
+            _ if kills >= tuning::KILLS_BEFORE_RUNNING_ALONE => {
+                Self::Repeated(Estimate::exactly(u64::MAX))
+            }
+            bytes if kills > 0 && bytes > 0 => Self::Repeated(Estimate::exactly(bytes)),
+            _ => self,
+        }
+    }
+
+    /// The prior of a killed command, once its kind has turned out to be as `newer` says.
+    pub(crate) fn raised_to(self, newer: Self) -> Self {
+        let [own, newer] = [self, newer].map(|it| it.known().unwrap_or_default().claim_bytes);
+        if newer > own { Self::Repeated(Estimate::exactly(newer)) } else { self }
+    }
+
+    /// The estimate for a command on this `course`, at most the budget of its run.
+    pub(crate) fn estimate(self, course: &Course, peers: &Peers, space: Space) -> Estimate {
+        let Space { budget_bytes, tightest_bytes, is_strict } = space;
+        let known = self.known().unwrap_or_default();
+        let known_bytes = known.expected_bytes.min(budget_bytes);
+        let peers = if matches!(self, Self::Given(_)) { &Peers::default() } else { peers };
+        let has_settled = course.has_settled();
+
+        // What was measured counts in full.
+        let measured_bytes = known_bytes.max(course.peak_bytes);
+        let record_bytes =
+            known.claim_bytes.max(known_bytes + peers.excess_bytes_max).min(budget_bytes);
+
+        // Guesses count only up to a part of the budget.
+        let mut likely_bytes = known.heading_bytes(course);
+        if !has_settled {
+            likely_bytes = likely_bytes.max(known_bytes + peers.mean_excess_bytes());
+        }
+        let mut possible_bytes = known.extrapolate(course);
+        match self {
+            Self::Unknown => likely_bytes = likely_bytes.max(peers.guess_bytes(tightest_bytes)),
+            Self::Similar(_) if !has_settled => {
+                possible_bytes =
+                    possible_bytes.max(tuning::with_room_for_a_record(record_bytes, known_bytes));
+            }
+            _ => {}
+        }
+        let guess_bytes_max =
+            tuning::guessed_claim_bytes_max(tightest_bytes, is_strict, has_settled);
+        let expected_bytes =
+            likely_bytes.min(guess_bytes_max).max(measured_bytes).min(budget_bytes);
+        let claim_bytes = possible_bytes.min(guess_bytes_max).max(record_bytes).max(expected_bytes);
+        Estimate { expected_bytes, claim_bytes }
+    }
+}

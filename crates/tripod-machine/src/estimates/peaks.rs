@@ -1,0 +1,162 @@
+//! The peaks of ended commands, and what they say about the next command of their kind.
+
+use std::collections::{HashMap, VecDeque};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Estimate, Prior};
+use crate::tuning;
+
+/// What is known of a command before it runs. The texts are [hashed](hash), since they are stored.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Features {
+    /// Its template.
+    pub kind: u64,
+    /// Its arguments; 0 if they do not tell it from others.
+    pub arguments: u64,
+    /// The size of the files that it names, or of its standard input; 0 if there are none.
+    pub input_bytes: u64,
+}
+
+/// A command that has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Peak {
+    pub features: Features,
+    pub bytes: u64,
+}
+
+/// The latest peaks of all kinds.
+#[derive(Debug, Default)]
+pub struct Peaks {
+    /// The oldest first.
+    all: VecDeque<Peak>,
+    /// How many of the last ones are not stored yet.
+    unsaved: usize,
+    /// A summary of `all` for each kind that was asked for.
+    kinds: HashMap<u64, KindOfPeaks>,
+}
+
+#[derive(Debug, Default)]
+struct KindOfPeaks {
+    /// The last two peaks of each command, the latest first.
+    repeated: HashMap<Features, [u64; 2]>,
+    /// The input size and the peak of the latest commands.
+    points: VecDeque<(f64, f64)>,
+    /// It is fitted when it is needed.
+    line: Option<Line>,
+}
+
+/// Peaks over the sizes of inputs, by least squares. It is level if the sizes explain little.
+#[derive(Debug, Clone, Copy)]
+struct Line {
+    at_zero: f64,
+    slope: f64,
+    /// The largest distance of a peak above the line.
+    excess: f64,
+    largest_input: f64,
+}
+
+/// FNV-1a, which is the same in every release.
+pub fn hash(bytes: &[u8]) -> u64 {
+    let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
+    bytes.iter().fold(0xcbf2_9ce4_8422_2325, step)
+}
+
+impl Peaks {
+    pub(super) fn of(stored: Vec<Peak>) -> Self {
+        Self { all: stored.into(), ..Self::default() }
+    }
+
+    pub fn add(&mut self, peak: Peak) {
+        if self.all.len() >= 2 * tuning::REMEMBERED_PEAKS {
+            self.all.drain(..tuning::REMEMBERED_PEAKS);
+            self.kinds.clear();
+        }
+        self.kind(peak.features.kind).add(peak);
+        self.all.push_back(peak);
+        self.unsaved = self.all.len().min(self.unsaved + 1);
+    }
+
+    /// `None` if no command of this kind has ended.
+    pub fn prior(&mut self, features: Features) -> Option<Prior> {
+        let kind = self.kind(features.kind);
+        if let Some(&[latest, earlier]) = kind.repeated.get(&features) {
+            let claim_bytes = tuning::with_room_for_noise(latest.max(earlier));
+            return Some(Prior::Repeated(Estimate { expected_bytes: latest, claim_bytes }));
+        }
+        kind.points.front()?;
+        let line = kind.line.get_or_insert_with(|| Line::through(&kind.points));
+        Some(line.prior(features.input_bytes as f64))
+    }
+
+    /// The peaks since the last call, of the kinds whose memory matters.
+    pub fn take_unsaved(&mut self) -> Vec<Peak> {
+        let large = self.all.iter().filter(|peak| peak.bytes >= tuning::NEGLIGIBLE_BYTES);
+        let kinds: std::collections::BTreeSet<u64> = large.map(|peak| peak.features.kind).collect();
+        let unsaved = self.all.range(self.all.len() - std::mem::take(&mut self.unsaved)..);
+        unsaved.filter(|peak| kinds.contains(&peak.features.kind)).copied().collect()
+    }
+
+    fn kind(&mut self, kind: u64) -> &mut KindOfPeaks {
+        self.kinds.entry(kind).or_insert_with(|| {
+            let mut summary = KindOfPeaks::default();
+            self.all.iter().filter(|it| it.features.kind == kind).for_each(|it| summary.add(*it));
+            summary
+        })
+    }
+}
+
+impl KindOfPeaks {
+    fn add(&mut self, Peak { features, bytes }: Peak) {
+        if features.arguments != 0 {
+            let peaks = self.repeated.entry(features).or_default();
+            *peaks = [bytes, peaks[0]];
+        }
+        if self.points.len() == tuning::COMPARED_PEAKS {
+            self.points.pop_front();
+        }
+        self.points.push_back((features.input_bytes as f64, bytes as f64));
+        self.line = None;
+    }
+}
+
+impl Line {
+    fn through(points: &VecDeque<(f64, f64)>) -> Self {
+        let count = points.len() as f64;
+        let mean_input = points.iter().map(|(input, _)| input).sum::<f64>() / count;
+        let mean_peak = points.iter().map(|(_, peak)| peak).sum::<f64>() / count;
+        // The sums of squares and of products, around the means.
+        let (mut of_inputs, mut of_peaks, mut of_both) = (0.0, 0.0, 0.0);
+        for (input, peak) in points {
+            of_inputs += (input - mean_input) * (input - mean_input);
+            of_peaks += (peak - mean_peak) * (peak - mean_peak);
+            of_both += (input - mean_input) * (peak - mean_peak);
+        }
+        let explains =
+            of_both > 0.0 && of_both * of_both >= tuning::EXPLAINED_MIN * of_inputs * of_peaks;
+        // Inputs of nearly one size can give any slope, but an empty input needs no less than nothing.
+        let slope = if explains { (of_both / of_inputs).min(mean_peak / mean_input) } else { 0.0 };
+        let recent = points.iter().rev().take(tuning::RECENT_PEAKS);
+        let recent_count = recent.len() as f64;
+        let at_zero =
+            (recent.map(|(input, peak)| peak - slope * input).sum::<f64>() / recent_count).max(0.0);
+        Self {
+            at_zero,
+            slope,
+            excess: points
+                .iter()
+                .map(|(input, peak)| peak - at_zero - slope * input)
+                .fold(0.0, f64::max),
+            largest_input: points.iter().map(|(input, _)| *input).fold(0.0, f64::max),
+        }
+    }
+
+    fn prior(&self, input: f64) -> Prior {
+        if input > self.largest_input * tuning::EXTRAPOLATION_MAX {
+            return Prior::Unknown;
+        }
+        let expected = self.at_zero + self.slope * input;
+        let claim_bytes = (expected + self.excess).round() as u64;
+        Prior::Similar(Estimate { expected_bytes: expected.round() as u64, claim_bytes })
+    }
+}

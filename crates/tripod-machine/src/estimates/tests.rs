@@ -1,0 +1,91 @@
+use super::*;
+
+#[test]
+fn a_kind_is_called_after_its_program() {
+    let program =
+        |words: &[&str]| Kind::of(&words.iter().map(OsString::from).collect::<Vec<_>>()).program;
+    assert_eq!(program(&["LC_ALL=C /usr/bin/sort -u {} | uniq"]), "sort");
+    assert_eq!(program(&["grep", "-c", "a b"]), "grep");
+    assert_eq!(program(&["X=1"]), "");
+}
+
+const MIB: u64 = 1 << 20;
+
+fn features(arguments: u64, input_bytes: u64) -> Features {
+    Features { kind: 1, arguments, input_bytes }
+}
+
+fn mib(expected: u64, claim: u64) -> Estimate {
+    Estimate { expected_bytes: expected * MIB, claim_bytes: claim * MIB }
+}
+
+/// Commands with the arguments 1, 2 and so on, from the sizes of their inputs and their peaks in MiB.
+fn peaks(all: &[(u64, u64)]) -> Peaks {
+    let mut peaks = Peaks::default();
+    for (arguments, (input_bytes, peak)) in (1..).zip(all) {
+        peaks.add(Peak { features: features(arguments, *input_bytes), bytes: peak * MIB });
+    }
+    peaks
+}
+
+/// A command that has these sizes in MiB, one for each second, and gets no processor time.
+fn course(sizes: &[u64], is_busy: bool) -> Course {
+    let mut course = Course::default();
+    for (second, bytes) in (1..).zip(sizes.iter().map(|size| size * MIB)) {
+        let ran = Duration::from_secs(second);
+        course.grant();
+        course.observe(Observation {
+            ran,
+            used_bytes: bytes,
+            confirmed_bytes: bytes,
+            is_busy,
+            ..Observation::default()
+        });
+    }
+    course
+}
+
+#[test]
+fn peaks_predict_by_the_same_command_then_by_the_input_and_then_by_their_mean() {
+    let mut on_a_line = peaks(&[(10, 200), (20, 300), (30, 400)]);
+    assert_eq!(on_a_line.prior(features(1, 10)), Some(Prior::Repeated(mib(200, 210))));
+    assert_eq!(
+        on_a_line.prior(features(1, 50)),
+        Some(Prior::Similar(mib(600, 600))),
+        "its file has changed"
+    );
+    assert_eq!(on_a_line.prior(features(9, 61)), Some(Prior::Unknown));
+    assert_eq!(on_a_line.prior(Features::default()), None);
+    let mut scattered = peaks(&[(10, 100), (20, 400), (30, 100)]);
+    assert_eq!(scattered.prior(features(9, 15)), Some(Prior::Similar(mib(200, 400))));
+}
+
+#[test]
+fn only_new_peaks_of_kinds_that_matter_are_stored() {
+    assert_eq!(peaks(&[(0, 1), (0, 2)]).take_unsaved(), []);
+    let mut mixed = peaks(&[(0, 1), (0, 100)]);
+    assert_eq!([mixed.take_unsaved().len(), mixed.take_unsaved().len()], [2, 0]);
+}
+
+#[test]
+fn a_claim_rises_eight_times_as_fast_as_a_surprise_up_to_a_part_of_the_budget() {
+    let space = Space { budget_bytes: 1000 * MIB, is_strict: true, tightest_bytes: 1000 * MIB };
+    let estimate =
+        |sizes| Prior::Given(100 * MIB).estimate(&course(sizes, true), &Peers::default(), space);
+    assert_eq!(estimate(&[90]), mib(100, 100));
+    assert_eq!(estimate(&[110]), mib(180, 180));
+    assert_eq!(estimate(&[300]), mib(750, 750));
+    assert_eq!(estimate(&[300, 300]), mib(300, 500), "it has settled");
+    assert_eq!(estimate(&[900]), mib(900, 900));
+}
+
+#[test]
+fn a_sleeping_command_becomes_idle_and_then_lasting_but_a_starved_one_works() {
+    use Activity::{Idle, Lasting, Working};
+    let after = |is_busy, usual| {
+        [10, 11, 121, 601].map(|seconds| course(&vec![50; seconds], is_busy).activity(usual))
+    };
+    assert_eq!(after(false, None), [Working, Idle, Lasting, Lasting]);
+    assert_eq!(after(true, None), [Working, Working, Working, Idle]);
+    assert_eq!(after(false, Some(Duration::from_secs(100))), [Working, Working, Working, Lasting]);
+}

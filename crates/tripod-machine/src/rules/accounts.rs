@@ -1,0 +1,226 @@
+//! The commands of one run, from their wait to their end. This joins [the estimates](crate::estimates) and
+//! [the rule](super::bank), for the runner and for the simulator.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tripod_model::Priority;
+
+use super::bank::{self, Command, Pool, Scope, Situation, Verdict, Wait};
+use crate::estimates::{
+    Activity, Course, Estimate, Features, Observation, Peaks, Peers, Prior, Space,
+};
+
+/// A command that wants to run.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct Request {
+    pub features: Features,
+    /// What was known of its size when it was submitted.
+    pub prior: Prior,
+    /// Whether the peaks of its kind replace that prior, as more commands end.
+    pub follows_peaks: bool,
+    /// Whether it was killed before, so that they can only raise it.
+    pub is_rerun: bool,
+    pub usual_duration: Option<Duration>,
+    pub priority: Priority,
+    pub may_pause: bool,
+    pub is_service: bool,
+}
+
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    #[default]
+    Waiting,
+    /// It has its memory, but may still wait for other callers or for a resource.
+    Admitted,
+    Running,
+    /// It is a warm process between two tasks.
+    Resting,
+    /// It has ended or was killed, and may still have processes.
+    Ending,
+}
+
+#[derive(Debug, Default)]
+pub struct Account {
+    pub request: Request,
+    pub stage: Stage,
+    /// As of the last decision.
+    pub estimate: Estimate,
+    arrival: u64,
+    started: Option<Duration>,
+    course: Course,
+}
+
+/// A running command of another caller.
+#[derive(Debug, Clone, Copy)]
+pub struct Rival {
+    pub started: Duration,
+    pub command: Command,
+}
+
+/// What bounds the commands of a run.
+#[derive(Debug, Clone, Copy)]
+pub struct Bounds<'a> {
+    /// The first is the budget of the run.
+    pub pools: &'a [Pool],
+    pub rivals: &'a [Rival],
+    pub jobs: usize,
+    pub is_stalled: bool,
+}
+
+/// A decision, by the numbers of the commands.
+#[derive(Debug, Default)]
+pub struct Orders {
+    pub verdicts: BTreeMap<u64, Verdict>,
+    /// In the order of the queue. Those that may start are [admitted](Stage::Admitted) now.
+    pub starts: Vec<(u64, Result<(), Wait>)>,
+}
+
+#[derive(Debug, Default)]
+pub struct Accounts {
+    pub peaks: Peaks,
+    by_number: BTreeMap<u64, Account>,
+    arrivals: u64,
+}
+
+impl Account {
+    /// Begins a command, or the next task of a warm process.
+    pub fn start(&mut self, now: Duration) {
+        self.stage = Stage::Running;
+        self.started = Some(now);
+        self.course = Course::default();
+    }
+
+    pub fn observe(&mut self, observation: Observation) {
+        self.course.observe(observation);
+    }
+
+    /// Records that the command runs on at its present size.
+    pub fn grant(&mut self) {
+        self.course.grant();
+    }
+
+    pub fn used_bytes(&self) -> u64 {
+        self.course.last.used_bytes
+    }
+
+    /// What users see as reserved: its given or expected size, or its use if that is more.
+    pub fn reserved_bytes(&self) -> u64 {
+        match self.request.prior {
+            Prior::Given(bytes) => bytes.max(self.used_bytes()),
+            _ => self.estimate.expected_bytes.max(self.used_bytes()),
+        }
+    }
+
+    fn command(&self) -> Command {
+        let Request { prior, priority, may_pause, is_service, .. } = self.request;
+        Command {
+            scope: Scope::Run,
+            priority,
+            arrival: self.arrival,
+            used_bytes: self.used_bytes(),
+            estimate: self.estimate,
+            keeps_given_size: matches!(prior, Prior::Given(bytes) if self.used_bytes() <= bytes)
+                && self.stage != Stage::Resting,
+            is_growing: self.course.is_growing() && self.stage != Stage::Ending,
+            activity: match self.stage {
+                Stage::Running if !is_service => self.course.activity(self.request.usual_duration),
+                Stage::Ending => Activity::Ending,
+                _ => Activity::Lasting,
+            },
+            may_pause,
+            may_rerun: !is_service,
+            is_service,
+        }
+    }
+}
+
+impl Accounts {
+    pub fn new(peaks: Peaks) -> Self {
+        Self { peaks, ..Self::default() }
+    }
+
+    pub fn add(&mut self, number: u64, request: Request) {
+        self.arrivals += 1;
+        self.by_number
+            .insert(number, Account { request, arrival: self.arrivals, ..Account::default() });
+    }
+
+    pub fn remove(&mut self, number: u64) {
+        self.by_number.remove(&number);
+    }
+
+    /// The commands that hold memory.
+    pub fn holders(&self) -> impl Iterator<Item = &Account> {
+        self.by_number.values().filter(|account| account.stage != Stage::Waiting)
+    }
+
+    /// Renews the estimates, and applies the rule.
+    pub fn decide(&mut self, bounds: &Bounds<'_>) -> Orders {
+        let Bounds { pools, rivals, jobs, is_stalled } = *bounds;
+        self.estimate(pools);
+        let mut running = Vec::from_iter(rivals.iter().map(|it| (None, it.started, it.command)));
+        let mut waiting = Vec::new();
+        for (number, account) in &self.by_number {
+            let list = if account.stage == Stage::Waiting { &mut waiting } else { &mut running };
+            list.push((Some(*number), account.started.unwrap_or(Duration::MAX), account.command()));
+        }
+        let [(running_numbers, running), (waiting_numbers, waiting)] =
+            [running, waiting].map(by_seniority);
+        let situation = Situation { pools, running: &running, waiting: &waiting, jobs, is_stalled };
+        let decision = bank::decide(&situation);
+
+        let starts = Vec::from_iter(waiting_numbers.into_iter().flatten().zip(decision.waiting));
+        for (number, _) in starts.iter().filter(|(_, start)| start.is_ok()) {
+            self[*number].stage = Stage::Admitted;
+        }
+        let verdicts = running_numbers.into_iter().zip(decision.running);
+        Orders {
+            verdicts: verdicts.filter_map(|(number, it)| Some((number?, it))).collect(),
+            starts,
+        }
+    }
+
+    fn estimate(&mut self, pools: &[Pool]) {
+        let space = Space {
+            budget_bytes: pools[0].budget_bytes,
+            is_strict: pools[0].limit_bytes < u64::MAX,
+            tightest_bytes: pools.iter().map(|pool| pool.budget_bytes).fold(u64::MAX, u64::min),
+        };
+        let mut kinds = BTreeMap::<u64, Peers>::new();
+        for Account { request, course, .. } in self.by_number.values_mut() {
+            if request.follows_peaks {
+                let newer = self.peaks.prior(request.features).unwrap_or(request.prior);
+                request.prior =
+                    if request.is_rerun { request.prior.raised_to(newer) } else { newer };
+            }
+            kinds.entry(request.features.kind).or_default().add(request.prior, course);
+        }
+        for Account { request, course, estimate, .. } in self.by_number.values_mut() {
+            *estimate = request.prior.estimate(course, &kinds[&request.features.kind], space);
+        }
+    }
+}
+
+/// Sorts commands that come with their numbers and their times of start.
+fn by_seniority(
+    mut all: Vec<(Option<u64>, Duration, Command)>,
+) -> (Vec<Option<u64>>, Vec<Command>) {
+    all.sort_by_key(|(_, started, it)| (Reverse(it.priority), *started, it.arrival));
+    all.into_iter().map(|(number, _, command)| (number, command)).unzip()
+}
+
+impl std::ops::Index<u64> for Accounts {
+    type Output = Account;
+
+    fn index(&self, number: u64) -> &Account {
+        &self.by_number[&number]
+    }
+}
+
+impl std::ops::IndexMut<u64> for Accounts {
+    fn index_mut(&mut self, number: u64) -> &mut Account {
+        self.by_number.get_mut(&number).expect("a command has an account until it has ended")
+    }
+}

@@ -1,0 +1,270 @@
+//! The rule for memory: which command starts, grows, is paused or is killed. `docs/guide/memory.md` has it in words.
+//!
+//! It is the banker's algorithm, with [estimates](Estimate) as claims and seniority as the order of ends. A command may
+//! grow while each senior one can still reach its claim, once those senior to that one have ended. So the margin for a
+//! wrong estimate is held once, and not by every command.
+//!
+//! [`decide`] has no state. Its caller measures the commands, carries out the verdicts, and asks again.
+
+use std::cmp::Reverse;
+
+use serde::{Deserialize, Serialize};
+use tripod_model::Priority;
+
+use crate::estimates::{Activity, Estimate};
+use crate::tuning;
+
+#[cfg(test)]
+mod model;
+#[cfg(test)]
+mod simulator;
+mod starts;
+#[cfg(test)]
+mod tests;
+
+/// A command, as the rule sees it.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct Command {
+    pub scope: Scope,
+    pub priority: Priority,
+    /// Its position in the order in which commands have asked to start.
+    pub arrival: u64,
+    pub used_bytes: u64,
+    pub estimate: Estimate,
+    /// Whether the user has given its size, and it has not exceeded that.
+    pub keeps_given_size: bool,
+    /// Whether it asks for more memory: it has just grown, or is paused.
+    pub is_growing: bool,
+    pub activity: Activity,
+    /// Only its own caller can pause a command, so for another caller's this says whether it is paused.
+    pub may_pause: bool,
+    /// Whether it can run again after a kill.
+    pub may_rerun: bool,
+    /// A service takes no job, and ends only after the commands that use it.
+    pub is_service: bool,
+}
+
+/// Whose command it is. Each scope includes those before it.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Scope {
+    #[default]
+    Run,
+    /// Of another caller in the same control group.
+    Group,
+    Machine,
+}
+
+/// An amount of memory, and the commands that share it.
+#[derive(Debug, Clone, Copy)]
+pub struct Pool {
+    pub bound: Bound,
+    pub scope: Scope,
+    /// Commands wait and are paused to stay within this.
+    pub budget_bytes: u64,
+    /// Beyond this, a command is killed; `u64::MAX` for never.
+    pub limit_bytes: u64,
+}
+
+/// Where a pool comes from, and so the reason for a wait, a pause or a kill.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Bound {
+    /// The budget of the run: `--mem`, or its default.
+    Budget,
+    /// The budget that all callers share. The ledger's queue decides whose turn it is to start within it.
+    Others,
+    /// The memory that other programs leave.
+    Machine,
+}
+
+/// All that the rule needs to know.
+#[derive(Debug, Clone, Copy)]
+pub struct Situation<'a> {
+    pub pools: &'a [Pool],
+    /// By seniority: the highest priority first, and then the oldest.
+    pub running: &'a [Command],
+    /// By priority, and then by arrival.
+    pub waiting: &'a [Command],
+    pub jobs: usize,
+    /// Whether the programs of the machine stall for memory, however much seems free.
+    pub is_stalled: bool,
+}
+
+/// What happens to a running command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    /// It runs, and could grow by this much if no other did.
+    Run {
+        room_bytes: u64,
+    },
+    /// It runs although it has no room, because a pause would not end.
+    Overrun(Bound),
+    Pause(Bound),
+    Kill(Bound),
+}
+
+/// Why a command does not start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Wait {
+    Jobs,
+    Memory(Bound),
+}
+
+/// An answer for each command of a [`Situation`], in the same order.
+#[derive(Debug)]
+pub struct Decision {
+    pub running: Vec<Verdict>,
+    pub waiting: Vec<Result<(), Wait>>,
+}
+
+/// Applies the rule.
+pub fn decide(situation: &Situation<'_>) -> Decision {
+    let Situation { pools, running, .. } = *situation;
+    let rooms: Vec<Vec<u64>> = pools.iter().map(|pool| pool.rooms(running)).collect();
+    let full_pools = |index: usize| {
+        pools.iter().zip(&rooms).filter(move |(_, rooms)| rooms[index] == 0).map(|(pool, _)| pool)
+    };
+    let judge = |(index, command): (usize, &Command)| match full_pools(index).next() {
+        _ if command.scope > Scope::Run && command.may_pause => Verdict::Pause(Bound::Others),
+        Some(pool) if command.is_growing && command.may_pause => Verdict::Pause(pool.bound),
+        Some(pool) if command.is_growing => Verdict::Overrun(pool.bound),
+        _ => Verdict::Run { room_bytes: rooms.iter().map(|it| it[index]).fold(u64::MAX, u64::min) },
+    };
+    let mut verdicts: Vec<Verdict> = running.iter().enumerate().map(judge).collect();
+
+    for index in (0..running.len()).filter(|index| running[*index].scope == Scope::Run) {
+        if let Verdict::Pause(bound) = verdicts[index]
+            && !full_pools(index).any(|pool| pool.will_free_memory_for(index, running, &verdicts))
+        {
+            verdicts[index] = Verdict::Overrun(bound);
+        }
+    }
+    let victim = |pool: &Pool| Some((pool.victim(running, &verdicts)?, pool.bound));
+    if let Some((index, bound)) = pools.iter().find_map(victim) {
+        verdicts[index] = Verdict::Kill(bound);
+    }
+    Decision { waiting: situation.starts(&verdicts), running: verdicts }
+}
+
+impl Bound {
+    /// The reason in a word or two, to follow "paused for".
+    pub fn subject(self) -> &'static str {
+        match self {
+            Self::Budget => "memory",
+            Self::Others => "other callers",
+            Self::Machine => "system memory",
+        }
+    }
+
+    /// Why a command waits, is paused or is killed, to follow "because".
+    pub fn reason(self) -> &'static str {
+        match self {
+            Self::Budget => "other commands need the memory budget",
+            Self::Others => "other callers of Tripod need the machine's budget",
+            Self::Machine => "system memory is low",
+        }
+    }
+}
+
+impl Command {
+    /// The memory that a new command cannot count on.
+    pub fn reserved_bytes(&self) -> u64 {
+        self.estimate.expected_bytes.max(self.used_bytes)
+    }
+}
+
+impl Pool {
+    /// The commands that count in this pool, with their positions.
+    fn members<'a>(&self, all: &'a [Command]) -> impl Iterator<Item = (usize, &'a Command)> {
+        all.iter().enumerate().filter(|(_, command)| command.scope <= self.scope)
+    }
+
+    pub fn used_bytes(&self, running: &[Command]) -> u64 {
+        self.members(running).map(|(_, command)| command.used_bytes).sum()
+    }
+
+    /// How much each command may grow, and last how much a new one may.
+    fn rooms(&self, running: &[Command]) -> Vec<u64> {
+        let mut rooms = vec![u64::MAX; running.len()];
+        let cushion_bytes = tuning::cushion_bytes(self.budget_bytes);
+        // What stays in use when the commands visited so far have ended.
+        let mut staying_bytes = self.used_bytes(running);
+        let free_bytes = self.budget_bytes.saturating_sub(staying_bytes);
+        // What they leave if all reach their expected sizes now, and if each reaches its claim in its turn.
+        let mut beside_expected_bytes = free_bytes;
+        let mut beside_claims_bytes = u64::MAX;
+        for (index, command) in self.members(running) {
+            let lacking_bytes = command.reserved_bytes() - command.used_bytes;
+            // Only a command that is expected to stop in time may use the cushion.
+            let planned_bytes = if lacking_bytes <= free_bytes { lacking_bytes } else { 0 };
+            let room_bytes = free_bytes.saturating_sub(cushion_bytes).max(planned_bytes);
+            rooms[index] = room_bytes.min(beside_expected_bytes).min(beside_claims_bytes);
+            if command.activity != Activity::Lasting {
+                staying_bytes -= command.used_bytes;
+            }
+            if command.activity == Activity::Working {
+                let at_its_peak_bytes = staying_bytes + command.estimate.claim_bytes;
+                beside_expected_bytes = beside_expected_bytes.saturating_sub(lacking_bytes);
+                beside_claims_bytes =
+                    beside_claims_bytes.min(self.budget_bytes.saturating_sub(at_its_peak_bytes));
+            }
+        }
+        rooms.push(beside_claims_bytes);
+        rooms
+    }
+
+    /// Whether the command at the position `paused` can wait for the end of another.
+    fn will_free_memory_for(&self, paused: usize, all: &[Command], verdicts: &[Verdict]) -> bool {
+        self.members(all).any(|(index, other)| {
+            // The junior commands of other callers may follow each other without end.
+            let runs = other.scope == Scope::Run && !matches!(verdicts[index], Verdict::Pause(_));
+            let ends = match other.activity {
+                Activity::Working | Activity::Ending => true,
+                Activity::Idle => other.priority >= all[paused].priority,
+                Activity::Lasting => false,
+            };
+            ends && (index < paused || runs)
+        })
+    }
+
+    /// The position of the command to kill, if the pool is beyond its limit and pauses do not help.
+    fn victim(&self, running: &[Command], verdicts: &[Verdict]) -> Option<usize> {
+        let members = || self.members(running).filter(|(_, command)| command.used_bytes > 0);
+        let used_bytes = self.used_bytes(running);
+        // The kernel may hold the limit too, and knows no priorities. So the kill comes a little earlier.
+        let is_at_limit =
+            used_bytes + tuning::cushion_bytes(self.budget_bytes) / 2 > self.limit_bytes;
+        if !is_at_limit || members().any(|(_, command)| command.activity == Activity::Ending) {
+            return None;
+        }
+        let never_fits = members().find(|(_, command)| command.used_bytes > self.limit_bytes);
+        let grows_on = members().any(|(index, it)| {
+            let ends_in_time = used_bytes + it.estimate.claim_bytes
+                <= self.limit_bytes + it.used_bytes
+                && it.used_bytes < it.estimate.claim_bytes;
+            matches!(verdicts[index], Verdict::Overrun(_)) && !ends_in_time
+        });
+        let oldest = members().find(|(_, it)| it.activity != Activity::Lasting).map(|(at, _)| at);
+        let oldest = oldest.or(members().next().map(|(index, _)| index));
+        let is_promised = |it: &Command| self.bound != Bound::Machine && it.keeps_given_size;
+        // The largest frees most, so that the fewest are killed.
+        let (index, victim) = members().min_by_key(|(index, it)| {
+            let is_oldest = Some(*index) == oldest;
+            (
+                !it.may_rerun,
+                it.priority,
+                is_promised(it),
+                is_oldest,
+                Reverse((it.used_bytes, *index)),
+            )
+        })?;
+        let makes_way = victim.may_rerun && !is_promised(victim) && Some(index) != oldest;
+        match self.bound {
+            Bound::Budget => never_fits
+                .map(|(index, _)| index)
+                .or((grows_on && members().count() > 1).then_some(index)),
+            Bound::Others => (grows_on && makes_way).then_some(index),
+            Bound::Machine => (makes_way && used_bytes > self.limit_bytes).then_some(index),
+        }
+    }
+}

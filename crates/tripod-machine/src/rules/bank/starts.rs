@@ -1,0 +1,85 @@
+//! The part of the rule that says which waiting commands start.
+
+use super::{Bound, Command, Pool, Scope, Situation, Verdict, Wait};
+use crate::estimates::Estimate;
+use crate::tuning;
+
+/// What a pool has left for new commands.
+struct Vacancy<'a> {
+    pool: &'a Pool,
+    unreserved_bytes: u64,
+    /// How much a new command could grow before it is paused for the claims of the others.
+    beside_claims_bytes: u64,
+}
+
+impl<'a> Vacancy<'a> {
+    fn of(pool: &'a Pool, running: &[Command]) -> Self {
+        let reserved_bytes = pool.members(running).map(|(_, it)| it.reserved_bytes()).sum();
+        Self {
+            pool,
+            unreserved_bytes: pool.budget_bytes.saturating_sub(reserved_bytes),
+            beside_claims_bytes: pool.rooms(running)[running.len()],
+        }
+    }
+
+    fn admits(&self, new: &Command, running: &[Command]) -> bool {
+        let Estimate { expected_bytes, claim_bytes } = new.estimate;
+        // A command of high priority is senior from its start, so the room for its claim has to be there already.
+        let juniors = running.iter().rev().take_while(|it| it.priority < new.priority);
+        let junior_bytes: u64 =
+            juniors.filter(|it| it.scope == Scope::Run).map(|it| it.used_bytes).sum();
+        tuning::needed_to_start_bytes(expected_bytes, claim_bytes) <= self.unreserved_bytes
+            && self.beside_claims_bytes > 0
+            && junior_bytes <= self.pool.budget_bytes.saturating_sub(claim_bytes)
+    }
+
+    fn take(&mut self, new: &Command) {
+        self.unreserved_bytes = self.unreserved_bytes.saturating_sub(new.estimate.expected_bytes);
+    }
+
+    /// Leaves later commands only the memory that the `first` in the queue can do without.
+    fn keep_for(&mut self, first: &Command, running: &[Command]) {
+        let overtakers = running.iter().filter(|it| it.arrival > first.arrival && !it.is_service);
+        let taken_bytes: u64 = overtakers.chain([first]).map(Command::reserved_bytes).sum();
+        self.unreserved_bytes =
+            self.unreserved_bytes.min(self.pool.budget_bytes.saturating_sub(taken_bytes));
+    }
+}
+
+impl Situation<'_> {
+    pub(super) fn starts(&self, verdicts: &[Verdict]) -> Vec<Result<(), Wait>> {
+        let own = || self.running.iter().zip(verdicts).filter(|(it, _)| it.scope == Scope::Run);
+        let mut jobs = own().filter(|(command, _)| !command.is_service).count();
+        let short_of_room = own().find_map(|(command, verdict)| match *verdict {
+            Verdict::Run { .. } => None,
+            Verdict::Overrun(bound) | Verdict::Pause(bound) | Verdict::Kill(bound) => {
+                Some((command.priority, bound))
+            }
+        });
+        let pools = self.pools.iter().filter(|pool| pool.bound != Bound::Others);
+        let mut vacancies = Vec::from_iter(pools.map(|pool| Vacancy::of(pool, self.running)));
+        let mut is_first = true;
+        let answer = |new: &Command| {
+            if jobs >= self.jobs && !new.is_service {
+                return Err(Wait::Jobs);
+            }
+            let full = vacancies.iter().find(|vacancy| !vacancy.admits(new, self.running));
+            let obstacle = short_of_room
+                .filter(|(priority, _)| *priority >= new.priority)
+                .map(|(_, bound)| bound)
+                .or(self.is_stalled.then_some(Bound::Machine))
+                .or(full.map(|vacancy| vacancy.pool.bound));
+            // With no command to wait for, the next one starts whatever its size.
+            if let Some(bound) = obstacle.filter(|_| jobs > 0) {
+                if std::mem::take(&mut is_first) {
+                    vacancies.iter_mut().for_each(|vacancy| vacancy.keep_for(new, self.running));
+                }
+                return Err(Wait::Memory(bound));
+            }
+            vacancies.iter_mut().for_each(|vacancy| vacancy.take(new));
+            jobs += usize::from(!new.is_service);
+            Ok(())
+        };
+        self.waiting.iter().map(answer).collect()
+    }
+}

@@ -1,0 +1,132 @@
+use Verdict::{Kill, Overrun, Pause, Run};
+
+use super::*;
+
+const RUN: Verdict = Run { room_bytes: 0 };
+const PAUSE: Verdict = Pause(Bound::Budget);
+const OVERRUN: Verdict = Overrun(Bound::Budget);
+const KILL: Verdict = Kill(Bound::Budget);
+
+pub(super) fn cap(budget_bytes: u64) -> Pool {
+    Pool { bound: Bound::Budget, scope: Scope::Run, budget_bytes, limit_bytes: budget_bytes }
+}
+
+pub(super) fn decide_in(pools: &[Pool], running: &[Command], waiting: &[Command]) -> Decision {
+    decide(&Situation { pools, running, waiting, jobs: 8, is_stalled: false })
+}
+
+fn steady(used_bytes: u64, expected_bytes: u64, claim_bytes: u64) -> Command {
+    let estimate = Estimate { expected_bytes, claim_bytes };
+    Command { used_bytes, estimate, may_pause: true, may_rerun: true, ..Command::default() }
+}
+
+fn growing(used_bytes: u64, expected_bytes: u64, claim_bytes: u64) -> Command {
+    Command { is_growing: true, ..steady(used_bytes, expected_bytes, claim_bytes) }
+}
+
+/// A command that is growing beyond its claim.
+fn outgrown(used_bytes: u64) -> Command {
+    growing(used_bytes, 1, 1)
+}
+
+/// The verdicts, without the room of those that run.
+fn verdicts(pool: Pool, running: &[Command]) -> Vec<Verdict> {
+    let all = decide_in(&[pool], running, &[]).running.into_iter();
+    all.map(|it| if matches!(it, Run { .. }) { RUN } else { it }).collect()
+}
+
+fn starts(running: &[Command], waiting: &[Command]) -> Vec<bool> {
+    decide_in(&[cap(1000)], running, waiting).waiting.iter().map(Result::is_ok).collect()
+}
+
+#[test]
+fn the_example_of_the_guide() {
+    assert_eq!(starts(&[], &[steady(0, 300, 500); 4]), [true, true, true, false]);
+    let three = |sizes: [u64; 3]| verdicts(cap(1000), &sizes.map(|used| growing(used, 300, 500)));
+    assert_eq!(three([249, 249, 249]), [RUN; 3]);
+    assert_eq!(three([250, 250, 250]), [RUN, PAUSE, PAUSE]);
+    assert_eq!(verdicts(cap(1000), &[growing(250, 300, 500); 2]), [RUN; 2]);
+}
+
+#[test]
+fn given_sizes_fill_the_budget_without_a_pause() {
+    assert_eq!(starts(&[], &[steady(0, 500, 500); 3]), [true, true, false]);
+    assert_eq!(verdicts(cap(1000), &[growing(499, 500, 500); 2]), [RUN; 2]);
+}
+
+#[test]
+fn the_oldest_waits_for_a_steady_command_unless_that_may_never_end() {
+    let beside = |activity, priority| {
+        verdicts(
+            cap(1000),
+            &[outgrown(600), Command { activity, priority, ..steady(400, 400, 400) }],
+        )
+    };
+    assert_eq!(beside(Activity::Working, Priority::Low), [PAUSE, RUN]);
+    assert_eq!(beside(Activity::Idle, Priority::Normal), [PAUSE, RUN]);
+    assert_eq!(beside(Activity::Idle, Priority::Low), [OVERRUN, KILL]);
+    assert_eq!(beside(Activity::Lasting, Priority::Normal), [OVERRUN, KILL]);
+}
+
+#[test]
+fn no_room_is_kept_for_an_idle_command() {
+    let behind = |activity| {
+        verdicts(cap(1000), &[Command { activity, ..steady(10, 800, 900) }, outgrown(300)])
+    };
+    assert_eq!([Activity::Working, Activity::Idle].map(behind), [[RUN, PAUSE], [RUN, RUN]]);
+}
+
+#[test]
+fn the_victim_has_the_lowest_priority_then_no_promise_and_then_the_most_memory() {
+    let [oldest, large, small] = [500, 400, 100].map(outgrown);
+    assert_eq!(verdicts(cap(1000), &[oldest, large, small]), [OVERRUN, KILL, PAUSE]);
+    let low = Command { priority: Priority::Low, ..small };
+    assert_eq!(verdicts(cap(1000), &[oldest, large, low]), [OVERRUN, PAUSE, KILL]);
+    let promised = Command { keeps_given_size: true, ..growing(400, 450, 450) };
+    assert_eq!(verdicts(cap(1000), &[oldest, promised, small]), [OVERRUN, PAUSE, KILL]);
+}
+
+#[test]
+fn a_budget_without_a_limit_kills_nothing() {
+    let soft = Pool { limit_bytes: u64::MAX, ..cap(1000) };
+    assert_eq!(verdicts(soft, &[2000, 400].map(outgrown)), [OVERRUN, PAUSE]);
+}
+
+#[test]
+fn a_lone_command_is_killed_only_beyond_a_given_cap() {
+    assert_eq!(
+        [1000, 1001].map(|used| verdicts(cap(1000), &[outgrown(used)])),
+        [[OVERRUN], [KILL]]
+    );
+    let machine = Pool { bound: Bound::Machine, ..cap(1000) };
+    assert_eq!(verdicts(machine, &[outgrown(2000)]), [Overrun(Bound::Machine)]);
+    assert_eq!(verdicts(machine, &[steady(600, 600, 600); 2]), [RUN, Kill(Bound::Machine)]);
+}
+
+#[test]
+fn of_two_callers_that_fill_the_machine_the_older_goes_on() {
+    let shared = Pool {
+        bound: Bound::Others,
+        scope: Scope::Machine,
+        budget_bytes: 1000,
+        limit_bytes: u64::MAX,
+    };
+    for may_pause in [false, true] {
+        let rival = Command { scope: Scope::Machine, may_pause, ..outgrown(500) };
+        assert_eq!(verdicts(shared, &[outgrown(500), rival])[0], Overrun(Bound::Others));
+        assert_eq!(verdicts(shared, &[rival, outgrown(500)])[1], Pause(Bound::Others));
+    }
+}
+
+#[test]
+fn later_commands_get_only_what_the_first_in_the_queue_can_do_without() {
+    let command = |arrival, bytes| Command { arrival, ..steady(0, bytes, bytes) };
+    let waiting = [command(2, 800), command(4, 150), command(5, 100), command(6, 1)];
+    assert_eq!(starts(&[command(1, 300), command(3, 100)], &waiting), [false, false, true, false]);
+}
+
+#[test]
+fn a_command_does_not_wait_for_a_service() {
+    let service = Command { is_service: true, activity: Activity::Lasting, ..steady(10, 900, 900) };
+    assert_eq!(starts(&[service], &[steady(0, 500, 500); 2]), [true, false]);
+}

@@ -1,0 +1,50 @@
+//! The other members of the ledger, as [the rule](super::bank) sees them.
+
+use super::accounts::Rival;
+use super::bank::{Bound, Command, Pool, Scope};
+use super::{Entry, LedgerView, MACHINE, State};
+use crate::estimates::{Activity, Estimate};
+
+impl LedgerView {
+    /// The running commands of all members but this one.
+    pub fn rivals_of(&self, member: u64) -> Vec<Rival> {
+        let others = self.holders_in(MACHINE).filter(|entry| entry.member != member);
+        others
+            .map(|entry| Rival { started: entry.started, command: self.as_rival(entry) })
+            .collect()
+    }
+
+    /// The budgets that `member` shares with others. Only the one of `strict_bytes` is worth a kill.
+    pub fn shared_pools(&self, member: u64, strict_bytes: Option<u64>) -> Vec<Pool> {
+        let Some(own) = self.holders().find(|entry| entry.member == member) else {
+            return Vec::new();
+        };
+        let shared = own.pools().filter(|pool| !self.is_exempt(own, *pool)).map(|pool| Pool {
+            bound: Bound::Others,
+            scope: if pool.group == MACHINE { Scope::Machine } else { Scope::Group },
+            budget_bytes: pool.budget_bytes,
+            limit_bytes: strict_bytes.unwrap_or(u64::MAX),
+        });
+        shared.collect()
+    }
+
+    fn as_rival(&self, entry: &Entry) -> Command {
+        Command {
+            scope: if entry.counts_in(self.readings.group) { Scope::Group } else { Scope::Machine },
+            priority: entry.priority,
+            arrival: 0,
+            used_bytes: entry.used_bytes,
+            estimate: Estimate::exactly(entry.held_bytes()),
+            keeps_given_size: false,
+            is_growing: entry.is_growing,
+            activity: match entry.state {
+                _ if !self.is_ending(entry) => Activity::Lasting,
+                State::Evicted => Activity::Ending,
+                _ => Activity::Working,
+            },
+            may_pause: entry.state == State::Paused,
+            may_rerun: entry.may_rerun,
+            is_service: entry.is_service(),
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! The task of a command that the rule has admitted: it takes its turn in the ledger, runs, and teaches its peak.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tripod::TaskContext;
+use tripod_machine::tuning::SHORTAGE_LASTS;
+
+use crate::command::{self, Finished, Outcome, Output, RunnerContext, Spec};
+use crate::monitor::{MemoryMonitor, Ticket};
+use crate::{Need, SAMPLE_EVERY};
+
+/// How a command has started.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct Start {
+    pub reserved_bytes: u64,
+    /// Its claim, unless that is a mere guess.
+    pub claim_bytes: Option<u64>,
+    /// How long it was the first to wait for the run's budget.
+    pub waited_for_memory: Duration,
+    /// How long it has then waited for the rest of the machine.
+    pub waited_for_others: Duration,
+}
+
+pub(crate) struct Attempt {
+    pub(crate) environment: Arc<RunnerContext>,
+    pub(crate) ticket: Ticket,
+    pub(crate) spec: Spec,
+    pub(crate) need: Need,
+    /// See [`Need::awaited_bytes`].
+    pub(crate) awaited_bytes: Option<u64>,
+}
+
+impl Attempt {
+    /// Runs the command once the ledger and the gate let it; `None` if they never do.
+    pub(crate) async fn run<O: Output>(
+        self,
+        output: O,
+        on_start: impl FnOnce(Start),
+        context: &TaskContext,
+    ) -> Option<Finished<O>> {
+        let Self { environment, ticket, mut spec, need, awaited_bytes } = self;
+        let (request, estimate, waited_for_memory) = ticket.redeem();
+        let entry = need.entry(&spec, &request, estimate.expected_bytes);
+        let asked = Instant::now();
+        let turn = async {
+            if let Some(bytes) = awaited_bytes {
+                outlast_shortage(&environment.monitor, bytes).await;
+            }
+            environment.sharing.enter(&entry).await
+        };
+        let admission = tokio::select! {
+            biased;
+            admission = turn => admission,
+            () = environment.gate.until_closed() => return None,
+            () = context.cancelled() => return None,
+        };
+        let waited_for_others = asked.elapsed();
+        if !environment.gate.enter().await || context.is_cancelled() {
+            return None;
+        }
+        on_start(Start {
+            reserved_bytes: estimate.expected_bytes,
+            claim_bytes: request.prior.known().map(|_| estimate.claim_bytes),
+            waited_for_memory,
+            waited_for_others,
+        });
+        let admission = match admission {
+            Ok(admission) => admission,
+            Err(problem) => return Some(Finished::without_a_run(output, Outcome::Error(problem))),
+        };
+        spec.variables.extend(admission.variables());
+        let finished = command::run(&environment, spec, entry, output, context).await;
+        if let Some(peak) = finished.peak(request.features) {
+            environment.monitor.with_peaks(|peaks| peaks.add(peak));
+        }
+        Some(finished)
+    }
+}
+
+/// Waits until other programs leave `bytes`, or seem to keep their memory for good.
+async fn outlast_shortage(monitor: &MemoryMonitor, bytes: u64) {
+    let deadline = Instant::now() + SHORTAGE_LASTS;
+    while !monitor.machine_has(bytes) && Instant::now() < deadline {
+        tokio::time::sleep(SAMPLE_EVERY).await;
+    }
+}

@@ -1,0 +1,86 @@
+//! How many commands may run at once, and in how much memory.
+
+use std::num::NonZeroUsize;
+
+use tripod_machine::allocation::Allocation;
+use tripod_machine::ledger;
+use tripod_os::capacity;
+
+use crate::RESERVATION_BYTES_MIN;
+
+/// Limits of the number and the memory of commands.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Limits {
+    pub jobs: NonZeroUsize,
+    /// The budget at the start.
+    pub budget_bytes: u64,
+    pub cap: Cap,
+}
+
+/// How firm the budget of a run is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cap {
+    /// The user has given it. A command is killed if pauses cannot keep it.
+    Strict,
+    /// The user has given it, for commands that were not written to run twice. The oldest may exceed it.
+    Soft,
+    /// It follows the available memory, up to this size. The oldest command may exceed it.
+    Following { bytes_max: u64 },
+}
+
+impl Limits {
+    pub fn strict(jobs: NonZeroUsize, budget_bytes: u64) -> Self {
+        Self { jobs, budget_bytes, cap: Cap::Strict }
+    }
+
+    /// The limits without `--mem`: the machine's budget, or that of Slurm's allocation. The available memory alone would
+    /// be too low while other members of the ledger run. `None` if the available memory is unknown.
+    pub fn of_machine(jobs: NonZeroUsize, settings: &ledger::Settings) -> Option<Self> {
+        let own_bytes = capacity::default_budget_of(capacity::available_memory_bytes()?);
+        let shared_bytes = || ledger::Viewer::new(settings.clone()).current_budget_bytes().ok();
+        let budget_bytes = settings.is_enabled.then(shared_bytes).flatten().unwrap_or(own_bytes);
+        let cap = match settings.budget_bytes.filter(|_| settings.is_enabled) {
+            Some(given_bytes) if given_bytes == budget_bytes => Cap::Strict,
+            given_bytes => Cap::Following { bytes_max: given_bytes.unwrap_or(u64::MAX) },
+        };
+        Some(Self { jobs, budget_bytes, cap }.at_most(Allocation::own().budget_bytes()))
+    }
+
+    /// The limits for `--jobs` and `--mem`, with their defaults; `None` if the budget is unknown or too small.
+    pub fn of_options(
+        jobs: Option<NonZeroUsize>,
+        given_bytes: Option<u64>,
+        ledger: &ledger::Settings,
+    ) -> Option<Self> {
+        let jobs = jobs.unwrap_or_else(capacity::processors);
+        let given = given_bytes.map(|bytes| Self::strict(jobs, bytes));
+        given
+            .or_else(|| Self::of_machine(jobs, ledger))
+            .filter(|it| it.budget_bytes >= RESERVATION_BYTES_MIN)
+    }
+
+    /// These limits, with a budget that never rises above `bytes`.
+    pub fn at_most(mut self, bytes: Option<u64>) -> Self {
+        let bytes = bytes.unwrap_or(u64::MAX);
+        self.budget_bytes = self.budget_bytes.min(bytes);
+        if let Cap::Following { bytes_max } = &mut self.cap {
+            *bytes_max = bytes.min(*bytes_max);
+        }
+        self
+    }
+
+    /// These limits, for commands that were not written to run twice.
+    pub fn softened(self) -> Self {
+        if self.cap == Cap::Strict { Self { cap: Cap::Soft, ..self } } else { self }
+    }
+
+    /// The memory beyond which a command is killed, whatever the machine has.
+    pub fn strict_bytes(&self) -> Option<u64> {
+        (self.cap == Cap::Strict).then_some(self.budget_bytes)
+    }
+
+    /// Whether only one command runs at a time, so that commands keep their order.
+    pub fn is_one_by_one(&self) -> bool {
+        self.jobs == NonZeroUsize::MIN
+    }
+}

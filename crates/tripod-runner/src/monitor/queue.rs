@@ -1,0 +1,57 @@
+//! The submitted commands that have not started: their tasks, and how long each has waited for memory.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use tripod::TaskId;
+use tripod_machine::rules::bank::{Bound, Wait};
+
+#[derive(Debug, Default)]
+pub(super) struct Queue {
+    waiters: BTreeMap<u64, Waiter>,
+    /// The first command that waits for memory, and what it lacks.
+    pub(super) blocked: Option<(u64, Bound)>,
+    /// When the rule was last asked.
+    decided: Option<Instant>,
+    /// For how long commands have waited because the machine was short of memory.
+    pub(super) machine_delay: Duration,
+    /// The commands that may start, until the scheduler is told.
+    pub(super) admitted: Vec<Waiter>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Waiter {
+    pub(super) task: TaskId,
+    /// When it first had a job, but no room in the run's budget.
+    pub(super) lacks_memory_since: Option<Instant>,
+}
+
+impl Queue {
+    pub(super) fn add(&mut self, number: u64, task: TaskId) {
+        self.waiters.insert(number, Waiter { task, lacks_memory_since: None });
+    }
+
+    pub(super) fn remove(&mut self, number: u64) -> Option<Waiter> {
+        self.waiters.remove(&number)
+    }
+
+    /// Records what the rule has decided.
+    pub(super) fn update(&mut self, starts: &[(u64, Result<(), Wait>)], now: Instant) {
+        let earlier = self.decided.replace(now).unwrap_or(now);
+        if let Some((_, Bound::Machine)) = self.blocked.take() {
+            self.machine_delay += now.saturating_duration_since(earlier);
+        }
+        for &(number, start) in starts {
+            match start {
+                Ok(()) => self.admitted.extend(self.waiters.get(&number)),
+                Err(Wait::Jobs) => {}
+                Err(Wait::Memory(bound)) => _ = self.blocked.get_or_insert((number, bound)),
+            }
+        }
+        if let Some((number, Bound::Budget)) = self.blocked
+            && let Some(waiter) = self.waiters.get_mut(&number)
+        {
+            waiter.lacks_memory_since.get_or_insert(now);
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! The memory that a run may use at present: its budget, what other callers hold, and what other programs leave.
+
+use tripod_machine::rules::accounts::Rival;
+use tripod_machine::rules::bank::{Bound, Pool, Scope};
+use tripod_machine::tuning;
+use tripod_os::capacity::{self, Memory};
+
+use crate::{Cap, Limits, RESERVATION_BYTES_MIN};
+
+/// What a turn in the ledger has shown.
+#[derive(Debug, Default)]
+pub(crate) struct Others {
+    pub(crate) rivals: Vec<Rival>,
+    /// The budgets that the run shares with them.
+    pub(crate) pools: Vec<Pool>,
+    pub(crate) is_stalled: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Surroundings {
+    pub(super) limits: Limits,
+    pub(super) others: Others,
+    /// `None` until it is settled in which control group the commands run.
+    pub(super) memory: Option<Memory>,
+    /// What has to stay available to other programs.
+    pub(super) floor_bytes: u64,
+    /// What other programs leave to the commands of all callers, used or not; `None` if that is unknown.
+    pub(super) capacity_bytes: Option<u64>,
+    /// Whether less than the floor is available.
+    pub(super) is_short: bool,
+    /// The swap in which the kernel can make room instead of killing.
+    swap_bytes: u64,
+}
+
+impl Surroundings {
+    pub(super) fn new(limits: Limits) -> Self {
+        let others = Others::default();
+        Self {
+            limits,
+            others,
+            memory: None,
+            floor_bytes: 0,
+            capacity_bytes: None,
+            is_short: false,
+            swap_bytes: 0,
+        }
+    }
+
+    /// Asks the kernel, while the run's commands use `own_bytes`. After a failure, the earlier figures stay.
+    pub(super) fn measure(&mut self, own_bytes: u64) {
+        let Some(memory) = &self.memory else { return };
+        let Some(available_bytes) = memory.available_bytes() else { return };
+        let rivals = self.others.rivals.iter().map(|rival| rival.command);
+        let rival_bytes: u64 =
+            rivals.filter(|it| it.scope == Scope::Group).map(|it| it.used_bytes).sum();
+        self.capacity_bytes = Some(available_bytes + own_bytes + rival_bytes);
+        self.is_short = available_bytes < self.floor_bytes;
+        // A control group may be barred from the machine's swap.
+        let may_swap = self.is_short && memory.group() == 0;
+        self.swap_bytes = if may_swap { capacity::free_swap_bytes() } else { 0 };
+    }
+
+    pub(super) fn budget_bytes(&self) -> u64 {
+        match (self.limits.cap, self.capacity_bytes) {
+            (Cap::Following { bytes_max }, Some(bytes)) => {
+                capacity::default_budget_of(bytes).min(bytes_max).max(RESERVATION_BYTES_MIN)
+            }
+            _ => self.limits.budget_bytes,
+        }
+    }
+
+    /// All pools that bind the run's commands, its own first.
+    pub(super) fn pools(&self) -> Vec<Pool> {
+        let own = Pool {
+            bound: Bound::Budget,
+            scope: Scope::Run,
+            budget_bytes: self.budget_bytes(),
+            limit_bytes: self.limits.strict_bytes().unwrap_or(u64::MAX),
+        };
+        let machine = self.capacity_bytes.map(|bytes| {
+            let limit_bytes =
+                (bytes + self.swap_bytes).saturating_sub(tuning::exhausted_bytes(self.floor_bytes));
+            Pool {
+                bound: Bound::Machine,
+                scope: Scope::Group,
+                budget_bytes: bytes.saturating_sub(self.floor_bytes),
+                // To kill commands that use less would not help the machine.
+                limit_bytes: limit_bytes.max(self.floor_bytes),
+            }
+        });
+        [own].into_iter().chain(self.others.pools.iter().copied()).chain(machine).collect()
+    }
+}

@@ -1,0 +1,42 @@
+//! A command's account with the monitor, from its submission to its end.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tripod_machine::estimates::Estimate;
+use tripod_machine::rules::accounts::Request;
+
+use super::MemoryMonitor;
+
+/// When this is dropped, the command's job and memory go to others.
+#[derive(Debug)]
+pub(crate) struct Ticket {
+    monitor: Arc<MemoryMonitor>,
+    number: u64,
+}
+
+impl Ticket {
+    pub(crate) fn new(monitor: &Arc<MemoryMonitor>, number: u64) -> Self {
+        Self { monitor: Arc::clone(monitor), number }
+    }
+
+    /// What the rule has admitted, and how long the command has waited for memory.
+    pub(crate) fn redeem(&self) -> (Request, Estimate, Duration) {
+        let commands = &mut self.monitor.lock().commands;
+        let since = commands.queue.remove(self.number).and_then(|waiter| waiter.lacks_memory_since);
+        let account = &commands.accounts[self.number];
+        (account.request, account.estimate, since.map(|it| it.elapsed()).unwrap_or_default())
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        let mut shared = self.monitor.lock();
+        shared.commands.accounts.remove(self.number);
+        shared.commands.queue.remove(self.number);
+        if shared.commands.has_paused() {
+            self.monitor.sample_by(&mut shared, Instant::now());
+        }
+        self.monitor.admit(shared);
+    }
+}
