@@ -1,8 +1,9 @@
-//! The allocator of the process: mimalloc, except for `tripod share`.
+//! The allocator of the process: mimalloc, except for `tripod share` and `map`.
 //!
 //! The threads of a server free most of their memory on other threads than they allocated it on, which costs a quarter
 //! of the time with the system's allocator. But mimalloc takes up to 11 MiB at its start, and a thousand callers of `tripod
 //! share` may be waiting for memory at once, through shims that were written before `tripod-share` existed.
+//! A short run of `map` would spend more time on the first pages of each thread than mimalloc saves.
 #![allow(unsafe_code, reason = "an allocator is an unsafe trait")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -17,7 +18,8 @@ pub(crate) struct Allocator;
 #[inline]
 fn is_system() -> bool {
     static IS_SYSTEM: OnceLock<bool> = OnceLock::new();
-    *IS_SYSTEM.get_or_init(|| tripod_os::process::first_argument_is("share"))
+    *IS_SYSTEM
+        .get_or_init(|| ["share", "map"].into_iter().any(tripod_os::process::first_argument_is))
 }
 
 /// Calls a method of the chosen allocator.

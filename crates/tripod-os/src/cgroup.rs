@@ -67,8 +67,12 @@ pub fn own_names(root: &Path) -> Option<String> {
 impl CgroupPath {
     /// The possible locations of the group of this process.
     pub fn own() -> Vec<Self> {
-        let root = Path::new("/");
-        Self::of(root, &own_names(root).unwrap_or_default())
+        // A run asks five times at its start, and the list of mounts is slow to read.
+        static MOUNTS: std::sync::OnceLock<String> = std::sync::OnceLock::new();
+        let read =
+            || kernel_file::read("/proc/self/mountinfo").map(|text| MOUNTS.get_or_init(|| text));
+        let mounts = MOUNTS.get().or_else(|| read().ok()).map_or("", String::as_str);
+        Self::find(&own_names(Path::new("/")).unwrap_or_default(), mounts)
     }
 
     /// The possible locations of the groups with these [`names`](own_names); version 1 comes first, because it names
