@@ -1,0 +1,117 @@
+#!/usr/bin/env python3
+"""Compares a first run of `tripod map -j 8` with `xargs -P`, on inputs of mixed sizes.
+
+Each run has a control group without swap that holds 3.2 times the largest command. That takes a user's systemd, or root
+and control groups of version 1. Tripod gets no option for memory, and has learned nothing. Exits with 1 if a command of
+Tripod fails or runs twice.
+"""
+
+import argparse
+import json
+import os
+import random
+import re
+import shutil
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from workloads import WORKLOADS, sizes
+
+LIMIT_IN_LARGEST = 3.2
+FIXED_JOBS = [2, 3, 8]
+
+
+@contextmanager
+def limited(limit_bytes: int) -> Iterator[list[str]]:
+    """The words that start a program in a new control group."""
+    own = re.search(r":memory:/(.*)", Path("/proc/self/cgroup").read_text())
+    if not own:
+        yield ["systemd-run", "-q", "--user", "--scope", "-p", f"MemoryMax={limit_bytes}", "-p", "MemorySwapMax=0"]
+        return
+    group = Path("/sys/fs/cgroup/memory", own[1], f"mixed-{os.getpid()}")
+    group.mkdir()
+    try:
+        (group / "memory.limit_in_bytes").write_text(str(limit_bytes))
+        (group / "memory.swappiness").write_text("0")
+        yield ["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(group / "cgroup.procs")]
+    finally:
+        # After a kill, xargs leaves its other commands running.
+        while (group / "cgroup.procs").read_text():
+            time.sleep(0.05)
+        group.rmdir()
+
+
+def run(words: list[str], inputs: list[Path]) -> tuple[float | None, str]:
+    """Runs a tool on copies of the inputs. Returns its seconds, or None if it has failed, and its last line."""
+    with tempfile.TemporaryDirectory() as folder:
+        names = [shutil.copy(path, folder) for path in inputs]
+        environment = os.environ | {"XDG_DATA_HOME": folder, "TRIPOD_SHARE_DIR": f"{folder}/ledger", "LC_ALL": "C"}
+        began = time.monotonic()
+        done = subprocess.run(words, input="\n".join(names), cwd=folder, env=environment, text=True, capture_output=True, check=False)
+        seconds = time.monotonic() - began
+    return seconds if done.returncode == 0 else None, done.stdout.rstrip().rpartition("\n")[2]
+
+
+def compare(name: str, options: argparse.Namespace, folder: Path) -> bool:
+    """Prints a row of the table. Returns whether Tripod has run each command once."""
+    workload = WORKLOADS[name]
+    draw = random.Random(options.seed)
+    inputs = [folder / f"{number:03}{workload.suffix}" for number in range(options.count)]
+    for path, size in zip(inputs, sizes(options.count, draw), strict=True):
+        path.write_bytes(workload.content(size * options.scale, draw))
+    tripod = [str(options.tripod.resolve()), "map", "--json", "-j", "8", *workload.command]
+    largest = max(inputs, key=lambda path: path.stat().st_size)
+    limit_bytes = int(LIMIT_IN_LARGEST * json.loads(run(tripod, [largest])[1])["memory_peak_bytes"])
+
+    tools = [["xargs", f"-P{jobs}", "-n1", *workload.command] for jobs in FIXED_JOBS] + [tripod]
+    # A tool that has failed once is out.
+    times: dict[int, list[float]] = {index: [] for index in range(len(tools))}
+    reruns = 0
+    for _ in range(options.rounds):
+        for index in list(times):
+            with limited(limit_bytes) as start:
+                seconds, summary = run(start + tools[index], inputs)
+            if seconds is None:
+                del times[index]
+                continue
+            times[index].append(seconds)
+            if tools[index] is tripod:
+                reruns += json.loads(summary)["memory_stops"]
+
+    cells = [f"{statistics.median(times[index]):.1f}" if index in times else "fails" for index in range(len(tools))]
+    own = times.pop(len(tools) - 1, None)
+    ratio = ""
+    if own and times:
+        best = min(times.values(), key=statistics.median)
+        ratio = f"{statistics.median(ours / theirs for ours, theirs in zip(own, best, strict=True)):.2f}"
+    print(f"| {name} | {limit_bytes >> 20} | {' | '.join(cells)} | {ratio} | {reruns} |", flush=True)
+    return own is not None and reruns == 0
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("tripod", type=Path, help="the binary")
+    parser.add_argument("--only", nargs="+", choices=WORKLOADS, default=list(WORKLOADS))
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--count", type=int, default=24, help="inputs of each workload")
+    parser.add_argument("--scale", type=float, default=1, help="a factor for the sizes of the inputs")
+    parser.add_argument("--seed", type=int, default=1)
+    options = parser.parse_args()
+    fixed = " | ".join(f"`-P {jobs}`, s" for jobs in FIXED_JOBS)
+    print(f"| | limit, MiB | {fixed} | Tripod, s | of the best `-P` | reruns |")
+    print("|---" * (len(FIXED_JOBS) + 5) + "|")
+    held = []
+    for name in options.only:
+        with tempfile.TemporaryDirectory() as folder:
+            held.append(compare(name, options, Path(folder)))
+    return 0 if all(held) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
