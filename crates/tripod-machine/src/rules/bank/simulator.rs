@@ -174,6 +174,7 @@ const MACHINES: [(f64, usize); 8] =
     [(1.2, 2), (1.2, 16), (2.1, 2), (3.0, 16), (4.5, 128), (10.0, 16), (50.0, 8), (50.0, 128)];
 
 /// Runs these sizes in each shape on each machine, beside the `-P` that is safe for the largest command.
+#[allow(clippy::print_stdout, reason = "the figures are for whoever changes a number of the rule")]
 fn compare_with_safe_jobs(sizes: Sizes) {
     let shapes = [Shape::AtOnce, Shape::Slowly, Shape::AtTheEnd];
     let kinds = shapes.into_iter().flat_map(|shape| [(shape, false), (shape, true)]);
