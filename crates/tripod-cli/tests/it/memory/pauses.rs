@@ -37,18 +37,15 @@ fn a_pause_is_shown_and_does_not_count_against_the_timeout() {
     let bench = Bench::new();
     // The first task ends when the second has been paused for longer than its timeout.
     let program = "
-meet()
-if is_first:
-    until(lambda: any(it.get('paused_ms', 0) > 5000 for it in json.loads(why('--json', 'second') or '{}').get('attempts', [])))
-    print(why('second'))
-else:
-    grow(100)
+until(lambda: any(it.get('paused_ms', 0) > 5000 for it in json.loads(why('--json', 'second') or '{}').get('attempts', [])))
+print(why('second'))
 ";
     std::fs::write(bench.path().join("program.py"), [PRELUDE, program].concat()).unwrap();
     let tasks = format!(
         "[task.first]\ncommand = 'python3 program.py 1 {}'\nmemory = '150M'\n\
-         [task.second]\ncommand = 'python3 program.py 2'\nmemory = '40M'\ntimeout = '5s'\n",
-        env!("CARGO_BIN_EXE_tripod")
+         [task.second]\ncommand = '{} 100 0.3'\nmemory = '40M'\ntimeout = '5s'\n",
+        env!("CARGO_BIN_EXE_tripod"),
+        crate::harness::hog().display()
     );
     std::fs::write(bench.path().join("tasks.toml"), tasks).unwrap();
     let ask = |verb, words: &[&str]| bench.tripod(verb).args(words).output().unwrap();
