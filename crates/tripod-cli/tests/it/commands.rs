@@ -144,14 +144,23 @@ fn output_is_readable_during_the_run_and_limited() {
 }
 
 #[test]
-fn commands_that_exceed_their_memory_take_turns() {
+fn commands_that_exceed_their_memory_are_rerun_with_more() {
+    let folder = tempfile::tempdir().unwrap();
     let machine = quiet_machine();
     let mut server = Server::start_on(Bench::on_quiet_machine(&machine), 300, 4);
     for id in 1..=4 {
-        let script = format!("echo begun; {} 120 0.2", hog().display());
-        server.order(&json!({"run": id, "script": script, "memory_mib": 20}));
+        // All hold 55 MiB before any takes more, so that pauses cannot help.
+        let script = format!(
+            "echo begun; cd '{}'; dd if=/dev/zero bs=55M count=1 iflag=fullblock status=none | \
+             {{ head -c 1 >> {id}; until [ -s 1 -a -s 2 -a -s 3 -a -s 4 ]; do sleep 0.01; done; {} 120 0.2; }}",
+            folder.path().display(),
+            hog().display()
+        );
+        server.order(&json!({"run": id, "script": script, "memory_mib": 70}));
     }
     let ends = server.answers(4);
+    let stops = |end: &Value| end["memory_stops"].as_u64().unwrap();
+    assert!(ends.iter().map(stops).sum::<u64>() > 0, "340 MiB do not fit: {ends:?}");
     for end in &ends {
         assert_eq!(end["ending"], "succeeded", "{end}");
         let reserved_mib = end["memory_reserved_bytes"].as_u64().unwrap() >> 20;
