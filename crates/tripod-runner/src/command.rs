@@ -201,10 +201,8 @@ async fn start(
     entry: Entry,
     context: &TaskContext,
 ) -> io::Result<RunningProcess> {
-    let (out, out_writer) = io::pipe()?;
-    let (err, err_writer) = io::pipe()?;
-    let out = pipe::Receiver::from_owned_fd(out.into())?;
-    let err = pipe::Receiver::from_owned_fd(err.into())?;
+    let (out, out_writer) = output::new_pipe()?;
+    let (err, err_writer) = output::new_pipe()?;
     // With joined streams, the pipe for errors is left without a writer, so its reader sees the end at once.
     let err_writer = if spec.joins_streams { out_writer.try_clone()? } else { err_writer };
     let marker = own_marker(spec.shown_number.unwrap_or(spec.number), spec.attempt);
@@ -341,24 +339,7 @@ async fn supervise<O: Output>(
     finished.memory_peak_bytes = Some(peak_bytes).filter(|bytes| *bytes > 0);
     finished.memory_reserved_bytes = monitor.reserved_bytes().max(peak_bytes);
     finished.paused = monitor.paused();
-    // A command that has just ended by itself is not rerun.
-    let has_died = monitor.was_terminated()
-        || was_killed_with_leftovers
-        || exit.status == ExitStatus::Signal(SIGKILL);
-    finished.killed_for = monitor.killed_for().filter(|_| has_died);
-    let was_stopped = finished.killed_for.is_some();
-    let by_kernel = || {
-        monitor
-            .was_killed_for_memory()
-            .unwrap_or_else(|| shared.kernel_kills().explains(exit.status, Instant::now()))
-    };
-    finished.was_killed_by_system =
-        !was_stopped && exit.status != ExitStatus::Code(0) && by_kernel();
-    if finished.was_killed_by_system && monitor.has_hit_limit() {
-        // The kernel has only held the run's own budget.
-        finished.was_killed_by_system = false;
-        finished.killed_for = Some(Bound::Budget);
-    }
+    note_kill(shared, &monitor, exit.status, was_killed_with_leftovers, finished);
     drop(monitor);
     if let Some(terminal) = &spec.terminal {
         terminal.take_back();
@@ -375,6 +356,33 @@ async fn supervise<O: Output>(
             Outcome::OutOfMemory
         }
         (None, None) => problem.map_or(Outcome::Exited(exit.status), Outcome::Error),
+    }
+}
+
+/// Notes in `finished` whether the rule or the kernel has killed the command for memory.
+fn note_kill<O>(
+    shared: &RunnerContext,
+    monitor: &MonitorHandle,
+    status: ExitStatus,
+    was_killed_with_leftovers: bool,
+    finished: &mut Finished<O>,
+) {
+    // A command that has just ended by itself is not rerun.
+    let has_died = monitor.was_terminated()
+        || was_killed_with_leftovers
+        || status == ExitStatus::Signal(SIGKILL);
+    finished.killed_for = monitor.killed_for().filter(|_| has_died);
+    if finished.killed_for.is_some() || status == ExitStatus::Code(0) {
+        return;
+    }
+    let by_kernel = monitor
+        .was_killed_for_memory()
+        .unwrap_or_else(|| shared.kernel_kills().explains(status, Instant::now()));
+    if by_kernel && monitor.has_hit_limit() {
+        // The kernel has only held the run's own budget.
+        finished.killed_for = Some(Bound::Budget);
+    } else {
+        finished.was_killed_by_system = by_kernel;
     }
 }
 

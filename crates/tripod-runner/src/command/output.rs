@@ -41,6 +41,14 @@ pub trait Output: Send + 'static {
     fn ended(&mut self, _outcome: &Outcome) {}
 }
 
+/// A pipe from a command to this process.
+pub(super) fn new_pipe() -> io::Result<(pipe::Receiver, io::PipeWriter)> {
+    let (reader, writer) = io::pipe()?;
+    tripod_os::files::set_nonblocking(&reader)?;
+    // The check that this is a pipe would cost two more system calls.
+    Ok((pipe::Receiver::from_owned_fd_unchecked(reader.into())?, writer))
+}
+
 /// Reads both streams to their end, or for a while after the command `has_ended`. Time in which `output` is not
 /// ready does not count, since the pipes still hold the end of the command's output.
 pub(super) async fn collect(

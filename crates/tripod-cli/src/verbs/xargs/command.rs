@@ -5,13 +5,14 @@
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Write};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::fs::FileTypeExt;
 use std::process::{self, Child, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use tripod_os::exec;
 use tripod_os::process::reaper::ExitStatus;
 use tripod_os::signal::{SIGHUP, SIGINT};
+use tripod_os::{exec, files};
 use tripod_runner::command::{Outcome, Program, SLOT, Starter};
 use tripod_runner::slots::Slot;
 use tripod_text::printable::one_line;
@@ -45,6 +46,7 @@ pub(super) struct XargsCommand {
     text: OsString,
     slot: Slot,
     is_missing: AtomicBool,
+    has_started: AtomicBool,
     shared: Arc<XargsRun>,
 }
 
@@ -76,8 +78,8 @@ impl XargsCommand {
     pub(super) fn new(words: Vec<Vec<u8>>, slot: Slot, shared: Arc<XargsRun>) -> Self {
         let text = words.iter().map(|word| shown(word)).collect::<Vec<_>>().join(&b' ');
         let words = words.into_iter().map(OsString::from_vec).collect();
-        let is_missing = AtomicBool::new(false);
-        Self { words, text: OsString::from_vec(text), slot, is_missing, shared }
+        let (is_missing, has_started) = Default::default();
+        Self { words, text: OsString::from_vec(text), slot, is_missing, has_started, shared }
     }
 
     /// The question that `-p` asks about this command.
@@ -90,6 +92,11 @@ impl XargsCommand {
         command.stdout(Stdio::inherit()).stderr(Stdio::inherit());
         command.stdin(match (options.opens_terminal, &options.file) {
             (true, _) => open_terminal()?.into(),
+            (false, Some(_)) if self.has_started.load(Ordering::SeqCst) && has_data_on_stdin() => {
+                return Err(io::Error::other(
+                    "it may have used up its standard input; raise --mem, or add </dev/null",
+                ));
+            }
             (false, Some(_)) => Stdio::inherit(),
             (false, None) => Stdio::null(),
         });
@@ -101,7 +108,7 @@ impl XargsCommand {
         if let Some(name) = &options.slot_variable {
             command.env(OsStr::from_bytes(name), (self.slot.number() - 1).to_string());
         }
-        command.spawn()
+        command.spawn().inspect(|_| self.has_started.store(true, Ordering::SeqCst))
     }
 
     /// The exit code of `xargs`, if this outcome stops the run.
@@ -153,10 +160,6 @@ impl ComposedCommand for XargsCommand {
         Program::Words { name, found: None, arguments }
     }
 
-    fn prints_directly(&self) -> bool {
-        true
-    }
-
     fn concluded(&self, outcome: &Outcome) -> Option<Stop> {
         self.shared.has_failure.fetch_or(!outcome.is_success(), Ordering::SeqCst);
         let code = self.fatal_code(outcome)?;
@@ -182,6 +185,11 @@ impl ComposedCommand for XargsCommand {
         }
         Ok(())
     }
+}
+
+/// Whether standard input is something else than a terminal or `/dev/null`.
+fn has_data_on_stdin() -> bool {
+    files::file_type(io::stdin()).is_some_and(|kind| !kind.is_char_device())
 }
 
 /// A word as `xargs -t` shows it: in quotes if a shell needs them, with escapes for control characters.
