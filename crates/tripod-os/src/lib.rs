@@ -9,7 +9,7 @@
 //! | processes | [`process`], with the [`Tree`](process::tree::Tree) of a command; [`exec`], [`signal`] |
 //! | the machine | [`capacity`], [`load`], [`clock`], [`random`], [`network`], [`systemd`] |
 //! | files that others must not reach | [`private`], [`secret`], [`socket`], [`user_dirs`] |
-//! | other files | [`files`], [`output_file`], [`descriptor`], [`byte_lock`], [`fifo`], [`hidden_input`] |
+//! | other files | [`files`], [`output_file`], [`descriptor`], [`byte_lock`], [`fifo`], [`hidden_input`], [`write_watch`] |
 #![allow(
     missing_docs,
     clippy::missing_errors_doc,
@@ -80,3 +80,5 @@ pub mod socket;
 pub mod systemd;
 #[cfg(feature = "program")]
 pub mod user_dirs;
+#[cfg(feature = "program")]
+pub mod write_watch;

@@ -563,7 +563,7 @@ impl Engine<'_> {
     /// never print anything twice.
     fn announce_rerun(&self, job: &Job, finished: &Finished) -> bool {
         let has_printed = job.composed.as_ref().is_some_and(|composed| {
-            composed.prints_directly()
+            composed.may_have_printed()
                 || (self.reporter.is_passed_through(job) && finished.output.has_received_any())
         });
         let consequence = match (has_printed, job.need.is_service) {

@@ -11,10 +11,12 @@ use std::num::NonZeroUsize;
 use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::sync::{LazyLock, Mutex, PoisonError};
 
 use clap::{Args, Command, FromArgMatches};
 use tripod_machine::estimates::Kind;
 use tripod_os::process;
+use tripod_os::write_watch::WriteWatch;
 use tripod_text::console::ignore_broken_pipe;
 use tripod_text::failure::Failure;
 
@@ -133,4 +135,21 @@ pub(crate) fn open_terminal() -> io::Result<File> {
 pub(crate) fn answer(text: impl std::fmt::Display) -> ExitCode {
     let printed = ignore_broken_pipe(writeln!(io::stdout(), "{text}"));
     if printed.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// The state of standard output when a command that shares it was started.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct StdoutMark(Option<u64>);
+
+impl StdoutMark {
+    pub(super) fn now() -> Self {
+        static WATCH: LazyLock<Mutex<WriteWatch>> =
+            LazyLock::new(|| Mutex::new(WriteWatch::new(io::stdout())));
+        Self(WATCH.lock().unwrap_or_else(PoisonError::into_inner).mark())
+    }
+
+    /// Whether any command may have printed since. The system does not say which.
+    pub(super) fn may_have_changed(self) -> bool {
+        self.0.is_none() || self.0 != Self::now().0
+    }
 }

@@ -4,6 +4,7 @@ use std::process::{Command, Output};
 
 use crate::harness::{Bench, hog, quiet_machine, records, run_on, stderr, within_deadline};
 
+mod kernel_kills;
 mod pauses;
 
 const MIB: u64 = 1 << 20;
@@ -252,4 +253,17 @@ fn when_the_machine_runs_out_parallel_repeats_only_a_command_whose_output_it_sti
         );
         assert!(stderr(&output).contains(said), "{output:?}");
     }
+}
+
+#[test]
+fn without_the_file_of_peaks_the_estimates_of_earlier_releases_count() {
+    let (bench, program) = (Bench::new(), format!("{} {{}} 0.2", hog().display()));
+    let reserved_bytes = |size| {
+        let output = bench.run(&["--json", "--mem", "1G", &program, ":::", size], b"");
+        records(&output)[0]["memory_reserved_bytes"].as_u64().unwrap()
+    };
+    reserved_bytes("400");
+    let remove = ["-name", "learned-peaks", "-print", "-delete"];
+    assert_ne!(Command::new("find").arg(bench.home()).args(remove).output().unwrap().stdout, b"");
+    assert!(reserved_bytes("20") >= 400 * MIB);
 }

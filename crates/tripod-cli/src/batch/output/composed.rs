@@ -48,8 +48,8 @@ pub(crate) trait ComposedCommand: Starter {
         (None, Vec::new())
     }
 
-    /// Whether it writes to the caller's own streams, so that nobody knows what it has printed.
-    fn prints_directly(&self) -> bool;
+    /// Whether the last attempt may have written to the caller's own standard output.
+    fn may_have_printed(&self) -> bool;
 
     /// Completes the result of an attempt with the output that went to files.
     fn collect(&self, _finished: &mut Finished) {}

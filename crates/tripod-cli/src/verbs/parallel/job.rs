@@ -30,7 +30,7 @@ use crate::batch::Stop;
 use crate::batch::output::report::reason_with_hint;
 use crate::batch::output::results_dir::{self, ResultFiles};
 use crate::batch::output::{ComposedCommand, ConsoleWriter, Finished, Tag, Travel};
-use crate::verbs::front_end::open_terminal;
+use crate::verbs::front_end::{StdoutMark, open_terminal};
 
 #[derive(Debug)]
 pub(super) struct ParallelJob {
@@ -67,6 +67,8 @@ pub(super) struct JobResources {
     pub(super) data: Option<StdinData>,
     block_file: Option<BlockFile>,
     streams: Option<[Arc<File>; 2]>,
+    /// Only for a job that prints directly.
+    stdout_mark: Option<StdoutMark>,
     /// The file of `--files`, which is removed unless its name is printed.
     saved: Option<TempPath>,
     saved_bytes: u64,
@@ -339,6 +341,8 @@ impl Starter for ParallelJob {
             return Err(error);
         }
         self.announce();
+        self.resources().stdout_mark =
+            (self.setup.printing == Printing::Direct).then(StdoutMark::now);
         command.spawn()
     }
 }
@@ -392,8 +396,8 @@ impl ComposedCommand for ParallelJob {
         (self.tag.clone(), self.first_line())
     }
 
-    fn prints_directly(&self) -> bool {
-        self.setup.printing == Printing::Direct && !self.setup.is_remote
+    fn may_have_printed(&self) -> bool {
+        self.resources().stdout_mark.is_some_and(StdoutMark::may_have_changed)
     }
 
     fn collect(&self, finished: &mut Finished) {

@@ -8,7 +8,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::FileTypeExt;
 use std::process::{self, Child, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use tripod_os::process::reaper::ExitStatus;
 use tripod_os::signal::{SIGHUP, SIGINT};
@@ -23,7 +23,7 @@ use crate::batch::Stop;
 use crate::batch::engine::FrontEnd;
 use crate::batch::output::report::reason_with_hint;
 use crate::batch::output::{ComposedCommand, ConsoleWriter, Finished};
-use crate::verbs::front_end::open_terminal;
+use crate::verbs::front_end::{StdoutMark, open_terminal};
 
 const EXIT_FAILED: u8 = 123;
 const EXIT_GAVE_UP: u8 = 124;
@@ -46,7 +46,8 @@ pub(super) struct XargsCommand {
     text: OsString,
     slot: Slot,
     is_missing: AtomicBool,
-    has_started: AtomicBool,
+    /// `None` until the first attempt has started.
+    started_at: Mutex<Option<StdoutMark>>,
     shared: Arc<XargsRun>,
 }
 
@@ -78,8 +79,8 @@ impl XargsCommand {
     pub(super) fn new(words: Vec<Vec<u8>>, slot: Slot, shared: Arc<XargsRun>) -> Self {
         let text = words.iter().map(|word| shown(word)).collect::<Vec<_>>().join(&b' ');
         let words = words.into_iter().map(OsString::from_vec).collect();
-        let (is_missing, has_started) = Default::default();
-        Self { words, text: OsString::from_vec(text), slot, is_missing, has_started, shared }
+        let (is_missing, started_at) = Default::default();
+        Self { words, text: OsString::from_vec(text), slot, is_missing, started_at, shared }
     }
 
     /// The question that `-p` asks about this command.
@@ -87,14 +88,18 @@ impl XargsCommand {
         [self.text.as_bytes(), b"?..."].concat()
     }
 
+    fn started_at(&self) -> MutexGuard<'_, Option<StdoutMark>> {
+        self.started_at.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn start(&self, command: &mut process::Command) -> io::Result<Child> {
         let options = &self.shared.options;
         command.stdout(Stdio::inherit()).stderr(Stdio::inherit());
         command.stdin(match (options.opens_terminal, &options.file) {
             (true, _) => open_terminal()?.into(),
-            (false, Some(_)) if self.has_started.load(Ordering::SeqCst) && has_data_on_stdin() => {
+            (false, Some(_)) if self.started_at().is_some() && has_data_on_stdin() => {
                 return Err(io::Error::other(
-                    "it may have used up its standard input; raise --mem, or add </dev/null",
+                    "it may have used up its standard input; add </dev/null if it reads none",
                 ));
             }
             (false, Some(_)) => Stdio::inherit(),
@@ -108,7 +113,8 @@ impl XargsCommand {
         if let Some(name) = &options.slot_variable {
             command.env(OsStr::from_bytes(name), (self.slot.number() - 1).to_string());
         }
-        command.spawn().inspect(|_| self.has_started.store(true, Ordering::SeqCst))
+        let mark = StdoutMark::now();
+        command.spawn().inspect(|_| *self.started_at() = Some(mark))
     }
 
     /// The exit code of `xargs`, if this outcome stops the run.
@@ -158,6 +164,10 @@ impl ComposedCommand for XargsCommand {
     fn program(&self) -> Program {
         let (name, arguments) = (self.words[0].clone(), self.words[1..].to_vec());
         Program::Words { name, found: None, arguments }
+    }
+
+    fn may_have_printed(&self) -> bool {
+        self.started_at().is_some_and(StdoutMark::may_have_changed)
     }
 
     fn concluded(&self, outcome: &Outcome) -> Option<Stop> {

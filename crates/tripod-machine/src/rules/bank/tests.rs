@@ -104,6 +104,14 @@ fn a_lone_command_is_killed_only_beyond_a_given_cap() {
 }
 
 #[test]
+fn a_machine_that_runs_out_loses_the_lowest_priority_before_the_largest() {
+    let machine = Pool { bound: Bound::Machine, ..cap(1000) };
+    let low = Command { priority: Priority::Low, ..steady(100, 100, 100) };
+    let running = [steady(300, 300, 300), steady(700, 700, 700), low];
+    assert_eq!(verdicts(machine, &running), [RUN, RUN, Kill(Bound::Machine)]);
+}
+
+#[test]
 fn of_two_callers_that_fill_the_machine_the_older_goes_on() {
     let shared = Pool {
         bound: Bound::Others,

@@ -1,0 +1,63 @@
+//! What follows when the kernel kills a lone command for another program's memory.
+
+use std::process::{Command, Output};
+
+use crate::harness::{Bench, run_on, stderr, within_deadline};
+
+/// Runs a verb on the script `job`, whose first attempt does `first` and then dies as under the OOM killer: the count
+/// in /proc/vmstat rises, and SIGKILL arrives. `None` without mount namespaces.
+fn killed_once(line: &[&str], first: &str) -> Option<Output> {
+    let bench = Bench::new();
+    let job = format!(
+        "[ -e killed ] && exec echo done; : > killed; {first}; echo 'oom_kill 1' > vmstat; kill -9 $$"
+    );
+    for (name, text) in [("job", &*job), ("vmstat", "oom_kill 0\n"), ("list", "job\n")] {
+        std::fs::write(bench.path().join(name), text).unwrap();
+    }
+    let mut tripod = bench.tripod(line[0]);
+    tripod.args(&line[1..]).arg("sh");
+    let view = r#"mount -t tmpfs none /sys/fs/cgroup && mount --bind vmstat /proc/vmstat || exit 99; exec "$0" "$@""#;
+    let mut command = Command::new("unshare");
+    command.args(["--map-root-user", "--mount", "sh", "-c", view]);
+    command.arg(tripod.get_program()).args(tripod.get_args()).current_dir(bench.path());
+    command.envs(tripod.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    let output = within_deadline(move || run_on(command, b"job\n"));
+    if output.status.code() == Some(99) || stderr(&output).starts_with("unshare:") {
+        eprintln!("skipped: no mount namespace: {}", stderr(&output));
+        return None;
+    }
+    Some(output)
+}
+
+#[track_caller]
+fn check(line: &[&str], first: &str, (code, printed, said): (i32, &str, &str)) {
+    let Some(output) = killed_once(line, first) else { return };
+    assert_eq!(
+        (output.status.code(), &output.stdout[..]),
+        (Some(code), printed.as_bytes()),
+        "{line:?}: {output:?}"
+    );
+    assert!(
+        stderr(&output).contains("killed by the system") && stderr(&output).contains(said),
+        "{line:?}: {output:?}"
+    );
+}
+
+#[test]
+fn a_command_runs_again_if_none_of_its_output_was_passed_on() {
+    check(&["map"], ":", (0, "done\n", "it runs again"));
+    check(&["parallel"], "echo begun", (0, "done\n", "it runs again"));
+    check(&["parallel", "-u"], ":", (0, "done\n", "it runs again"));
+    check(&["xargs"], "echo begun > log", (0, "done\n", "it runs again"));
+}
+
+#[test]
+fn a_command_that_has_printed_directly_fails() {
+    check(&["parallel", "-u"], "echo begun", (1, "begun\n", "does not run again"));
+    check(&["xargs"], "echo begun", (125, "begun\n", "does not run again"));
+}
+
+#[test]
+fn a_command_that_shares_standard_input_is_not_run_again_without_it() {
+    check(&["xargs", "-a", "list"], "read line", (126, "", "used up its standard input"));
+}
