@@ -87,7 +87,8 @@ impl<M: Metric> FamilyBuilder<M> {
 
     /// Removes series that have not changed for this long; default: never.
     ///
-    /// A series is not removed while a handle to it exists, nor if it is observed. A removed series
+    /// A series is not removed while a handle to it exists, nor if it is observed. If gauges of the family
+    /// are counted up and down, they are removed only at 0. A removed series
     /// that is used again starts at 0, with a new creation time. Each page, snapshot, tick of a
     /// [`Sampler`](crate::Sampler) and [`MetricsCollector::maintain`] removes idle series; the time
     /// counts from the first of them that saw the last change. Look-ups by values take a few
@@ -248,7 +249,7 @@ impl<M: Metric> Family<M> {
 
     /// Removes the series with these label values if it is observed; returns whether it was.
     ///
-    /// For something that is gone, such as a connection. Series that are set by hand end with
+    /// For something that is gone, such as a connection. Any gauge can be [removed](Family::remove). Other series end with
     /// [`idle_timeout`](FamilyBuilder::idle_timeout), since a thread may still write to them.
     ///
     /// # Examples
@@ -407,11 +408,31 @@ impl Family<Gauge> {
     /// As [`with`](Self::with).
     #[inline]
     pub fn add(&self, values: &[&str], amount: f64) -> Result<(), LabelError> {
+        self.set.note_summed();
         self.set.record(values, |cell| {
             if let OwnedCell::Gauge(bits) = cell {
                 gauge::update(bits, |value| value + amount);
             }
         })
+    }
+
+    /// Removes the series with these label values, observed or not; returns whether there was one.
+    ///
+    /// Its handles then change nothing on the page. If the values are used again, a new series starts at 0.
+    ///
+    /// # Examples
+    /// ```
+    /// # use tripod_metrics::MetricsCollector;
+    /// let metrics = MetricsCollector::new();
+    /// let lag = metrics.gauge("lag", "Lag.").labels(["peer"]).register()?;
+    /// lag.set(&["a"], 5.0)?;
+    /// assert!(lag.remove(&["a"]) && !metrics.encode_text().contains("peer"));
+    /// lag.add(&["a"], 1.0)?;
+    /// assert!(metrics.encode_text().contains("lag{peer=\"a\"} 1\n"));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn remove(&self, values: &[&str]) -> bool {
+        self.set.remove_observed(values) || self.set.remove_gauge(values)
     }
 
     /// Turns the series with these label values into an observed one: every export calls `observer`

@@ -28,12 +28,12 @@ use crate::sync::{Arc, AtomicU64, Ordering};
 pub struct Gauge {
     bits: Arc<AtomicU64>,
     /// Keeps the series from being removed.
-    _held: Held,
+    held: Held,
 }
 
 impl Gauge {
     pub(crate) fn new(bits: Arc<AtomicU64>, held: Held) -> Self {
-        Self { bits, _held: held }
+        Self { bits, held }
     }
 
     /// Sets the number to `value`.
@@ -66,12 +66,13 @@ impl Gauge {
 
     /// Adds `amount`, which may be negative.
     pub fn add(&self, amount: f64) {
+        self.held.set.note_summed();
         update(&self.bits, |value| value + amount);
     }
 
     /// Subtracts `amount`, which may be negative.
     pub fn sub(&self, amount: f64) {
-        update(&self.bits, |value| value - amount);
+        self.add(-amount);
     }
 
     /// Sets the number to `value` if that is larger: a high-water mark.

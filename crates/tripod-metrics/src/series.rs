@@ -11,7 +11,7 @@ mod values;
 
 pub(crate) use values::{Cell, OwnedCell, WindowedSummary};
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use self::table::{Row, Table};
 use self::values::Column;
@@ -49,6 +49,8 @@ pub(crate) struct SeriesSet {
     generation: AtomicU64,
     /// The number of look-ups that returned the overflow series.
     overflowed: AtomicU64,
+    /// Whether anything was added to one of its gauges. It is set a whole idle timeout before it matters, so it is Relaxed.
+    is_summed: AtomicBool,
     /// Held while idle series are removed.
     expiring: Mutex<()>,
     table: RwLock<Table>,
@@ -58,6 +60,8 @@ pub(crate) struct SeriesSet {
 pub(crate) struct Held {
     pub(crate) set: Arc<SeriesSet>,
     pub(crate) position: u32,
+    /// Tells its series from a later one at that position, after a gauge was removed.
+    birth: u32,
 }
 
 /// Identifies a series within its family, also after it was removed.
@@ -93,6 +97,7 @@ impl SeriesSet {
             id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
             generation: AtomicU64::new(0),
             overflowed: AtomicU64::new(0),
+            is_summed: AtomicBool::new(false),
             expiring: Mutex::new(()),
             table: RwLock::new(table),
         }
@@ -176,7 +181,7 @@ impl SeriesSet {
         self.with_series(text, |table, position, _| {
             let cell = table.cell(position).ok_or_else(&observed)?.to_owned();
             table.hold(position);
-            Ok((Held { set: Arc::clone(self), position }, cell))
+            Ok((Held { set: Arc::clone(self), position, birth: table.birth(position) }, cell))
         })
     }
 
@@ -247,6 +252,29 @@ impl SeriesSet {
         let removed = write(&self.table).remove_observed(&text);
         // Only now, since its destructor is user code.
         removed.is_some()
+    }
+
+    /// Removes a gauge that is set by hand. Handles and caches own its cell, so a late write does no harm.
+    pub(crate) fn remove_gauge(&self, values: &[&str]) -> bool {
+        if self.check_count(values).is_err() {
+            return false;
+        }
+        let (text, mut table) = (self.text(values), write(&self.table));
+        let Some(position) = table.find(&text).filter(|position| table.cell(*position).is_some())
+        else {
+            return false;
+        };
+        table.remove(position);
+        // Pairs with the load in `with_remembered`.
+        self.generation.fetch_add(1, Ordering::AcqRel);
+        true
+    }
+
+    #[inline]
+    pub(crate) fn note_summed(&self) {
+        if self.definition.idle_timeout.is_some() && !self.is_summed.load(Ordering::Relaxed) {
+            self.is_summed.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Calls the observers, without holding a lock.
@@ -372,14 +400,23 @@ fn owned(values: &[&str]) -> Vec<String> {
 
 impl Clone for Held {
     fn clone(&self) -> Self {
-        read(&self.set.table).hold(self.position);
-        Self { set: Arc::clone(&self.set), position: self.position }
+        self.if_present(Table::hold);
+        Self { set: Arc::clone(&self.set), ..*self }
+    }
+}
+
+impl Held {
+    fn if_present(&self, action: fn(&Table, u32)) {
+        let table = read(&self.set.table);
+        if table.birth(self.position) == self.birth {
+            action(&table, self.position);
+        }
     }
 }
 
 impl Drop for Held {
     fn drop(&mut self) {
-        read(&self.set.table).let_go(self.position);
+        self.if_present(Table::let_go);
     }
 }
 

@@ -51,7 +51,10 @@ impl SeriesSet {
             // If the clock went back, the wait restarts, since the idle time is unknown.
             let since_ms = if is_changed { now_ms } else { idle.since_ms.min(now_ms) };
             let is_over = now_ms - since_ms >= timeout_ms;
-            let is_retiring = is_over && !is_changed && !table.is_held(position);
+            // The next change of a sum would start from 0 again.
+            let is_open_sum =
+                self.is_summed.load(Ordering::Relaxed) && f64::from_bits(fingerprint) != 0.0;
+            let is_retiring = is_over && !is_open_sum && !is_changed && !table.is_held(position);
             is_any_marked |= is_retiring;
             table.set_idle(position, Idle { fingerprint, since_ms, is_retiring });
         });
@@ -192,6 +195,44 @@ mod tests {
         });
         let left: u64 = LABELS.iter().map(|label| family.with(&[label]).unwrap().get()).sum();
         assert_eq!(removed.load(Ordering::SeqCst) + left, written);
+    }
+
+    #[test]
+    fn a_gauge_that_counts_up_and_down_expires_only_at_zero() {
+        let (metrics, _) = hasty();
+        let gauge = |name| {
+            metrics.gauge(name, "Help.").labels(["by"]).idle_timeout(TIMEOUT).register().unwrap()
+        };
+        let (open, by_handle, level) = (gauge("open"), gauge("by_handle"), gauge("level"));
+        let later = || [(); 3].map(|()| metrics.encode_text())[2].clone();
+        open.add(&["a"], 2.0).unwrap();
+        by_handle.with(&["a"]).unwrap().inc();
+        level.set(&["a"], 2.0).unwrap();
+        // A removal is put off while any thread records, also one of another test.
+        assert!((0..10_000).any(|_| !later().contains("level{")));
+        open.add(&["a"], -1.0).unwrap();
+        assert!(
+            later().contains("open{by=\"a\"} 1\n") && later().contains("by_handle{by=\"a\"} 1\n")
+        );
+        open.add(&["a"], -1.0).unwrap();
+        assert!((0..10_000).any(|_| !later().contains("open{")));
+    }
+
+    #[test]
+    fn the_handle_of_a_removed_gauge_does_not_touch_the_next_series() {
+        let (metrics, _) = hasty();
+        let family = metrics
+            .gauge("level", "Help.")
+            .labels(["by"])
+            .idle_timeout(TIMEOUT)
+            .register()
+            .unwrap();
+        let old = family.with(&["a"]).unwrap();
+        assert!(family.remove(&["a"]));
+        let _new = family.with(&["b"]).unwrap();
+        old.set(7.0);
+        drop((old.clone(), old));
+        assert!((0..10).all(|_| metrics.encode_text().contains("level{by=\"b\"} 0\n")));
     }
 
     #[test]

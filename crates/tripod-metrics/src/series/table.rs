@@ -137,7 +137,7 @@ impl Table {
         Some(observer)
     }
 
-    /// Removes a series without handles.
+    /// Removes a series without handles, or a gauge.
     pub(super) fn remove(&mut self, position: u32) {
         let hash = self.hasher.hash_one(self.text(position));
         if let Ok(entry) = self.index.find_entry(hash, |other| *other == position) {
@@ -175,6 +175,10 @@ impl Table {
             created_ms: record.created_ms,
             cell: self.cell(position),
         })
+    }
+
+    pub(super) fn birth(&self, position: u32) -> u32 {
+        self.records.get(position).birth
     }
 
     pub(super) fn hold(&self, position: u32) {
