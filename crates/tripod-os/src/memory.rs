@@ -8,9 +8,11 @@
 //! barriers.
 #![allow(unsafe_code, reason = "system calls on raw memory")]
 
+use std::io::Read;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+pub use allocators::trim_heap;
 pub use optional::*;
 #[cfg(miri)]
 pub use simulated::*;
@@ -19,6 +21,7 @@ pub use unix::*;
 #[cfg(all(windows, not(miri)))]
 pub use windows::*;
 
+mod allocators;
 #[cfg(all(target_os = "linux", not(miri)))]
 mod linux;
 pub mod lost_pages;
@@ -55,8 +58,18 @@ pub fn page_bytes() -> usize {
 
 /// The resident memory of this process without files and shared memory, from `proc` below `root` (proc_pid_statm(5)).
 pub fn own_anonymous_bytes(root: &Path) -> Option<u64> {
-    let text = crate::kernel_file::read(root.join("proc/self/statm")).ok()?;
-    let mut pages = text.split(' ').skip(1).map(str::parse::<u64>);
+    anonymous_bytes(&root.join("proc/self/statm"))
+}
+
+/// The same from the real `/proc`. It allocates nothing, so an allocator may call it.
+pub fn own_resident_bytes() -> Option<u64> {
+    anonymous_bytes(Path::new("/proc/self/statm"))
+}
+
+fn anonymous_bytes(statm: &Path) -> Option<u64> {
+    let mut text = [0; 160];
+    let len = std::fs::File::open(statm).ok()?.read(&mut text).ok()?;
+    let mut pages = str::from_utf8(&text[..len]).ok()?.split(' ').skip(1).map(str::parse::<u64>);
     let (resident, shared) = (pages.next()?.ok()?, pages.next()?.ok()?);
     Some(resident.saturating_sub(shared).saturating_mul(page_bytes() as u64))
 }

@@ -64,12 +64,3 @@ pub fn heavy_barrier() {
     on_linux!(return super::linux::heavy_barrier());
     unreachable!("`register_barrier` returns false");
 }
-
-/// Asks the allocator of the C library to return its free pages to the system. Only glibc keeps them otherwise.
-pub fn trim_heap() {
-    #[cfg(all(target_os = "linux", target_env = "gnu", not(miri)))]
-    // SAFETY: it takes the allocator's locks, and touches only free memory.
-    unsafe {
-        libc::malloc_trim(0);
-    }
-}
