@@ -14,3 +14,4 @@ pub(crate) mod reserve;
 pub(crate) mod spill;
 pub(crate) mod stats;
 mod wait;
+pub mod watch;

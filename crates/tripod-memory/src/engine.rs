@@ -24,7 +24,7 @@ use std::sync::{Arc, OnceLock, PoisonError, Weak};
 use crate::accounting::arena::{RegionId, SizeClassArena, Slot};
 use crate::accounting::classes::{LEN_MAX, NO_CLASS, SizeClasses};
 use crate::accounting::layout::ClassLayout;
-use crate::accounting::ledger::{Charge, Ledger, NodeId, ROOT, Refusal, Ticket, Waits};
+use crate::accounting::ledger::{Charge, Ledger, NodeId, ROOT, Refusal};
 use crate::api::budget::BudgetError;
 use crate::api::buffer::AcquireError;
 use crate::cache::depot::{BATCH_MAX, Batch, Depot};
@@ -52,14 +52,13 @@ pub(crate) mod meter;
 #[cfg(all(test, loom))]
 mod model;
 mod numbers;
-mod offers;
-mod passing;
 pub(crate) mod pointers;
 mod reclaim;
 pub(crate) mod record;
 mod registry;
 mod reservations;
 pub(crate) mod reserved_buffers;
+pub(crate) mod reviews;
 mod sums;
 #[cfg(test)]
 #[cfg(not(loom))]
@@ -110,13 +109,8 @@ struct State {
     empty_reservations: u64,
     /// Scratch space for refills, kept to avoid allocations.
     slots: Vec<Slot>,
-    /// Every request that waits.
-    waiters: BTreeMap<Ticket, waiters::Waiter>,
-    /// How requests have ended that are not polled yet, unless all that they want was charged.
-    outcomes: BTreeMap<Ticket, waiters::Outcome>,
-    offers: offers::Offers,
-    published_waits: Waits,
-    queue_watch: passing::QueueWatch,
+    waiting: waiters::Waiting,
+    reviews: reviews::Reviews,
     /// The budgets whose standing may show an overdraft.
     overdrawn: Vec<NodeId>,
     /// The budgets, indexed by node.
@@ -144,11 +138,9 @@ struct State {
 /// Which memory a request may reclaim if there is no room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReclaimMode {
-    /// Only [offers]: the result is immediate.
-    Offers,
+    /// The result is immediate.
+    Nothing,
     /// All cached and idle memory; the caller also waits for memory that is being returned to the system.
-    Unused,
-    /// Both.
     Everything,
 }
 
@@ -197,11 +189,8 @@ impl Engine {
                 large: large::LargeSums::default(),
                 empty_reservations: 0,
                 slots: Vec::with_capacity(BATCH_MAX),
-                waiters: BTreeMap::new(),
-                outcomes: BTreeMap::new(),
-                published_waits: Waits::default(),
-                queue_watch: passing::QueueWatch::new(),
-                offers: offers::Offers::default(),
+                waiting: waiters::Waiting::default(),
+                reviews: reviews::Reviews::default(),
                 overdrawn: Vec::new(),
                 records: vec![root],
                 children: BTreeMap::new(),
@@ -617,6 +606,13 @@ impl State {
         let has_children = below.next().is_some_and(|((above, _), _)| *above == record.node);
         // One reference is that of the handle, one of the engine.
         has_children || Arc::strong_count(record) > 2 || record.empties.load(Ordering::Relaxed) > 0
+    }
+
+    /// Releases the charge of a buffer. The root counts committed memory instead.
+    fn release_buffer(&mut self, node: NodeId, bytes: u64) {
+        if node != ROOT {
+            self.ledger.release(Charge::Used, node, bytes);
+        }
     }
 
     /// Whether a buffer of `class` may be handed out from committed memory.

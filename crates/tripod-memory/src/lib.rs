@@ -94,6 +94,8 @@ pub use api::object_pool::{
 };
 pub use api::reserve::{Reservation, Reserve, ReserveError};
 pub use api::stats::{BudgetStats, ClassStats, MemoryStats};
+#[doc(hidden)]
+pub use api::watch;
 pub use engine::CollectStats;
 pub use engine::housekeeping::leases::LeaseId;
 pub use engine::housekeeping::spillers::{Spill, SpillRegistration};

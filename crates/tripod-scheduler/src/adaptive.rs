@@ -9,10 +9,8 @@
 //! Both work in constant space, and the same events lead to the same results. `docs/performance.md` shows how good
 //! they are.
 
-mod heap;
 mod limit;
 pub mod replay;
 
-pub(crate) use heap::HeapForecast;
 pub use limit::{ConcurrencyLimit, Sample};
 pub use tripod_model::{Forecast, Growth, Learner, Opened, Slope, TaskProfile};

@@ -7,10 +7,12 @@
 //! - Submitted tasks go through the [`inbox`] if they have only a priority.
 //! - `blocking_pool` and `compute_pool` run code that would block a driver. If a task blocks one anyway, the
 //!   [`watchdog`] names it, and a [`stand_in`] may take over.
-//! - [`heap`] counts what tasks allocate.
+//! - [`admission`] gives tasks their memory. It is the only part that calls the memory manager, or changes the
+//!   [`heap`](crate::heap).
 //!
 //! Of the [`api`](crate::api) it uses only errors and reports, which are plain values.
 
+pub(crate) mod admission;
 pub(crate) mod alarm;
 pub(crate) mod blocking_pool;
 pub(crate) mod callback;
@@ -27,11 +29,8 @@ pub(crate) mod events;
 pub(crate) mod extra;
 #[cfg(test)]
 pub(crate) mod fixture;
-pub(crate) mod heap;
 pub(crate) mod inbox;
-pub(crate) mod inner_waits;
 pub(crate) mod kind;
-pub(crate) mod memory_requester;
 #[cfg(all(test, loom))]
 pub(crate) mod model;
 pub(crate) mod panics;
@@ -39,6 +38,7 @@ pub(crate) mod retry_budget;
 pub(crate) mod run_queue;
 pub(crate) mod shared;
 pub(crate) mod stand_in;
+pub(crate) mod task_heap;
 pub(crate) mod telemetry;
 pub(crate) mod termination;
 pub(crate) mod times;

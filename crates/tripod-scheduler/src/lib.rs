@@ -42,11 +42,12 @@
 //! # }
 //! ```
 
-// `queue` decides, `engine` executes its decisions, and `api` is what users hold. Each may import only those before
+// `queue` and `heap` decide, `engine` executes their decisions, and `api` is what users hold. Each may import only those before
 // it, and `engine` also the errors and reports of `api`; `cargo xtask tidy` checks this.
 pub mod adaptive;
 mod api;
 mod engine;
+mod heap;
 mod queue;
 mod sync;
 

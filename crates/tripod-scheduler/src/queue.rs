@@ -31,7 +31,6 @@ mod level;
 pub(crate) mod lifecycle;
 mod limiter;
 mod loans;
-pub(crate) mod overdraft;
 pub(crate) mod policy;
 pub(crate) mod prefetch;
 mod priority_queue;
@@ -43,7 +42,6 @@ mod stopping;
 mod view;
 mod wheel;
 
-use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,6 +52,8 @@ use crate::queue::discipline::Discipline;
 use crate::queue::drain::Drain;
 use crate::queue::lifecycle::{Event, Outcome, State};
 
+#[cfg(feature = "tower")]
+pub(crate) use admission::Line;
 pub(crate) use cold_fields::{ColdFields, Family};
 pub(crate) use limiter::Rate;
 pub(crate) use slots::Executor;
@@ -121,8 +121,6 @@ pub(crate) struct Start<P> {
     pub(crate) memory_bytes: u64,
     /// Whether it may take that memory before tasks that already wait for memory.
     pub(crate) may_overtake: bool,
-    /// Whether a task with a learned need, of its priority or a higher one, waits for memory.
-    pub(crate) is_behind_learned: bool,
     /// It is overdue, so it goes before all others.
     pub(crate) is_overdue: bool,
 }
@@ -134,6 +132,8 @@ pub(crate) enum Cause {
     Dependency(TaskId),
     /// The tasks that await it hold memory without which it cannot start. It needs this many bytes.
     Memory(u64),
+    /// The queue for memory has stood still for too long, while it needed so many bytes.
+    Stalled(u64),
     /// The budget has become smaller than what it needs.
     Budget { needed_bytes: u64, budget_bytes: u64 },
 }
@@ -231,8 +231,8 @@ pub(crate) struct Queue<P> {
     wheel: Wheel,
     /// Tasks that wait for memory.
     memory_waiters: [List; Priority::COUNT],
-    /// Those of them whose need is learned, by priority and age.
-    learned_waiters: BTreeSet<(Reverse<Priority>, (u64, u32), u32)>,
+    /// How many tasks have got memory after a wait.
+    memory_grants: u64,
     /// Whether other tasks wait for memory than when the caller last asked.
     have_memory_waiters_changed: bool,
     /// How many tasks have overtaken the first of them.
@@ -279,7 +279,7 @@ impl<P: Copy> Queue<P> {
         }
         Self {
             executors,
-            learned_waiters: BTreeSet::new(),
+            memory_grants: 0,
             slots: Slots::new(rules.max_wait_ns),
             rules,
             limiters: Limiters::default(),
@@ -510,18 +510,7 @@ impl<P: Copy> Queue<P> {
         }
         let (memory_bytes, may_overtake) =
             if is_plain { (0, false) } else { self.apply_start(now, slot) };
-        let is_behind_learned = !is_plain
-            && self.learned_waiters.first().is_some_and(|(Reverse(first), ..)| *first >= priority);
-        Start {
-            id,
-            payload,
-            priority,
-            waited_ns,
-            memory_bytes,
-            may_overtake,
-            is_behind_learned,
-            is_overdue,
-        }
+        Start { id, payload, priority, waited_ns, memory_bytes, may_overtake, is_overdue }
     }
 
     /// Updates limiters, timer and memory for a task that starts.
@@ -542,7 +531,7 @@ impl<P: Copy> Queue<P> {
             adaptive.start(now, cold.record);
         }
         cold.position = QueuePosition::Arrival;
-        if !cold.lacks_memory() || cold.is_memory_learned {
+        if !cold.lacks_memory() {
             return (0, false);
         }
         cold.has_overtaken = is_behind;

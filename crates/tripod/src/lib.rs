@@ -138,6 +138,8 @@ pub struct TripodBuilder {
     memory: Option<MemoryManager>,
     memory_budget_bytes: Option<u64>,
     scheduler: TaskSchedulerBuilder,
+    concurrency: Option<NonZeroUsize>,
+    queue_limit: Option<usize>,
     metrics: Option<MetricsCollector>,
     durable: Option<PathBuf>,
 }
@@ -175,16 +177,19 @@ impl TripodBuilder {
     /// Sets how many tasks may run at the same time; default: the available parallelism.
     pub fn concurrency(mut self, tasks: NonZeroUsize) -> Self {
         self.scheduler = self.scheduler.concurrency(tasks);
+        self.concurrency = Some(tasks);
         self
     }
 
     /// Sets how many tasks may be queued, not counting running ones; default: 1 000 000.
     pub fn queue_limit(mut self, tasks: usize) -> Self {
         self.scheduler = self.scheduler.queue_limit(tasks);
+        self.queue_limit = Some(tasks);
         self
     }
 
-    /// Replaces all scheduler settings made so far. The `Tripod` always supplies the scheduler's
+    /// Sets all other settings of the scheduler. An earlier [`concurrency`](Self::concurrency) or
+    /// [`queue_limit`](Self::queue_limit) stays unless `scheduler` has its own. The `Tripod` always supplies the scheduler's
     /// memory manager and metrics collector.
     ///
     /// # Examples
@@ -200,7 +205,7 @@ impl TripodBuilder {
     /// # }
     /// ```
     pub fn scheduler(mut self, scheduler: TaskSchedulerBuilder) -> Self {
-        self.scheduler = scheduler;
+        self.scheduler = scheduler.or_limits(self.concurrency, self.queue_limit);
         self
     }
 

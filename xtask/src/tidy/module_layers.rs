@@ -32,10 +32,12 @@ const LAYERS: [(&str, &[Layer]); 5] = [
         SCHEDULER,
         &[
             ("queue", &[]),
+            ("heap", &["queue::TaskId"]),
             (
                 "engine",
                 &[
                     "queue",
+                    "heap",
                     "adaptive",
                     "sync",
                     "api::error",

@@ -2,30 +2,29 @@
 
 use std::fmt;
 use std::pin::Pin;
-use std::task::{Context, Poll, Waker, ready};
+use std::task::{Context, Poll, ready};
 
-use crate::accounting::classes::NO_CLASS;
 use crate::api::budget::Budget;
 use crate::api::buffer::{AcquireError, Buffer};
-use crate::api::counting::heap::report_refusal;
 use crate::api::wait::{Stage, Wait};
-use crate::engine::waiters::TooLarge;
+use crate::engine::waiters::Failure;
 
 /// A future that waits for a [`Buffer`]; comes from [`Budget::acquire_when_free`] and
 /// [`MemoryManager::acquire_when_free`](crate::MemoryManager::acquire_when_free).
 ///
 /// # Order
-/// It waits in the same queue as [`Reserve`](crate::Reserve), by the same rules. When its turn has come, a free slot
-/// among buffers in use is enough. Until it is polled, that memory is only offered: a call that does not wait can take it
-/// instead, and so can other waiting requests after a second or less. The future keeps its place among the buffers.
-/// After a poll that came too late, the next offer lasts longer by twice that delay, except against higher priorities.
+/// The buffers of one budget are served by priority, then in the order of their first poll. [`Reserve`](crate::Reserve)
+/// says when they pass other requests. A free slot among buffers in use is enough.
+///
+/// The future takes its memory only when it is polled. If it is woken and not polled within a second, later requests pass
+/// it until its next poll.
 ///
 /// # Cancel-safety
-/// It can be dropped at any time; what it was granted but has not taken goes to the next request.
+/// It can be dropped at any time; the next request then has its turn.
 ///
 /// # Output
-/// An error only if waiting would not help: [`AcquireError::Unsatisfiable`], [`AcquireError::TooLong`] or
-/// [`AcquireError::OutOfMemory`].
+/// An error only if waiting would not help: [`AcquireError::Unsatisfiable`], [`AcquireError::TooLong`],
+/// [`AcquireError::OutOfMemory`], [`AcquireError::Deadlock`], or after a timeout [`AcquireError::Stalled`].
 ///
 /// # Panics
 /// If it is polled after completion.
@@ -70,56 +69,54 @@ impl AcquireWhenFree {
         self
     }
 
-    /// Acquires the buffer without the queue; `None` if there is no room or others may come first.
+    /// Acquires the buffer; `None` if there is no room.
     fn try_now(&self) -> Option<Result<Buffer, AcquireError>> {
-        let budget = &self.wait.budget;
-        if self.len > 0 && budget.engine().may_have_queue(budget.node()) {
-            return None;
-        }
-        match budget.acquire(self.len) {
+        match self.wait.budget.acquire(self.len) {
             Err(AcquireError::OverBudget { .. }) => None,
             acquired => Some(acquired),
         }
     }
 
-    fn poll_queue(&mut self, cx: &Context<'_>) -> Poll<Result<Buffer, AcquireError>> {
-        let size = self.wait.budget.engine().buffer_size(self.len)?;
-        let request = self.wait.budget.engine().buffer_request(self.wait.budget.node(), size);
-        let grant = ready!(self.wait.poll(request, cx)).map_err(
-            |TooLarge { needed_bytes, budget_bytes, budget }| AcquireError::Unsatisfiable {
-                needed_bytes,
-                budget_bytes,
-                budget,
-            },
-        )?;
+    fn poll_turn(&mut self, cx: &Context<'_>) -> Poll<Result<(), AcquireError>> {
+        let engine = self.wait.budget.engine();
+        let request = engine.buffer_request(self.wait.budget.node(), engine.buffer_size(self.len)?);
+        self.wait.poll(request, cx).map_err(error_of)
+    }
+
+    fn poll_buffer(&mut self, cx: &Context<'_>) -> Poll<Result<Buffer, AcquireError>> {
         let budget = &self.wait.budget;
-        let slot = budget.engine().redeem(request, grant, self.len);
-        let slot = slot.ok_or(AcquireError::OutOfMemory { needed_bytes: size.capacity_bytes })?;
-        Poll::Ready(Ok(match size.class {
-            NO_CLASS => Buffer::of_mapping(slot, self.len, budget.tag()),
-            class => Buffer::new(slot, self.len, class, budget.tag()),
-        }))
+        if self.wait.stage == Stage::Idle
+            && (self.len == 0 || !budget.engine().may_have_queue(budget.node()))
+            && let Some(acquired) = self.try_now()
+        {
+            return Poll::Ready(acquired);
+        }
+        ready!(self.poll_turn(cx)).inspect_err(|_| self.wait.budget.engine().meter.refused())?;
+        let acquired = self.try_now();
+        if let Stage::Queued(_, ticket) = self.wait.stage {
+            self.wait.budget.engine().end_taking(ticket, acquired.is_some());
+        }
+        let Some(acquired) = acquired else {
+            // Another thread has just taken the memory.
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        };
+        Poll::Ready(acquired)
     }
 }
 
-/// Gets a buffer in exchange for bytes that a scheduler has reserved for the current task, on a guess.
-///
-/// Those cannot be released first, because a waiting request would take them.
-#[cold]
-pub(super) fn acquire_from_spare(budget: &Budget, len: usize) -> Option<Buffer> {
-    let mut found = None;
-    report_refusal(budget, &mut |holder, spare_bytes| {
-        let (mut request, cx) = (budget.acquire_when_free(len), Context::from_waker(Waker::noop()));
-        let mut polled = request.poll_queue(&cx);
-        if let Stage::Queued(_, ticket) = request.wait.stage {
-            budget.engine().overtake(budget.node(), ticket, holder.node(), spare_bytes);
-            polled = request.poll_queue(&cx);
+fn error_of(failure: Failure) -> AcquireError {
+    match failure {
+        Failure::TooLarge { needed_bytes, budget_bytes, budget } => {
+            AcquireError::Unsatisfiable { needed_bytes, budget_bytes, budget }
         }
-        let Poll::Ready(Ok(buffer)) = polled else { return 0 };
-        found = Some(buffer);
-        holder.overdraft_bytes().min(spare_bytes)
-    });
-    found
+        Failure::Deadlock { needed_bytes, holders } => {
+            AcquireError::Deadlock { needed_bytes, holders }
+        }
+        Failure::Stalled { needed_bytes, holders } => {
+            AcquireError::Stalled { needed_bytes, holders }
+        }
+    }
 }
 
 impl Future for AcquireWhenFree {
@@ -127,12 +124,7 @@ impl Future for AcquireWhenFree {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         assert!(self.wait.stage != Stage::Done, "`AcquireWhenFree` polled after it was ready");
-        let at_once = if self.wait.stage == Stage::Idle { self.try_now() } else { None };
-        let acquired = match at_once {
-            Some(acquired) => acquired,
-            None => ready!(self.poll_queue(cx))
-                .inspect_err(|_| self.wait.budget.engine().meter.refused()),
-        };
+        let acquired = ready!(self.poll_buffer(cx));
         self.wait.stage = Stage::Done;
         Poll::Ready(acquired)
     }

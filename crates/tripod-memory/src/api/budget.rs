@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::accounting::classes::{LEN_MAX, NO_CLASS};
 use crate::accounting::ledger::{NodeId, ROOT};
-use crate::api::acquire_when_free::{AcquireWhenFree, acquire_from_spare};
+use crate::api::acquire_when_free::AcquireWhenFree;
 use crate::api::buffer::{AcquireError, Buffer};
 use crate::api::reserve::{Reservation, Reserve, ReserveError};
 use crate::api::stats::BudgetStats;
@@ -149,7 +149,8 @@ impl Budget {
     ///
     /// [`Reservation::grow`] and [`set_limit_bytes`](Self::set_limit_bytes) cause overdrafts. Until one is released,
     /// all requests that need the overdrawn budget wait or are refused, idle memory is returned,
-    /// [spillers](crate::Spill) are called, and the [pressure](crate::Pressure) shows it. This takes no lock.
+    /// [spillers](crate::Spill) are called, and the [pressure](crate::Pressure) shows it. The heap that a
+    /// scheduler counts shows here too, but holds back only tasks. Without such a heap, this takes no lock.
     ///
     /// # Examples
     /// ```
@@ -163,7 +164,7 @@ impl Budget {
     /// ```
     #[inline]
     pub fn overdraft_bytes(&self) -> u64 {
-        self.record.standing.overdraft_bytes()
+        self.record.standing.overdraft_bytes().max(self.engine().heap_overdraft_bytes(self.node()))
     }
 
     /// Returns the bytes that are currently reserved and handed out through this budget and those below.
@@ -317,7 +318,7 @@ impl Budget {
     #[cfg_attr(debug_assertions, track_caller)]
     #[inline]
     pub fn try_reserve(&self, bytes: u64) -> Result<Reservation, ReserveError> {
-        self.try_reserve_with(bytes, ReclaimMode::Everything)
+        self.try_reserve_with(bytes, false)
     }
 
     #[cfg_attr(debug_assertions, track_caller)]
@@ -325,7 +326,7 @@ impl Budget {
     pub(super) fn try_reserve_with(
         &self,
         bytes: u64,
-        reclaim: ReclaimMode,
+        can_wait: bool,
     ) -> Result<Reservation, ReserveError> {
         let record = &*self.record;
         let last = local::with_cache(record.entry, |cache| {
@@ -333,21 +334,25 @@ impl Budget {
             cache.reserve_last(record.node, bytes, is_taken)
         });
         if last != Some(true) {
-            self.reserve_older(bytes, reclaim)?;
+            self.reserve_older(bytes, can_wait)?;
         }
         Ok(Reservation::granted(&self.record, bytes, leaks::site()))
     }
 
     #[cold]
     #[inline(never)]
-    fn reserve_older(&self, bytes: u64, reclaim: ReclaimMode) -> Result<(), ReserveError> {
+    fn reserve_older(&self, bytes: u64, can_wait: bool) -> Result<(), ReserveError> {
         let Record { entry, node, .. } = *self.record;
         let attempt = local::with_cache(entry, |cache| {
             let attempt = cache.reserve(node, bytes);
             self.engine().yield_revoked(cache, attempt.must_yield);
             attempt.outcome
         });
-        if attempt == Some(true) { Ok(()) } else { self.engine().try_reserve(node, bytes, reclaim) }
+        if attempt == Some(true) {
+            Ok(())
+        } else {
+            self.engine().try_reserve(node, bytes, can_wait)
+        }
     }
 
     /// Hands out a buffer of `len` bytes, charged to this budget and those above.
@@ -446,7 +451,7 @@ impl Budget {
     #[cfg_attr(debug_assertions, track_caller)]
     #[inline]
     pub fn try_acquire(&self, len: usize) -> Result<Buffer, AcquireError> {
-        self.acquire_with(len, ReclaimMode::Offers)
+        self.acquire_with(len, ReclaimMode::Nothing)
     }
 
     /// Like [`acquire`](Self::acquire), with all visible bytes zero. Bytes beyond the length are unspecified.
@@ -560,13 +565,7 @@ impl Budget {
         if len == 0 {
             return Ok(Buffer::empty());
         }
-        let found = self.find(len, reclaim).or_else(|error| match error {
-            AcquireError::OverBudget { .. } if reclaim == ReclaimMode::Everything => {
-                acquire_from_spare(self, len).ok_or(error)
-            }
-            _ => Err(error),
-        });
-        found.inspect_err(|_| self.engine().meter.refused())
+        self.find(len, reclaim).inspect_err(|_| self.engine().meter.refused())
     }
 
     #[cfg_attr(debug_assertions, track_caller)]

@@ -483,6 +483,22 @@ pub enum AcquireError {
         /// The buffer's capacity in bytes.
         needed_bytes: u64,
     },
+    /// The tasks that hold the memory all wait for more, so none of them would ever release it.
+    #[error("the wait for {needed_bytes} bytes is a deadlock: {holders}")]
+    Deadlock {
+        /// The requested bytes.
+        needed_bytes: u64,
+        /// Which tasks hold how much, for a person.
+        holders: Arc<str>,
+    },
+    /// The queue has not moved for the [`stall_timeout`](crate::MemoryManagerBuilder::stall_timeout).
+    #[error("the wait for {needed_bytes} bytes has stalled: {holders}")]
+    Stalled {
+        /// The requested bytes.
+        needed_bytes: u64,
+        /// Who holds how much, for a person.
+        holders: Arc<str>,
+    },
 }
 
 impl AcquireError {

@@ -9,12 +9,14 @@
 //!
 //! # Limits
 //! It counts the requested bytes, without tags and without the rounding of the inner allocator. Memory that is
-//! allocated outside of any account is not counted. A thread does not inherit the account of the thread that spawned
+//! allocated outside of any account has [one sum](outside) for the process. A thread does not inherit the account of the thread that spawned
 //! it. Atomics and locks come from the standard library even under loom, because loom's cannot be used in statics.
 
 mod allocator;
 mod charge;
 pub mod heap;
+mod outside;
+mod pages;
 mod table;
 mod tally;
 #[cfg(test)]

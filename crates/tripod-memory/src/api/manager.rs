@@ -63,6 +63,7 @@ impl MemoryManager {
             is_collected_in_background: true,
             system: SystemMemory::new(),
             on_leak: None,
+            stall_timeout: None,
             wipes: false,
         }
     }
@@ -162,7 +163,7 @@ impl MemoryManager {
     #[cfg_attr(debug_assertions, track_caller)]
     #[inline]
     pub fn try_acquire(&self, len: usize) -> Result<Buffer, AcquireError> {
-        self.root.acquire_with(len, ReclaimMode::Offers)
+        self.root.acquire_with(len, ReclaimMode::Nothing)
     }
 
     /// Hands out a buffer of `len` zeroed bytes; see [`Budget::acquire_zeroed`].
@@ -403,7 +404,6 @@ impl MemoryManager {
     /// ```
     pub fn stats(&self) -> MemoryStats {
         let engine = self.root.engine();
-        engine.housekeeping.update_heaps();
         let sums = engine.sums();
         MemoryStats {
             hits: sums.acquires.saturating_sub(sums.misses),
@@ -503,6 +503,7 @@ pub struct MemoryManagerBuilder {
     is_collected_in_background: bool,
     system: SystemMemory,
     on_leak: Option<OnLeak>,
+    stall_timeout: Option<Duration>,
     wipes: bool,
 }
 
@@ -575,6 +576,26 @@ impl MemoryManagerBuilder {
     /// ```
     pub fn wipe_on_release(mut self, is_wanted: bool) -> Self {
         self.wipes = is_wanted;
+        self
+    }
+
+    /// Ends a wait for memory with the error `Stalled` once the queue has not moved for this long. Default: never, since a
+    /// program may rightly wait for an hour. The time is checked four times a second.
+    ///
+    /// # Examples
+    /// ```
+    /// # use std::time::Duration;
+    /// # use tripod_memory::{MemoryManager, ReserveError};
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let memory = MemoryManager::builder().budget_bytes(100).stall_timeout(Duration::from_millis(200)).build()?;
+    /// let _held = memory.reserve(60).await?;
+    /// assert!(matches!(memory.reserve(60).await, Err(ReserveError::Stalled { .. })));
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn stall_timeout(mut self, timeout: Duration) -> Self {
+        self.stall_timeout = Some(timeout);
         self
     }
 
@@ -712,6 +733,9 @@ impl MemoryManagerBuilder {
             meter,
             housekeeping,
         );
+        if let Some(timeout) = self.stall_timeout {
+            engine.set_stall_timeout(timeout);
+        }
         engine.meter.watch_sums(&engine).map_err(MeterError::from)?;
         engine.meter.watch_budget(&engine, &engine.root()).map_err(MeterError::from)?;
         if self.is_collected_in_background && !cfg!(loom) {

@@ -168,6 +168,10 @@ impl<T: Send + 'static> Collect for Weak<Inner<T>> {
         Some(self.upgrade()?.collect(now, max))
     }
 
+    fn drop_idle(&self, max: usize) -> Option<usize> {
+        Some(self.upgrade()?.drop_idle(max))
+    }
+
     fn interval(&self, wake: fn()) -> Option<Duration> {
         let inner = self.upgrade()?;
         inner.is_to_be_watched(wake).then(|| inner.ttl() / 8)
@@ -178,7 +182,8 @@ impl MemoryManager {
     /// Starts the configuration of a pool whose objects `make` creates and this manager collects. Objects that are
     /// idle for too long are dropped like idle buffers, in the background or by [`collect`](Self::collect).
     ///
-    /// Otherwise it works like [`ObjectPool::builder`]; the objects are not charged to a budget. Their destructors
+    /// Otherwise it works like [`ObjectPool::builder`]; the objects are not charged to a budget. But if a scheduler
+    /// counts the heap, idle objects are dropped as soon as the budget is full. Their destructors
     /// run on the collecting thread, where panics are caught and [counted](crate::MemoryStats::panics). The pool may
     /// outlive the manager, and is no longer collected then. Its time to live is accurate to an eighth.
     ///

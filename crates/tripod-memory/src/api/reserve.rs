@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use crate::accounting::classes::NO_CLASS;
+use crate::accounting::queue::Request;
 use crate::api::budget::Budget;
 use crate::api::buffer::{AcquireError, Buffer};
 use crate::api::wait::{Stage, Wait};
@@ -14,25 +15,21 @@ use crate::engine::local;
 use crate::engine::pointers::RecordPtr;
 use crate::engine::record::Record;
 use crate::engine::reserved_buffers::Payer;
-use crate::engine::waiters::{Request, TooLarge};
+use crate::engine::waiters::Failure;
 use crate::sync::{AtomicU64, Ordering};
 
 /// A future that waits for a [`Reservation`]; comes from [`Budget::reserve`] and
 /// [`MemoryManager::reserve`](crate::MemoryManager::reserve).
 ///
 /// # Order
-/// All waiting requests of a manager, for reservations and for [buffers](crate::AcquireWhenFree), are served by
+/// The waiting reservations of a manager are served by
 /// priority, then in the order of their first poll. A request that does not fit blocks later ones that need the same
 /// full budget, however small they are, so large requests are not starved. Requests that do not need that budget
 /// continue: a full child does not block its siblings.
 ///
-/// Code that waits may hold the memory that the first request needs, so there are two exceptions. Neither starves that
-/// request, and neither changes the order among the reservations or among the buffers of a budget.
-///
-/// - A buffer passes a request that waits only for reservations to end, and a reservation passes a buffer that waits only
-///   for buffers, if they leave room for it.
-/// - After a second in which little memory is released, they pass for a while whenever they fit. That repeats at growing
-///   intervals, and begins sooner once it has helped.
+/// The [buffers](crate::AcquireWhenFree) of each budget wait in a line of their own. A request passes those of another
+/// line if it leaves them room. Once the first request has waited for a second, the other lines alternately pass freely
+/// and wait for it, so that neither side waits for ever.
 ///
 /// [`acquire`](Budget::acquire) and [`Reservation::try_grow`] do not queue. Their callers already run, and waiting
 /// requests may depend on them to finish: if they had to queue too, neither would ever continue.
@@ -45,7 +42,8 @@ use crate::sync::{AtomicU64, Ordering};
 ///
 /// # Output
 /// [`ReserveError::Unsatisfiable`] if a budget on the path is smaller than the request: at once, or when its
-/// [limit is lowered](Budget::set_limit_bytes). There is no other error.
+/// [limit is lowered](Budget::set_limit_bytes). [`ReserveError::Deadlock`] if a task waits for its own reservation, and
+/// [`ReserveError::Stalled`] if the manager has a timeout for that.
 ///
 /// # Panics
 /// If it is polled after completion.
@@ -117,12 +115,23 @@ impl Future for Reserve {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         assert!(self.wait.stage != Stage::Done, "`Reserve` polled after it was ready");
         let request = Request::reservation(self.wait.budget.node(), self.bytes);
-        Poll::Ready(match ready!(self.wait.poll(request, cx)) {
-            Ok(_) => Ok(Reservation::granted(self.wait.budget.record(), self.bytes, self.site)),
-            Err(TooLarge { needed_bytes, budget_bytes, budget }) => {
-                Err(ReserveError::Unsatisfiable { needed_bytes, budget_bytes, budget })
-            }
-        })
+        ready!(self.wait.poll(request, cx)).map_err(error_of)?;
+        self.wait.stage = Stage::Done;
+        Poll::Ready(Ok(Reservation::granted(self.wait.budget.record(), self.bytes, self.site)))
+    }
+}
+
+fn error_of(failure: Failure) -> ReserveError {
+    match failure {
+        Failure::TooLarge { needed_bytes, budget_bytes, budget } => {
+            ReserveError::Unsatisfiable { needed_bytes, budget_bytes, budget }
+        }
+        Failure::Deadlock { needed_bytes, holders } => {
+            ReserveError::Deadlock { needed_bytes, holders }
+        }
+        Failure::Stalled { needed_bytes, holders } => {
+            ReserveError::Stalled { needed_bytes, holders }
+        }
     }
 }
 
@@ -426,6 +435,22 @@ pub enum ReserveError {
         waiting: usize,
         /// The path of the lowest budget that lacks room, or of the requested one if other requests come first.
         budget: Arc<str>,
+    },
+    /// The tasks that hold the memory all wait for more, so none of them would ever release it.
+    #[error("the wait for {needed_bytes} bytes is a deadlock: {holders}")]
+    Deadlock {
+        /// The requested bytes.
+        needed_bytes: u64,
+        /// Which tasks hold how much, for a person.
+        holders: Arc<str>,
+    },
+    /// The queue has not moved for the [`stall_timeout`](crate::MemoryManagerBuilder::stall_timeout).
+    #[error("the wait for {needed_bytes} bytes has stalled: {holders}")]
+    Stalled {
+        /// The requested bytes.
+        needed_bytes: u64,
+        /// Who holds how much, for a person.
+        holders: Arc<str>,
     },
 }
 

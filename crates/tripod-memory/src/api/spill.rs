@@ -7,7 +7,8 @@ use crate::api::manager::MemoryManager;
 use crate::engine::housekeeping::spillers::{Spill, SpillRegistration};
 
 impl MemoryManager {
-    /// Registers a spiller that holds memory of the root. It is called to free memory while a reservation waits.
+    /// Registers a spiller that holds memory of the root. It is called to free memory while a request or a task waits, or
+    /// the counted heap exceeds the budget.
     ///
     /// It is called until the registration or the spiller itself is dropped. Memory of the root does not help a
     /// request that waits for room in a budget below it: register a spiller that holds memory of such a budget with

@@ -2,10 +2,9 @@
 
 use std::task::{Context, Poll};
 
-use crate::accounting::ledger::Ticket;
+use crate::accounting::queue::{Request, Ticket};
 use crate::api::budget::Budget;
-use crate::api::counting::heap::report_wait;
-use crate::engine::waiters::{Outcome, Progress, Request};
+use crate::engine::waiters::{Failure, Progress};
 
 pub(super) struct Wait {
     pub(super) budget: Budget,
@@ -26,25 +25,22 @@ impl Wait {
         Self { budget, priority: 0, stage: Stage::Idle }
     }
 
-    /// Submits or queries `request`. The caller owns what is granted.
-    pub(super) fn poll(&mut self, request: Request, cx: &Context<'_>) -> Poll<Outcome> {
+    /// Submits or queries `request`. It is ready when the request [is next](Progress::Next).
+    pub(super) fn poll(&mut self, request: Request, cx: &Context<'_>) -> Poll<Result<(), Failure>> {
         // Cloned before the lock is taken, because a waker is user code.
-        let waker = cx.waker().clone();
-        let progress = match self.stage {
-            Stage::Queued(_, ticket) => self.budget.engine().poll_ticket(request, ticket, waker),
-            _ => self.budget.engine().request(request, self.priority, waker),
+        let (waker, engine) = (cx.waker().clone(), self.budget.engine());
+        let ticket = match std::mem::replace(&mut self.stage, Stage::Done) {
+            Stage::Queued(_, ticket) => Some(ticket),
+            _ => engine.join_queue(request, self.priority)?,
         };
-        match progress {
-            Progress::Waiting(ticket) => {
-                if std::mem::replace(&mut self.stage, Stage::Queued(request, ticket)) != self.stage
-                {
-                    report_wait(&self.budget, ticket);
-                }
-                Poll::Pending
-            }
-            Progress::Ended(outcome) => {
+        let Some(ticket) = ticket else { return Poll::Ready(Ok(())) };
+        self.stage = Stage::Queued(request, ticket);
+        match engine.poll_ticket(ticket, waker) {
+            Progress::Waiting => Poll::Pending,
+            Progress::Next => Poll::Ready(Ok(())),
+            Progress::Failed(failure) => {
                 self.stage = Stage::Done;
-                Poll::Ready(outcome)
+                Poll::Ready(Err(failure))
             }
         }
     }

@@ -8,6 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use super::{Engine, State, mapping};
+use crate::accounting::ledger::ROOT;
 use crate::engine::leaks::OnLeak;
 
 impl Engine {
@@ -47,7 +48,7 @@ impl State {
     }
 
     fn is_counted(&self) -> bool {
-        self.ledger.reserved() > 0
+        self.ledger.reserved(ROOT) > 0
             || self.empty_reservations > 0
             || self.large.count > 0
             || self.leaving_bytes > 0

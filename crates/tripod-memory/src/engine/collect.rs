@@ -99,11 +99,6 @@ impl Ttl {
         self.tick
     }
 
-    /// The age of the manager at `now`.
-    pub(super) fn age_ns(&self, now: Instant) -> u64 {
-        now.saturating_duration_since(self.epoch).as_nanos().try_into().unwrap_or(u64::MAX)
-    }
-
     fn tick_at(&self, now: Instant) -> u64 {
         let passed = now.saturating_duration_since(self.epoch).as_nanos() / self.tick.as_nanos();
         u64::try_from(passed).unwrap_or(u64::MAX).saturating_add(FIRST_TICK)

@@ -54,7 +54,7 @@ pub(super) fn watch_queue(engine: &Weak<Engine>) {
     }
     let mut state = COLLECTOR.lock();
     if !state.engines.iter().any(|(known, _)| known.ptr_eq(engine)) {
-        state.engines.push((Weak::clone(engine), Engine::review_neglected_queue));
+        state.engines.push((Weak::clone(engine), Engine::review_in_background));
     }
     // Where the system gives no thread, the reviews are left to the program's calls of `collect`.
     let _ = start(state);

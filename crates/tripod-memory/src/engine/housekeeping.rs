@@ -8,11 +8,12 @@
 //! | leases | when the next one ends | [`leases`] |
 //! | object pools | eight times per time to live, unless nothing is idle or in use | [`pools`] |
 //! | accounts, memory pressure | once a second, if there are accounts, subscriptions or recent queries | `api/counting/charge.rs`, `pressure/monitor.rs` |
-//! | a queue that stands still | at least four times a second, while requests wait | `engine/passing.rs` |
+//! | a heap that fills the budget | when a task begins to wait for it, and once a second | [`heaps`] |
+//! | a queue that stands still | four times a second, while requests wait | `engine/reviews.rs` |
 //! | waiting requests, overdrafts | when one begins, then ten times a second while spillers are registered | [`spillers`] |
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use super::Engine;
@@ -21,10 +22,12 @@ use crate::accounting::ledger::ROOT;
 use crate::engine::collector;
 use crate::pressure::{BudgetUse, Pressure, PressureMonitor, SystemMemory};
 
+pub(crate) mod heaps;
 pub(crate) mod leases;
 pub(crate) mod pools;
 pub(crate) mod spillers;
 
+use heaps::Heaps;
 use leases::Leases;
 use pools::Pools;
 use spillers::{Spillers, Wanted};
@@ -44,8 +47,7 @@ pub(crate) struct Housekeeping {
     pub(crate) leases: Leases,
     pub(crate) pools: Pools,
     pub(crate) accounts: Accounts,
-    /// Those of them that are the heap of tasks. They can always grow, so they are cheap to update.
-    pub(crate) heaps: OnceLock<Accounts>,
+    pub(crate) heaps: Heaps,
     pub(crate) spillers: Spillers,
     pub(crate) pressure: PressureMonitor,
     /// Statistics only, so Relaxed.
@@ -58,16 +60,11 @@ impl Housekeeping {
             leases: Leases::new(),
             pools: Pools::default(),
             accounts: Accounts::default(),
-            heaps: OnceLock::new(),
+            heaps: Heaps::default(),
             spillers: Spillers::default(),
             pressure: PressureMonitor::new(system, limit_bytes, collector::wake),
             waker_panics: AtomicU64::new(0),
         }
-    }
-
-    /// Updates the charges for the heap of tasks, so that an answer is true.
-    pub(crate) fn update_heaps(&self) {
-        self.heaps.get().into_iter().flat_map(Accounts::all).for_each(|heap| heap.catch_up());
     }
 
     /// How often user code has panicked.
@@ -143,6 +140,7 @@ impl Engine {
         self.housekeeping.accounts.all().iter().for_each(|account| account.catch_up());
         self.housekeeping.pressure.sample(now, || self.budget_use());
         self.collect_queue(now);
+        self.drop_idle_for_heap();
         self.relieve()
     }
 
@@ -169,13 +167,14 @@ impl Engine {
 
     /// How many requests wait, and how many bytes each blocked or overdrawn budget lacks beyond idle memory.
     fn waiters(&self) -> (usize, Vec<(usize, u64)>) {
+        let of_heap = self.heap_shortages();
         let state = self.lock();
-        let idle = state.reclaimable_bytes();
-        let beyond_idle = |(node, bytes): (usize, u64)| match node {
-            ROOT => (node, bytes.saturating_sub(idle).max(1)),
-            _ => (node, bytes),
-        };
-        (state.ledger.waiting(), state.ledger.shortages().map(beyond_idle).collect())
+        let mut shortages = state.waiting.plan.shortages.clone();
+        let overdrafts = state.ledger.overdrawn().map(|node| (node, state.ledger.excess(node)));
+        for (node, bytes) in overdrafts.chain(of_heap) {
+            shortages.entry(node).and_modify(|most| *most = bytes.max(*most)).or_insert(bytes);
+        }
+        (state.waiting.queue.len(), Vec::from_iter(shortages))
     }
 
     fn wanted(&self) -> Vec<Wanted> {
@@ -200,8 +199,8 @@ impl Engine {
         BudgetUse {
             used_bytes: sums.reserved + sums.used,
             limit_bytes: self.root().limit_bytes(),
-            overdraft_bytes: self.overdraft_bytes(),
-            waiting: sums.waiting,
+            overdraft_bytes: self.overdraft_bytes().max(self.heap_overdraft_bytes(ROOT)),
+            waiting: sums.waiting + self.housekeeping.heaps.waiting(),
         }
     }
 
@@ -219,20 +218,18 @@ impl Engine {
 
     /// After how long the background collector has to run again; `None` if it can wait for a wake-up.
     pub(crate) fn rest(&self, now: Instant, sleep_max: Duration) -> Option<Duration> {
-        let (queue, is_idle, waits) = {
+        let (queue, is_idle) = {
             let mut state = self.lock();
             // The next commit then wakes the collector.
             state.collection.is_at_rest = state.ledger.committed() == 0;
-            (
-                state.plan_queue_review(self.ttl.age_ns(now)),
-                state.collection.is_at_rest,
-                state.ledger.shortages().next().is_some(),
-            )
+            (state.plan_review(), state.collection.is_at_rest)
         };
         let housekeeping = &self.housekeeping;
         let idle = (!is_idle).then(|| self.ttl.tick().min(sleep_max));
-        let waiters = (waits && !housekeeping.spillers.is_empty()).then_some(ASK_EVERY);
-        let accounts = (!housekeeping.accounts.is_empty()).then_some(ACCOUNTS_EVERY);
+        let waiters = (!housekeeping.spillers.is_empty() && !self.waiters().1.is_empty())
+            .then_some(ASK_EVERY);
+        let accounts = (!housekeeping.accounts.is_empty() || housekeeping.heaps.is_any())
+            .then_some(ACCOUNTS_EVERY);
         let others = [
             idle,
             waiters,

@@ -41,17 +41,18 @@ impl Engine {
     pub(crate) fn set_limit(&self, node: NodeId, bytes: u64) {
         // Credits are sized by the limit, and would count as use.
         let mut state = self.hold_caches(self.lock());
-        let refused = state.ledger.set_limit(node, bytes);
+        state.ledger.set_limit(node, bytes);
         for record in &state.records {
             record.standing.limit_bytes.store(state.ledger.limit(record.node), Ordering::Relaxed);
         }
         state.caches.iter().for_each(|registered| registered.cache.close_credits());
-        let wakers: Vec<_> =
-            refused.into_iter().filter_map(|ticket| state.refuse(ticket)).collect();
-        state.fit_offers_to_limits();
+        for (ticket, request) in Vec::from_iter(state.waiting.queue.requests()) {
+            if let Err(failure) = state.check_size(request) {
+                state.fail(ticket, failure);
+            }
+        }
         state.holds -= 1;
         self.finish(state);
-        wakers.into_iter().for_each(|waker| self.wake(waker));
         self.report_shortage();
     }
 

@@ -1,19 +1,15 @@
 //! Making room: reclaims cached memory from threads, and returns idle memory to the system.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::Waker;
-use std::time::Instant;
 
-use super::waiters::Waiter;
+use super::waiters::Notice;
 use super::{Engine, ReclaimMode, State, mapping};
 use crate::accounting::arena::Leaving;
 use crate::accounting::classes::CLASSES_MAX;
 use crate::accounting::ledger::{Charge, ROOT, Refusal};
 use crate::cache::CreditKind;
 use crate::cache::guard::{CREDITS, MAGAZINES, heavy_fence};
-use crate::engine::record::Waits;
 use crate::sync::MutexGuard;
 
 /// The most bytes that one system call returns.
@@ -40,32 +36,11 @@ impl Eviction {
 
 impl Engine {
     /// Runs `attempt` until it succeeds or is finally refused, for `needed` bytes.
-    pub(super) fn retry_after_reclaim<'a, T>(
-        &'a self,
-        mut state: MutexGuard<'a, State>,
-        needed: u64,
-        reclaim: ReclaimMode,
-        mut attempt: impl FnMut(&mut State) -> Result<T, Refusal>,
-    ) -> (MutexGuard<'a, State>, Result<T, Refusal>) {
-        loop {
-            let outcome;
-            (state, outcome) = self.retry_with_unused(state, needed, reclaim, &mut attempt);
-            let Err(Refusal::Short { node, free }) = outcome else { return (state, outcome) };
-            if reclaim == ReclaimMode::Unused
-                || !state.withdraw_for_call(node, needed.saturating_sub(free))
-            {
-                return (state, outcome);
-            }
-            // The memory may go to a buffer of another budget, which is the next offer.
-            self.finish(state);
-            state = self.lock();
-        }
-    }
-
+    ///
     /// After the first refusal it returns idle memory from the arenas. After the second it revokes all caches, so
     /// that every operation takes the lock. It takes their memory, waits for busy threads and for leaving memory, and
     /// returns memory with the lock held. A refusal after that means that there is really no room.
-    fn retry_with_unused<'a, T>(
+    pub(super) fn retry_after_reclaim<'a, T>(
         &'a self,
         mut state: MutexGuard<'a, State>,
         needed: u64,
@@ -74,7 +49,7 @@ impl Engine {
     ) -> (MutexGuard<'a, State>, Result<T, Refusal>) {
         let first = attempt(&mut state);
         let Err(Refusal::Short { node, free }) = first else { return (state, first) };
-        if reclaim == ReclaimMode::Offers {
+        if reclaim == ReclaimMode::Nothing {
             return (state, first);
         }
         if node == ROOT {
@@ -185,44 +160,35 @@ impl Engine {
 
     /// Ends a change: grants requests and adjusts caches, then wakes the granted waiters.
     pub(super) fn finish<'a>(&'a self, mut state: MutexGuard<'a, State>) {
-        let mut granted: Vec<(Waiter, Arc<Waits>)> = Vec::new();
         loop {
             if state.adjust_level() {
                 self.empty_depots(&mut state);
             }
-            if let Some(first) = state.ledger.first_at_root() {
-                state.grant_free_slot(first);
-            }
-            if state.take_granted(&mut granted) {
-                // The queue is shorter now, so caches may be restored.
+            let in_the_way = state.serve_queue();
+            if state.wanted_level() != state.level {
                 continue;
             }
-            let deficit = state.ledger.deficit();
-            let reclaimable = state.reclaimable_bytes();
+            // A closed engine keeps no idle memory.
             let wanted = if state.is_closed {
-                // A closed engine keeps no idle memory.
-                reclaimable
-            } else if (1..=reclaimable).contains(&deficit) {
-                deficit
+                u64::MAX
             } else {
-                // Returning less than the deficit would grant no request, and would be missed later.
-                state.ledger.excess(ROOT).min(reclaimable)
+                in_the_way.saturating_add(state.ledger.excess(ROOT))
             };
-            let Some(wanted) = (if wanted > 0 { Some(wanted) } else { state.let_one_pass() })
-            else {
+            if wanted == 0 || state.reclaimable_bytes() == 0 {
                 break;
-            };
+            }
             state = self.evict(state, wanted);
         }
-        self.publish_waits(&mut state);
+        self.publish_waits(&mut state.waiting);
+        let notices = std::mem::take(&mut state.waiting.notices);
         let is_newly_overdrawn = state.publish_overdrafts();
         let last = state.kept_if_done();
         drop(state);
         if is_newly_overdrawn {
             self.report_shortage();
         }
-        if !granted.is_empty() {
-            self.serve(granted);
+        if !notices.is_empty() {
+            self.deliver(notices);
         }
         drop(last);
     }
@@ -230,19 +196,16 @@ impl Engine {
     /// Records the waiting times of granted requests and wakes them. A panic in a waker affects neither the others,
     /// which nothing else would wake, nor the caller, which may hold a slot or a charge, or be a destructor.
     #[cold]
-    fn serve(&self, granted: Vec<(Waiter, Arc<Waits>)>) {
-        let now = Instant::now();
-        for (waiter, waits) in &granted {
-            if let Some(since) = waiter.since {
-                self.meter.waited(waits, now.saturating_duration_since(since));
+    fn deliver(&self, notices: Vec<Notice>) {
+        for notice in notices {
+            match notice {
+                Notice::Served(waits, since) => self.meter.waited(&waits, since.elapsed()),
+                Notice::Wake(waker) => {
+                    if catch_unwind(AssertUnwindSafe(|| waker.wake())).is_err() {
+                        self.housekeeping.waker_panics.fetch_add(1, Ordering::Relaxed);
+                    }
+                }
             }
-        }
-        granted.into_iter().for_each(|(waiter, _)| self.wake(waiter.waker));
-    }
-
-    pub(super) fn wake(&self, waker: Waker) {
-        if catch_unwind(AssertUnwindSafe(|| waker.wake())).is_err() {
-            self.housekeeping.waker_panics.fetch_add(1, Ordering::Relaxed);
         }
     }
 
@@ -276,11 +239,10 @@ impl State {
     }
 
     fn wanted_level(&self) -> u32 {
-        let waits = self.ledger.waits();
-        let is_root_short = waits.at_root || self.ledger.excess(ROOT) > 0;
-        if self.holds > 0 || self.is_closed || is_root_short || self.is_root_short_for_passer() {
+        let is_root_short = self.waiting.is_root_short || self.ledger.excess(ROOT) > 0;
+        if self.holds > 0 || self.is_closed || is_root_short {
             MAGAZINES | CREDITS
-        } else if waits.any || self.ledger.overdrawn().next().is_some() {
+        } else if !self.waiting.queue.is_empty() || self.ledger.overdrawn().next().is_some() {
             CREDITS
         } else {
             0
@@ -385,18 +347,5 @@ impl State {
             mapping::unmap(base, len);
         }
         self.ledger.uncommit(left.bytes);
-    }
-
-    /// Returns whether any request was granted.
-    fn take_granted(&mut self, waiters: &mut Vec<(Waiter, Arc<Waits>)>) -> bool {
-        let granted = self.ledger.drain_granted();
-        waiters.extend(granted.iter().filter_map(|ticket| {
-            let waiter = self.waiters.remove(ticket)?;
-            self.queue_watch.served(*ticket);
-            self.offers.granted(*ticket, &waiter);
-            let waits = Arc::clone(&self.records[waiter.node()].waits);
-            Some((waiter, waits))
-        }));
-        !granted.is_empty()
     }
 }

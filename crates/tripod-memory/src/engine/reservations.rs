@@ -2,6 +2,7 @@
 
 use super::{Engine, ReclaimMode, State};
 use crate::accounting::ledger::{Charge, NodeId, Refusal};
+use crate::accounting::queue::Request;
 use crate::api::reserve::ReserveError;
 use crate::sync::{AtomicU64, MutexGuard, Ordering};
 
@@ -11,17 +12,12 @@ impl Engine {
         &self,
         node: NodeId,
         bytes: u64,
-        reclaim: ReclaimMode,
+        can_wait: bool,
     ) -> Result<(), ReserveError> {
-        self.housekeeping.update_heaps();
-        let request = |state: &mut State| {
-            state.try_request(node, bytes)?;
-            if bytes == 0 {
-                state.begin_empty(node);
-            }
-            Ok(())
-        };
-        let insisted = self.retry_after_reclaim(self.lock(), bytes, reclaim, request);
+        let request =
+            |state: &mut State| state.try_request(Request::reservation(node, bytes), can_wait);
+        let insisted =
+            self.retry_after_reclaim(self.lock(), bytes, ReclaimMode::Everything, request);
         self.conclude(insisted, node, bytes)
     }
 
@@ -151,7 +147,7 @@ impl State {
             Refusal::Short { node, free } => ReserveError::WouldWait {
                 needed_bytes,
                 free_bytes: free,
-                waiting: self.ledger.waiting(),
+                waiting: self.waiting.queue.len(),
                 budget: self.records[node].path.clone(),
             },
         }

@@ -34,6 +34,7 @@ pub(crate) struct ClassSums {
 
 impl Engine {
     pub(crate) fn sums(&self) -> Sums {
+        let heap = self.housekeeping.heaps.bytes(ROOT);
         let state = self.lock();
         let classes = (0..self.layouts.len()).map(|class| self.class_sums_of(&state, class));
         let large = self.large_sums_of(&state);
@@ -42,7 +43,7 @@ impl Engine {
             used: 0,
             idle: 0,
             peak: state.ledger.peak(),
-            waiting: state.ledger.waiting(),
+            waiting: state.waiting.queue.len(),
             acquires: 0,
             misses: 0,
             requested: 0,
@@ -54,6 +55,10 @@ impl Engine {
             sums.requested += class.counts.requested_bytes;
         }
         sums.idle = state.ledger.committed().saturating_sub(sums.used);
+        sums.reserved = sums.reserved.saturating_add(heap);
+        sums.peak = sums
+            .peak
+            .max(self.housekeeping.heaps.peak(ROOT, sums.reserved.saturating_add(sums.used)));
         sums
     }
 
@@ -133,8 +138,15 @@ impl Engine {
         Some(bytes)
     }
 
-    /// The bytes reserved and handed out through `node` and those below, and the highest value so far.
+    /// The bytes in use at `node` and below, with the counted heap, and the highest value so far.
     pub(crate) fn node_bytes(&self, node: NodeId) -> (u64, u64) {
+        let ((charged, peak), heaps) = (self.charged_bytes(node), &self.housekeeping.heaps);
+        let used = charged.saturating_add(heaps.bytes(node));
+        (used, peak.max(heaps.peak(node, used)))
+    }
+
+    /// The bytes reserved and handed out through `node` and those below, and the highest value so far.
+    pub(crate) fn charged_bytes(&self, node: NodeId) -> (u64, u64) {
         let state = self.lock();
         let peak = state.ledger.node_peak(node);
         if node != ROOT {
@@ -154,7 +166,7 @@ impl State {
         for known in &self.caches {
             known.cache.each_credit(|_, _, reserved| credit += reserved);
         }
-        self.ledger.reserved().saturating_sub(credit)
+        self.ledger.reserved(ROOT).saturating_sub(credit)
     }
 
     /// The bytes charged to `node`, without the credits of threads there and below.

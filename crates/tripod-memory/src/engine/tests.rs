@@ -6,8 +6,8 @@ use std::thread;
 use std::time::Duration;
 
 use super::*;
-use crate::accounting::ledger::{Answer, Want};
-use crate::engine::waiters::{Request, Waiter};
+use crate::accounting::queue::Request;
+use crate::engine::waiters::Future;
 use crate::{MemoryManager, Reservation};
 
 /// A magazine of this class holds only the newest buffer.
@@ -52,16 +52,12 @@ fn try_with_a_thread_at_work() -> bool {
         thread::yield_now();
     }
     let mut wait = |bytes, waker| {
-        let Ok(Answer::Waiting(ticket)) = state.ledger.request(ROOT, Want::Reservation(bytes), 0)
-        else {
-            panic!("nothing is free");
-        };
         let request = Request::reservation(ROOT, bytes);
-        state.waiters.insert(ticket, Waiter { waker, request, since: None, is_taken: false });
-        (request, ticket)
+        (request, state.waiting.queue.push(request, 0, Future { waker: Some(waker), since: None }))
     };
     let tickets =
         [wait(SIZE as u64, Waker::from(grows)), wait(2 * SIZE as u64, Waker::noop().clone())];
+    state.serve_queue();
     state.adjust_level();
     let was_at_work = state.caches[0].cache.guard.is_pending();
     drop(state);

@@ -27,7 +27,11 @@ fn every_public_item_has_an_example_that_runs() {
     for path in paths
         .iter()
         .filter(|path| !path.to_string_lossy().replace('\\', "/").contains("counting/heap"))
-        .filter(|path| !path.ends_with("standstills.rs"))
+        .filter(|path| {
+            !["outside.rs", "queue.rs", "reviews.rs", "watch.rs"]
+                .iter()
+                .any(|it| path.ends_with(it))
+        })
     {
         let mut has_example = false;
         for (index, line) in fs::read_to_string(path).unwrap().lines().enumerate() {

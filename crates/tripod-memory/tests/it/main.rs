@@ -23,18 +23,18 @@ mod io;
 mod leaks;
 mod lease;
 mod limits;
+mod lines;
 mod many;
 mod metrics;
 mod model;
 mod object_pool;
-mod offers;
 mod overdrafts;
 mod own_process;
 mod page_sizes;
-mod passing;
 mod pitfalls;
 mod portable;
 mod pressure;
+mod unpolled;
 // Faults are injected through /proc.
 #[cfg(all(feature = "protected", target_os = "linux"))]
 mod protected;

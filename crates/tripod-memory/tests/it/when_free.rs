@@ -13,7 +13,6 @@ use crate::{Wakes, granted, in_line};
 
 const PAGE: usize = 4096;
 
-/// Its queue stays closed for at least three seconds.
 fn manager(budget_bytes: u64) -> MemoryManager {
     MemoryManager::builder()
         .budget_bytes(budget_bytes)
@@ -145,11 +144,11 @@ fn a_free_slot_serves_a_buffer_only_in_its_turn() {
 }
 
 #[test]
-fn a_try_does_not_overtake_a_buffer_that_waits() {
+fn a_reservation_leaves_room_for_a_waiting_buffer_unless_it_cannot_wait() {
     let (memory, mut buffers) = full(4);
     let mut large = Waiting::new(memory.acquire_when_free(4 * PAGE));
     buffers.pop();
-    assert!(memory.try_reserve(1).is_err());
+    assert!(memory.try_reserve(1).is_ok());
     let mut behind = in_line(memory.reserve(1));
     buffers.clear();
     drop(large.served());
@@ -157,7 +156,7 @@ fn a_try_does_not_overtake_a_buffer_that_waits() {
 }
 
 #[test]
-fn a_grant_that_is_not_taken_is_given_back() {
+fn a_buffer_that_is_not_polled_takes_nothing() {
     let builder = MemoryManager::builder().budget_bytes(4 * PAGE as u64);
     let memory = builder.size_classes([PAGE]).unwrap().build().unwrap();
     let child = memory.budget("child").create().unwrap();
@@ -170,7 +169,7 @@ fn a_grant_that_is_not_taken_is_given_back() {
             };
             let mut request = Waiting::new(child.acquire_when_free(len));
             drop(held);
-            assert_eq!(child.used_bytes(), len as u64);
+            assert_eq!(child.used_bytes(), 0);
             if is_taken {
                 request.served().fill(1);
             }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
+use tripod_memory::watch::QueueOf;
 use tripod_memory::{Budget, MemoryManager};
 use tripod_metrics::MetricsCollector;
 use tripod_model::Priority;
@@ -14,18 +15,17 @@ use crate::adaptive::Learner;
 use crate::api::error::TelemetryError;
 use crate::api::scheduler::TaskScheduler;
 use crate::api::status::TaskEnd;
+use crate::engine::admission::requester::request_memory;
 use crate::engine::alarm;
 use crate::engine::blocking_pool::BlockingPool;
 use crate::engine::callback::Callback;
 use crate::engine::driver::Driver;
-use crate::engine::heap::Heap;
-use crate::engine::inner_waits;
-use crate::engine::memory_requester::request_memory;
 use crate::engine::panics;
 use crate::engine::shared::{Parts, Shared};
 use crate::engine::telemetry::{self, Telemetry};
 use crate::engine::user_values::UserValues;
 use crate::engine::watchdog::Watchdog;
+use crate::heap::Heap;
 use crate::queue::discipline::Discipline;
 use crate::queue::nanos;
 use crate::queue::policy::{Policy, Turns};
@@ -339,31 +339,17 @@ impl TaskSchedulerBuilder {
     /// Sets whether the heap of each task is counted; default: true. That needs a
     /// [`CountingAllocator`](tripod_memory::CountingAllocator) as the global allocator, and costs nothing without one.
     ///
-    /// All that a task allocates while it is polled counts for it, until any thread frees it, and each allocation as at least 32 bytes. Code that it passes to
-    /// `tokio::spawn`, `spawn_blocking` or another thread does not count. With a [budget](Self::memory):
+    /// All that a task allocates while it is polled counts for it until any thread frees it, and each allocation as at least
+    /// 32 bytes. With a [budget](Self::memory), the heap of the whole process counts against that:
     ///
-    /// - What exceeds the task's reservation, or outlives the task, is charged too. No allocation fails or waits, so that
-    ///   can overdraw the budget by what the current polls allocate.
-    /// - A task without [`memory_bytes`](crate::Task::memory_bytes) reserves the recent peak of its
-    ///   [kind](crate::Task::kind), by the [size of its input](crate::Task::profile) if it has one. While the kind is
-    ///   unknown, it reserves 128 times that size, up to half the budget. It gives up what it does not use if others wait, and it has not grown
-    ///   for a second. Blocking tasks cannot be paused, so those of unknown size start 5 ms apart.
-    /// - Allocators keep freed pages, so such a task also waits until one and a half times its need fits between what the
-    ///   process has resident and 7/8 of the memory limit of its control group. Meanwhile glibc is asked to return free
-    ///   pages.
-    /// - While the budget is overdrawn, new tasks wait. Emergencies of unknown size do not, until those that run hold a quarter of the budget. Nor do tasks that need less than
-    ///   64 KiB while their kind has less than a sixteenth of the budget. A task that grows beyond its reservation and its
-    ///   earlier size is paused while an older or more urgent one with memory is at work. So is one that has started while its
-    ///   kind was unknown or half as large, once that kind has a sixteenth of the budget, and one without a kind before its first poll.
-    /// - Tasks may wait for each other unseen, so all of that ends. A task gets at most three long pauses that leave the
-    ///   budget overdrawn. A pause ends when those ahead wait for memory or have not been polled for
-    ///   a second, or when the overdraft has grown by half the budget in spite of it; one pause ends every ten seconds
-    ///   anyway. The next task starts beyond the budget after a second if
-    ///   no task with memory runs. Otherwise it does after its [longest wait](Self::max_wait), times four for each task
-    ///   that runs beyond the budget already. Whenever it ends, another follows, until there is room again.
-    /// - A waiting buffer or reservation is granted beyond the budget if only heap and learned reservations are in the
-    ///   way: at once if those belong to tasks that wait for it, otherwise after ten seconds. One task at a time gets such
-    ///   grants: a sixteenth of the budget, and then one request a second.
+    /// - A task without [`memory_bytes`](crate::Task::memory_bytes) starts when the recent peak of its
+    ///   [kind](crate::Task::kind) fits, adjusted to the [size of its input](crate::Task::profile) if it has one. While the
+    ///   kind is unknown, it reserves 128 times that size, up to half of the budget.
+    /// - A task that needs more is paused at its next `await` until that fits. No allocation fails or waits, and neither
+    ///   does a buffer or a reservation because of the heap.
+    /// - Tasks may wait for each other unseen, so each of these waits has an end.
+    ///
+    /// `docs/guide/waiting.md` has the whole rule.
     ///
     /// Turn it off if the tasks reserve their heap themselves, or that would count twice.
     ///
@@ -390,6 +376,18 @@ impl TaskSchedulerBuilder {
     /// ```
     pub fn count_heap(mut self, counts: bool) -> Self {
         self.ignores_heap = !counts;
+        self
+    }
+
+    /// Sets those of these limits that are not set yet; for the builder of a `Tripod`.
+    #[doc(hidden)]
+    pub fn or_limits(
+        mut self,
+        concurrency: Option<NonZeroUsize>,
+        queue_limit: Option<usize>,
+    ) -> Self {
+        self.concurrency = self.concurrency.or(concurrency);
+        self.queue_limit = self.queue_limit.or(queue_limit);
         self
     }
 
@@ -566,8 +564,8 @@ impl TaskSchedulerBuilder {
         }
         runtime.spawn(Arc::clone(&shared).watch_runtime());
         runtime.spawn(alarm::ring(Arc::clone(&shared)));
-        if shared.memory.is_some() {
-            inner_waits::observe(&shared);
+        if let Some(budget) = &shared.memory {
+            QueueOf(budget).watch(Arc::<Shared>::downgrade(&shared));
             runtime.spawn(request_memory(Arc::clone(&shared)));
         }
         Ok(TaskScheduler::of(shared))

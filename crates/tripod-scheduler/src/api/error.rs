@@ -80,6 +80,12 @@ pub enum SubmitError {
         /// How much they may take.
         limit_bytes: u64,
     },
+    /// The line in which a request waits has stopped moving. Only the layer for HTTP reports this.
+    #[error("the service is overloaded: {cause}")]
+    Overloaded {
+        /// What the request lacks, for a person.
+        cause: String,
+    },
 }
 
 /// Why a task has no result.
@@ -148,6 +154,12 @@ pub enum TaskError {
         needed_bytes: u64,
         /// The new limit of the scheduler's memory budget.
         budget_bytes: u64,
+    },
+    /// The queue for memory has not moved for the manager's `stall_timeout`.
+    #[error("the task needs {needed_bytes} bytes, and the wait for them has stalled")]
+    Stalled {
+        /// How many bytes the task needs.
+        needed_bytes: u64,
     },
 }
 

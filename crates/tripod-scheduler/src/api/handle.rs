@@ -57,6 +57,11 @@ impl<T> TaskHandle<T> {
         Self { task, awaiter: Awaiter::default(), cancels: false }
     }
 
+    #[cfg(feature = "tower")]
+    pub(crate) fn task(&self) -> &crate::engine::cell::TaskRef {
+        self.task.task()
+    }
+
     /// Returns the ID of the task.
     ///
     /// # Examples

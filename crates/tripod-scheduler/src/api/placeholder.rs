@@ -12,9 +12,9 @@ use crate::api::cancel_on_drop::CancelOnDrop;
 use crate::api::error::TaskError;
 use crate::api::handle::TaskHandle;
 use crate::api::task::Task;
+use crate::engine::admission;
 use crate::engine::cell::TaskRef;
 use crate::engine::driver::LONG_POLL_NS;
-use crate::engine::heap;
 use crate::engine::panics::Panic;
 
 /// The caller's side of such a task, before it has started.
@@ -83,7 +83,7 @@ impl Placeholder {
         let begin_ns = shared.clock.now_ns();
         let polled = shared.watchdog.watch(|current| {
             current.begin(task.id());
-            heap::poll_within(task, cx, poll)
+            admission::poll_within(task, cx, poll)
         });
         let took_ns = shared.clock.now_ns().saturating_sub(begin_ns);
         if took_ns > LONG_POLL_NS {
@@ -103,13 +103,9 @@ impl Placeholder {
         poll_fn(|cx| self.poll(cx, |cx| Pin::as_mut(&mut future).poll(cx))).await
     }
 
-    /// Gives up what the task does not use of a learned reservation.
     #[cfg(feature = "tower")]
-    pub(crate) fn release_unused(&self) {
-        self.task
-            .extra()
-            .and_then(|extra| extra.heap.as_ref())
-            .inspect(|heap| heap.release_unused());
+    pub(crate) fn task(&self) -> &TaskRef {
+        &self.task
     }
 
     #[cfg(feature = "tower")]

@@ -89,7 +89,9 @@ pub struct HeapStats {
     pub bytes: u64,
     /// How much of that is charged to the budget in addition to the reservations of the tasks.
     pub charged_bytes: u64,
-    /// Tasks that are not polled, because they have outgrown their reservation and the budget is overdrawn.
+    /// The heap of the process outside of tasks and of an `AllocationAccount`, beyond its first 2 MiB. It counts too.
+    pub outside_bytes: u64,
+    /// Tasks that are not polled, because they need more than they have reserved, and the budget is full.
     pub paused: usize,
     /// The heap of each kind, the largest first.
     pub by_kind: Vec<KindHeapStats>,

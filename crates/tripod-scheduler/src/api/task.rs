@@ -596,6 +596,13 @@ impl<T> Task<T> {
         self
     }
 
+    /// Makes it a request, whose heap is learned for this route.
+    #[cfg(feature = "tower")]
+    pub(crate) fn on_route(mut self, route: String) -> Self {
+        self.new_task.extra_mut().heap.get_or_insert_default().route = Some(route);
+        self
+    }
+
     #[inline]
     pub(crate) fn submitted_at(mut self, location: &'static Location<'static>) -> Self {
         self.new_task.set_location(location);
@@ -630,7 +637,8 @@ impl<T> Task<T> {
         }
         // The scheduler's tables outlive the task that submits, and are not its memory.
         tripod_memory::heap::uncounted(|| {
-            shared.count_heap_of(self.new_task.extra_mut(), self.executor);
+            self.new_task.extra_mut().heap.get_or_insert_default().is_blocking =
+                self.executor != Executor::Driver;
             self.enqueue(shared)
         })
     }

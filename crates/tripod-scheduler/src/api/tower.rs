@@ -2,8 +2,11 @@
 
 mod failure;
 mod http;
+mod patience;
 mod read_ahead;
 mod request_body;
+mod response;
+mod route;
 
 use std::fmt;
 use std::panic::Location;
@@ -22,8 +25,9 @@ use crate::api::handle::TaskHandle;
 use crate::api::scheduler::TaskScheduler;
 use crate::api::task::Task;
 
-pub use self::http::{HttpSchedulerLayer, ScheduledBody, ScheduledHttp};
+pub use self::http::{HttpSchedulerLayer, ScheduledHttp};
 pub use self::request_body::CountedBody;
+pub use self::response::ScheduledBody;
 
 /// Sets the options of a request's task.
 type Options<R> = Arc<dyn Fn(&R, Task<()>) -> Task<()> + Send + Sync>;
@@ -63,7 +67,7 @@ pub struct SchedulerLayer<R> {
     kind: Option<Arc<str>>,
     timeout: Option<Duration>,
     priority: Arc<dyn Fn(&R) -> Priority + Send + Sync>,
-    options: Option<Options<R>>,
+    options: Arc<[Options<R>]>,
     /// Where it was created, which counts as the place where its tasks are submitted.
     location: &'static Location<'static>,
 }
@@ -80,7 +84,7 @@ impl<R> SchedulerLayer<R> {
             kind,
             timeout,
             priority,
-            options: None,
+            options: Arc::new([]),
             location: Location::caller(),
         }
     }
@@ -118,7 +122,8 @@ impl<R> SchedulerLayer<R> {
         self
     }
 
-    /// Sets any other option by the request, such as its tenant, its key or its memory; default: none.
+    /// Sets any other option by the request, such as its tenant, its key or its memory; default: none. The functions of
+    /// several calls apply in turn.
     ///
     /// # Examples
     /// ```
@@ -142,7 +147,7 @@ impl<R> SchedulerLayer<R> {
         mut self,
         set: impl Fn(&R, Task<()>) -> Task<()> + Send + Sync + 'static,
     ) -> Self {
-        self.options = Some(Arc::new(set));
+        self.options = self.options.iter().cloned().chain([Arc::new(set) as Options<R>]).collect();
         self
     }
 
@@ -152,11 +157,15 @@ impl<R> SchedulerLayer<R> {
         F: Future<Output = T> + Send + 'static,
     {
         let priority = (self.priority)(&request);
-        let Some(set) = &self.options else {
+        if self.options.is_empty() {
             return self.with_own(Task::new(serve(request)), priority);
-        };
-        let options = set(&request, self.with_own(Task::new(async {}), priority));
+        }
+        let options = self.with_options(&request, self.with_own(Task::new(async {}), priority));
         Task::new(serve(request)).with_options_of(options)
+    }
+
+    fn with_options(&self, request: &R, task: Task<()>) -> Task<()> {
+        self.options.iter().fold(task, |task, set| set(request, task))
     }
 
     fn submit<T>(&self, task: Task<T>) -> Result<TaskHandle<T>, SubmitError> {

@@ -64,12 +64,16 @@ pub struct Why {
     pub blocking_for: Option<Duration>,
     /// What it has allocated and nobody has freed, if it runs and the heap is counted.
     pub heap_bytes: Option<u64>,
-    /// Whether it is not polled, because it has outgrown its reservation and the budget is overdrawn.
+    /// Whether it is not polled, because it needs more than it has reserved, and the budget is full.
     pub is_paused: bool,
     /// How much of the budget the heap of all tasks takes beyond their reservations.
     pub charged_heap_bytes: u64,
     /// Whether the process is so near the limit of its control group that tasks with a learned need wait.
     pub is_group_full: bool,
+    /// The heap of the process outside of tasks, if the heap is counted.
+    pub outside_heap_bytes: u64,
+    /// Who holds the memory, if it waits for a reservation or a buffer in a queue that has stood still for 8 seconds.
+    pub standstill: Option<String>,
     /// The time of the query.
     pub(crate) asked: Instant,
 }
@@ -98,6 +102,13 @@ impl Why {
                 "; tasks have {:.1} MiB on the heap beyond their reservations",
                 mib(self.charged_heap_bytes)
             )?;
+        }
+        if self.status == TaskStatus::WaitingFor(WaitReason::Memory) && self.outside_heap_bytes > 0
+        {
+            write!(f, "; {:.1} MiB of heap are outside of tasks", mib(self.outside_heap_bytes))?;
+        }
+        if let Some(standstill) = &self.standstill {
+            write!(f, "; {standstill}")?;
         }
         if self.status == TaskStatus::WaitingFor(WaitReason::Memory) && self.is_group_full {
             write!(f, "; the process is near the memory limit of its control group")?;
@@ -201,6 +212,8 @@ impl serde::Serialize for Why {
         map.serialize_entry("is_paused", &self.is_paused)?;
         map.serialize_entry("charged_heap_bytes", &self.charged_heap_bytes)?;
         map.serialize_entry("is_group_full", &self.is_group_full)?;
+        map.serialize_entry("outside_heap_bytes", &self.outside_heap_bytes)?;
+        map.serialize_entry("standstill", &self.standstill)?;
         map.serialize_entry("text", &self.to_string())?;
         map.end()
     }

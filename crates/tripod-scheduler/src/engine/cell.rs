@@ -51,7 +51,7 @@ use crate::engine::extra::Extra;
 use crate::engine::kind::Kind;
 use crate::engine::panics::{Panic, catch};
 use crate::engine::shared::Shared;
-use crate::engine::{current, heap};
+use crate::engine::{admission, current};
 use crate::queue::TaskId;
 use crate::queue::lifecycle::{Event, Outcome};
 use crate::queue::prefetch::prefetch;
@@ -590,7 +590,7 @@ impl Token {
         };
         let polled = match task.extra() {
             Some(extra) if extra.heap.is_some() && !extra.is_placeholder => {
-                heap::poll_within(task, &mut cx, poll)
+                admission::poll_within(task, &mut cx, poll)
             }
             _ => current::within(task, || poll(&mut cx)),
         };

@@ -417,10 +417,8 @@ pub(crate) fn poll(
     if end_ns.saturating_sub(begin_ns) > LONG_POLL_NS {
         shared.note_long_poll(id, kind.as_deref(), location, end_ns - begin_ns);
     }
-    if let PollOutcome::Ended(ended, _) = &ran
-        && let Some(extra) = ended.task().extra()
-    {
-        shared.end_attempt(extra);
+    if let PollOutcome::Ended(ended, _) = &ran {
+        shared.end_attempt(ended.task());
     }
     (ran, end_ns)
 }

@@ -10,10 +10,11 @@ use tripod_model::Priority;
 use crate::adaptive::TaskProfile;
 use crate::api::status::Progress;
 use crate::engine::callback::Callback;
-use crate::engine::heap::TaskHeap;
 use crate::engine::kind::Kind;
 use crate::engine::panics::catch;
+use crate::engine::task_heap::TaskHeap;
 use crate::engine::times::Times;
+use crate::heap::Attempt;
 use crate::queue::{ColdFields, TaskId};
 use crate::sync::{AtomicBool, AtomicU32, AtomicU64, Mutex, Ordering, lock};
 
@@ -123,6 +124,14 @@ impl Extra {
 
     pub(crate) fn memory(&self) -> Option<Arc<Reservation>> {
         lock(&self.memory).clone()
+    }
+
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        lock(&self.memory).as_ref().map_or(0, |memory| memory.bytes())
+    }
+
+    pub(crate) fn heap_attempt(&self) -> Option<Arc<Attempt>> {
+        self.heap.as_ref()?.attempt()
     }
 
     /// Releases the memory, even if a clone of the context still exists.

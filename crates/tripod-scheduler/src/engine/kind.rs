@@ -9,10 +9,10 @@ use tripod_metrics::{Counter, Histogram};
 
 use crate::adaptive::{ConcurrencyLimit, Sample};
 use crate::engine::callback::Callback;
-use crate::engine::heap::{Heap, KindHeap};
 use crate::engine::retry_budget::RetryBudget;
 use crate::engine::shared::Shared;
 use crate::engine::telemetry::seconds;
+use crate::heap::{Class, Heap};
 use crate::queue::lifecycle::Outcome;
 use crate::queue::{EndedAttempt, Rate};
 use crate::sync::{AtomicBool, Mutex, Ordering, lock};
@@ -58,7 +58,7 @@ pub(crate) struct Kind {
     limit: Mutex<Option<ConcurrencyLimit>>,
     pub(crate) numbers: KindNumbers,
     /// `None` if the heap is not counted.
-    pub(crate) heap: Option<Box<KindHeap>>,
+    pub(crate) heap: Option<Arc<Class>>,
 }
 
 impl Kind {
@@ -152,7 +152,7 @@ impl Kinds {
             is_adaptive: AtomicBool::new(false),
             limit: Mutex::new(None),
             numbers: shared.telemetry.of_kind(name),
-            heap: shared.heap.as_ref().map(Heap::of_kind),
+            heap: shared.heap.as_ref().map(Heap::new_class),
         });
         shared.telemetry.observe_heap(&kind);
         kinds.insert(Arc::clone(name), Arc::clone(&kind));

@@ -27,6 +27,8 @@ use tripod_model::Priority;
 use crate::adaptive::Learner;
 use crate::api::error::TaskError;
 use crate::api::status::{TaskEnd, TaskStatus};
+use crate::engine::admission::deadlocks::Waits;
+use crate::engine::admission::requester::MemoryRequester;
 use crate::engine::blocking_pool::BlockingPool;
 use crate::engine::callback::{Callback, CallbackThreads};
 use crate::engine::capacity_waiters::CapacityWaiters;
@@ -35,15 +37,14 @@ use crate::engine::clock::Clock;
 use crate::engine::completion_ring::CompletionRing;
 use crate::engine::driver_pool::DriverPool;
 use crate::engine::events::Events;
-use crate::engine::heap::{Heap, HeapState};
 use crate::engine::inbox::{Inbox, Submission};
 use crate::engine::kind::{Kind, Kinds};
-use crate::engine::memory_requester::MemoryRequester;
 use crate::engine::telemetry::Telemetry;
 use crate::engine::termination::{Tally, Termination};
 use crate::engine::user_values::UserValues;
 use crate::engine::watchdog::Watchdog;
 use crate::engine::woken_tasks::WokenTasks;
+use crate::heap::Heap;
 use crate::queue::lifecycle::{Event, Outcome};
 use crate::queue::{Cause, Effect, EndedAttempt, Executor, Finished, NEVER, Queue, Start, TaskId};
 use crate::sync::{
@@ -64,13 +65,14 @@ pub(crate) struct SchedulerState {
     pub(crate) alarm_ns: u64,
     /// Whether a task that ends without having run is given back by the shutdown.
     pub(crate) gives_back: bool,
-    pub(crate) heap: HeapState,
+    /// When the memory requester has to run again.
+    pub(crate) review_ns: u64,
 }
 
 impl SchedulerState {
     /// When the alarm has to go off next.
     fn next_tick_ns(&self) -> u64 {
-        self.queue.next_tick_ns().unwrap_or(NEVER).min(self.heap.review_ns)
+        self.queue.next_tick_ns().unwrap_or(NEVER).min(self.review_ns)
     }
 }
 
@@ -120,6 +122,7 @@ pub(crate) struct Shared {
     pub(crate) runtime: Handle,
     pub(crate) alarm: Notify,
     pub(crate) memory_requester: MemoryRequester,
+    pub(crate) waits: Waits,
     pub(crate) termination: Termination,
     /// Cancelled when a shutdown begins.
     pub(crate) closing: CancellationToken,
@@ -199,7 +202,7 @@ impl Shared {
             new_ids: VecDeque::new(),
             alarm_ns: NEVER,
             gives_back: false,
-            heap: HeapState::default(),
+            review_ns: NEVER,
         };
         Self {
             state: CachePadded(Mutex::new(state)),
@@ -228,6 +231,7 @@ impl Shared {
             runtime: parts.runtime,
             alarm: Notify::new(),
             memory_requester: MemoryRequester::default(),
+            waits: Waits::default(),
             termination: Termination::default(),
             closing: CancellationToken::new(),
             drivers_left: AtomicUsize::new(parts.drivers),
@@ -438,8 +442,6 @@ impl Shared {
         let SchedulerState { queue, effects, tally, .. } = state;
         let Finished { priority, outcome, attempt } = queue.finish(at, id, event, effects);
         tally.add_started(outcome);
-        // The next task may have waited only for this end, whether or not that frees memory.
-        deferred.refreshes_memory_requests |= self.heap.is_some() && queue.has_memory_waiters();
         self.telemetry.ended(priority, outcome);
         deferred.finalized.push(End { finalized: ended.finalize(), attempt, priority, outcome });
     }
@@ -564,14 +566,6 @@ impl Shared {
         }
     }
 
-    /// Releases the memory of a task that ended without running, and cancels its request for memory.
-    fn withdraw_memory(&self, task: &TaskRef) {
-        if let (Some(extra), Some(_)) = (task.extra(), &self.memory) {
-            self.memory_requester.cancel(task.id());
-            extra.release_memory();
-        }
-    }
-
     fn discard(&self, token: Token, outcome: Outcome, cause: Option<Cause>) {
         // Any thread can cancel, but destructors may need the runtime, as they have it after tokio's `abort`.
         let is_outside = Handle::try_current().is_err_and(|error| error.is_missing_context());
@@ -581,6 +575,7 @@ impl Shared {
         let error = match cause {
             Some(Cause::Dependency(task)) => TaskError::DependencyFailed { task },
             Some(Cause::Memory(needed_bytes)) => TaskError::MemoryHeld { needed_bytes },
+            Some(Cause::Stalled(needed_bytes)) => TaskError::Stalled { needed_bytes },
             Some(Cause::Budget { needed_bytes, budget_bytes }) => {
                 TaskError::Unsatisfiable { needed_bytes, budget_bytes }
             }
@@ -677,25 +672,14 @@ impl Shared {
         let Some(budget) = &self.memory else { return };
         self.change(|state, now| {
             let (waiting, holders) = state.queue.awaited_memory();
-            let (mut held_bytes, mut learned_bytes) = (0, 0);
+            let mut held_bytes = 0;
             for payload in holders {
                 // SAFETY: the lock is held, and the task has not ended.
                 let task = unsafe { payload.share() };
-                let Some(extra) = task.extra() else { continue };
-                let is_learned = extra.heap.as_ref().is_some_and(|heap| heap.is_learned);
-                let sum = if is_learned { &mut learned_bytes } else { &mut held_bytes };
-                *sum += extra.memory().map_or(0, |memory| memory.bytes());
+                held_bytes += task.extra().map_or(0, |extra| extra.memory_bytes());
             }
             let free_bytes = budget.limit_bytes().saturating_sub(held_bytes);
             state.queue.resolve_memory_waits(now, free_bytes, &waiting, &mut state.effects);
-            // The heap may keep the next task waiting in the same way. No task fails for that.
-            if let Some((first, _)) = waiting.first()
-                && self.heap.as_ref().is_some_and(|heap| {
-                    heap.charged_bytes() + learned_bytes > 0 || heap.lacks_room()
-                })
-            {
-                state.queue.serve_awaited_first(*first);
-            }
         });
     }
 
@@ -703,6 +687,14 @@ impl Shared {
     #[cold]
     pub(crate) fn remove_await(&self, awaited: TaskId) {
         self.state().queue.remove_await(awaited);
+    }
+
+    /// Lets another task have the permit of a request that waits for its client. Only a limited heap bounds such requests.
+    #[cfg(feature = "tower")]
+    pub(crate) fn free_permit(&self, id: TaskId) {
+        if self.limits_heap() {
+            self.change(|state, _| state.queue.free_permit(id));
+        }
     }
 
     /// Lets a running task time out after `timeout`.

@@ -15,9 +15,9 @@ use std::thread::Thread;
 use std::time::{Duration, Instant};
 
 use crate::api::stats::LongPoll;
-use crate::engine::heap::Heap;
 use crate::engine::shared::Shared;
 use crate::engine::telemetry::NamedTasks;
+use crate::heap::Heap;
 use crate::queue::TaskId;
 
 const TICK: Duration = Duration::from_millis(10);
@@ -235,8 +235,6 @@ impl Rounds {
         let has_blocking = || shared.heap.as_ref().is_some_and(Heap::has_blocking);
         if has_blocking() {
             shared.watch_blocking_heap();
-        } else if is_any_long {
-            shared.settle_heap();
         }
         let is_busy =
             || shared.drivers.is_any_working() || has_blocking() || shared.watchdog.lock().lent > 0;

@@ -1,6 +1,5 @@
 //! Queues tasks, and throttles them by kind, key and memory.
 
-use std::cmp::Reverse;
 use std::sync::Arc;
 
 use tripod_model::Priority;
@@ -22,6 +21,15 @@ pub(super) const OVERTAKES_MAX: u32 = 16;
 
 /// How many tasks a limiter admits at once. Each of them admits more when it starts.
 const ADMIT_MAX: u32 = 64;
+
+/// What a task waits for, where the wait shows overload.
+#[cfg(feature = "tower")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Line {
+    Permits,
+    Memory,
+    Heap,
+}
 
 impl<P: Copy> Queue<P> {
     /// Queues a task, or throttles it if one of its limiters is full.
@@ -106,11 +114,12 @@ impl<P: Copy> Queue<P> {
                     self.watch_rate(now, limiter);
                 }
             }
+            Hold::Heap => self.list_oldest(slot),
             Hold::Memory => {
                 self.list_oldest(slot);
                 self.memory_waiters[self.slots[slot].priority.index()]
                     .push_back(&mut self.slots, slot);
-                self.learned_waiters.extend(self.learned_waiter(slot));
+
                 self.have_memory_waiters_changed = true;
             }
         }
@@ -120,7 +129,7 @@ impl<P: Copy> Queue<P> {
     pub(super) fn unhold(&mut self, slot: u32) {
         let hold = self.slots[slot].cold.as_deref_mut().and_then(|cold| cold.hold.take());
         match hold {
-            None => {}
+            None | Some(Hold::Heap) => {}
             Some(Hold::Limiter(blocked_by)) => {
                 self.limiters.unhold(&mut self.slots, slot, blocked_by)
             }
@@ -130,7 +139,7 @@ impl<P: Copy> Queue<P> {
                 }
                 self.memory_waiters[self.slots[slot].priority.index()]
                     .remove(&mut self.slots, slot);
-                self.learned_waiter(slot).map(|waiter| self.learned_waiters.remove(&waiter));
+
                 self.have_memory_waiters_changed = true;
             }
         }
@@ -323,6 +332,26 @@ impl<P: Copy> Queue<P> {
         id: TaskId,
         effects: &mut Vec<Effect<P>>,
     ) -> bool {
+        self.take_start_back(now, id, Hold::Memory, effects)
+    }
+
+    /// The same for a task that has its reservation, but no room for its heap.
+    pub(crate) fn return_for_heap(
+        &mut self,
+        now: u64,
+        id: TaskId,
+        effects: &mut Vec<Effect<P>>,
+    ) -> bool {
+        self.take_start_back(now, id, Hold::Heap, effects)
+    }
+
+    fn take_start_back(
+        &mut self,
+        now: u64,
+        id: TaskId,
+        hold: Hold,
+        effects: &mut Vec<Effect<P>>,
+    ) -> bool {
         let Some(slot) = self.slots.find(id) else { return false };
         if self.slots[slot].state != State::Running {
             return false;
@@ -343,14 +372,8 @@ impl<P: Copy> Queue<P> {
         {
             self.overtakes = self.overtakes.saturating_sub(1);
         }
-        let has_waited = self.slots[slot]
-            .cold
-            .as_deref_mut()
-            .is_some_and(|cold| std::mem::take(&mut cold.has_memory));
-        self.throttle(now, slot, Hold::Memory);
-        if has_waited {
-            self.serve_first(slot);
-        }
+        self.slots[slot].cold.get_or_insert_default().has_memory = hold == Hold::Heap;
+        self.throttle(now, slot, hold);
         self.set_timer(slot, self.waiting_ns(slot));
         self.end_if_closing(now, slot, effects);
         true
@@ -364,58 +387,33 @@ impl<P: Copy> Queue<P> {
         self.have_memory_waiters_changed = true;
     }
 
-    /// Sets for how many bytes a task with a learned need waits.
-    pub(crate) fn set_learned_bytes(&mut self, id: TaskId, bytes: u64) {
-        if let Some(cold) =
-            self.slots.find(id).and_then(|slot| self.slots[slot].cold.as_deref_mut())
-        {
-            cold.memory_bytes = bytes;
-        }
-    }
-
-    /// The key of a task among the waiters with a learned need, if it is such a task.
-    fn learned_waiter(&self, slot: u32) -> Option<(Reverse<Priority>, (u64, u32), u32)> {
-        let entry = &self.slots[slot];
-        entry
-            .cold
-            .as_deref()?
-            .is_memory_learned
-            .then(|| (Reverse(entry.priority), entry.queued(), slot))
-    }
-
-    pub(crate) fn has_memory_waiters(&self) -> bool {
-        self.first_memory_waiter().is_some()
-    }
-
-    /// Returns the waiting task that may start beyond the budget, its need, and its longest wait. That is the next one,
-    /// unless its need was given and is more than `given_bytes_max`; then it is the first whose need is learned.
-    pub(crate) fn next_beyond_budget(&self, given_bytes_max: u64) -> Option<(TaskId, u64, u64)> {
-        let learned = self.learned_waiters.first().map(|(.., slot)| *slot);
-        self.first_memory_waiter().into_iter().chain(learned).find_map(|slot| {
-            let (cold, priority) = (self.slots[slot].cold.as_deref()?, self.slots[slot].priority);
-            (cold.is_memory_learned || cold.memory_bytes <= given_bytes_max)
-                .then(|| (self.slots.id(slot), cold.memory_bytes, self.slots.max_wait_ns(priority)))
-        })
-    }
-
-    /// Handles a waiting task that needs more than the budget, which has become smaller. One with a given need ends.
-    pub(crate) fn shrink_budget(
+    /// Ends a task whose request for memory has failed.
+    pub(crate) fn refuse_memory(
         &mut self,
         now: u64,
         id: TaskId,
-        budget_bytes: u64,
+        cause: Cause,
         effects: &mut Vec<Effect<P>>,
     ) {
-        let Some(slot) = self.slots.find(id) else { return };
-        let waiting =
-            self.slots[slot].cold.as_deref_mut().filter(|cold| cold.hold == Some(Hold::Memory));
-        let Some(cold) = waiting.filter(|cold| cold.memory_bytes > budget_bytes) else { return };
-        if cold.is_memory_learned && budget_bytes > 0 {
-            cold.memory_bytes = budget_bytes;
-        } else {
-            let cause = Cause::Budget { needed_bytes: cold.memory_bytes, budget_bytes };
+        if let Some(slot) = self.find_held(id, Hold::Memory) {
             self.end_waiting(now, slot, Event::Expired, Some(cause), effects);
             self.stop_children(now, id, effects);
+        }
+    }
+
+    pub(super) fn find_held(&self, id: TaskId, hold: Hold) -> Option<u32> {
+        self.slots.find(id).filter(|slot| {
+            self.slots[*slot].cold.as_deref().and_then(|cold| cold.hold) == Some(hold)
+        })
+    }
+
+    /// The line in which a task waits, and a number that changes while that moves. `None` for any other wait, such as one
+    /// for a limit of its kind.
+    #[cfg(feature = "tower")]
+    pub(crate) fn line_of(&self, id: TaskId) -> Option<(Line, u64)> {
+        match self.slots[self.slots.find(id)?].state {
+            State::Queued => Some((Line::Permits, self.started[0].into())),
+            _ => self.find_held(id, Hold::Memory).map(|_| (Line::Memory, self.memory_grants)),
         }
     }
 
@@ -435,10 +433,17 @@ impl<P: Copy> Queue<P> {
 
     /// Queues a task that got its memory, before all others; false if it has ended.
     pub(crate) fn got_memory(&mut self, now: u64, id: TaskId) -> bool {
-        let Some(slot) = self.slots.find(id) else { return false };
-        if self.slots[slot].cold.as_deref().and_then(|cold| cold.hold) != Some(Hold::Memory) {
-            return false;
-        }
+        self.memory_grants += 1;
+        self.end_hold(now, id, Hold::Memory)
+    }
+
+    /// The same for a task that has got room for its heap.
+    pub(crate) fn got_heap(&mut self, now: u64, id: TaskId) {
+        self.end_hold(now, id, Hold::Heap);
+    }
+
+    fn end_hold(&mut self, now: u64, id: TaskId, hold: Hold) -> bool {
+        let Some(slot) = self.find_held(id, hold) else { return false };
         self.unhold(slot);
         if let Some(cold) = self.slots[slot].cold.as_deref_mut() {
             cold.has_memory = true;

@@ -24,14 +24,14 @@ pub(super) enum Hold {
     /// Its kind or key is at its limit.
     Limiter(BlockedBy),
     Memory,
+    /// Its heap does not fit. The [`heap`](crate::heap) keeps the order of such tasks.
+    Heap,
 }
 
 /// Options that only some tasks have, and state that the queue keeps for them.
 #[derive(Clone, Debug)]
 pub(crate) struct ColdFields {
     pub(crate) memory_bytes: u64,
-    /// Whether the caller decides at each start how much memory it needs. `memory_bytes` is then what it waits for.
-    pub(crate) is_memory_learned: bool,
     /// When it should start.
     pub(crate) deadline_ns: u64,
     /// When it may start.
@@ -91,7 +91,7 @@ impl Default for ColdFields {
     fn default() -> Self {
         Self {
             memory_bytes: 0,
-            is_memory_learned: false,
+
             deadline_ns: NEVER,
             run_at_ns: 0,
             expires_ns: NEVER,

@@ -170,7 +170,7 @@ impl<P: Copy> Queue<P> {
                     self.start_with_loan(now, slot, effects)
                 }
             }
-            (State::Throttled, Some(Hold::Memory)) => {
+            (State::Throttled, Some(Hold::Memory | Hold::Heap)) => {
                 // The caller has to check whether the tasks that await it leave it enough.
                 self.have_memory_waiters_changed = true;
                 false
@@ -347,8 +347,7 @@ impl<P: Copy> Queue<P> {
             (cold.hold == Some(Hold::Memory)).then_some((
                 self.slots[slot].queued(),
                 *id,
-                // A learned need is a guess, for which no task fails.
-                if cold.is_memory_learned { 0 } else { cold.memory_bytes },
+                cold.memory_bytes,
             ))
         };
         let mut waiting: Vec<_> = self.loans.awaiters.keys().filter_map(lacks_memory).collect();
@@ -392,29 +391,31 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Lets an awaited task that waits for memory go before the others of its priority.
-    pub(crate) fn serve_awaited_first(&mut self, id: TaskId) {
-        let Some(slot) = self.slots.find(id) else { return };
-        let first = self.memory_waiters[self.slots[slot].priority.index()].first();
-        let waits =
-            self.slots[slot].cold.as_deref().is_some_and(|cold| cold.hold == Some(Hold::Memory));
-        if waits && first.is_some_and(|first| !self.is_awaited(self.slots.id(first))) {
-            self.serve_first(slot);
-        }
-    }
-
     /// A task, and those that await it directly or through others.
     pub(crate) fn with_awaiters(&self, id: TaskId) -> Vec<TaskId> {
         self.loans.ancestors(id).chain([id]).collect()
     }
 
-    /// Whether a task awaits another one.
-    pub(crate) fn is_awaiting(&self, id: TaskId) -> bool {
-        self.loans.awaited.contains_key(&id)
+    /// The tasks that await others, and for each of them the first of those that wait for their heap, and all that run.
+    pub(crate) fn awaits(&self) -> (Vec<TaskId>, Vec<TaskId>) {
+        let runs = |id: &&TaskId| {
+            self.slots.find(**id).is_some_and(|slot| !self.slots[slot].state.is_waiting())
+        };
+        let awaited = self.loans.awaited.values().flat_map(|ids| {
+            ids.iter()
+                .filter(runs)
+                .chain(ids.iter().find(|id| self.find_held(**id, Hold::Heap).is_some()))
+        });
+        (self.loans.awaited.keys().copied().collect(), awaited.copied().collect())
     }
 
-    /// Whether another task awaits this one.
-    pub(crate) fn is_awaited(&self, id: TaskId) -> bool {
-        self.loans.is_awaited(id)
+    /// Gives the executor's permit of a running task to whoever is next, for the rest of its run.
+    #[cfg(feature = "tower")]
+    pub(crate) fn free_permit(&mut self, id: TaskId) {
+        let runs = self.slots.find(id).is_some_and(|slot| self.slots[slot].state == State::Running);
+        if runs && !self.loans.borrowers.contains_key(&(id, Permit::Executor)) {
+            self.loans.borrowers.insert((id, Permit::Executor), TaskId::NONE);
+            self.give(id, Permit::Executor);
+        }
     }
 }

@@ -135,6 +135,7 @@ impl<P: Copy> Queue<P> {
         let State::Ended(outcome) = entry.state else { unreachable!("{event:?} is final here") };
         if let Some(cause) = cause {
             let error = match cause {
+                Cause::Stalled(bytes) => format!("its wait for {bytes} bytes has stalled"),
                 Cause::Dependency(task) => {
                     format!("task {task}, on which it depends, did not succeed")
                 }

@@ -207,6 +207,9 @@ impl Bench {
     fn describe(&self, effect: Effect<Name>) -> String {
         let name = |id| self.ids.iter().find(|named| *named.1 == id).map_or("?", |named| named.0);
         match effect {
+            Effect::Discard { cause: Some(Cause::Stalled(_)), payload, .. } => {
+                format!("stalled {payload}")
+            }
             Effect::Discard { payload, outcome, cause: None, .. } => {
                 format!("{payload} {}", outcome.as_str())
             }

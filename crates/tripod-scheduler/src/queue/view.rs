@@ -135,7 +135,7 @@ impl<P: Copy> Queue<P> {
             State::Blocked => Some(WaitReason::Dependency),
             State::Delayed => Some(WaitReason::Delay),
             State::Throttled => match entry.cold.as_deref()?.hold? {
-                Hold::Memory => Some(WaitReason::Memory),
+                Hold::Memory | Hold::Heap => Some(WaitReason::Memory),
                 Hold::Limiter(blocked_by) => {
                     Some(self.blocking_limit(entry.limiter_ids(), blocked_by))
                 }

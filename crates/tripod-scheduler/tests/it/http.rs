@@ -34,8 +34,9 @@ async fn call(service: &Router, path: &str) -> axum::response::Response {
 async fn permit_and_memory_are_held_until_the_body_has_ended_or_is_dropped() {
     let memory = memory(16 << 20);
     for (scheduler, bytes) in [(scheduler(2), 0), (scheduler_with_memory(100, &memory), 8 << 20)] {
-        let layer =
-            SchedulerLayer::new(&scheduler).options(move |_, task| task.memory_bytes(bytes));
+        let layer = SchedulerLayer::new(&scheduler)
+            .options(move |_, task| task.memory_bytes(bytes))
+            .options(|_, task| task.tenant("a"));
         let service = routes().layer(layer.http());
         let (large, endless) = (call(&service, "/large").await, call(&service, "/endless").await);
         assert_eq!(large.headers()["content-length"], (MIB + 1).to_string());

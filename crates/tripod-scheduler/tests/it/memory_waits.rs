@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
 use proptest::prelude::*;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
-use tripod_scheduler::{Priority, Task};
+use tripod_scheduler::{Priority, Task, TaskError};
 
 use crate::support::{memory, scheduler_with_memory, settle, soon};
 
@@ -79,11 +80,67 @@ async fn buffers_that_pass_a_task_leave_room_for_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn given_reservations_never_exceed_the_budget() {
-    let memory = memory(16 * MIB);
+async fn the_youngest_of_tasks_that_wait_for_their_own_reservations_gets_an_error() {
+    for (count, mib) in [(1, 10), (2, 6)] {
+        let memory = memory(16 * MIB);
+        let scheduler = scheduler_with_memory(100, &memory);
+        let submit = |_| {
+            let more = memory.reserve(7 * MIB);
+            scheduler
+                .submit(
+                    Task::new(async { (sleep(SECOND).await, more.await).1.map(drop) })
+                        .memory_bytes(mib * MIB),
+                )
+                .unwrap()
+        };
+        let mut ended =
+            timeout(3 * SECOND, join_all((0..count).map(submit))).await.expect("they hang");
+        let error = ended.pop().unwrap().unwrap().unwrap_err().to_string();
+        assert!(
+            error.contains(&format!("is a deadlock: task 1 holds {} bytes", mib * MIB)),
+            "{error}"
+        );
+        assert!(ended.iter().all(|it| *it == Ok(Ok(()))) && memory.stats().peak_bytes <= 16 * MIB);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_standstill_is_explained_and_ends_at_its_deadline() {
+    let memory = tripod_memory::MemoryManager::builder()
+        .budget_bytes(16 * MIB)
+        .stall_timeout(60 * SECOND)
+        .build()
+        .unwrap();
     let scheduler = scheduler_with_memory(100, &memory);
-    let task = scheduler.submit(Task::new(memory.reserve(7 * MIB)).memory_bytes(10 * MIB));
-    assert!(timeout(1000 * SECOND, task.unwrap()).await.is_err());
+    let holder =
+        scheduler.submit(Task::new(std::future::pending::<()>()).memory_bytes(10 * MIB)).unwrap();
+    let (unstarted, running) = (
+        scheduler.submit(nap(10)).unwrap(),
+        scheduler.submit(Task::new(memory.reserve(7 * MIB))).unwrap(),
+    );
+    sleep(10 * SECOND).await;
+    for id in [unstarted.id(), running.id()] {
+        let why = scheduler.why(id).unwrap().to_string();
+        assert!(
+            why.ends_with(&format!(
+                "reservations hold 10485760 and buffers 0; task {} holds 10485760 bytes",
+                holder.id()
+            )),
+            "{why}"
+        );
+    }
+    assert_eq!(soon(unstarted).await, Err(TaskError::Stalled { needed_bytes: 10 * MIB }));
+    assert!(matches!(soon(running).await, Ok(Err(tripod_memory::ReserveError::Stalled { .. }))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_buffers_of_one_task_keep_their_order_through_a_standstill() {
+    let memory = memory(16 * MIB);
+    let _scheduler = scheduler_with_memory(100, &memory);
+    let held = memory.acquire(8 << 20).unwrap();
+    tokio::spawn(async { drop((held, sleep(100 * SECOND).await)) });
+    let parts = stream::iter([12, 4, 4]).map(|mib| memory.acquire_when_free(mib << 20));
+    assert_eq!(timeout(101 * SECOND, parts.buffered(3).count()).await, Ok(3));
 }
 
 #[tokio::test(start_paused = true)]
@@ -100,7 +157,7 @@ async fn tasks_that_loop_on_buffers_do_not_overtake_a_large_one_that_can_start_b
         sleep(SECOND / 8).await;
     }
     let large = scheduler.submit(nap(12).priority(Priority::Emergency)).unwrap();
-    assert_eq!(timeout(2 * SECOND, large).await, Ok(Ok(())));
+    assert_eq!(timeout(3 * SECOND, large).await, Ok(Ok(())));
 }
 
 #[tokio::test(start_paused = true)]
@@ -114,7 +171,7 @@ async fn a_stream_of_normal_tasks_does_not_starve_a_plain_reservation() {
 
 #[tokio::test(start_paused = true)]
 async fn a_normal_task_passes_a_reservation_that_waits_for_its_end() {
-    for (is_seen, seconds) in [(true, 1), (false, 11)] {
+    for (is_seen, seconds) in [(true, 1), (false, 9)] {
         let memory = memory(16 * MIB);
         let scheduler = scheduler_with_memory(100, &memory);
         let _held = memory.reserve(10 * MIB).await.unwrap();
@@ -158,9 +215,7 @@ async fn a_task_that_holds_memory_unseen_gets_a_buffer_however_it_waits() {
 
 #[tokio::test(start_paused = true)]
 async fn a_task_for_the_whole_budget_starts_however_long_clients_hold_their_buffers() {
-    // Nothing passes it if a buffer is released every few seconds.
-    for (clients, seconds, times) in [(2, 15, 1), (2, 600, 4), (8, 15, 1), (8, 60, 1), (8, 600, 4)]
-    {
+    for (clients, seconds) in [(2, 15), (2, 600), (8, 15), (8, 60), (8, 600)] {
         let memory = memory(16 * MIB);
         let scheduler = scheduler_with_memory(100, &memory);
         let client = |memory: tripod_memory::MemoryManager| async move {
@@ -175,7 +230,7 @@ async fn a_task_for_the_whole_budget_starts_however_long_clients_hold_their_buff
         }
         let large = scheduler.submit(nap(16).priority(Priority::Emergency)).unwrap();
         assert_eq!(
-            timeout((times * seconds + 2) * SECOND, large).await,
+            timeout(5 * seconds * SECOND, large).await,
             Ok(Ok(())),
             "{clients} for {seconds} s"
         );

@@ -72,3 +72,21 @@ async fn a_configured_manager_serves_the_tasks_and_shares_their_page() {
         assert!(page.contains("tripod_scheduler_"), "{page}");
     }
 }
+
+#[tokio::test]
+async fn limits_outlast_later_settings_of_the_scheduler_unless_those_have_their_own() {
+    for (own, expected) in [(None, 1000), (std::num::NonZero::new(7), 7)] {
+        let scheduler = own
+            .into_iter()
+            .fold(tripod::TaskScheduler::builder(), |it, tasks| it.concurrency(tasks));
+        let tripod = Tripod::builder()
+            .concurrency(1000.try_into().unwrap())
+            .queue_limit(1)
+            .scheduler(scheduler)
+            .build()
+            .unwrap();
+        let first = tripod.submit(Task::new(async {})).unwrap();
+        assert_eq!(tripod.scheduler().why(first.id()).unwrap().concurrency, expected);
+        assert!(tripod.submit(Task::new(async {})).is_err());
+    }
+}

@@ -1,14 +1,12 @@
-//! Compares the ledger with a naive model, which sorts waiters by priority and rescans them after every grant until
-//! nothing changes. Then tests single behaviours.
+//! Compares the ledger with a list of all charges, and tests single behaviours.
 
 use proptest::prelude::*;
 
 use super::*;
 
-mod liveness;
-mod model;
-
-use model::{LIMITS, PARENTS};
+/// root <- a <- aa, root <- b, a <- ab
+const PARENTS: [Option<NodeId>; 5] = [None, Some(ROOT), Some(1), Some(ROOT), Some(1)];
+const LIMITS: [u64; 5] = [100, 60, 30, 70, 60];
 
 fn ledger() -> Ledger {
     let mut ledger = Ledger::new(LIMITS[ROOT]);
@@ -23,105 +21,8 @@ const AA: NodeId = 2;
 const B: NodeId = 3;
 const AB: NodeId = 4;
 
-fn waiting(ledger: &mut Ledger, node: NodeId, bytes: u64, priority: u8) -> Ticket {
-    match ledger.request(node, Want::Reservation(bytes), priority) {
-        Ok(Answer::Waiting(ticket)) => ticket,
-        answer => panic!("expected a wait, got {answer:?}"),
-    }
-}
-
 fn granted(ledger: &mut Ledger, node: NodeId, bytes: u64) {
-    assert_eq!(ledger.request(node, Want::Reservation(bytes), 0), Ok(Answer::Granted));
-}
-
-#[test]
-fn a_child_that_is_full_stops_no_sibling_even_when_the_root_is_short_too() {
-    let mut ledger = ledger();
-    granted(&mut ledger, A, 60);
-    granted(&mut ledger, B, 30);
-    let first = waiting(&mut ledger, A, 20, 0); // neither `a` nor the root has 20
-    assert_eq!(ledger.waits(), Waits { at_root: false, any: true });
-    granted(&mut ledger, B, 10);
-
-    // `a` has room, but the root has not: from here on the first waiter closes the root.
-    ledger.release(Charge::Reserved, A, 20);
-    assert_eq!(ledger.drain_granted(), [first]);
-}
-
-#[test]
-fn a_waiter_whose_child_has_room_again_closes_the_root() {
-    let mut ledger = ledger();
-    granted(&mut ledger, A, 50);
-    granted(&mut ledger, ROOT, 50);
-    let large = waiting(&mut ledger, A, 40, 0);
-    ledger.release(Charge::Reserved, A, 30);
-    assert!(ledger.drain_granted().is_empty(), "40 do not fit into 30");
-    let small = waiting(&mut ledger, B, 10, 0);
-    let refusal = Refusal::Short { node: ROOT, free: 30 };
-    assert_eq!(ledger.try_request(ROOT, 10), Err(refusal), "a try does not pass the line");
-    assert_eq!(ledger.take(Charge::Reserved, B, 10), Ok(()), "what is admitted does");
-    ledger.release(Charge::Reserved, A, 20);
-    assert_eq!(ledger.drain_granted(), [large]);
-    ledger.cancel(B, small);
-    assert_eq!(ledger.waits(), Waits { at_root: false, any: false });
-}
-
-#[test]
-fn a_charge_that_moves_a_wait_to_a_child_lets_the_siblings_on() {
-    let mut ledger = ledger();
-    granted(&mut ledger, ROOT, 70);
-    let large = waiting(&mut ledger, A, 60, 0);
-    let sibling = waiting(&mut ledger, B, 10, 0);
-    // Now `a` itself lacks room for 60, so more room at the root would not help the first waiter.
-    ledger.take(Charge::Used, A, 5).unwrap();
-    assert_eq!(ledger.drain_granted(), [sibling]);
-    assert!(ledger.is_waiting(A, large));
-    assert_eq!(ledger.deficit(), 0, "what is committed could go and nobody would be granted");
-}
-
-#[test]
-fn a_higher_priority_overtakes_a_waiter_at_the_node_that_it_closed() {
-    let mut ledger = ledger();
-    granted(&mut ledger, A, 40);
-    let low = waiting(&mut ledger, A, 30, 0);
-    assert_eq!(
-        ledger.request(AA, Want::Reservation(20), 1),
-        Ok(Answer::Granted),
-        "it fits, and stands before"
-    );
-    let high = waiting(&mut ledger, A, 30, 1);
-    let highest = waiting(&mut ledger, A, 30, 255);
-    let low_too = waiting(&mut ledger, A, 30, 0);
-    ledger.release(Charge::Reserved, A, 40);
-    assert_eq!(ledger.drain_granted(), [highest]);
-    ledger.release(Charge::Reserved, A, 30);
-    ledger.release(Charge::Reserved, AA, 20);
-    assert_eq!(ledger.drain_granted(), [high, low]);
-    assert!(ledger.is_waiting(A, low_too));
-}
-
-#[test]
-fn a_waiter_of_high_priority_is_not_passed_by_a_small_one_of_low_priority() {
-    let mut ledger = ledger();
-    granted(&mut ledger, ROOT, 70);
-    let high = waiting(&mut ledger, ROOT, 40, 7);
-    let low = waiting(&mut ledger, ROOT, 10, 6);
-    assert!(ledger.try_request(B, 10).is_err());
-    ledger.release(Charge::Reserved, ROOT, 70);
-    assert_eq!(ledger.drain_granted(), [high, low]);
-}
-
-#[test]
-fn a_newcomer_that_waits_at_a_child_can_let_the_siblings_on() {
-    let mut ledger = ledger();
-    ledger.commit(65).unwrap();
-    granted(&mut ledger, A, 10);
-    let stopped_by_root = waiting(&mut ledger, A, 50, 0);
-    let sibling = waiting(&mut ledger, B, 10, 0);
-    // It closes `a`, so the first waiter in `a` no longer blocks the root, which the sibling needs.
-    let first_now = waiting(&mut ledger, A, 60, 1);
-    assert_eq!(ledger.drain_granted(), [sibling]);
-    assert!(ledger.is_waiting(A, stopped_by_root) && ledger.is_waiting(A, first_now));
+    assert_eq!(ledger.take(Charge::Reserved, node, bytes), Ok(()));
 }
 
 #[test]
@@ -145,51 +46,10 @@ fn used_bytes_bind_a_child_and_its_parent_but_not_the_root() {
 fn what_is_committed_takes_the_room_of_reservations_and_the_other_way_round() {
     let mut ledger = ledger();
     ledger.commit(60).unwrap();
-    assert_eq!(ledger.try_request(B, 41), Err(Refusal::Short { node: ROOT, free: 40 }));
-    let waiter = waiting(&mut ledger, B, 70, 0);
-    assert_eq!(ledger.deficit(), 30);
-    ledger.commit(10).unwrap(); // ahead of all waiters
-    assert_eq!(ledger.deficit(), 40);
+    assert_eq!(ledger.take(Charge::Reserved, B, 41), Err(Refusal::Short { node: ROOT, free: 40 }));
+    granted(&mut ledger, B, 10);
     assert_eq!(ledger.commit(31), Err(Refusal::Short { node: ROOT, free: 30 }));
     assert_eq!(ledger.commit(101), Err(Refusal::Unsatisfiable));
-    ledger.uncommit(39);
-    assert_eq!((ledger.drain_granted(), ledger.deficit()), (vec![], 1));
-    ledger.uncommit(1);
-    assert_eq!((ledger.drain_granted(), ledger.deficit()), (vec![waiter], 0));
-    assert_eq!((ledger.reserved(), ledger.committed(), ledger.peak()), (70, 30, 100));
-}
-
-#[test]
-fn the_deficit_is_that_of_the_first_who_waits_for_the_root_alone() {
-    let mut ledger = ledger();
-    granted(&mut ledger, AA, 20);
-    ledger.commit(80).unwrap();
-    waiting(&mut ledger, AA, 30, 2); // waits for `aa`
-    assert_eq!(ledger.deficit(), 0);
-    waiting(&mut ledger, AA, 1, 1); // is behind it
-    assert_eq!(ledger.deficit(), 0);
-    let second = waiting(&mut ledger, B, 20, 0);
-    waiting(&mut ledger, B, 5, 0); // needs less, but is behind
-    assert_eq!(ledger.deficit(), 20);
-    let first = waiting(&mut ledger, A, 25, 1);
-    assert_eq!(ledger.deficit(), 25);
-    assert!(ledger.cancel(A, first));
-    assert_eq!(ledger.deficit(), 20);
-    ledger.uncommit(20);
-    assert_eq!(ledger.drain_granted(), [second]);
-}
-
-#[test]
-fn zero_bytes_are_granted_whoever_waits() {
-    let mut ledger = ledger();
-    let empty = ledger.add_node(ROOT, 0);
-    ledger.commit(100).unwrap();
-    waiting(&mut ledger, ROOT, 1, 255);
-    granted(&mut ledger, empty, 0);
-    ledger.try_request(ROOT, 0).unwrap();
-    ledger.take(Charge::Used, empty, 0).unwrap();
-    ledger.commit(0).unwrap();
-    assert_eq!(ledger.waiting(), 1);
 }
 
 #[test]
@@ -203,12 +63,9 @@ fn the_largest_limit_overflows_no_sum() {
     assert_eq!(ledger.take(Charge::Used, a, 1), Err(Refusal::Short { node: a, free: 0 }));
     ledger.release(Charge::Used, a, u64::MAX);
     ledger.commit(1).unwrap();
-    let waiter = waiting(&mut ledger, a, u64::MAX, 0);
-    assert_eq!(ledger.deficit(), 1);
     ledger.commit(u64::MAX - 1).unwrap();
-    assert_eq!(ledger.deficit(), u64::MAX);
     ledger.uncommit(u64::MAX);
-    assert_eq!(ledger.drain_granted(), [waiter]);
+    granted(&mut ledger, a, u64::MAX);
     assert_eq!(ledger.take(Charge::Reserved, b, 1), Err(Refusal::Short { node: b, free: 0 }));
 }
 
@@ -247,9 +104,40 @@ proptest! {
 
     #[test]
     fn any_sequence_agrees_with_the_naive_model(
-        steps in prop::collection::vec(model::step(), 1..120),
+        steps in prop::collection::vec((0..8, 0..PARENTS.len(), 0..70_u64), 1..120),
     ) {
-        model::run(ledger(), &steps);
+        let path = |node| std::iter::successors(Some(node), |step: &NodeId| PARENTS[*step]);
+        let limit = |limits: [u64; 5], node| path(node).map(|step| limits[step]).min().unwrap();
+        let charged = |held: &[(Charge, NodeId, u64)], at| {
+            let there = held.iter().filter(|it| it.0.counts_at(at) && path(it.1).any(|step| step == at));
+            there.map(|it| it.2).sum::<u64>()
+        };
+        let (mut ledger, mut limits, mut held) = (ledger(), LIMITS, Vec::new());
+        for (step, node, bytes) in steps {
+            match step {
+                0..3 => {
+                    let charge = if step == 0 { Charge::Used } else { Charge::Reserved };
+                    let has_room = |at| !charge.counts_at(at) || charged(&held, at) + bytes <= limit(limits, at);
+                    let fits = bytes == 0 || (bytes <= limit(limits, node) && path(node).all(has_room));
+                    prop_assert_eq!(ledger.take(charge, node, bytes).is_ok(), fits);
+                    held.extend(fits.then_some((charge, node, bytes)));
+                }
+                3 => held.push((Charge::Reserved, node, ledger.overdraw(node, bytes))),
+                4 => {
+                    limits[node] = 2 * bytes;
+                    ledger.set_limit(node, 2 * bytes);
+                }
+                _ if held.is_empty() => {}
+                _ => {
+                    let (charge, node, bytes) = held.swap_remove(bytes as usize % held.len());
+                    ledger.release(charge, node, bytes);
+                }
+            }
+            for at in 0..PARENTS.len() {
+                prop_assert_eq!((ledger.charged(at), ledger.limit(at)), (charged(&held, at), limit(limits, at)));
+                prop_assert_eq!(ledger.overdrawn().any(|it| it == at), charged(&held, at) > limit(limits, at));
+            }
+        }
     }
 }
 

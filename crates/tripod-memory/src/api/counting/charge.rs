@@ -188,6 +188,9 @@ impl Followed {
                 Err(ReserveError::Unsatisfiable { budget_bytes, .. }) => {
                     budget_bytes.saturating_sub(self.reservation.bytes())
                 }
+                Err(ReserveError::Deadlock { .. } | ReserveError::Stalled { .. }) => {
+                    unreachable!("growing does not wait")
+                }
             };
         }
     }

@@ -1,32 +1,22 @@
 //! The heap of tasks, for `tripod-scheduler`. It is not a stable interface.
 //!
-//! Each attempt of a task has a [`HeapAccount`]. The task's reservation *covers* a part of its bytes. The rest is its
-//! *excess*, and a [`HeapCharge`] reserves the excess of all accounts, beyond the limit if necessary. An account that has
-//! ended covers nothing, and stays in the table until its last byte is freed.
+//! Each attempt of a task has a [`HeapAccount`]. An account that has ended stays in the table until its last byte is freed.
+//! A [`HeapLoad`] adds up all accounts of a scheduler, and the heap outside of them.
 //!
 //! The allocator takes the lock of an account, and that of the free list. So nothing is allocated or freed under them.
 
-mod queued;
+mod load;
 mod room;
 
-use std::fmt;
-use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-pub use self::queued::{
-    Observer, QueuedRequest, Spend, have_one_manager, observe_waits, reserve_in_turn,
-    served_waiters,
-};
-pub(crate) use self::queued::{report_refusal, report_wait};
+pub use self::load::{HeapLoad, Load, outside_bytes};
 pub use self::room::GroupRoom;
+pub use super::outside::{allocated_outside_bytes, take_freed_outside_bytes};
 use super::table::Table;
 use super::tally::not_negative;
 use super::{STATIC, UNCOUNTED, thread};
-pub use crate::accounting::standstills::Standstills;
-use crate::api::budget::Budget;
-use crate::api::reserve::Reservation;
-use crate::engine::collector;
-use crate::engine::housekeeping::ChargedAccount;
 
 /// Threads report, and budgets are charged, in steps of this size.
 pub const STEP_BYTES: u64 = 64 << 10;
@@ -43,7 +33,12 @@ struct Account {
     /// Negative while another thread has freed what the task's own has not yet reported.
     bytes: i64,
     peak_bytes: i64,
+    /// What a reservation in the budget has paid for.
     covered_bytes: i64,
+    /// What it counts for even before it has allocated that much.
+    expected_bytes: i64,
+    /// The peak since [`HeapAccount::begin_stage`].
+    stage_peak_bytes: i64,
     /// Whether its [`HeapAccount`] exists.
     is_open: bool,
     /// `None` while the slot is free.
@@ -80,17 +75,28 @@ fn change(tag: u32, edit: impl FnOnce(&mut Account)) {
 
 /// Adds `bytes` to an account. On the way there, it had `high_bytes` more than before.
 pub(super) fn add(tag: u32, bytes: i64, high_bytes: i64) {
+    if tag == UNCOUNTED {
+        return super::outside::add(bytes);
+    }
     change(tag, |account| {
-        account.peak_bytes = account.peak_bytes.max(account.bytes + high_bytes.max(bytes));
+        account.stage_peak_bytes =
+            account.stage_peak_bytes.max(account.bytes + high_bytes.max(bytes));
+        account.peak_bytes = account.peak_bytes.max(account.stage_peak_bytes);
         account.bytes += bytes;
     });
 }
 
 impl Account {
-    /// Its bytes, its excess, and the covered bytes that it has not allocated.
-    fn figures(&self) -> [i64; 3] {
-        let beyond_bytes = self.bytes.max(0) - self.covered_bytes;
-        [self.bytes, beyond_bytes.max(0), (-beyond_bytes).max(0)]
+    /// Its bytes, and its parts of the [`CommonSums`].
+    fn figures(&self) -> [i64; 4] {
+        let (bytes, reserved_bytes) =
+            (self.bytes.max(0), self.covered_bytes.max(self.expected_bytes));
+        [
+            self.bytes,
+            (bytes - reserved_bytes).max(0),
+            (reserved_bytes - bytes).max(0),
+            reserved_bytes - self.covered_bytes,
+        ]
     }
 }
 
@@ -115,6 +121,8 @@ pub struct HeapUsage {
     pub bytes: u64,
     /// The most that was allocated at once.
     pub peak_bytes: u64,
+    /// The same, since [`HeapAccount::begin_stage`].
+    pub stage_peak_bytes: u64,
 }
 
 impl HeapAccount {
@@ -155,6 +163,16 @@ impl HeapAccount {
         change(self.0, |account| account.covered_bytes = i64::try_from(bytes).unwrap_or(i64::MAX));
     }
 
+    /// Makes it count for at least `bytes`.
+    pub fn expect(&self, bytes: u64) {
+        change(self.0, |account| account.expected_bytes = i64::try_from(bytes).unwrap_or(i64::MAX));
+    }
+
+    /// Begins to measure another peak.
+    pub fn begin_stage(&self) {
+        change(self.0, |account| account.stage_peak_bytes = account.bytes);
+    }
+
     /// The figures, without up to [`STEP_BYTES`] of each other thread.
     pub fn usage(&self) -> HeapUsage {
         thread::flush();
@@ -162,13 +180,16 @@ impl HeapAccount {
         HeapUsage {
             bytes: not_negative(account.bytes),
             peak_bytes: not_negative(account.peak_bytes),
+            stage_peak_bytes: not_negative(account.stage_peak_bytes),
         }
     }
 }
 
 impl Drop for HeapAccount {
     fn drop(&mut self) {
-        change(self.0, |account| (account.is_open, account.covered_bytes) = (false, 0));
+        change(self.0, |account| {
+            (account.is_open, account.covered_bytes, account.expected_bytes) = (false, 0, 0)
+        });
     }
 }
 
@@ -176,20 +197,30 @@ impl Drop for HeapAccount {
 #[derive(Debug, Default)]
 pub struct HeapTotal {
     bytes: AtomicI64,
+    /// The total that it is a part of.
+    whole: Option<Arc<Self>>,
     common: Arc<CommonSums>,
 }
 
-/// What a total shares with its siblings.
+/// The sums over all accounts of a scheduler.
 #[derive(Debug, Default)]
 struct CommonSums {
+    /// Allocated, but neither covered nor expected.
     excess_bytes: AtomicI64,
+    /// Covered or expected, but not allocated.
     unallocated_bytes: AtomicI64,
+    /// Expected, but not covered.
+    expected_bytes: AtomicI64,
 }
 
 impl HeapTotal {
-    /// Creates another total, whose excess is charged together with that of this one.
-    pub fn sibling(&self) -> Arc<Self> {
-        Arc::new(Self { bytes: AtomicI64::new(0), common: Arc::clone(&self.common) })
+    /// Creates a total whose bytes count for this one too.
+    pub fn part(self: &Arc<Self>) -> Arc<Self> {
+        Arc::new(Self {
+            bytes: AtomicI64::new(0),
+            whole: Some(Arc::clone(self)),
+            common: Arc::clone(&self.common),
+        })
     }
 
     /// What is allocated, also by accounts that have ended.
@@ -198,82 +229,27 @@ impl HeapTotal {
         not_negative(self.bytes.load(Ordering::Relaxed))
     }
 
-    /// What the reservations of all accounts, also those of its siblings, cover beyond their bytes.
+    /// What all accounts of its scheduler have reserved and not yet allocated.
     pub fn unallocated_bytes(&self) -> u64 {
         not_negative(self.common.unallocated_bytes.load(Ordering::Relaxed))
     }
 
-    fn replace(&self, old: [i64; 3], new: [i64; 3]) {
-        let sums = [&self.bytes, &self.common.excess_bytes, &self.common.unallocated_bytes];
-        for (sum, (old, new)) in sums.into_iter().zip(old.into_iter().zip(new)) {
-            if new != old {
-                sum.fetch_add(new - old, Ordering::Relaxed);
-            }
-        }
-    }
-}
-
-/// Keeps the excess of a [`HeapTotal`] and its siblings reserved, rounded down to [`STEP_BYTES`].
-pub struct HeapCharge {
-    sums: Arc<CommonSums>,
-    reservation: Reservation,
-    /// How many calls of `update` the thread that runs it has yet to serve.
-    calls: AtomicUsize,
-}
-
-impl HeapCharge {
-    /// Charges `total` to `budget`, at each [`update`](Self::update), each collection, and each request that takes the lock.
-    pub fn new(total: &HeapTotal, budget: &Budget) -> Arc<Self> {
-        let (sums, reservation) = (Arc::clone(&total.common), Reservation::empty(budget));
-        let charge = Arc::new(Self { sums, reservation, calls: AtomicUsize::new(0) });
-        let housekeeping = &budget.engine().housekeeping;
-        housekeeping.accounts.add(&charge);
-        housekeeping.heaps.get_or_init(Default::default).add(&charge);
-        collector::wake();
-        charge
-    }
-
-    /// What is reserved now.
-    pub fn bytes(&self) -> u64 {
-        self.reservation.bytes()
-    }
-
-    /// Adjusts the reservation, or leaves that to a thread that is at it. Wakes requests that then fit.
-    pub fn update(&self) {
+    /// What they have allocated beyond their reservations, in whole steps.
+    pub fn excess_bytes(&self) -> u64 {
         thread::flush();
-        // AcqRel, so that the thread at work sees the excess that this one has seen.
-        if self.wanted_bytes() == self.bytes() || self.calls.fetch_add(1, Ordering::AcqRel) > 0 {
-            return;
-        }
-        let mut calls = 1;
-        while calls > 0 {
-            let (wanted, held) = (self.wanted_bytes(), self.bytes());
-            if wanted > held {
-                self.reservation.grow(wanted - held);
-            } else if wanted < held {
-                self.reservation.shrink(held - wanted);
+        not_negative(self.common.excess_bytes.load(Ordering::Relaxed)) / STEP_BYTES * STEP_BYTES
+    }
+
+    fn replace(&self, old: [i64; 4], new: [i64; 4]) {
+        let CommonSums { excess_bytes, unallocated_bytes, expected_bytes } = &*self.common;
+        let totals = std::iter::successors(Some(self), |total| total.whole.as_deref())
+            .map(|total| (0, &total.bytes));
+        for (figure, sum) in
+            totals.chain([(1, excess_bytes), (2, unallocated_bytes), (3, expected_bytes)])
+        {
+            if new[figure] != old[figure] {
+                sum.fetch_add(new[figure] - old[figure], Ordering::Relaxed);
             }
-            calls = self.calls.fetch_sub(calls, Ordering::AcqRel) - calls;
         }
-    }
-
-    fn wanted_bytes(&self) -> u64 {
-        not_negative(self.sums.excess_bytes.load(Ordering::Relaxed)) / STEP_BYTES * STEP_BYTES
-    }
-}
-
-impl ChargedAccount for HeapCharge {
-    fn catch_up(&self) {
-        self.update();
-    }
-
-    fn uncharged_bytes(&self) -> u64 {
-        0
-    }
-}
-
-impl fmt::Debug for HeapCharge {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("HeapCharge").field("reservation", &self.reservation).finish_non_exhaustive()
     }
 }

@@ -7,17 +7,23 @@
 use std::cell::Cell;
 
 use super::heap::{self, STEP_BYTES};
-use super::{STATIC, UNCOUNTED, tally_of};
+use super::{STATIC, UNCOUNTED, pages, tally_of};
 
 const BATCH_BYTES: i64 = STEP_BYTES as i64;
 /// The least that an allocation counts for a task. It is the smallest block of glibc, and others round up too.
 const BLOCK_BYTES_MIN: usize = 32;
+
+/// The tag of no memory.
+const NO_TAG: u32 = u32::MAX;
 
 struct Sums {
     /// The tag of new memory: that of the static account if there is one, or else that of the task.
     tag: Cell<u32>,
     static_tag: Cell<u32>,
     task_tag: Cell<u32>,
+    /// The tag whose releases are summed up in `task_bytes`: that of the task, but [`NO_TAG`] unless the end of the thread
+    /// will pass the sums on.
+    summed_tag: Cell<u32>,
     task_bytes: Cell<i64>,
     /// The highest value of `task_bytes` since it was passed on.
     task_high_bytes: Cell<i64>,
@@ -30,6 +36,7 @@ struct AtExit;
 
 impl Drop for AtExit {
     fn drop(&mut self) {
+        SUMS.with(|sums| sums.summed_tag.set(NO_TAG));
         flush();
     }
 }
@@ -40,10 +47,10 @@ thread_local! {
         Sums {
             tag: Cell::new(UNCOUNTED),
             static_tag: Cell::new(UNCOUNTED),
-            task_tag: Cell::new(UNCOUNTED),
+            task_tag: Cell::new(UNCOUNTED),summed_tag: Cell::new(NO_TAG),
             task_bytes: Cell::new(0),
             task_high_bytes: Cell::new(0),
-            other_tag: Cell::new(UNCOUNTED),
+            other_tag: Cell::new(NO_TAG),
             other_freed_bytes: Cell::new(0),
         }
     };
@@ -73,9 +80,9 @@ pub(super) fn allocate(size: usize) -> u32 {
 #[inline]
 pub(super) fn free(tag: u32, size: usize) {
     SUMS.with(|sums| {
-        if tag == sums.task_tag.get() {
+        if tag == sums.summed_tag.get() {
             sums.subtract(block_bytes(size));
-        } else if tag != UNCOUNTED {
+        } else {
             sums.free_other(tag, size);
         }
     });
@@ -151,6 +158,9 @@ fn enter_task(tag: u32) -> u32 {
         sums.flush_other();
         sums.flush_task();
         let before = sums.task_tag.replace(tag);
+        if sums.summed_tag.get() != NO_TAG {
+            sums.summed_tag.set(tag);
+        }
         sums.choose_tag();
         before
     })
@@ -165,6 +175,18 @@ pub(super) fn flush() {
 }
 
 impl Sums {
+    /// False for a thread that is ending, and so has to pass each change on at once.
+    #[inline]
+    fn flushes_at_exit(&self) -> bool {
+        self.summed_tag.get() != NO_TAG || self.arrange_flush_at_exit()
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn arrange_flush_at_exit(&self) -> bool {
+        AT_EXIT.try_with(|_| self.summed_tag.set(self.task_tag.get())).is_ok()
+    }
+
     fn choose_tag(&self) {
         let of_static = self.static_tag.get();
         self.tag.set(if of_static == UNCOUNTED { self.task_tag.get() } else { of_static });
@@ -177,7 +199,7 @@ impl Sums {
         if sum > self.task_high_bytes.get() {
             std::hint::cold_path();
             self.task_high_bytes.set(sum);
-            if sum >= BATCH_BYTES {
+            if sum >= BATCH_BYTES || !self.flushes_at_exit() {
                 self.flush_task();
             }
         }
@@ -199,6 +221,9 @@ impl Sums {
         if (bytes, high_bytes) != (0, 0) {
             heap::add(self.task_tag.get(), bytes, high_bytes);
         }
+        if bytes >= BATCH_BYTES {
+            pages::note_growth(bytes.unsigned_abs());
+        }
     }
 
     #[cold]
@@ -209,8 +234,7 @@ impl Sums {
             return;
         }
         if tag != self.other_tag.get() {
-            // A thread that is ending has no later chance.
-            if AT_EXIT.try_with(|_| ()).is_err() {
+            if !self.flushes_at_exit() {
                 return heap::add(tag, -block_bytes(size), 0);
             }
             self.flush_other();
@@ -224,8 +248,8 @@ impl Sums {
 
     fn flush_other(&self) {
         // Closing an account can free memory, which begins another sum.
-        while self.other_tag.get() != UNCOUNTED {
-            heap::add(self.other_tag.replace(UNCOUNTED), -self.other_freed_bytes.take(), 0);
+        while self.other_tag.get() != NO_TAG {
+            heap::add(self.other_tag.replace(NO_TAG), -self.other_freed_bytes.take(), 0);
         }
     }
 }

@@ -180,6 +180,15 @@ impl<T> Inner<T> {
         dropped
     }
 
+    /// Drops up to `max` idle objects, however young, and returns how many.
+    pub(crate) fn drop_idle(&self, max: usize) -> usize {
+        self.shards
+            .iter()
+            .flat_map(|shard| std::iter::from_fn(|| shard.expire_newest()))
+            .take(max)
+            .count()
+    }
+
     /// Drops the idle objects, and all that are returned from now on.
     pub(crate) fn close(&self) {
         for shard in &self.shards {

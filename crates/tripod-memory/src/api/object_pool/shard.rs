@@ -68,6 +68,15 @@ impl<T> Shard<T> {
         Some(object)
     }
 
+    /// Removes an object before its time.
+    pub(crate) fn expire_newest(&self) -> Option<T> {
+        let mut stack = self.lock();
+        let object = stack.idle.pop_back()?;
+        stack.counts.expired += 1;
+        self.popped(&mut stack);
+        Some(object)
+    }
+
     /// Removes the upper half for another shard: up to [`MOVED_MAX`] objects, the oldest first.
     pub(crate) fn pop_half(&self) -> VecDeque<T> {
         if self.len.load(Ordering::Relaxed) == 0 {

@@ -19,6 +19,11 @@ pub(crate) trait Collect: Send + Sync {
     /// See [`ObjectPool::collect`](crate::ObjectPool::collect); `None` if the pool no longer exists.
     fn collect(&self, now: Instant, max: usize) -> Option<usize>;
 
+    /// Drops up to `max` idle objects, however young, and returns how many. `None` if the pool no longer exists.
+    fn drop_idle(&self, _max: usize) -> Option<usize> {
+        Some(0)
+    }
+
     /// How often the pool needs a collection. `None` if it has no idle objects and none in use; then it calls `wake`
     /// when it creates the next object.
     fn interval(&self, wake: fn()) -> Option<Duration>;
@@ -81,6 +86,15 @@ impl Pools {
             }
         }
         (dropped, true)
+    }
+
+    /// Drops a few idle objects of each pool, and returns whether there were any.
+    pub(super) fn drop_some_idle(&self) -> bool {
+        let pools = self.lock().clone();
+        let dropped = pools
+            .iter()
+            .filter_map(|pool| self.shielded(|| pool.objects.drop_idle(OBJECTS_AT_ONCE))?);
+        dropped.sum::<usize>() > 0
     }
 
     /// Returns the result of `collect`, or `Some(None)` if it panics.

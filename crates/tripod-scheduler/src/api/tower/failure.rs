@@ -4,10 +4,14 @@
 
 use std::fmt::Display;
 
-use http::header::CONTENT_TYPE;
+use bytes::Bytes;
+use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 
 use crate::api::error::{SubmitError, TaskError};
+
+/// A refused request has had its wait, and the next one gets another.
+const RETRY_AFTER_SECONDS: u16 = 1;
 
 /// With the numbers of gRPC.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -25,9 +29,10 @@ pub(super) trait Failure: Display + Clone + Send + Sync + 'static {
 impl Failure for SubmitError {
     fn code(&self) -> Code {
         match self {
-            Self::QueueFull { .. } | Self::BodiesFull { .. } | Self::ShuttingDown => {
-                Code::Unavailable
-            }
+            Self::QueueFull { .. }
+            | Self::BodiesFull { .. }
+            | Self::Overloaded { .. }
+            | Self::ShuttingDown => Code::Unavailable,
             Self::Unsatisfiable { .. } => Code::ResourceExhausted,
             _ => Code::Internal,
         }
@@ -51,8 +56,8 @@ pub(super) fn is_grpc(headers: &HeaderMap) -> bool {
     matches!(rest, Some([] | [b'+' | b';', ..]))
 }
 
-pub(super) fn response(error: impl Failure, is_grpc: bool) -> Response<()> {
-    let mut response = Response::new(());
+pub(super) fn response(error: impl Failure, is_grpc: bool) -> Response<Bytes> {
+    let mut response = Response::new(Bytes::new());
     if is_grpc {
         *response.headers_mut() = grpc_status(&error);
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
@@ -61,6 +66,13 @@ pub(super) fn response(error: impl Failure, is_grpc: bool) -> Response<()> {
             Code::DeadlineExceeded | Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
             Code::ResourceExhausted | Code::Internal => StatusCode::INTERNAL_SERVER_ERROR,
         };
+        if response.status() == StatusCode::SERVICE_UNAVAILABLE {
+            response.headers_mut().insert(RETRY_AFTER, RETRY_AFTER_SECONDS.into());
+        }
+        response
+            .headers_mut()
+            .insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+        *response.body_mut() = format!("{error}\n").into();
     }
     response.extensions_mut().insert(error);
     response

@@ -55,6 +55,14 @@ pub(super) fn copy(frame: Frame<Bytes>) -> Frame<Bytes> {
     frame.map_data(|data| Bytes::copy_from_slice(&data))
 }
 
+/// The hint for a body that has `bytes` more.
+pub(super) fn longer(hint: &SizeHint, bytes: usize) -> SizeHint {
+    let mut longer = SizeHint::new();
+    longer.set_lower(hint.lower().saturating_add(bytes as u64));
+    hint.upper().inspect(|upper| longer.set_upper(upper.saturating_add(bytes as u64)));
+    longer
+}
+
 fn data_len<E>(frame: &Result<Frame<Bytes>, E>) -> usize {
     frame.as_ref().ok().and_then(Frame::data_ref).map_or(0, Bytes::len)
 }
@@ -88,7 +96,7 @@ impl<B: Body<Data = Bytes>> Source<B> {
     }
 
     pub(super) fn size_hint(&self) -> SizeHint {
-        super::http::longer(&self.body.size_hint(), self.ahead.iter().map(data_len).sum())
+        longer(&self.body.size_hint(), self.ahead.iter().map(data_len).sum())
     }
 }
 

@@ -3,32 +3,28 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
 
 use super::read_ahead::{Next, Source, copy, lock};
-use crate::engine::heap;
+use crate::engine::current;
 
 /// The body of a request. The server allocates its data outside of any task, so if the heap is counted, the task that reads
 /// it gets a copy.
 pub struct CountedBody<B: Body> {
     pub(super) source: Arc<Mutex<Source<B>>>,
-    /// How much was passed on; `None` after the last data, or if the heap is not counted.
-    counted_bytes: Option<u64>,
+    /// False after the last data, or if the heap is not counted.
+    is_counted: bool,
     /// Held back while the task waits for memory.
     trailers: Option<HeaderMap>,
 }
 
 impl<B: Body> CountedBody<B> {
     pub(super) fn new(source: Source<B>, is_counted: bool) -> Self {
-        Self {
-            source: Arc::new(Mutex::new(source)),
-            counted_bytes: is_counted.then_some(0),
-            trailers: None,
-        }
+        Self { source: Arc::new(Mutex::new(source)), is_counted, trailers: None }
     }
 }
 
@@ -40,17 +36,21 @@ impl<B: Body<Data = Bytes>> Body for CountedBody<B> {
         if let Some(trailers) = self.trailers.take() {
             return Poll::Ready(Some(Ok(Frame::trailers(trailers))));
         }
-        let next = ready!(lock(&self.source).poll_next(cx));
-        let Some(counted_bytes) = self.counted_bytes.take() else { return Poll::Ready(next) };
+        let next = lock(&self.source).poll_next(cx);
+        let attempt = self.is_counted.then(|| current::task()?.extra()?.heap_attempt()).flatten();
+        let Some(attempt) = attempt else { return next };
+        let Poll::Ready(next) = next else {
+            attempt.note_input(None);
+            return Poll::Pending;
+        };
+        let data = next.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
+        attempt.note_input(Some(data.map_or(0, Bytes::len) as u64));
+        self.is_counted = data.is_some();
         match next {
-            Some(Ok(frame)) if frame.is_data() => {
-                self.counted_bytes =
-                    Some(counted_bytes + frame.data_ref().map_or(0, Bytes::len) as u64);
-                Poll::Ready(Some(Ok(copy(frame))))
-            }
+            Some(Ok(frame)) if frame.is_data() => Poll::Ready(Some(Ok(copy(frame)))),
             Some(Err(error)) => Poll::Ready(Some(Err(error))),
             // The handler would go on to parse in this very poll, and a task can be paused only between two.
-            end if heap::reserve_for_input(counted_bytes) => {
+            end if attempt.lacks_room_for_input() => {
                 self.trailers = end.and_then(|frame| frame.ok()?.into_trailers().ok());
                 cx.waker().wake_by_ref();
                 Poll::Pending

@@ -10,7 +10,7 @@ use crate::api::status::{TaskEvent, TaskInfo, TaskStatus};
 use crate::api::why::Why;
 use crate::engine::cell::{TaskPtr, TaskRef};
 use crate::engine::extra::Extra;
-use crate::queue::{Executor, Search, Seen, TaskId};
+use crate::queue::{Executor, Search, Seen, TaskId, WaitReason};
 use crate::sync::{MutexGuard, Ordering};
 
 /// How many slots a search reads before it releases the lock for others.
@@ -133,7 +133,15 @@ impl Shared {
         let seen = state.queue.see(now, id)?;
         let TaskInfo { priority, status, heap_bytes, .. } = self.describe(&state, seen);
         let standing = state.queue.position(id);
+        drop(state);
+        let standstill =
+            self.standstill_for(id, status == TaskStatus::WaitingFor(WaitReason::Memory));
         Some(Why {
+            standstill,
+            outside_heap_bytes: self
+                .heap
+                .as_ref()
+                .map_or(0, |_| tripod_memory::heap::outside_bytes()),
             id,
             priority,
             status,
@@ -151,7 +159,7 @@ impl Shared {
                 .into_iter()
                 .find_map(|(task, time)| (task == id).then_some(time)),
             heap_bytes,
-            is_paused: heap.is_some_and(|heap| heap.is_paused(&state.heap)),
+            is_paused: heap.and_then(|heap| heap.attempt()).is_some_and(|it| it.is_paused()),
             is_group_full: self.heap.as_ref().is_some_and(|heap| heap.lacks_room()),
             charged_heap_bytes: self.heap.as_ref().map_or(0, |heap| heap.charged_bytes()),
             asked: self.clock.instant(self.clock.now_ns()),

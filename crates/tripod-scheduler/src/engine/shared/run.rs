@@ -5,15 +5,12 @@ use std::panic::Location;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tripod_memory::heap::reserve_in_turn;
-use tripod_memory::{Budget, Reservation};
 use tripod_model::Priority;
 
 use super::Shared;
 use crate::api::error::SubmitError;
 use crate::api::stats::LongPoll;
 use crate::engine::cell::{PollOutcome, TaskPtr, TaskRef, Token};
-use crate::engine::heap::Heap;
 use crate::engine::kind::Kind;
 use crate::engine::termination::Tally;
 use crate::queue::drain::Drain;
@@ -26,93 +23,20 @@ impl Shared {
     pub(crate) fn begin(&self, start: &Start<TaskPtr>) -> Option<Token> {
         // SAFETY: this is the only token of this start.
         let token = unsafe { start.payload.token() };
-        if let Err(learned_bytes) = self.admit(start, token.task()) {
-            let is_back = self.change(|state, now| {
-                let super::SchedulerState { queue, effects, .. } = state;
-                learned_bytes.inspect(|bytes| queue.set_learned_bytes(start.id, *bytes));
-                queue.return_for_memory(now, start.id, effects)
-            });
-            if is_back {
-                token.leave_to_queue();
-                self.telemetry.waited_for_memory();
-                return None;
-            }
-            // It was told to stop in the meantime, and reacts when it is polled.
+        if !self.admit(start, token.task()) {
+            token.leave_to_queue();
+            self.telemetry.waited_for_memory();
+            return None;
         }
         self.telemetry.started(start.priority, start.waited_ns);
         if let Some(extra) = token.task().extra() {
             extra.begin_attempt(start.id, start.priority);
-            if let Some(heap) = &extra.heap {
-                self.open_heap(token.task(), heap);
-            }
             if let Some(kind) = &extra.kind {
                 kind.note_start(self.clock.now_ns(), extra.attempt(), start.waited_ns);
             }
         }
         self.notify_listeners(start.id);
         Some(token)
-    }
-
-    /// Reserves the memory of a task that starts.
-    ///
-    /// # Errors
-    /// If that is not free. The error has the bytes to wait for, if they are learned.
-    #[inline]
-    fn admit(&self, start: &Start<TaskPtr>, task: &TaskRef) -> Result<(), Option<u64>> {
-        let Some(extra) = task.extra() else { return Ok(()) };
-        self.heap.iter().for_each(Heap::update_charge);
-        match &extra.heap {
-            Some(heap) if heap.is_learned => self.reserve_learned(start, extra, heap).map_err(Some),
-            _ if start.memory_bytes == 0 => Ok(()),
-            _ if self.reserve(start, task) => {
-                self.heap.iter().for_each(Heap::note_room);
-                Ok(())
-            }
-            _ => Err(None),
-        }
-    }
-
-    /// Reserves the memory that a task needs to start; false if it is not free.
-    fn reserve(&self, start: &Start<TaskPtr>, task: &TaskRef) -> bool {
-        let Some(budget) = &self.memory else { return true };
-        let reserved = reserve_in_turn(budget, start.memory_bytes).or_else(|refused| {
-            if !start.may_overtake {
-                return Err(refused);
-            }
-            // It refuses while others wait for memory, and this task may overtake them.
-            let reservation = budget.try_reserve(0)?;
-            reservation.try_grow(start.memory_bytes)?;
-            Ok(reservation)
-        });
-        match (reserved, task.extra()) {
-            (Ok(reservation), Some(extra)) => {
-                extra.set_memory(reservation);
-                true
-            }
-            _ => false,
-        }
-    }
-
-    /// Handles a waiting task whose request the budget has refused, because it has become smaller.
-    pub(crate) fn refuse_memory(&self, id: TaskId) {
-        let budget_bytes = self.memory.as_ref().map_or(0, Budget::limit_bytes);
-        self.change(|state, now| {
-            state.queue.shrink_budget(now, id, budget_bytes, &mut state.effects)
-        });
-    }
-
-    /// Gives a task the memory that it waited for, within the budget or beyond it.
-    pub(crate) fn grant_memory(&self, id: TaskId, reservation: Reservation, is_forced: bool) {
-        self.heap.iter().filter(|_| !is_forced).for_each(Heap::note_room);
-        let Some(task) = self.live_task(id) else { return };
-        if let Some(extra) = task.extra() {
-            extra.set_memory(reservation);
-            extra.heap.iter().for_each(|heap| heap.set_forced(is_forced));
-            let is_taken = self.change(|state, now| state.queue.got_memory(now, id));
-            if !is_taken {
-                extra.release_memory();
-            }
-        }
     }
 
     /// Counts a poll that blocked a worker of the runtime for long.
@@ -140,9 +64,7 @@ impl Shared {
     #[must_use]
     pub(crate) fn postpone(&self, token: Token, now: u64, delay_ns: u64) -> Option<Token> {
         let task = token.task().clone();
-        if let Some(extra) = task.extra() {
-            self.end_attempt(extra);
-        }
+        self.end_attempt(&task);
         let due_ns = now.saturating_add(delay_ns);
         let attempt = self.change(|state, _| state.queue.retry(now, task.id(), due_ns));
         if let Some(attempt) = attempt {
@@ -188,9 +110,7 @@ impl Shared {
         while let Some(token) = next {
             next = match token.run(|_, _| {}) {
                 PollOutcome::Ended(ended, _) => {
-                    if let Some(extra) = ended.task().extra() {
-                        self.end_attempt(extra);
-                    }
+                    self.end_attempt(ended.task());
                     self.finalize_one(ended);
                     None
                 }
@@ -208,11 +128,11 @@ impl Shared {
     pub(crate) fn tick(&self) {
         let is_review_due = self.change(|state, now| {
             state.alarm_ns = NEVER;
-            let super::SchedulerState { queue, effects, heap, .. } = state;
+            let super::SchedulerState { queue, effects, review_ns, .. } = state;
             queue.tick(now, effects);
-            let is_due = heap.review_ns <= now;
+            let is_due = *review_ns <= now;
             if is_due {
-                heap.review_ns = NEVER;
+                *review_ns = NEVER;
             }
             is_due
         });
@@ -254,16 +174,16 @@ impl Shared {
 
     /// Drops all running tasks, without waiting for their grace.
     pub(crate) fn abort_all(&self) {
-        for task in self.running_tasks() {
+        for task in self.running_tasks(Executor::Driver) {
             if let Some(token) = task.abort() {
                 self.wake(token);
             }
         }
     }
 
-    fn running_tasks(&self) -> Vec<TaskRef> {
+    pub(crate) fn running_tasks(&self, executor: Executor) -> Vec<TaskRef> {
         let state = self.state();
-        let payloads = state.queue.running_payloads(Executor::Driver);
+        let payloads = state.queue.running_payloads(executor);
         // SAFETY: the lock is held, and the tasks have not ended.
         payloads.map(|payload| unsafe { payload.share() }).collect()
     }
@@ -319,7 +239,7 @@ impl Shared {
             return;
         }
         self.close(Drain::Now, false);
-        for task in self.running_tasks() {
+        for task in self.running_tasks(Executor::Driver) {
             let (_, token) = task.request_stop(Outcome::Cancelled);
             [token, task.abort()].into_iter().flatten().for_each(|token| self.wake(token));
         }
@@ -345,9 +265,7 @@ impl Shared {
         token.task().request_stop(Outcome::Cancelled);
         token.task().abort();
         if let PollOutcome::Ended(ended, _) = token.run(|_, _| {}) {
-            if let Some(extra) = ended.task().extra() {
-                self.end_attempt(extra);
-            }
+            self.end_attempt(ended.task());
             self.finalize_one(ended);
         }
     }

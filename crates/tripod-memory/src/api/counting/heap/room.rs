@@ -1,90 +1,88 @@
-//! Whether the control group of the process has room for more heap.
+//! How much more heap the control group of the process has room for.
 //!
-//! A budget counts requested bytes, but the kernel kills for resident ones. Allocators round up, and keep freed pages for
-//! each thread, so a process can have several times its budget resident.
-
-use std::time::Instant;
+//! A budget counts requested bytes, but the kernel kills for resident ones. Free pages that the allocator keeps count as
+//! room, since they are [returned in time](crate::api::counting::pages). What stays resident beside the heap after a trim
+//! does not: stacks, the memory of C libraries, and what the allocator wastes.
 
 use crate::api::budget::Budget;
+use crate::api::counting::pages;
 use crate::pressure::SystemMemory;
 
 /// This part of the limit is left to the kernel, the code of the program, and tasks that outgrow their forecast.
 const KEPT_PART: u64 = 8;
-const LIMIT_READ_EVERY_NS: u64 = 1_000_000_000;
-/// For this time, requests are served from half of the room that was last measured.
-const MEASURED_EVERY_NS: u64 = 10_000_000;
-/// A trim can take long, so the next one waits for this many times its duration.
-const TRIM_PAUSE_FACTOR: u32 = 4;
+/// How often the limit and the resident bytes are read.
+const LIMIT_EVERY_NS: u64 = 1_000_000_000;
+const RESIDENT_EVERY_NS: u64 = 10_000_000;
+/// How often the overhead is measured while it matters, and ten times as often near the limit. That takes a trim,
+/// and page faults afterwards.
+const OVERHEAD_EVERY_NS: u64 = 1_000_000_000;
 
-/// The memory between what the process has resident and the limit of its control group.
+/// The memory between what the process needs resident and the limit of its control group.
 #[derive(Debug)]
 pub struct GroupRoom {
     system: SystemMemory,
     limit_bytes: Option<u64>,
     limit_due_ns: u64,
-    /// What may be taken until `credit_due_ns` without a new measurement.
-    credit_bytes: u64,
-    credit_due_ns: u64,
-    trim_due: Option<Instant>,
+    /// What is resident beside the heap, with free pages.
+    beside_bytes: u64,
+    resident_due_ns: u64,
+    /// The same without free pages.
+    overhead_bytes: u64,
+    trimmed_ns: Option<u64>,
 }
 
 impl GroupRoom {
     /// Reads the system as the manager of `budget` does.
     pub fn new(budget: &Budget) -> Self {
+        let system = budget.engine().housekeeping.pressure.system();
         Self {
-            system: budget.engine().housekeeping.pressure.system(),
+            system,
             limit_bytes: None,
             limit_due_ns: 0,
-            credit_bytes: 0,
-            credit_due_ns: 0,
-            trim_due: None,
+            beside_bytes: 0,
+            resident_due_ns: 0,
+            overhead_bytes: 0,
+            trimmed_ns: None,
         }
     }
 
-    /// Whether `bytes` can be allocated besides those that are `promised` but not yet allocated. True without a limit.
-    pub fn fits(&mut self, now_ns: u64, bytes: u64, promised: impl Fn() -> u64) -> bool {
+    /// The limit of the control group; `u64::MAX` without one.
+    pub fn limit_bytes(&mut self, now_ns: u64) -> u64 {
         if now_ns >= self.limit_due_ns {
             self.limit_bytes = self.system.read().cgroup_limit_bytes;
-            self.limit_due_ns = now_ns + LIMIT_READ_EVERY_NS;
+            self.limit_due_ns = now_ns + LIMIT_EVERY_NS;
+            pages::set_mark(self.mark_bytes().unwrap_or(0));
         }
-        if now_ns >= self.credit_due_ns || bytes > self.credit_bytes {
-            let mut room_bytes = self.measure(&promised);
-            if bytes > room_bytes && self.trim() {
-                room_bytes = self.measure(&promised);
-            }
-            self.credit_bytes = room_bytes.saturating_sub(bytes) / 2;
-            self.credit_due_ns = now_ns + MEASURED_EVERY_NS;
-            return bytes <= room_bytes;
-        }
-        self.credit_bytes -= bytes;
-        true
+        self.limit_bytes.unwrap_or(u64::MAX)
     }
 
-    /// Returns free pages to the system if the `promised` bytes do not fit, because they are about to be allocated anyway.
-    pub fn clear_for(&mut self, promised: u64) {
-        if self.measure(|| promised) == 0 {
-            self.trim_due = None;
-            self.trim();
+    fn mark_bytes(&self) -> Option<u64> {
+        self.limit_bytes.map(|limit| limit - limit / KEPT_PART)
+    }
+
+    /// Whether `bytes` more can be resident, while `allocated_bytes` are in use. True without a limit.
+    pub fn fits(&mut self, now_ns: u64, bytes: u64, allocated_bytes: u64) -> bool {
+        let Some(mark_bytes) = self.mark_bytes() else { return true };
+        let Some(left_bytes) = mark_bytes.checked_sub(allocated_bytes.saturating_add(bytes)) else {
+            return false;
+        };
+        if now_ns >= self.resident_due_ns {
+            self.measure(now_ns, allocated_bytes);
         }
-    }
-
-    /// How many bytes can be requested. Each may take one and a half, as small allocations do in glibc.
-    fn measure(&self, promised: impl Fn() -> u64) -> u64 {
-        let free =
-            |limit: u64| Some((limit - limit / KEPT_PART).saturating_sub(self.system.own_bytes()?));
-        self.limit_bytes
-            .and_then(free)
-            .map_or(u64::MAX, |bytes| (bytes / 3 * 2).saturating_sub(promised()))
-    }
-
-    /// Makes the system's allocator return its free pages, unless it has just done so.
-    fn trim(&mut self) -> bool {
-        let begun = Instant::now();
-        let is_due = self.trim_due.is_none_or(|due| begun >= due);
-        if is_due {
+        let is_beyond_mark = allocated_bytes + self.beside_bytes > mark_bytes;
+        let every_ns = if is_beyond_mark { OVERHEAD_EVERY_NS / 10 } else { OVERHEAD_EVERY_NS };
+        if self.beside_bytes > left_bytes
+            && self.trimmed_ns.is_none_or(|then_ns| now_ns >= then_ns + every_ns)
+        {
             tripod_os::memory::trim_heap();
-            self.trim_due = Some(begun + begun.elapsed() * (TRIM_PAUSE_FACTOR + 1));
+            self.measure(now_ns, allocated_bytes);
+            (self.overhead_bytes, self.trimmed_ns) = (self.beside_bytes, Some(now_ns));
         }
-        is_due
+        self.overhead_bytes.min(self.beside_bytes) <= left_bytes
+    }
+
+    fn measure(&mut self, now_ns: u64, allocated_bytes: u64) {
+        self.beside_bytes = self.system.own_bytes().unwrap_or(0).saturating_sub(allocated_bytes);
+        self.resident_due_ns = now_ns + RESIDENT_EVERY_NS;
     }
 }

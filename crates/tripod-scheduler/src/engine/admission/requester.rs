@@ -6,7 +6,7 @@
 //!
 //! Buffers and reservations have the ledger's lowest priority by default. `Normal` tasks queue with them, or a stream of
 //! tasks would starve them. Such a request may wait for memory that is freed only after the task has run, though. So the
-//! task goes ahead if an awaited one lacks memory, or after [`PATIENCE_NS`].
+//! task goes ahead if an awaited one lacks memory.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -15,12 +15,11 @@ use std::task::{Context, Poll};
 use std::thread::{self, ThreadId};
 
 use tokio::sync::Notify;
-use tripod_memory::Reserve;
+use tripod_memory::{Reservation, Reserve, ReserveError};
 use tripod_model::Priority;
 
-use crate::engine::inner_waits::{InnerWait, InnerWaits, PATIENCE_NS, for_start};
 use crate::engine::shared::Shared;
-use crate::queue::{NEVER, TaskId};
+use crate::queue::{Cause, TaskId};
 
 #[derive(Debug, Default)]
 pub(crate) struct MemoryRequester {
@@ -36,8 +35,8 @@ pub(crate) struct MemoryRequester {
 struct Request {
     task: TaskId,
     reserve: Reserve,
-    /// Until when it queues with plain requests.
-    yields_until_ns: Option<u64>,
+    /// Whether it queues with plain requests.
+    yields: bool,
 }
 
 #[derive(Debug, Default)]
@@ -45,24 +44,52 @@ struct Requests {
     of_priority: [Option<Request>; Priority::COUNT],
     /// The task whose request a thread has taken out, and that thread.
     in_use: Option<(TaskId, ThreadId)>,
-    /// The waits for buffers and reservations that have begun since their last review.
-    inner_waits: Vec<InnerWait>,
 }
 
 /// Requests memory for the first waiting task of each priority.
 pub(crate) async fn request_memory(shared: Arc<Shared>) {
     let memory_requester = &shared.memory_requester;
-    let mut inner_waits = InnerWaits::default();
+    let heap_changed = async || {
+        shared.heap.as_ref()?.changed.notified().await;
+        Some(())
+    };
     while !shared.termination.is_over() {
-        let due_ns = memory_requester.refresh(&shared);
-        let due_ns = due_ns.min(inner_waits.review(&shared));
-        if due_ns != NEVER {
-            shared.change(|state, _| state.heap.review_ns = state.heap.review_ns.min(due_ns));
-        }
+        memory_requester.refresh(&shared);
+        shared.resolve_memory_waits();
+        let review_ns = shared.review_heap().min(shared.review_waits());
+        shared.change(|state, _| state.review_ns = review_ns);
         tokio::select! {
             () = memory_requester.changed.notified() => {}
-            () = poll_fn(|cx| for_start(|| memory_requester.poll(&shared, cx))) => {}
+            Some(()) = heap_changed() => {}
+            () = poll_fn(|cx| memory_requester.poll(&shared, cx)) => {}
         }
+    }
+}
+
+/// Gives a task the memory that it has waited for.
+fn grant(shared: &Shared, id: TaskId, reservation: Reservation) {
+    let Some(task) = shared.live_task(id) else { return };
+    if let Some(extra) = task.extra() {
+        extra.set_memory(reservation);
+        if !shared.change(|state, now| state.queue.got_memory(now, id)) {
+            extra.release_memory();
+        }
+    }
+}
+
+/// Ends a task that cannot get its memory.
+fn refuse(shared: &Shared, id: TaskId, error: &ReserveError) {
+    let cause = match *error {
+        ReserveError::Unsatisfiable { needed_bytes, .. } => {
+            let budget_bytes = shared.memory.as_ref().map_or(0, |budget| budget.limit_bytes());
+            // If the limit has risen again, the task asks anew.
+            (needed_bytes > budget_bytes).then_some(Cause::Budget { needed_bytes, budget_bytes })
+        }
+        ReserveError::Stalled { needed_bytes, .. } => Some(Cause::Stalled(needed_bytes)),
+        _ => None,
+    };
+    if let Some(cause) = cause {
+        shared.change(|state, now| state.queue.refuse_memory(now, id, cause, &mut state.effects));
     }
 }
 
@@ -70,23 +97,6 @@ impl MemoryRequester {
     /// Has the requester check which tasks wait for memory.
     pub(crate) fn refresh_soon(&self) {
         self.changed.notify_one();
-    }
-
-    pub(super) fn add(&self, wait: InnerWait) {
-        let mut requests = self.lock();
-        requests.inner_waits.push(wait);
-        if requests.inner_waits.len() == 1 {
-            drop(requests);
-            self.refresh_soon();
-        }
-    }
-
-    pub(super) fn has_inner_waits(&self) -> bool {
-        !self.lock().inner_waits.is_empty()
-    }
-
-    pub(super) fn take_inner_waits(&self) -> Vec<InnerWait> {
-        std::mem::take(&mut self.lock().inner_waits)
     }
 
     /// Cancels the request of a task that has ended, and releases memory that was granted to it.
@@ -107,9 +117,9 @@ impl MemoryRequester {
         self.requests.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Keeps the requests of tasks that still wait, and creates missing ones. Returns when to do that again at the latest.
-    fn refresh(&self, shared: &Shared) -> u64 {
-        let (now, wanted) = (shared.clock.now_ns(), shared.state().queue.wanted_memory());
+    /// Keeps the requests of tasks that still wait, and creates missing ones.
+    fn refresh(&self, shared: &Shared) {
+        let wanted = shared.state().queue.wanted_memory();
         let normal = Priority::Normal.index();
         let may_yield =
             wanted[normal].is_some() && shared.state().queue.awaited_memory().0.is_empty();
@@ -117,13 +127,10 @@ impl MemoryRequester {
         for (priority, wanted) in Priority::ALL.into_iter().zip(wanted).rev() {
             let wanted = wanted.filter(|_| !is_held);
             let level = priority.index();
-            let (has, until_ns) = self.lock().of_priority[level]
-                .as_ref()
-                .map(|it| (it.task, it.yields_until_ns))
-                .unzip();
+            let (has, yields) =
+                self.lock().of_priority[level].as_ref().map(|it| (it.task, it.yields)).unzip();
             let is_same = has == wanted.map(|wanted| wanted.0);
-            let goes_ahead =
-                until_ns.flatten().is_some_and(|until_ns| !may_yield || now >= until_ns);
+            let goes_ahead = yields == Some(true) && !may_yield;
             // The ledger cannot tell `Low` from a `Normal` that yields.
             is_held |= wanted.is_some() && level == normal;
             if is_same && !goes_ahead {
@@ -132,22 +139,13 @@ impl MemoryRequester {
             // Memory that was granted goes to others, whose wakers are user code.
             self.with_request(level, |_| None);
             let yields = level == normal && may_yield && !is_same;
-            let new = wanted.zip(shared.memory.as_ref()).and_then(|((task, bytes), budget)| {
-                let reserve = budget.reserve(shared.bytes_to_request(task, bytes)?);
-                let reserve = reserve.priority(if yields { 0 } else { level as u8 });
-                Some(Request {
-                    task,
-                    reserve,
-                    yields_until_ns: yields.then_some(now + PATIENCE_NS),
-                })
-            });
-            // A task that lacks room in the control group has no request, so it has to hold back lower priorities here.
-            is_held |= wanted.is_some() && new.is_none();
-            self.lock().of_priority[level] = new;
+            self.lock().of_priority[level] =
+                wanted.zip(shared.memory.as_ref()).map(|((task, bytes), budget)| {
+                    let reserve =
+                        budget.reserve(bytes).priority(if yields { 0 } else { level as u8 });
+                    Request { task, reserve, yields }
+                });
         }
-        shared.resolve_memory_waits();
-        shared.review_heap();
-        self.lock().of_priority[normal].as_ref().and_then(|it| it.yields_until_ns).unwrap_or(NEVER)
     }
 
     /// Passes granted memory to its tasks; ready if there was any.
@@ -158,8 +156,8 @@ impl MemoryRequester {
                 Poll::Pending => Some(request),
                 Poll::Ready(granted) => {
                     match granted {
-                        Ok(reservation) => shared.grant_memory(request.task, reservation, false),
-                        Err(_) => shared.refuse_memory(request.task),
+                        Ok(reservation) => grant(shared, request.task, reservation),
+                        Err(error) => refuse(shared, request.task, &error),
                     }
                     answer = Poll::Ready(());
                     None

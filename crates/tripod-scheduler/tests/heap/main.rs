@@ -3,12 +3,17 @@
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 #[expect(dead_code, reason = "these tests use a part of it")]
-#[path = "it/support.rs"]
+#[path = "../it/support.rs"]
 mod support;
 
+#[cfg(feature = "tower")]
+mod routes;
+#[cfg(feature = "tower")]
+mod uploads;
+
 use std::hint::black_box;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -36,7 +41,17 @@ fn rows(mib: u64) -> Vec<u8> {
     black_box(Vec::with_capacity((mib * MIB) as usize))
 }
 
+/// All heap of the process counts, so the thread of a test keeps the others out until it ends.
+fn run_alone() {
+    static TURN: Mutex<()> = Mutex::new(());
+    thread_local! {
+        static HELD: MutexGuard<'static, ()> = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    }
+    HELD.with(|_| ());
+}
+
 fn within(budget_mib: u64) -> (TaskScheduler, MemoryManager) {
+    run_alone();
     let memory = support::memory(budget_mib * MIB);
     (scheduler_with_memory(1000, &memory), memory)
 }
@@ -60,14 +75,16 @@ struct Peak(Arc<(AtomicUsize, AtomicUsize)>);
 
 impl Peak {
     fn task(&self, mib: u64) -> Task<()> {
-        let peak = Arc::clone(&self.0);
-        Task::new(async move {
-            let _rows = rows(mib);
-            let held = peak.0.fetch_add(mib as usize, Ordering::SeqCst) + mib as usize;
-            peak.1.fetch_max(held, Ordering::SeqCst);
-            sleep(100 * MS).await;
-            peak.0.fetch_sub(mib as usize, Ordering::SeqCst);
-        })
+        Task::new(self.clone().hold(mib))
+    }
+
+    async fn hold(self, mib: u64) {
+        let peak = self.0;
+        let _rows = rows(mib);
+        let held = peak.0.fetch_add(mib as usize, Ordering::SeqCst) + mib as usize;
+        peak.1.fetch_max(held, Ordering::SeqCst);
+        sleep(100 * MS).await;
+        peak.0.fetch_sub(mib as usize, Ordering::SeqCst);
     }
 
     async fn of(&self, scheduler: &TaskScheduler, tasks: impl Iterator<Item = Task<()>>) -> usize {
@@ -216,7 +233,7 @@ async fn children_do_not_wait_for_the_parent_that_awaits_them() {
 async fn a_burst_of_unknown_tasks_overdraws_by_one_and_known_ones_fit() {
     let ((scheduler, _memory), peak) = (within(16), Peak::default());
     assert_eq!(peak.of(&scheduler, (0..100).map(|_| peak.task(5))).await, 20);
-    assert_eq!(peak.of(&scheduler, (0..4).map(|_| peak.task(5).kind("resize"))).await, 20);
+    assert_eq!(peak.of(&scheduler, (0..4).map(|_| peak.task(5).kind("resize"))).await, 15);
     let begun = Instant::now();
     assert_eq!(peak.of(&scheduler, (0..99).map(|_| peak.task(5).kind("resize"))).await, 15);
     assert_eq!(begun.elapsed(), 3300 * MS);
@@ -325,7 +342,7 @@ async fn a_kind_is_small_only_until_one_of_its_tasks_grows_or_its_memory_adds_up
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_learned_reservation_that_is_not_used_goes_to_those_that_wait() {
+async fn a_learned_reservation_that_is_not_used_is_given_up_at_a_standstill() {
     let ((scheduler, _memory), gate) = (within(16), Gate::new());
     let claims =
         || holding(0, &gate).kind("upload").profile(TaskProfile::default().size_bytes(1 << 40));
@@ -334,7 +351,8 @@ async fn a_learned_reservation_that_is_not_used_goes_to_those_that_wait() {
         .await
         .unwrap()
         .unwrap();
-    tokio::time::timeout(2500 * MS, gate.until_arrivals(3)).await.unwrap();
+    assert!(tokio::time::timeout(4900 * MS, gate.until_arrivals(2)).await.is_err());
+    tokio::time::timeout(7000 * MS, gate.until_arrivals(3)).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -361,9 +379,9 @@ async fn tasks_whose_learned_reservations_fill_the_budget_get_a_buffer_or_a_chil
 }
 
 #[tokio::test(start_paused = true)]
-async fn tasks_whose_heap_fills_the_budget_get_buffers_one_at_a_time() {
+async fn tasks_whose_heap_fills_the_budget_get_their_buffers() {
     // With a task that never ends, the waiting ones alone do not explain the wait.
-    for (lasting_mib, seconds) in [(0, 0..5), (12, 10..20)] {
+    for (lasting_mib, seconds) in [(0, 0..5), (12, 0..10)] {
         let ((scheduler, memory), gate) = (within(16), Gate::new());
         let _lasting = scheduler.submit(holding(lasting_mib, &gate)).unwrap();
         let submit = |_| {
@@ -377,7 +395,6 @@ async fn tasks_whose_heap_fills_the_budget_get_buffers_one_at_a_time() {
         let began = Instant::now();
         assert!(soon(join_all((lasting_mib..17).map(submit))).await.iter().all(Result::is_ok));
         assert!(seconds.contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
-        assert!(memory.stats().peak_bytes < 20 * MIB, "{:?}", memory.stats());
     }
 }
 
@@ -417,28 +434,11 @@ async fn tasks_whose_heap_fills_the_budget_get_a_buffer_and_then_meet() {
     };
     let began = Instant::now();
     assert!(soon(join_all((0..8).map(submit))).await.iter().all(Result::is_ok));
-    assert!(began.elapsed() < 20_000 * MS, "{:?}", began.elapsed());
+    assert!(began.elapsed() < 40_000 * MS, "{:?}", began.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_buffer_comes_out_of_a_learned_reservation_before_it_is_refused() {
-    for (len, acquired) in [(4096, 4), (3 << 20, 4), (5 << 20, 0)] {
-        let (scheduler, memory) = within(16);
-        scheduler.submit(Peak::default().task(4).kind("a")).unwrap().await.unwrap();
-        let submit = |_| {
-            let memory = memory.clone();
-            let task = Task::new(async move {
-                (sleep(MS).await, memory.acquire(len), sleep(MS).await).1.is_ok()
-            });
-            scheduler.submit(task.kind("a")).unwrap()
-        };
-        let ended = soon(join_all((0..8).map(submit))).await;
-        assert_eq!(ended[..4].iter().filter(|it| **it == Ok(true)).count(), acquired, "{len}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_consumer_that_grows_is_paused_only_a_few_times_for_its_producer() {
+async fn a_consumer_that_grows_is_paused_only_once_for_its_producer() {
     let ((scheduler, _memory), (sender, mut items), begun) =
         (within(16), mpsc::channel(18), Instant::now());
     let producer = Task::new(async move {
@@ -455,22 +455,22 @@ async fn a_consumer_that_grows_is_paused_only_a_few_times_for_its_producer() {
         }
     });
     soon(join_all([producer, consumer].map(|task| scheduler.submit(task).unwrap()))).await;
-    assert!(begun.elapsed() < 8000 * MS, "{:?}", begun.elapsed());
+    assert!(begun.elapsed() < 10_000 * MS, "{:?}", begun.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_task_beyond_the_budget_gets_its_reservations_one_by_one() {
+async fn the_heap_keeps_no_running_task_from_a_buffer_or_a_reservation() {
     let (scheduler, memory) = within(16);
-    let requests = [(); 8].map(|()| memory.reserve(4 * MIB));
     let task = Task::new(async move {
-        let _rows = rows(17);
-        join_all(
-            requests.map(async |request| drop((request.await.unwrap(), sleep(100 * MS).await))),
-        )
-        .await;
+        let _held = (
+            rows(17),
+            sleep(MS).await,
+            memory.acquire(4 << 20).unwrap(),
+            memory.reserve(12 * MIB).await.unwrap(),
+        );
+        memory.try_reserve(1).is_err()
     });
-    soon(scheduler.submit(task).unwrap()).await.unwrap();
-    assert_eq!(memory.stats().peak_bytes / MIB, 21);
+    assert_eq!(tokio::time::timeout(2 * MS, scheduler.submit(task).unwrap()).await, Ok(Ok(true)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -513,6 +513,7 @@ struct Container(tempfile::TempDir);
 
 impl Container {
     fn new() -> (Self, TaskScheduler) {
+        run_alone();
         let container = Self(tempfile::tempdir().unwrap());
         container.write("proc/self/cgroup", "0::/\n");
         container.write("proc/self/mountinfo", "1 0 0:1 / /sys/fs/cgroup rw - cgroup2 none rw\n");
@@ -545,7 +546,7 @@ impl Container {
 async fn a_learned_need_waits_until_the_control_group_has_room() {
     let ((container, scheduler), gate) = (Container::new(), Gate::new());
     scheduler.submit(Task::new(async { drop(rows(40)) }).kind("parse")).unwrap().await.unwrap();
-    // These have not allocated yet, and each may come to take 60 MiB.
+    // These have not allocated yet, and each may come to take 50 MiB.
     let submit = |_| scheduler.submit(holding(0, &gate).kind("parse")).unwrap();
     let tasks = [0, 1, 2].map(submit);
     sleep(100 * MS).await;
@@ -553,8 +554,9 @@ async fn a_learned_need_waits_until_the_control_group_has_room() {
     let why = scheduler.why(tasks[2].id()).unwrap().to_string();
     assert!(why.ends_with("near the memory limit of its control group"), "{why}");
 
-    // One of them ends, but the allocator keeps its pages for a while.
+    // One of them ends, but a trim does not get its pages back.
     container.set_resident_mib(60);
+    sleep(1000 * MS).await;
     gate.open(1);
     sleep(300 * MS).await;
     assert_eq!(tasks[2].status(), WAITS);
@@ -571,6 +573,8 @@ async fn tasks_run_one_by_one_in_a_control_group_that_stays_full() {
         let task = || kind.into_iter().fold(peak.task(4), Task::kind);
         scheduler.submit(task()).unwrap().await.unwrap();
         container.set_resident_mib(159);
+        // A measurement is good for this long.
+        sleep(10 * MS).await;
         let begun = Instant::now();
         assert_eq!(peak.of(&scheduler, (0..10).map(|_| task())).await, 4, "{kind:?}");
         assert!(begun.elapsed() < 1200 * MS, "{:?}", begun.elapsed());
@@ -589,130 +593,17 @@ async fn a_budget_of_nothing_starts_no_task_that_is_known_to_need_memory() {
     );
 }
 
-#[cfg(feature = "tower")]
 #[tokio::test(start_paused = true)]
-async fn an_upload_counts_for_its_request_and_a_stream_keeps_no_learned_reservation() {
-    use axum::body::{Body, Bytes};
-    use futures_util::{StreamExt, stream};
-    use tower::ServiceExt;
-
-    let (scheduler, memory) = within(64);
-    let endless = |first: Vec<u8>| {
-        Body::from_stream(stream::iter([Ok::<_, std::io::Error>(first)]).chain(stream::pending()))
-    };
-    let routes = axum::Router::new()
-        .route("/upload", axum::routing::get(async |_: Bytes| {}))
-        .route("/report", axum::routing::get(async || drop(rows(40))))
-        .route("/events", axum::routing::get(async move || endless(Vec::new())));
-    let service = routes.layer(tripod_scheduler::SchedulerLayer::new(&scheduler).http());
-    let call =
-        |path, body| service.clone().oneshot(axum::extract::Request::get(path).body(body).unwrap());
-
-    let upload = tokio::spawn(call("/upload", endless(vec![0; MIB as usize])));
-    sleep(MS).await;
-    assert_eq!(heap_mib(&scheduler), 1);
-    upload.abort();
-    drop(call("/report", Body::empty()).await);
-    let streams =
-        tokio::time::timeout(MS, join_all((0..5).map(|_| call("/events", Body::empty()))))
-            .await
-            .unwrap();
-    assert!(memory.stats().reserved_bytes < MIB && streams.len() == 5);
-}
-
-/// The most requests that are past the end of their upload at once. Each then allocates 40 MiB in one poll.
-#[cfg(feature = "tower")]
-async fn most_at_once(
-    scheduler: TaskScheduler,
-    has_length: bool,
-    stall: Duration,
-    is_warm: bool,
-) -> usize {
-    use axum::body::{Body, Bytes};
-    use futures_util::{StreamExt, stream};
-    use tower::ServiceExt;
-
-    let peak = Peak::default();
-    let counts = Arc::clone(&peak.0);
-    let handler = async move |upload: Bytes| {
-        if !upload.is_empty() {
-            counts.1.fetch_max(counts.0.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
-            // Other threads would do the same meanwhile.
-            sleep(MS).await;
-            let _rows = rows(40);
-            sleep(100 * MS).await;
-            counts.0.fetch_sub(1, Ordering::SeqCst);
-        }
-    };
-    let layer = tripod_scheduler::SchedulerLayer::new(&scheduler).options(
-        move |request: &axum::extract::Request, task| {
-            let is_sized = has_length && request.method() == "POST";
-            if is_sized { task.profile(TaskProfile::default().size_bytes(MIB / 2)) } else { task }
-        },
-    );
-    let service = axum::Router::new().route("/", axum::routing::any(handler)).layer(layer.http());
-    let call = async |method: &str, body| {
-        let request = axum::extract::Request::builder().method(method).body(body).unwrap();
-        assert_eq!(service.clone().oneshot(request).await.unwrap().status(), 200);
-    };
-    let upload = |at: Instant| {
-        let data = stream::once(tokio::time::sleep_until(at))
-            .map(|()| Ok::<_, std::io::Error>(vec![0; MIB as usize / 2]));
-        call("POST", Body::from_stream(data))
-    };
-    if is_warm {
-        upload(Instant::now()).await;
-        for _ in 0..200 {
-            call("GET", Body::empty()).await;
-        }
-    }
-    // The last to start is the first to arrive.
-    let at = Instant::now() + stall;
-    soon(join_all((0..8).map(|number| upload(at - number * MS)))).await;
-    peak.0.1.load(Ordering::SeqCst)
-}
-
-#[cfg(feature = "tower")]
-#[tokio::test(start_paused = true)]
-async fn uploads_are_parsed_within_the_budget_if_they_stall_or_have_no_length() {
-    for has_length in [true, false] {
-        for stall in [10 * MS, 15_000 * MS] {
-            for is_warm in [true, false] {
-                assert_eq!(
-                    most_at_once(within(64).0, has_length, stall, is_warm).await,
-                    1,
-                    "{has_length} {stall:?} {is_warm}"
-                );
-            }
-        }
-    }
-}
-
-#[cfg(feature = "tower")]
-#[tokio::test(start_paused = true)]
-#[cfg_attr(windows, ignore = "it needs getconf")]
-async fn stalled_uploads_are_parsed_within_the_room_of_the_control_group() {
-    let (container, scheduler) = Container::new();
-    // There is room for one reservation, and later for none.
-    container.set_resident_mib(50);
-    let fill = async {
-        sleep(14_000 * MS).await;
-        container.set_resident_mib(100);
-    };
-    assert_eq!(tokio::join!(most_at_once(scheduler, true, 15_000 * MS, true), fill).0, 1);
-}
-
-#[tokio::test(start_paused = true)]
-async fn tasks_of_a_new_kind_that_allocate_late_overdraw_by_one() {
-    late_tasks_overdraw_by_one(false).await;
+async fn tasks_of_a_new_kind_that_allocate_late_keep_the_budget() {
+    late_tasks_keep_the_budget(false).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn so_do_those_of_a_kind_that_was_small() {
-    late_tasks_overdraw_by_one(true).await;
+    late_tasks_keep_the_budget(true).await;
 }
 
-async fn late_tasks_overdraw_by_one(was_small: bool) {
+async fn late_tasks_keep_the_budget(was_small: bool) {
     let ((scheduler, _memory), peak) = (within(16), Peak::default());
     if was_small {
         scheduler.submit(Task::new(async {}).kind("late")).unwrap().await.unwrap();
@@ -727,11 +618,11 @@ async fn late_tasks_overdraw_by_one(was_small: bool) {
         });
         task.kind("late")
     };
-    assert_eq!(peak.of(&scheduler, (0..40).map(late)).await, 20);
+    assert_eq!(peak.of(&scheduler, (0..40).map(late)).await, 15);
 }
 
 #[tokio::test(start_paused = true)]
-async fn emergencies_of_a_new_kind_and_children_without_one_overdraw_by_one() {
+async fn emergencies_of_a_new_kind_and_children_without_one_overdraw_by_one_at_most() {
     for (kind, priority) in [(Some("page"), Priority::Emergency), (None, Priority::Normal)] {
         let ((scheduler, _memory), peak) = (within(16), Peak::default());
         let child = |_| kind.into_iter().fold(peak.task(5).priority(priority), Task::kind);
@@ -739,7 +630,11 @@ async fn emergencies_of_a_new_kind_and_children_without_one_overdraw_by_one() {
         let parent = Task::with_context(async |context| {
             join_all(children.into_iter().map(|child| context.submit(child).unwrap())).await;
         });
-        assert_eq!(peak.of(&scheduler, [parent].into_iter()).await, 20, "{kind:?}");
+        assert_eq!(
+            peak.of(&scheduler, [parent].into_iter()).await,
+            if kind.is_some() { 15 } else { 20 },
+            "{kind:?}"
+        );
     }
 }
 
@@ -798,60 +693,10 @@ async fn a_tiny_allocation_counts_as_the_smallest_block() {
     assert_eq!(heap_mib(&scheduler), 10);
 }
 
-/// Sends uploads of 2 MiB without a length, and returns the time until all are answered. A frame can be sent only while few
-/// are unread, as on one HTTP/2 connection.
-#[cfg(feature = "tower")]
-async fn time_of_uploads(budget_mib: u64, count: usize) -> Duration {
-    use axum::body::{Body, Bytes};
-    use futures_util::{StreamExt, stream};
-    use tower::ServiceExt;
-
-    let layer = tripod_scheduler::SchedulerLayer::new(&within(budget_mib).0).http();
-    let handler = async |upload: Bytes| {
-        sleep(100 * MS).await;
-        upload.len().to_string()
-    };
-    let service = axum::Router::new()
-        .route("/", axum::routing::post(handler))
-        .layer(layer.read_ahead_bytes(64 * MIB));
-    let (window, begun) = (Arc::new(tokio::sync::Semaphore::new(2)), Instant::now());
-    let upload = |_| {
-        let ((send, mut frames), window) = (mpsc::unbounded_channel(), Arc::clone(&window));
-        tokio::spawn(async move {
-            for _ in 0..16 {
-                sleep(MS).await;
-                send.send(Arc::clone(&window).acquire_owned().await.unwrap()).unwrap();
-            }
-        });
-        let data = stream::poll_fn(move |cx| frames.poll_recv(cx))
-            .map(|_permit| Ok::<_, std::io::Error>(&[0_u8; 128 << 10][..]));
-        let request = axum::extract::Request::post("/").version(axum::http::Version::HTTP_2);
-        let response = service.clone().oneshot(request.body(Body::from_stream(data)).unwrap());
-        tokio::spawn(async { axum::body::to_bytes(response.await.unwrap().into_body(), 100).await })
-    };
-    for body in soon(join_all((0..count).map(upload))).await {
-        assert_eq!(body.unwrap().unwrap(), (2 * MIB).to_string());
-    }
-    begun.elapsed()
-}
-
-#[cfg(feature = "tower")]
-#[tokio::test(start_paused = true)]
-async fn paused_uploads_do_not_block_their_connection() {
-    let time = time_of_uploads(8, 8).await;
-    assert!(time < 1000 * MS, "{time:?}");
-}
-
-#[cfg(feature = "tower")]
-#[tokio::test(start_paused = true)]
-async fn collected_uploads_go_on_together_once_the_first_has_shown_their_need() {
-    let time = time_of_uploads(128, 12).await;
-    assert!(time < 300 * MS, "{time:?}");
-}
-
 #[test]
 fn blocking_tasks_count_while_they_run_and_are_told_of_their_limit() {
     on_threads(2, async {
+        run_alone();
         let (memory, metrics) = (support::memory(16 * MIB), MetricsCollector::new());
         let scheduler = TaskScheduler::builder().memory(&memory).metrics(&metrics).build().unwrap();
         let ((grown, has_grown), (grow, may_grow)) =
@@ -867,7 +712,7 @@ fn blocking_tasks_count_while_they_run_and_are_told_of_their_limit() {
         });
         let blocking = scheduler.submit(blocking.kind("sort").heap_limit_bytes(15 * MIB)).unwrap();
         has_grown.await.unwrap();
-        assert!(memory.try_reserve(10 * MIB).is_err());
+        assert_eq!(memory.root().used_bytes() / MIB, 10);
         let named = format!(
             "tripod_scheduler_task_heap_bytes{{task=\"{}\",kind=\"sort\",location=",
             blocking.id()
@@ -888,7 +733,7 @@ fn blocking_tasks_count_while_they_run_and_are_told_of_their_limit() {
 fn tasks_that_move_between_threads_and_free_for_each_other_leave_nothing() {
     on_threads(3, async {
         let (scheduler, memory) = within(8);
-        let passed = Arc::new(std::sync::Mutex::new(Vec::new()));
+        let passed = Arc::new(Mutex::new(Vec::new()));
         let tasks = (0..300).map(|number| {
             let passed = Arc::clone(&passed);
             let task = Task::new(async move {

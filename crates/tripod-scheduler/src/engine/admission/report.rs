@@ -3,10 +3,9 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use super::{KindHeap, lock};
 use crate::api::stats::{HeapStats, KindHeapStats, TaskHeapStats};
 use crate::engine::shared::Shared;
-use crate::queue::TaskId;
+use crate::heap::Heap;
 
 /// How many of the largest tasks are named.
 const LARGEST: usize = 10;
@@ -15,7 +14,7 @@ impl Shared {
     /// `None` if the heap is not counted.
     pub(crate) fn heap_stats(&self) -> Option<HeapStats> {
         let heap = self.heap.as_ref()?;
-        self.settle_heap();
+
         let mut by_kind = Vec::new();
         for kind in self.kinds.all() {
             let Some(of_kind) = &kind.heap else { continue };
@@ -30,6 +29,7 @@ impl Shared {
         Some(HeapStats {
             bytes: self.heap_bytes()?,
             charged_bytes: heap.charged_bytes(),
+            outside_bytes: tripod_memory::heap::outside_bytes(),
             paused: self.paused_tasks(),
             by_kind,
             largest: self.largest_tasks(),
@@ -38,36 +38,21 @@ impl Shared {
 
     /// The bytes of all tasks.
     pub(crate) fn heap_bytes(&self) -> Option<u64> {
-        let of_kinds = self
-            .kinds
-            .all()
-            .iter()
-            .filter_map(|kind| Some(kind.heap.as_ref()?.total.bytes()))
-            .sum::<u64>();
-        Some(self.heap.as_ref()?.unnamed.bytes() + of_kinds)
+        Some(self.heap.as_ref()?.total.bytes())
     }
 
     pub(crate) fn paused_tasks(&self) -> usize {
-        self.state().heap.rules.paused()
-    }
-
-    pub(crate) fn paused_ids(&self) -> Vec<TaskId> {
-        let rules = &self.state().heap.rules;
-        rules
-            .holders()
-            .filter(|it| rules.is_paused(it.seniority()))
-            .map(|it| it.task.id())
-            .collect()
+        self.heap.as_ref().map_or(0, Heap::paused)
     }
 
     pub(crate) fn largest_tasks(&self) -> Vec<TaskHeapStats> {
-        let attempts = Vec::from_iter(self.state().heap.rules.holders().cloned());
+        let attempts = self.heap.as_ref().map(Heap::holders).unwrap_or_default();
         let mut largest = Vec::from_iter(attempts.iter().map(|attempt| {
-            let (task, usage) = (&attempt.task, attempt.account.usage());
+            let (task, usage) = (&attempt.task, attempt.usage());
             TaskHeapStats {
-                id: task.id(),
-                kind: task.kind().map(|kind| Arc::clone(kind.shared_name())),
-                location: task.location(),
+                id: task.id,
+                kind: task.kind.clone(),
+                location: task.location,
                 bytes: usage.bytes,
                 peak_bytes: usage.peak_bytes,
             }
@@ -75,12 +60,5 @@ impl Shared {
         largest.sort_by_key(|task| Reverse(task.bytes));
         largest.truncate(LARGEST);
         largest
-    }
-}
-
-impl KindHeap {
-    /// The forecast for a task without a size.
-    pub(crate) fn learned_bytes(&self) -> Option<u64> {
-        lock(&self.forecast).bytes(None)
     }
 }

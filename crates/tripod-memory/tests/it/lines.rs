@@ -5,7 +5,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use proptest::prelude::*;
-use tripod_memory::{Budget, MemoryManager};
+use tripod_memory::{AcquireError, Budget, MemoryManager};
 
 use crate::Wakes;
 use crate::when_free::{Request, request};
@@ -73,25 +73,6 @@ fn a_job_that_holds_one_kind_of_memory_gets_the_other_at_once() {
     assert!(memory.stats().peak_bytes <= 16 * PART as u64);
 }
 
-#[test]
-fn a_queue_that_stands_still_opens_at_growing_intervals() {
-    for is_buffer in [false, true] {
-        let (memory, began) = (manager(), Instant::now());
-        let ask = |is_buffer, parts| Client::ask(memory.root(), is_buffer, parts);
-        let (_held, _large, mut behind) =
-            (ask(is_buffer, 10), ask(!is_buffer, 10), ask(!is_buffer, 1));
-        for tenth in 0..200 {
-            memory.collect(began + Duration::from_millis(100 * tenth), Duration::MAX);
-            assert_eq!(
-                ask(is_buffer, 1).is_served(),
-                matches!(tenth, 10..20 | 40..80 | 160..),
-                "{tenth}"
-            );
-            assert!(!behind.is_served());
-        }
-    }
-}
-
 /// Collects at each millisecond of `clock`, and returns after how many `is_done`.
 pub(crate) fn milliseconds_until(
     memory: &MemoryManager,
@@ -106,69 +87,51 @@ pub(crate) fn milliseconds_until(
     (0..10_000).find(step).expect("the wait ends")
 }
 
-#[test]
-fn a_queue_opens_sooner_once_that_has_helped() {
-    let (memory, mut clock) = (manager(), Instant::now());
-    let rounds = [(); 4].map(|()| {
-        let [held, mut large, mut small] = [(true, 4), (false, 13), (true, 1)]
-            .map(|(is_buffer, parts)| Client::ask(memory.root(), is_buffer, parts));
-        let waited = milliseconds_until(&memory, &mut clock, |_| small.is_served());
-        drop((small, held));
-        assert!(large.is_served());
-        waited
-    });
-    assert_eq!(rounds, [1000, 32, 2, 2]);
-}
-
-#[test]
-fn neither_retries_nor_tiny_releases_keep_a_queue_closed() {
-    for retries in [false, true] {
-        let memory = manager();
-        let mut cache = Vec::from_iter((0..1000).map(|_| memory.try_reserve(10).unwrap()));
-        let _held = memory.acquire(4 * PART).unwrap();
-        let ask = || crate::in_line(memory.reserve(13 * PART as u64).priority(1));
-        let (mut large, mut small) = (ask(), Client::ask(memory.root(), true, 1));
-        let waited = milliseconds_until(&memory, &mut Instant::now(), |passed| {
-            match passed % 300 {
-                0 if retries => drop(std::mem::replace(&mut large, ask())),
-                0 => drop(cache.pop()),
-                _ => {}
+#[tokio::test]
+async fn a_producer_that_fills_the_budget_leaves_its_consumer_what_that_has_freed() {
+    for (is_buffer, times) in [(false, 1), (false, 2), (true, 1), (true, 2)] {
+        let (memory, (sender, mut blocks)) = (manager(), tokio::sync::mpsc::unbounded_channel());
+        let scratch = memory.budget("scratch").create().unwrap();
+        tokio::spawn(async move {
+            for _ in 0..100 {
+                sender.send(memory.acquire_when_free(PART).await.unwrap()).unwrap();
             }
-            small.is_served()
         });
-        assert_eq!(waited, 1000);
+        while let Some(block) = blocks.recv().await {
+            drop(block);
+            for _ in 0..times {
+                let mut client = Client::ask(&scratch, is_buffer, 1);
+                assert!(client.is_served(), "the consumer waits");
+                tokio::task::yield_now().await;
+            }
+        }
     }
 }
 
 #[test]
-fn a_try_passes_a_buffer_when_a_waiting_reservation_would() {
-    for (holds_buffer, expected) in [(true, 0), (false, 1000)] {
-        let memory = manager();
-        let _held_and_large =
-            [holds_buffer, true].map(|is_buffer| Client::ask(memory.root(), is_buffer, 10));
-        assert_eq!(
-            milliseconds_until(&memory, &mut Instant::now(), |_| memory.try_reserve(1024).is_ok()),
-            expected
-        );
-    }
+fn an_ordered_stream_over_two_budgets_keeps_room_for_its_first_buffer() {
+    let memory = manager();
+    let [images, texts] = ["images", "texts"].map(|name| memory.budget(name).create().unwrap());
+    let (held, mut first) = (Client::ask(&images, false, 8), Client::ask(&images, true, 12));
+    let mut later = [(); 5].map(|()| Client::ask(&texts, true, 4));
+    drop(held);
+    assert_eq!(later.each_mut().map(Client::is_served), [true, false, false, false, false]);
+    assert!(first.is_served());
 }
 
-#[test]
-fn a_future_that_is_not_polled_gives_up_its_buffer_until_it_is() {
-    for is_polled_again in [false, true] {
-        let memory = manager();
-        let child = memory.budget("child").create().unwrap();
-        let [held, mut prefetched, mut next] =
-            [true, true, false].map(|is_buffer| Client::ask(&child, is_buffer, 10));
-        drop(held);
-        assert_eq!(milliseconds_until(&memory, &mut Instant::now(), |_| next.is_served()), 1000);
-        assert!(!(is_polled_again && prefetched.is_served()));
-        drop(next);
-        assert!(!is_polled_again || prefetched.is_served());
-        drop(prefetched);
-        memory.trim();
-        assert_eq!((child.used_bytes(), memory.stats().committed_bytes), (0, 0));
-    }
+#[tokio::test]
+#[cfg_attr(miri, ignore = "Miri gets no thread for this")]
+async fn a_deadline_ends_a_standstill_and_names_who_holds_what() {
+    let memory = MemoryManager::builder()
+        .budget_bytes(1 << 20)
+        .stall_timeout(Duration::from_millis(1))
+        .build()
+        .unwrap();
+    let _held = memory.budget("cache").create().unwrap().try_reserve(600_000).unwrap();
+    let error = memory.acquire_when_free(512 << 10).await.unwrap_err();
+    assert!(matches!(error, AcquireError::Stalled { .. }));
+    let holders = "of the 1048576 bytes of budget `root`, reservations hold 600000 and buffers 0; budget `cache` holds 600000";
+    assert_eq!(error.to_string(), format!("the wait for 524288 bytes has stalled: {holders}"));
 }
 
 #[tokio::test]

@@ -4,9 +4,9 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use proptest::prelude::*;
-use tripod_memory::{AcquireError, Budget, MemoryManager, heap};
+use tripod_memory::{AcquireError, Budget, MemoryManager, watch::QueueOf};
 
-use crate::passing::{Client, PART, manager, milliseconds_until};
+use crate::lines::{Client, PART, manager, milliseconds_until};
 
 /// Requests for buffers of these sizes, which have waited and have not been polled since the budget is free.
 fn prefetch<const N: usize>(budget: &Budget, parts: [usize; N]) -> [Client; N] {
@@ -15,7 +15,7 @@ fn prefetch<const N: usize>(budget: &Budget, parts: [usize; N]) -> [Client; N] {
 }
 
 #[test]
-fn calls_that_do_not_wait_get_offered_memory() {
+fn calls_that_do_not_wait_get_its_memory() {
     let calls: [fn(&Budget) -> bool; 4] = [
         |budget| budget.acquire(PART).is_ok(),
         |budget| budget.try_acquire(PART).is_ok(),
@@ -35,10 +35,10 @@ fn calls_that_do_not_wait_get_offered_memory() {
 }
 
 #[test]
-fn neither_later_requests_nor_tasks_get_offered_memory() {
+fn neither_later_requests_nor_tasks_get_its_memory() {
     let memory = manager();
     let [mut first] = prefetch(memory.root(), [16]);
-    assert!(heap::reserve_in_turn(memory.root(), 1).is_err());
+    assert!(QueueOf(memory.root()).reserve_in_turn(1).is_err());
     let mut later = [true, false].map(|is_buffer| Client::ask(memory.root(), is_buffer, 1));
     assert!(!later.iter_mut().any(Client::is_served) && first.is_served());
 }
@@ -49,83 +49,12 @@ fn the_buffers_of_a_slow_consumer_keep_their_order() {
         let memory = manager();
         let mut stream = prefetch(memory.root(), [8; 4]);
         milliseconds_until(&memory, &mut Instant::now(), |passed| passed == slowness);
-        assert!(!stream[2..].iter_mut().any(Client::is_served), "a later buffer has passed");
-        assert!(stream[..2].iter_mut().all(Client::is_served));
+        assert_eq!(stream.each_mut().map(Client::is_served), [true, true, false, false]);
     }
 }
 
 #[test]
-fn a_reservation_passes_all_unpolled_buffers_at_once_and_sooner_each_time() {
-    let (memory, mut clock) = (manager(), Instant::now());
-    let rounds = [(); 4].map(|()| {
-        let _stream = prefetch(memory.root(), [8; 100]);
-        let mut body = Client::ask(memory.root(), false, 1);
-        milliseconds_until(&memory, &mut clock, |_| body.is_served())
-    });
-    assert_eq!(rounds, [1000, 36, 3, 3]);
-}
-
-#[test]
-fn a_loop_that_polls_only_while_it_holds_a_reservation_does_not_slow_down() {
-    for work in [0, 20] {
-        let (memory, mut clock) = (manager(), Instant::now());
-        let [mut large] = prefetch(memory.root(), [16]);
-        let rounds = [(); 12].map(|()| {
-            let mut held = Client::ask(memory.root(), false, 1);
-            let waited = milliseconds_until(&memory, &mut clock, |_| held.is_served());
-            milliseconds_until(&memory, &mut clock, |passed| passed >= work);
-            assert!(!large.is_served());
-            waited
-        });
-        assert!(rounds[2..].iter().all(|&waited| waited <= 2 * work + 5), "{rounds:?}");
-        assert!(large.is_served());
-    }
-}
-
-#[test]
-fn buffers_of_higher_priority_wait_only_once_for_an_unpolled_one() {
-    let (memory, mut clock) = (manager(), Instant::now());
-    let [mut parked] = prefetch(memory.root(), [16]);
-    let mut cx = Context::from_waker(Waker::noop());
-    let rounds = [(); 3].map(|()| {
-        let mut urgent = Box::pin(memory.root().acquire_when_free(PART).priority(1));
-        milliseconds_until(&memory, &mut clock, |_| urgent.as_mut().poll(&mut cx).is_ready())
-    });
-    assert_eq!(rounds, [1000, 0, 0]);
-    assert!(parked.is_served());
-}
-
-#[test]
-fn a_future_that_is_seldom_polled_is_served_beside_eager_clients() {
-    for (tries, period) in
-        [30, 1010, 1200, 1500, 2100].into_iter().flat_map(|ms| [(false, ms), (true, ms)])
-    {
-        let memory = manager();
-        let [mut slow] = prefetch(memory.root(), [16]);
-        let (mut client, mut tried) = (None, None);
-        milliseconds_until(&memory, &mut Instant::now(), |passed| {
-            if tries {
-                drop(tried.take());
-                tried = memory.try_reserve(1).ok();
-            } else if client.as_mut().is_none_or(Client::is_served) {
-                client = Some(Client::ask(memory.root(), false, 16));
-            }
-            passed % period == period - 1 && slow.is_served()
-        });
-    }
-}
-
-#[test]
-fn a_future_that_is_never_polled_does_not_stop_buffers_that_fit_beside_it() {
-    let memory = manager();
-    let [_forgotten, mut small, mut next] = prefetch(memory.root(), [8; 3]);
-    assert!(small.is_served() && memory.try_reserve(1).is_ok());
-    drop(small);
-    milliseconds_until(&memory, &mut Instant::now(), |_| next.is_served());
-}
-
-#[test]
-fn an_offer_above_a_lowered_limit_fails_and_frees_its_memory() {
+fn a_woken_buffer_above_a_lowered_limit_fails_and_frees_its_memory() {
     for (is_at_root, is_polled) in [(false, false), (false, true), (true, false), (true, true)] {
         let (memory, mut cx) = (manager(), Context::from_waker(Waker::noop()));
         let child = memory.budget("child").create().unwrap();
@@ -143,6 +72,19 @@ fn an_offer_above_a_lowered_limit_fails_and_frees_its_memory() {
         drop(large);
         memory.trim();
         assert_eq!((child.used_bytes(), memory.stats().committed_bytes), (0, 0));
+    }
+}
+
+#[test]
+fn requests_pass_any_number_of_buffers_that_nobody_polls() {
+    for (is_buffer, held_parts) in [(false, 0), (true, 0), (false, 8), (true, 8)] {
+        let memory = manager();
+        let mut stream = prefetch(memory.root(), [16; 100]);
+        let held = memory.acquire(held_parts * PART).unwrap();
+        let mut body = Client::ask(memory.root(), is_buffer, 1);
+        assert!(milliseconds_until(&memory, &mut Instant::now(), |_| body.is_served()) < 2100);
+        drop((held, body));
+        assert!(stream[0].is_served());
     }
 }
 
@@ -167,7 +109,7 @@ fn the_buffers_of_a_slow_consumer_keep_their_order_across_budgets() {
 }
 
 #[test]
-fn a_lowered_limit_takes_back_the_offers_beyond_it() {
+fn a_lowered_limit_holds_for_the_woken_buffers_beyond_it() {
     let memory = manager();
     for budget in [&tenants::<1>(&memory)[0], memory.root()] {
         let mut stream = prefetch(budget, [4; 4]);
@@ -177,7 +119,7 @@ fn a_lowered_limit_takes_back_the_offers_beyond_it() {
 }
 
 #[test]
-fn offers_do_not_circle_among_unpolled_futures() {
+fn unpolled_futures_of_many_budgets_stop_no_reservation() {
     let (memory, mut cx) = (manager(), Context::from_waker(Waker::noop()));
     let (tenants, held) = (tenants::<4>(&memory), Client::ask(memory.root(), false, 16));
     let ask = |(priority, tenant): (u8, &Budget)| {

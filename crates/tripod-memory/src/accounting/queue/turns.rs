@@ -1,0 +1,186 @@
+//! The queue's one timer: how long the first request at a budget has waited.
+//!
+//! Nothing shows why a request still waits. The holder of its memory may be waiting behind it, or small requests may keep
+//! taking what it needs. So the queue tries both remedies in turn, each time for twice as long:
+//!
+//! | the first request has waited | other lines |
+//! |---|---|
+//! | less than 1 s | pass if they leave it room |
+//! | 1 to 2 s, 4 to 8 s, 16 to 32 s, … | the same, but they wait altogether if their memory is all that it lacks: the turn is *strict* |
+//! | 2 to 4 s, 8 to 16 s, 32 to 64 s, … | pass whenever they fit: the turn is *open* |
+//!
+//! If a request is served in an open turn, the first second of the next one is open too. So a program that needs open turns
+//! waits for one once, and not in each round.
+
+use std::collections::BTreeMap;
+
+use super::{Queue, Supply, Ticket};
+use crate::accounting::ledger::NodeId;
+
+/// The length of the first turn.
+pub(crate) const TURN_NS: u64 = 1_000_000_000;
+/// After this time both remedies have failed, and the wait is reported.
+pub(crate) const STANDSTILL_NS: u64 = 8 * TURN_NS;
+
+/// When a request may pass those of other lines.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Order {
+    #[default]
+    Usual,
+    Open,
+    StrictFor(Ticket),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Turns {
+    now_ns: u64,
+    of_budget: BTreeMap<NodeId, Turn>,
+    /// The futures that were woken and not polled since, and when a review has first seen that.
+    pub(super) unpolled: BTreeMap<Ticket, Option<u64>>,
+    /// When a review has last found a request or a new arrival, and the number of arrivals then.
+    active: Option<(u64, u64)>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Turn {
+    /// The first request, and since when. If it gives up, the next one inherits that time: otherwise a request that is
+    /// repeated after a timeout would never get a turn.
+    first: Option<(Ticket, u64)>,
+    age_ns: u64,
+    begins_open: bool,
+    /// Whether the first request would fit if the other lines held nothing.
+    is_crowded_out: bool,
+}
+
+/// The wait at a budget.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Standing {
+    pub(crate) node: NodeId,
+    pub(crate) first: Ticket,
+    pub(crate) age_ns: u64,
+}
+
+impl Standing {
+    /// Whether the queue stands still, in one of the periods that are never strict.
+    pub(crate) fn is_open_standstill(self) -> bool {
+        self.age_ns >= STANDSTILL_NS && period(self.age_ns).is_some_and(|period| period % 2 == 1)
+    }
+}
+
+/// 0 from 1 to 2 seconds, 1 from 2 to 4, and so on.
+fn period(age_ns: u64) -> Option<u32> {
+    (age_ns / TURN_NS).checked_ilog2()
+}
+
+impl Turn {
+    fn order(&self) -> Order {
+        match (period(self.age_ns), self.first) {
+            (None, _) if self.begins_open => Order::Open,
+            (Some(period), _) if period % 2 == 1 => Order::Open,
+            (Some(_), Some((first, _))) if self.is_crowded_out => Order::StrictFor(first),
+            _ => Order::Usual,
+        }
+    }
+
+    fn restart(&mut self) {
+        *self = Self { begins_open: self.order() == Order::Open, ..Self::default() };
+    }
+}
+
+impl Turns {
+    pub(super) fn order(&self, node: NodeId) -> Order {
+        self.of_budget.get(&node).map_or(Order::Usual, Turn::order)
+    }
+
+    pub(super) fn note_served(&mut self, node: NodeId, ticket: Ticket) {
+        let is_first = |turn: &&mut Turn| turn.first.is_some_and(|(first, _)| first == ticket);
+        self.of_budget.get_mut(&node).filter(is_first).into_iter().for_each(Turn::restart);
+    }
+}
+
+impl<W> Queue<W> {
+    /// Advances the time, and returns the budgets at which a new turn begins. The caller then wakes all buffers, which shows
+    /// whether anybody still polls them.
+    pub(crate) fn review(&mut self, now_ns: u64, supply: Supply<'_>) -> Vec<Standing> {
+        self.note_time(now_ns);
+        let plan = self.plan(supply);
+        self.turns.of_budget.retain(|node, turn| {
+            if !plan.ahead.contains_key(node) {
+                turn.restart();
+            }
+            turn.first.is_some() || turn.begins_open
+        });
+        let mut changed = Vec::new();
+        for (&node, ahead) in &plan.ahead {
+            let turn = self.turns.of_budget.entry(node).or_default();
+            // A request that lacks room now at one budget and now at another takes its time along.
+            let first_since =
+                |ticket: &&Ticket| self.waiters[ticket].first_since_ns.unwrap_or(now_ns);
+            let Some(&first) = ahead.iter().min_by_key(first_since) else { continue };
+            let Some(waiter) = self.waiters.get_mut(&first) else { continue };
+            let since_ns = *waiter
+                .first_since_ns
+                .get_or_insert(turn.first.map_or(now_ns, |(_, since_ns)| since_ns));
+            let request = waiter.request;
+            turn.first = Some((first, since_ns));
+            if let Some((full, _)) = supply.shortage(request) {
+                let left = supply.ledger.limit(full).saturating_sub(request.at(full));
+                turn.is_crowded_out = supply.held_by_line(request, full) <= left;
+            }
+            let before_ns = std::mem::replace(&mut turn.age_ns, now_ns - since_ns);
+            if period(before_ns) != period(turn.age_ns) {
+                changed.extend(self.standing(node));
+            }
+        }
+        changed
+    }
+
+    /// Dates what is new, sets aside the futures that nobody polls, and forgets all after a second without a request.
+    fn note_time(&mut self, now_ns: u64) {
+        self.turns.now_ns = now_ns;
+        for waiter in self.waiters.values_mut() {
+            waiter.seen_ns.get_or_insert(now_ns);
+        }
+        let late = self.turns.unpolled.iter_mut().filter_map(|(ticket, since_ns)| {
+            (now_ns - *since_ns.get_or_insert(now_ns) >= TURN_NS).then_some(*ticket)
+        });
+        for ticket in Vec::from_iter(late) {
+            self.set_listed(ticket, false);
+        }
+        match self.turns.active {
+            Some((since_ns, arrivals)) if self.is_empty() && arrivals == self.arrivals => {
+                if now_ns - since_ns >= TURN_NS {
+                    self.turns = Turns { now_ns, ..Turns::default() };
+                }
+            }
+            None if self.is_empty() => {}
+            _ => self.turns.active = Some((now_ns, self.arrivals)),
+        }
+    }
+
+    /// Whether a further review can change anything.
+    pub(crate) fn needs_reviews(&self) -> bool {
+        !self.is_empty() || self.turns.active.is_some()
+    }
+
+    pub(crate) fn now_ns(&self) -> u64 {
+        self.turns.now_ns
+    }
+
+    pub(crate) fn standing(&self, node: NodeId) -> Option<Standing> {
+        let turn = self.turns.of_budget.get(&node)?;
+        let (first, _) = turn.first.filter(|(first, _)| self.waiters.contains_key(first))?;
+        Some(Standing { node, first, age_ns: turn.age_ns })
+    }
+
+    /// A first request that has waited for this long itself, in which the queue has not moved.
+    pub(crate) fn stalled_for(&self, timeout_ns: u64) -> Option<Standing> {
+        let mut all = self.turns.of_budget.keys().filter_map(|&node| self.standing(node));
+        all.find(|it| it.age_ns.min(self.waited_ns(it.first)) >= timeout_ns)
+    }
+
+    pub(crate) fn waited_ns(&self, ticket: Ticket) -> u64 {
+        let seen_ns = self.waiters.get(&ticket).and_then(|waiter| waiter.seen_ns);
+        seen_ns.map_or(0, |seen_ns| self.turns.now_ns - seen_ns)
+    }
+}

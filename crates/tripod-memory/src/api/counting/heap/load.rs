@@ -1,0 +1,76 @@
+//! How full a scheduler's budget is, with the heap.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::{HeapTotal, STEP_BYTES};
+use crate::accounting::ledger::ROOT;
+use crate::api::budget::Budget;
+use crate::api::counting::outside;
+use crate::api::counting::tally::not_negative;
+use crate::engine::housekeeping::heaps::CountedHeap;
+
+/// So much heap outside of tasks is taken for the runtime's own. Otherwise four tasks of 64 MiB would not fit into 256.
+const RUNTIME_BYTES: u64 = 2 << 20;
+
+/// Shows the heap of a scheduler's tasks in its budget, and the heap outside of tasks in the root budget.
+#[derive(Debug)]
+pub struct HeapLoad {
+    budget: Budget,
+    counted: Arc<CountedHeap>,
+}
+
+/// What a budget holds.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Load {
+    /// The limit of the budget.
+    pub limit_bytes: u64,
+    /// Buffers, reservations and the heap of tasks. What a full parent cannot give counts as used.
+    pub used_bytes: u64,
+    /// The heap outside of tasks.
+    pub outside_bytes: u64,
+    /// How much of that can be before it takes from this budget: 0 for the root.
+    pub spare_bytes: u64,
+}
+
+/// The heap outside of tasks that counts, in whole steps.
+pub fn outside_bytes() -> u64 {
+    outside::bytes().saturating_sub(RUNTIME_BYTES) / STEP_BYTES * STEP_BYTES
+}
+
+impl HeapLoad {
+    /// Counts `total` in `budget` until it is dropped.
+    pub fn new(total: &Arc<HeapTotal>, budget: &Budget) -> Self {
+        let total = Arc::clone(total);
+        let of_tasks =
+            move || total.excess_bytes() + not_negative(total.common.expected_bytes.load(Relaxed));
+        let counted = budget.engine().count_heap(budget.node(), Box::new(of_tasks), outside_bytes);
+        Self { budget: budget.clone(), counted }
+    }
+
+    /// The limit of the budget. It takes no lock.
+    pub fn limit_bytes(&self) -> u64 {
+        self.budget.limit_bytes()
+    }
+
+    /// Measures the budget and those above it.
+    pub fn now(&self) -> Load {
+        let (engine, limit_bytes) = (self.budget.engine(), self.limit_bytes());
+        let heaps = &engine.housekeeping.heaps;
+        let mut load = Load { limit_bytes, outside_bytes: outside_bytes(), ..Load::default() };
+        for (node, limit) in self.counted.limits() {
+            let used = engine.charged_bytes(node).0.saturating_add(heaps.of_tasks(node));
+            let beside = limit.saturating_sub(limit_bytes);
+            load.used_bytes = load.used_bytes.max(used.saturating_sub(beside));
+            load.spare_bytes = load.used_bytes.saturating_add(beside).saturating_sub(used);
+            heaps
+                .peak(node, used.saturating_add(if node == ROOT { load.outside_bytes } else { 0 }));
+        }
+        load
+    }
+
+    /// Says for how many bytes the first task waits, so that idle memory and caches make room; 0 if none waits.
+    pub fn set_wanted(&self, bytes: u64) {
+        self.budget.engine().want_heap(&self.counted, bytes);
+    }
+}

@@ -1,0 +1,58 @@
+//! The queue of a manager, for `tripod-scheduler`. It is not a stable interface.
+
+use std::sync::Weak;
+use std::time::Instant;
+
+pub use crate::accounting::queue::Ticket;
+use crate::api::budget::Budget;
+use crate::api::reserve::{Reservation, ReserveError};
+pub use crate::engine::reviews::{REVIEW_EVERY, Stopwatch, WaitingRequest, Watcher};
+use crate::engine::waiters::Failure;
+
+/// The queue, as seen from the budget in which a scheduler's tasks reserve.
+#[derive(Clone, Copy, Debug)]
+pub struct QueueOf<'a>(pub &'a Budget);
+
+impl QueueOf<'_> {
+    /// Tells `watcher` of each wait from now on.
+    pub fn watch(self, watcher: Weak<dyn Watcher>) {
+        self.0.engine().add_watcher(watcher);
+    }
+
+    /// As [`Budget::try_reserve`], for a task that can wait: it leaves room for waiting buffers.
+    ///
+    /// # Errors
+    /// As there.
+    #[cfg_attr(debug_assertions, track_caller)]
+    #[inline]
+    pub fn reserve_in_turn(self, bytes: u64) -> Result<Reservation, ReserveError> {
+        self.0.try_reserve_with(bytes, true)
+    }
+
+    /// Advances the queue's timer, and returns whether that has to be repeated.
+    pub fn review(self, stopwatch: &mut Stopwatch, now: Instant) -> bool {
+        self.0.engine().review_queue(stopwatch, now)
+    }
+
+    /// `None` if the request waits no more.
+    pub fn request(self, ticket: Ticket) -> Option<WaitingRequest> {
+        self.0.engine().waiting_request(ticket, self.0.node())
+    }
+
+    /// Lets a request go before all others if it fits, and returns whether it does.
+    pub fn let_pass(self, ticket: Ticket) -> bool {
+        self.0.engine().urge(ticket)
+    }
+
+    /// Fails a request that waits for the reservations of these `holders`.
+    pub fn end_deadlock(self, ticket: Ticket, holders: &str) {
+        let failure = |needed_bytes| Failure::Deadlock { needed_bytes, holders: holders.into() };
+        self.0.engine().fail_request(ticket, failure);
+    }
+
+    /// Says who holds the memory, if the queue before a request stands still. Without a ticket, that is a task's start.
+    pub fn standstill(self, ticket: Option<Ticket>) -> Option<String> {
+        let engine = self.0.engine();
+        engine.standstill(ticket.map_or(Some(self.0.node()), |ticket| engine.node_of(ticket))?)
+    }
+}

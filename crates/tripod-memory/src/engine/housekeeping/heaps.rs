@@ -1,0 +1,166 @@
+//! The heap that schedulers count.
+//!
+//! It shows in the figures of budgets, causes memory pressure, and displaces idle memory. But it is not in the ledger: the
+//! heap holds back tasks, and never the buffer or reservation that running code needs to finish and free its heap.
+
+use std::fmt;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use crate::accounting::ledger::{NodeId, ROOT};
+use crate::engine::limits::Standing;
+use crate::engine::{Engine, collector};
+
+type Measure = Box<dyn Fn() -> u64 + Send + Sync>;
+
+/// The heap of one scheduler. Its figures order no other memory, so they are Relaxed.
+pub(crate) struct CountedHeap {
+    /// Its budget and those above.
+    path: Vec<Step>,
+    /// What its tasks have allocated or are expected to, beyond their reservations in the ledger.
+    of_tasks: Measure,
+    outside: fn() -> u64,
+    /// What its first waiting task needs.
+    wanted_bytes: AtomicU64,
+}
+
+struct Step {
+    node: NodeId,
+    standing: Arc<Standing>,
+    /// The highest use that was measured.
+    peak_bytes: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Heaps {
+    all: Mutex<Vec<Weak<CountedHeap>>>,
+    /// Spares other programs the lock.
+    is_used: AtomicBool,
+}
+
+impl CountedHeap {
+    /// Its budget and those above, each with its limit.
+    pub(crate) fn limits(&self) -> impl Iterator<Item = (NodeId, u64)> {
+        self.path.iter().map(|step| (step.node, step.standing.limit_bytes()))
+    }
+}
+
+impl fmt::Debug for CountedHeap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CountedHeap").finish_non_exhaustive()
+    }
+}
+
+impl Heaps {
+    /// Those that count at `node`.
+    fn within(&self, node: NodeId) -> Vec<Arc<CountedHeap>> {
+        if !self.is_used.load(Relaxed) {
+            return Vec::new();
+        }
+        let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|heap| heap.strong_count() > 0);
+        all.iter()
+            .filter_map(Weak::upgrade)
+            .filter(|heap| heap.path.iter().any(|step| step.node == node))
+            .collect()
+    }
+
+    pub(super) fn is_any(&self) -> bool {
+        !self.within(ROOT).is_empty()
+    }
+
+    pub(super) fn waiting(&self) -> usize {
+        self.within(ROOT).iter().filter(|heap| heap.wanted_bytes.load(Relaxed) > 0).count()
+    }
+
+    pub(crate) fn of_tasks(&self, node: NodeId) -> u64 {
+        self.within(node).iter().map(|heap| (heap.of_tasks)()).sum()
+    }
+
+    /// The heap that counts at `node`. That outside of tasks counts once, at the root.
+    pub(crate) fn bytes(&self, node: NodeId) -> u64 {
+        let outside =
+            self.within(node).first().filter(|_| node == ROOT).map_or(0, |heap| (heap.outside)());
+        self.of_tasks(node) + outside
+    }
+
+    /// Notes the use of `node`, and returns the highest so far; 0 if no heap counts there.
+    pub(crate) fn peak(&self, node: NodeId, used_bytes: u64) -> u64 {
+        let heaps = self.within(node);
+        let steps = heaps.iter().flat_map(|heap| &heap.path).filter(|step| step.node == node);
+        steps
+            .map(|step| step.peak_bytes.fetch_max(used_bytes, Relaxed).max(used_bytes))
+            .fold(0, u64::max)
+    }
+}
+
+impl Engine {
+    pub(crate) fn count_heap(
+        &self,
+        node: NodeId,
+        of_tasks: Measure,
+        outside: fn() -> u64,
+    ) -> Arc<CountedHeap> {
+        let state = self.lock();
+        let step = |node: NodeId| Step {
+            node,
+            standing: Arc::clone(&state.records[node].standing),
+            peak_bytes: AtomicU64::new(0),
+        };
+        let path = state.ledger.path(node).map(step).collect();
+        drop(state);
+        let heap =
+            Arc::new(CountedHeap { path, of_tasks, outside, wanted_bytes: AtomicU64::new(0) });
+        let heaps = &self.housekeeping.heaps;
+        heaps.all.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::downgrade(&heap));
+        heaps.is_used.store(true, Relaxed);
+        collector::wake();
+        heap
+    }
+
+    pub(crate) fn want_heap(&self, heap: &CountedHeap, bytes: u64) {
+        let before = heap.wanted_bytes.swap(bytes, Relaxed);
+        if bytes > 0 {
+            self.drop_idle_for_heap();
+            if before == 0 {
+                self.report_shortage();
+            }
+        }
+    }
+
+    /// By how much the heap takes `node`, or one above it, beyond its limit.
+    pub(crate) fn heap_overdraft_bytes(&self, node: NodeId) -> u64 {
+        let heaps = self.housekeeping.heaps.within(node);
+        let limits = heaps
+            .iter()
+            .take(1)
+            .flat_map(|heap| heap.limits().skip_while(|(step, _)| *step != node));
+        limits.map(|(step, limit)| self.node_bytes(step).0.saturating_sub(limit)).fold(0, u64::max)
+    }
+
+    /// The budgets that lack room for the heap and the first task that waits, and how much.
+    pub(super) fn heap_shortages(&self) -> Vec<(NodeId, u64)> {
+        let mut shortages = Vec::new();
+        for heap in self.housekeeping.heaps.within(ROOT) {
+            for (node, limit) in heap.limits() {
+                let needed =
+                    self.node_bytes(node).0.saturating_add(heap.wanted_bytes.load(Relaxed));
+                shortages.extend((needed > limit).then(|| (node, needed - limit)));
+            }
+        }
+        shortages
+    }
+
+    /// Drops idle objects and buffers, as far as the heap needs their room.
+    pub(super) fn drop_idle_for_heap(&self) {
+        if !self.housekeeping.heaps.is_any() {
+            return;
+        }
+        while !self.heap_shortages().is_empty() && self.housekeeping.pools.drop_some_idle() {}
+        let heap_bytes = self.housekeeping.heaps.bytes(ROOT);
+        let state = self.lock();
+        let beyond_bytes = heap_bytes.saturating_sub(state.ledger.room(ROOT));
+        self.finish(self.evict(state, beyond_bytes));
+    }
+}

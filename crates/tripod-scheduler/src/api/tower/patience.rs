@@ -1,0 +1,77 @@
+//! Refuses a request whose line has stopped moving, and frees the permit of one whose client sends slowly.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use tokio::time::{Instant, Sleep, sleep};
+
+use crate::api::error::SubmitError;
+use crate::engine::cell::TaskRef;
+use crate::engine::extra::Extra;
+use crate::engine::panics::catch;
+use crate::queue::Line;
+
+/// How often a request without a response is looked at. The first look comes sooner, to find the start of a standstill.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+const FIRST_LOOK: Duration = Duration::from_millis(100);
+
+pub(super) struct Patience {
+    task: TaskRef,
+    timeout: Duration,
+    /// `None` if the request is never refused.
+    next_look: Option<Pin<Box<Sleep>>>,
+    began: Instant,
+    /// Its line and the moves of that line at the last look, and since when they have been the same.
+    seen: Option<((Line, u64), Instant)>,
+}
+
+impl Patience {
+    pub(super) fn new(task: TaskRef, timeout: Option<Duration>) -> Self {
+        // tokio panics here if the runtime was built without timers.
+        let next_look = timeout.and_then(|_| catch(|| Box::pin(sleep(FIRST_LOOK))).ok());
+        Self {
+            task,
+            timeout: timeout.unwrap_or_default(),
+            next_look,
+            began: Instant::now(),
+            seen: None,
+        }
+    }
+
+    /// It is ready when the request has to be refused.
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<SubmitError> {
+        while let Some(next_look) = &mut self.next_look {
+            ready!(next_look.as_mut().poll(cx));
+            let now = Instant::now();
+            next_look.as_mut().reset(now + self.timeout.clamp(FIRST_LOOK, LOOK_EVERY));
+            if let Some(cause) = self.look(now) {
+                return Poll::Ready(SubmitError::Overloaded { cause });
+            }
+        }
+        Poll::Pending
+    }
+
+    fn look(&mut self, now: Instant) -> Option<String> {
+        let (shared, id) = (self.task.shared(), self.task.id());
+        let counted = shared.heap.as_ref().zip(self.task.extra().and_then(Extra::heap_attempt));
+        let of_heap = counted.as_ref().and_then(|(heap, attempt)| heap.moves_for(attempt));
+        if now - self.began >= LOOK_EVERY
+            && counted.as_ref().is_some_and(|(_, it)| it.waits_for_sender() || it.is_paused())
+        {
+            shared.free_permit(id);
+        }
+        let state =
+            of_heap.map(|moves| (Line::Heap, moves)).or_else(|| shared.state().queue.line_of(id));
+        self.seen =
+            self.seen.filter(|(seen, _)| Some(*seen) == state).or(state.map(|state| (state, now)));
+        let ((line, _), _) = self.seen.filter(|(_, since)| now - *since >= self.timeout)?;
+        match line {
+            Line::Heap => counted.map(|(heap, attempt)| heap.shortage(&attempt)),
+            Line::Memory => {
+                Some("the memory that the request reserves is held by others".to_owned())
+            }
+            Line::Permits => Some("the limit of concurrent requests is reached".to_owned()),
+        }
+    }
+}

@@ -1,0 +1,258 @@
+//! A request from its start: its handler, and then the body of its response.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use http::Response;
+use http_body::{Body, Frame, SizeHint};
+
+use super::BoxError;
+use super::failure::{self, Failure};
+use super::patience::Patience;
+use super::read_ahead::{ReadAhead, longer};
+use crate::api::error::{SubmitError, TaskError};
+use crate::api::handle::TaskHandle;
+use crate::api::placeholder::Placeholder;
+use crate::heap::Attempt;
+
+/// The largest frame. A server takes the next one only when it has sent most of the last, so the task outlasts its data.
+const FRAME_BYTES_MAX: usize = 256 << 10;
+
+/// A request that has started.
+pub(super) struct Running {
+    placeholder: Placeholder,
+    ahead: ReadAhead,
+    /// Why it was cancelled, if the layer has done that.
+    refusal: Option<SubmitError>,
+    is_grpc: bool,
+    /// Whether the body of the response has been polled.
+    is_sending: bool,
+}
+
+impl Running {
+    pub(super) fn new(placeholder: Placeholder, ahead: ReadAhead, is_grpc: bool) -> Self {
+        Self { placeholder, ahead, refusal: None, is_grpc, is_sending: false }
+    }
+
+    /// Runs the handler.
+    pub(super) async fn respond<R, E>(
+        mut self,
+        serve: impl Future<Output = Result<Response<R>, E>>,
+        mut patience: Patience,
+    ) -> Result<Response<ScheduledBody<R>>, E> {
+        let runtime = self.placeholder.task().shared().runtime.metrics();
+        let mut has_spawned = false;
+        let response = {
+            let mut serve = pin!(serve);
+            poll_fn(|cx| {
+                let tasks = runtime.num_alive_tasks();
+                let polled = self.poll(cx, |cx| serve.as_mut().poll(cx));
+                has_spawned = runtime.num_alive_tasks() > tasks;
+                if polled.is_pending() && self.refusal.is_none() {
+                    self.refuse(ready!(patience.poll(cx)));
+                }
+                polled
+            })
+            .await
+        };
+        let Some(response) = response else {
+            let error = self.placeholder.finish(None).await.err().unwrap_or(TaskError::Cancelled);
+            return Ok(match self.refusal {
+                Some(refusal) => failed(refusal, self.is_grpc),
+                None => failed(error, self.is_grpc),
+            });
+        };
+        let shared = self.placeholder.task().shared();
+        if let Some((heap, attempt)) = shared.heap.as_ref().zip(self.attempt()) {
+            heap.note_response(&attempt, has_spawned, shared.clock.now_ns());
+        }
+        Ok(response?.map(|body| {
+            ScheduledBody(Stage::Sending {
+                rest: Bytes::new(),
+                body: Box::pin(body),
+                running: self,
+            })
+        }))
+    }
+
+    /// As [`Placeholder::poll`], but reads ahead while the task is paused.
+    fn poll<R>(
+        &mut self,
+        cx: &mut Context<'_>,
+        poll: impl FnOnce(&mut Context<'_>) -> Poll<R>,
+    ) -> Poll<Option<R>> {
+        let mut is_paused = true;
+        let polled = self.placeholder.poll(cx, |cx| {
+            is_paused = false;
+            poll(cx)
+        });
+        if is_paused && polled.is_pending() && self.refusal.is_none() {
+            self.refuse(ready!(self.ahead.poll(cx)));
+        }
+        polled
+    }
+
+    fn refuse(&mut self, error: SubmitError) {
+        self.refusal = Some(error);
+        self.placeholder.cancel();
+    }
+
+    fn attempt(&self) -> Option<Arc<Attempt>> {
+        self.placeholder.task().extra()?.heap_attempt()
+    }
+
+    /// `length` is that of the body, if it is known.
+    fn begin_sending(&mut self, length: Option<u64>) {
+        self.is_sending = true;
+        if let Some((attempt, bytes)) = self.attempt().zip(length) {
+            attempt.note_length(bytes);
+        }
+        if length.is_none_or(|bytes| bytes > FRAME_BYTES_MAX as u64) {
+            let task = self.placeholder.task();
+            task.shared().free_permit(task.id());
+        }
+    }
+}
+
+pub(super) fn failed<R>(error: impl Failure, is_grpc: bool) -> Response<ScheduledBody<R>> {
+    failure::response(error, is_grpc).map(|text| {
+        ScheduledBody(if text.is_empty() { Stage::Ended } else { Stage::Refused(text) })
+    })
+}
+
+/// The body of a response, which holds the permit and the memory of its request. It fails if that task is stopped.
+pub struct ScheduledBody<R>(Stage<R>);
+
+enum Stage<R> {
+    /// `rest` is what is left of a large frame.
+    Sending {
+        rest: Bytes,
+        body: Pin<Box<R>>,
+        running: Running,
+    },
+    /// The task is about to end. If it was stopped, its error ends the body.
+    Ending {
+        handle: TaskHandle<()>,
+        was_stopped: bool,
+        /// Whether the error can be sent as a status of gRPC, which must not cut a message.
+        has_trailers: bool,
+    },
+    /// The text for the client.
+    Refused(Bytes),
+    Ended,
+}
+
+impl<R> ScheduledBody<R> {
+    /// Drops the body, and then lets the task end.
+    fn finish(&mut self, was_stopped: bool) {
+        if let Stage::Sending { rest, body, running } = std::mem::replace(&mut self.0, Stage::Ended)
+        {
+            let has_trailers = running.is_grpc && rest.is_empty();
+            drop((rest, body));
+            self.0 = Stage::Ending {
+                handle: running.placeholder.finish(None),
+                was_stopped,
+                has_trailers,
+            };
+        }
+    }
+}
+
+impl<R> Drop for ScheduledBody<R> {
+    /// A server need not poll a body to its end, so this is no cancellation.
+    fn drop(&mut self) {
+        self.finish(false);
+    }
+}
+
+impl<R: Body<Data = Bytes, Error: Into<BoxError>>> Body for ScheduledBody<R> {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        if let Stage::Sending { rest, body, running } = &mut self.0 {
+            if !running.is_sending {
+                running.begin_sending(body.size_hint().exact());
+            }
+            let attempt = running.attempt();
+            let next = |cx: &mut Context<'_>| {
+                let frame = ready!(next_frame(rest, body.as_mut(), cx));
+                attempt.inspect(|attempt| attempt.note_output());
+                Poll::Ready(frame)
+            };
+            match ready!(running.poll(cx, next)) {
+                Some(Some(frame)) => return Poll::Ready(Some(frame)),
+                end => self.finish(end.is_none()),
+            }
+        }
+        if let Stage::Refused(text) = &mut self.0 {
+            let frame = Frame::data(std::mem::take(text));
+            self.0 = Stage::Ended;
+            return Poll::Ready(Some(Ok(frame)));
+        }
+        let Stage::Ending { handle, was_stopped, has_trailers } = &mut self.0 else {
+            return Poll::Ready(None);
+        };
+        let error = ready!(Pin::new(handle).poll(cx)).err().unwrap_or(TaskError::Cancelled);
+        let last = was_stopped.then(|| {
+            if *has_trailers {
+                Ok(Frame::trailers(failure::grpc_status(&error)))
+            } else {
+                Err(error.into())
+            }
+        });
+        self.0 = Stage::Ended;
+        Poll::Ready(last)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match &self.0 {
+            Stage::Sending { rest, body, .. } => rest.is_empty() && body.is_end_stream(),
+            Stage::Ending { was_stopped, .. } => !was_stopped,
+            Stage::Refused(_) => false,
+            Stage::Ended => true,
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match &self.0 {
+            Stage::Sending { rest, body, .. } => longer(&body.size_hint(), rest.len()),
+            Stage::Refused(text) => SizeHint::with_exact(text.len() as u64),
+            Stage::Ending { .. } | Stage::Ended => SizeHint::with_exact(0),
+        }
+    }
+}
+
+fn next_frame<R: Body<Data = Bytes, Error: Into<BoxError>>>(
+    rest: &mut Bytes,
+    body: Pin<&mut R>,
+    cx: &mut Context<'_>,
+) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+    if rest.is_empty() {
+        match ready!(body.poll_frame(cx)).map(|frame| frame.map(Frame::into_data)) {
+            Some(Ok(Ok(data))) => *rest = data,
+            Some(Ok(Err(trailers))) => return Poll::Ready(Some(Ok(trailers))),
+            Some(Err(error)) => return Poll::Ready(Some(Err(error.into()))),
+            None => return Poll::Ready(None),
+        }
+    }
+    let data = if rest.len() > FRAME_BYTES_MAX {
+        rest.split_to(FRAME_BYTES_MAX)
+    } else {
+        std::mem::take(rest)
+    };
+    Poll::Ready(Some(Ok(Frame::data(data))))
+}
+
+impl<R> fmt::Debug for ScheduledBody<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ScheduledBody").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,374 @@
+//! Counts the heap of each task, and keeps the heap of the whole process within the budget.
+//!
+//! It is active only if the global allocator is a [`CountingAllocator`](tripod_memory::CountingAllocator). The allocator only
+//! counts. Before a task starts or is polled, its [`attempt`] asks for what the [`forecast`] of its [`class`] says, and the
+//! [`rule`] answers. This module knows nothing of the engine, which calls it from `engine/admission.rs`.
+//!
+//! No model of loom has such an allocator, so locks and atomics are those of the standard library.
+
+mod attempt;
+mod class;
+mod forecast;
+mod probe;
+#[cfg(feature = "tower")]
+mod requests;
+mod rule;
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::panic::Location;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
+
+use tokio::sync::Notify;
+use tripod_memory::Budget;
+use tripod_memory::heap::{GroupRoom, HeapLoad, HeapTotal, outside_bytes, uncounted};
+use tripod_model::Priority;
+
+pub(crate) use attempt::{Attempt, Identity, Sort};
+use attempt::{Course, Status};
+pub(crate) use class::Class;
+pub(crate) use rule::{Awaits, STALL_NS};
+use rule::{Gate, Grant, Situation};
+
+/// Nothing announces that memory was freed outside of a task. So waiters are reviewed after an eighth of the time that
+/// their line has stood still, but not sooner than this.
+const REVIEW_NS: u64 = 10_000_000;
+
+/// The heap of all tasks of a scheduler.
+#[derive(Debug)]
+pub(crate) struct Heap {
+    pub(crate) total: Arc<HeapTotal>,
+    /// The classes of tasks without a kind.
+    places: Mutex<HashMap<(&'static Location<'static>, Priority), Arc<Class>>>,
+    budget: Option<(HeapLoad, Mutex<GroupRoom>)>,
+    gate: Mutex<Gate<Arc<Attempt>>>,
+    /// Notified when a [review](Self::review) may let a task go on.
+    pub(crate) changed: Notify,
+    arrivals: AtomicU64,
+    /// See [`Situation::initial_bytes`].
+    initial_bytes: AtomicU64,
+    /// Whether the control group had too little room when it was last asked.
+    lacks_room: AtomicBool,
+    /// How many attempts are for threads that they may block.
+    blocking: AtomicUsize,
+}
+
+/// The tasks that a review lets go on.
+#[derive(Debug, Default)]
+pub(crate) struct Review {
+    pub(crate) started: Vec<Arc<Attempt>>,
+    pub(crate) resumed: Vec<Arc<Attempt>>,
+    pub(crate) next_ns: Option<u64>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Heap {
+    /// `None` if the allocator does not count.
+    pub(crate) fn new(budget: Option<&Budget>) -> Option<Self> {
+        let total: Arc<HeapTotal> = tripod_memory::heap::is_counted().then(Arc::default)?;
+        Some(Self {
+            budget: budget
+                .map(|budget| (HeapLoad::new(&total, budget), Mutex::new(GroupRoom::new(budget)))),
+            total,
+            places: Mutex::default(),
+            gate: Mutex::default(),
+            changed: Notify::new(),
+            arrivals: AtomicU64::new(0),
+            initial_bytes: AtomicU64::new(u64::MAX),
+            lacks_room: AtomicBool::new(false),
+            blocking: AtomicUsize::new(0),
+        })
+    }
+
+    pub(crate) fn new_class(&self) -> Arc<Class> {
+        Class::within(&self.total)
+    }
+
+    /// Opens the account of an attempt that is about to [start](Self::may_start).
+    pub(crate) fn open(
+        &self,
+        task: Identity,
+        priority: Priority,
+        kind: Option<&Arc<Class>>,
+        route: Option<&str>,
+    ) -> Arc<Attempt> {
+        self.initial_bytes.fetch_min(outside_bytes(), Relaxed);
+        if task.sort == Sort::Blocking {
+            self.blocking.fetch_add(1, SeqCst);
+        }
+        let class = match (kind, route) {
+            (Some(kind), Some(route)) => kind.route(route),
+            (Some(kind), None) => Arc::clone(kind),
+            (None, _) => Arc::clone(
+                lock(&self.places)
+                    .entry((task.location, priority))
+                    .or_insert_with(|| self.new_class()),
+            ),
+        };
+        Attempt::new(
+            task,
+            (Reverse(priority), self.arrivals.fetch_add(1, Relaxed)),
+            class,
+            self.limit_bytes(),
+        )
+    }
+
+    /// Lets an attempt start, or queues it until a [review](Self::review) does.
+    pub(crate) fn may_start(&self, attempt: &Arc<Attempt>, given_bytes: u64, now_ns: u64) -> bool {
+        let mut course = attempt.course();
+        attempt.set_given(&mut course, given_bytes);
+        if self.is_limited() && !attempt.is_tiny(&course) {
+            drop(course);
+            return self.ask(attempt, Some(given_bytes), now_ns);
+        }
+        course.status = Status::Running;
+        self.report(attempt, course, None);
+        true
+    }
+
+    /// Polls a future as a part of `attempt`; `None` if that is paused. The caller then calls [`measure`](Self::measure).
+    pub(crate) fn poll<R>(
+        &self,
+        attempt: &Arc<Attempt>,
+        pause_at: impl FnOnce() -> Option<u64>,
+        cx: &Context<'_>,
+        poll: impl FnOnce(&mut Context<'_>) -> Poll<R>,
+    ) -> Option<Poll<R>> {
+        attempt.probe.forward_to(cx.waker());
+        let mut course = attempt.course();
+        let asks =
+            course.status == Status::Running && self.is_limited() && attempt.must_ask(&course);
+        if (asks || course.status == Status::Paused)
+            && let Some(now_ns) = pause_at()
+        {
+            drop(course);
+            // Its caller may poll it for the sake of another future. Asking then could make two tasks wake each other for ever.
+            if !asks || !attempt.probe.is_due() || !uncounted(|| self.ask(attempt, None, now_ns)) {
+                return None;
+            }
+            course = attempt.course();
+        }
+        if matches!(course.status, Status::Running | Status::Resumed) {
+            course.status = Status::Polled;
+        }
+        (course.exchange.waits_for_sender, course.exchange.waits_for_reader) = (false, false);
+        drop(course);
+        Some(attempt.probe.poll(|cx| attempt.account.count(|| poll(cx))))
+    }
+
+    /// Takes in what an attempt has allocated, and what it has made of its reservation in the budget.
+    pub(crate) fn measure(&self, attempt: &Arc<Attempt>, given_bytes: u64) {
+        let mut course = attempt.course();
+        if matches!(course.status, Status::Polled | Status::Running) {
+            course.status = Status::Running;
+            attempt.set_given(&mut course, given_bytes);
+            attempt.measure(&mut course);
+            self.report(attempt, course, None);
+        }
+    }
+
+    /// Ends an attempt. What it leaves on the heap goes on counting.
+    pub(crate) fn close(&self, attempt: &Arc<Attempt>, is_complete: bool, now_ns: u64) {
+        let mut course = attempt.course();
+        let status = std::mem::replace(&mut course.status, Status::Ended);
+        if status != Status::Unstarted {
+            attempt.teach(&course, is_complete.then_some(false));
+        }
+        attempt.release_to(&mut course, 0);
+        attempt.set_given(&mut course, 0);
+        let is_known =
+            course.reported.is_some() || matches!(status, Status::Unstarted | Status::Paused);
+        drop(course);
+        if attempt.task.sort == Sort::Blocking {
+            self.blocking.fetch_sub(1, SeqCst);
+        }
+        if is_known {
+            let mut gate = self.gate();
+            gate.note_done(attempt.seniority, now_ns);
+            gate.remove(attempt.seniority, attempt);
+            self.unlock(gate);
+        }
+    }
+
+    /// Applies the rule to the waiters.
+    pub(crate) fn review(&self, awaits: impl FnOnce() -> Awaits, now_ns: u64) -> Review {
+        let mut review = Review::default();
+        let Some((load, _)) = &self.budget else { return review };
+        let first_wait = || {
+            let gate = self.gate();
+            gate.has_waiters().then(|| self.decide(now_ns, |at| gate.first_wait(at))).flatten()
+        };
+        let Some((lacking_bytes, since_ns)) = first_wait() else {
+            load.set_wanted(0);
+            return review;
+        };
+        load.set_wanted(lacking_bytes.max(1));
+        if now_ns >= since_ns + STALL_NS {
+            self.release_forecasts_of_tasks();
+        }
+        let (awaits, mut gate) = (awaits(), self.gate());
+        while let Some(grant) = self.decide(now_ns, |at| gate.next(at, &awaits)) {
+            let list =
+                if grant.task.has_started() { &mut review.resumed } else { &mut review.started };
+            self.carry_out(&mut gate, &grant);
+            list.push(grant.task);
+        }
+        let still_ns = if review.started.is_empty() && review.resumed.is_empty() {
+            now_ns.saturating_sub(since_ns)
+        } else {
+            0
+        };
+        review.next_ns = Some(now_ns + (still_ns / 8).max(REVIEW_NS));
+        review
+    }
+
+    /// At a standstill, tasks give up what they have not allocated, before any goes beyond the budget. They may live for
+    /// ever on the forecast of one outlier. That is safe, because each asks again before its next poll.
+    fn release_forecasts_of_tasks(&self) {
+        for attempt in self.holders().iter().filter(|it| it.task.sort == Sort::Async) {
+            let mut course = attempt.course();
+            if course.status == Status::Running {
+                attempt.release_own(&mut course);
+                self.report(attempt, course, None);
+            }
+        }
+    }
+
+    fn ask(&self, attempt: &Arc<Attempt>, given_bytes: Option<u64>, now_ns: u64) -> bool {
+        let (mut gate, mut course) = (self.gate(), attempt.course());
+        match course.status {
+            // The task of a request can end on another thread.
+            Status::Ended => return true,
+            Status::Unstarted => {}
+            _ => course.status = Status::Paused,
+        }
+        drop(course);
+        let Some(grant) =
+            self.decide(now_ns, |at| gate.ask(attempt.seniority, attempt, given_bytes, at))
+        else {
+            self.unlock(gate);
+            return false;
+        };
+        self.carry_out(&mut gate, &grant);
+        true
+    }
+
+    fn decide<R>(
+        &self,
+        now_ns: u64,
+        decide: impl FnOnce(&Situation<'_>) -> Option<R>,
+    ) -> Option<R> {
+        let (load, room) = self.budget.as_ref()?;
+        let (mut load, promised_bytes) = (load.now(), self.total.unallocated_bytes());
+        load.limit_bytes = load.limit_bytes.min(lock(room).limit_bytes(now_ns));
+        let allocated_bytes = load.used_bytes.saturating_sub(promised_bytes) + load.outside_bytes;
+        let fits_group = |bytes| {
+            let fits = lock(room).fits(now_ns, bytes, allocated_bytes);
+            self.lacks_room.store(!fits, Relaxed);
+            fits
+        };
+        decide(&Situation {
+            now_ns,
+            load,
+            initial_bytes: self.initial_bytes.load(Relaxed),
+            promised_bytes,
+            fits_group: &fits_group,
+        })
+    }
+
+    fn carry_out(
+        &self,
+        gate: &mut Gate<Arc<Attempt>>,
+        Grant { task, claim, is_beyond }: &Grant<Arc<Attempt>>,
+    ) {
+        let mut course = task.course();
+        if course.status == Status::Ended {
+            return;
+        }
+        task.take(&mut course, *claim, *is_beyond);
+        let hold = task.hold(&course).unwrap_or_default();
+        course.reported = Some(hold);
+        gate.update(task.seniority, task, hold);
+    }
+
+    /// Tells the gate what an attempt holds, if that has changed. `done_ns` is the time if it has finished its work.
+    fn report(&self, attempt: &Arc<Attempt>, course: MutexGuard<'_, Course>, done_ns: Option<u64>) {
+        if course.reported == attempt.hold(&course) {
+            return;
+        }
+        drop(course);
+        let (mut gate, mut course) = (self.gate(), attempt.course());
+        if matches!(course.status, Status::Ended | Status::Paused) {
+            return;
+        }
+        done_ns.inspect(|now_ns| gate.note_done(attempt.seniority, *now_ns));
+        course.reported = attempt.hold(&course);
+        match course.reported {
+            Some(hold) => gate.update(attempt.seniority, attempt, hold),
+            None => gate.remove(attempt.seniority, attempt),
+        }
+        drop(course);
+        self.unlock(gate);
+    }
+
+    fn gate(&self) -> MutexGuard<'_, Gate<Arc<Attempt>>> {
+        lock(&self.gate)
+    }
+
+    /// Ends a change of the gate that may matter to its waiters.
+    fn unlock(&self, gate: MutexGuard<'_, Gate<Arc<Attempt>>>) {
+        let has_waiters = gate.has_waiters();
+        drop(gate);
+        if has_waiters {
+            self.changed.notify_one();
+        }
+    }
+}
+
+/// Figures.
+impl Heap {
+    fn limit_bytes(&self) -> u64 {
+        self.budget.as_ref().map_or(u64::MAX, |(load, _)| load.limit_bytes())
+    }
+
+    /// Whether tasks wait because of the heap.
+    pub(crate) fn is_limited(&self) -> bool {
+        self.limit_bytes() < u64::MAX
+    }
+
+    /// What the heap of tasks takes of the budget beyond their reservations.
+    pub(crate) fn charged_bytes(&self) -> u64 {
+        self.budget.as_ref().map_or(0, |_| self.total.excess_bytes())
+    }
+
+    /// What an attempt needs, if the limit is 0 and that is anything.
+    pub(crate) fn need_in_closed_budget(&self, attempt: &Attempt) -> Option<u64> {
+        (self.limit_bytes() == 0)
+            .then(|| attempt.need(&attempt.course()).bytes())
+            .filter(|bytes| *bytes > 0)
+    }
+
+    pub(crate) fn lacks_room(&self) -> bool {
+        self.lacks_room.load(Relaxed)
+    }
+
+    /// Whether there are tasks that only another thread can watch.
+    pub(crate) fn has_blocking(&self) -> bool {
+        self.blocking.load(SeqCst) > 0
+    }
+
+    pub(crate) fn paused(&self) -> usize {
+        self.gate().paused()
+    }
+
+    /// The attempts that block a thread, or have a reservation or a step of heap.
+    pub(crate) fn holders(&self) -> Vec<Arc<Attempt>> {
+        self.gate().holders().cloned().collect()
+    }
+}

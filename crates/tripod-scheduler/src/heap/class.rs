@@ -1,0 +1,76 @@
+//! Tasks that share a forecast: those of one route, of one kind, or else of one place in the source and one priority.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use tripod_memory::heap::HeapTotal;
+
+use super::forecast::Forecast;
+use super::lock;
+
+/// A kind has at most this many routes. Further ones share the forecast of the kind.
+const ROUTES_MAX: usize = 1000;
+/// A shorter body says nothing about the work of a request, and counts as this long.
+pub(super) const BODY_BYTES_MIN: u64 = 1024;
+
+#[derive(Debug)]
+pub(crate) struct Class {
+    pub(crate) total: Arc<HeapTotal>,
+    forecasts: Mutex<Forecasts>,
+    routes: Mutex<Routes>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Forecasts {
+    /// Of a task, or of a request until its handler returns.
+    pub(super) work: Forecast,
+    /// Of a request while its body is sent.
+    pub(super) sending: Forecast,
+}
+
+/// Each route with the number of its requests.
+type Routes = HashMap<String, (Arc<Class>, u64)>;
+
+impl Class {
+    /// Creates a class whose heap is a part of `whole`.
+    pub(super) fn within(whole: &Arc<HeapTotal>) -> Arc<Self> {
+        Arc::new(Self {
+            total: whole.part(),
+            forecasts: Mutex::default(),
+            routes: Mutex::default(),
+        })
+    }
+
+    pub(super) fn forecasts(&self) -> MutexGuard<'_, Forecasts> {
+        lock(&self.forecasts)
+    }
+
+    /// Finds or creates the class of a route of this kind.
+    pub(super) fn route(self: &Arc<Self>, name: &str) -> Arc<Self> {
+        let mut routes = lock(&self.routes);
+        if let Some((route, requests)) = routes.get_mut(name) {
+            *requests += 1;
+            return Arc::clone(route);
+        }
+        if routes.len() >= ROUTES_MAX {
+            // Clients can make up paths. Those that are seldom asked for go first.
+            routes.retain(|_, (route, requests)| {
+                *requests /= 2;
+                *requests > 0 || Arc::strong_count(route) > 1
+            });
+        }
+        if routes.len() >= ROUTES_MAX {
+            return Arc::clone(self);
+        }
+        Arc::clone(&routes.entry(name.to_owned()).or_insert((Self::within(&self.total), 1)).0)
+    }
+
+    /// The forecast for a task without a size, or the highest for a request without a body.
+    pub(crate) fn learned_bytes(&self) -> Option<u64> {
+        let routes = lock(&self.routes);
+        let of_routes =
+            routes.values().map(|(route, _)| route.forecasts().work.need(BODY_BYTES_MIN));
+        let own = self.forecasts().work.need(0);
+        of_routes.chain([own]).filter(|need| need.is_known).map(|need| need.bytes()).max()
+    }
+}

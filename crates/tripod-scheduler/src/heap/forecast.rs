@@ -1,0 +1,168 @@
+//! How much heap the next task of a [class](super::class) will need.
+//!
+//! The [`Learner`](crate::adaptive::Learner) is made for commands, which are killed if they outgrow their reservation: it
+//! adds 50 MiB, and never forgets a peak. A task that outgrows its reservation only waits, and a service runs for months. So
+//! this forecast has no margin, rises at once, and fades.
+
+use std::collections::BTreeMap;
+
+/// After each task that needs less, the forecast falls by this part of the difference.
+const FADES_BY: f64 = 1.0 / 16.0;
+/// By how many doublings an input may be larger than all before, for a forecast from them.
+const REACH: u32 = 2;
+/// A figure is *usual* if three of the last eight tasks have reached it.
+const RECENT: usize = 8;
+const USUAL_RANK: usize = 3;
+
+/// What a task is expected to need.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Need {
+    /// The peak of its own heap.
+    pub(crate) own_bytes: u64,
+    /// The same without outliers.
+    pub(crate) usual_bytes: u64,
+    /// The heap of work that it passes to other threads or tokio tasks, and awaits.
+    pub(crate) outside_bytes: u64,
+    /// Whether it leaves a tokio task behind, whose size nothing shows.
+    pub(crate) spawns: bool,
+    /// Whether a similar task has ended. Until then, `own_bytes` is a lower bound or a guess.
+    pub(crate) is_known: bool,
+}
+
+/// What a task has needed.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Sample {
+    pub(crate) own_bytes: u64,
+    pub(crate) outside_bytes: u64,
+    pub(crate) has_spawned: bool,
+}
+
+/// Forecasts by the binary logarithm of the input's size, which is `None` for tasks without one.
+#[derive(Debug, Default)]
+pub(crate) struct Forecast(BTreeMap<Option<u32>, Entry>);
+
+/// Its figures are for one byte of input, or for a task without a size.
+#[derive(Debug, Default)]
+struct Entry {
+    peak: f64,
+    own: Recent,
+    /// Other work in the process can get into these two, so only their usual values count.
+    outside: Recent,
+    spawns: Recent,
+}
+
+#[derive(Debug, Default)]
+struct Recent {
+    values: Option<[f64; RECENT]>,
+    usual: f64,
+}
+
+impl Recent {
+    fn add(&mut self, value: f64) {
+        let values = self.values.get_or_insert([value; RECENT]);
+        values.rotate_right(1);
+        values[0] = value;
+        let mut sorted = *values;
+        sorted.sort_unstable_by(f64::total_cmp);
+        self.usual = sorted[RECENT - USUAL_RANK];
+    }
+}
+
+impl Need {
+    pub(crate) fn bytes(self) -> u64 {
+        self.own_bytes.saturating_add(self.outside_bytes)
+    }
+}
+
+impl Forecast {
+    /// The need of a task whose input has `size_bytes`, or 0 if it has no size.
+    pub(crate) fn need(&self, size_bytes: u64) -> Need {
+        let scaled = |factor: f64| (factor * size_bytes.max(1) as f64) as u64;
+        let bound_bytes =
+            self.0.get(&size_bytes.checked_ilog2()).map_or(0, |entry| scaled(entry.peak));
+        let Some(similar) = self.similar(size_bytes.checked_ilog2()) else {
+            return Need { own_bytes: bound_bytes, ..Need::default() };
+        };
+        Need {
+            own_bytes: scaled(similar.peak).max(bound_bytes),
+            usual_bytes: scaled(similar.own.usual),
+            outside_bytes: scaled(similar.outside.usual),
+            spawns: similar.spawns.usual > 0.0,
+            is_known: true,
+        }
+    }
+
+    fn similar(&self, magnitude: Option<u32>) -> Option<&Entry> {
+        let smallest = magnitude.map(|it| it.saturating_sub(REACH));
+        let larger = self.0.range(magnitude..).filter(|_| magnitude.is_some());
+        let mut near =
+            self.0.range(smallest..=magnitude).rev().chain(larger).map(|(_, entry)| entry);
+        near.find(|entry| entry.own.values.is_some())
+    }
+
+    /// Learns from a task that still runs or was stopped, which can only raise the forecast.
+    pub(crate) fn raise(&mut self, size_bytes: u64, own_bytes: u64) {
+        let entry = self.0.entry(size_bytes.checked_ilog2()).or_default();
+        entry.peak = entry.peak.max(own_bytes as f64 / size_bytes.max(1) as f64);
+    }
+
+    /// Learns from a task that has done its work.
+    pub(crate) fn learn(&mut self, size_bytes: u64, sample: Sample) {
+        let entry = self.0.entry(size_bytes.checked_ilog2()).or_default();
+        let [own, outside] = [sample.own_bytes, sample.outside_bytes]
+            .map(|bytes| bytes as f64 / size_bytes.max(1) as f64);
+        entry.peak = own.max(entry.peak - (entry.peak - own) * FADES_BY);
+        entry.own.add(own);
+        entry.outside.add(outside);
+        entry.spawns.add(f64::from(sample.has_spawned));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn own(own_bytes: u64) -> Sample {
+        Sample { own_bytes, ..Sample::default() }
+    }
+
+    #[test]
+    fn a_peak_counts_at_once_and_fades_but_not_by_stopped_tasks() {
+        let mut forecast = Forecast::default();
+        forecast.raise(0, 5);
+        assert_eq!(forecast.need(0), Need { own_bytes: 5, ..Need::default() });
+        forecast.learn(0, own(100));
+        forecast.raise(0, 1700);
+        forecast.raise(0, 0);
+        assert_eq!(forecast.need(0).own_bytes, 1700);
+        forecast.learn(0, own(100));
+        assert_eq!(forecast.need(0).own_bytes, 1600);
+        (0..200).for_each(|_| forecast.learn(0, own(100)));
+        assert_eq!(forecast.need(0).own_bytes, 100);
+    }
+
+    #[test]
+    fn a_size_is_compared_with_similar_ones_and_a_far_larger_one_is_unknown() {
+        let known = |forecast: &Forecast, size| {
+            Some(forecast.need(size)).filter(|it| it.is_known).map(Need::bytes)
+        };
+        let mut forecast = Forecast::default();
+        forecast.learn(10, own(5000));
+        assert_eq!([20, 1 << 20, 0].map(|size| known(&forecast, size)), [Some(10_000), None, None]);
+        forecast.learn(1 << 20, own(8 << 20));
+        assert_eq!(
+            [1 << 10, 3 << 20, u64::MAX].map(|size| known(&forecast, size)),
+            [Some(8 << 10), Some(24 << 20), None]
+        );
+    }
+
+    #[test]
+    fn work_outside_counts_once_it_is_usual() {
+        let mut forecast = Forecast::default();
+        let needs = [0, 900, 0, 800, 700].map(|outside_bytes| {
+            forecast.learn(0, Sample { outside_bytes, ..own(1) });
+            forecast.need(0).bytes()
+        });
+        assert_eq!(needs, [1, 1, 1, 1, 701]);
+    }
+}

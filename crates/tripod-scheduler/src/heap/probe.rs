@@ -1,0 +1,83 @@
+//! Measures the work that a task passes to `spawn_blocking`, `tokio::spawn` or a thread, and awaits.
+//!
+//! That work has no tag of the task. But when it is done, it frees its memory and wakes the task, on the same thread. So the
+//! task's waker asks what its thread has just freed.
+
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Wake, Waker};
+
+use tripod_memory::heap::{allocated_outside_bytes, take_freed_outside_bytes};
+
+use super::lock;
+
+#[derive(Debug, Default)]
+pub(super) struct Probe {
+    waker: Mutex<Option<Arc<Waker>>>,
+    /// [`allocated_outside_bytes`] at the first poll. What is freed beyond the growth since then belongs to older work.
+    began_at_bytes: AtomicU64,
+    peak_bytes: AtomicU64,
+    /// Whether the last poll was pending, and nothing has woken the task since that poll began.
+    is_asleep: AtomicBool,
+}
+
+impl Probe {
+    /// Passes wake-ups on to `waker` from now on.
+    pub(super) fn forward_to(&self, waker: &Waker) {
+        match &*lock(&self.waker) {
+            Some(known) if known.will_wake(waker) => return,
+            Some(_) => {}
+            None => self.began_at_bytes.store(allocated_outside_bytes(), Relaxed),
+        }
+        // Cloning and dropping a waker is user code, so neither happens under the lock.
+        let waker = Arc::new(waker.clone());
+        let _previous = lock(&self.waker).replace(waker);
+    }
+
+    /// Polls with the probe as the waker. A result that was allocated outside and is freed in the poll counts too.
+    pub(super) fn poll<R>(
+        self: &Arc<Self>,
+        poll: impl FnOnce(&mut Context<'_>) -> Poll<R>,
+    ) -> Poll<R> {
+        self.is_asleep.store(true, SeqCst);
+        take_freed_outside_bytes();
+        let result = poll(&mut Context::from_waker(&Waker::from(Arc::clone(self))));
+        self.note_freed();
+        if result.is_ready() {
+            self.is_asleep.store(false, SeqCst);
+        }
+        result
+    }
+
+    /// Whether a poll can make progress.
+    pub(super) fn is_due(&self) -> bool {
+        !self.is_asleep.load(SeqCst)
+    }
+
+    /// The part of `bytes` that can have been allocated outside since the task began.
+    pub(super) fn newer_part(&self, bytes: u64) -> u64 {
+        bytes.min(allocated_outside_bytes().wrapping_sub(self.began_at_bytes.load(Relaxed)))
+    }
+
+    fn note_freed(&self) {
+        self.peak_bytes.fetch_max(self.newer_part(take_freed_outside_bytes()), Relaxed);
+    }
+
+    pub(super) fn peak_bytes(&self) -> u64 {
+        self.peak_bytes.load(Relaxed)
+    }
+
+    pub(super) fn wake_task(&self) {
+        let waker = lock(&self.waker).clone();
+        waker.inspect(|waker| waker.wake_by_ref());
+    }
+}
+
+impl Wake for Probe {
+    fn wake(self: Arc<Self>) {
+        self.note_freed();
+        self.is_asleep.store(false, SeqCst);
+        self.wake_task();
+    }
+}

@@ -1,0 +1,68 @@
+//! What the layer for HTTP tells the heap about a request and its client.
+
+use std::sync::Arc;
+
+use super::{Attempt, Heap};
+
+impl Attempt {
+    /// Notes that the handler has got a part of the request's body, or has found none.
+    pub(crate) fn note_input(&self, bytes: Option<u64>) {
+        let exchange = &mut self.course().exchange;
+        exchange.received_bytes += bytes.unwrap_or(0);
+        exchange.waits_for_sender = bytes.is_none();
+    }
+
+    pub(crate) fn waits_for_sender(&self) -> bool {
+        self.course().exchange.waits_for_sender
+    }
+
+    /// Whether the input has raised its need, so that it has to yield and ask for more.
+    pub(crate) fn lacks_room_for_input(&self) -> bool {
+        self.must_ask(&self.course())
+    }
+
+    /// Notes the length of a body that is whole. What the task has not allocated of it, other threads have.
+    pub(crate) fn note_length(&self, bytes: u64) {
+        let exchange = &mut self.course().exchange;
+        exchange.is_whole = true;
+        exchange.body_outside_bytes =
+            self.probe.newer_part(bytes.saturating_sub(self.usage().bytes));
+    }
+
+    /// Notes that this poll hands a frame to the server, which asks for the next when the client has read enough.
+    pub(crate) fn note_output(&self) {
+        self.course().exchange.waits_for_reader = true;
+    }
+}
+
+impl Heap {
+    /// Notes that the handler has returned a response.
+    pub(crate) fn note_response(&self, attempt: &Arc<Attempt>, has_spawned: bool, now_ns: u64) {
+        let mut course = attempt.course();
+
+        attempt.begin_sending(&mut course, has_spawned);
+        self.report(attempt, course, Some(now_ns));
+    }
+
+    /// A number that changes while the line of a waiting request moves; `None` if it does not wait.
+    pub(crate) fn moves_for(&self, attempt: &Attempt) -> Option<u64> {
+        self.gate().moves_for(attempt.seniority)
+    }
+
+    /// Says why a request gets no memory, for its client.
+    pub(crate) fn shortage(&self, attempt: &Attempt) -> String {
+        let need_bytes = attempt.need(&attempt.course()).bytes();
+        let load = self.budget.as_ref().map(|(load, _)| load.now()).unwrap_or_default();
+        let [need, limit, used, outside] =
+            [need_bytes, load.limit_bytes, load.used_bytes, load.outside_bytes]
+                .map(|bytes| bytes.div_ceil(1 << 20));
+        let group = if self.lacks_room() {
+            "; the process is near the memory limit of its control group"
+        } else {
+            ""
+        };
+        format!(
+            "the request needs about {need} MiB of memory; of a budget of {limit} MiB, tasks and buffers hold {used} and other heap {outside}{group}"
+        )
+    }
+}

@@ -1,0 +1,363 @@
+//! Which task goes on while the heap is counted. `docs/guide/waiting.md` has the rule in words.
+//!
+//! A task starts, and is polled, only while its forecast fits into the budget. Those that do not fit wait in a line for their
+//! class and size. The first of all lines goes next, and another may pass it if that leaves it room.
+//!
+//! Waiting frees no memory by itself, and the holders may be waiting for a task in a line, on a channel or a lock. So
+//! [every wait ends](beyond): a task goes on beyond the budget, and a request is refused.
+//!
+//! This is a plain state machine without clock, lock or waker.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use tripod_memory::heap::Load;
+use tripod_model::Priority;
+
+use super::forecast::Need;
+pub(crate) use beyond::{Awaits, STALL_NS};
+
+mod beyond;
+mod members;
+#[cfg(test)]
+mod model;
+
+/// A need up to this part of the budget is *small*, and does not queue.
+const SMALL_PARTS: u64 = 64;
+/// Less than this part of the budget is *little*. The small tasks of one class may hold that much.
+pub(super) const LITTLE_PARTS: u64 = 16;
+/// Requests may exceed the budget by this part: small ones, and one that runs alone.
+const HEADROOM_PARTS: u64 = 5;
+/// Allocators round small blocks up, by about this part.
+const ROUNDING_PARTS: u64 = 4;
+/// How many tasks of an unknown class run at once, if a pause would not stop their work. The number doubles after each
+/// [`TRIAL_NS`], since they may be long polls that need nothing.
+const FIRST_TRIALS: u64 = 2;
+const TRIAL_NS: u64 = 500_000_000;
+
+/// The order of tasks: by priority, then by arrival. The lowest value is the most senior.
+pub(crate) type Seniority = (Reverse<Priority>, u64);
+
+/// A class, and the binary logarithm of the input's size.
+type Line = (usize, Option<u32>);
+
+/// A task, as the rule sees it at the moment.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Claim {
+    pub(crate) need: Need,
+    pub(crate) size_bytes: u64,
+    /// The heap of its class, with what ended tasks have left behind.
+    pub(crate) class_bytes: u64,
+    /// Whether it is a request that can still get a 503.
+    pub(crate) may_refuse: bool,
+    /// Whether it counts among the [`FIRST_TRIALS`].
+    pub(crate) is_trial: bool,
+}
+
+pub(crate) trait Claimant: Clone {
+    fn class(&self) -> usize;
+    fn claim(&self) -> Claim;
+}
+
+/// What a started task holds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Hold {
+    /// Its heap or its reservation, whichever is more.
+    pub(crate) own_bytes: u64,
+    pub(crate) outside_bytes: u64,
+    pub(crate) is_trial: bool,
+    /// Whether it waits for its client to send or to read, which may take any time.
+    pub(crate) is_with_client: bool,
+}
+
+/// The moment of a decision.
+pub(crate) struct Situation<'a> {
+    pub(crate) now_ns: u64,
+    pub(crate) load: Load,
+    /// The least heap that there has been outside of tasks, such as data that `main` has loaded.
+    pub(crate) initial_bytes: u64,
+    /// What tasks have reserved and not yet allocated.
+    pub(crate) promised_bytes: u64,
+    /// Whether the control group of the process has room for so many more resident bytes.
+    pub(crate) fits_group: &'a dyn Fn(u64) -> bool,
+}
+
+/// A task that may go on. The caller reserves its need, and [reports](Gate::update) what it holds then.
+#[derive(Debug)]
+pub(crate) struct Grant<T> {
+    pub(crate) task: T,
+    pub(crate) claim: Claim,
+    pub(crate) is_beyond: bool,
+}
+
+#[derive(Debug)]
+struct Holder<T> {
+    task: T,
+    hold: Hold,
+}
+
+#[derive(Debug)]
+struct Waiter<T> {
+    task: T,
+    line: Line,
+    since_ns: u64,
+    /// What it has reserved in the budget for its start.
+    given_bytes: u64,
+}
+
+/// The sums over the members of a class.
+#[derive(Clone, Copy, Debug, Default)]
+struct ClassSums {
+    members: usize,
+    held_bytes: u64,
+    with_clients_bytes: u64,
+    trials: u64,
+    /// When the first of the running trials began, and the heap outside of tasks then.
+    trials_began: (u64, u64),
+    starts: u64,
+}
+
+/// The tasks that hold memory or wait for it. A paused task does both.
+#[derive(Debug)]
+pub(crate) struct Gate<T> {
+    holders: BTreeMap<Seniority, Holder<T>>,
+    waiters: BTreeMap<Seniority, Waiter<T>>,
+    lines: BTreeMap<Line, BTreeSet<Seniority>>,
+    /// The waiters that have started.
+    paused: BTreeSet<Seniority>,
+    /// The holders that have gone on beyond the budget.
+    beyond: BTreeSet<Seniority>,
+    classes: BTreeMap<usize, ClassSums>,
+    /// The sums of [`Waiter::given_bytes`] and [`Hold::outside_bytes`].
+    given_bytes: u64,
+    outside_bytes: u64,
+    /// The heap outside of tasks that no forecast explains.
+    foreign_bytes: u64,
+    /// How often the first waiter has started or a holder before it has ended, and when that last happened.
+    moves: u64,
+    moved_ns: u64,
+    /// The task that has last gone on beyond the budget, unless one has found room since.
+    last_beyond: Option<Seniority>,
+    /// The request that has last started as the first of an unknown class, although the budget was full.
+    last_scout: Option<Seniority>,
+    /// The heap when a task was last paused.
+    paused_at_bytes: u64,
+}
+
+/// A waiter, and what it lacks.
+#[derive(Clone, Copy)]
+struct Candidate {
+    key: Seniority,
+    claim: Claim,
+    lacking_bytes: u64,
+    class: ClassSums,
+}
+
+impl Hold {
+    fn bytes(self) -> u64 {
+        self.own_bytes + self.outside_bytes
+    }
+}
+
+impl<T> Default for Gate<T> {
+    fn default() -> Self {
+        let (holders, waiters, lines, paused, beyond, classes) = Default::default();
+        Self {
+            holders,
+            waiters,
+            lines,
+            paused,
+            beyond,
+            classes,
+            given_bytes: 0,
+            outside_bytes: 0,
+            foreign_bytes: 0,
+            moves: 0,
+            moved_ns: 0,
+            last_beyond: None,
+            last_scout: None,
+            paused_at_bytes: 0,
+        }
+    }
+}
+
+/// The rule.
+impl<T: Claimant> Gate<T> {
+    /// Lets a task go on, or queues it. A task that has not started says what it has reserved in the budget.
+    pub(crate) fn ask(
+        &mut self,
+        key: Seniority,
+        task: &T,
+        given_bytes: Option<u64>,
+        at: &Situation<'_>,
+    ) -> Option<Grant<T>> {
+        self.note_outside(at);
+        self.enqueue(key, task, given_bytes, at);
+        let candidate = self.candidate(key, at);
+        let is_head = self.lines[&self.waiters[&key].line].first() == Some(&key);
+        let goes = self.is_eligible(&candidate, at)
+            && (self.skips_the_line(&candidate, at)
+                || (is_head && self.has_turn(&candidate, &self.heads(at), at)));
+        goes.then(|| self.grant(candidate, false, at))
+    }
+
+    /// Returns a waiter that may go on now.
+    pub(crate) fn next(&mut self, at: &Situation<'_>, awaits: &Awaits) -> Option<Grant<T>> {
+        self.note_outside(at);
+        let heads = self.heads(at);
+        let in_turn =
+            heads.iter().find(|it| self.skips_the_line(it, at) || self.has_turn(it, &heads, at));
+        // The task that awaits it cannot free its memory before.
+        let awaited =
+            self.first_awaited(awaits, at).filter(|it| self.fits(it, it.lacking_bytes, at));
+        if let Some(candidate) = awaited.or(in_turn.copied()) {
+            return Some(self.grant(candidate, false, at));
+        }
+        let candidate = self.next_beyond(&heads, awaits, at)?;
+        if !candidate.claim.may_refuse && !awaits.awaited.contains(&candidate.key) {
+            self.last_beyond = Some(candidate.key);
+        }
+        Some(self.grant(candidate, true, at))
+    }
+
+    /// The first of each line, in order, unless its own class holds it back.
+    fn heads(&self, at: &Situation<'_>) -> Vec<Candidate> {
+        let heads = self.lines.values().filter_map(|line| Some(self.candidate(*line.first()?, at)));
+        let mut heads = Vec::from_iter(heads.filter(|it| self.is_eligible(it, at)));
+        heads.sort_by_key(|it| it.key);
+        heads
+    }
+
+    fn candidate(&self, key: Seniority, at: &Situation<'_>) -> Candidate {
+        let waiter = &self.waiters[&key];
+        let (mut claim, class) = (waiter.task.claim(), self.classes[&waiter.line.0]);
+        if claim.is_trial {
+            let grown_bytes = at.load.outside_bytes.saturating_sub(class.trials_began.1);
+            claim.need.outside_bytes = grown_bytes.checked_div(class.trials).unwrap_or(0);
+        }
+        let hold = self.holders.get(&key).map(|it| it.hold).unwrap_or_default();
+        let lacking_bytes = claim.need.own_bytes.saturating_sub(hold.own_bytes)
+            + claim.need.outside_bytes.saturating_sub(hold.outside_bytes);
+        Candidate { key, claim, lacking_bytes: lacking_bytes + waiter.given_bytes, class }
+    }
+
+    /// An unknown class starts slowly, and the slow clients of one class get at most half of the budget.
+    fn is_eligible(&self, it: &Candidate, at: &Situation<'_>) -> bool {
+        let doublings = (at.now_ns.saturating_sub(it.class.trials_began.0) / TRIAL_NS).min(32);
+        let is_new_trial = it.claim.is_trial && !self.is_trial(it.key);
+        let has_too_many_clients = it.class.with_clients_bytes >= at.load.limit_bytes / 2
+            && it.claim.may_refuse
+            && !self.paused.contains(&it.key)
+            && it.lacking_bytes > 0;
+        !(has_too_many_clients || (is_new_trial && it.class.trials >= FIRST_TRIALS << doublings))
+    }
+
+    /// Small needs do not queue, and neither does the first request or emergency of an unknown class.
+    fn skips_the_line(&self, it: &Candidate, at: &Situation<'_>) -> bool {
+        let (Claim { need, class_bytes, may_refuse, .. }, limit_bytes) =
+            (it.claim, at.load.limit_bytes);
+        if it.lacking_bytes == 0 && self.fits(it, 0, at) {
+            return true;
+        }
+        let is_small = it.lacking_bytes <= limit_bytes / SMALL_PARTS
+            && class_bytes.max(it.class.held_bytes) + it.lacking_bytes
+                <= limit_bytes / LITTLE_PARTS
+            && self.waiters[&it.key].given_bytes == 0
+            && !need.spawns;
+        let has_headroom = || {
+            self.used_bytes(it, at) + it.lacking_bytes <= ceiling_bytes(at)
+                && self.fits_group(it.lacking_bytes, at)
+        };
+        if !is_small || need.is_known {
+            return is_small && has_headroom();
+        }
+        // It may be the first health check. Beyond the headroom, one such request runs at a time.
+        let is_scouting = self.last_scout.is_some_and(|key| self.is_trial(key));
+        it.class.trials == 0
+            && (it.key.0 == Reverse(Priority::Emergency)
+                || (may_refuse && (!is_scouting || has_headroom())))
+    }
+
+    fn is_trial(&self, key: Seniority) -> bool {
+        self.holders.get(&key).is_some_and(|it| it.hold.is_trial)
+    }
+
+    /// Whether it fits, and the first of the `heads` still does once the tasks before that one have ended.
+    fn has_turn(&self, it: &Candidate, heads: &[Candidate], at: &Situation<'_>) -> bool {
+        let mut earlier = heads.iter().take_while(|head| head.key < it.key);
+        let kept_bytes = earlier.find(|first| self.has_hope(first, at)).map_or(0, |first| {
+            let ending_bytes = self
+                .at_work()
+                .take_while(|(key, _)| *key < first.key)
+                .map(|(_, bytes)| bytes)
+                .sum();
+            first.lacking_bytes.saturating_sub(ending_bytes)
+        });
+        self.fits(it, it.lacking_bytes + kept_bytes, at)
+    }
+
+    /// Whether it could go on alone, after all tasks at work have ended. A request is refused rather than risk the process.
+    fn has_hope(&self, it: &Candidate, at: &Situation<'_>) -> bool {
+        let working_bytes: u64 = self.at_work().map(|(_, bytes)| bytes).sum();
+        let beside_bytes = self.used_bytes(it, at).saturating_sub(working_bytes);
+        // A paused request frees what it holds by going on.
+        let has_headroom =
+            self.paused.contains(&it.key) || beside_bytes + it.usual_bytes() <= ceiling_bytes(at);
+        let coming_bytes = (it.usual_bytes() + self.promised_bytes(at)).checked_sub(working_bytes);
+        !it.claim.may_refuse || (has_headroom && coming_bytes.is_none_or(at.fits_group))
+    }
+
+    /// The holders whose memory comes back without help, each with its bytes.
+    fn at_work(&self) -> impl Iterator<Item = (Seniority, u64)> {
+        let working = self
+            .holders
+            .iter()
+            .filter(|(key, it)| !it.hold.is_with_client && !self.paused.contains(key));
+        working.map(|(key, it)| (*key, it.hold.bytes()))
+    }
+
+    fn fits(&self, it: &Candidate, bytes: u64, at: &Situation<'_>) -> bool {
+        self.used_bytes(it, at) + bytes <= at.load.limit_bytes && self.fits_group(bytes, at)
+    }
+
+    fn fits_group(&self, bytes: u64, at: &Situation<'_>) -> bool {
+        let coming_bytes = bytes + self.promised_bytes(at);
+        (at.fits_group)(coming_bytes + coming_bytes / ROUNDING_PARTS)
+    }
+
+    /// What is reserved and not yet allocated, also for work outside of tasks.
+    fn promised_bytes(&self, at: &Situation<'_>) -> u64 {
+        at.promised_bytes
+            + (self.foreign_bytes + self.outside_bytes).saturating_sub(at.load.outside_bytes)
+    }
+
+    /// What counts against the budget. Foreign heap leaves a quarter of it to tasks that cannot be refused.
+    fn used_bytes(&self, it: &Candidate, at: &Situation<'_>) -> u64 {
+        let Load { limit_bytes, used_bytes, spare_bytes, .. } = at.load;
+        let foreign_bytes_max =
+            if it.claim.may_refuse { u64::MAX } else { limit_bytes - limit_bytes / 4 };
+        let foreign_bytes = self.foreign_bytes.saturating_sub(spare_bytes).min(foreign_bytes_max);
+        used_bytes.saturating_sub(self.given_bytes) + self.outside_bytes + foreign_bytes
+    }
+
+    /// Work outside of tasks is reserved before it allocates. Its heap must not count again when it appears.
+    fn note_outside(&mut self, at: &Situation<'_>) {
+        let bytes = at.load.outside_bytes;
+        self.foreign_bytes =
+            self.foreign_bytes.clamp(bytes.saturating_sub(self.outside_bytes), bytes);
+    }
+}
+
+/// The most that requests may fill. What was there before the first of them must not shut all of them out.
+fn ceiling_bytes(at: &Situation<'_>) -> u64 {
+    let initial_bytes = at.initial_bytes.saturating_sub(at.load.spare_bytes);
+    at.load.limit_bytes.saturating_add(at.load.limit_bytes / HEADROOM_PARTS + initial_bytes)
+}
+
+impl Candidate {
+    /// What it lacks without outliers. Refused requests teach nothing, so one outlier must not close a route for ever.
+    fn usual_bytes(&self) -> u64 {
+        self.lacking_bytes
+            .saturating_sub(self.claim.need.own_bytes.saturating_sub(self.claim.need.usual_bytes))
+    }
+}

@@ -1,0 +1,87 @@
+//! The part of the rule that ends a wait for which there will be no room.
+//!
+//! | who | goes on beyond the budget |
+//! |---|---|
+//! | anyone | *alone*: if the tasks at work hold little, and none is beyond the budget already |
+//! | a paused task | after [`STALL_NS`] in which the line has not moved |
+//! | a task that has not started | after four times that, and four times again for each task that is beyond the budget |
+//!
+//! A request goes on only alone, and starts only within the headroom. Otherwise its layer refuses it after [`STALL_NS`].
+
+use std::collections::BTreeSet;
+
+use super::{Candidate, Claimant, Gate, LITTLE_PARTS, Seniority, Situation};
+
+/// A line that has not moved for this long has stopped. Most queries are shorter, and most clients more patient.
+pub(crate) const STALL_NS: u64 = 5_000_000_000;
+/// A task waits this long before it starts alone, since a consumer outside may be freeing the results of earlier ones.
+const ALONE_AFTER_NS: u64 = 1_000_000_000;
+
+/// Who is known to wait for whom.
+#[derive(Debug, Default)]
+pub(crate) struct Awaits {
+    pub(crate) awaiting: BTreeSet<Seniority>,
+    pub(crate) awaited: BTreeSet<Seniority>,
+    /// The tasks that wait for a buffer or a reservation, which a paused one may hold.
+    pub(crate) in_queue: BTreeSet<Seniority>,
+}
+
+impl<T: Claimant> Gate<T> {
+    pub(super) fn first_awaited(&self, awaits: &Awaits, at: &Situation<'_>) -> Option<Candidate> {
+        let key = awaits.awaited.iter().find(|key| self.waiters.contains_key(key))?;
+        Some(self.candidate(*key, at)).filter(|it| self.is_eligible(it, at))
+    }
+
+    pub(super) fn next_beyond(
+        &self,
+        heads: &[Candidate],
+        awaits: &Awaits,
+        at: &Situation<'_>,
+    ) -> Option<Candidate> {
+        let awaited = self
+            .first_awaited(awaits, at)
+            .filter(|_| self.is_little_at_work(&(&awaits.awaiting | &awaits.in_queue), at));
+        let ignored = if self.paused.is_empty() { &BTreeSet::new() } else { &awaits.in_queue };
+        let is_alone = self.is_little_at_work(ignored, at);
+        // Paused tasks come first, because they hold memory.
+        let paused = self
+            .paused
+            .iter()
+            .map(|key| self.candidate(*key, at))
+            .filter(|it| self.is_eligible(it, at));
+        let mut all = paused.take(1).chain(heads.iter().copied());
+        awaited.or_else(|| all.find(|it| self.goes_beyond(it, is_alone, at)))
+    }
+
+    fn goes_beyond(&self, it: &Candidate, is_alone: bool, at: &Situation<'_>) -> bool {
+        let (still_ns, load) = (at.now_ns.saturating_sub(self.still_since_ns(it.key)), at.load);
+        match (it.claim.may_refuse, self.paused.contains(&it.key)) {
+            (true, _) => is_alone && self.has_hope(it, at) && (at.fits_group)(it.usual_bytes()),
+            // Waiting has not helped the last one, and that has ended.
+            _ if self.last_beyond.is_some_and(|last| !self.beyond.contains(&last)) => true,
+            // If the heap grows in spite of the pause, this may be the task that frees what the others allocate.
+            (false, true) => {
+                is_alone
+                    || still_ns >= STALL_NS
+                    || load.used_bytes
+                        > self.paused_at_bytes.max(load.limit_bytes) + load.limit_bytes / 2
+            }
+            (false, false) if is_alone => {
+                still_ns >= ALONE_AFTER_NS
+                    || load.used_bytes.saturating_sub(self.given_bytes)
+                        <= load.limit_bytes / LITTLE_PARTS
+            }
+            (false, false) => {
+                still_ns >= self.beyond.iter().fold(4 * STALL_NS, |ns, _| ns.saturating_mul(4))
+            }
+        }
+    }
+
+    fn is_little_at_work(&self, ignored: &BTreeSet<Seniority>, at: &Situation<'_>) -> bool {
+        let mut sum = 0;
+        self.at_work().filter(|(key, _)| !ignored.contains(key)).all(|(key, bytes)| {
+            sum += bytes;
+            sum <= at.load.limit_bytes / LITTLE_PARTS && !self.beyond.contains(&key)
+        })
+    }
+}

@@ -1,0 +1,147 @@
+//! The bookkeeping of the gate: who waits, who holds what, and the sums over them.
+
+use super::{Candidate, Claimant, Gate, Grant, Hold, Holder, Seniority, Situation, Waiter};
+
+impl<T: Claimant> Gate<T> {
+    pub(super) fn enqueue(
+        &mut self,
+        key: Seniority,
+        task: &T,
+        given_bytes: Option<u64>,
+        at: &Situation<'_>,
+    ) {
+        if given_bytes.is_none() {
+            self.paused.insert(key);
+            self.paused_at_bytes = at.load.used_bytes;
+        }
+        let (line, given_bytes) =
+            ((task.class(), task.claim().size_bytes.checked_ilog2()), given_bytes.unwrap_or(0));
+        self.waiters
+            .insert(key, Waiter { task: task.clone(), line, since_ns: at.now_ns, given_bytes });
+        self.lines.entry(line).or_default().insert(key);
+        self.classes.entry(line.0).or_default().members += 1;
+        self.given_bytes += given_bytes;
+    }
+
+    fn dequeue(&mut self, key: Seniority) -> Option<T> {
+        let waiter = self.waiters.remove(&key)?;
+        self.paused.remove(&key);
+        self.given_bytes -= waiter.given_bytes;
+        if self.lines.get_mut(&waiter.line).is_some_and(|line| line.remove(&key) && line.is_empty())
+        {
+            self.lines.remove(&waiter.line);
+        }
+        self.leave_class(waiter.line.0);
+        Some(waiter.task)
+    }
+
+    pub(super) fn grant(&mut self, it: Candidate, is_beyond: bool, at: &Situation<'_>) -> Grant<T> {
+        let (task, is_start) = (self.waiters[&it.key].task.clone(), !self.paused.contains(&it.key));
+        if (is_start && self.is_at_front(it.key)) || (is_beyond && !it.claim.may_refuse) {
+            self.note_move(at.now_ns);
+        }
+        if is_beyond {
+            self.beyond.insert(it.key);
+        }
+        let has_room = self.used_bytes(&it, at) + it.lacking_bytes <= at.load.limit_bytes;
+        if has_room && !is_beyond {
+            self.last_beyond = None;
+        }
+        if !has_room && it.claim.is_trial && it.class.trials == 0 {
+            self.last_scout = Some(it.key);
+        }
+        let class = self.classes.entry(task.class()).or_default();
+        class.starts += u64::from(is_start && it.lacking_bytes > 0);
+        if class.trials == 0 {
+            class.trials_began = (at.now_ns, at.load.outside_bytes);
+        }
+        self.join(it.key, &task);
+        self.dequeue(it.key);
+        Grant { task, claim: it.claim, is_beyond }
+    }
+
+    fn join(&mut self, key: Seniority, task: &T) {
+        self.holders.entry(key).or_insert_with(|| {
+            self.classes.entry(task.class()).or_default().members += 1;
+            Holder { task: task.clone(), hold: Hold::default() }
+        });
+    }
+
+    /// Notes what a started task holds now.
+    pub(crate) fn update(&mut self, key: Seniority, task: &T, hold: Hold) {
+        self.join(key, task);
+        let Some(holder) = self.holders.get_mut(&key) else { return };
+        let before = std::mem::replace(&mut holder.hold, hold);
+        let with_client = |hold: Hold| if hold.is_with_client { hold.bytes() } else { 0 };
+        let class = self.classes.entry(task.class()).or_default();
+        class.held_bytes = class.held_bytes - before.bytes() + hold.bytes();
+        class.with_clients_bytes =
+            class.with_clients_bytes - with_client(before) + with_client(hold);
+        class.trials = class.trials - u64::from(before.is_trial) + u64::from(hold.is_trial);
+        self.outside_bytes = self.outside_bytes - before.outside_bytes + hold.outside_bytes;
+        if hold.is_with_client {
+            self.beyond.remove(&key);
+        }
+    }
+
+    /// Notes that a task has done its work. If it was before all waiters, their line has moved.
+    pub(crate) fn note_done(&mut self, key: Seniority, now_ns: u64) {
+        if !self.waiters.contains_key(&key) && self.is_at_front(key) {
+            self.note_move(now_ns);
+        }
+    }
+
+    /// Forgets a task that has ended, or holds nothing any more.
+    pub(crate) fn remove(&mut self, key: Seniority, task: &T) {
+        self.dequeue(key);
+        self.update(key, task, Hold::default());
+        self.holders.remove(&key);
+        self.beyond.remove(&key);
+        self.leave_class(task.class());
+    }
+
+    fn leave_class(&mut self, class: usize) {
+        let sums = self.classes.entry(class).or_default();
+        sums.members -= 1;
+        if sums.members == 0 {
+            self.classes.remove(&class);
+        }
+    }
+
+    fn is_at_front(&self, key: Seniority) -> bool {
+        self.waiters.range(..key).next().is_none()
+    }
+
+    fn note_move(&mut self, now_ns: u64) {
+        self.moves += 1;
+        self.moved_ns = now_ns;
+    }
+
+    /// A number that changes while the line of a waiter moves; `None` if it does not wait.
+    #[cfg(any(test, feature = "tower"))]
+    pub(crate) fn moves_for(&self, key: Seniority) -> Option<u64> {
+        Some(self.moves + self.classes[&self.waiters.get(&key)?.line.0].starts)
+    }
+
+    /// What the first waiter lacks, and since when nothing has changed for it; `None` if nobody waits.
+    pub(crate) fn first_wait(&self, at: &Situation<'_>) -> Option<(u64, u64)> {
+        let key = *self.waiters.keys().next()?;
+        Some((self.candidate(key, at).lacking_bytes, self.still_since_ns(key)))
+    }
+
+    pub(super) fn still_since_ns(&self, key: Seniority) -> u64 {
+        self.waiters[&key].since_ns.max(self.moved_ns)
+    }
+
+    pub(crate) fn has_waiters(&self) -> bool {
+        !self.waiters.is_empty()
+    }
+
+    pub(crate) fn holders(&self) -> impl Iterator<Item = &T> {
+        self.holders.values().map(|holder| &holder.task)
+    }
+
+    pub(crate) fn paused(&self) -> usize {
+        self.paused.len()
+    }
+}

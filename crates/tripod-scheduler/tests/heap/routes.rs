@@ -1,0 +1,230 @@
+//! A service with a budget of 256 MiB, and the routes that real ones have.
+
+use std::convert::Infallible;
+
+use axum::Router;
+use axum::body::{Body, Bytes, to_bytes};
+use axum::extract::Request;
+use axum::response::Response;
+use axum::routing::any;
+use futures_util::{StreamExt, stream};
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+use tower::ServiceExt;
+use tripod_scheduler::SchedulerLayer;
+
+use super::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+struct Service {
+    router: Router,
+    scheduler: TaskScheduler,
+    memory: MemoryManager,
+}
+
+impl Service {
+    /// Adds `/health`, and `/work`, which holds 32 MiB for a second.
+    async fn of(routes: Router) -> Self {
+        let (scheduler, memory) = within(256);
+        let work = async || drop((rows(32), sleep(SECOND).await));
+        let routes = routes.route("/health", any("ok")).route("/work", any(work));
+        let service = Self {
+            router: routes.layer(SchedulerLayer::new(&scheduler).http()),
+            scheduler,
+            memory,
+        };
+        assert_eq!(service.burst("/work", 1).await, 1);
+        service
+    }
+
+    fn send(&self, path: &str, body: Body) -> JoinHandle<Response> {
+        let response = self.router.clone().oneshot(Request::post(path).body(body).unwrap());
+        tokio::spawn(async { response.await.unwrap() })
+    }
+
+    /// Sends requests at once, reads all answers, and returns how many have the status 200.
+    async fn burst(&self, path: &str, count: usize) -> usize {
+        let one = |number: usize| {
+            let response = self.send(&path.replace("{}", &"a".repeat(number + 1)), Body::empty());
+            tokio::spawn(async {
+                let (head, body) = response.await.unwrap().into_parts();
+                body.into_data_stream().count().await;
+                usize::from(head.status == 200)
+            })
+        };
+        soon(join_all((0..count).map(one))).await.into_iter().map(Result::unwrap).sum()
+    }
+
+    async fn answers(&self, path: &str, within: Duration) -> bool {
+        timeout(within + MS, self.burst(path, 1)).await == Ok(1)
+    }
+}
+
+impl Peak {
+    /// Waits for a query, and then holds its rows.
+    async fn query(self, time: Duration) -> Result<&'static str, Infallible> {
+        sleep(time).await;
+        self.hold(32).await;
+        Ok("page")
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn smaller_requests_pass_an_export_that_waits_and_that_is_refused_with_the_cause() {
+    let export = async || drop((rows(150), sleep(60 * SECOND).await));
+    let service = Service::of(Router::new().route("/export", any(export))).await;
+    let (began, [_first, second]) =
+        (Instant::now(), [(); 2].map(|()| service.send("/export", Body::empty())));
+    sleep(MS).await;
+    assert!(
+        service.answers("/health", Duration::ZERO).await && service.answers("/work", SECOND).await
+    );
+    let (head, body) = second.await.unwrap().into_parts();
+    assert_eq!((head.status.as_u16(), began.elapsed().as_secs()), (503, 5));
+    assert_eq!(head.headers["retry-after"], "1");
+    let text = String::from_utf8(to_bytes(body, 1000).await.unwrap().into()).unwrap();
+    assert!(
+        text.contains(
+            "needs about 150 MiB of memory; of a budget of 256 MiB, tasks and buffers hold 150"
+        ),
+        "{text}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_line_that_moves_may_be_long() {
+    let (service, began) = (Service::of(Router::new()).await, Instant::now());
+    assert_eq!(service.burst("/work", 140).await, 140);
+    assert!((18..=20).contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_after_a_query_stays_within_the_budget_wherever_it_is_done() {
+    for (path, query) in
+        [("/handler/{}", 3 * SECOND), ("/stream", 3 * SECOND), ("/spawned", 300 * MS)]
+    {
+        let peak = Peak::default();
+        let [a, b, c] = [(); 3].map(|()| peak.clone());
+        let routes = Router::new()
+            .route("/handler/{name}", any(async move || a.query(query).await))
+            .route("/stream", any(async move || Body::from_stream(stream::once(b.query(query)))))
+            .route("/spawned", any(async move || tokio::spawn(c.query(query)).await.unwrap()));
+        let service = Service::of(routes).await;
+        for round in ["cold", "warm"] {
+            assert_eq!(service.burst(path, 40).await, 40, "{path}, {round}");
+            let mib = peak.0.1.swap(0, Ordering::SeqCst);
+            assert!((224..=256).contains(&mib), "{path}, {round}: {mib} MiB");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_work_of_a_blocking_thread_is_learned_for_its_route() {
+    let (scheduler, _memory) = within(256);
+    let resize = async || tokio::task::spawn_blocking(|| drop(rows(32))).await.unwrap();
+    let service =
+        Router::new().route("/", any(resize)).layer(SchedulerLayer::new(&scheduler).http());
+    let learned_mib =
+        || Some(scheduler.stats().heap?.by_kind.first()?.learned_bytes?.div_ceil(MIB));
+    // Work that is done before the handler awaits it wakes nobody.
+    for _ in 0..1000 {
+        drop(service.clone().oneshot(Request::new(Body::empty())).await);
+        if matches!(learned_mib(), Some(32 | 33)) {
+            return;
+        }
+    }
+    panic!("it has learned {:?} MiB", learned_mib());
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_that_a_handler_leaves_behind_holds_back_its_route() {
+    let start = async || drop(tokio::spawn(async { drop((rows(32), sleep(600 * SECOND).await)) }));
+    let service = Service::of(Router::new().route("/start", any(start))).await;
+    let mut started = 0;
+    for _ in 0..20 {
+        started += service.burst("/start", 1).await;
+    }
+    assert_eq!(started, 10);
+    assert!(service.answers("/health", Duration::ZERO).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn heap_outside_of_tasks_counts() {
+    let service = Service::of(Router::new()).await;
+    let cache = rows(300);
+    assert!(service.memory.root().used_bytes() >= 297 * MIB);
+    assert!(service.answers("/health", Duration::ZERO).await);
+    assert_eq!(service.burst("/work", 2).await, 0);
+    assert!(service.memory.acquire(MIB as usize).is_ok(), "running code gets its buffers");
+    drop(cache);
+    assert_eq!(service.burst("/work", 2).await, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn data_beyond_the_budget_that_was_loaded_first_lets_requests_run_one_by_one() {
+    run_alone();
+    let _model = rows(1000);
+    let (service, began) = (Service::of(Router::new()).await, Instant::now());
+    assert_eq!((service.burst("/work", 7).await, began.elapsed().as_secs()), (7, 7));
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_pooled_objects_make_room_for_a_request() {
+    let service = Service::of(Router::new()).await;
+    let pool = service.memory.object_pool(|| rows(30)).build().unwrap();
+    drop([(); 10].map(|()| pool.take()));
+    assert!(service.answers("/work", SECOND).await);
+    assert_eq!(pool.stats().idle, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_streams_and_slow_senders_leave_permits_and_memory_to_others() {
+    let one_byte =
+        || Body::from_stream(stream::iter([Ok::<_, Infallible>("x")]).chain(stream::pending()));
+    let upload = async |_: Bytes| drop(rows(40));
+    let service = Service::of(
+        Router::new().route("/events", any(async move || one_byte())).route("/upload", any(upload)),
+    )
+    .await;
+    service.scheduler.set_concurrency(50.try_into().unwrap());
+    assert!(service.answers("/upload", Duration::ZERO).await);
+    for _ in 0..100 {
+        let events = timeout(MS, service.send("/events", Body::empty())).await.unwrap().unwrap();
+        tokio::spawn(events.into_body().into_data_stream().count());
+    }
+    let _senders = [(); 50].map(|()| service.send("/upload", one_byte()));
+    sleep(2 * SECOND).await;
+    assert_eq!(service.scheduler.stats().running, 150);
+    assert!(
+        service.answers("/health", Duration::ZERO).await
+            && service.answers("/upload", Duration::ZERO).await
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn stalled_downloads_get_half_of_the_budget() {
+    let service =
+        Service::of(Router::new().route("/download", any(async || vec![0_u8; 20 << 20]))).await;
+    let mut stalled = Vec::new();
+    for _ in 0..16 {
+        let mut frames =
+            service.send("/download", Body::empty()).await.unwrap().into_body().into_data_stream();
+        stalled.push((frames.next().await, frames));
+    }
+    assert_eq!(heap_mib(&service.scheduler), 140);
+    assert!(
+        service.answers("/health", Duration::ZERO).await && service.answers("/work", SECOND).await
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_line_for_permits_that_stands_still_refuses() {
+    let service = Service::of(Router::new().route("/never", any(std::future::pending::<()>))).await;
+    service.scheduler.set_concurrency(1.try_into().unwrap());
+    let [_first, second] = [(); 2].map(|()| service.send("/never", Body::empty()));
+    let refused = timeout(6 * SECOND, second).await.unwrap().unwrap();
+    assert!(
+        matches!(refused.extensions().get(), Some(SubmitError::Overloaded { cause }) if cause.contains("concurrent"))
+    );
+}
