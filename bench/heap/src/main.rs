@@ -1,19 +1,25 @@
 //! `tripod-bench-heap cost` measures `CountingAllocator` beside the allocators that it wraps, and `service` a web service
-//! with more load than memory. Each competitor runs in a process of its own, and they take turns.
+//! with more load than memory. `soak` loads one with many kinds of routes for ten minutes.
+//! Each competitor runs in a process of its own, and they take turns.
 
 mod allocator;
 mod cost;
+mod crowd;
+mod group;
 #[allow(dead_code, reason = "it belongs to tripod-bench")]
 #[path = "../../src/series.rs"]
 mod series;
 mod server;
 mod service;
+mod shop;
+mod soak;
 #[allow(dead_code, reason = "it belongs to tripod-bench")]
 #[path = "../../src/target.rs"]
 mod target;
 
 use std::error::Error;
 use std::num::NonZeroU32;
+use std::time::Duration;
 
 /// Doubled while a target is undecided.
 const ROUNDS: u32 = 6;
@@ -31,9 +37,12 @@ fn main() -> Result<()> {
         ["service", name, rounds] => {
             service::compare(inner(name)?, rounds.parse::<NonZeroU32>()?.get())
         }
+["soak", name] => soak::run(inner(name)?, Duration::from_secs(600)),
+["soak", name, seconds] => soak::run(inner(name)?, Duration::from_secs(seconds.parse()?)),
         ["work", work] => cost::work(work),
         ["serve", limit, number] => server::serve(limit, number.parse()?),
-        _ => Err("usage: tripod-bench-heap cost | service [malloc | mimalloc | jemalloc] [ROUNDS]"
+        _ => Err("usage: tripod-bench-heap cost | service [ALLOCATOR] [ROUNDS] | soak ALLOCATOR [SECONDS]; \
+                  ALLOCATOR is malloc, mimalloc or jemalloc"
             .into()),
     }
 }

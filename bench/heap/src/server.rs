@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, Request};
 use axum::middleware::{Next, from_fn};
+use axum::serve::ListenerExt;
 use axum::{Router, routing::post};
 use serde_json::Value;
 use tokio::sync::Semaphore;
@@ -16,7 +17,7 @@ use crate::Result;
 
 const DATABASE: Duration = Duration::from_millis(200);
 
-async fn upload(body: Bytes) -> String {
+pub async fn upload(body: Bytes) -> String {
     let orders: Value = serde_json::from_slice(&body).unwrap_or_default();
     tokio::time::sleep(DATABASE).await;
     orders.as_array().map_or(0, Vec::len).to_string()
@@ -38,6 +39,7 @@ pub fn serve(limit: &str, number: u32) -> Result<()> {
             let is_weighted = limit == "weighted";
             let service = match limit {
                 "none" => routes,
+                "shop" | "tripod-shop" => crate::shop::service(number)?,
                 "tripod" | "tripod-32-workers" => {
                     let memory =
                         MemoryManager::builder().budget_bytes(u64::from(number) << 20).build()?;
@@ -60,6 +62,6 @@ pub fn serve(limit: &str, number: u32) -> Result<()> {
             };
             let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
             println!("{}", listener.local_addr()?.port());
-            Ok(axum::serve(listener, service).await?)
+            Ok(axum::serve(listener.tap_io(|socket| _ = socket.set_nodelay(true)), service).await?)
         })
 }

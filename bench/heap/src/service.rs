@@ -1,30 +1,23 @@
 //! Loads the [server](crate::server) in a control group that has a fifth of the memory that the load wants.
-//!
-//! It needs root. With version 2 of control groups, `TRIPOD_GROUP` must name a group that can have children with the memory
-//! controller.
 
-use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
+use crate::group::Group;
 use crate::series::{Series, until_decided};
 use crate::target::Target;
-use crate::{Result, allocator, orders, peak_mib};
+use crate::{Result, orders};
 
 const CLIENTS: usize = 256;
 const REQUESTS: usize = 512;
+const TRIES: usize = 5;
 /// The sizes of the uploads in KiB, and how many of a hundred have each.
 const UPLOADS: [(usize, usize); 4] = [(4, 45), (64, 30), (512, 20), (4096, 5)];
-/// The part of the control group that Tripod gets as its budget, whatever the load and the allocator.
-const BUDGET_PERCENT: f64 = 80.0;
 
 struct Lab {
-    inner: usize,
-    group: PathBuf,
+    group: Group,
     /// Requests, each with its answer.
     uploads: Vec<(Vec<u8>, String)>,
 }
@@ -33,16 +26,11 @@ struct Lab {
 type Outcome = Option<(f64, f64)>;
 
 pub fn compare(inner: usize, rounds: u32) -> Result<()> {
-    let own = fs::read_to_string("/proc/self/cgroup")?;
-    let own = own.lines().find_map(|line| Some(line.split_once(":memory:")?.1)).unwrap_or_default();
-    let parent = std::env::var("TRIPOD_GROUP").unwrap_or(format!("/sys/fs/cgroup/memory{own}"));
-    let group = Path::new(&parent).join(format!("tripod-bench-{}", std::process::id()));
-    fs::create_dir(&group)?;
-    let lab =
-        Lab { inner, group, uploads: UPLOADS.iter().map(|(kib, _)| upload(kib << 10)).collect() };
-    let compared = lab.compare(rounds);
-    fs::remove_dir(&lab.group)?;
-    compared
+    Lab {
+        group: Group::new(inner)?,
+        uploads: UPLOADS.iter().map(|(kib, _)| upload(kib << 10)).collect(),
+    }
+    .compare(rounds)
 }
 
 fn upload(bytes: usize) -> (Vec<u8>, String) {
@@ -66,21 +54,9 @@ impl Lab {
     fn compare(&self, rounds: u32) -> Result<()> {
         let wanted = (0..3)
             .map(|_| Ok(self.run("none", 0)?.ok_or("the load does not fit into the machine")?.1));
-        let limit_mib = Series::new(wanted.collect::<Result<Vec<_>>>()?).median() / 5.0;
-        println!("{}, in a control group of {limit_mib:.0} MiB", allocator::NAMES[self.inner]);
-        let bytes = ((limit_mib as u64) << 20).to_string();
-        for (file, value) in [
-            ("memory.max", &*bytes),
-            ("memory.swap.max", "0"),
-            ("memory.limit_in_bytes", &bytes),
-            ("memory.memsw.limit_in_bytes", &bytes),
-        ] {
-            if self.group.join(file).exists() {
-                fs::write(self.group.join(file), value)?;
-            }
-        }
+        let budget_mib =
+            self.group.limit_for(Series::new(wanted.collect::<Result<Vec<_>>>()?).median())?;
         self.run("none", 0)?;
-        let budget_mib = (limit_mib * BUDGET_PERCENT / 100.0) as u32;
         let competitors = [
             ("semaphore", self.largest("semaphore", 4)?),
             ("weighted", self.largest("weighted", 5120)?),
@@ -118,17 +94,9 @@ impl Lab {
     }
 
     fn run(&self, limit: &str, number: u32) -> Result<Outcome> {
-        let mut command = allocator::command(self.inner, limit.starts_with("tripod"))?;
-        command
-            .args(["serve", limit, &number.to_string()])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped());
-        let (mut server, mut port) = (command.spawn()?, String::new());
-        fs::write(self.group.join("cgroup.procs"), server.id().to_string())?;
-        drop(server.stdin.take());
-        BufReader::new(server.stdout.take().ok_or("no output")?).read_line(&mut port)?;
+        let server = self.group.start(limit, number)?;
         let (address, next, begun) =
-            (format!("127.0.0.1:{}", port.trim()), AtomicUsize::new(0), Instant::now());
+            (server.address.to_string(), AtomicUsize::new(0), Instant::now());
         let loaded: Result<()> = std::thread::scope(|threads| {
             let clients = Vec::from_iter(
                 (0..CLIENTS).map(|_| threads.spawn(|| self.client(&address, &next))),
@@ -137,11 +105,9 @@ impl Lab {
                 .into_iter()
                 .try_for_each(|client| client.join().map_err(|_| "a client has panicked")?)
         });
-        let outcome = peak_mib(server.id())
-            .ok()
-            .map(|peak| (REQUESTS as f64 / begun.elapsed().as_secs_f64(), peak));
-        server.kill()?;
-        server.wait()?;
+        let outcome =
+            server.peak_mib().map(|peak| (REQUESTS as f64 / begun.elapsed().as_secs_f64(), peak));
+
         match outcome {
             Some((rate, peak)) => loaded.map(|()| {
                 println!("  {limit} {number}: {rate:.0} requests/s, peak {peak:.0} MiB")
@@ -166,15 +132,26 @@ impl Lab {
                 .flat_map(|((_, count), upload)| std::iter::repeat_n(upload, *count));
             let (request, expected) =
                 sizes.nth(percent as usize).ok_or("the shares are less than a hundred")?;
-            let (mut stream, mut answer) = (TcpStream::connect(address)?, String::new());
-            stream.write_all(request)?;
-            stream.read_to_string(&mut answer)?;
+            let answer = ask(address, request)?;
             if !answer.starts_with("HTTP/1.1 200") || !answer.ends_with(expected) {
                 return Err(format!("a wrong answer: {answer}").into());
             }
         }
         Ok(())
     }
+}
+
+/// Repeats a refused request, so that only good answers count.
+fn ask(address: &str, request: &[u8]) -> Result<String> {
+    for _ in 0..TRIES {
+        let (mut stream, mut answer) = (TcpStream::connect(address)?, String::new());
+        // A server that refuses need not read the body.
+        let exchanged = stream.write_all(request).and_then(|()| stream.read_to_string(&mut answer));
+        if exchanged.is_ok() && !answer.starts_with("HTTP/1.1 503") {
+            return Ok(answer);
+        }
+    }
+    Err("a request is refused each time".into())
 }
 
 /// Searches from `guess`, in steps of about a quarter. Returns 1 if no limit survives.

@@ -1,0 +1,93 @@
+//! Starts servers in a control group.
+//!
+//! It needs root. With version 2 of control groups, `TRIPOD_GROUP` must name a group that can have children with the memory
+//! controller.
+
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Stdio};
+
+use crate::{Result, allocator};
+
+/// The part of the control group that Tripod gets as its budget, whatever the load and the allocator.
+const BUDGET_PERCENT: f64 = 80.0;
+
+pub struct Group {
+    inner: usize,
+    path: PathBuf,
+}
+
+/// A server, which is killed when this is dropped.
+pub struct Server {
+    process: Child,
+    pub address: SocketAddr,
+}
+
+impl Group {
+    /// For servers with the allocator `NAMES[inner]`.
+    pub fn new(inner: usize) -> Result<Self> {
+        let own = fs::read_to_string("/proc/self/cgroup")?;
+        let own =
+            own.lines().find_map(|line| Some(line.split_once(":memory:")?.1)).unwrap_or_default();
+        let parent = std::env::var("TRIPOD_GROUP").unwrap_or(format!("/sys/fs/cgroup/memory{own}"));
+        let path = Path::new(&parent).join(format!("tripod-bench-{}", std::process::id()));
+        fs::create_dir(&path)?;
+        Ok(Self { inner, path })
+    }
+
+    /// Limits it to a fifth of what the load wants, without swap. Returns Tripod's budget in MiB.
+    pub fn limit_for(&self, wanted_mib: f64) -> Result<u32> {
+        let limit_mib = wanted_mib / 5.0;
+        println!("{}, in a control group of {limit_mib:.0} MiB", allocator::NAMES[self.inner]);
+        let bytes = ((limit_mib as u64) << 20).to_string();
+        for (file, value) in [
+            ("memory.max", &*bytes),
+            ("memory.swap.max", "0"),
+            ("memory.limit_in_bytes", &bytes),
+            ("memory.memsw.limit_in_bytes", &bytes),
+        ] {
+            if self.path.join(file).exists() {
+                fs::write(self.path.join(file), value)?;
+            }
+        }
+        Ok((limit_mib * BUDGET_PERCENT / 100.0) as u32)
+    }
+
+    /// The arguments are those of [`serve`](crate::server::serve).
+    pub fn start(&self, limit: &str, number: u32) -> Result<Server> {
+        let mut command = allocator::command(self.inner, limit.starts_with("tripod"))?;
+        command
+            .args(["serve", limit, &number.to_string()])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
+        let mut server =
+            Server { process: command.spawn()?, address: (Ipv4Addr::LOCALHOST, 0).into() };
+        fs::write(self.path.join("cgroup.procs"), server.process.id().to_string())?;
+        drop(server.process.stdin.take());
+        let mut port = String::new();
+        BufReader::new(server.process.stdout.take().ok_or("no output")?).read_line(&mut port)?;
+        server.address.set_port(port.trim().parse()?);
+        Ok(server)
+    }
+}
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir(&self.path);
+    }
+}
+
+impl Server {
+    /// The most that it has had resident; `None` if the kernel has killed it.
+    pub fn peak_mib(&self) -> Option<f64> {
+        crate::peak_mib(self.process.id()).ok()
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        let _ = self.process.kill().and_then(|()| self.process.wait());
+    }
+}

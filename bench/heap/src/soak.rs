@@ -1,0 +1,42 @@
+//! Puts the [shop](crate::shop) under the load of its [crowd](crate::crowd), with a fifth of the memory that the load wants.
+
+use std::time::Duration;
+
+use crate::group::Group;
+use crate::{Result, crowd};
+
+/// Long enough for the cache to fill.
+const UNLIMITED_RUN: Duration = Duration::from_secs(15);
+const HEALTH_MS_MAX: f64 = 50.0;
+const HEAP_IN_BUDGETS_MAX: f64 = 1.25;
+
+/// Fails unless the service survives, answers each request with 200 or 503, and keeps both limits.
+pub fn run(inner: usize, time: Duration) -> Result<()> {
+    let (group, runtime) =
+        (Group::new(inner)?, tokio::runtime::Builder::new_current_thread().enable_all().build()?);
+    let unlimited = group.start("shop", 0)?;
+    runtime.block_on(crowd::run(unlimited.address, UNLIMITED_RUN))?;
+    let wanted_mib = unlimited.peak_mib().ok_or("the load does not fit into the machine")?;
+    drop(unlimited);
+    let budget_mib = group.limit_for(wanted_mib)?;
+    let server = group.start("tripod-shop", budget_mib)?;
+    let tally = runtime.block_on(crowd::run(server.address, time))?;
+    let resident_mib = server.peak_mib().ok_or("the kernel has killed the service")?;
+    let heap_mib = (runtime.block_on(crowd::peak_heap_bytes(server.address))? >> 20) as f64;
+
+    let mut holds = heap_mib <= HEAP_IN_BUDGETS_MAX * f64::from(budget_mib);
+    println!(
+        "budget {budget_mib} MiB, highest heap {heap_mib} MiB, resident {resident_mib:.0} MiB"
+    );
+    println!("| clients | 200 | 503 | other | p99, ms |\n|---|---|---|---|---|");
+    for ((path, manner), mut seen) in tally {
+        seen.good_ms.sort_by(f64::total_cmp);
+        let (good, wrong) = (seen.good_ms.len(), seen.wrong.len());
+        let p99_ms = seen.good_ms.get(good * 99 / 100).copied().unwrap_or(f64::NAN);
+        println!("| {path}, {manner:?} | {good} | {} | {wrong} | {p99_ms:.0} |", seen.refused);
+        seen.wrong.first().inspect(|error| eprintln!("{path}: {error}"));
+        holds &=
+            wrong == 0 && (path != "/health" || (seen.refused == 0 && p99_ms <= HEALTH_MS_MAX));
+    }
+    if holds { Ok(()) } else { Err("a limit is missed".into()) }
+}
