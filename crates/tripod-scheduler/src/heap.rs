@@ -208,7 +208,11 @@ impl Heap {
             load.set_wanted(0);
             return review;
         };
-        load.set_wanted(lacking_bytes.max(1));
+        // If the control group is full, the room that is left in the budget is of no use.
+        let useless = self.lacks_room().then(|| load.now());
+        let useless_bytes =
+            useless.map_or(0, |it| it.limit_bytes.saturating_sub(it.used_bytes + it.outside_bytes));
+        load.set_wanted(useless_bytes.saturating_add(lacking_bytes.max(1)));
         if now_ns >= since_ns + STALL_NS {
             self.release_forecasts_of_tasks();
         }

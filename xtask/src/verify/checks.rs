@@ -516,6 +516,7 @@ fn operated_clusters() -> Check {
         "cluster::formation::",
         "without_a_majority_each",
         "a_member_with_a_full_disk",
+        "answers_hold_over_cuts",
     ];
     Check::new("operated-clusters", Load::Machine, cargo(&[&build[..], &tests].concat()))
 }

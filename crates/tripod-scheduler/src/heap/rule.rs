@@ -39,7 +39,7 @@ const TRIAL_NS: u64 = 500_000_000;
 pub(crate) type Seniority = (Reverse<Priority>, u64);
 
 /// A class, and the binary logarithm of the input's size.
-type Line = (usize, Option<u32>);
+type LineId = (usize, Option<u32>);
 
 /// A task, as the rule sees it at the moment.
 #[derive(Clone, Copy, Debug, Default)]
@@ -99,10 +99,17 @@ struct Holder<T> {
 #[derive(Debug)]
 struct Waiter<T> {
     task: T,
-    line: Line,
+    line: LineId,
     since_ns: u64,
     /// What it has reserved in the budget for its start.
     given_bytes: u64,
+}
+
+#[derive(Debug, Default)]
+struct Line {
+    keys: BTreeSet<Seniority>,
+    /// When its first task, or one that arrived before that, has last started or done its work.
+    moved_ns: u64,
 }
 
 /// The sums over the members of a class.
@@ -114,7 +121,6 @@ struct ClassSums {
     trials: u64,
     /// When the first of the running trials began, and the heap outside of tasks then.
     trials_began: (u64, u64),
-    starts: u64,
 }
 
 /// The tasks that hold memory or wait for it. A paused task does both.
@@ -122,7 +128,7 @@ struct ClassSums {
 pub(crate) struct Gate<T> {
     holders: BTreeMap<Seniority, Holder<T>>,
     waiters: BTreeMap<Seniority, Waiter<T>>,
-    lines: BTreeMap<Line, BTreeSet<Seniority>>,
+    lines: BTreeMap<LineId, Line>,
     /// The waiters that have started.
     paused: BTreeSet<Seniority>,
     /// The holders that have gone on beyond the budget.
@@ -133,9 +139,6 @@ pub(crate) struct Gate<T> {
     outside_bytes: u64,
     /// The heap outside of tasks that no forecast explains.
     foreign_bytes: u64,
-    /// How often the first waiter has started or a holder before it has ended, and when that last happened.
-    moves: u64,
-    moved_ns: u64,
     /// The task that has last gone on beyond the budget, unless one has found room since.
     last_beyond: Option<Seniority>,
     /// The request that has last started as the first of an unknown class, although the budget was full.
@@ -172,8 +175,7 @@ impl<T> Default for Gate<T> {
             given_bytes: 0,
             outside_bytes: 0,
             foreign_bytes: 0,
-            moves: 0,
-            moved_ns: 0,
+
             last_beyond: None,
             last_scout: None,
             paused_at_bytes: 0,
@@ -194,7 +196,7 @@ impl<T: Claimant> Gate<T> {
         self.note_outside(at);
         self.enqueue(key, task, given_bytes, at);
         let candidate = self.candidate(key, at);
-        let is_head = self.lines[&self.waiters[&key].line].first() == Some(&key);
+        let is_head = self.lines[&self.waiters[&key].line].keys.first() == Some(&key);
         let goes = self.is_eligible(&candidate, at)
             && (self.skips_the_line(&candidate, at)
                 || (is_head && self.has_turn(&candidate, &self.heads(at), at)));
@@ -222,7 +224,8 @@ impl<T: Claimant> Gate<T> {
 
     /// The first of each line, in order, unless its own class holds it back.
     fn heads(&self, at: &Situation<'_>) -> Vec<Candidate> {
-        let heads = self.lines.values().filter_map(|line| Some(self.candidate(*line.first()?, at)));
+        let heads =
+            self.lines.values().filter_map(|line| Some(self.candidate(*line.keys.first()?, at)));
         let mut heads = Vec::from_iter(heads.filter(|it| self.is_eligible(it, at)));
         heads.sort_by_key(|it| it.key);
         heads

@@ -228,3 +228,39 @@ async fn a_line_for_permits_that_stands_still_refuses() {
         matches!(refused.extensions().get(), Some(SubmitError::Overloaded { cause }) if cause.contains("concurrent"))
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn small_uploads_that_pass_do_not_keep_a_large_one_waiting_in_silence() {
+    let parse = async |upload: Bytes| drop((rows(upload.len() as u64 >> 10), sleep(SECOND).await));
+    let service = Service::of(Router::new().route("/parse", any(parse))).await;
+    let send = |kib: usize| service.send("/parse", vec![0; kib << 10].into());
+    assert_eq!(send(200).await.unwrap().status(), 200);
+    let _cache = rows(200);
+    let large = send(200);
+    for _ in 0..7 {
+        assert_eq!(send(10).await.unwrap().status(), 200);
+    }
+    assert!(large.is_finished() && large.await.unwrap().status() == 503);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cache_is_asked_to_shrink_for_a_request() {
+    struct Cache(Mutex<Vec<Vec<u8>>>);
+    impl tripod_memory::Spill for Cache {
+        fn spillable_bytes(&self) -> u64 {
+            self.0.lock().unwrap().len() as u64 * MIB
+        }
+
+        fn spill(&self, wanted_bytes: u64) -> u64 {
+            self.0.lock().unwrap().drain(..wanted_bytes.div_ceil(MIB) as usize).count() as u64 * MIB
+        }
+    }
+    let service = Service::of(Router::new()).await;
+    let cache = Arc::new(Cache(Mutex::new(Vec::from_iter((0..300).map(|_| rows(1))))));
+    let _registration = service.memory.register_spiller(&cache);
+    let work = service.send("/work", Body::empty());
+    sleep(MS).await;
+    service.memory.collect(std::time::Instant::now(), SECOND);
+    assert_eq!(work.await.unwrap().status(), 200);
+    assert!((220..=226).contains(&cache.0.lock().unwrap().len()));
+}

@@ -132,6 +132,7 @@ fn answers_hold_when_leaders_are_killed_and_the_power_fails() {
 }
 
 #[test]
+#[ignore = "starts many servers; `cargo xtask verify operated-clusters` runs it"]
 fn answers_hold_over_cuts_pauses_wrong_clocks_and_a_rolling_upgrade() {
     let Some(mut lab) = Lab::new() else { return };
     lab.found();

@@ -48,6 +48,8 @@ struct Turn {
     first: Option<(Ticket, u64)>,
     age_ns: u64,
     begins_open: bool,
+    /// Whether the first request is stopped here, and not at a budget above.
+    is_its_stop: bool,
     /// Whether the first request would fit if the other lines held nothing.
     is_crowded_out: bool,
 }
@@ -123,6 +125,11 @@ impl<W> Queue<W> {
                 .get_or_insert(turn.first.map_or(now_ns, |(_, since_ns)| since_ns));
             let request = waiter.request;
             turn.first = Some((first, since_ns));
+            turn.is_its_stop = supply
+                .ledger
+                .path(node)
+                .nth(1)
+                .is_none_or(|above| !plan.ahead_at(above).contains(&first));
             if let Some((full, _)) = supply.shortage(request) {
                 let left = supply.ledger.limit(full).saturating_sub(request.at(full));
                 turn.is_crowded_out = supply.held_by_line(request, full) <= left;
@@ -168,7 +175,7 @@ impl<W> Queue<W> {
     }
 
     pub(crate) fn standing(&self, node: NodeId) -> Option<Standing> {
-        let turn = self.turns.of_budget.get(&node)?;
+        let turn = self.turns.of_budget.get(&node).filter(|turn| turn.is_its_stop)?;
         let (first, _) = turn.first.filter(|(first, _)| self.waiters.contains_key(first))?;
         Some(Standing { node, first, age_ns: turn.age_ns })
     }

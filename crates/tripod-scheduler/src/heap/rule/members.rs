@@ -18,7 +18,7 @@ impl<T: Claimant> Gate<T> {
             ((task.class(), task.claim().size_bytes.checked_ilog2()), given_bytes.unwrap_or(0));
         self.waiters
             .insert(key, Waiter { task: task.clone(), line, since_ns: at.now_ns, given_bytes });
-        self.lines.entry(line).or_default().insert(key);
+        self.lines.entry(line).or_default().keys.insert(key);
         self.classes.entry(line.0).or_default().members += 1;
         self.given_bytes += given_bytes;
     }
@@ -27,7 +27,10 @@ impl<T: Claimant> Gate<T> {
         let waiter = self.waiters.remove(&key)?;
         self.paused.remove(&key);
         self.given_bytes -= waiter.given_bytes;
-        if self.lines.get_mut(&waiter.line).is_some_and(|line| line.remove(&key) && line.is_empty())
+        if self
+            .lines
+            .get_mut(&waiter.line)
+            .is_some_and(|line| line.keys.remove(&key) && line.keys.is_empty())
         {
             self.lines.remove(&waiter.line);
         }
@@ -37,8 +40,11 @@ impl<T: Claimant> Gate<T> {
 
     pub(super) fn grant(&mut self, it: Candidate, is_beyond: bool, at: &Situation<'_>) -> Grant<T> {
         let (task, is_start) = (self.waiters[&it.key].task.clone(), !self.paused.contains(&it.key));
-        if (is_start && self.is_at_front(it.key)) || (is_beyond && !it.claim.may_refuse) {
-            self.note_move(at.now_ns);
+        if is_beyond && !it.claim.may_refuse {
+            // The next task that goes beyond the budget has its own wait first, whatever its line.
+            self.note_move(0, at.now_ns);
+        } else if is_start {
+            self.note_move(it.key.1, at.now_ns);
         }
         if is_beyond {
             self.beyond.insert(it.key);
@@ -51,7 +57,7 @@ impl<T: Claimant> Gate<T> {
             self.last_scout = Some(it.key);
         }
         let class = self.classes.entry(task.class()).or_default();
-        class.starts += u64::from(is_start && it.lacking_bytes > 0);
+
         if class.trials == 0 {
             class.trials_began = (at.now_ns, at.load.outside_bytes);
         }
@@ -84,10 +90,10 @@ impl<T: Claimant> Gate<T> {
         }
     }
 
-    /// Notes that a task has done its work. If it was before all waiters, their line has moved.
+    /// Notes that a task has done its work.
     pub(crate) fn note_done(&mut self, key: Seniority, now_ns: u64) {
-        if !self.waiters.contains_key(&key) && self.is_at_front(key) {
-            self.note_move(now_ns);
+        if !self.waiters.contains_key(&key) {
+            self.note_move(key.1, now_ns);
         }
     }
 
@@ -108,19 +114,19 @@ impl<T: Claimant> Gate<T> {
         }
     }
 
-    fn is_at_front(&self, key: Seniority) -> bool {
-        self.waiters.range(..key).next().is_none()
-    }
-
-    fn note_move(&mut self, now_ns: u64) {
-        self.moves += 1;
-        self.moved_ns = now_ns;
+    /// Moves the lines that stand behind the task with this number of `arrival`.
+    fn note_move(&mut self, arrival: u64, now_ns: u64) {
+        let behind = self
+            .lines
+            .values_mut()
+            .filter(|line| line.keys.first().is_some_and(|first| arrival <= first.1));
+        behind.for_each(|line| line.moved_ns = now_ns);
     }
 
     /// A number that changes while the line of a waiter moves; `None` if it does not wait.
     #[cfg(any(test, feature = "tower"))]
     pub(crate) fn moves_for(&self, key: Seniority) -> Option<u64> {
-        Some(self.moves + self.classes[&self.waiters.get(&key)?.line.0].starts)
+        self.waiters.contains_key(&key).then(|| self.still_since_ns(key))
     }
 
     /// What the first waiter lacks, and since when nothing has changed for it; `None` if nobody waits.
@@ -130,7 +136,8 @@ impl<T: Claimant> Gate<T> {
     }
 
     pub(super) fn still_since_ns(&self, key: Seniority) -> u64 {
-        self.waiters[&key].since_ns.max(self.moved_ns)
+        let waiter = &self.waiters[&key];
+        waiter.since_ns.max(self.lines[&waiter.line].moved_ns)
     }
 
     pub(crate) fn has_waiters(&self) -> bool {
