@@ -30,6 +30,7 @@ use tripod_model::Priority;
 pub(crate) use attempt::{Attempt, Identity, Sort};
 use attempt::{Course, Status};
 pub(crate) use class::Class;
+pub(crate) use forecast::Ending;
 pub(crate) use rule::{Awaits, STALL_NS};
 use rule::{Gate, Grant, Situation};
 
@@ -163,12 +164,12 @@ impl Heap {
     }
 
     /// Takes in what an attempt has allocated, and what it has made of its reservation in the budget.
-    pub(crate) fn measure(&self, attempt: &Arc<Attempt>, given_bytes: u64) {
+    pub(crate) fn measure(&self, attempt: &Arc<Attempt>, given_bytes: u64, is_pending: bool) {
         let mut course = attempt.course();
         if matches!(course.status, Status::Polled | Status::Running) {
             course.status = Status::Running;
             attempt.set_given(&mut course, given_bytes);
-            attempt.measure(&mut course);
+            attempt.measure(&mut course, is_pending);
             self.report(attempt, course, None);
         }
     }
@@ -178,7 +179,7 @@ impl Heap {
         let mut course = attempt.course();
         let status = std::mem::replace(&mut course.status, Status::Ended);
         if status != Status::Unstarted {
-            attempt.teach(&course, is_complete.then_some(false));
+            attempt.teach(&course, is_complete.then(Ending::default));
         }
         attempt.release_to(&mut course, 0);
         attempt.set_given(&mut course, 0);

@@ -47,7 +47,7 @@ pub(crate) fn poll_within<R>(
 
 fn measure(heap: &Heap, task: &TaskRef, attempt: &Arc<Attempt>, goes_on: bool) {
     let Some(extra) = task.extra() else { return };
-    heap.measure(attempt, extra.memory_bytes());
+    heap.measure(attempt, extra.memory_bytes(), goes_on);
     if goes_on
         && task.stop().is_none()
         && extra.heap.as_ref().is_some_and(|it| it.exceeds_limit(attempt))

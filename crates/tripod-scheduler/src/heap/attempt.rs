@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tripod_memory::heap::{HeapAccount, HeapUsage, STEP_BYTES};
 
 use super::class::{BODY_BYTES_MIN, Class};
-use super::forecast::{Need, Sample};
+use super::forecast::{Ending, Need, Sample};
 use super::lock;
 use super::probe::Probe;
 use super::rule::{Claim, Claimant, Hold, LITTLE_PARTS, Seniority};
@@ -72,6 +72,8 @@ pub(super) struct Course {
     reserved: Need,
     kept_bytes: u64,
     is_trial: bool,
+    /// Whether a poll was pending for anything but its input.
+    has_awaited: bool,
     /// Its heap after the last poll, the most after any poll, and the peak that its class has been told.
     used_bytes: u64,
     high_bytes: u64,
@@ -199,12 +201,18 @@ impl Attempt {
         if course.is_beyond || course.exchange.is_whole || self.task.sort == Sort::Blocking {
             return false;
         }
+        let need = self.need(course);
         let held_bytes = course.reserved.own_bytes.max(course.used_bytes);
         // A forecast wavers a little, and that is no reason to wait.
-        let lacks = || self.need(course).own_bytes > held_bytes + held_bytes / 4;
+        let lacks = need.own_bytes > held_bytes + held_bytes / 4;
+        let is_new_trial = self.task.sort == Sort::Request
+            && !need.is_known
+            && !course.is_trial
+            && !course.has_awaited;
         course.has_outgrown
             || (course.exchange.waits_for_sender && !self.task.is_given && !self.is_tiny(course))
-            || lacks()
+            || lacks
+            || is_new_trial
     }
 
     /// Reserves what the gate has granted.
@@ -247,7 +255,17 @@ impl Attempt {
     }
 
     /// Looks at what it has allocated, and tells its class at once, so that others need not wait for its end to know.
-    pub(super) fn measure(&self, course: &mut Course) {
+    pub(super) fn measure(&self, course: &mut Course, is_pending: bool) {
+        if is_pending
+            && !course.has_awaited
+            && !course.exchange.waits_for_sender
+            && !course.exchange.is_sending
+        {
+            course.has_awaited = true;
+            if self.task.sort == Sort::Request {
+                self.class.forecasts().work.note_await(self.size_bytes(course));
+            }
+        }
         let usage = self.usage();
         let has_grown = usage.bytes >= course.high_bytes + STEP_BYTES;
         course.used_bytes = usage.bytes;
@@ -275,28 +293,28 @@ impl Attempt {
         }
     }
 
-    /// Tells its class the peak of this stage. Unless the stage has ended, which says whether it has spawned a task, that is
+    /// Tells its class the peak of this stage. Unless the stage has ended, that is
     /// only a lower bound.
-    pub(super) fn teach(&self, course: &Course, has_spawned: Option<bool>) {
+    pub(super) fn teach(&self, course: &Course, ending: Option<Ending>) {
         let (own_bytes, size_bytes) = (self.usage().stage_peak_bytes, self.size_bytes(course));
         let mut forecasts = self.class.forecasts();
         // A stream is woken so often that its probe would show the work of others.
         let (forecast, outside_bytes) = match course.exchange.is_sending {
-            true => (&mut forecasts.sending, course.exchange.body_outside_bytes),
-            false => (&mut forecasts.work, self.probe.peak_bytes()),
+            true => (&mut forecasts.sending, Some(course.exchange.body_outside_bytes)),
+            false => (&mut forecasts.work, course.has_awaited.then(|| self.probe.peak_bytes())),
         };
-        match has_spawned {
-            Some(has_spawned) => {
-                forecast.learn(size_bytes, Sample { own_bytes, outside_bytes, has_spawned })
-            }
+        let sure_outside_bytes = self.probe.sure_bytes().min(outside_bytes.unwrap_or(0));
+        match ending {
+            Some(ending) => forecast
+                .learn(size_bytes, Sample { own_bytes, outside_bytes, sure_outside_bytes, ending }),
             None => forecast.raise(size_bytes, own_bytes),
         }
     }
 
     /// Ends the handler's stage, and keeps only what sending the body is expected to need.
     #[cfg(feature = "tower")]
-    pub(super) fn begin_sending(&self, course: &mut Course, has_spawned: bool) {
-        self.teach(course, Some(has_spawned));
+    pub(super) fn begin_sending(&self, course: &mut Course, ending: Ending) {
+        self.teach(course, Some(ending));
         self.account.begin_stage();
         (course.exchange.is_sending, course.taught_bytes, course.high_bytes) =
             (true, 0, course.used_bytes);

@@ -23,8 +23,12 @@ pub(crate) struct Need {
     pub(crate) usual_bytes: u64,
     /// The heap of work that it passes to other threads or tokio tasks, and awaits.
     pub(crate) outside_bytes: u64,
+    /// The part of that which only outliers need.
+    pub(crate) rare_outside_bytes: u64,
     /// Whether it leaves a tokio task behind, whose size nothing shows.
     pub(crate) spawns: bool,
+    /// Whether it usually ends at once.
+    pub(crate) is_instant: bool,
     /// Whether a similar task has ended. Until then, `own_bytes` is a lower bound or a guess.
     pub(crate) is_known: bool,
 }
@@ -33,8 +37,19 @@ pub(crate) struct Need {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Sample {
     pub(crate) own_bytes: u64,
-    pub(crate) outside_bytes: u64,
+    /// `None` if it has awaited nothing, as after a hit in a cache. That says nothing about the work behind a miss.
+    pub(crate) outside_bytes: Option<u64>,
+    /// The part of that which cannot be the work of another task.
+    pub(crate) sure_outside_bytes: u64,
+    pub(crate) ending: Ending,
+}
+
+/// How the handler of a request has returned.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Ending {
     pub(crate) has_spawned: bool,
+    /// Whether it has taken no time to speak of.
+    pub(crate) is_instant: bool,
 }
 
 /// Forecasts by the binary logarithm of the input's size, which is `None` for tasks without one.
@@ -45,16 +60,24 @@ pub(crate) struct Forecast(BTreeMap<Option<u32>, Entry>);
 #[derive(Debug, Default)]
 struct Entry {
     peak: f64,
+    outside_peak: f64,
     own: Recent,
     /// Other work in the process can get into these two, so only their usual values count.
     outside: Recent,
     spawns: Recent,
+    takes_time: Recent,
+    /// Whether a task awaits something, and none that did has ended.
+    is_in_doubt: bool,
 }
 
 #[derive(Debug, Default)]
 struct Recent {
     values: Option<[f64; RECENT]>,
     usual: f64,
+}
+
+fn faded(peak: f64, new: f64) -> f64 {
+    new.max(peak - (peak - new) * FADES_BY)
 }
 
 impl Recent {
@@ -86,9 +109,12 @@ impl Forecast {
         Need {
             own_bytes: scaled(similar.peak).max(bound_bytes),
             usual_bytes: scaled(similar.own.usual),
-            outside_bytes: scaled(similar.outside.usual),
+            outside_bytes: scaled(similar.outside.usual.max(similar.outside_peak)),
+            rare_outside_bytes: scaled(similar.outside_peak)
+                .saturating_sub(scaled(similar.outside.usual)),
             spawns: similar.spawns.usual > 0.0,
-            is_known: true,
+            is_instant: similar.takes_time.usual == 0.0,
+            is_known: !similar.is_in_doubt,
         }
     }
 
@@ -106,15 +132,27 @@ impl Forecast {
         entry.peak = entry.peak.max(own_bytes as f64 / size_bytes.max(1) as f64);
     }
 
+    /// Notes that a task awaits something. If it is the first to do so, its need is unknown again.
+    pub(crate) fn note_await(&mut self, size_bytes: u64) {
+        if let Some(entry) = self.0.get_mut(&size_bytes.checked_ilog2()) {
+            entry.is_in_doubt = entry.outside.values.is_none();
+        }
+    }
+
     /// Learns from a task that has done its work.
     pub(crate) fn learn(&mut self, size_bytes: u64, sample: Sample) {
         let entry = self.0.entry(size_bytes.checked_ilog2()).or_default();
-        let [own, outside] = [sample.own_bytes, sample.outside_bytes]
-            .map(|bytes| bytes as f64 / size_bytes.max(1) as f64);
-        entry.peak = own.max(entry.peak - (entry.peak - own) * FADES_BY);
+        let per_byte = |bytes: u64| bytes as f64 / size_bytes.max(1) as f64;
+        let own = per_byte(sample.own_bytes);
+        entry.peak = faded(entry.peak, own);
         entry.own.add(own);
-        entry.outside.add(outside);
-        entry.spawns.add(f64::from(sample.has_spawned));
+        if let Some(bytes) = sample.outside_bytes {
+            entry.outside.add(per_byte(bytes));
+            entry.outside_peak = faded(entry.outside_peak, per_byte(sample.sure_outside_bytes));
+            entry.is_in_doubt = false;
+        }
+        entry.takes_time.add(f64::from(!sample.ending.is_instant));
+        entry.spawns.add(f64::from(sample.ending.has_spawned));
     }
 }
 
@@ -157,12 +195,14 @@ mod tests {
     }
 
     #[test]
-    fn work_outside_counts_once_it_is_usual() {
+    fn work_outside_counts_once_it_is_usual_or_sure() {
         let mut forecast = Forecast::default();
         let needs = [0, 900, 0, 800, 700].map(|outside_bytes| {
-            forecast.learn(0, Sample { outside_bytes, ..own(1) });
+            forecast.learn(0, Sample { outside_bytes: Some(outside_bytes), ..own(1) });
             forecast.need(0).bytes()
         });
         assert_eq!(needs, [1, 1, 1, 1, 701]);
+        forecast.learn(0, Sample { outside_bytes: Some(5000), sure_outside_bytes: 5000, ..own(1) });
+        assert_eq!((forecast.need(0).bytes(), forecast.need(0).rare_outside_bytes), (5001, 4200));
     }
 }

@@ -3,6 +3,7 @@
 //! That work has no tag of the task. But when it is done, it frees its memory and wakes the task, on the same thread. So the
 //! task's waker asks what its thread has just freed.
 
+use std::cell::Cell;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
@@ -12,12 +13,19 @@ use tripod_memory::heap::{allocated_outside_bytes, take_freed_outside_bytes};
 
 use super::lock;
 
+thread_local! {
+    /// A thread that polls tasks mixes the work of many, so what it has freed may be that of another.
+    static POLLS_TASKS: Cell<bool> = const { Cell::new(false) };
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Probe {
     waker: Mutex<Option<Arc<Waker>>>,
     /// [`allocated_outside_bytes`] at the first poll. What is freed beyond the growth since then belongs to older work.
     began_at_bytes: AtomicU64,
     peak_bytes: AtomicU64,
+    /// The same on threads that do one job at a time.
+    sure_bytes: AtomicU64,
     /// Whether the last poll was pending, and nothing has woken the task since that poll began.
     is_asleep: AtomicBool,
 }
@@ -41,6 +49,7 @@ impl Probe {
         poll: impl FnOnce(&mut Context<'_>) -> Poll<R>,
     ) -> Poll<R> {
         self.is_asleep.store(true, SeqCst);
+        POLLS_TASKS.set(true);
         take_freed_outside_bytes();
         let result = poll(&mut Context::from_waker(&Waker::from(Arc::clone(self))));
         self.note_freed();
@@ -61,7 +70,15 @@ impl Probe {
     }
 
     fn note_freed(&self) {
-        self.peak_bytes.fetch_max(self.newer_part(take_freed_outside_bytes()), Relaxed);
+        let bytes = self.newer_part(take_freed_outside_bytes());
+        self.peak_bytes.fetch_max(bytes, Relaxed);
+        if !POLLS_TASKS.get() {
+            self.sure_bytes.fetch_max(bytes, Relaxed);
+        }
+    }
+
+    pub(super) fn sure_bytes(&self) -> u64 {
+        self.sure_bytes.load(Relaxed)
     }
 
     pub(super) fn peak_bytes(&self) -> u64 {

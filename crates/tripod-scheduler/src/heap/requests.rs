@@ -2,7 +2,18 @@
 
 use std::sync::Arc;
 
-use super::{Attempt, Heap};
+use tripod_memory::heap::STEP_BYTES;
+
+use super::class::BODY_BYTES_MIN;
+use super::{Attempt, Class, Ending, Heap};
+
+impl Class {
+    /// Whether a request of this route needs next to no memory and time, as a health check does.
+    pub(crate) fn is_trivial(self: &Arc<Self>, route: &str, body_bytes: u64) -> bool {
+        let need = self.route(route).forecasts().work.need(body_bytes.max(BODY_BYTES_MIN));
+        need.is_known && need.is_instant && !need.spawns && need.bytes() < STEP_BYTES
+    }
+}
 
 impl Attempt {
     /// Notes that the handler has got a part of the request's body, or has found none.
@@ -37,10 +48,10 @@ impl Attempt {
 
 impl Heap {
     /// Notes that the handler has returned a response.
-    pub(crate) fn note_response(&self, attempt: &Arc<Attempt>, has_spawned: bool, now_ns: u64) {
+    pub(crate) fn note_response(&self, attempt: &Arc<Attempt>, ending: Ending, now_ns: u64) {
         let mut course = attempt.course();
 
-        attempt.begin_sending(&mut course, has_spawned);
+        attempt.begin_sending(&mut course, ending);
         self.report(attempt, course, Some(now_ns));
     }
 
@@ -53,6 +64,9 @@ impl Heap {
     pub(crate) fn shortage(&self, attempt: &Attempt) -> String {
         let need_bytes = attempt.need(&attempt.course()).bytes();
         let load = self.budget.as_ref().map(|(load, _)| load.now()).unwrap_or_default();
+        if self.gate().has_too_many_clients(attempt.seniority, load.limit_bytes) {
+            return "slow clients of this route hold half of the memory budget".to_owned();
+        }
         let [need, limit, used, outside] =
             [need_bytes, load.limit_bytes, load.used_bytes, load.outside_bytes]
                 .map(|bytes| bytes.div_ceil(1 << 20));

@@ -248,11 +248,16 @@ impl<T: Claimant> Gate<T> {
     fn is_eligible(&self, it: &Candidate, at: &Situation<'_>) -> bool {
         let doublings = (at.now_ns.saturating_sub(it.class.trials_began.0) / TRIAL_NS).min(32);
         let is_new_trial = it.claim.is_trial && !self.is_trial(it.key);
-        let has_too_many_clients = it.class.with_clients_bytes >= at.load.limit_bytes / 2
-            && it.claim.may_refuse
-            && !self.paused.contains(&it.key)
-            && it.lacking_bytes > 0;
+        let has_too_many_clients = it.claim.may_refuse
+            && it.lacking_bytes > 0
+            && self.has_too_many_clients(it.key, at.load.limit_bytes);
         !(has_too_many_clients || (is_new_trial && it.class.trials >= FIRST_TRIALS << doublings))
+    }
+
+    /// Whether a waiter has not started, and the slow clients of its class hold half of the budget.
+    pub(crate) fn has_too_many_clients(&self, key: Seniority, limit_bytes: u64) -> bool {
+        let waiter = self.waiters.get(&key).filter(|_| !self.paused.contains(&key));
+        waiter.is_some_and(|it| self.classes[&it.line.0].with_clients_bytes >= limit_bytes / 2)
     }
 
     /// Small needs do not queue, and neither does the first request or emergency of an unknown class.
@@ -271,7 +276,7 @@ impl<T: Claimant> Gate<T> {
             self.used_bytes(it, at) + it.lacking_bytes <= ceiling_bytes(at)
                 && self.fits_group(it.lacking_bytes, at)
         };
-        if !is_small || need.is_known {
+        if !is_small || need.is_known || self.is_trial(it.key) {
             return is_small && has_headroom();
         }
         // It may be the first health check. Beyond the headroom, one such request runs at a time.
@@ -360,7 +365,9 @@ fn ceiling_bytes(at: &Situation<'_>) -> u64 {
 impl Candidate {
     /// What it lacks without outliers. Refused requests teach nothing, so one outlier must not close a route for ever.
     fn usual_bytes(&self) -> u64 {
+        let need = self.claim.need;
         self.lacking_bytes
-            .saturating_sub(self.claim.need.own_bytes.saturating_sub(self.claim.need.usual_bytes))
+            .saturating_sub(need.own_bytes.saturating_sub(need.usual_bytes))
+            .saturating_sub(need.rare_outside_bytes)
     }
 }

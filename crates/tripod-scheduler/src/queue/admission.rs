@@ -411,7 +411,13 @@ impl<P: Copy> Queue<P> {
     /// for a limit of its kind.
     #[cfg(feature = "tower")]
     pub(crate) fn line_of(&self, id: TaskId) -> Option<(Line, u64)> {
-        match self.slots[self.slots.find(id)?].state {
+        let entry = &self.slots[self.slots.find(id)?];
+        match entry.state {
+            // Emergencies have permits of their own, so their starts are no move for the others.
+            State::Queued if entry.priority < Priority::Emergency => Some((
+                Line::Permits,
+                self.started[0].wrapping_sub(self.started[Priority::Emergency.index()]).into(),
+            )),
             State::Queued => Some((Line::Permits, self.started[0].into())),
             _ => self.find_held(id, Hold::Memory).map(|_| (Line::Memory, self.memory_grants)),
         }

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 
 use axum::Router;
 use axum::body::{Body, Bytes, to_bytes};
-use axum::extract::Request;
+use axum::extract::{Path, Request};
 use axum::response::Response;
 use axum::routing::any;
 use futures_util::{StreamExt, stream};
@@ -212,6 +212,9 @@ async fn stalled_downloads_get_half_of_the_budget() {
             service.send("/download", Body::empty()).await.unwrap().into_body().into_data_stream();
         stalled.push((frames.next().await, frames));
     }
+    assert!(
+        matches!(&stalled[15].0, Some(Ok(text)) if text.ends_with(b"half of the memory budget\n"))
+    );
     assert_eq!(heap_mib(&service.scheduler), 140);
     assert!(
         service.answers("/health", Duration::ZERO).await && service.answers("/work", SECOND).await
@@ -219,11 +222,16 @@ async fn stalled_downloads_get_half_of_the_budget() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_line_for_permits_that_stands_still_refuses() {
+async fn a_line_for_permits_that_stands_still_refuses_but_lets_health_checks_by() {
     let service = Service::of(Router::new().route("/never", any(std::future::pending::<()>))).await;
     service.scheduler.set_concurrency(1.try_into().unwrap());
+    assert!(service.answers("/health", Duration::ZERO).await);
     let [_first, second] = [(); 2].map(|()| service.send("/never", Body::empty()));
-    let refused = timeout(6 * SECOND, second).await.unwrap().unwrap();
+    for _ in 0..6 {
+        sleep(SECOND).await;
+        assert!(service.answers("/health", Duration::ZERO).await);
+    }
+    let refused = timeout(MS, second).await.unwrap().unwrap();
     assert!(
         matches!(refused.extensions().get(), Some(SubmitError::Overloaded { cause }) if cause.contains("concurrent"))
     );
@@ -263,4 +271,36 @@ async fn a_cache_is_asked_to_shrink_for_a_request() {
     service.memory.collect(std::time::Instant::now(), SECOND);
     assert_eq!(work.await.unwrap().status(), 200);
     assert!((220..=226).contains(&cache.0.lock().unwrap().len()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn hits_in_a_cache_say_nothing_about_the_spawned_work_of_a_miss() {
+    let peak = Peak::default();
+    let of_route = peak.clone();
+    let item = async move |Path(is_miss): Path<bool>| {
+        if is_miss {
+            tokio::spawn(of_route.hold(60)).await.unwrap()
+        }
+    };
+    let service = Service::of(Router::new().route("/item/{is_miss}", any(item))).await;
+    for hits in [1, 100] {
+        assert_eq!(
+            (service.burst("/item/false", hits).await, service.burst("/item/true", 40).await),
+            (hits, 40)
+        );
+        assert_eq!(peak.0.1.load(Ordering::SeqCst), 240);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn neither_a_first_outlier_nor_the_requests_after_it_are_refused_beside_an_export() {
+    let page = async |Path(mib): Path<u64>| drop((rows(mib), sleep(10 * MS).await));
+    let export = async || drop((rows(150), sleep(600 * SECOND).await));
+    let service =
+        Service::of(Router::new().route("/page/{mib}", any(page)).route("/export", any(export)))
+            .await;
+    let _export = service.send("/export", Body::empty());
+    assert_eq!(service.burst("/page/0", 10).await, 10);
+    assert!(service.answers("/page/150", 10 * MS).await);
+    assert_eq!(service.burst("/page/0", 20).await, 20);
 }

@@ -1,16 +1,17 @@
-//! Refuses a request whose line has stopped moving, and frees the permit of one whose client sends slowly.
+//! Refuses a request whose line has stopped moving, and keeps permits from being the reason for a needless wait.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::time::{Instant, Sleep, sleep};
+use tripod_model::Priority;
 
 use crate::api::error::SubmitError;
 use crate::engine::cell::TaskRef;
 use crate::engine::extra::Extra;
 use crate::engine::panics::catch;
-use crate::queue::Line;
+use crate::queue::{Executor, Line};
 
 /// How often a request without a response is looked at. The first look comes sooner, to find the start of a standstill.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -28,6 +29,7 @@ pub(super) struct Patience {
 
 impl Patience {
     pub(super) fn new(task: TaskRef, timeout: Option<Duration>) -> Self {
+        hurry_if_trivial(&task);
         // tokio panics here if the runtime was built without timers.
         let next_look = timeout.and_then(|_| catch(|| Box::pin(sleep(FIRST_LOOK))).ok());
         Self {
@@ -54,6 +56,7 @@ impl Patience {
 
     fn look(&mut self, now: Instant) -> Option<String> {
         let (shared, id) = (self.task.shared(), self.task.id());
+        hurry_if_trivial(&self.task);
         let counted = shared.heap.as_ref().zip(self.task.extra().and_then(Extra::heap_attempt));
         let of_heap = counted.as_ref().and_then(|(heap, attempt)| heap.moves_for(attempt));
         if now - self.began >= LOOK_EVERY
@@ -73,5 +76,25 @@ impl Patience {
             }
             Line::Permits => Some("the limit of concurrent requests is reached".to_owned()),
         }
+    }
+}
+
+/// While permits are scarce, a request that would hold one for next to no time gets that of an emergency.
+fn hurry_if_trivial(task: &TaskRef) {
+    let shared = task.shared();
+    let is_trivial = || {
+        let extra = task.extra()?;
+        let (class, route) =
+            (extra.kind.as_ref()?.heap.as_ref()?, extra.heap.as_ref()?.route.as_ref()?);
+        Some(class.is_trivial(route, extra.input_bytes()?))
+    };
+    if shared.is_scarce()
+        && shared.limits_heap()
+        && task.priority() >= Priority::Normal
+        && shared.state().queue.saturation(Executor::Driver) >= 1.0
+        && is_trivial() == Some(true)
+        && matches!(shared.state().queue.line_of(task.id()), Some((Line::Permits, _)))
+    {
+        shared.raise(task.id(), Priority::Emergency);
     }
 }

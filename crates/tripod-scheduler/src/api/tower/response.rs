@@ -17,10 +17,13 @@ use super::read_ahead::{ReadAhead, longer};
 use crate::api::error::{SubmitError, TaskError};
 use crate::api::handle::TaskHandle;
 use crate::api::placeholder::Placeholder;
-use crate::heap::Attempt;
+use crate::heap::{Attempt, Ending};
 
 /// The largest frame. A server takes the next one only when it has sent most of the last, so the task outlasts its data.
 const FRAME_BYTES_MAX: usize = 256 << 10;
+
+/// A handler that returns within this time, at its first poll, is instant.
+const INSTANT_NS: u64 = 1_000_000;
 
 /// A request that has started.
 pub(super) struct Running {
@@ -45,13 +48,15 @@ impl Running {
         mut patience: Patience,
     ) -> Result<Response<ScheduledBody<R>>, E> {
         let runtime = self.placeholder.task().shared().runtime.metrics();
-        let mut has_spawned = false;
+        let began_ns = self.placeholder.task().shared().clock.now_ns();
+        let mut ending = Ending { has_spawned: false, is_instant: true };
         let response = {
             let mut serve = pin!(serve);
             poll_fn(|cx| {
                 let tasks = runtime.num_alive_tasks();
                 let polled = self.poll(cx, |cx| serve.as_mut().poll(cx));
-                has_spawned = runtime.num_alive_tasks() > tasks;
+                ending.is_instant &= polled.is_ready();
+                ending.has_spawned = runtime.num_alive_tasks() > tasks;
                 if polled.is_pending() && self.refusal.is_none() {
                     self.refuse(ready!(patience.poll(cx)));
                 }
@@ -68,7 +73,9 @@ impl Running {
         };
         let shared = self.placeholder.task().shared();
         if let Some((heap, attempt)) = shared.heap.as_ref().zip(self.attempt()) {
-            heap.note_response(&attempt, has_spawned, shared.clock.now_ns());
+            let now_ns = shared.clock.now_ns();
+            ending.is_instant &= now_ns < began_ns + INSTANT_NS;
+            heap.note_response(&attempt, ending, now_ns);
         }
         Ok(response?.map(|body| {
             ScheduledBody(Stage::Sending {

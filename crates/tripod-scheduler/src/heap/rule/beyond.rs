@@ -3,14 +3,17 @@
 //! | who | goes on beyond the budget |
 //! |---|---|
 //! | anyone | *alone*: if the tasks at work hold little, and none is beyond the budget already |
+//! | a request | one at a time, if it probably needs little more |
 //! | a paused task | after [`STALL_NS`] in which the line has not moved |
 //! | a task that has not started | after four times that, and four times again for each task that is beyond the budget |
 //!
-//! A request goes on only alone, and starts only within the headroom. Otherwise its layer refuses it after [`STALL_NS`].
+//! A request starts only within the headroom. Otherwise its layer refuses it after [`STALL_NS`].
 
 use std::collections::BTreeSet;
 
-use super::{Candidate, Claimant, Gate, LITTLE_PARTS, Seniority, Situation};
+use super::{
+    Candidate, Claimant, Gate, LITTLE_PARTS, SMALL_PARTS, Seniority, Situation, ceiling_bytes,
+};
 
 /// A line that has not moved for this long has stopped. Most queries are shorter, and most clients more patient.
 pub(crate) const STALL_NS: u64 = 5_000_000_000;
@@ -56,6 +59,12 @@ impl<T: Claimant> Gate<T> {
     fn goes_beyond(&self, it: &Candidate, is_alone: bool, at: &Situation<'_>) -> bool {
         let (still_ns, load) = (at.now_ns.saturating_sub(self.still_since_ns(it.key)), at.load);
         match (it.claim.may_refuse, self.paused.contains(&it.key)) {
+            (true, _)
+                if self.may_need_little(it, at)
+                    && (it.lacking_bytes == 0 || still_ns >= ALONE_AFTER_NS) =>
+            {
+                true
+            }
             (true, _) => is_alone && self.has_hope(it, at) && (at.fits_group)(it.usual_bytes()),
             // Waiting has not helped the last one, and that has ended.
             _ if self.last_beyond.is_some_and(|last| !self.beyond.contains(&last)) => true,
@@ -75,6 +84,15 @@ impl<T: Claimant> Gate<T> {
                 still_ns >= self.beyond.iter().fold(4 * STALL_NS, |ns, _| ns.saturating_mul(4))
             }
         }
+    }
+
+    /// Whether a request may be done growing, or waits only for the forecast of an outlier. The headroom is for one of those.
+    fn may_need_little(&self, it: &Candidate, at: &Situation<'_>) -> bool {
+        (it.claim.need.is_known || (it.lacking_bytes == 0 && self.paused.contains(&it.key)))
+            && it.usual_bytes() <= at.load.limit_bytes / SMALL_PARTS
+            && self.beyond.iter().all(|key| *key == it.key)
+            && self.used_bytes(it, at) <= ceiling_bytes(at)
+            && self.fits_group(it.lacking_bytes, at)
     }
 
     fn is_little_at_work(&self, ignored: &BTreeSet<Seniority>, at: &Situation<'_>) -> bool {
