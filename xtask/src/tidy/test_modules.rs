@@ -21,12 +21,12 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
 /// Checks the file at `path`; `below` is where it lies below `tests/`, without its ending.
 fn check_file(tree: &Tree, path: &str, below: &str) -> Option<Finding> {
     let is_binary = match below.split('/').collect::<Vec<_>>()[..] {
-        // It cannot share a binary with tests that need another allocator.
-        [_] => !tree.text(path).is_some_and(|text| text.contains("#[global_allocator]")),
+        [_] => true,
         [folder, "main"] => folder != "it",
         _ => false,
     };
-    if is_binary {
+    // It cannot share a binary with tests that need another allocator.
+    if is_binary && !tree.text(path).is_some_and(|text| text.contains("#[global_allocator]")) {
         let remedy = "move it below tests/it/ as a module of tests/it/main.rs";
         let problem = "a second integration binary, linked on its own";
         return Some(Finding::new(path, problem, remedy));
