@@ -329,6 +329,27 @@ async fn long_tasks_that_fill_the_budget_let_few_others_beyond_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn tasks_that_fit_the_budget_meet_whatever_is_held_outside_of_tasks() {
+    run_alone();
+    for outside_mib in [16, 32, 48, 200] {
+        let _outside = rows(outside_mib);
+        let ((scheduler, _memory), barrier) = (within(64), Arc::new(tokio::sync::Barrier::new(8)));
+        let submit = |_| {
+            let barrier = Arc::clone(&barrier);
+            let task = Task::new(async move {
+                let _rows = rows(7);
+                barrier.wait().await;
+            });
+            scheduler.submit(task).unwrap()
+        };
+        let began = Instant::now();
+        assert!(soon(join_all((0..8).map(submit))).await.iter().all(Result::is_ok));
+        // Each may wait 20 seconds for its start, and 5 in a pause.
+        assert!(began.elapsed() < 8 * 25_000 * MS, "{outside_mib} MiB: {:?}", began.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_kind_is_small_only_until_one_of_its_tasks_grows_or_its_memory_adds_up() {
     let ((scheduler, _memory), gate) = (within(16), Gate::new());
     let submit = |task: Task<()>| scheduler.submit(task.kind("mixed")).unwrap();

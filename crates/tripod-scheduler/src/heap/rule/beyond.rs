@@ -5,7 +5,7 @@
 //! | anyone | *alone*: if the tasks at work hold little, and none is beyond the budget already |
 //! | a request | one at a time, if it probably needs little more |
 //! | a paused task | after [`STALL_NS`] in which the line has not moved |
-//! | a task that has not started | after four times that, and four times again for each task that is beyond the budget |
+//! | a task that has not started | after four times that, and four times again for each task that takes the tasks' own heap beyond the budget |
 //!
 //! A request starts only within the headroom. Otherwise its layer refuses it after [`STALL_NS`].
 
@@ -80,10 +80,20 @@ impl<T: Claimant> Gate<T> {
                     || load.used_bytes.saturating_sub(self.given_bytes)
                         <= load.limit_bytes / LITTLE_PARTS
             }
-            (false, false) => {
-                still_ns >= self.beyond.iter().fold(4 * STALL_NS, |ns, _| ns.saturating_mul(4))
+            (false, false) => still_ns >= self.wait_to_start_ns(at),
+        }
+    }
+
+    /// Only the tasks' own heap lengthens this wait. Heap outside of tasks may stay for good, while they wait for each other.
+    fn wait_to_start_ns(&self, at: &Situation<'_>) -> u64 {
+        let (mut held_bytes, mut wait_ns) = (0, 4 * STALL_NS);
+        for (key, bytes) in self.at_work() {
+            held_bytes += bytes;
+            if held_bytes > at.load.limit_bytes && self.beyond.contains(&key) {
+                wait_ns = wait_ns.saturating_mul(4);
             }
         }
+        wait_ns
     }
 
     /// Whether a request may be done growing, or waits only for the forecast of an outlier. The headroom is for one of those.
