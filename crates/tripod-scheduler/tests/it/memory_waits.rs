@@ -157,7 +157,7 @@ async fn tasks_that_loop_on_buffers_do_not_overtake_a_large_one_that_can_start_b
         sleep(SECOND / 8).await;
     }
     let large = scheduler.submit(nap(12).priority(Priority::Emergency)).unwrap();
-    assert_eq!(timeout(3 * SECOND, large).await, Ok(Ok(())));
+    assert_eq!(timeout(2 * SECOND, large).await, Ok(Ok(())));
 }
 
 #[tokio::test(start_paused = true)]
@@ -215,7 +215,9 @@ async fn a_task_that_holds_memory_unseen_gets_a_buffer_however_it_waits() {
 
 #[tokio::test(start_paused = true)]
 async fn a_task_for_the_whole_budget_starts_however_long_clients_hold_their_buffers() {
-    for (clients, seconds) in [(2, 15), (2, 600), (8, 15), (8, 60), (8, 600)] {
+    // Nothing passes it if a buffer is released every few seconds.
+    for (clients, seconds, times) in [(2, 15, 1), (2, 600, 4), (8, 15, 1), (8, 60, 1), (8, 600, 4)]
+    {
         let memory = memory(16 * MIB);
         let scheduler = scheduler_with_memory(100, &memory);
         let client = |memory: tripod_memory::MemoryManager| async move {
@@ -230,7 +232,7 @@ async fn a_task_for_the_whole_budget_starts_however_long_clients_hold_their_buff
         }
         let large = scheduler.submit(nap(16).priority(Priority::Emergency)).unwrap();
         assert_eq!(
-            timeout(5 * seconds * SECOND, large).await,
+            timeout((times * seconds + 2) * SECOND, large).await,
             Ok(Ok(())),
             "{clients} for {seconds} s"
         );

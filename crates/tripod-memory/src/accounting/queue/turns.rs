@@ -9,6 +9,9 @@
 //! | 1 to 2 s, 4 to 8 s, 16 to 32 s, … | the same, but they wait altogether if their memory is all that it lacks: the turn is *strict* |
 //! | 2 to 4 s, 8 to 16 s, 32 to 64 s, … | pass whenever they fit: the turn is *open* |
 //!
+//! A strict turn begins again whenever the request lacks less than ever, since the remedy then works. For a request with a
+//! raised priority, the first strict turn takes all of the first 8 seconds.
+//!
 //! If a request is served in an open turn, the first second of the next one is open too. So a program that needs open turns
 //! waits for one once, and not in each round.
 
@@ -52,6 +55,8 @@ struct Turn {
     is_its_stop: bool,
     /// Whether the first request would fit if the other lines held nothing.
     is_crowded_out: bool,
+    /// The least that the first request has lacked.
+    least_lacking_bytes: Option<u64>,
 }
 
 /// The wait at a budget.
@@ -76,12 +81,28 @@ fn period(age_ns: u64) -> Option<u32> {
 
 impl Turn {
     fn order(&self) -> Order {
-        match (period(self.age_ns), self.first) {
+        match (period(self.age_ns), self.first.zip(self.strict_from_ns())) {
             (None, _) if self.begins_open => Order::Open,
+            (_, Some(((first, _), _))) => Order::StrictFor(first),
             (Some(period), _) if period % 2 == 1 => Order::Open,
-            (Some(_), Some((first, _))) if self.is_crowded_out => Order::StrictFor(first),
             _ => Order::Usual,
         }
+    }
+
+    /// The age at which this turn began, if it is a strict one.
+    fn strict_from_ns(&self) -> Option<u64> {
+        let (first, _) = self.first.filter(|_| self.is_crowded_out)?;
+        if first.priority.0 > 0 && self.age_ns < STANDSTILL_NS {
+            return Some(self.age_ns.min(if self.begins_open { TURN_NS } else { 0 }));
+        }
+        period(self.age_ns).filter(|period| period % 2 == 0).map(|period| TURN_NS << period)
+    }
+
+    /// Notes what the first request lacks. If that renews a strict turn, it returns the age at which the turn began.
+    fn note_lacking(&mut self, bytes: u64) -> Option<u64> {
+        let before = self.least_lacking_bytes.unwrap_or(bytes);
+        self.least_lacking_bytes = Some(before.min(bytes));
+        self.strict_from_ns().filter(|_| bytes < before)
     }
 
     fn restart(&mut self) {
@@ -120,21 +141,24 @@ impl<W> Queue<W> {
                 |ticket: &&Ticket| self.waiters[ticket].first_since_ns.unwrap_or(now_ns);
             let Some(&first) = ahead.iter().min_by_key(first_since) else { continue };
             let Some(waiter) = self.waiters.get_mut(&first) else { continue };
-            let since_ns = *waiter
+            let since_ns = waiter
                 .first_since_ns
                 .get_or_insert(turn.first.map_or(now_ns, |(_, since_ns)| since_ns));
             let request = waiter.request;
-            turn.first = Some((first, since_ns));
             turn.is_its_stop = supply
                 .ledger
                 .path(node)
                 .nth(1)
                 .is_none_or(|above| !plan.ahead_at(above).contains(&first));
-            if let Some((full, _)) = supply.shortage(request) {
+            if let Some((full, lacking_bytes)) = supply.shortage(request) {
                 let left = supply.ledger.limit(full).saturating_sub(request.at(full));
                 turn.is_crowded_out = supply.held_by_line(request, full) <= left;
+                if let Some(age_ns) = turn.note_lacking(lacking_bytes) {
+                    *since_ns = now_ns - age_ns;
+                }
             }
-            let before_ns = std::mem::replace(&mut turn.age_ns, now_ns - since_ns);
+            turn.first = Some((first, *since_ns));
+            let before_ns = std::mem::replace(&mut turn.age_ns, now_ns - *since_ns);
             if period(before_ns) != period(turn.age_ns) {
                 changed.extend(self.standing(node));
             }
