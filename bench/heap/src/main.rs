@@ -37,8 +37,8 @@ fn main() -> Result<()> {
         ["service", name, rounds] => {
             service::compare(inner(name)?, rounds.parse::<NonZeroU32>()?.get())
         }
-["soak", name] => soak::run(inner(name)?, Duration::from_secs(600)),
-["soak", name, seconds] => soak::run(inner(name)?, Duration::from_secs(seconds.parse()?)),
+        ["soak", name] => soak::run(inner(name)?, Duration::from_secs(600)),
+        ["soak", name, seconds] => soak::run(inner(name)?, Duration::from_secs(seconds.parse()?)),
         ["work", work] => cost::work(work),
         ["serve", limit, number] => server::serve(limit, number.parse()?),
         _ => Err("usage: tripod-bench-heap cost | service [ALLOCATOR] [ROUNDS] | soak ALLOCATOR [SECONDS]; \

@@ -8,6 +8,7 @@
 
 mod attempt;
 mod class;
+mod explain;
 mod forecast;
 mod probe;
 #[cfg(feature = "tower")]
@@ -55,6 +56,8 @@ pub(crate) struct Heap {
     lacks_room: AtomicBool,
     /// How many attempts are for threads that they may block.
     blocking: AtomicUsize,
+    /// When a standstill was last logged.
+    logged_ns: AtomicU64,
 }
 
 /// The tasks that a review lets go on.
@@ -84,6 +87,7 @@ impl Heap {
             initial_bytes: AtomicU64::new(u64::MAX),
             lacks_room: AtomicBool::new(false),
             blocking: AtomicUsize::new(0),
+            logged_ns: AtomicU64::new(0),
         })
     }
 
@@ -201,11 +205,7 @@ impl Heap {
     pub(crate) fn review(&self, awaits: impl FnOnce() -> Awaits, now_ns: u64) -> Review {
         let mut review = Review::default();
         let Some((load, _)) = &self.budget else { return review };
-        let first_wait = || {
-            let gate = self.gate();
-            gate.has_waiters().then(|| self.decide(now_ns, |at| gate.first_wait(at))).flatten()
-        };
-        let Some((lacking_bytes, since_ns)) = first_wait() else {
+        let Some((lacking_bytes, since_ns)) = self.first_wait(now_ns) else {
             load.set_wanted(0);
             return review;
         };
@@ -215,6 +215,7 @@ impl Heap {
             useless.map_or(0, |it| it.limit_bytes.saturating_sub(it.used_bytes + it.outside_bytes));
         load.set_wanted(useless_bytes.saturating_add(lacking_bytes.max(1)));
         if now_ns >= since_ns + STALL_NS {
+            self.log_standstill(since_ns, now_ns);
             self.release_forecasts_of_tasks();
         }
         let (awaits, mut gate) = (awaits(), self.gate());
@@ -231,6 +232,12 @@ impl Heap {
         };
         review.next_ns = Some(now_ns + (still_ns / 8).max(REVIEW_NS));
         review
+    }
+
+    /// See [`Gate::first_wait`].
+    fn first_wait(&self, now_ns: u64) -> Option<(u64, u64)> {
+        let gate = self.gate();
+        gate.has_waiters().then(|| self.decide(now_ns, |at| gate.first_wait(at))).flatten()
     }
 
     /// At a standstill, tasks give up what they have not allocated, before any goes beyond the budget. They may live for
@@ -273,8 +280,8 @@ impl Heap {
         let (mut load, promised_bytes) = (load.now(), self.total.unallocated_bytes());
         load.limit_bytes = load.limit_bytes.min(lock(room).limit_bytes(now_ns));
         let allocated_bytes = load.used_bytes.saturating_sub(promised_bytes) + load.outside_bytes;
-        let fits_group = |bytes| {
-            let fits = lock(room).fits(now_ns, bytes, allocated_bytes);
+        let fits_group = |bytes, margin| {
+            let fits = lock(room).fits(now_ns, bytes, allocated_bytes, margin);
             self.lacks_room.store(!fits, Relaxed);
             fits
         };

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tripod_memory::heap::STEP_BYTES;
 
 use super::class::BODY_BYTES_MIN;
+use super::explain::mib;
 use super::{Attempt, Class, Ending, Heap};
 
 impl Class {
@@ -63,20 +64,13 @@ impl Heap {
     /// Says why a request gets no memory, for its client.
     pub(crate) fn shortage(&self, attempt: &Attempt) -> String {
         let need_bytes = attempt.need(&attempt.course()).bytes();
-        let load = self.budget.as_ref().map(|(load, _)| load.now()).unwrap_or_default();
-        if self.gate().has_too_many_clients(attempt.seniority, load.limit_bytes) {
+        if self.gate().has_too_many_clients(attempt.seniority, self.limit_bytes()) {
             return "slow clients of this route hold half of the memory budget".to_owned();
         }
-        let [need, limit, used, outside] =
-            [need_bytes, load.limit_bytes, load.used_bytes, load.outside_bytes]
-                .map(|bytes| bytes.div_ceil(1 << 20));
-        let group = if self.lacks_room() {
-            "; the process is near the memory limit of its control group"
-        } else {
-            ""
-        };
         format!(
-            "the request needs about {need} MiB of memory; of a budget of {limit} MiB, tasks and buffers hold {used} and other heap {outside}{group}"
+            "the request needs about {} MiB of memory; {}",
+            mib(need_bytes),
+            self.describe_load()
         )
     }
 }

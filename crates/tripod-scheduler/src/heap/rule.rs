@@ -11,7 +11,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use tripod_memory::heap::Load;
+use tripod_memory::heap::{Load, Margin};
 use tripod_model::Priority;
 
 use super::forecast::Need;
@@ -79,7 +79,7 @@ pub(crate) struct Situation<'a> {
     /// What tasks have reserved and not yet allocated.
     pub(crate) promised_bytes: u64,
     /// Whether the control group of the process has room for so many more resident bytes.
-    pub(crate) fits_group: &'a dyn Fn(u64) -> bool,
+    pub(crate) fits_group: &'a dyn Fn(u64, Margin) -> bool,
 }
 
 /// A task that may go on. The caller reserves its need, and [reports](Gate::update) what it holds then.
@@ -145,6 +145,9 @@ pub(crate) struct Gate<T> {
     last_scout: Option<Seniority>,
     /// The heap when a task was last paused.
     paused_at_bytes: u64,
+    /// The heap when it has last changed by more than a small need, and the time then.
+    seen_bytes: u64,
+    changed_ns: u64,
 }
 
 /// A waiter, and what it lacks.
@@ -157,7 +160,7 @@ struct Candidate {
 }
 
 impl Hold {
-    fn bytes(self) -> u64 {
+    pub(super) fn bytes(self) -> u64 {
         self.own_bytes + self.outside_bytes
     }
 }
@@ -175,10 +178,11 @@ impl<T> Default for Gate<T> {
             given_bytes: 0,
             outside_bytes: 0,
             foreign_bytes: 0,
-
             last_beyond: None,
             last_scout: None,
             paused_at_bytes: 0,
+            seen_bytes: 0,
+            changed_ns: 0,
         }
     }
 }
@@ -193,7 +197,7 @@ impl<T: Claimant> Gate<T> {
         given_bytes: Option<u64>,
         at: &Situation<'_>,
     ) -> Option<Grant<T>> {
-        self.note_outside(at);
+        self.note_load(at);
         self.enqueue(key, task, given_bytes, at);
         let candidate = self.candidate(key, at);
         let is_head = self.lines[&self.waiters[&key].line].keys.first() == Some(&key);
@@ -205,7 +209,7 @@ impl<T: Claimant> Gate<T> {
 
     /// Returns a waiter that may go on now.
     pub(crate) fn next(&mut self, at: &Situation<'_>, awaits: &Awaits) -> Option<Grant<T>> {
-        self.note_outside(at);
+        self.note_load(at);
         let heads = self.heads(at);
         let in_turn =
             heads.iter().find(|it| self.skips_the_line(it, at) || self.has_turn(it, &heads, at));
@@ -274,7 +278,7 @@ impl<T: Claimant> Gate<T> {
             && !need.spawns;
         let has_headroom = || {
             self.used_bytes(it, at) + it.lacking_bytes <= ceiling_bytes(at)
-                && self.fits_group(it.lacking_bytes, at)
+                && self.fits_group(it.lacking_bytes, Margin::Narrow, at)
         };
         if !is_small || need.is_known || self.is_trial(it.key) {
             return is_small && has_headroom();
@@ -312,7 +316,9 @@ impl<T: Claimant> Gate<T> {
         let has_headroom =
             self.paused.contains(&it.key) || beside_bytes + it.usual_bytes() <= ceiling_bytes(at);
         let coming_bytes = (it.usual_bytes() + self.promised_bytes(at)).checked_sub(working_bytes);
-        !it.claim.may_refuse || (has_headroom && coming_bytes.is_none_or(at.fits_group))
+        !it.claim.may_refuse
+            || (has_headroom
+                && coming_bytes.is_none_or(|bytes| (at.fits_group)(bytes, Margin::Narrow)))
     }
 
     /// The holders whose memory comes back without help, each with its bytes.
@@ -325,12 +331,13 @@ impl<T: Claimant> Gate<T> {
     }
 
     fn fits(&self, it: &Candidate, bytes: u64, at: &Situation<'_>) -> bool {
-        self.used_bytes(it, at) + bytes <= at.load.limit_bytes && self.fits_group(bytes, at)
+        self.used_bytes(it, at) + bytes <= at.load.limit_bytes
+            && self.fits_group(bytes, Margin::Usual, at)
     }
 
-    fn fits_group(&self, bytes: u64, at: &Situation<'_>) -> bool {
+    fn fits_group(&self, bytes: u64, margin: Margin, at: &Situation<'_>) -> bool {
         let coming_bytes = bytes + self.promised_bytes(at);
-        (at.fits_group)(coming_bytes + coming_bytes / ROUNDING_PARTS)
+        (at.fits_group)(coming_bytes + coming_bytes / ROUNDING_PARTS, margin)
     }
 
     /// What is reserved and not yet allocated, also for work outside of tasks.
@@ -348,8 +355,12 @@ impl<T: Claimant> Gate<T> {
         used_bytes.saturating_sub(self.given_bytes) + self.outside_bytes + foreign_bytes
     }
 
-    /// Work outside of tasks is reserved before it allocates. Its heap must not count again when it appears.
-    fn note_outside(&mut self, at: &Situation<'_>) {
+    fn note_load(&mut self, at: &Situation<'_>) {
+        if at.load.used_bytes.abs_diff(self.seen_bytes) > at.load.limit_bytes / SMALL_PARTS {
+            self.seen_bytes = at.load.used_bytes;
+            self.changed_ns = at.now_ns;
+        }
+        // Work outside of tasks is reserved before it allocates. Its heap must not count again when it appears.
         let bytes = at.load.outside_bytes;
         self.foreign_bytes =
             self.foreign_bytes.clamp(bytes.saturating_sub(self.outside_bytes), bytes);

@@ -119,17 +119,32 @@ async fn the_heap_beyond_a_reservation_is_charged_shown_and_holds_new_tasks_back
         (later.each_ref().map(|it| it.status()), alarm.is_finished()),
         ([WAITS, WAITS], true)
     );
-    assert!(
-        scheduler
-            .why(later[0].id())
-            .unwrap()
-            .to_string()
-            .ends_with("99.0 MiB on the heap beyond their reservations")
-    );
+    let why = scheduler.why(later[0].id()).unwrap().to_string();
+    assert!(why.contains("99.0 MiB on the heap beyond their reservations; "), "{why}");
+    assert!(why.ends_with(&format!("task {} (greedy) holds 100 MiB", greedy.id())), "{why}");
     let opened = Instant::now();
     gate.open(1);
     soon(join_all(later)).await;
     assert_eq!((opened.elapsed(), memory.stats().reserved_bytes), (Duration::ZERO, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_standstill_is_logged_once_with_its_holders() {
+    let (warn, warnings) = std::sync::mpsc::channel();
+    let (scheduler, _memory) = within(16);
+    let _logging = tracing::subscriber::set_default(support::Warnings(warn));
+    let gate = Gate::new();
+    let _jobs = [(); 2].map(|()| scheduler.submit(holding(10, &gate).kind("job")).unwrap());
+    sleep(4900 * MS).await;
+    assert_eq!(warnings.try_iter().count(), 0);
+    sleep(14_000 * MS).await;
+    assert_eq!(
+        Vec::from_iter(warnings.try_iter()),
+        [
+            "message=the line for heap has stood still for 5 s, and its first task lacks 10 MiB; of a budget of 16 MiB, \
+          tasks and buffers hold 10 and other heap 0; task 1 (job) holds 10 MiB "
+        ]
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -455,7 +470,7 @@ async fn tasks_whose_heap_fills_the_budget_get_a_buffer_and_then_meet() {
     };
     let began = Instant::now();
     assert!(soon(join_all((0..8).map(submit))).await.iter().all(Result::is_ok));
-    assert!(began.elapsed() < 40_000 * MS, "{:?}", began.elapsed());
+    assert!(began.elapsed() < 20_000 * MS, "{:?}", began.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
@@ -476,7 +491,7 @@ async fn a_consumer_that_grows_is_paused_only_once_for_its_producer() {
         }
     });
     soon(join_all([producer, consumer].map(|task| scheduler.submit(task).unwrap()))).await;
-    assert!(begun.elapsed() < 10_000 * MS, "{:?}", begun.elapsed());
+    assert!(begun.elapsed() < 8000 * MS, "{:?}", begun.elapsed());
 }
 
 #[tokio::test(start_paused = true)]

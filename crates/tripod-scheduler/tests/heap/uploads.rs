@@ -102,7 +102,7 @@ async fn stalled_uploads_are_parsed_within_the_room_of_the_control_group() {
     container.set_resident_mib(50);
     let fill = async {
         sleep(14_000 * MS).await;
-        container.set_resident_mib(95);
+        container.set_resident_mib(100);
     };
     assert_eq!(tokio::join!(most_at_once(scheduler, true, 15_000 * MS, true), fill).0, 1);
 }

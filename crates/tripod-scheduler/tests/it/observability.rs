@@ -267,39 +267,11 @@ async fn a_scheduler_that_is_dropped_with_tasks_in_it_says_so_in_the_log() {
     assert_eq!(recorder.log.entries(), ["WARN "]);
 }
 
-/// Sends the fields of warnings. The watchdog has a thread of its own, so this is the subscriber of the whole process.
-struct Warnings(std::sync::mpsc::Sender<String>);
-
-impl Subscriber for Warnings {
-    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.is_event() && *metadata.level() == tracing::Level::WARN
-    }
-
-    fn event(&self, event: &Event<'_>) {
-        let mut line = String::new();
-        event.record(&mut |field: &tracing::field::Field, value: &dyn std::fmt::Debug| {
-            line += &format!("{field}={value:?} ");
-        });
-        let _ = self.0.send(line);
-    }
-
-    fn new_span(&self, _: &Attributes<'_>) -> Id {
-        Id::from_u64(1)
-    }
-
-    fn record(&self, _: &Id, _: &Record<'_>) {}
-
-    fn record_follows_from(&self, _: &Id, _: &Id) {}
-
-    fn enter(&self, _: &Id) {}
-
-    fn exit(&self, _: &Id) {}
-}
-
 #[test]
 fn a_task_that_blocks_its_thread_is_named_while_it_does() {
     let (warn, warnings) = std::sync::mpsc::channel();
-    tracing::subscriber::set_global_default(Warnings(warn)).unwrap();
+    // The watchdog has a thread of its own, so this is the subscriber of the whole process.
+    tracing::subscriber::set_global_default(crate::support::Warnings(warn)).unwrap();
     crate::support::on_threads(2, async move {
         let metrics = MetricsCollector::new();
         let builder = TaskScheduler::builder()

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 pub use self::load::{HeapLoad, Load, outside_bytes};
-pub use self::room::GroupRoom;
+pub use self::room::{GroupRoom, Margin};
 pub use super::outside::{allocated_outside_bytes, take_freed_outside_bytes};
 use super::table::Table;
 use super::tally::not_negative;

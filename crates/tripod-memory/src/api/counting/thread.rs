@@ -47,7 +47,8 @@ thread_local! {
         Sums {
             tag: Cell::new(UNCOUNTED),
             static_tag: Cell::new(UNCOUNTED),
-            task_tag: Cell::new(UNCOUNTED),summed_tag: Cell::new(NO_TAG),
+            task_tag: Cell::new(UNCOUNTED),
+            summed_tag: Cell::new(NO_TAG),
             task_bytes: Cell::new(0),
             task_high_bytes: Cell::new(0),
             other_tag: Cell::new(NO_TAG),

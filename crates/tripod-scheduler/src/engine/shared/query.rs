@@ -134,8 +134,11 @@ impl Shared {
         let TaskInfo { priority, status, heap_bytes, .. } = self.describe(&state, seen);
         let standing = state.queue.position(id);
         drop(state);
-        let standstill =
-            self.standstill_for(id, status == TaskStatus::WaitingFor(WaitReason::Memory));
+        let waits_to_start = status == TaskStatus::WaitingFor(WaitReason::Memory);
+        let is_paused = heap.and_then(|heap| heap.attempt()).is_some_and(|it| it.is_paused());
+        let standstill = self.standstill_for(id, waits_to_start).or_else(|| {
+            self.heap.as_ref().filter(|_| waits_to_start || is_paused)?.standstill(now)
+        });
         Some(Why {
             standstill,
             outside_heap_bytes: self
@@ -159,7 +162,7 @@ impl Shared {
                 .into_iter()
                 .find_map(|(task, time)| (task == id).then_some(time)),
             heap_bytes,
-            is_paused: heap.and_then(|heap| heap.attempt()).is_some_and(|it| it.is_paused()),
+            is_paused,
             is_group_full: self.heap.as_ref().is_some_and(|heap| heap.lacks_room()),
             charged_heap_bytes: self.heap.as_ref().map_or(0, |heap| heap.charged_bytes()),
             asked: self.clock.instant(self.clock.now_ns()),

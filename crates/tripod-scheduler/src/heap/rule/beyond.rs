@@ -4,7 +4,7 @@
 //! |---|---|
 //! | anyone | *alone*: if the tasks at work hold little, and none is beyond the budget already |
 //! | a request | one at a time, if it probably needs little more |
-//! | a paused task | after [`STALL_NS`] in which the line has not moved |
+//! | a paused task | after [`STALL_NS`] in which the line has not moved; after a second if the heap rests too, and the task is not expected to grow |
 //! | a task that has not started | after four times that, and four times again for each task that takes the tasks' own heap beyond the budget |
 //!
 //! A request starts only within the headroom. Otherwise its layer refuses it after [`STALL_NS`].
@@ -12,13 +12,14 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Candidate, Claimant, Gate, LITTLE_PARTS, SMALL_PARTS, Seniority, Situation, ceiling_bytes,
+    Candidate, Claimant, Gate, LITTLE_PARTS, Margin, SMALL_PARTS, Seniority, Situation,
+    ceiling_bytes,
 };
 
 /// A line that has not moved for this long has stopped. Most queries are shorter, and most clients more patient.
 pub(crate) const STALL_NS: u64 = 5_000_000_000;
-/// A task waits this long before it starts alone, since a consumer outside may be freeing the results of earlier ones.
-const ALONE_AFTER_NS: u64 = 1_000_000_000;
+/// The short wait, in which a consumer may free what earlier tasks have left.
+const SETTLE_NS: u64 = 1_000_000_000;
 
 /// Who is known to wait for whom.
 #[derive(Debug, Default)]
@@ -61,27 +62,37 @@ impl<T: Claimant> Gate<T> {
         match (it.claim.may_refuse, self.paused.contains(&it.key)) {
             (true, _)
                 if self.may_need_little(it, at)
-                    && (it.lacking_bytes == 0 || still_ns >= ALONE_AFTER_NS) =>
+                    && (it.lacking_bytes == 0 || still_ns >= SETTLE_NS) =>
             {
                 true
             }
-            (true, _) => is_alone && self.has_hope(it, at) && (at.fits_group)(it.usual_bytes()),
+            (true, _) => {
+                is_alone
+                    && self.has_hope(it, at)
+                    && (at.fits_group)(it.usual_bytes(), Margin::Narrow)
+            }
             // Waiting has not helped the last one, and that has ended.
             _ if self.last_beyond.is_some_and(|last| !self.beyond.contains(&last)) => true,
             // If the heap grows in spite of the pause, this may be the task that frees what the others allocate.
             (false, true) => {
                 is_alone
-                    || still_ns >= STALL_NS
+                    || still_ns >= self.pause_ns(it, at)
                     || load.used_bytes
                         > self.paused_at_bytes.max(load.limit_bytes) + load.limit_bytes / 2
             }
             (false, false) if is_alone => {
-                still_ns >= ALONE_AFTER_NS
+                still_ns >= SETTLE_NS
                     || load.used_bytes.saturating_sub(self.given_bytes)
                         <= load.limit_bytes / LITTLE_PARTS
             }
             (false, false) => still_ns >= self.wait_to_start_ns(at),
         }
+    }
+
+    /// A pause is there to stop growth. It is short if neither the forecast nor the other tasks show any.
+    fn pause_ns(&self, it: &Candidate, at: &Situation<'_>) -> u64 {
+        let heap_rests = at.now_ns >= self.changed_ns + SETTLE_NS;
+        if heap_rests && it.lacking_bytes == 0 { SETTLE_NS } else { STALL_NS }
     }
 
     /// Only the tasks' own heap lengthens this wait. Heap outside of tasks may stay for good, while they wait for each other.
@@ -102,7 +113,7 @@ impl<T: Claimant> Gate<T> {
             && it.usual_bytes() <= at.load.limit_bytes / SMALL_PARTS
             && self.beyond.iter().all(|key| *key == it.key)
             && self.used_bytes(it, at) <= ceiling_bytes(at)
-            && self.fits_group(it.lacking_bytes, at)
+            && self.fits_group(it.lacking_bytes, Margin::Usual, at)
     }
 
     fn is_little_at_work(&self, ignored: &BTreeSet<Seniority>, at: &Situation<'_>) -> bool {

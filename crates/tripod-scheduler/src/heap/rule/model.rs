@@ -83,7 +83,7 @@ impl World {
             load,
             initial_bytes: 0,
             promised_bytes: 0,
-            fits_group: &|_| true,
+            fits_group: &|_, _| true,
         }
     }
 

@@ -8,14 +8,21 @@ use crate::api::budget::Budget;
 use crate::api::counting::pages;
 use crate::pressure::SystemMemory;
 
-/// This part of the limit is left to the kernel, the code of the program, and tasks that outgrow their forecast.
-const KEPT_PART: u64 = 8;
 /// How often the limit and the resident bytes are read.
 const LIMIT_EVERY_NS: u64 = 1_000_000_000;
 const RESIDENT_EVERY_NS: u64 = 10_000_000;
 /// How often the overhead is measured while it matters, and ten times as often near the limit. That takes a trim,
 /// and page faults afterwards.
 const OVERHEAD_EVERY_NS: u64 = 1_000_000_000;
+
+/// What is left of the limit for the kernel, the code of the program, and tasks that outgrow their forecast.
+#[derive(Clone, Copy, Debug)]
+pub enum Margin {
+    /// An eighth.
+    Usual,
+    /// A sixteenth, for small requests and for one that runs alone.
+    Narrow,
+}
 
 /// The memory between what the process needs resident and the limit of its control group.
 #[derive(Debug)]
@@ -51,18 +58,22 @@ impl GroupRoom {
         if now_ns >= self.limit_due_ns {
             self.limit_bytes = self.system.read().cgroup_limit_bytes;
             self.limit_due_ns = now_ns + LIMIT_EVERY_NS;
-            pages::set_mark(self.mark_bytes().unwrap_or(0));
+            pages::set_mark(self.mark_bytes(Margin::Usual).unwrap_or(0));
         }
         self.limit_bytes.unwrap_or(u64::MAX)
     }
 
-    fn mark_bytes(&self) -> Option<u64> {
-        self.limit_bytes.map(|limit| limit - limit / KEPT_PART)
+    fn mark_bytes(&self, margin: Margin) -> Option<u64> {
+        let parts = match margin {
+            Margin::Usual => 8,
+            Margin::Narrow => 16,
+        };
+        self.limit_bytes.map(|limit| limit - limit / parts)
     }
 
     /// Whether `bytes` more can be resident, while `allocated_bytes` are in use. True without a limit.
-    pub fn fits(&mut self, now_ns: u64, bytes: u64, allocated_bytes: u64) -> bool {
-        let Some(mark_bytes) = self.mark_bytes() else { return true };
+    pub fn fits(&mut self, now_ns: u64, bytes: u64, allocated_bytes: u64, margin: Margin) -> bool {
+        let Some(mark_bytes) = self.mark_bytes(margin) else { return true };
         let Some(left_bytes) = mark_bytes.checked_sub(allocated_bytes.saturating_add(bytes)) else {
             return false;
         };

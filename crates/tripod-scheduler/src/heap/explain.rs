@@ -1,0 +1,66 @@
+//! Says why a task or request waits for heap: in a 503, in the log, and in `why`.
+
+use std::cmp::Reverse;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::{Heap, STALL_NS};
+
+/// How many tasks a report names.
+const NAMED_TASKS: usize = 5;
+
+pub(super) fn mib(bytes: u64) -> f64 {
+    (bytes as f64 / f64::from(1 << 20) * 10.0).round() / 10.0
+}
+
+impl Heap {
+    /// Says how full the budget is. It names no task, so clients may see it.
+    pub(super) fn describe_load(&self) -> String {
+        let load = self.budget.as_ref().map(|(load, _)| load.now()).unwrap_or_default();
+        let [limit, used, outside] =
+            [load.limit_bytes, load.used_bytes, load.outside_bytes].map(mib);
+        let group = if self.lacks_room() {
+            "; the process is near the memory limit of its control group"
+        } else {
+            ""
+        };
+        format!(
+            "of a budget of {limit} MiB, tasks and buffers hold {used} and other heap {outside}{group}"
+        )
+    }
+
+    /// Says who holds what, if the first waiter's line has stopped.
+    pub(crate) fn standstill(&self, now_ns: u64) -> Option<String> {
+        let (lacking_bytes, since_ns) = self.first_wait(now_ns)?;
+        let still_ns = now_ns.checked_sub(since_ns).filter(|ns| *ns >= STALL_NS)?;
+        let mut parts = vec![
+            format!(
+                "the line for heap has stood still for {} s, and its first task lacks {} MiB",
+                still_ns / 1_000_000_000,
+                mib(lacking_bytes)
+            ),
+            self.describe_load(),
+        ];
+        let mut held = Vec::from_iter(self.holders().into_iter().filter_map(|attempt| {
+            let bytes = attempt.course().reported?.bytes();
+            Some((attempt, bytes))
+        }));
+        held.sort_by_key(|(_, bytes)| Reverse(*bytes));
+        for (attempt, bytes) in held.into_iter().take(NAMED_TASKS) {
+            let task = &attempt.task;
+            let name =
+                task.kind.as_deref().map_or_else(|| task.location.to_string(), str::to_owned);
+            parts.push(format!("task {} ({name}) holds {} MiB", task.id, mib(bytes)));
+        }
+        Some(parts.join("; "))
+    }
+
+    /// Logs the standstill that began at `since_ns`, unless the last entry is from within it.
+    pub(super) fn log_standstill(&self, since_ns: u64, now_ns: u64) {
+        if since_ns >= self.logged_ns.load(Relaxed)
+            && let Some(report) = self.standstill(now_ns)
+        {
+            self.logged_ns.store(now_ns, Relaxed);
+            tracing::warn!("{report}");
+        }
+    }
+}
