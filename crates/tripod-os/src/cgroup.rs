@@ -135,6 +135,13 @@ impl Cgroup {
         Caches { inactive_bytes: value(&keys[0]), all_bytes }
     }
 
+    /// What the kernel keeps for the group and cannot reclaim, above all the buffers of sockets. Version 1 does not tell.
+    pub fn kernel_bytes(&self) -> u64 {
+        let text = kernel_file::read(self.directory.join("memory.stat")).unwrap_or_default();
+        let keys = ["sock", "slab_unreclaimable", "pagetables", "kernel_stack"];
+        keys.into_iter().filter_map(|key| stat(&text, key)).fold(0, u64::saturating_add)
+    }
+
     fn read_bytes(&self, file: &str) -> Option<u64> {
         bytes(&kernel_file::read(self.directory.join(file)).ok()?)
     }

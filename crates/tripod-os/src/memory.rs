@@ -12,7 +12,9 @@ use std::io::Read;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-pub use allocators::trim_heap;
+pub use allocators::{
+    avoid_huge_pages, discard_block, is_mimalloc_global, trim_heap, trim_own_thread,
+};
 pub use optional::*;
 #[cfg(miri)]
 pub use simulated::*;

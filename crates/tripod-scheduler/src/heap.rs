@@ -278,7 +278,7 @@ impl Heap {
     ) -> Option<R> {
         let (load, room) = self.budget.as_ref()?;
         let (mut load, promised_bytes) = (load.now(), self.total.unallocated_bytes());
-        load.limit_bytes = load.limit_bytes.min(lock(room).limit_bytes(now_ns));
+        load.limit_bytes = lock(room).limit_bytes(now_ns, load.limit_bytes);
         let allocated_bytes = load.used_bytes.saturating_sub(promised_bytes) + load.outside_bytes;
         let fits_group = |bytes, margin| {
             let fits = lock(room).fits(now_ns, bytes, allocated_bytes, margin);

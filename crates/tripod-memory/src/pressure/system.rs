@@ -93,6 +93,14 @@ impl SystemMemory {
         tripod_os::memory::own_anonymous_bytes(&self.root)
     }
 
+    /// The lowest limit of the process's control groups, less what the kernel keeps there.
+    pub(crate) fn usable_limit_bytes(&mut self) -> Option<u64> {
+        let usable = |group: cgroup::Cgroup| {
+            Some(group.limits().lowest_bytes()?.saturating_sub(group.kernel_bytes()))
+        };
+        self.locate()?.levels().filter_map(usable).min()
+    }
+
     /// The current location of the process's group.
     fn locate(&mut self) -> Option<CgroupPath> {
         let names = cgroup::own_names(&self.root)?;

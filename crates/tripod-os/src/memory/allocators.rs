@@ -11,12 +11,60 @@ pub fn trim_heap() {
     unsafe {
         libc::malloc_trim(0);
     }
-    #[cfg(all(
-        target_os = "linux",
-        any(target_arch = "x86_64", target_arch = "aarch64"),
-        not(miri)
-    ))]
     linked::trim();
+}
+
+/// Returns the empty pages that mimalloc keeps for the calling thread.
+pub fn trim_own_thread() {
+    linked::collect();
+}
+
+/// Whether the global allocator takes its memory from mimalloc. It is false where [`trim_heap`] cannot reach mimalloc.
+pub fn is_mimalloc_global() -> bool {
+    linked::is_of_mimalloc(&Box::new(0))
+}
+
+/// Returns the whole pages within a block of the heap that is about to be freed. It does nothing outside Linux.
+///
+/// # Safety
+/// The caller owns `len` bytes from `start`, and does not need their contents.
+#[cold]
+pub unsafe fn discard_block(start: *mut u8, len: usize) {
+    let page = super::page_bytes();
+    let skipped = start.addr().wrapping_neg() % page;
+    let whole = len.saturating_sub(skipped) / page * page;
+    if whole > 0 {
+        #[cfg(all(target_os = "linux", not(miri)))]
+        // SAFETY: these pages lie within the caller's bytes, and stay mapped.
+        unsafe {
+            libc::madvise(start.add(skipped).cast(), whole, libc::MADV_DONTNEED);
+        }
+    }
+}
+
+/// Gives the process and its children no further transparent huge pages. One touch makes all 2 MiB of such a page resident,
+/// and no trim returns the parts that an allocator has set aside but not used. It does nothing outside Linux.
+pub fn avoid_huge_pages() {
+    #[cfg(all(target_os = "linux", not(miri)))]
+    // SAFETY: it takes no pointer.
+    unsafe {
+        libc::prctl(libc::PR_SET_THP_DISABLE, 1_u64, 0_u64, 0_u64, 0_u64);
+    }
+}
+
+#[cfg(not(all(
+    target_os = "linux",
+    any(target_arch = "x86_64", target_arch = "aarch64"),
+    not(miri)
+)))]
+mod linked {
+    pub(super) fn is_of_mimalloc(_: &u8) -> bool {
+        false
+    }
+
+    pub(super) fn collect() {}
+
+    pub(super) fn trim() {}
 }
 
 #[cfg(all(target_os = "linux", any(target_arch = "x86_64", target_arch = "aarch64"), not(miri)))]
@@ -26,6 +74,7 @@ mod linked {
     use std::sync::Once;
 
     type Collect = unsafe extern "C" fn(force: bool);
+    type Contains = unsafe extern "C" fn(*const u8) -> bool;
     type SetOption = unsafe extern "C" fn(option: c_int, value: c_long);
     type Control =
         unsafe extern "C" fn(*const c_char, *mut c_void, *mut usize, *mut c_void, usize) -> c_int;
@@ -62,20 +111,26 @@ mod linked {
         }};
     }
 
-    pub(super) fn trim() {
+    pub(super) fn is_of_mimalloc(byte: &u8) -> bool {
+        // SAFETY: it takes any address, and does not read from it.
+        weak!("mi_is_in_heap_region" as Contains).is_some_and(|contains| unsafe { contains(byte) })
+    }
+
+    pub(super) fn collect() {
         if let Some(collect) = weak!("mi_collect" as Collect) {
             // SAFETY: any thread may call it, and it touches only free memory.
             unsafe { collect(true) };
         }
-        // mimalloc gives freed memory to the sparse pages of other threads, and asks for huge pages, which bring back 2 MiB at
-        // one touch. No later trim gets either back, so both end with the first.
+    }
+
+    pub(super) fn trim() {
+        collect();
+        // mimalloc gives freed memory to the sparse pages of other threads, from where no later trim gets it back.
         if let Some(set_option) = weak!("mi_option_set" as SetOption) {
             static EAGER: Once = Once::new();
             EAGER.call_once(|| {
                 // SAFETY: it stores one word, which mimalloc reads anew for each purge. Either value is valid there.
                 unsafe { set_option(PURGE_DELAY, 0) };
-                // SAFETY: it takes no pointer.
-                unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1_u64, 0_u64, 0_u64, 0_u64) };
             });
         }
         // The crate `tikv-jemallocator` puts a prefix before the name by default.
@@ -84,6 +139,27 @@ mod linked {
         {
             // SAFETY: as above. This command has neither input nor output.
             unsafe { control(PURGE.as_ptr(), null_mut(), null_mut(), null_mut(), 0) };
+        }
+    }
+}
+
+#[cfg(test)]
+#[cfg(all(target_os = "linux", not(miri)))]
+mod tests {
+    #[test]
+    fn only_the_whole_pages_of_a_block_are_discarded() {
+        let page = crate::memory::page_bytes();
+        for (start, end, pages) in
+            [(0, 2 * page, 0..2), (1, 3 * page - 1, 1..2), (1, page + 1, 0..0)]
+        {
+            let mut memory = vec![1_u8; 5 * page];
+            let aligned = memory.as_ptr().align_offset(page);
+            let memory = &mut memory[aligned..];
+            // SAFETY: the range is within the vector.
+            unsafe { super::discard_block(memory[start..end].as_mut_ptr(), end - start) };
+            for (index, byte) in memory.iter().enumerate() {
+                assert_eq!(*byte == 0, pages.contains(&(index / page)), "{start}..{end}: {index}");
+            }
         }
     }
 }

@@ -28,11 +28,8 @@ const SMALL_PARTS: u64 = 64;
 pub(super) const LITTLE_PARTS: u64 = 16;
 /// Requests may exceed the budget by this part: small ones, and one that runs alone.
 const HEADROOM_PARTS: u64 = 5;
-/// Allocators round small blocks up, by about this part.
-const ROUNDING_PARTS: u64 = 4;
-/// How many tasks of an unknown class run at once, if a pause would not stop their work. The number doubles after each
-/// [`TRIAL_NS`], since they may be long polls that need nothing.
-const FIRST_TRIALS: u64 = 2;
+/// An unknown class runs one task at a time, as a *trial*, if a pause would not stop its work. The number doubles after each
+/// such time, since the tasks may be long polls that need nothing.
 const TRIAL_NS: u64 = 500_000_000;
 
 /// The order of tasks: by priority, then by arrival. The lowest value is the most senior.
@@ -50,7 +47,7 @@ pub(crate) struct Claim {
     pub(crate) class_bytes: u64,
     /// Whether it is a request that can still get a 503.
     pub(crate) may_refuse: bool,
-    /// Whether it counts among the [`FIRST_TRIALS`].
+    /// Whether it is a [trial](TRIAL_NS).
     pub(crate) is_trial: bool,
 }
 
@@ -255,7 +252,7 @@ impl<T: Claimant> Gate<T> {
         let has_too_many_clients = it.claim.may_refuse
             && it.lacking_bytes > 0
             && self.has_too_many_clients(it.key, at.load.limit_bytes);
-        !(has_too_many_clients || (is_new_trial && it.class.trials >= FIRST_TRIALS << doublings))
+        !(has_too_many_clients || (is_new_trial && it.class.trials >= 1 << doublings))
     }
 
     /// Whether a waiter has not started, and the slow clients of its class hold half of the budget.
@@ -278,7 +275,7 @@ impl<T: Claimant> Gate<T> {
             && !need.spawns;
         let has_headroom = || {
             self.used_bytes(it, at) + it.lacking_bytes <= ceiling_bytes(at)
-                && self.fits_group(it.lacking_bytes, Margin::Narrow, at)
+                && self.fits_group(it.lacking_bytes, Margin::Usual, at)
         };
         if !is_small || need.is_known || self.is_trial(it.key) {
             return is_small && has_headroom();
@@ -318,7 +315,7 @@ impl<T: Claimant> Gate<T> {
         let coming_bytes = (it.usual_bytes() + self.promised_bytes(at)).checked_sub(working_bytes);
         !it.claim.may_refuse
             || (has_headroom
-                && coming_bytes.is_none_or(|bytes| (at.fits_group)(bytes, Margin::Narrow)))
+                && coming_bytes.is_none_or(|bytes| (at.fits_group)(bytes, it.margin_beyond())))
     }
 
     /// The holders whose memory comes back without help, each with its bytes.
@@ -336,8 +333,7 @@ impl<T: Claimant> Gate<T> {
     }
 
     fn fits_group(&self, bytes: u64, margin: Margin, at: &Situation<'_>) -> bool {
-        let coming_bytes = bytes + self.promised_bytes(at);
-        (at.fits_group)(coming_bytes + coming_bytes / ROUNDING_PARTS, margin)
+        (at.fits_group)(bytes + self.promised_bytes(at), margin)
     }
 
     /// What is reserved and not yet allocated, also for work outside of tasks.
@@ -374,6 +370,11 @@ fn ceiling_bytes(at: &Situation<'_>) -> u64 {
 }
 
 impl Candidate {
+    /// The one request that goes beyond the budget may come closer to the limit of the control group, if its need is known.
+    fn margin_beyond(&self) -> Margin {
+        if self.claim.need.is_known { Margin::Narrow } else { Margin::Usual }
+    }
+
     /// What it lacks without outliers. Refused requests teach nothing, so one outlier must not close a route for ever.
     fn usual_bytes(&self) -> u64 {
         let need = self.claim.need;

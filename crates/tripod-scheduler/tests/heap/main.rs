@@ -618,6 +618,27 @@ async fn tasks_run_one_by_one_in_a_control_group_that_stays_full() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg(target_os = "linux")]
+async fn a_tight_control_group_gets_no_huge_pages_from_the_first_task_on() {
+    let (_container, scheduler) = Container::new();
+    let task = Task::new(async { std::fs::read_to_string("/proc/self/status").unwrap() });
+    let status = scheduler.submit(task).unwrap().await.unwrap();
+    assert!(!status.contains("THP_enabled:\t1"), "{status}");
+}
+
+#[tokio::test(start_paused = true)]
+#[cfg_attr(windows, ignore = "it needs getconf")]
+async fn the_buffers_of_sockets_take_from_the_room_of_the_control_group() {
+    for (socket_mib, peak_mib) in [(0, 100), (80, 50)] {
+        let (container, scheduler) = Container::new();
+        container.write("sys/fs/cgroup/memory.stat", &format!("sock {}\n", socket_mib * MIB));
+        let peak = Peak::default();
+        let tasks = (0..6).map(|_| peak.task(50).kind("parse"));
+        assert_eq!(peak.of(&scheduler, tasks).await, peak_mib);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_budget_of_nothing_starts_no_task_that_is_known_to_need_memory() {
     let ((scheduler, memory), peak) = (within(16), Peak::default());
     peak.of(&scheduler, [peak.task(8).kind("a")].into_iter()).await;

@@ -170,6 +170,10 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for CountingAllocator<A> {
         let memory = whole(contents);
         // SAFETY: the caller owns the memory, and passes its layout.
         thread::free(unsafe { read_tag(memory, layout.size()) }, layout.size());
+        if super::pages::go_with_block(layout.size()) {
+            // SAFETY: the caller owns these bytes, and needs their contents no more.
+            unsafe { tripod_os::memory::discard_block(memory, layout.size()) };
+        }
         // SAFETY: the caller passes the layout of the allocation.
         let outer = unsafe { allocated(layout) };
         // SAFETY: `below` returned this memory for this layout.

@@ -3,25 +3,67 @@
 //! Those pages are worth keeping, since new ones cost page faults. But the allocator may not reuse them, as when another
 //! thread has freed them. Only the kernel knows, so a thread whose heap grows asks it now and then.
 //!
+//! A trim is not enough for mimalloc. Each thread has pages of up to 4 MiB that only this thread can return, and only when they
+//! are empty: 32 threads keep some 80 MiB. So after a trim, freeing becomes *eager* until the process has shrunk. The pages of a
+//! large block then go back with the block, and each thread returns its empty pages after a poll.
+//!
 //! This runs within the global allocator, so it allocates nothing.
 
-use std::sync::atomic::AtomicU64;
+use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Mutex, PoisonError};
 
-use tripod_os::memory::{own_resident_bytes, trim_heap};
+use tripod_os::memory::{is_mimalloc_global, own_resident_bytes, trim_heap, trim_own_thread};
 
 /// The kernel is asked whenever the heap has grown by this part of the mark.
 const LOOKS: u64 = 64;
+/// Eager freeing ends below this part of the mark.
+const RELAXED_PARTS: u64 = 4;
+/// A smaller block has too few whole pages to be worth a system call.
+const LARGE_BLOCK_BYTES: usize = 16 << 10;
+/// An eager thread returns its empty pages once it has allocated and freed this much.
+const TURNOVER_BYTES: u64 = 256 << 10;
 
 /// How much the process may have resident; 0 without a limit.
 static MARK_BYTES: AtomicU64 = AtomicU64::new(0);
 static GROWN_BYTES: AtomicU64 = AtomicU64::new(0);
 /// The least that was resident since the last trim. Threads that grow wait here while one trims.
 static LOWEST_BYTES: Mutex<u64> = Mutex::new(0);
+static IS_MIMALLOC: AtomicBool = AtomicBool::new(false);
+static IS_EAGER: AtomicBool = AtomicBool::new(false);
 
+thread_local! {
+    static TURNED_OVER_BYTES: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Unlike the rest, this allocates.
 pub(super) fn set_mark(bytes: u64) {
+    IS_MIMALLOC.store(is_mimalloc_global(), Relaxed);
     MARK_BYTES.store(bytes, Relaxed);
+}
+
+pub(super) fn trim() {
+    IS_EAGER.store(IS_MIMALLOC.load(Relaxed), Relaxed);
+    trim_heap();
+}
+
+/// Whether the pages of a block go back to the system when the block is freed.
+#[inline]
+pub(super) fn go_with_block(size: usize) -> bool {
+    size >= LARGE_BLOCK_BYTES && IS_EAGER.load(Relaxed)
+}
+
+pub(super) fn note_turnover(bytes: u64) {
+    TURNED_OVER_BYTES.set(TURNED_OVER_BYTES.get().saturating_add(bytes));
+}
+
+/// The thread may sleep for long after a poll.
+pub(super) fn note_end_of_poll() {
+    if IS_EAGER.load(Relaxed) && TURNED_OVER_BYTES.get() >= TURNOVER_BYTES {
+        TURNED_OVER_BYTES.set(0);
+        trim_own_thread();
+    }
 }
 
 /// Notes `bytes` that were just allocated, and may not be touched yet.
@@ -35,8 +77,10 @@ pub(super) fn note_growth(bytes: u64) {
     *lowest_bytes = resident_bytes.min(*lowest_bytes);
     // If the last trim has not helped, the next one waits for further growth.
     if resident_bytes + bytes > mark_bytes.max(*lowest_bytes + mark_bytes / LOOKS) {
-        trim_heap();
+        trim();
         *lowest_bytes = own_resident_bytes().unwrap_or(0);
+    } else if resident_bytes < mark_bytes / RELAXED_PARTS {
+        IS_EAGER.store(false, Relaxed);
     }
     GROWN_BYTES.store(0, Relaxed);
 }

@@ -132,6 +132,7 @@ pub(super) fn within_task<R>(tag: u32, code: impl FnOnce() -> R) -> R {
     impl Drop for Back {
         fn drop(&mut self) {
             enter_task(self.0);
+            pages::note_end_of_poll();
         }
     }
     let _back = Back(enter_task(tag));
@@ -221,6 +222,7 @@ impl Sums {
         let (bytes, high_bytes) = (self.task_bytes.take(), self.task_high_bytes.take());
         if (bytes, high_bytes) != (0, 0) {
             heap::add(self.task_tag.get(), bytes, high_bytes);
+            pages::note_turnover(bytes.unsigned_abs());
         }
         if bytes >= BATCH_BYTES {
             pages::note_growth(bytes.unsigned_abs());

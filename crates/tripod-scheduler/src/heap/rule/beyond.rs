@@ -12,8 +12,7 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Candidate, Claimant, Gate, LITTLE_PARTS, Margin, SMALL_PARTS, Seniority, Situation,
-    ceiling_bytes,
+    Candidate, Claimant, Gate, LITTLE_PARTS, SMALL_PARTS, Seniority, Situation, ceiling_bytes,
 };
 
 /// A line that has not moved for this long has stopped. Most queries are shorter, and most clients more patient.
@@ -69,7 +68,7 @@ impl<T: Claimant> Gate<T> {
             (true, _) => {
                 is_alone
                     && self.has_hope(it, at)
-                    && (at.fits_group)(it.usual_bytes(), Margin::Narrow)
+                    && (at.fits_group)(it.usual_bytes(), it.margin_beyond())
             }
             // Waiting has not helped the last one, and that has ended.
             _ if self.last_beyond.is_some_and(|last| !self.beyond.contains(&last)) => true,
@@ -113,7 +112,7 @@ impl<T: Claimant> Gate<T> {
             && it.usual_bytes() <= at.load.limit_bytes / SMALL_PARTS
             && self.beyond.iter().all(|key| *key == it.key)
             && self.used_bytes(it, at) <= ceiling_bytes(at)
-            && self.fits_group(it.lacking_bytes, Margin::Usual, at)
+            && self.fits_group(it.lacking_bytes, it.margin_beyond(), at)
     }
 
     fn is_little_at_work(&self, ignored: &BTreeSet<Seniority>, at: &Situation<'_>) -> bool {

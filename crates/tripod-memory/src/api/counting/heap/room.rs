@@ -8,6 +8,10 @@ use crate::api::budget::Budget;
 use crate::api::counting::pages;
 use crate::pressure::SystemMemory;
 
+/// Allocators round small blocks up, by about this part.
+const ROUNDING_PARTS: u64 = 4;
+/// Overhead up to this part of the mark is taken for gaps in the allocator's pages, which the rounding can fill.
+const GAP_PARTS: u64 = 16;
 /// How often the limit and the resident bytes are read.
 const LIMIT_EVERY_NS: u64 = 1_000_000_000;
 const RESIDENT_EVERY_NS: u64 = 10_000_000;
@@ -16,11 +20,11 @@ const RESIDENT_EVERY_NS: u64 = 10_000_000;
 const OVERHEAD_EVERY_NS: u64 = 1_000_000_000;
 
 /// What is left of the limit for the kernel, the code of the program, and tasks that outgrow their forecast.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Margin {
-    /// An eighth.
+    /// An eighth, after the allocator's rounding.
     Usual,
-    /// A sixteenth, for small requests and for one that runs alone.
+    /// A sixteenth, for one request whose need is known.
     Narrow,
 }
 
@@ -53,14 +57,18 @@ impl GroupRoom {
         }
     }
 
-    /// The limit of the control group; `u64::MAX` without one.
-    pub fn limit_bytes(&mut self, now_ns: u64) -> u64 {
+    /// The limit of the budget or of the control group, whichever is lower.
+    pub fn limit_bytes(&mut self, now_ns: u64, budget_bytes: u64) -> u64 {
         if now_ns >= self.limit_due_ns {
-            self.limit_bytes = self.system.read().cgroup_limit_bytes;
+            self.limit_bytes = self.system.usable_limit_bytes();
             self.limit_due_ns = now_ns + LIMIT_EVERY_NS;
             pages::set_mark(self.mark_bytes(Margin::Usual).unwrap_or(0));
+            // Huge pages can add half to the heap, and by the time that the group is full they are there to stay.
+            if self.limit_bytes.is_some_and(|limit| budget_bytes > limit / 2) {
+                tripod_os::memory::avoid_huge_pages();
+            }
         }
-        self.limit_bytes.unwrap_or(u64::MAX)
+        budget_bytes.min(self.limit_bytes.unwrap_or(u64::MAX))
     }
 
     fn mark_bytes(&self, margin: Margin) -> Option<u64> {
@@ -74,9 +82,10 @@ impl GroupRoom {
     /// Whether `bytes` more can be resident, while `allocated_bytes` are in use. True without a limit.
     pub fn fits(&mut self, now_ns: u64, bytes: u64, allocated_bytes: u64, margin: Margin) -> bool {
         let Some(mark_bytes) = self.mark_bytes(margin) else { return true };
-        let Some(left_bytes) = mark_bytes.checked_sub(allocated_bytes.saturating_add(bytes)) else {
-            return false;
-        };
+        let rounding_bytes = if margin == Margin::Usual { bytes / ROUNDING_PARTS } else { 0 };
+        let needed_bytes = allocated_bytes.saturating_add(bytes).saturating_add(rounding_bytes);
+        let Some(free_bytes) = mark_bytes.checked_sub(needed_bytes) else { return false };
+        let left_bytes = free_bytes + rounding_bytes.min(mark_bytes / GAP_PARTS);
         if now_ns >= self.resident_due_ns {
             self.measure(now_ns, allocated_bytes);
         }
@@ -85,7 +94,7 @@ impl GroupRoom {
         if self.beside_bytes > left_bytes
             && self.trimmed_ns.is_none_or(|then_ns| now_ns >= then_ns + every_ns)
         {
-            tripod_os::memory::trim_heap();
+            pages::trim();
             self.measure(now_ns, allocated_bytes);
             (self.overhead_bytes, self.trimmed_ns) = (self.beside_bytes, Some(now_ns));
         }
