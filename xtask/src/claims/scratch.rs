@@ -10,7 +10,8 @@ use std::{fs, io};
 use super::file::Control;
 use crate::error::TaskError;
 
-/// The copy, and where cargo builds it: with the tree itself, since the dependencies are the same.
+/// The copy, and where cargo builds it. In a shared folder, cargo would take the copy's crates for those of the tree, and
+/// miss later edits.
 pub(super) struct Scratch {
     pub(super) tree: PathBuf,
     pub(super) build: PathBuf,
@@ -21,7 +22,7 @@ impl Scratch {
     pub(super) fn of(root: &Path, build: PathBuf) -> Result<Self, TaskError> {
         let tree = build.join("claims");
         mirror(root, &tree).map_err(|source| TaskError::Write { path: tree.clone(), source })?;
-        Ok(Self { tree, build })
+        Ok(Self { tree, build: build.join("claims-build") })
     }
 
     /// Does `work` with the bug in the copy, and takes it out again.
