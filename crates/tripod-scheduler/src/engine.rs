@@ -7,7 +7,7 @@
 //! - Submitted tasks go through the [`inbox`] if they have only a priority.
 //! - `blocking_pool` and `compute_pool` run code that would block a driver. If a task blocks one anyway, the
 //!   [`watchdog`] names it, and a [`stand_in`] may take over.
-//! - [`admission`] gives tasks their memory. It is the only part that calls the memory manager, or changes the
+//! - [`admission`] gives tasks their memory. It is the only part that reserves in the memory manager, or changes the
 //!   [`heap`](crate::heap).
 //!
 //! Of the [`api`](crate::api) it uses only errors and reports, which are plain values.

@@ -14,6 +14,7 @@ use std::task::{Context, Poll};
 use tripod_memory::heap::uncounted;
 use tripod_memory::watch::QueueOf;
 
+use crate::api::error::SubmitError;
 use crate::engine::cell::{TaskPtr, TaskRef};
 use crate::engine::current;
 use crate::engine::extra::Extra;
@@ -61,6 +62,21 @@ impl Shared {
     #[inline]
     pub(crate) fn limits_heap(&self) -> bool {
         self.heap.as_ref().is_some_and(Heap::is_limited)
+    }
+
+    /// Refuses a task that needs more memory than there can ever be.
+    pub(crate) fn check_memory(&self, needed_bytes: u64) -> Result<(), SubmitError> {
+        if needed_bytes == 0 {
+            return Ok(());
+        }
+        let Some(budget) = &self.memory else {
+            return Err(SubmitError::NoMemoryManager { needed_bytes });
+        };
+        let budget_bytes = budget.limit_bytes();
+        if needed_bytes > budget_bytes {
+            return Err(SubmitError::Unsatisfiable { needed_bytes, budget_bytes });
+        }
+        Ok(())
     }
 
     /// Gets the memory of a task that starts, or gives the task back to the queue and returns false. A task that was told to

@@ -8,7 +8,6 @@ use std::time::Duration;
 use tripod_model::Priority;
 
 use super::Shared;
-use crate::api::error::SubmitError;
 use crate::api::stats::LongPoll;
 use crate::engine::cell::{PollOutcome, TaskPtr, TaskRef, Token};
 use crate::engine::kind::Kind;
@@ -268,21 +267,6 @@ impl Shared {
             self.end_attempt(ended.task());
             self.finalize_one(ended);
         }
-    }
-
-    /// Refuses a task that needs more memory than there can ever be.
-    pub(crate) fn check_memory(&self, needed_bytes: u64) -> Result<(), SubmitError> {
-        if needed_bytes == 0 {
-            return Ok(());
-        }
-        let Some(budget) = &self.memory else {
-            return Err(SubmitError::NoMemoryManager { needed_bytes });
-        };
-        let budget_bytes = budget.limit_bytes();
-        if needed_bytes > budget_bytes {
-            return Err(SubmitError::Unsatisfiable { needed_bytes, budget_bytes });
-        }
-        Ok(())
     }
 
     /// Returns a random number for the retry jitter of an attempt.
