@@ -242,6 +242,7 @@ impl Cache {
     }
 
     /// Takes a buffer of `class` for `len` bytes that `node` is charged for.
+    #[inline(always)]
     pub(crate) fn acquire(
         &self,
         class: usize,
@@ -282,6 +283,7 @@ impl Cache {
     }
 
     /// Returns a buffer, whose bytes become credit of `node`; false if there is no room for the buffer or its bytes.
+    #[inline(always)]
     pub(crate) fn release(
         &self,
         class: usize,
