@@ -36,7 +36,6 @@ pub fn serve(limit: &str, number: u32) -> Result<()> {
         .block_on(async {
             let routes = Router::new().route("/", post(upload)).layer(DefaultBodyLimit::disable());
             let permits = Arc::new(Semaphore::new(number as usize));
-            let is_weighted = limit == "weighted";
             let service = match limit {
                 "none" => routes,
                 "shop" | "tripod-shop" => crate::shop::service(number)?,
@@ -49,14 +48,10 @@ pub fn serve(limit: &str, number: u32) -> Result<()> {
                         .build()?;
                     routes.layer(SchedulerLayer::new(&scheduler).http())
                 }
-                // A permit for each request, or for each KiB of its body.
+                // A permit for each KiB of the body.
                 _ => routes.layer(from_fn(move |request: Request, next: Next| {
                     let kib = axum::body::HttpBody::size_hint(request.body()).lower() >> 10;
-                    let permit = Arc::clone(&permits).acquire_many_owned(if is_weighted {
-                        number.min(kib as u32)
-                    } else {
-                        1
-                    });
+                    let permit = Arc::clone(&permits).acquire_many_owned(number.min(kib as u32));
                     async move { (permit.await, next.run(request).await).1 }
                 })),
             };

@@ -58,18 +58,13 @@ impl Lab {
             self.group.limit_for(Series::new(wanted.collect::<Result<Vec<_>>>()?).median())?;
         self.run("none", 0)?;
         let competitors = [
-            ("semaphore", self.largest("semaphore", 4)?),
             ("weighted", self.largest("weighted", 5120)?),
             ("tripod", budget_mib),
             ("tripod-32-workers", budget_mib),
         ];
         let measure = |index: usize| self.run(competitors[index].0, competitors[index].1);
-        let judge = |taken: &[Vec<Outcome>]| {
-            [0, 1]
-                .into_iter()
-                .filter_map(|rival| target(competitors[rival].0, &taken[2], &taken[rival]))
-                .collect()
-        };
+        let judge =
+            |taken: &[Vec<Outcome>]| Vec::from_iter(target(competitors[0].0, &taken[1], &taken[0]));
         let (taken, targets) = until_decided(competitors.len(), rounds, measure, judge)?;
         for target in targets {
             println!("{}", target.cells().join("  "));
