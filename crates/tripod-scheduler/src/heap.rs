@@ -1,7 +1,7 @@
 //! Counts the heap of each task, and keeps the heap of the whole process within the budget.
 //!
-//! It is active only if the global allocator is a [`CountingAllocator`](tripod_memory::CountingAllocator). The allocator only
-//! counts. Before a task starts or is polled, its [`attempt`] asks for what the [`forecast`] of its [`class`] says, and the
+//! It is active only if the global allocator is a [`CountingAllocator`](tripod_memory::CountingAllocator).
+//! Before a task starts or is polled, its [`attempt`] asks for what the [`forecast`] of its [`class`] says, and the
 //! [`rule`] answers. This module knows nothing of the engine, which calls it from `engine/admission.rs`.
 //!
 //! No model of loom has such an allocator, so locks and atomics are those of the standard library.
@@ -25,7 +25,9 @@ use std::task::{Context, Poll};
 
 use tokio::sync::Notify;
 use tripod_memory::Budget;
-use tripod_memory::heap::{GroupRoom, HeapLoad, HeapTotal, outside_bytes, uncounted};
+use tripod_memory::heap::{
+    GroupRoom, HeapLoad, HeapTotal, note_async_thread, outside_bytes, uncounted,
+};
 use tripod_model::Priority;
 
 pub(crate) use attempt::{Attempt, Identity, Sort};
@@ -58,6 +60,8 @@ pub(crate) struct Heap {
     blocking: AtomicUsize,
     /// When a standstill was last logged.
     logged_ns: AtomicU64,
+    /// Whether there has been a request.
+    is_service: AtomicBool,
 }
 
 /// The tasks that a review lets go on.
@@ -88,6 +92,7 @@ impl Heap {
             lacks_room: AtomicBool::new(false),
             blocking: AtomicUsize::new(0),
             logged_ns: AtomicU64::new(0),
+            is_service: AtomicBool::new(false),
         })
     }
 
@@ -104,8 +109,10 @@ impl Heap {
         route: Option<&str>,
     ) -> Arc<Attempt> {
         self.initial_bytes.fetch_min(outside_bytes(), Relaxed);
-        if task.sort == Sort::Blocking {
-            self.blocking.fetch_add(1, SeqCst);
+        match task.sort {
+            Sort::Blocking => _ = self.blocking.fetch_add(1, SeqCst),
+            Sort::Request => self.is_service.store(true, Relaxed),
+            Sort::Async => {}
         }
         let class = match (kind, route) {
             (Some(kind), Some(route)) => kind.route(route),
@@ -145,6 +152,9 @@ impl Heap {
         cx: &Context<'_>,
         poll: impl FnOnce(&mut Context<'_>) -> Poll<R>,
     ) -> Option<Poll<R>> {
+        if attempt.task.sort != Sort::Blocking {
+            note_async_thread();
+        }
         attempt.probe.forward_to(cx.waker());
         let mut course = attempt.course();
         let asks =
@@ -280,6 +290,9 @@ impl Heap {
         let (mut load, promised_bytes) = (load.now(), self.total.unallocated_bytes());
         load.limit_bytes = lock(room).limit_bytes(now_ns, load.limit_bytes);
         let allocated_bytes = load.used_bytes.saturating_sub(promised_bytes) + load.outside_bytes;
+        if self.is_service.load(Relaxed) {
+            lock(room).set_brake(allocated_bytes - load.outside_bytes);
+        }
         let fits_group = |bytes, margin| {
             let fits = lock(room).fits(now_ns, bytes, allocated_bytes, margin);
             self.lacks_room.store(!fits, Relaxed);

@@ -13,6 +13,7 @@
 //! it. Atomics and locks come from the standard library even under loom, because loom's cannot be used in statics.
 
 mod allocator;
+mod brake;
 mod charge;
 pub mod heap;
 mod outside;

@@ -345,8 +345,8 @@ impl TaskSchedulerBuilder {
     /// - A task without [`memory_bytes`](crate::Task::memory_bytes) starts when the recent peak of its
     ///   [kind](crate::Task::kind) fits, adjusted to the [size of its input](crate::Task::profile) if it has one. While the
     ///   kind is unknown, it reserves 128 times that size, up to half of the budget.
-    /// - A task that needs more is paused at its next `await` until that fits. No allocation fails or waits, and neither
-    ///   does a buffer or a reservation because of the heap.
+    /// - A task that needs more is paused at its next `await` until that fits. No allocation, buffer or reservation
+    ///   fails or waits because the heap fills the budget.
     /// - Tasks may wait for each other unseen, so each of these waits has an end.
     ///
     /// `docs/guide/waiting.md` has the whole rule.

@@ -71,6 +71,8 @@ pub(super) struct Course {
     /// What the gate has granted, and the part of its own bytes that it keeps between polls.
     reserved: Need,
     kept_bytes: u64,
+    /// See [`Claim::body_bytes`].
+    body_bytes: u64,
     is_trial: bool,
     /// Whether a poll was pending for anything but its input.
     has_awaited: bool,
@@ -176,6 +178,13 @@ impl Attempt {
         Need { own_bytes, outside_bytes, usual_bytes, ..work }
     }
 
+    /// What its handler allocates and its response keeps. What a stream allocates later is work, which ends by itself.
+    fn body_bytes(&self, course: &Course) -> u64 {
+        let forecasts = self.class.forecasts();
+        let size_bytes = self.size_bytes(course);
+        forecasts.work.need(size_bytes).bytes().min(forecasts.sending.need(size_bytes).bytes())
+    }
+
     /// A request may claim any length, or process its body as it comes. So only the input that it holds counts.
     fn guess_bytes(&self, course: &Course) -> u64 {
         let input_bytes = match self.task.sort {
@@ -224,6 +233,7 @@ impl Attempt {
         if (is_start && !self.is_loose()) || claim.may_refuse {
             course.kept_bytes = course.reserved.own_bytes;
         }
+        course.body_bytes = claim.body_bytes;
         course.checked_bytes = (is_beyond && claim.may_refuse).then_some(claim.need.usual_bytes);
         (course.is_trial, course.is_beyond) = (claim.is_trial, is_beyond && !claim.may_refuse);
         (course.exchange.waits_for_sender, course.exchange.waits_for_reader) = (false, false);
@@ -330,12 +340,15 @@ impl Attempt {
                 .max(course.given_bytes),
             outside_bytes: course.reserved.outside_bytes,
             is_trial: course.is_trial,
-            is_with_client: false,
+            ..Hold::default()
         };
         let is_with_client = course.exchange.waits_for_sender || course.exchange.waits_for_reader;
         // Only another thread can watch a blocking task grow.
-        (hold != Hold::default() || self.task.sort == Sort::Blocking)
-            .then_some(Hold { is_with_client, ..hold })
+        (hold != Hold::default() || self.task.sort == Sort::Blocking).then_some(Hold {
+            is_with_client,
+            body_bytes: course.body_bytes.min(hold.bytes()),
+            ..hold
+        })
     }
 }
 
@@ -350,6 +363,7 @@ impl Claimant for Arc<Attempt> {
         Claim {
             need,
             size_bytes: self.size_bytes(&course),
+            body_bytes: self.body_bytes(&course),
             class_bytes: self.class.total.bytes(),
             may_refuse: self.task.sort == Sort::Request && !course.exchange.is_sending,
             is_trial: !need.is_known && self.task.sort != Sort::Async,

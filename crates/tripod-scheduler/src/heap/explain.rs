@@ -18,7 +18,9 @@ impl Heap {
         let load = self.budget.as_ref().map(|(load, _)| load.now()).unwrap_or_default();
         let [limit, used, outside] =
             [load.limit_bytes, load.used_bytes, load.outside_bytes].map(mib);
-        let group = if self.lacks_room() {
+        let group = if load.waiting_threads > 0 {
+            "; threads wait in the allocator, since the control group of the process is nearly full"
+        } else if self.lacks_room() {
             "; the process is near the memory limit of its control group"
         } else {
             ""

@@ -1,12 +1,13 @@
 //! What the layer for HTTP tells the heap about a request and its client.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
-use tripod_memory::heap::STEP_BYTES;
+use tripod_memory::heap::{STEP_BYTES, waiting_threads};
 
 use super::class::BODY_BYTES_MIN;
 use super::explain::mib;
-use super::{Attempt, Class, Ending, Heap};
+use super::{Attempt, Class, Ending, Heap, STALL_NS};
 
 impl Class {
     /// Whether a request of this route needs next to no memory and time, as a health check does.
@@ -50,10 +51,19 @@ impl Attempt {
 impl Heap {
     /// Notes that the handler has returned a response.
     pub(crate) fn note_response(&self, attempt: &Arc<Attempt>, ending: Ending, now_ns: u64) {
+        self.log_waiting_threads(now_ns);
         let mut course = attempt.course();
-
         attempt.begin_sending(&mut course, ending);
         self.report(attempt, course, Some(now_ns));
+    }
+
+    /// The allocator cannot log. This does it, at most once in the time of a standstill.
+    fn log_waiting_threads(&self, now_ns: u64) {
+        let logged_ns = self.logged_ns.load(Relaxed);
+        if waiting_threads() > 0 && (logged_ns == 0 || now_ns >= logged_ns + STALL_NS) {
+            self.logged_ns.store(now_ns, Relaxed);
+            tracing::warn!("{}", self.describe_load());
+        }
     }
 
     /// A number that changes while the line of a waiting request moves; `None` if it does not wait.

@@ -43,6 +43,8 @@ type LineId = (usize, Option<u32>);
 pub(crate) struct Claim {
     pub(crate) need: Need,
     pub(crate) size_bytes: u64,
+    /// What the body of its response is expected to hold.
+    pub(crate) body_bytes: u64,
     /// The heap of its class, with what ended tasks have left behind.
     pub(crate) class_bytes: u64,
     /// Whether it is a request that can still get a 503.
@@ -62,6 +64,8 @@ pub(crate) struct Hold {
     /// Its heap or its reservation, whichever is more.
     pub(crate) own_bytes: u64,
     pub(crate) outside_bytes: u64,
+    /// The part of both that is, or will be, the body of its response.
+    pub(crate) body_bytes: u64,
     pub(crate) is_trial: bool,
     /// Whether it waits for its client to send or to read, which may take any time.
     pub(crate) is_with_client: bool,
@@ -115,6 +119,7 @@ struct ClassSums {
     members: usize,
     held_bytes: u64,
     with_clients_bytes: u64,
+    bodies_bytes: u64,
     trials: u64,
     /// When the first of the running trials began, and the heap outside of tasks then.
     trials_began: (u64, u64),
@@ -245,20 +250,33 @@ impl<T: Claimant> Gate<T> {
         Candidate { key, claim, lacking_bytes: lacking_bytes + waiter.given_bytes, class }
     }
 
-    /// An unknown class starts slowly, and the slow clients of one class get at most half of the budget.
+    /// An unknown class starts slowly, and the slow clients of one class get at most half of the budget. No request spawns more
+    /// work while threads wait in the allocator.
     fn is_eligible(&self, it: &Candidate, at: &Situation<'_>) -> bool {
         let doublings = (at.now_ns.saturating_sub(it.class.trials_began.0) / TRIAL_NS).min(32);
         let is_new_trial = it.claim.is_trial && !self.is_trial(it.key);
         let has_too_many_clients = it.claim.may_refuse
             && it.lacking_bytes > 0
             && self.has_too_many_clients(it.key, at.load.limit_bytes);
-        !(has_too_many_clients || (is_new_trial && it.class.trials >= 1 << doublings))
+        let adds_to_waiting_threads = at.load.waiting_threads > 0
+            && it.claim.may_refuse
+            && it.claim.need.outside_bytes > 0
+            && it.lacking_bytes > 0;
+        !(has_too_many_clients
+            || adds_to_waiting_threads
+            || (is_new_trial && it.class.trials >= 1 << doublings))
     }
 
-    /// Whether a waiter has not started, and the slow clients of its class hold half of the budget.
+    /// Whether a waiter has not started, and the slow clients of its class hold half of the budget. Nothing shows beforehand
+    /// who will read slowly, so the bodies of all its running requests may take only three quarters.
     pub(crate) fn has_too_many_clients(&self, key: Seniority, limit_bytes: u64) -> bool {
         let waiter = self.waiters.get(&key).filter(|_| !self.paused.contains(&key));
-        waiter.is_some_and(|it| self.classes[&it.line.0].with_clients_bytes >= limit_bytes / 2)
+        waiter.is_some_and(|it| {
+            let class = &self.classes[&it.line.0];
+            class.with_clients_bytes >= limit_bytes / 2
+                || (class.bodies_bytes >= limit_bytes / 2
+                    && class.bodies_bytes + it.task.claim().body_bytes > limit_bytes / 4 * 3)
+        })
     }
 
     /// Small needs do not queue, and neither does the first request or emergency of an unknown class.

@@ -222,6 +222,40 @@ async fn stalled_downloads_get_half_of_the_budget() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn downloads_that_begin_together_and_then_stall_leave_room_for_other_routes() {
+    let download = async || (sleep(SECOND).await, vec![0_u8; 20 << 20]).1;
+    let service = Service::of(Router::new().route("/download", any(download))).await;
+    assert!(service.answers("/download", SECOND).await);
+    let stall = async |_| {
+        let response = service.send("/download", Body::empty()).await.unwrap();
+        let mut frames = response.into_body().into_data_stream();
+        (frames.next().await, frames)
+    };
+    let _stalled = soon(join_all((0..16).map(stall))).await;
+    assert_eq!(heap_mib(&service.scheduler), 180);
+    assert!(service.answers("/work", SECOND).await);
+}
+
+#[tokio::test]
+#[cfg(target_os = "linux")]
+async fn a_thread_waits_in_the_allocator_while_the_control_group_of_a_service_is_full() {
+    let (_container, scheduler) = Container::new();
+    let router = Router::new().route("/", any("ok")).layer(SchedulerLayer::new(&scheduler).http());
+    router.oneshot(Request::new(Body::empty())).await.unwrap();
+    let held = black_box(vec![1_u8; 100 << 20]);
+    let job = std::thread::spawn(|| drop(rows(70)));
+    while tripod_memory::heap::waiting_threads() == 0 {
+        assert!(!job.is_finished(), "the thread has not waited");
+        std::thread::yield_now();
+    }
+    // This thread polls requests, and so goes on.
+    drop(rows(70));
+    assert!(!job.is_finished());
+    drop(held);
+    job.join().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_line_for_permits_that_stands_still_refuses_but_lets_health_checks_by() {
     let service = Service::of(Router::new().route("/never", any(std::future::pending::<()>))).await;
     service.scheduler.set_concurrency(1.try_into().unwrap());

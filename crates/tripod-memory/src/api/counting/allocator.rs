@@ -15,7 +15,8 @@ const TAG_BYTES: usize = size_of::<u32>();
 /// [`AllocationAccount`](crate::AllocationAccount). It wraps another allocator, by default [`System`].
 ///
 /// Each allocation costs 4 more bytes and a few instructions. Within an `AllocationAccount` it also costs two atomic
-/// additions. No allocation fails or waits because of a budget.
+/// additions. No allocation fails or waits because of a budget. Only at the limit of a service's control group, where the
+/// kernel would kill the process, may a thread outside the runtime wait for others to free memory.
 ///
 /// Under Miri it needs Tree Borrows (`-Zmiri-tree-borrows`). It reads those 4 bytes through the pointer of a `Box`, which
 /// Stacked Borrows forbids.

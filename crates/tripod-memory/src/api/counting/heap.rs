@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 pub use self::load::{HeapLoad, Load, outside_bytes};
 pub use self::room::{GroupRoom, Margin};
+pub use super::brake::{note_async_thread, waiting_threads};
 pub use super::outside::{allocated_outside_bytes, take_freed_outside_bytes};
 use super::table::Table;
 use super::tally::not_negative;

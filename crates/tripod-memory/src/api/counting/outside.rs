@@ -19,6 +19,7 @@ thread_local! {
 
 pub(super) fn add(bytes: i64) {
     BYTES.fetch_add(bytes, Relaxed);
+    super::brake::note_change(bytes);
     if not_negative(bytes) >= STEP_BYTES {
         ALLOCATED_BYTES.fetch_add(not_negative(bytes), Relaxed);
     }

@@ -16,6 +16,8 @@ use std::sync::{Mutex, PoisonError};
 
 use tripod_os::memory::{is_mimalloc_global, own_resident_bytes, trim_heap, trim_own_thread};
 
+use super::brake;
+
 /// The kernel is asked whenever the heap has grown by this part of the mark.
 const LOOKS: u64 = 64;
 /// Eager freeing ends below this part of the mark.
@@ -74,11 +76,13 @@ pub(super) fn note_growth(bytes: u64) {
     }
     let mut lowest_bytes = LOWEST_BYTES.lock().unwrap_or_else(PoisonError::into_inner);
     let resident_bytes = own_resident_bytes().unwrap_or(0);
+    brake::note_resident(resident_bytes, false);
     *lowest_bytes = resident_bytes.min(*lowest_bytes);
     // If the last trim has not helped, the next one waits for further growth.
     if resident_bytes + bytes > mark_bytes.max(*lowest_bytes + mark_bytes / LOOKS) {
         trim();
         *lowest_bytes = own_resident_bytes().unwrap_or(0);
+        brake::note_resident(*lowest_bytes, true);
     } else if resident_bytes < mark_bytes / RELAXED_PARTS {
         IS_EAGER.store(false, Relaxed);
     }

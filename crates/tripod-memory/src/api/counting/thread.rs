@@ -38,6 +38,7 @@ impl Drop for AtExit {
     fn drop(&mut self) {
         SUMS.with(|sums| sums.summed_tag.set(NO_TAG));
         flush();
+        super::brake::note_end_of_thread();
     }
 }
 
@@ -225,6 +226,9 @@ impl Sums {
             pages::note_turnover(bytes.unsigned_abs());
         }
         if bytes >= BATCH_BYTES {
+            if self.task_tag.get() == UNCOUNTED {
+                super::brake::wait_for_room(bytes.unsigned_abs());
+            }
             pages::note_growth(bytes.unsigned_abs());
         }
     }

@@ -83,6 +83,7 @@ impl<T: Claimant> Gate<T> {
         class.held_bytes = class.held_bytes - before.bytes() + hold.bytes();
         class.with_clients_bytes =
             class.with_clients_bytes - with_client(before) + with_client(hold);
+        class.bodies_bytes = class.bodies_bytes - before.body_bytes + hold.body_bytes;
         class.trials = class.trials - u64::from(before.is_trial) + u64::from(hold.is_trial);
         self.outside_bytes = self.outside_bytes - before.outside_bytes + hold.outside_bytes;
         if hold.is_with_client {

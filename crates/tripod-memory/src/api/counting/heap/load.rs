@@ -31,6 +31,8 @@ pub struct Load {
     pub outside_bytes: u64,
     /// How much of that can be before it takes from this budget: 0 for the root.
     pub spare_bytes: u64,
+    /// How many threads wait in the allocator.
+    pub waiting_threads: usize,
 }
 
 /// The heap outside of tasks that counts, in whole steps.
@@ -57,7 +59,12 @@ impl HeapLoad {
     pub fn now(&self) -> Load {
         let (engine, limit_bytes) = (self.budget.engine(), self.limit_bytes());
         let heaps = &engine.housekeeping.heaps;
-        let mut load = Load { limit_bytes, outside_bytes: outside_bytes(), ..Load::default() };
+        let mut load = Load {
+            limit_bytes,
+            outside_bytes: outside_bytes(),
+            waiting_threads: super::waiting_threads(),
+            ..Load::default()
+        };
         for (node, limit) in self.counted.limits() {
             let used = engine.charged_bytes(node).0.saturating_add(heaps.of_tasks(node));
             let beside = limit.saturating_sub(limit_bytes);

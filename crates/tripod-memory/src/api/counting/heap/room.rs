@@ -5,7 +5,7 @@
 //! does not: stacks, the memory of C libraries, and what the allocator wastes.
 
 use crate::api::budget::Budget;
-use crate::api::counting::pages;
+use crate::api::counting::{brake, pages};
 use crate::pressure::SystemMemory;
 
 /// Allocators round small blocks up, by about this part.
@@ -40,6 +40,7 @@ pub struct GroupRoom {
     /// The same without free pages.
     overhead_bytes: u64,
     trimmed_ns: Option<u64>,
+    has_brake: bool,
 }
 
 impl GroupRoom {
@@ -54,6 +55,7 @@ impl GroupRoom {
             resident_due_ns: 0,
             overhead_bytes: 0,
             trimmed_ns: None,
+            has_brake: false,
         }
     }
 
@@ -69,6 +71,12 @@ impl GroupRoom {
             }
         }
         budget_bytes.min(self.limit_bytes.unwrap_or(u64::MAX))
+    }
+
+    /// Has other threads wait in the allocator when they would fill the group, of which tasks and buffers hold `bytes`.
+    pub fn set_brake(&mut self, bytes: u64) {
+        self.has_brake = true;
+        brake::set(self.mark_bytes(Margin::Usual).unwrap_or(0), bytes);
     }
 
     fn mark_bytes(&self, margin: Margin) -> Option<u64> {
@@ -104,5 +112,13 @@ impl GroupRoom {
     fn measure(&mut self, now_ns: u64, allocated_bytes: u64) {
         self.beside_bytes = self.system.own_bytes().unwrap_or(0).saturating_sub(allocated_bytes);
         self.resident_due_ns = now_ns + RESIDENT_EVERY_NS;
+    }
+}
+
+impl Drop for GroupRoom {
+    fn drop(&mut self) {
+        if self.has_brake {
+            brake::set(0, 0);
+        }
     }
 }

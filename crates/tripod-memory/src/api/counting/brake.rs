@@ -1,0 +1,142 @@
+//! Holds back the threads of a service just before the kernel would kill it.
+//!
+//! A task that outgrows its forecast is paused at its next `await`. A job in `spawn_blocking` has none, and its forecast can
+//! be wrong or gone: the route is new, this job is larger than all before, or the client has left. The only place to stop it
+//! is the allocator, after it has got a block and before it touches the pages. The [`rule`] says for how long.
+//!
+//! This runs within the global allocator, so it allocates nothing. The figures order no other memory, so they are Relaxed.
+
+mod rule;
+
+use std::cell::Cell;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use tripod_os::memory::own_resident_bytes;
+
+use super::outside;
+use rule::{Brake, JOB_PARTS, Room, SETTLED_AFTER};
+
+const LOOK_EVERY: Duration = Duration::from_millis(10);
+
+/// How much the process may have resident; 0 while the brake is off.
+static MARK_BYTES: AtomicU64 = AtomicU64::new(0);
+/// The heap of tasks, and buffers.
+static OF_TASKS_BYTES: AtomicU64 = AtomicU64::new(0);
+/// How much more is resident than counted. It is negative if blocks stay untouched.
+static ERROR_BYTES: AtomicI64 = AtomicI64::new(0);
+/// The waiting threads and their blocks, which are counted but not touched.
+static WAITING_THREADS: AtomicUsize = AtomicUsize::new(0);
+static WAITING_BYTES: AtomicU64 = AtomicU64::new(0);
+static JOBS: AtomicU64 = AtomicU64::new(0);
+static BRAKE: Mutex<Brake> = Mutex::new(Brake::new());
+
+thread_local! {
+    /// How far this thread's heap is above its lowest point.
+    static JOB_BYTES: Cell<u64> = const { Cell::new(0) };
+    static HAS_JOB: Cell<bool> = const { Cell::new(false) };
+    static IS_ASYNC: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Notes that this thread polls futures, and so must never wait in the allocator.
+pub fn note_async_thread() {
+    IS_ASYNC.set(true);
+}
+
+/// How many threads wait in the allocator.
+pub fn waiting_threads() -> usize {
+    WAITING_THREADS.load(Relaxed)
+}
+
+pub(super) fn set(mark_bytes: u64, of_tasks_bytes: u64) {
+    MARK_BYTES.store(mark_bytes, Relaxed);
+    OF_TASKS_BYTES.store(of_tasks_bytes, Relaxed);
+}
+
+fn counted_bytes() -> u64 {
+    (outside::bytes() + OF_TASKS_BYTES.load(Relaxed)).saturating_sub(WAITING_BYTES.load(Relaxed))
+}
+
+fn expected_bytes() -> u64 {
+    counted_bytes().saturating_add_signed(ERROR_BYTES.load(Relaxed))
+}
+
+fn error_for(resident_bytes: u64) -> i64 {
+    resident_bytes.cast_signed() - counted_bytes().cast_signed()
+}
+
+/// Corrects the count upward. Only after a trim does an excess show more than free pages.
+pub(super) fn note_resident(bytes: u64, is_trimmed: bool) {
+    let error = error_for(bytes);
+    if is_trimmed && error > 0 {
+        ERROR_BYTES.store(error, Relaxed);
+    } else {
+        ERROR_BYTES.fetch_max(error.min(0), Relaxed);
+    }
+}
+
+/// Notes a change of the heap outside of tasks, which is counted already.
+pub(super) fn note_change(bytes: i64) {
+    JOB_BYTES.set(JOB_BYTES.get().saturating_add_signed(bytes));
+    let mark_bytes = MARK_BYTES.load(Relaxed);
+    let has_job = mark_bytes > 0 && !IS_ASYNC.get() && JOB_BYTES.get() > mark_bytes / JOB_PARTS;
+    match (HAS_JOB.replace(has_job), has_job) {
+        (false, true) => _ = JOBS.fetch_add(1, Relaxed),
+        (true, false) => {
+            JOBS.fetch_sub(1, Relaxed);
+            lock().end_job(own_thread());
+        }
+        _ => {}
+    }
+}
+
+pub(super) fn note_end_of_thread() {
+    JOB_BYTES.set(0);
+    note_change(0);
+}
+
+/// `std::thread::current` may allocate.
+fn own_thread() -> usize {
+    JOB_BYTES.with(|local| std::ptr::from_ref(local).addr())
+}
+
+fn lock() -> MutexGuard<'static, Brake> {
+    BRAKE.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn room() -> Room {
+    Room { mark_bytes: MARK_BYTES.load(Relaxed), jobs: JOBS.load(Relaxed) }
+}
+
+/// Returns when this thread may touch the `bytes` that it has just allocated outside of tasks.
+pub(super) fn wait_for_room(bytes: u64) {
+    if !HAS_JOB.get() || expected_bytes() <= room().common_bytes() {
+        return;
+    }
+    let began = Instant::now();
+    WAITING_BYTES.fetch_add(bytes, Relaxed);
+    WAITING_THREADS.fetch_add(1, Relaxed);
+    while !try_to_pass(bytes, began) {
+        std::thread::sleep(LOOK_EVERY);
+    }
+    WAITING_THREADS.fetch_sub(1, Relaxed);
+}
+
+fn try_to_pass(bytes: u64, began: Instant) -> bool {
+    let mut brake = lock();
+    let room = room();
+    let now = Instant::now();
+    if now - began >= SETTLED_AFTER && brake.take_settled(now) {
+        super::pages::trim();
+        own_resident_bytes().inspect(|bytes| ERROR_BYTES.store(error_for(*bytes), Relaxed));
+    }
+    // No wait makes room for a block above the mark. Its owner will not touch all of it.
+    let passes = bytes > room.mark_bytes
+        || brake.lets_pass(own_thread(), expected_bytes() + bytes, room, now);
+    if passes {
+        WAITING_BYTES.fetch_sub(bytes, Relaxed);
+    }
+    passes
+}

@@ -1,0 +1,149 @@
+//! Which thread may grow while the process is at its mark. A plain state machine without clock or lock.
+//!
+//! If all waited, jobs that are half done would never free their memory. So one *leader* may go a tenth beyond the mark, and
+//! after [`PATIENCE`] without a bound. When the leader has ended or stopped growing, the next thread leads.
+
+use std::time::{Duration, Instant};
+
+/// After this time a thread has touched what it was allowed to, and has asked again if it needs more.
+pub(super) const SETTLED_AFTER: Duration = Duration::from_secs(1);
+/// The other jobs may be waiting for the leader, as on a lock.
+const PATIENCE: Duration = Duration::from_secs(20);
+const LEAD_PARTS: u64 = 10;
+/// A thread runs a *job* once it has grown by this part of the mark. Other threads never wait: they may log, or shrink caches.
+pub(super) const JOB_PARTS: u64 = 256;
+
+/// How far the process may grow.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Room {
+    pub(super) mark_bytes: u64,
+    pub(super) jobs: u64,
+}
+
+impl Room {
+    /// The bound for all but the leader. The more jobs share the memory, the more the leader still lacks.
+    pub(super) fn common_bytes(self) -> u64 {
+        self.mark_bytes - (self.mark_bytes / JOB_PARTS * self.jobs).min(self.mark_bytes / 4)
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Brake {
+    leader: Option<Leader>,
+    /// When a thread has last passed, or the process was last found settled.
+    moved: Option<Instant>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Leader {
+    thread: usize,
+    /// When it has last had room, and when it has last asked.
+    had_room: Instant,
+    asked: Instant,
+}
+
+impl Brake {
+    pub(super) const fn new() -> Self {
+        Self { leader: None, moved: None }
+    }
+
+    /// Whether `thread` may take the process to `bytes`. A thread that may not asks again soon.
+    pub(super) fn lets_pass(
+        &mut self,
+        thread: usize,
+        bytes: u64,
+        room: Room,
+        now: Instant,
+    ) -> bool {
+        self.leader.take_if(|leader| now - leader.asked >= SETTLED_AFTER);
+        let fits_leader = bytes <= room.mark_bytes + room.mark_bytes / LEAD_PARTS;
+        let passes =
+            bytes <= room.common_bytes() || self.passes_as_leader(thread, fits_leader, now);
+        if passes {
+            self.moved = Some(now);
+        }
+        passes
+    }
+
+    pub(super) fn end_job(&mut self, thread: usize) {
+        self.leader.take_if(|leader| leader.thread == thread);
+    }
+
+    fn passes_as_leader(&mut self, thread: usize, fits: bool, now: Instant) -> bool {
+        let leader = self.leader.get_or_insert(Leader { thread, had_room: now, asked: now });
+        if leader.thread != thread {
+            return false;
+        }
+        leader.asked = now;
+        if fits {
+            leader.had_room = now;
+        }
+        fits || now - leader.had_room >= PATIENCE
+    }
+
+    /// Whether no thread has passed for a while, so that the kernel's figure is complete. It is true once in each such while.
+    pub(super) fn take_settled(&mut self, now: Instant) -> bool {
+        let is_settled = self.moved.is_none_or(|moved| now - moved >= SETTLED_AFTER);
+        if is_settled {
+            self.moved = Some(now);
+        }
+        is_settled
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(miri))]
+mod tests {
+    use super::*;
+
+    const MARK: u64 = 512;
+    const TICK: Duration = Duration::from_millis(100);
+
+    /// Jobs grow to `size` in steps, and then hold that for some ticks, or else until all have grown. Returns the peak.
+    fn peak(jobs: usize, size: u64, step: u64, hold_ticks: Option<u32>) -> u64 {
+        let mut brake = Brake::new();
+        let mut running = Vec::from_iter((0..jobs).map(|thread| (thread, 0, 0)));
+        let mut peak = 0;
+        let began = Instant::now();
+        for tick in 0..20_000 {
+            let room = Room { mark_bytes: MARK, jobs: running.len() as u64 };
+            let mut sum = running.iter().map(|(_, bytes, _)| bytes).sum();
+            for (thread, bytes, held_ticks) in &mut running {
+                if *bytes == size {
+                    *held_ticks += 1;
+                } else if brake.lets_pass(*thread, sum + step, room, began + tick * TICK) {
+                    *bytes += step;
+                    sum += step;
+                }
+            }
+            peak = peak.max(sum);
+            let ended =
+                running.extract_if(.., |(_, _, held_ticks)| Some(*held_ticks) == hold_ticks);
+            ended.for_each(|(thread, ..)| brake.end_job(thread));
+            if running.iter().all(|(_, bytes, _)| *bytes == size) {
+                return peak;
+            }
+        }
+        panic!("{jobs} jobs of {size} in steps of {step} hang");
+    }
+
+    #[test]
+    fn jobs_stay_within_a_tenth_beyond_the_mark_if_they_are_that_small_or_allocate_at_once() {
+        for jobs in [5, 11, 40] {
+            for (size, step) in [(MARK / 10, 1), (40, 8), (150, 150)] {
+                for hold_ticks in [1, 15, 100] {
+                    let peak = peak(jobs, size, step, Some(hold_ticks));
+                    assert!(
+                        peak <= MARK + MARK / 10,
+                        "{jobs} jobs of {size} in steps of {step} reach {peak}"
+                    );
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn jobs_that_wait_for_each_other_all_get_their_memory() {
+        assert_eq!([1, 100].map(|step| peak(8, 100, step, None)), [800, 800]);
+    }
+}
