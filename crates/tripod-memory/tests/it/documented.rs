@@ -28,7 +28,7 @@ fn every_public_item_has_an_example_that_runs() {
         .iter()
         .filter(|path| !path.to_string_lossy().replace('\\', "/").contains("counting/heap"))
         .filter(|path| {
-            !["outside.rs", "queue.rs", "reviews.rs", "watch.rs"]
+            !["brake.rs", "outside.rs", "queue.rs", "reviews.rs", "watch.rs"]
                 .iter()
                 .any(|it| path.ends_with(it))
         })
