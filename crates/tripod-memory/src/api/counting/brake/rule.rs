@@ -1,7 +1,8 @@
 //! Which thread may grow while the process is at its mark. A plain state machine without clock or lock.
 //!
 //! If all waited, jobs that are half done would never free their memory. So one *leader* may go a tenth beyond the mark, and
-//! after [`PATIENCE`] without a bound. When the leader has ended or stopped growing, the next thread leads.
+//! after [`PATIENCE`] without a bound. The next thread leads when the leader has ended, has stopped growing, or has led
+//! for twice that time.
 
 use std::time::{Duration, Instant};
 
@@ -37,6 +38,7 @@ pub(super) struct Brake {
 #[derive(Clone, Copy, Debug)]
 struct Leader {
     thread: usize,
+    since: Instant,
     /// When it has last had room, and when it has last asked.
     had_room: Instant,
     asked: Instant,
@@ -70,7 +72,9 @@ impl Brake {
     }
 
     fn passes_as_leader(&mut self, thread: usize, fits: bool, now: Instant) -> bool {
-        let leader = self.leader.get_or_insert(Leader { thread, had_room: now, asked: now });
+        self.leader.take_if(|leader| leader.thread != thread && now - leader.since >= 2 * PATIENCE);
+        let leader =
+            self.leader.get_or_insert(Leader { thread, since: now, had_room: now, asked: now });
         if leader.thread != thread {
             return false;
         }
@@ -140,6 +144,18 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn a_job_that_allocates_and_frees_for_ever_does_not_keep_the_lead() {
+        let mut brake = Brake::new();
+        let room = Room { mark_bytes: MARK, jobs: 2 };
+        let began = Instant::now();
+        let other_passes = |tick: &u32| {
+            assert!(brake.lets_pass(0, MARK, room, began + *tick * TICK));
+            brake.lets_pass(1, MARK, room, began + *tick * TICK)
+        };
+        assert_eq!((0..10_000).find(other_passes), Some(400));
     }
 
     #[test]
