@@ -27,7 +27,7 @@ pub fn available_memory_bytes() -> Option<u64> {
 /// The available memory of the machine, without the limits of control groups.
 pub fn machine_available_bytes() -> Option<u64> {
     if crate::portable::is_selected() {
-        return Some(memory_by_sysinfo()?.available_memory());
+        return Some(unused_bytes(&memory_by_sysinfo()?));
     }
     kernel_file::kibibytes(&kernel_file::read("/proc/meminfo").ok()?, "MemAvailable:")
 }
@@ -126,6 +126,18 @@ fn memory_by_sysinfo() -> Option<sysinfo::System> {
     (system.total_memory().max(system.available_memory()) > 0).then_some(system)
 }
 
+/// The memory that neither programs nor the kernel hold. What `sysinfo` calls available includes the active pages of
+/// programs on macOS, and lacks the cache of ZFS on FreeBSD.
+fn unused_bytes(system: &sysinfo::System) -> u64 {
+    // These pages have to be written to swap before they are free, but `sysinfo` does not count them as used.
+    let dirty_pages: u32 = cfg_select! {
+        target_os = "freebsd" => crate::host::sysctl("vm.stats.vm.v_laundry_count").map_or(0, u32::from_ne_bytes),
+        _ => 0,
+    };
+    let dirty_bytes = u64::from(dirty_pages) * rustix::param::page_size() as u64;
+    system.total_memory().saturating_sub(system.used_memory() + dirty_bytes)
+}
+
 /// The limits of `group`. Those of a command of Tripod follow its use, so they say nothing about what it can get.
 fn limits(group: &Cgroup) -> Limits {
     let parent = group.directory.parent().and_then(|parent| parent.file_name()?.to_str());
@@ -196,6 +208,13 @@ mod tests {
         assert_eq!(available_bytes(), Some(120));
         fs::write(root.path().join("outer/memory.high"), "1450\n").unwrap();
         assert_eq!(available_bytes(), Some(120), "a tenth is always there");
+    }
+
+    #[test]
+    fn the_memory_of_programs_is_not_available() {
+        let system = memory_by_sysinfo().unwrap();
+        assert!(unused_bytes(&system) > 1 << 20);
+        assert!(unused_bytes(&system) + system.used_memory() <= system.total_memory());
     }
 
     #[test]

@@ -95,7 +95,7 @@ fn text_of(bytes: &[u8]) -> String {
 
 /// A value of the kernel, followed by zeroes.
 #[cfg(any(target_os = "macos", target_os = "freebsd"))]
-fn sysctl<const BYTES: usize>(name: &str) -> io::Result<[u8; BYTES]> {
+pub(crate) fn sysctl<const BYTES: usize>(name: &str) -> io::Result<[u8; BYTES]> {
     let (name, mut value, mut len) = (std::ffi::CString::new(name)?, [0; BYTES], BYTES);
     // SAFETY: the call writes at most `len` bytes, and sets nothing.
     let failed = unsafe {
