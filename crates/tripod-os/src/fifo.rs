@@ -1,17 +1,20 @@
 //! Named pipes in a directory that other users may be able to write, and waiting for pipes.
+//!
+//! Only on Linux does the writing end of a named pipe tell what the pipe holds, or that its reader has gone. See
+//! `fifo_ioctl` and `filt_vnode_common` in XNU, and `pipe_ioctl` and `pipe_poll` in FreeBSD. So ask a [`ReadingEnd`].
 #![allow(unsafe_code, reason = "`rustix` has no pselect, and no mkfifo on macOS")]
 
 use std::ffi::CString;
 use std::fs::File;
-use std::io::{self, ErrorKind};
-use std::os::fd::{AsRawFd, BorrowedFd};
+use std::io::{self, ErrorKind, Write};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
 use std::path::Path;
 use std::ptr;
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::fs::OFlags;
+use rustix::fs::{OFlags, Timestamps, UTIME_NOW, futimens};
 use rustix::io::{FdFlags, fcntl_setfd};
 
 use crate::private;
@@ -19,6 +22,38 @@ use crate::signal::SignalSet;
 
 /// How often to look for a blocked signal during a wait that it cannot end.
 pub(crate) const SIGNAL_DELAY_MAX: Duration = Duration::from_millis(20);
+
+/// An end of a pipe that is open only for reading, to look at the pipe. It counts as a reader while it exists.
+#[derive(Debug)]
+pub struct ReadingEnd(File);
+
+impl ReadingEnd {
+    /// Opens one more end of `pipe`.
+    pub fn of(pipe: &File) -> io::Result<Self> {
+        Self::at(&private::path_of(pipe))
+    }
+
+    pub(crate) fn at(path: &Path) -> io::Result<Self> {
+        let flags = libc::O_NONBLOCK | libc::O_NOCTTY;
+        only_pipe(File::options().read(true).custom_flags(flags).open(path)?).map(Self)
+    }
+
+    /// How many bytes the pipe holds; 0 if that is unknown.
+    pub fn unread_bytes(&self) -> u64 {
+        rustix::io::ioctl_fionread(&self.0).unwrap_or(0)
+    }
+
+    /// Whether the pipe holds a byte. It must have a writer.
+    pub fn is_readable(&self) -> bool {
+        poll_ends(&[self.as_fd()], Some(Duration::ZERO))[0]
+    }
+}
+
+impl AsFd for ReadingEnd {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
 
 /// Creates a pipe that only this user can open, and opens it for reading and writing without blocking.
 pub fn create(path: &Path) -> io::Result<File> {
@@ -59,14 +94,29 @@ pub fn inheritable_ends(pipe: &File) -> io::Result<[File; 2]> {
     Ok([open(true)?, open(false)?])
 }
 
-/// How many bytes the pipe holds; 0 if that is unknown.
-pub fn unread_bytes(pipe: &File) -> u64 {
-    rustix::io::ioctl_fionread(pipe).unwrap_or(0)
+/// Sets the modification time of a named pipe, and writes to it. On FreeBSD, a write alone leaves that time (`pipe_stat`).
+pub fn write_with_time(mut pipe: &File, bytes: &[u8]) -> io::Result<usize> {
+    if bytes.is_empty() {
+        return Ok(0);
+    }
+    // In this form, the permission to write is enough.
+    let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
+    let _ = futimens(pipe, &Timestamps { last_access: now, last_modification: now });
+    pipe.write(bytes)
 }
 
 /// Waits until one of `ends` can be read or has lost its other end, and returns which ones. A signal or the `timeout`
 /// ends the wait as well.
 pub fn wait_for_any(ends: &[BorrowedFd<'_>], timeout: Option<Duration>) -> Vec<bool> {
+    // On macOS, `poll` misses that a named pipe has lost its writers.
+    if crate::portable::is_selected() {
+        select(ends, timeout, None)
+    } else {
+        poll_ends(ends, timeout)
+    }
+}
+
+fn poll_ends(ends: &[BorrowedFd<'_>], timeout: Option<Duration>) -> Vec<bool> {
     let mut polled: Vec<_> = ends.iter().map(|end| PollFd::new(end, PollFlags::IN)).collect();
     let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
     let _ = poll(&mut polled, timeout.as_ref());
@@ -82,7 +132,8 @@ pub(crate) fn select(
     let numbers = || ends.iter().map(AsRawFd::as_raw_fd);
     let count = numbers().max().map_or(0, |highest| highest + 1);
     if count as usize > libc::FD_SETSIZE {
-        return wait_for_any(ends, Some(timeout.unwrap_or(Duration::MAX).min(SIGNAL_DELAY_MAX)));
+        let for_signals = mask.map(|_| SIGNAL_DELAY_MAX);
+        return poll_ends(ends, timeout.into_iter().chain(for_signals).min());
     }
     let timeout = timeout.map(|time| libc::timespec {
         tv_sec: time.as_secs() as _,
@@ -97,5 +148,35 @@ pub(crate) fn select(
         let ready =
             libc::pselect(count, &raw mut set, ptr::null_mut(), ptr::null_mut(), timeout, mask);
         numbers().map(|number| ready > 0 && libc::FD_ISSET(number, &raw const set)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::SystemTime;
+
+    use super::*;
+
+    #[test]
+    fn bytes_are_counted_at_an_end_that_cannot_write() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut pipe = create(&folder.path().join("pipe")).unwrap();
+        let end = ReadingEnd::of(&pipe).unwrap();
+        assert!((&end.0).write(b"+").is_err());
+        assert_eq!((end.is_readable(), end.unread_bytes()), (false, 0));
+        pipe.write_all(b"+++").unwrap();
+        assert_eq!((end.is_readable(), end.unread_bytes()), (true, 3));
+    }
+
+    #[test]
+    fn the_time_of_a_pipe_does_not_depend_on_the_write() {
+        let folder = tempfile::tempdir().unwrap();
+        let pipe = create(&folder.path().join("pipe")).unwrap();
+        let modified = || pipe.metadata().unwrap().modified().unwrap();
+        pipe.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        write_with_time(&pipe, b"").unwrap();
+        assert_eq!(modified(), SystemTime::UNIX_EPOCH);
+        write_with_time(&ReadingEnd::of(&pipe).unwrap().0, b"+").unwrap_err();
+        assert!(modified() > SystemTime::UNIX_EPOCH);
     }
 }

@@ -8,7 +8,7 @@
 
 use std::ffi::OsString;
 use std::fs::File;
-use std::io::{Read, Write};
+use std::io::Read;
 use std::num::NonZeroUsize;
 use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
@@ -40,6 +40,8 @@ const REST_MAX: Duration = Duration::from_secs(8);
 #[derive(Debug)]
 pub(super) struct Jobserver {
     pipe: File,
+    /// Tells how many tokens are in the pipe.
+    gauge: fifo::ReadingEnd,
     /// The ends that the client inherits, unless it opens the pipe by its path.
     _inherited: Option<[File; 2]>,
     /// How many tokens are in the pipe or with jobs.
@@ -112,6 +114,7 @@ impl Jobserver {
         };
         let now = Instant::now();
         let mut jobserver = Self {
+            gauge: fifo::ReadingEnd::of(&pipe).ok()?,
             pipe,
             _inherited: inherited,
             issued: 0,
@@ -159,7 +162,9 @@ impl Jobserver {
         self.extra_allowed = self.extra_allowed.min(room);
         let wanted = entry.tokens + self.extra_issued.max(self.extra_allowed).min(room);
         let more = vec![b'+'; wanted.saturating_sub(self.issued).into()];
-        if let Some(written) = (&self.pipe).write(&more).ok().filter(|written| *written > 0) {
+        if let Some(written) =
+            fifo::write_with_time(&self.pipe, &more).ok().filter(|written| *written > 0)
+        {
             self.issued += u16::try_from(written).expect("no more than was asked");
             self.offered = now;
         }
@@ -211,6 +216,6 @@ impl Jobserver {
     }
 
     fn unused(&self) -> u16 {
-        u16::try_from(fifo::unread_bytes(&self.pipe)).unwrap_or(u16::MAX).min(self.issued)
+        u16::try_from(self.gauge.unread_bytes()).unwrap_or(u16::MAX).min(self.issued)
     }
 }

@@ -2,13 +2,17 @@
 //!
 //! The pipe also tells others about the member. It has no reader once the member has stopped waiting or has ended. And
 //! a byte that stays in it shows that the member is stopped, as by Ctrl-Z.
+//!
+//! Only Linux wakes a writer when the reader has gone. Elsewhere the member also holds a pipe that stays empty, its
+//! presence, and the member behind it waits for the end of that pipe.
 
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-use tripod_os::fifo;
+use tripod_os::fifo::{self, ReadingEnd};
+use tripod_os::portable;
 
 use super::store::{MemberFile, Store};
 
@@ -17,49 +21,66 @@ const ABSENT_AFTER: Duration = Duration::from_secs(2);
 
 /// The doorbell of this member: a pipe beside the ledger, and one beside its mirror.
 #[derive(Debug)]
-pub(super) struct Doorbell(Vec<File>);
+pub(super) struct Doorbell {
+    pipes: Vec<File>,
+    _presence: Option<File>,
+}
 
 impl Doorbell {
     pub(super) fn install(store: &Store, mirror: Option<&Store>, member: u64) -> io::Result<Self> {
+        let presence = portable::is_selected()
+            .then(|| store.create_pipe(member, MemberFile::Presence))
+            .transpose()?;
         let create = |store: &Store| store.create_pipe(member, MemberFile::Doorbell);
         let mut pipes = vec![create(store)?];
         pipes.extend(mirror.and_then(|mirror| create(mirror).ok()));
-        Ok(Self(pipes))
+        Ok(Self { pipes, _presence: presence })
     }
 
     /// Returns whether it has rung.
     pub(super) fn answer(&self) -> bool {
         let has_rung = |mut pipe: &File| pipe.read(&mut [0; 4096]).is_ok_and(|len| len > 0);
-        self.0.iter().filter(|pipe| has_rung(pipe)).count() > 0
+        self.pipes.iter().filter(|pipe| has_rung(pipe)).count() > 0
     }
 
     /// Waits until it rings, the member `ahead` stops waiting, or `timeout` has passed.
     pub(super) fn wait(&self, ahead: Option<&RemoteDoorbell>, timeout: Duration) {
-        // The writing end of a pipe reports an error once it has no reader (poll(2)).
-        let pipes = self.0.iter().chain(ahead.map(|door| &door.0));
-        fifo::wait_for_any(&Vec::from_iter(pipes.map(File::as_fd)), Some(timeout));
+        let of_ahead = if portable::is_selected() {
+            ahead.and_then(|door| door.presence.as_ref()).map(AsFd::as_fd)
+        } else {
+            // The writing end of a pipe reports an error once it has no reader (poll(2)).
+            ahead.map(|door| door.pipe.as_fd())
+        };
+        let ends = self.pipes.iter().map(File::as_fd).chain(of_ahead);
+        fifo::wait_for_any(&Vec::from_iter(ends), Some(timeout));
     }
 }
 
 /// The doorbell of another member.
 #[derive(Debug)]
-pub(super) struct RemoteDoorbell(File);
+pub(super) struct RemoteDoorbell {
+    pipe: File,
+    presence: Option<ReadingEnd>,
+}
 
 impl RemoteDoorbell {
     /// `None` if the member does not wait.
     pub(super) fn of(store: &Store, member: u64) -> Option<Self> {
-        fifo::open_writer(&store.path(member, MemberFile::Doorbell)).ok().map(Self)
+        let presence =
+            portable::is_selected().then(|| watch_presence(store, member).ok()).flatten();
+        let pipe = fifo::open_writer(&store.path(member, MemberFile::Doorbell)).ok()?;
+        Some(Self { pipe, presence })
     }
 
     pub(super) fn ring(&self) {
         // The modification time of the pipe has to remain that of the first unanswered ring.
         if !self.is_ringing() {
-            let _ = (&self.0).write(b"!");
+            let _ = fifo::write_with_time(&self.pipe, b"!");
         }
     }
 
     pub(super) fn is_absent(&self) -> bool {
-        let rung = || self.0.metadata().and_then(|pipe| pipe.modified()).ok();
+        let rung = || self.pipe.metadata().and_then(|pipe| pipe.modified()).ok();
         // The bell may have been rung before the clock was set back.
         let age =
             |rung: std::time::SystemTime| rung.elapsed().unwrap_or_else(|early| early.duration());
@@ -67,6 +88,57 @@ impl RemoteDoorbell {
     }
 
     fn is_ringing(&self) -> bool {
-        fifo::unread_bytes(&self.0) > 0
+        ReadingEnd::of(&self.pipe).is_ok_and(|end| end.is_readable())
+    }
+}
+
+/// A reader is told of the end of a pipe only if it has seen a writer. The member may just have left, so this
+/// process is a writer for a moment.
+fn watch_presence(store: &Store, member: u64) -> io::Result<ReadingEnd> {
+    ReadingEnd::of(&fifo::open_no_link(&store.path(member, MemberFile::Presence), true)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Instant, SystemTime};
+
+    use super::super::settings::Directory;
+    use super::*;
+
+    /// A ledger with the doorbells of the members 0 and 1.
+    fn two_waiters() -> (tempfile::TempDir, Store, [Doorbell; 2]) {
+        let folder = tempfile::tempdir().unwrap();
+        let store = Store::open(&Directory::Given(folder.path().to_owned())).unwrap();
+        let bells = [0, 1].map(|member| Doorbell::install(&store, None, member).unwrap());
+        (folder, store, bells)
+    }
+
+    #[test]
+    fn a_member_is_absent_while_an_old_ring_is_unanswered() {
+        let (_folder, store, [bell, _]) = two_waiters();
+        let door = RemoteDoorbell::of(&store, 0).unwrap();
+        door.ring();
+        door.pipe.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        door.ring();
+        assert!(door.is_absent());
+        assert!(bell.answer());
+        assert!(!door.is_absent());
+    }
+
+    #[test]
+    fn a_wait_ends_when_the_member_ahead_leaves_but_not_when_it_is_rung() {
+        let (_folder, store, [ahead, behind]) = two_waiters();
+        let door = RemoteDoorbell::of(&store, 0).unwrap();
+        let times_out = |timeout| {
+            let start = Instant::now();
+            behind.wait(Some(&door), timeout);
+            start.elapsed() >= timeout
+        };
+        door.ring();
+        assert!(times_out(Duration::from_millis(5)));
+        drop(ahead);
+        store.remove_files(0);
+        assert!(!times_out(Duration::from_secs(30)));
+        assert!(RemoteDoorbell::of(&store, 0).is_none());
     }
 }

@@ -43,6 +43,7 @@ const TRY_AFTER: Duration = Duration::from_micros(200);
 pub(crate) enum MemberFile {
     Label,
     Doorbell,
+    Presence,
     Jobserver,
     /// A directory, which the runs within the member's commands create.
     Nested,
@@ -216,7 +217,9 @@ impl Store {
     }
 
     pub(super) fn remove_files(&self, member: u64) {
-        for kind in [MemberFile::Label, MemberFile::Doorbell, MemberFile::Jobserver] {
+        for kind in
+            [MemberFile::Label, MemberFile::Doorbell, MemberFile::Presence, MemberFile::Jobserver]
+        {
             let _ = fs::remove_file(self.path(member, kind));
         }
         let _ = fs::remove_dir_all(self.path(member, MemberFile::Nested));
@@ -237,7 +240,7 @@ impl Store {
         let path = self.path(member, kind);
         let _ = fs::remove_file(&path);
         let pipe = fifo::create(&path)?;
-        if matches!(kind, MemberFile::Doorbell) {
+        if matches!(kind, MemberFile::Doorbell | MemberFile::Presence) {
             pipe.set_permissions(Permissions::from_mode(self.shared_mode))?;
         }
         Ok(pipe)
@@ -270,6 +273,7 @@ pub(super) fn name(member: u64, kind: MemberFile) -> String {
     let extension = match kind {
         MemberFile::Label => "json",
         MemberFile::Doorbell => "bell",
+        MemberFile::Presence => "here",
         MemberFile::Jobserver => "jobs",
         MemberFile::Nested => "nested",
     };

@@ -1,9 +1,10 @@
 //! The pipes of a process, as /proc shows them.
 
-use std::fs::{self, DirEntry, File};
-use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
+use std::fs::{self, DirEntry};
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 
 use super::PipeEnd;
+use crate::fifo::ReadingEnd;
 
 pub(super) fn pipe_ends(pid: i32) -> impl Iterator<Item = PipeEnd> {
     let end = |link: DirEntry| {
@@ -20,8 +21,6 @@ pub(super) fn pipe_ends(pid: i32) -> impl Iterator<Item = PipeEnd> {
 }
 
 pub(super) fn unread_bytes(pid: i32, descriptor: i32) -> Option<u64> {
-    let (link, flags) = (format!("/proc/{pid}/fd/{descriptor}"), libc::O_NONBLOCK | libc::O_NOCTTY);
-    Some(crate::fifo::unread_bytes(
-        &File::options().read(true).custom_flags(flags).open(link).ok()?,
-    ))
+    let link = format!("/proc/{pid}/fd/{descriptor}");
+    Some(ReadingEnd::at(link.as_ref()).ok()?.unread_bytes())
 }
