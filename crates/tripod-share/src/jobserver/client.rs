@@ -60,6 +60,8 @@ impl Tool {
 pub(super) enum Form {
     MakeWithPath,
     MakeWithDescriptors,
+    /// Before 4.2, such as the 3.81 of macOS.
+    OldMake,
     Cargo,
 }
 
@@ -102,9 +104,16 @@ impl Client {
 
     /// The variables that name the jobserver at `address`.
     pub(super) fn variables(&self, address: &str) -> Variables {
-        if self.form != Form::Cargo {
-            return vec![(MAKE_VARIABLE.into(), make_flags().with(self.jobs, Some(address)))];
-        }
+        let (jobs, option) = match self.form {
+            Form::Cargo => return self.variables_of_cargo(address),
+            Form::MakeWithPath | Form::MakeWithDescriptors => (self.jobs, "--jobserver-auth"),
+            // With a number, it would leave the jobserver.
+            Form::OldMake => (flags::UNLIMITED, "--jobserver-fds"),
+        };
+        vec![(MAKE_VARIABLE.into(), make_flags().with(jobs, Some(format!("{option}={address}"))))]
+    }
+
+    fn variables_of_cargo(&self, address: &str) -> Variables {
         let flags = format!("-j --jobserver-fds={address} --jobserver-auth={address}");
         // Cargo passes this number on to build scripts, as `NUM_JOBS`.
         let jobs =
@@ -140,7 +149,7 @@ fn is_plain_build(words: &[OsString], configuration: &Configuration) -> bool {
     !(runs || may_set_jobs || reads_others || configuration.get(&["alias", verb]).is_some())
 }
 
-/// The form of the jobserver that this make would create. `None` if it is not GNU make 4.2 or later, or if it has other
+/// The form of the jobserver that this make would create. `None` if it is not GNU make 3.81 or later, or if it has other
 /// flags that would override a jobserver.
 fn form_of_make(words: &[OsString]) -> Option<Form> {
     let of_gnu = env::var("GNUMAKEFLAGS").unwrap_or_default();
@@ -157,8 +166,10 @@ fn form_of_make(words: &[OsString]) -> Option<Form> {
         env::var(MAKE_VARIABLE).is_ok_and(|flags| flags.contains("--jobserver-style=pipe"));
     if version[..] >= [4, 4][..] && !wants_pipe {
         Some(Form::MakeWithPath)
+    } else if version[..] >= [4, 2][..] {
+        Some(Form::MakeWithDescriptors)
     } else {
-        (version[..] >= [4, 2][..]).then_some(Form::MakeWithDescriptors)
+        (version[..] >= [3, 81][..]).then_some(Form::OldMake)
     }
 }
 

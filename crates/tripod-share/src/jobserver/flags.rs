@@ -54,10 +54,9 @@ impl MakeFlags {
         Self { words, jobs }
     }
 
-    /// The flags with a number of jobs, and with the jobserver at `address`, as make itself passes them on.
-    pub(super) fn with(mut self, jobs: NonZeroUsize, address: Option<&str>) -> OsString {
+    /// The flags with a number of jobs, and with the option that names a `server`, as make itself passes them on.
+    pub(super) fn with(mut self, jobs: NonZeroUsize, server: Option<String>) -> OsString {
         let jobs = if jobs == UNLIMITED { "-j".to_owned() } else { format!("-j{jobs}") };
-        let server = address.map(|address| format!("--jobserver-auth={address}"));
         let end = self.words.iter().position(|word| word == "--").unwrap_or(self.words.len());
         self.words.splice(end..end, [jobs].into_iter().chain(server).map(OsString::from));
         self.words.join(OsStr::new(" "))
@@ -122,7 +121,10 @@ mod tests {
             assert!(!have_jobserver(before.as_ref()));
             let flags = MakeFlags::parse(before.as_ref());
             assert_eq!(flags.jobs, NonZeroUsize::new(jobs));
-            assert_eq!(flags.with(2.try_into().unwrap(), Some("3,4")), after);
+            assert_eq!(
+                flags.with(2.try_into().unwrap(), Some("--jobserver-auth=3,4".into())),
+                after
+            );
         }
         assert_eq!(
             MakeFlags::parse("k -- A=1".as_ref()).with(NonZeroUsize::MIN, None),

@@ -83,7 +83,7 @@ fn has(program: &str, version_min: [u32; 2]) -> bool {
 
 #[test]
 fn four_makes_with_eight_jobs_each_run_four_jobs() {
-    if !has("make", [4, 2]) {
+    if !has("make", [3, 81]) {
         return;
     }
     let builds = Builds::new();
@@ -104,7 +104,7 @@ fn four_makes_with_eight_jobs_each_run_four_jobs() {
 #[test]
 fn make_runs_in_parallel_only_if_somebody_has_asked_for_it() {
     for (line, jobs) in [("make -j", 4), ("-j 3 -- make", 3), ("-j 8 -- make -j2", 2)] {
-        if has("make", [4, 2]) {
+        if has("make", [3, 81]) {
             let builds = Builds::new();
             let mut callers = [builds.start(line)];
             builds.assert_jobs(jobs);
@@ -136,7 +136,7 @@ fn the_number_of_jobs_counts_without_a_jobserver_too() {
 
 #[test]
 fn a_build_gets_the_processors_of_a_killed_one() {
-    if !has("make", [4, 2]) {
+    if !has("make", [3, 81]) {
         return;
     }
     let builds = Builds::new();
@@ -152,7 +152,7 @@ fn a_build_gets_the_processors_of_a_killed_one() {
 
 #[test]
 fn a_build_gets_the_tokens_that_another_command_leaves_unused() {
-    if has("make", [4, 2]) {
+    if has("make", [3, 81]) {
         let builds = Builds::new();
         let mut other = builds.machine.hold("--mem 1M");
         let mut callers = [builds.start("make -j 8")];
@@ -194,7 +194,7 @@ fn cargo_compiles_as_many_crates_at_once_as_it_gets_tokens() {
 
 #[test]
 fn the_programs_below_a_command_see_the_flags_that_they_see_alone() {
-    if !has("make", [4, 2]) || !has("ninja", [1, 13]) {
+    if !has("make", [3, 81]) || !has("ninja", [1, 13]) {
         return;
     }
     let machine = Machine::new();
@@ -225,13 +225,31 @@ fn the_programs_below_a_command_see_the_flags_that_they_see_alone() {
 
 #[test]
 fn jobs_that_sleep_do_not_keep_others_from_starting() {
-    if has("make", [4, 2]) {
+    if has("make", [3, 81]) {
         let machine = Machine::new();
         // The first job works, and the second sleeps, until the third has run.
         let rules = "all: a b c\na:\n\t@until test -e done; do :; done\nb:\n\t@cat pipe\nc:\n\t@echo met > pipe; touch done";
         fs::write(machine.bench.path().join("Makefile"), rules).unwrap();
         assert_eq!(machine.shell("mkfifo pipe; TRIPOD_SHARE_JOBS=2 share -- make -j3"), "met\n");
     }
+}
+
+#[test]
+fn each_version_of_make_gets_the_jobserver_in_its_own_form() {
+    let script = r#"
+        printf '#!/bin/sh\ntest "$1" = --version && echo "GNU Make $VERSION" || echo "$*|$MAKEFLAGS"' > make
+        chmod +x make
+        for VERSION in 3.80 3.81 4.1 4.2.1 4.4; do
+            export VERSION; share -- ./make -j3 | sed 's/fifo:.*/fifo/; s/[0-9]*,[0-9]*$/pipe/'
+        done"#;
+    let expected = [
+        "-j3|",
+        "| -j --jobserver-fds=pipe",
+        "| -j --jobserver-fds=pipe",
+        "| -j3 --jobserver-auth=pipe",
+        "| -j3 --jobserver-auth=fifo",
+    ];
+    assert_eq!(Machine::new().shell(script).lines().collect::<Vec<_>>(), expected);
 }
 
 #[test]
@@ -264,7 +282,7 @@ fn cargo_gets_a_jobserver_only_for_a_build_that_may_run_several_jobs() {
 
 #[test]
 fn a_build_script_can_hand_the_jobserver_of_cargo_to_make() {
-    if !has("make", [4, 2]) {
+    if !has("make", [3, 81]) {
         return;
     }
     let machine = Machine::new();
