@@ -1,6 +1,4 @@
 //! The operations on files that the libraries need, and that differ between systems.
-//!
-//! Syncing a file is not among them: on macOS, [`File::sync_data`] and [`File::sync_all`] already ask for `F_FULLFSYNC`.
 
 use std::fs::{DirBuilder, File, Metadata, OpenOptions};
 use std::io;
@@ -49,6 +47,27 @@ fn repeat(len: usize, mut transfer: impl FnMut(usize) -> io::Result<usize>) -> i
         }
     }
     Ok(done)
+}
+
+/// As [`File::sync_all`], but it also works on the network disks of macOS.
+pub fn sync_all(file: &File) -> io::Result<()> {
+    file.sync_all().or_else(|error| sync_if_unsupported(file, error))
+}
+
+/// As [`File::sync_data`], but it also works on the network disks of macOS.
+pub fn sync_data(file: &File) -> io::Result<()> {
+    file.sync_data().or_else(|error| sync_if_unsupported(file, error))
+}
+
+/// On macOS the standard library asks for `F_FULLFSYNC`, which a file system need not know. Only then is `fsync` tried:
+/// after a failed write, it could report success for pages that are lost.
+#[cfg_attr(not(unix), allow(unused_variables, reason = "there is one way to sync"))]
+fn sync_if_unsupported(file: &File, error: io::Error) -> io::Result<()> {
+    #[cfg(unix)]
+    if is_unsupported(&error) {
+        return fsync(file);
+    }
+    Err(error)
 }
 
 /// Allocates space for the first `len` bytes without changing the file's length. It does so only on Linux, and if the
@@ -134,6 +153,19 @@ mod tests {
             read_exact_at(&file, &mut bytes, 4).unwrap_err().kind(),
             io::ErrorKind::UnexpectedEof
         );
+    }
+
+    #[test]
+    #[cfg(unix)]
+    fn only_an_unsupported_sync_is_replaced() {
+        let file = tempfile::tempfile().unwrap();
+        let after = |code| sync_if_unsupported(&file, io::Error::from_raw_os_error(code));
+        for code in [libc::ENOTSUP, libc::ENOTTY, libc::EINVAL] {
+            after(code).unwrap();
+        }
+        for code in [libc::EIO, libc::ENOSPC] {
+            assert_eq!(after(code).unwrap_err().raw_os_error(), Some(code));
+        }
     }
 
     #[test]

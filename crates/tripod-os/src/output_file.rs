@@ -116,7 +116,7 @@ impl Output {
     pub fn keep(self) -> io::Result<()> {
         let Self { path, file, replaces } = self;
         if !matches!(file, Destination::Direct(_) | Destination::Unlinked(_)) {
-            file.as_file().sync_all()?;
+            crate::disk::sync_all(file.as_file())?;
         }
         match file {
             Destination::Unlinked(file) => {
@@ -209,7 +209,7 @@ fn sync_folder(folder: &Path) -> io::Result<()> {
     // The user may be able to write to a directory but not to read it, and some file systems do not
     // support sync.
     let Ok(folder) = File::open(folder) else { return Ok(()) };
-    match folder.sync_all() {
+    match crate::disk::sync_all(&folder) {
         Err(error) if error.kind() != ErrorKind::InvalidInput => Err(error),
         _ => Ok(()),
     }

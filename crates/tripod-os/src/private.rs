@@ -228,9 +228,9 @@ pub fn write_json(directory: &Path, path: &Path, value: &impl serde::Serialize) 
     let mut file = tempfile::NamedTempFile::new_in(directory)?;
     serde_json::to_writer_pretty(&mut file, value)?;
     give_to_owner_of(directory, file.as_file())?;
-    file.as_file().sync_all()?;
+    crate::disk::sync_all(file.as_file())?;
     file.persist(path)?;
-    File::open(directory)?.sync_all()
+    crate::disk::sync_directory(directory)
 }
 
 /// Opens a directory, but does not follow a link.

@@ -203,7 +203,7 @@ impl DiskFile for File {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        File::sync_data(self)
+        tripod_os::disk::sync_data(self)
     }
 
     fn forget(&self) -> io::Result<()> {

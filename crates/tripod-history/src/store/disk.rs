@@ -74,7 +74,7 @@ impl Disk for RealDisk {
     fn write(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let mut file = File::create(path)?;
         file.write_all(bytes)?;
-        file.sync_all()
+        tripod_os::disk::sync_all(&file)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

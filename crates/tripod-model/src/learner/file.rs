@@ -69,7 +69,7 @@ pub(super) fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let created = options.write(true).create(true).truncate(true).open(&temporary);
     let written = created.and_then(|mut file| {
         file.write_all(bytes)?;
-        file.sync_data()
+        tripod_os::disk::sync_data(&file)
     });
     let renamed = written.and_then(|()| fs::rename(&temporary, path));
     if renamed.is_err() {

@@ -209,7 +209,7 @@ impl Seed {
                 let mut copy =
                     tripod_os::disk::private_file().write(true).create_new(true).open(&to)?;
                 io::copy(&mut fs::File::open(&from)?, &mut copy)?;
-                copy.sync_all()?;
+                tripod_os::disk::sync_all(&copy)?;
             }
         }
         RealDisk.sync_dir(&kept)?;
