@@ -31,6 +31,16 @@ pub fn is_unknown_format(error: &io::Error) -> bool {
     error.raw_os_error() == Some(libc::ENOEXEC)
 }
 
+/// Whether a file that begins with these bytes is a binary for this system.
+pub fn is_binary(start: [u8; 4]) -> bool {
+    if cfg!(target_os = "macos") {
+        // Mach-O with 64 bits, or with code for several processors.
+        matches!(start, [0xcf, 0xfa, 0xed, 0xfe] | [0xca, 0xfe, 0xba, 0xbe])
+    } else {
+        start == *b"\x7fELF"
+    }
+}
+
 /// The niceness of this process, which the programs that it starts inherit.
 pub fn niceness() -> i32 {
     getpriority_process(None).unwrap_or(0)
@@ -103,4 +113,21 @@ pub fn open_own_program() -> io::Result<std::fs::File> {
         return fs::File::open(env::current_exe()?);
     }
     std::fs::File::open("/proc/self/exe")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+
+    use super::*;
+
+    #[test]
+    fn the_programs_of_this_system_are_binaries() {
+        for path in [env::current_exe().unwrap(), "/bin/sh".into()] {
+            let mut start = [0; 4];
+            fs::File::open(path).unwrap().read_exact(&mut start).unwrap();
+            assert!(is_binary(start));
+        }
+        assert!(!is_binary(*b"echo"));
+    }
 }

@@ -65,6 +65,11 @@ fn has_echo_with_options(text: &[u8]) -> bool {
     pairs.any(|(word, next)| word == b"echo" && next.starts_with(b"-") && next != b"-n")
 }
 
+/// Whether `text` has an `echo -n`. The `sh` of macOS may print that option, as POSIX allows.
+pub(super) fn has_echo_without_newline(text: &[u8]) -> bool {
+    words(text).zip(words(text).skip(1)).any(|(word, next)| word == b"echo" && next == b"-n")
+}
+
 /// Whether `text` works only in `sh`: it sets a variable that belongs to bash.
 pub(super) fn needs_sh(text: &[u8]) -> bool {
     let sets = |word: &[u8]| READ_ONLY.iter().any(|name| word.starts_with(name.as_bytes()));
@@ -161,6 +166,12 @@ mod tests {
             assert!(!is_plain(text.as_bytes(), &value("a")), "{text}");
         }
         assert!(!is_plain(b"echo \"${1}\"", &value("C:\\new")));
+    }
+
+    #[test]
+    fn an_echo_without_a_newline_is_found() {
+        assert!(has_echo_without_newline(b"cd a; echo -n b | wc -c"));
+        assert!(!has_echo_without_newline(b"echo b | sort -n"));
     }
 
     #[test]

@@ -77,7 +77,10 @@ impl Shell {
     /// the others, but misread them: `sort x &> y` leaves `y` empty.
     pub(crate) fn program(&self, text: OsString, parameters: Vec<OsString>) -> Program {
         let script = text.as_bytes();
-        let suits_sh = || dialect::is_plain(script, &parameters) || dialect::needs_sh(script);
+        let is_misprinted = cfg!(target_os = "macos") && dialect::has_echo_without_newline(script);
+        let suits_sh = || {
+            (dialect::is_plain(script, &parameters) && !is_misprinted) || dialect::needs_sh(script)
+        };
         let Some(bash) = BASH.as_ref().filter(|_| !self.is_fixed && !suits_sh()) else {
             return Program::Script { shell: self.name(), text, parameters };
         };
@@ -119,13 +122,13 @@ pub(super) fn has_blank(word: &OsStr) -> bool {
     word.as_bytes().iter().any(u8::is_ascii_whitespace)
 }
 
-/// The file of a program that the system can start without a shell: an ELF binary, or a script with `#!`.
+/// The file of a program that the system can start without a shell: a binary, or a script with `#!`.
 pub(super) fn find_program(name: &OsStr) -> Option<PathBuf> {
     find_executable(name).filter(|path| {
         let mut start = [0; 4];
         // A script without a first line `#!...` is for a shell.
         let is_read = File::open(path).and_then(|mut file| file.read_exact(&mut start));
-        is_read.is_ok() && (start.starts_with(b"#!") || start == *b"\x7fELF")
+        is_read.is_ok() && (start.starts_with(b"#!") || tripod_os::exec::is_binary(start))
     })
 }
 
