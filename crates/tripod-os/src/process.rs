@@ -26,6 +26,7 @@ pub mod groups;
 pub mod inherited;
 pub mod job_terminal;
 pub mod launch;
+pub mod leaks;
 #[cfg(target_os = "macos")]
 mod macos;
 pub mod oom;

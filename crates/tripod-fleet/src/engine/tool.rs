@@ -75,6 +75,7 @@ pub(crate) async fn start(reaper: &Reaper, mut command: Command) -> Result<Child
     /// Each start occupies a thread, and a thousand carriers at once would leave hundreds, each with a heap of its own.
     static STARTS: Semaphore = Semaphore::const_new(4);
     let _turn = STARTS.acquire().await;
+    tripod_os::process::leaks::prevent(&mut command);
     let program = command.get_program().to_owned();
     let started =
         Child::start(reaper, move || id_of(command.spawn()), Leftovers::Spared, drop, async {})

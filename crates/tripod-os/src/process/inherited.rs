@@ -34,6 +34,7 @@ static AT_START: OnceLock<AtStart> = OnceLock::new();
 static RECORD: extern "C" fn() = record;
 
 extern "C" fn record() {
+    super::leaks::note_descriptors_of_caller();
     AT_START.get_or_init(|| AtStart {
         is_ignored: SIGNALS.map(is_ignored),
         is_closed: STREAMS.map(|stream| flags_of(stream) < 0),
@@ -104,7 +105,7 @@ fn may_have_record_lock(_: RawFd) -> bool {
 }
 
 /// Negative if the descriptor is closed.
-fn flags_of(descriptor: RawFd) -> i32 {
+pub(super) fn flags_of(descriptor: RawFd) -> i32 {
     // SAFETY: the call touches no memory.
     unsafe { libc::fcntl(descriptor, libc::F_GETFD) }
 }

@@ -8,7 +8,7 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use super::{cgroup, inherited};
+use super::{cgroup, inherited, leaks};
 use crate::signal::{self, SignalSet};
 
 #[cfg(target_os = "linux")]
@@ -65,6 +65,7 @@ impl Redirected {
         if let Some(directory) = self.directory {
             command.current_dir(directory);
         }
+        leaks::prevent(&mut command);
         if let Some(entrance) = self.group {
             // SAFETY: the closure only makes a system call.
             unsafe { command.pre_exec(move || cgroup::enter(&entrance)) };

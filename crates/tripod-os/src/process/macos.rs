@@ -59,6 +59,15 @@ pub(crate) fn pipe_ends(pid: i32) -> impl Iterator<Item = PipeEnd> {
     all.into_iter().flatten().filter_map(move |it: libc::proc_fdinfo| pipe_end(pid, it.proc_fd))
 }
 
+/// A number above all descriptors of this process. Without a buffer, `proc_pidfdlist` answers for the whole table.
+pub(crate) fn own_descriptor_slots() -> c_int {
+    // SAFETY: the call writes nothing.
+    let bytes = unsafe {
+        libc::proc_pidinfo(super::own_id(), libc::PROC_PIDLISTFDS, 0, std::ptr::null_mut(), 0)
+    };
+    bytes / size_of::<libc::proc_fdinfo>() as c_int
+}
+
 /// `proc_pidfdinfo` refuses a descriptor of another kind.
 fn descriptor_info(pid: i32, descriptor: i32, kind: c_int) -> Option<DescriptorInfo> {
     // SAFETY: the call writes at most that many bytes of a plain C struct.

@@ -20,20 +20,30 @@ impl Program {
         let words = self.words();
         let mut command = Command::new(&words[0]);
         command.arg0(self.name()).args(&words[1..]);
+        tripod_os::process::leaks::prevent(&mut command);
         command
     }
 
     /// The file to execute, and its arguments.
     pub fn words(&self) -> Vec<OsString> {
-        let (first, rest): (&[&OsStr], _) = match self {
+        let (first, rest) = match self {
             Self::Script { shell, text, parameters } => {
-                (&[shell, "-c".as_ref(), "--".as_ref(), text, "sh".as_ref()], parameters)
+                (vec![shell.into(), "-c".into(), unlike_an_option(text), "sh".into()], parameters)
             }
             Self::Words { name, found, arguments } => {
-                (&[found.as_deref().map_or(&**name, Path::as_os_str)], arguments)
+                (vec![found.as_deref().map_or(&**name, Path::as_os_str).into()], arguments)
             }
         };
-        first.iter().map(OsString::from).chain(rest.iter().cloned()).collect()
+        first.into_iter().chain(rest.iter().cloned()).collect()
+    }
+
+    /// What identifies it among the stored estimates of a server. The form must not change.
+    pub fn identity(&self) -> OsString {
+        let mut words = self.words();
+        if let Self::Script { text, .. } = self {
+            words.splice(2..3, ["--".into(), text.clone()]);
+        }
+        words.join(OsStr::new("\0"))
     }
 
     /// Lowers its priority by `niceness`.
@@ -50,5 +60,38 @@ impl Program {
             Self::Script { shell, .. } => shell,
             Self::Words { name, .. } => name,
         }
+    }
+}
+
+/// Puts a space before a script that a shell would take for its options. A `--` does not suit all shells: the `sh` of
+/// FreeBSD runs the word that follows `-c`.
+fn unlike_an_option(script: &OsStr) -> OsString {
+    let is_like_option = matches!(script.as_encoded_bytes(), [b'-' | b'+', ..]);
+    [OsStr::new(if is_like_option { " " } else { "" }), script].into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn script(text: &str) -> Program {
+        Program::Script {
+            shell: OsStr::new("/bin/sh").into(),
+            text: text.into(),
+            parameters: vec!["-a".into()],
+        }
+    }
+
+    #[test]
+    fn a_script_is_the_word_after_the_option() {
+        assert_eq!(script("true").words(), ["/bin/sh", "-c", "true", "sh", "-a"]);
+        for text in ["-x; echo $1", "+x; echo $1", "--; echo $1"] {
+            assert_eq!(script(text).command().output().unwrap().stdout, b"-a\n", "{text}");
+        }
+    }
+
+    #[test]
+    fn a_script_keeps_its_stored_identity() {
+        assert_eq!(script("-x").identity(), "/bin/sh\0-c\0--\0-x\0sh\0-a");
     }
 }

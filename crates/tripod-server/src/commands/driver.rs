@@ -199,10 +199,10 @@ impl Driver {
     pub(super) fn accept(&mut self, mut command: CommandTask, reply: oneshot::Sender<CommandEnd>) {
         // Without a reservation, the budget would not limit the command.
         let memory_bytes = command.memory_bytes.map(|bytes| bytes.max(RESERVATION_BYTES_MIN));
-        let words = command.spec.program.words().join("\0".as_ref());
+        let identity = command.spec.program.identity();
         let need = Need::new(
             Arc::clone(&command.kind),
-            Some(words.as_encoded_bytes()),
+            Some(identity.as_encoded_bytes()),
             None,
             memory_bytes,
         );
