@@ -47,6 +47,8 @@ mod started;
 mod wait;
 mod watch;
 
+pub use list::Listing;
+
 /// Exit codes: `EX_TEMPFAIL` of sysexits.h, and those of `env` and `timeout`.
 const EXIT_WAIT_TIMED_OUT: u8 = 75;
 const EXIT_OWN_FAILURE: u8 = 125;

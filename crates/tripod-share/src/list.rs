@@ -1,6 +1,7 @@
 //! `tripod share ls`: who runs, who waits, why, and until when.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -12,7 +13,7 @@ use tripod_machine::ledger::label::Label;
 use tripod_machine::ledger::reason::Reason;
 use tripod_machine::ledger::{Settings, Viewer};
 use tripod_machine::rules::{Entry, LedgerView, State};
-use tripod_text::failure::{OutputError, VerbResult};
+use tripod_text::failure::{Failure, OutputError, VerbResult};
 use tripod_text::table::{Cell, Table};
 use tripod_text::units::{Elapsed, Size, whole_ms};
 
@@ -29,6 +30,30 @@ pub(super) struct ListArgs {
     /// Show your latest commands instead: how long they have waited, and what they have used
     #[arg(long)]
     ended: bool,
+}
+
+/// The commands that use the budget or wait for it, in the words of `tripod share ls`.
+#[derive(Clone, Debug, Default)]
+pub struct Listing {
+    /// A line about the budget, and how much of it is taken.
+    pub totals: String,
+    /// The cells under [`Self::HEAD`]. Control characters are not escaped.
+    pub rows: Vec<[String; 7]>,
+}
+
+impl Listing {
+    /// The names of the columns.
+    pub const HEAD: [&str; 7] =
+        ["PID", "STATE", "TIME", "MEMORY", "HAS OR NEEDS", "UNTIL", "COMMAND"];
+
+    /// Reads the ledger.
+    ///
+    /// # Errors
+    /// If it cannot be read.
+    pub fn read(settings: Settings) -> Result<Self, Failure> {
+        let (totals, rows) = read(settings)?;
+        Ok(Self { totals: totals.to_string(), rows: rows.iter().map(Row::cells).collect() })
+    }
 }
 
 /// A command, as far as the user may see it.
@@ -63,14 +88,18 @@ pub(super) fn main(args: &ListArgs, settings: Settings) -> VerbResult {
     if args.ended {
         return print(|out| ended::print(out, args.json));
     }
+    let (totals, rows) = read(settings)?;
+    let print_rows = if args.json { print_records } else { print_table };
+    print(|out| print_rows(out, &totals, &rows))
+}
+
+fn read(settings: Settings) -> Result<(BudgetTotals, Vec<Row>), ReadError> {
     let directory = settings.directory.path().to_owned();
-    let (totals, rows) = Viewer::new(settings)
+    Viewer::new(settings)
         .view(|viewer, ledger, absent| {
             (BudgetTotals::of(viewer, ledger), rows(viewer, ledger, absent))
         })
-        .map_err(|error| ReadError { directory, error })?;
-    let print_rows = if args.json { print_records } else { print_table };
-    print(|out| print_rows(out, &totals, &rows))
+        .map_err(|error| ReadError { directory, error })
 }
 
 fn print(write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> VerbResult {
@@ -109,20 +138,8 @@ fn rows(viewer: &Viewer, ledger: &LedgerView, absent: &[Entry]) -> Vec<Row> {
 }
 
 fn print_table(out: &mut dyn Write, totals: &BudgetTotals, rows: &[Row]) -> io::Result<()> {
-    Table::new(["PID", "STATE", "TIME", "MEMORY", "HAS OR NEEDS", "UNTIL", "COMMAND"])
-        .write(out, rows.iter().map(Row::cells))?;
-    let BudgetTotals { budget_bytes, reserved_bytes, used_bytes, jobs, resources } = totals;
-    let [budget, reserved, used] =
-        [budget_bytes, reserved_bytes, used_bytes].map(|bytes| Size(*bytes));
-    write!(
-        out,
-        "memory: {reserved} of {budget} reserved, {used} used; jobs: {} of {}",
-        jobs.0, jobs.1
-    )?;
-    resources
-        .iter()
-        .try_for_each(|(name, (taken, total))| write!(out, "; {name}: {taken} of {total}"))?;
-    writeln!(out)
+    Table::new(Listing::HEAD).write(out, rows.iter().map(|row| row.cells().map(Cell::from)))?;
+    writeln!(out, "{totals}")
 }
 
 impl Row {
@@ -130,7 +147,7 @@ impl Row {
         if self.entry.is_nested { 0 } else { self.entry.held_bytes() }
     }
 
-    fn cells(&self) -> [Cell; 7] {
+    fn cells(&self) -> [String; 7] {
         let Self { entry, reason, .. } = self;
         let uses = entry.uses.iter().map(|used| format!("{}={}", used.name, used.count));
         let jobs = (entry.jobs() > 1).then(|| format!("{} jobs", entry.jobs()));
@@ -162,7 +179,6 @@ impl Row {
             until,
             command,
         ]
-        .map(Cell::from)
     }
 
     fn record(&self) -> Value {
@@ -179,6 +195,22 @@ impl Row {
             "jobs": if entry.is_holder() { entry.jobs() } else { 0 }, "uses": uses,
             "ends_in_ms": self.ends_in.map(whole_ms), "waits": self.reason.as_ref().map(reason_fields),
         })
+    }
+}
+
+impl fmt::Display for BudgetTotals {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { budget_bytes, reserved_bytes, used_bytes, jobs, resources } = self;
+        let [budget, reserved, used] =
+            [budget_bytes, reserved_bytes, used_bytes].map(|bytes| Size(*bytes));
+        write!(
+            f,
+            "memory: {reserved} of {budget} reserved, {used} used; jobs: {} of {}",
+            jobs.0, jobs.1
+        )?;
+        resources
+            .iter()
+            .try_for_each(|(name, (taken, total))| write!(f, "; {name}: {taken} of {total}"))
     }
 }
 

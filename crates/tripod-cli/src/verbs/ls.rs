@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use clap::Args;
 use tripod_api::{Summary, Task, TaskState, Time};
 use tripod_client::TaskPages;
+use tripod_text::console::say;
 use tripod_text::failure::VerbResult;
 use tripod_text::printable::one_line;
 use tripod_text::table::{Cell, Table};
@@ -13,7 +14,7 @@ use tripod_text::table::{Cell, Table};
 use super::output::{print, write_json};
 use super::remote::display::{self, between, is_waiting, task_note};
 use super::remote::filter::TaskFilterArgs;
-use super::remote::{EXIT_CODES, ServerArgs, print_as};
+use super::remote::{EXIT_CODES, ServerArgs, local_commands, print_as};
 
 /// List tasks, newest first.
 #[derive(Debug, Args)]
@@ -39,6 +40,10 @@ pub(crate) struct LsArgs {
 }
 
 pub(super) async fn run(args: &LsArgs) -> VerbResult {
+    list(args).await.map_err(|failure| failure.map_error(local_commands::point_from))
+}
+
+async fn list(args: &LsArgs) -> VerbResult {
     let client = args.server.client()?;
     let search = args.filter.to_search();
     if args.count {
@@ -46,9 +51,12 @@ pub(super) async fn run(args: &LsArgs) -> VerbResult {
         print_as(args.json, &summary, |out| write_summary(out, &summary))?;
         return Ok(ExitCode::SUCCESS);
     }
+    let is_plain = !args.json && args.limit.is_none() && search.to_query().is_empty();
     let mut pages = TaskPages::new(&client, search, args.limit);
     let mut table = Table::new(["TASK", "STATE", "QUEUE", "KIND", "AGE", "NOTE"]);
+    let mut has_tasks = false;
     while let Some(tasks) = pages.next().await? {
+        has_tasks |= !tasks.is_empty();
         print(|out| {
             if args.json {
                 return tasks.iter().try_for_each(|task| write_json(out, task));
@@ -56,6 +64,9 @@ pub(super) async fn run(args: &LsArgs) -> VerbResult {
             let now = display::now();
             table.write(out, tasks.iter().map(|task| row(now, task)))
         })?;
+    }
+    if is_plain && !has_tasks && local_commands::exist() {
+        say(format_args!("the server has no tasks; {}", local_commands::POINTER));
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -18,6 +18,7 @@ pub(super) use server_args::ServerArgs;
 pub(super) mod bulk;
 pub(super) mod display;
 pub(super) mod filter;
+pub(super) mod local_commands;
 mod server_args;
 pub(super) mod time;
 

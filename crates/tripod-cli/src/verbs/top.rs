@@ -1,8 +1,8 @@
-//! `tripod top`: shows queues, running and dead tasks on the whole terminal, with keys to change
-//! them.
+//! `tripod top`: shows the commands that use the budget of this machine, and the queues, running and dead tasks of a
+//! server, with keys to change those.
 //!
 //! [`state`] holds the displayed data and handles keys, and [`draw`] renders it; both are pure.
-//! [`poll`] polls the server, and [`screen`] controls the terminal. This file connects them.
+//! [`poll`] polls the ledger and the server, and [`screen`] controls the terminal. This file connects them.
 
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
@@ -16,12 +16,13 @@ use ratatui::termion::input::TermRead;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tripod_api::{BulkAction, Filter, Incident, Missed, TaskState};
-use tripod_client::{Client, Event, retry_during_outage};
+use tripod_client::{Client, ClientError, Event, retry_during_outage};
+use tripod_share::Listing;
 use tripod_text::failure::{Failure, OutputError, VerbResult};
 
 use super::output::print_json;
 use super::remote::display::now;
-use super::remote::{ServerArgs, client_failure};
+use super::remote::{ServerArgs, client_failure, local_commands};
 use screen::RawScreen;
 use state::{Snapshot, TopState, UserAction};
 
@@ -33,12 +34,14 @@ mod state;
 mod tests;
 
 const AFTER_HELP: &str = "\
+It needs no server if commands of share, map or run use the budget of this machine when it starts.
+
 Keys: Tab selects the next list, the arrows or j and k a line in it. c cancels a running task, r retries a dead one, \
 p pauses or resumes a queue, q quits.
 
 Exit codes: 0 done, 2 bad usage, 3 server unreachable.";
 
-/// Watch queues, running tasks and dead tasks live.
+/// Watch running commands, queues and tasks live.
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct TopArgs {
@@ -55,7 +58,10 @@ pub(crate) struct TopArgs {
 enum UiEvent {
     Key(Key),
     Snapshot(Box<Snapshot>),
-    /// An error, or the result of an action.
+    Commands(Listing),
+    /// Why the server has given no snapshot.
+    PollFailed(ClientError),
+    /// The result of an action.
     Note(String),
     Incidents(Vec<Incident>),
     /// The terminal is gone.
@@ -69,14 +75,24 @@ struct NoTerminal;
 pub(super) async fn run(args: &TopArgs) -> VerbResult {
     let client = args.server.client()?;
     if args.json {
-        return print_events(&client).await;
+        return print_events(&client)
+            .await
+            .map_err(|failure| failure.map_error(local_commands::point_from));
     }
     if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
-        return Err(Failure::usage(NoTerminal).hint("`tripod queues` and `tripod ls` do not"));
+        return Err(Failure::usage(NoTerminal)
+            .hint("`tripod share ls`, `tripod queues` and `tripod ls` do not"));
     }
-    // If there is no server, report that before the screen changes.
-    let first = poll::snapshot(&client).await?;
-    show(client, first).await.map_err(OutputError::from)?;
+    let commands = local_commands::read();
+    let needs_server = commands.rows.is_empty() || args.server.named().is_some();
+    // Report a failure before the screen changes.
+    let first = match poll::snapshot(&client).await {
+        Err(ClientError::NoServer(_)) if !needs_server => None,
+        first => Some(first?),
+    };
+    let mut top = TopState::new(client.address().to_string(), first);
+    top.commands = commands;
+    show(client, top).await.map_err(OutputError::from)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -100,8 +116,8 @@ async fn print_events(client: &Client) -> VerbResult {
     }
 }
 
-/// Shows the server until the user quits.
-async fn show(client: Client, first: Snapshot) -> io::Result<()> {
+/// Updates the screen until the user quits.
+async fn show(client: Client, mut top: TopState) -> io::Result<()> {
     // Catch the signals that end the process, so that the terminal is restored first.
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
@@ -110,10 +126,11 @@ async fn show(client: Client, first: Snapshot) -> io::Result<()> {
     let (sender, mut events) = unbounded_channel();
     tokio::spawn(poll::snapshots(client.clone(), sender.clone()));
     tokio::spawn(poll::incidents(client.clone(), sender.clone()));
+    let listings = sender.clone();
+    std::thread::spawn(move || poll::commands(&listings));
     let keys = sender.clone();
     std::thread::spawn(move || read_keys(&keys));
 
-    let mut top = TopState::new(client.address().to_string(), first);
     let _screen = RawScreen::enter()?;
     let mut terminal = Terminal::new(TermionBackend::new(io::stdout()))?;
     loop {
@@ -132,6 +149,9 @@ async fn show(client: Client, first: Snapshot) -> io::Result<()> {
                 None => {}
             },
             Some(UiEvent::Snapshot(snapshot)) => top.update(*snapshot),
+            Some(UiEvent::Commands(commands)) => top.commands = commands,
+            Some(UiEvent::PollFailed(ClientError::NoServer(_))) if !top.has_server => {}
+            Some(UiEvent::PollFailed(error)) => top.note = client_failure(error).to_string(),
             Some(UiEvent::Incidents(incidents)) => top.incidents = incidents,
             Some(UiEvent::Note(note)) => top.note = note,
             Some(UiEvent::Hangup) | None => return Ok(()),

@@ -120,6 +120,7 @@ fn launch(folder: &Path, arguments: &[&str]) -> (Child, String, JoinHandle<()>) 
 
 fn client(runtime: PathBuf, words: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_tripod"));
+    command.env("TRIPOD_SHARE_DIR", runtime.join("ledger"));
     command.args(words).stdin(Stdio::null()).env("XDG_RUNTIME_DIR", runtime);
     for variable in ["TRIPOD_URL", "TRIPOD_TOKEN", "TRIPOD_LOG"] {
         command.env_remove(variable);
@@ -157,6 +158,15 @@ fn without_a_server_every_verb_names_the_remedy() {
         let output = client(folder.path().into(), words).output().unwrap();
         check_failure(&output, 3, "tripod.sock; start one with `tripod serve DIR`");
     }
+}
+
+#[test]
+fn an_empty_list_points_to_the_commands_beside_the_server() {
+    let server = Server::start();
+    assert_eq!(stderr(&server.run(&["ls"])), "");
+    let mut shared = server.command(&["share", "--", env!("CARGO_BIN_EXE_tripod"), "ls"]);
+    shared.env("XDG_DATA_HOME", server.folder.path()).env_remove("TRIPOD_SHARED");
+    check_failure(&shared.output().unwrap(), 0, "the server has no tasks; `tripod top`");
 }
 
 #[test]
@@ -366,7 +376,7 @@ fn a_paused_queue_is_reported_as_the_reason() {
     $ tripod top
     exit code: 2
     --- stderr
-    tripod: `tripod top` needs a terminal; `tripod queues` and `tripod ls` do not
+    tripod: `tripod top` needs a terminal; `tripod share ls`, `tripod queues` and `tripod ls` do not
     "#);
     assert_eq!(server.json(&["queues"])[2]["is_paused"], true);
     assert_eq!(server.json(&["why", "--task", "1"])[0]["reasons"][0]["type"], "paused");

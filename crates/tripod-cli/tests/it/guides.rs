@@ -129,7 +129,7 @@ const PAGES: &[Page] = &[
 
 /// Commands that the test skips, with the reason.
 const NOT_RUN: &[(&str, &str)] = &[
-    ("tripod top ", "it needs a terminal, which the tests in `terminal` give it"),
+    ("tripod top ", "it needs a terminal, which the tests in `share::top` give it"),
     ("tripod dashboard ", "it opens a browser, which the tests in `dashboard` do"),
 ];
 

@@ -22,6 +22,7 @@ mod members;
 mod one_budget;
 mod queue;
 mod shims;
+mod top;
 mod users;
 
 const MIB: u64 = 1 << 20;

@@ -54,7 +54,7 @@ impl ServerArgs {
     pub(crate) fn client_and_variables(
         &self,
     ) -> Result<(Client, Vec<(OsString, OsString)>), Failure> {
-        let addresses = match self.server.clone().or_else(|| variable("TRIPOD_URL")) {
+        let addresses = match self.named() {
             Some(text) => Address::parse_list(&text).map_err(Failure::usage)?,
             None => vec![Address::Socket(socket::client_path())],
         };
@@ -66,6 +66,11 @@ impl ServerArgs {
             client,
             variables.filter_map(|(name, value)| Some((name.into(), value?.into()))).collect(),
         ))
+    }
+
+    /// The server that the user has asked for, if any.
+    pub(crate) fn named(&self) -> Option<String> {
+        self.server.clone().or_else(|| variable("TRIPOD_URL"))
     }
 
     fn token(&self) -> Result<Option<String>, TokenFileError> {

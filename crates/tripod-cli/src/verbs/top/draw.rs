@@ -8,6 +8,7 @@ use ratatui::text::{Line, Span, Text};
 use ratatui::widgets::{Row, Sparkline, Table, TableState};
 use tripod::queue::headline;
 use tripod_api::{Incident, Queue, Task, TaskState, Time};
+use tripod_share::Listing;
 use tripod_text::printable::one_line;
 
 use super::state::{Pane, TopState};
@@ -19,31 +20,73 @@ const LINES_MAX: usize = 5;
 /// The height of the plot, its title included.
 const PLOT_LINES: u16 = 4;
 
+/// The lines above the commands of this machine: the totals, and the head of the table.
+const COMMANDS_HEAD_LINES: usize = 2;
+
+/// The maximum width of a column before the command.
+const COLUMN_WIDTH_MAX: usize = 20;
+
 const KEYS: &str = "Tab list  \u{2191}\u{2193} line  c cancel  r retry  p pause  q quit";
 
 /// Draws everything; `now` is the estimated time of the server.
 pub(super) fn draw(frame: &mut Frame<'_>, top: &TopState, now: Time) {
+    let [title, body, status] =
+        Layout::vertical([Length(1), Fill(1), Length(1)]).areas(frame.area());
+    let absence = if top.has_server { "" } else { "no server at " };
+    frame.render_widget(
+        Line::from(vec!["tripod top  ".bold(), absence.into(), one_line(&top.address).into()]),
+        title,
+    );
+    let commands_height = match top.commands.rows.len() {
+        _ if !top.has_server => body.height,
+        0 => 0,
+        count => (count + COMMANDS_HEAD_LINES).min(usize::from(frame.area().height / 3)) as u16,
+    };
+    let [server, commands] = Layout::vertical([Fill(1), Length(commands_height)]).areas(body);
+    draw_server(frame, server, top, now);
+    draw_commands(frame, commands, &top.commands);
+    frame.render_widget(status_line(top), status);
+}
+
+fn draw_commands(frame: &mut Frame<'_>, area: Rect, commands: &Listing) {
+    let room = usize::from(area.height).saturating_sub(COMMANDS_HEAD_LINES);
+    let is_cut = commands.rows.len() > room;
+    let shown = if is_cut { &commands.rows[..room.saturating_sub(1)] } else { &commands.rows };
+    let [totals, table, more] =
+        Layout::vertical([Length(1), Fill(1), Length(is_cut.into())]).areas(area);
+    frame.render_widget(
+        Line::from(vec!["this machine  ".bold(), one_line(&commands.totals).into()]),
+        totals,
+    );
+    let width_of = |column: usize| {
+        let cells = shown.iter().map(|row| row[column].chars().count());
+        Length(cells.fold(Listing::HEAD[column].len(), usize::max).min(COLUMN_WIDTH_MAX) as u16)
+    };
+    let widths = (0..Listing::HEAD.len() - 1).map(width_of).chain([Fill(1)]);
+    let rows = shown.iter().map(|row| Row::new(row.iter().map(one_line)));
+    frame.render_widget(Table::new(rows, widths).header(Row::new(Listing::HEAD).bold()), table);
+    let left = commands.rows.len() - shown.len();
+    frame.render_widget(
+        Line::from(format!("and {left} more; `tripod share ls` lists all")).dim(),
+        more,
+    );
+}
+
+fn draw_server(frame: &mut Frame<'_>, area: Rect, top: &TopState, now: Time) {
     let lines = |len: usize| Length(len.clamp(1, LINES_MAX) as u16 + 1);
-    let [title, incidents, queues, plot, running, dead, status] = Layout::vertical([
-        Length(1),
+    let [incidents, queues, plot, running, dead] = Layout::vertical([
         Length(top.incidents.len().min(LINES_MAX) as u16),
         lines(top.snapshot.queues.len()),
         Length(PLOT_LINES),
         Min(3),
         lines(top.snapshot.dead.len()),
-        Length(1),
     ])
-    .areas(frame.area());
-    frame.render_widget(
-        Line::from(vec!["tripod top  ".bold(), one_line(&top.address).into()]),
-        title,
-    );
+    .areas(area);
     draw_incidents(frame, incidents, &top.incidents);
     draw_queues(frame, queues, top, now);
     draw_plot(frame, plot, top);
     draw_running(frame, running, top, now);
     draw_dead(frame, dead, top, now);
-    frame.render_widget(status_line(top), status);
 }
 
 fn status_line(top: &TopState) -> Line<'_> {
@@ -52,7 +95,9 @@ fn status_line(top: &TopState) -> Line<'_> {
             Line::from(format!("cancel task {id}? Press y to confirm, any other key to keep it"))
                 .bold()
         }
-        None if top.note.is_empty() => Line::from(KEYS).dim(),
+        None if top.note.is_empty() => {
+            Line::from(if top.has_server { KEYS } else { "q quit" }).dim()
+        }
         None => Line::from(one_line(&top.note)).yellow(),
     }
 }

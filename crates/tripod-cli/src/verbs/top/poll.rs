@@ -1,4 +1,4 @@
-//! Polls the server every second, and counts its events in between.
+//! Polls the ledger and the server every second, and counts the events of the server in between.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use tripod_client::{Client, ClientError, Event};
 
 use super::UiEvent;
 use super::state::Snapshot;
-use crate::verbs::remote::client_failure;
+use crate::verbs::remote::local_commands;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -30,11 +30,18 @@ pub(super) async fn snapshots(client: Client, events: UnboundedSender<UiEvent>) 
         let _ = timeout(POLL_INTERVAL, count_ended(&client, &mut stream, &mut ended)).await;
         let event = match snapshot(&client).await {
             Ok(snapshot) => UiEvent::Snapshot(Box::new(Snapshot { ended, ..snapshot })),
-            Err(error) => UiEvent::Note(client_failure(error).to_string()),
+            Err(error) => UiEvent::PollFailed(error),
         };
         if events.send(event).is_err() {
             return;
         }
+    }
+}
+
+/// Reads the ledger until the receiver is gone. Blocks its thread.
+pub(super) fn commands(events: &UnboundedSender<UiEvent>) {
+    while events.send(UiEvent::Commands(local_commands::read())).is_ok() {
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 

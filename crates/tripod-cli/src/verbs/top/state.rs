@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use ratatui::termion::event::Key;
 use tripod_api::{Incident, Queue, Task};
+use tripod_share::Listing;
 
 /// The maximum length of the plot, in seconds.
 const HISTORY_SECONDS: usize = 600;
@@ -45,7 +46,11 @@ pub(super) enum UserAction {
 pub(super) struct TopState {
     /// The address of the server.
     pub(super) address: String,
+    /// Whether the server has ever answered.
+    pub(super) has_server: bool,
     pub(super) snapshot: Snapshot,
+    /// The commands that use the budget of this machine.
+    pub(super) commands: Listing,
     pub(super) incidents: Vec<Incident>,
     /// The list that reacts to keys.
     pub(super) pane: Pane,
@@ -60,8 +65,13 @@ pub(super) struct TopState {
 }
 
 impl TopState {
-    pub(super) fn new(address: String, snapshot: Snapshot) -> Self {
-        Self { address, snapshot, ..Self::default() }
+    pub(super) fn new(address: String, snapshot: Option<Snapshot>) -> Self {
+        Self {
+            address,
+            has_server: snapshot.is_some(),
+            snapshot: snapshot.unwrap_or_default(),
+            ..Self::default()
+        }
     }
 
     /// Updates the data. The selected tasks and queue stay selected, even if their lines have moved.
@@ -75,6 +85,7 @@ impl TopState {
         keep_selection(running, &self.snapshot.running, &snapshot.running, |task| task.id);
         keep_selection(dead, &self.snapshot.dead, &snapshot.dead, |task| task.id);
         self.snapshot = snapshot;
+        self.has_server = true;
     }
 
     /// Handles a key; returns the resulting action.
@@ -85,6 +96,7 @@ impl TopState {
         }
         match key {
             Key::Char('q') | Key::Esc | Key::Ctrl('c') => return Some(UserAction::Quit),
+            _ if !self.has_server => {}
             Key::Char('\t') | Key::Right => self.pane = self.pane.next(),
             Key::BackTab | Key::Left => self.pane = self.pane.next().next(),
             Key::Down | Key::Char('j') => self.select(self.selected(self.pane) + 1),

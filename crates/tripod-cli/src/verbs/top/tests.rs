@@ -5,6 +5,7 @@ use ratatui::backend::TestBackend;
 use ratatui::termion::event::Key;
 use serde_json::json;
 use tripod_api::{Queue, Task, Time};
+use tripod_share::Listing;
 
 use super::draw::draw;
 use super::state::{Snapshot, TopState, UserAction};
@@ -48,7 +49,7 @@ fn snapshot(running: &[u64]) -> Snapshot {
 }
 
 fn top() -> TopState {
-    let mut top = TopState::new("/run/tripod.sock".to_owned(), Snapshot::default());
+    let mut top = TopState::new("/run/tripod.sock".to_owned(), None);
     top.update(snapshot(&[8, 7]));
     top
 }
@@ -150,4 +151,37 @@ fn keys_pause_queues_and_retry_dead_tasks() {
     );
     assert_eq!(press(&mut top, &[Key::BackTab, Key::Char('r')]), Some(UserAction::Retry(3)));
     assert_eq!(press(&mut top, &[Key::Ctrl('c')]), Some(UserAction::Quit));
+}
+
+fn commands(count: usize) -> Listing {
+    let row = ["4711", "running", "3.2 s", "1 GiB", "2 GiB", "-", "make \u{1b}  in /api"];
+    Listing {
+        totals: "memory: 2 GiB of 8 GiB reserved".to_owned(),
+        rows: vec![row.map(str::to_owned); count],
+    }
+}
+
+#[test]
+fn without_a_server_the_commands_fill_the_screen() {
+    let mut top = TopState::new("/run/tripod.sock".to_owned(), None);
+    top.commands = commands(9);
+    let expected = "\
+tripod top  no server at /run/tripod.sock
+this machine  memory: 2 GiB of 8 GiB reserved
+PID  STATE   TIME  MEMORY HAS OR NEEDS UNTIL COMMAND
+4711 running 3.2 s 1 GiB  2 GiB        -     make \\u{1b}  in /api
+and 8 more; `tripod share ls` lists all
+q quit";
+    assert_eq!(screen(&top, 80, 6).join("\n"), expected);
+    screen(&top, 1, 1);
+}
+
+#[test]
+fn commands_leave_room_for_the_lists_of_a_server() {
+    let mut top = top();
+    top.commands = commands(100);
+    let shown = screen(&top, 80, 24).join("\n");
+    for text in ["4711", "and 95 more", "images", "7        letter", "out of ink"] {
+        assert!(shown.contains(text), "{shown}");
+    }
 }
