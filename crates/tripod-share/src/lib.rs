@@ -42,12 +42,15 @@ mod jobserver;
 mod list;
 mod notice;
 mod proxy;
+mod runner;
 mod shims;
 mod started;
 mod wait;
 mod watch;
 
 pub use list::Listing;
+pub use shims::inspect::{Shim, ShimState, installed_shims};
+pub use shims::shell_word;
 
 /// Exit codes: `EX_TEMPFAIL` of sysexits.h, and those of `env` and `timeout`.
 const EXIT_WAIT_TIMED_OUT: u8 = 75;
@@ -281,6 +284,9 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
     let uses = settings.uses(&[&args.uses[..], &args.locks].concat()).map_err(Failure::usage)?;
     let (label, repeats) = (Label::here(&args.words), Repeats::of(&args.words, args.shim));
     let surroundings = find_program(&mut args, &repeats)?;
+    if args.shim && runner::starts_application(&args.words) {
+        return Ok(replace_with(args.words, &Surroundings::default(), args.jobs, &repeats));
+    }
     let has_events = args.json && settings.accounts;
     settings.accounts &= args.mem.is_some() || !estimate::is_query(&args.words);
     if uses.is_empty() && !settings.accounts && !has_events {

@@ -19,9 +19,14 @@ use tripod_text::console::say;
 use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::units::DurationError;
 
-/// The tools that get a shim unless others are named.
-const TOOLS: [&str; 10] =
-    ["cargo", "cmake", "go", "make", "ninja", "npm", "pnpm", "pytest", "tox", "yarn"];
+pub(super) mod inspect;
+
+/// The tools that get a shim unless others are named. Python gets none: scripts and services store the path of their
+/// interpreter, and with another `PATH` that of a shim would silently lead to another Python.
+const TOOLS: [&str; 17] = [
+    "bun", "bunx", "cargo", "cmake", "ctest", "go", "gradle", "make", "mvn", "ninja", "npm", "npx",
+    "pnpm", "pytest", "tox", "uv", "yarn",
+];
 /// The second line of every shim.
 const MARK: &str = "# Written by `tripod share install`.";
 /// The argument in the first line of a shim, which `=TIME` of `--max-wait` may follow.
@@ -37,7 +42,7 @@ const EARLIER_HEADS: [&str; 2] = [
 /// Put scripts in a directory that run tools such as make and cargo under `tripod share`.
 #[derive(Debug, Args)]
 pub(super) struct InstallArgs {
-    /// Names of programs [default: those of cargo, cmake, go, make, ninja, npm, pnpm, pytest, tox and yarn that are installed]
+    /// Names of programs [default: those of bun, bunx, cargo, cmake, ctest, go, gradle, make, mvn, ninja, npm, npx, pnpm, pytest, tox, uv and yarn that are installed]
     #[arg(value_name = "TOOL", value_parser = parse_tool)]
     tools: Vec<String>,
 
@@ -131,7 +136,7 @@ pub(super) fn install(args: &InstallArgs) -> VerbResult {
     }
     say(format_args!("shims in {}: {}", directory.display(), list(&tools)));
     if tools.iter().any(|tool| in_path(tool.as_ref()).next().is_none_or(|first| !is_shim(&first))) {
-        let directory = String::from_utf8_lossy(&quoted(directory.as_ref())).into_owned();
+        let directory = shell_word(&directory);
         say(format_args!("to use them, end your profile with: export PATH={directory}:\"$PATH\""));
     }
     Ok(ExitCode::SUCCESS)
@@ -358,6 +363,11 @@ fn write_script(path: &Path, script: &[u8]) -> io::Result<()> {
     let new = path.with_file_name(format!(".tripod-{}", std::process::id()));
     File::options().write(true).create_new(true).mode(0o755).open(&new)?.write_all(script)?;
     fs::rename(new, path)
+}
+
+/// `path` in quotes, for a line that the user may paste into a shell.
+pub fn shell_word(path: &Path) -> String {
+    String::from_utf8_lossy(&quoted(path.as_ref())).into_owned()
 }
 
 fn quoted(word: &OsStr) -> Vec<u8> {

@@ -13,6 +13,8 @@ use tripod_text::units::Size;
 
 use super::output::print;
 
+mod shims;
+
 /// Show the memory budget, and how this machine enforces it.
 #[derive(Debug, Args)]
 pub(crate) struct DoctorArgs {}
@@ -25,6 +27,7 @@ pub(super) fn run() -> VerbResult {
     let has_groups = matches!(groups, Some(Ok(_)));
     lines.extend(enforcement(groups));
     lines.push(("pauses", pauses(has_groups, capacity::free_swap_bytes())));
+    lines.extend(shims::lines());
     print(|out| {
         lines
             .iter()

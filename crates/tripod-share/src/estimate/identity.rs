@@ -4,6 +4,8 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::runner::name_of;
+
 /// Programs whose first argument only selects a part of the same work.
 const WITHOUT_VERBS: [&str; 6] = ["ctest", "jest", "mypy", "py.test", "pytest", "rspec"];
 /// Verbs that are followed by the name of what they run.
@@ -73,10 +75,6 @@ pub(crate) fn is_query(words: &[OsString]) -> bool {
     )
 }
 
-fn name_of(program: &str) -> &str {
-    program.rsplit('/').next().unwrap_or(program)
-}
-
 /// Such as `cargo test`, `npm run build`, `python3 train.py` or `sh` with its script. Options, numbers and assignments are
 /// no verbs.
 fn program_and_verb(words: &[String]) -> Vec<&str> {
@@ -129,6 +127,7 @@ mod tests {
             ("npm run build -- --watch", "npm run build"),
             ("pytest -x tests/a.py", "pytest"),
             ("uv run pytest tests/a.py", "uv run pytest"),
+            ("npx --yes jest a.test.js", "npx jest"),
             ("python3 -m pytest tests/a.py", "python3 pytest"),
         ] {
             let words: Vec<String> = line.split(' ').map(str::to_owned).collect();

@@ -132,3 +132,104 @@ fn no_shim_is_written_for_a_compiler_or_beside_other_programs() {
         grep -oE 'of their own|for the compiler' said; ls bin";
     assert_eq!(with_tools(script), "1\n2\nof their own\nfor the compiler\nmine\n");
 }
+
+/// Writes the default shims, for tools that say whether they are shared and whether they see the shims.
+const RUNNERS: &str = r#"
+    for name in bun bunx ctest gradle mvn npx python3 uv; do
+        program new/$name 'echo ${TRIPOD_SHARED:+shared} $(command -v mvn | grep -o shared-bin)'
+    done
+    mkdir -p node_modules/.bin node_modules/@scope/lint src; touch node_modules/.bin/{jest,codex}
+    ln -s tool new/agent; share install 2> /dev/null; cd src"#;
+
+#[test]
+fn the_default_shims_share_the_work_that_runners_start() {
+    let lines = [
+        "npx jest",
+        "npx -w web --no -- jest a",
+        "npx @scope/lint@2",
+        "npx -c 'jest a'",
+        "bunx jest",
+        "bun test",
+        "bun run build",
+        "bun $PWD/build.ts",
+        "uv run python -m pytest -k claude",
+        "uv run bash -c pytest",
+        "uv sync",
+        "mvn test",
+        "gradle build",
+        "ctest",
+        "share -- npx unknown | cut -c -6",
+    ];
+    assert_eq!(
+        with_tools(&format!("{RUNNERS}\n{}", lines.join("\n"))),
+        "shared\n".repeat(lines.len())
+    );
+}
+
+#[test]
+fn an_agent_or_shell_that_a_runner_starts_is_not_shared_and_keeps_the_shims() {
+    let lines = [
+        "npx -y @scope/agent@latest",
+        "npx codex",
+        "npx",
+        "bunx agent",
+        "bun x agent",
+        "bun $OLDPWD/new/agent",
+        "uv -q run --with aider-chat aider",
+        "uv run /bin/bash -l",
+        "uv tool run agent",
+        "python3 agent.py",
+    ];
+    assert_eq!(
+        with_tools(&format!("{RUNNERS}\n{}", lines.join("\n"))),
+        "shared-bin\n".repeat(lines.len())
+    );
+}
+
+/// What `doctor`, a function in the script, says about shims.
+fn diagnosis(script: &str) -> String {
+    let start = r#"HOME=$PWD; PATH=$PWD/new:/usr/bin:/bin
+        doctor() { $TRIPOD doctor | sed -n "/^shims/,\$ { s|$PWD||g; p; }"; }"#;
+    with_tools(&format!("{start}\n{script}"))
+}
+
+#[test]
+fn doctor_says_what_hides_the_shims() {
+    let script = "doctor; share install tool sleep 2> /dev/null; doctor; PATH=$HOME/.local/shared-bin:$PATH; doctor
+        mkdir -p .pyenv/shims env/bin; touch env/pyvenv.cfg; cp new/tool .pyenv/shims; cp new/tool env/bin
+        for first in .pyenv/shims env/bin old; do PATH=$PWD/$first:$PATH doctor; done";
+    insta::assert_snapshot!(diagnosis(script), @r#"
+    shims     not used for sleep, tool: /.local/shared-bin is not in PATH
+              end your profile with: export PATH='/.local/shared-bin':"$PATH"
+    shims     first in PATH for sleep, tool
+    shims     first in PATH for sleep
+              hidden for tool: /.pyenv/shims (pyenv) comes first in PATH
+              after the lines of pyenv in your profile, add: export PATH='/.local/shared-bin':"$PATH"
+    shims     first in PATH for sleep
+              hidden for tool: /env/bin (a virtual environment) comes first in PATH
+              after you activate it, run: export PATH='/.local/shared-bin':"$PATH"
+    shims     first in PATH for sleep
+              hidden for tool: /old comes first in PATH
+              end your profile with: export PATH='/.local/shared-bin':"$PATH"
+    "#);
+}
+
+#[test]
+fn doctor_says_when_a_shim_has_lost_its_program_or_its_tool() {
+    let script = r#"PATH=$PWD/own:$PATH
+        for bin in bin "it's bin"; do
+            mkdir "$bin"; cp $TRIPOD-share "$bin"; "$bin/tripod-share" install --shims own tool 2> /dev/null
+            doctor; rm -r "$bin"; doctor
+        done
+        share install --shims own tool 2> /dev/null; rm new/tool; doctor"#;
+    insta::assert_snapshot!(diagnosis(script), @r"
+    shims     first in PATH for tool
+    shims     broken for tool: /bin/tripod-share is missing
+              write them again: tripod share install --shims '/own' tool
+    shims     first in PATH for tool
+    shims     broken for tool: /it's bin/tripod-share is missing
+              write them again: tripod share install --shims '/own' tool
+    shims     broken for tool: PATH has only the shim
+              install the tool, or run: tripod share uninstall --shims '/own' tool
+    ");
+}
