@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use tripod_os::memory::own_resident_bytes;
 
 use super::outside;
-use rule::{Brake, JOB_PARTS, Room, SETTLED_AFTER};
+use rule::{Brake, JOB_PARTS, Job, Room, SETTLED_AFTER};
 
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
@@ -132,9 +132,10 @@ fn try_to_pass(bytes: u64, began: Instant) -> bool {
         super::pages::trim();
         own_resident_bytes().inspect(|bytes| ERROR_BYTES.store(error_for(*bytes), Relaxed));
     }
+    let job = Job { thread: own_thread(), held_bytes: JOB_BYTES.get().saturating_sub(bytes) };
     // No wait makes room for a block above the mark. Its owner will not touch all of it.
-    let passes = bytes > room.mark_bytes
-        || brake.lets_pass(own_thread(), expected_bytes() + bytes, room, now);
+    let passes =
+        bytes > room.mark_bytes || brake.lets_pass(job, expected_bytes() + bytes, room, now);
     if passes {
         WAITING_BYTES.fetch_sub(bytes, Relaxed);
     }

@@ -2,7 +2,7 @@
 //!
 //! If all waited, jobs that are half done would never free their memory. So one *leader* may go a tenth beyond the mark, and
 //! after [`PATIENCE`] without a bound. The next thread leads when the leader has ended, has stopped growing, or has led
-//! for twice that time.
+//! for twice that time. The job that holds most goes next, since it lacks least and frees most.
 
 use std::time::{Duration, Instant};
 
@@ -28,9 +28,17 @@ impl Room {
     }
 }
 
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Job {
+    pub(super) thread: usize,
+    pub(super) held_bytes: u64,
+}
+
 #[derive(Debug)]
 pub(super) struct Brake {
     leader: Option<Leader>,
+    /// The largest job but the leader, and when it has last asked.
+    next: Option<(Job, Instant)>,
     /// When a thread has last passed, or the process was last found settled.
     moved: Option<Instant>,
 }
@@ -46,21 +54,20 @@ struct Leader {
 
 impl Brake {
     pub(super) const fn new() -> Self {
-        Self { leader: None, moved: None }
+        Self { leader: None, next: None, moved: None }
     }
 
-    /// Whether `thread` may take the process to `bytes`. A thread that may not asks again soon.
-    pub(super) fn lets_pass(
-        &mut self,
-        thread: usize,
-        bytes: u64,
-        room: Room,
-        now: Instant,
-    ) -> bool {
+    /// Whether `job` may take the process to `bytes`. A thread that may not asks again soon.
+    pub(super) fn lets_pass(&mut self, job: Job, bytes: u64, room: Room, now: Instant) -> bool {
         self.leader.take_if(|leader| now - leader.asked >= SETTLED_AFTER);
+        self.next
+            .take_if(|(next, asked)| next.thread == job.thread || now - *asked >= SETTLED_AFTER);
         let fits_leader = bytes <= room.mark_bytes + room.mark_bytes / LEAD_PARTS;
-        let passes =
-            bytes <= room.common_bytes() || self.passes_as_leader(thread, fits_leader, now);
+        let passes = bytes <= room.common_bytes() || self.passes_as_leader(job, fits_leader, now);
+        let leads = self.leader.is_some_and(|leader| leader.thread == job.thread);
+        if !leads && self.is_next(job) {
+            self.next = Some((job, now));
+        }
         if passes {
             self.moved = Some(now);
         }
@@ -71,13 +78,21 @@ impl Brake {
         self.leader.take_if(|leader| leader.thread == thread);
     }
 
-    fn passes_as_leader(&mut self, thread: usize, fits: bool, now: Instant) -> bool {
-        self.leader.take_if(|leader| leader.thread != thread && now - leader.since >= 2 * PATIENCE);
-        let leader =
-            self.leader.get_or_insert(Leader { thread, since: now, had_room: now, asked: now });
-        if leader.thread != thread {
-            return false;
+    fn is_next(&self, job: Job) -> bool {
+        self.next.is_none_or(|(next, _)| job.held_bytes > next.held_bytes)
+    }
+
+    fn passes_as_leader(&mut self, job: Job, fits: bool, now: Instant) -> bool {
+        let thread = job.thread;
+        let takes_over = self.leader.map_or(self.is_next(job), |leader| {
+            leader.thread != thread && now - leader.since >= 2 * PATIENCE
+        });
+        if takes_over {
+            self.leader = Some(Leader { thread, since: now, had_room: now, asked: now });
         }
+        let Some(leader) = self.leader.as_mut().filter(|leader| leader.thread == thread) else {
+            return false;
+        };
         leader.asked = now;
         if fits {
             leader.had_room = now;
@@ -113,9 +128,10 @@ mod tests {
             let room = Room { mark_bytes: MARK, jobs: running.len() as u64 };
             let mut sum = running.iter().map(|(_, bytes, _)| bytes).sum();
             for (thread, bytes, held_ticks) in &mut running {
+                let job = Job { thread: *thread, held_bytes: *bytes };
                 if *bytes == size {
                     *held_ticks += 1;
-                } else if brake.lets_pass(*thread, sum + step, room, began + tick * TICK) {
+                } else if brake.lets_pass(job, sum + step, room, began + tick * TICK) {
                     *bytes += step;
                     sum += step;
                 }
@@ -132,9 +148,9 @@ mod tests {
     }
 
     #[test]
-    fn jobs_stay_within_a_tenth_beyond_the_mark_if_they_are_that_small_or_allocate_at_once() {
-        for jobs in [5, 11, 40] {
-            for (size, step) in [(MARK / 10, 1), (40, 8), (150, 150)] {
+    fn jobs_stay_within_a_tenth_beyond_the_mark_if_they_need_a_fifth_of_it_or_allocate_at_once() {
+        for jobs in [5, 11, 18, 25, 40] {
+            for (size, step) in [(MARK / 10, 1), (40, 8), (100, 1), (150, 150)] {
                 for hold_ticks in [1, 15, 100] {
                     let peak = peak(jobs, size, step, Some(hold_ticks));
                     assert!(
@@ -151,9 +167,10 @@ mod tests {
         let mut brake = Brake::new();
         let room = Room { mark_bytes: MARK, jobs: 2 };
         let began = Instant::now();
+        let job = |thread| Job { thread, held_bytes: 10 };
         let other_passes = |tick: &u32| {
-            assert!(brake.lets_pass(0, MARK, room, began + *tick * TICK));
-            brake.lets_pass(1, MARK, room, began + *tick * TICK)
+            assert!(brake.lets_pass(job(0), MARK, room, began + *tick * TICK));
+            brake.lets_pass(job(1), MARK, room, began + *tick * TICK)
         };
         assert_eq!((0..10_000).find(other_passes), Some(400));
     }
