@@ -59,7 +59,7 @@ done
 [[ -n ${TRIPOD:-} ]] || cargo build --release --locked
 mkdir "$folder/files"
 install -s "${TRIPOD:-$(target_folder)/release/tripod}" "$folder/files/tripod"
-install xtask/verify/guest/{checks.py,allocate} docs/guide/tripod.service "$folder/files"
+install xtask/verify/guest/{checks.py,allocate,desktop} docs/guide/tripod.service "$folder/files"
 for suite in ${SUITES:-bookworm trixie}; do
     image=${IMAGES:-$(target_folder)/guests}/$suite
     [[ -f $image/root.img ]] || make_image "$suite" "$image"

@@ -21,7 +21,7 @@ pub fn create(member: &mut Member, limit_bytes: Option<u64>) -> Option<CommandGr
 }
 
 pub fn is_worthwhile(entry: &Entry) -> bool {
-    entry.is_guess
+    (entry.is_guess && entry.has_cap)
         || entry.need_bytes >= TRIVIAL.1
         || entry.expected.is_none_or(|expected| expected >= TRIVIAL.0)
 }

@@ -12,7 +12,7 @@
 pub use tripod_os::clock::now;
 
 pub use member::Member;
-pub use nesting::is_deadlocked;
+pub use nesting::{is_deadlocked, is_left_behind};
 pub use settings::Settings;
 pub use viewer::Viewer;
 

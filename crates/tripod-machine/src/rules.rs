@@ -2,11 +2,10 @@
 //!
 //! **[`bank`] is the rule for memory.** It decides for all commands of a run or a server: within their own budget, the one
 //! of all callers, and the memory that other programs leave. [`accounts`] gives it the run's commands with their
-//! estimates, and [`rivals`] those of other callers.
+//! estimates, [`single`] the one command of `tripod share`, and [`rivals`] those of other callers.
 //!
 //! The other modules work on the [entries](Entry) of the ledger, and on [readings](Readings) of the machine. [`queue`]
-//! lets callers take turns at the budgets that they share ([`pool`]), and at resources. [`growth`] and [`victim`] pause
-//! and kill the commands of `tripod share`.
+//! lets callers take turns at the budgets that they share ([`pool`]), and at resources.
 //!
 //! [`progress`] says which commands are worth waiting for. [`processors`] makes long commands take turns, [`tokens`]
 //! divides the processors among their jobs, and [`forecast`] says when a waiting command will start.
@@ -20,7 +19,6 @@ pub mod accounts;
 pub mod bank;
 mod entry;
 mod forecast;
-mod growth;
 #[cfg(test)]
 mod model;
 mod pool;
@@ -29,10 +27,10 @@ mod progress;
 mod queue;
 mod readings;
 mod rivals;
+pub mod single;
 #[cfg(test)]
 pub(crate) mod tests;
 mod tokens;
-mod victim;
 
 /// The contents of the ledger at one moment: the entries of all living members, as one of them has read them.
 #[derive(Debug, Clone)]
@@ -70,9 +68,6 @@ impl LedgerView {
     pub fn step(&self, member: u64, may_claim: bool) -> Vec<Entry> {
         let own = || self.entries.iter().filter(move |entry| entry.member == member);
         let mut next: Vec<Entry> = own().filter_map(|entry| self.conclude_claim(entry)).collect();
-        if next.is_empty() {
-            next = self.enforce(member);
-        }
         if next.is_empty() {
             next = self.release_unused(member);
         }

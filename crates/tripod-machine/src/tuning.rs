@@ -11,7 +11,12 @@ const MIB: u64 = 1 << 20;
 /// What a command of an unknown kind is expected to need before any has shown its size. Four always start at once, and
 /// on a machine with ordinary memory for its processors, all jobs do.
 pub(crate) fn first_guess_bytes(budget_bytes: u64) -> u64 {
-    (budget_bytes / 4).min(512 * MIB)
+    guessed_size_bytes_max(budget_bytes).min(512 * MIB)
+}
+
+/// So four unknown commands are always expected to fit.
+pub(crate) fn guessed_size_bytes_max(budget_bytes: u64) -> u64 {
+    budget_bytes / 4
 }
 
 /// The first guess halves in this time. An interpreter has loaded its program by then, and small commands use a hundred
@@ -115,6 +120,12 @@ pub(crate) fn cushion_bytes(budget_bytes: u64) -> u64 {
     (budget_bytes / 16).min(16 * MIB)
 }
 
+/// What a command of `share` may take without room, while so many `callers` are ahead of it. It shrinks with their
+/// number, so that eight commands take a sixth of the budget in this way, and fifty less than a third.
+pub(crate) fn allowance_bytes(budget_bytes: u64, callers: u64) -> u64 {
+    (budget_bytes / 16 / callers.max(1)).max(NEGLIGIBLE_BYTES)
+}
+
 /// How much a killed command may still take to remove its partial output. It has to fit into the cushion.
 pub const CLEAN_UP_BYTES: u64 = 4 * MIB;
 
@@ -135,6 +146,12 @@ pub fn floor_bytes(budget_bytes: u64) -> u64 {
 /// With less available memory than this, the kernel drops the pages of running programs, and is about to kill.
 pub fn exhausted_bytes(floor_bytes: u64) -> u64 {
     floor_bytes / 4
+}
+
+/// With less available memory than this, a command of `share` that still grows is ended. The kernel's ceiling leaves half
+/// of the floor, and a command at the ceiling can page for minutes before the kernel kills it.
+pub(crate) fn runaway_bytes(floor_bytes: u64) -> u64 {
+    floor_bytes / 4 * 3
 }
 
 /// No command starts while all processes stall for memory for this percentage of the time. Reading files causes less.

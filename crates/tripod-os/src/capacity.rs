@@ -111,6 +111,36 @@ pub fn own_memory_bytes() -> Option<u64> {
     Some(available_memory_bytes()?.min(left.unwrap_or(u64::MAX)))
 }
 
+/// What a machine has, besides its available memory.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct Machine {
+    pub total_bytes: u64,
+    /// `u64::MAX` on macOS, which adds swap as it needs more.
+    pub free_swap_bytes: u64,
+    /// The cache of ZFS, which shrinks on demand but does not count as available on Linux.
+    pub hidden_cache_bytes: u64,
+}
+
+impl Machine {
+    pub fn read() -> Option<Self> {
+        let total_bytes = if crate::portable::is_selected() {
+            memory_by_sysinfo()?.total_memory()
+        } else {
+            kernel_file::kibibytes(&kernel_file::read("/proc/meminfo").ok()?, "MemTotal:")?
+        };
+        let zfs = kernel_file::read("/proc/spl/kstat/zfs/arcstats").unwrap_or_default();
+        let of_zfs = |key| {
+            let row = zfs.lines().find_map(|row| row.strip_prefix(key));
+            row.and_then(|row| row.rsplit(' ').next()?.parse::<u64>().ok()).unwrap_or(0)
+        };
+        Some(Self {
+            total_bytes,
+            free_swap_bytes: if cfg!(target_os = "macos") { u64::MAX } else { free_swap_bytes() },
+            hidden_cache_bytes: of_zfs("size ").saturating_sub(of_zfs("c_min ")),
+        })
+    }
+}
+
 /// The swap space that is not in use; 0 if there is none.
 pub fn free_swap_bytes() -> u64 {
     if crate::portable::is_selected() {

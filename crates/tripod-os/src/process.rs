@@ -16,7 +16,9 @@ use std::{fs, io};
 use rustix::fs::{Mode, OFlags};
 
 pub mod busy;
+pub mod ceiling;
 pub mod cgroup;
+pub mod daemons;
 pub mod delegation;
 pub mod descriptor_table;
 pub mod ending;
@@ -40,6 +42,7 @@ pub mod table;
 pub mod terminal;
 pub mod thread_priority;
 pub mod tree;
+pub mod trial;
 
 /// How much later than a command this program may receive a signal that was sent to both.
 pub const SIGNAL_PATIENCE: Duration = Duration::from_millis(500);

@@ -480,7 +480,7 @@ impl Runner {
         if is_due {
             self.sample_due = now + SAMPLE_EVERY;
             self.environment.kernel_kills().update(now);
-            self.environment.groups.iter().for_each(CommandGroups::make_room_for_mapped_files);
+            self.environment.groups.iter().for_each(CommandGroups::renew_limits);
             self.is_pressed =
                 self.environment.sharing.take_turn(self.monitor(), self.limits.cap == Cap::Strict);
         }

@@ -269,7 +269,7 @@ impl MemoryMonitor {
         commands.all.iter().map(running).collect()
     }
 
-    /// The entry of each running command, and its processor time so far.
+    /// The entry of each running command, and how long it has wanted a processor.
     pub(crate) fn entries(&self) -> Vec<(Entry, Option<Duration>)> {
         let commands = &self.lock().commands;
         let measured = |command: &MonitoredCommand| {
@@ -278,7 +278,7 @@ impl MemoryMonitor {
                 entry.need_bytes =
                     entry.need_bytes.min(commands.accounts[entry.number].reserved_bytes());
             }
-            (entry, Some(command.tree.processor_time()))
+            (entry, Some(command.tree.wanted_time()))
         };
         commands.all.iter().map(measured).collect()
     }

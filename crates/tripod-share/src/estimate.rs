@@ -21,8 +21,6 @@ mod runs;
 
 pub(super) use identity::is_query;
 
-/// The need of an unknown command: a large compiler or linker.
-pub(super) const GUESS_BYTES: u64 = 2 << 30;
 /// A run that is shorter and smaller than this is not worth a write to the disk, if that was expected.
 const TRIVIAL: (Duration, u64) = (Duration::from_millis(500), 64 << 20);
 /// In its own directory, a command is judged by this many complete runs. A new worktree has to build everything, so all
@@ -47,8 +45,8 @@ struct Expectation {
     duration: Option<Duration>,
     /// The processor time of the runs in which it was measured, and how long they took.
     work: (Duration, Duration),
-    /// Whether any of the runs was complete. Otherwise the peak is only a lower bound.
-    is_complete: bool,
+    /// Whether the peak is that of a command with other arguments, which may do something else altogether.
+    is_borrowed: bool,
     /// Whether a complete run had the same words and directory.
     is_own: bool,
 }
@@ -75,14 +73,14 @@ impl Estimate {
         Self { expected: Expectation::of(&identity, &runs), identity, file, inherited }
     }
 
-    /// `None` if a guess is better. `guess_bytes` says how much that would get.
-    pub(super) fn memory_bytes(
-        &self,
-        may_be_killed: bool,
-        guess_bytes: impl FnOnce() -> u64,
-    ) -> Option<u64> {
-        let need_bytes = estimates::with_margin(self.expected.peak_bytes?, may_be_killed);
-        (self.expected.is_complete || need_bytes > guess_bytes()).then_some(need_bytes)
+    /// `None` if no similar command has run.
+    pub(super) fn memory_bytes(&self, may_be_killed: bool) -> Option<u64> {
+        Some(estimates::with_margin(self.expected.peak_bytes?, may_be_killed))
+    }
+
+    /// Whether the size is that of a run with the same words.
+    pub(super) fn is_learned(&self) -> bool {
+        self.expected.peak_bytes.is_some() && !self.expected.is_borrowed
     }
 
     pub(super) fn duration(&self) -> Option<Duration> {
@@ -129,9 +127,14 @@ impl Expectation {
                 if has_faded || (is_own && complete.len() == RECENT_RUNS) {
                     break;
                 }
+                // A runaway that was mended since must not go on reserving the machine.
+                let is_outdated =
+                    run.outcome == Outcome::Killed && likeness > 1 && !complete.is_empty();
                 // Zero stands for a peak that was not measured.
-                expected.peak_bytes =
-                    expected.peak_bytes.max(Some(run.peak_bytes).filter(|bytes| *bytes > 0));
+                if run.peak_bytes > expected.peak_bytes.unwrap_or(0) && !is_outdated {
+                    expected.peak_bytes = Some(run.peak_bytes);
+                    expected.is_borrowed = likeness == 1;
+                }
                 complete.extend((run.outcome == Outcome::Complete).then_some(run));
             }
             if let Ok(count @ 1..) = u32::try_from(complete.len()) {
@@ -143,7 +146,7 @@ impl Expectation {
                     measured().map(|run| run.processor_time).sum(),
                     measured().map(|run| run.ran).sum(),
                 );
-                return Self { duration, work, is_complete: true, is_own, ..expected };
+                return Self { duration, work, is_own, ..expected };
             }
         }
         expected
@@ -230,6 +233,12 @@ mod tests {
     }
 
     #[test]
+    fn a_runaway_stops_counting_once_the_command_has_ended_by_itself() {
+        let runs = [run(OWN, Outcome::Killed, 0, 9000), run(OWN, Outcome::Complete, 0, 100)];
+        assert_eq!(Expectation::of(&OWN, &runs).peak_bytes, Some(100));
+    }
+
+    #[test]
     fn a_killed_run_only_raises_what_the_most_similar_runs_say() {
         let other = Identity { words: 2, ..OWN };
         for (killed_bytes, expected_bytes) in [(10, 300), (500, 500)] {
@@ -238,7 +247,7 @@ mod tests {
             let expected = Expectation::of(&OWN, &runs);
             assert_eq!((expected.peak_bytes, expected.duration), (Some(expected_bytes), None));
             assert_eq!(expected.work, (Duration::from_secs(2), Duration::from_secs(1)));
-            assert!(expected.is_complete && !Expectation::of(&OWN, &runs[1..]).is_complete);
+            assert_eq!(expected.is_borrowed, killed_bytes < 300);
         }
     }
 }

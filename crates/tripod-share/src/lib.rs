@@ -18,7 +18,7 @@ use tripod_machine::ledger::settings::parse_memory;
 use tripod_machine::ledger::settings::priority_parser;
 use tripod_machine::ledger::{self, Member, Settings};
 use tripod_machine::resources::Request;
-use tripod_machine::rules::Entry;
+use tripod_machine::rules::{Entry, State};
 use tripod_model::Priority;
 use tripod_os::process::launch::{self, Call};
 use tripod_os::process::reaper::ExitStatus;
@@ -31,7 +31,7 @@ use ended::Ended;
 use estimate::{Estimate, Usage};
 use notice::Notices;
 use shims::{Repeats, Surroundings};
-use wait::{NotAdmitted, Patience};
+use wait::{Need, NotAdmitted, Patience};
 
 mod channel;
 mod ended;
@@ -63,7 +63,8 @@ const COMMAND: u64 = 0;
 
 const AFTER_HELP: &str = "\
 The command keeps the terminal, standard input, signals and its exit code. It starts when the machine has room for what \
-it needed before in this repository or directory. Builds of make and cargo share the processors through a jobserver.
+it needed before in this repository or directory; an unknown one starts at once. One that outgrows the budget is \
+paused for older ones, and one that would take the last memory of the machine is killed. Builds of make and cargo share the processors through a jobserver.
 
 Settings of the machine are in ~/.config/tripod/config.toml, or for all users in /etc/tripod/config.toml:
   [share]
@@ -76,11 +77,12 @@ Settings of the machine are in ~/.config/tripod/config.toml, or for all users in
   gpu = 2
 
 Exit codes: that of the command; 75 after --max-wait, 2 bad usage, 125 a failure of tripod, 126 the command cannot be \
-run, 127 it was not found.
+run, 127 it was not found, 137 it was killed for memory.
 
 Examples:
   tripod share -- cargo test
   tripod share --mem 6G -j 4 -- make
+  tripod share --max-mem 4G -- npx jest
   tripod share --use gpu=1 -- python train.py
   tripod share --lock database -- npm test
   tripod share install
@@ -112,6 +114,10 @@ struct CommandArgs {
     /// Memory that the command needs, such as 6G [default: learned from its earlier runs]
     #[arg(long, value_name = "SIZE", value_parser = parse_memory)]
     mem: Option<u64>,
+
+    /// Kill the command if it uses more than SIZE
+    #[arg(long, value_name = "SIZE", value_parser = parse_memory)]
+    max_mem: Option<u64>,
 
     /// Let make, ninja or cargo run up to N jobs; a lower limit of their own stays
     #[arg(short = 'j', long, value_name = "N", value_parser = parse_jobs, allow_negative_numbers = true)]
@@ -173,6 +179,9 @@ struct Invocation {
     surroundings: Surroundings,
     /// What the command asks of the ledger.
     entry: Entry,
+    /// The sizes of `--mem` and `--max-mem`.
+    given_bytes: Option<u64>,
+    limit_bytes: Option<u64>,
     /// The number of jobs that the caller has asked for.
     jobs: Option<NonZeroUsize>,
     estimate: Estimate,
@@ -289,24 +298,26 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
     }
     let has_events = args.json && settings.accounts;
     settings.accounts &= args.mem.is_some() || !estimate::is_query(&args.words);
-    if uses.is_empty() && !settings.accounts && !has_events {
+    let may_run_unwatched = uses.is_empty() && args.max_mem.is_none();
+    if may_run_unwatched && !settings.accounts && !has_events {
         return Ok(replace_with(args.words, &surroundings, args.jobs, &repeats));
     }
     let mut member = Member::new(settings, label.clone());
     let estimate = Estimate::of(&args.words, !args.no_learn);
-    let guess_bytes = || {
-        let viewer = member.viewer();
-        estimate::GUESS_BYTES.min(viewer.budget_bytes(&[], viewer.readings()) / 2)
+    let need_bytes = args.mem.or_else(|| estimate.memory_bytes(args.rerun)).unwrap_or(0);
+    let need = match args.mem {
+        Some(_) => Need::Given,
+        None if estimate.is_learned() => Need::Learned,
+        None => Need::Guessed,
     };
-    let need_bytes = args.mem.or_else(|| estimate.memory_bytes(args.rerun, guess_bytes));
     let entry = Entry {
         number: COMMAND,
         priority: args.priority,
         arrived: ledger::now(),
         expected: estimate.duration(),
         load: estimate.load(),
-        need_bytes: need_bytes.unwrap_or(estimate::GUESS_BYTES),
-        is_guess: need_bytes.is_none(),
+        need_bytes: need_bytes.min(args.max_mem.unwrap_or(u64::MAX)),
+        is_guess: need == Need::Guessed,
         may_pause: !args.no_pause,
         may_rerun: args.rerun,
         uses,
@@ -314,8 +325,19 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
     };
     let mut notices = Notices::new(args.json, args.quiet);
     let mut patience = Patience::new(args.max_wait);
-    member.add(entry);
-    let admitted = wait::until_admitted(&mut member, &mut notices, &mut patience);
+    let admitted = if need == Need::Learned && !args.json && watch::ends_before_first_turn(&entry) {
+        // The files of the ledger would take longer than the command. If it does last, its first turn enters it there.
+        member.add(Entry {
+            state: State::Running,
+            started: entry.arrived,
+            active: entry.arrived,
+            ..entry
+        });
+        Ok(())
+    } else {
+        member.add(entry);
+        wait::until_admitted(&mut member, need, &mut notices, &mut patience)
+    };
     let waited_ms = whole_ms(ledger::now().saturating_sub(entry.arrived));
     let ended = Ended { label, waited_ms, ..Ended::default() };
     Ok(match admitted {
@@ -324,6 +346,8 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
                 words: args.words,
                 surroundings,
                 entry,
+                given_bytes: args.mem,
+                limit_bytes: args.max_mem,
                 jobs: args.jobs,
                 estimate,
                 notices,
@@ -336,8 +360,8 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
             ended.save();
             ExitCode::from(EXIT_WAIT_TIMED_OUT)
         }
-        // A build should not fail because of the ledger. But nobody else can hand out resources.
-        Err(NotAdmitted::LedgerUnusable) if uses.is_empty() => {
+        // A build should not fail because of the ledger. But nobody else can hand out resources, or hold a limit.
+        Err(NotAdmitted::LedgerUnusable) if may_run_unwatched => {
             replace_with(args.words, &surroundings, args.jobs, &repeats)
         }
         Err(NotAdmitted::LedgerUnusable) => ExitCode::from(EXIT_OWN_FAILURE),

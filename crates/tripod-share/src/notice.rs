@@ -32,6 +32,7 @@ pub(super) struct Notices {
     has_told: bool,
     /// Whether the terminal shows an unfinished line about the wait.
     has_line: bool,
+    has_exceeded_budget: bool,
 }
 
 impl Notices {
@@ -41,7 +42,13 @@ impl Notices {
             (false, true) => NoticeFormat::Quiet,
             (false, false) => NoticeFormat::Text,
         };
-        Self { form, since: Instant::now(), has_told: false, has_line: false }
+        Self {
+            form,
+            since: Instant::now(),
+            has_told: false,
+            has_line: false,
+            has_exceeded_budget: false,
+        }
     }
 
     /// Whether [`waiting`](Self::waiting) would print something.
@@ -94,7 +101,8 @@ impl Notices {
     }
 
     pub(super) fn started(&mut self, entry: &Entry, pid: i32) {
-        let exceeds_budget = !entry.is_guess && entry.need_bytes > entry.budget_bytes;
+        let exceeds_budget = !entry.is_guess && (1..entry.need_bytes).contains(&entry.budget_bytes);
+        self.has_exceeded_budget = exceeds_budget;
         let (need, budget) = (Size(entry.need_bytes), Size(entry.budget_bytes));
         let text = exceeds_budget
             .then(|| format!("needs {need}, more than the budget of {budget}, so it runs alone"));
@@ -127,6 +135,47 @@ impl Notices {
         let text = format!("killed {}; it will run again", describe_yield(viewer, ledger, entry));
         self.warn("rerun", json!({ "used_bytes": entry.used_bytes }), text);
         (self.since, self.has_told) = (Instant::now(), false);
+    }
+
+    /// Says once that the command alone uses more than the whole budget.
+    pub(super) fn check_budget(&mut self, entry: &Entry, used_bytes: u64) {
+        let budget_bytes = entry.budget_bytes;
+        if entry.is_nested
+            || !(1..used_bytes).contains(&budget_bytes)
+            || std::mem::replace(&mut self.has_exceeded_budget, true)
+        {
+            return;
+        }
+        let text = format!(
+            "the command uses more than the whole budget of {}; it may while the machine has memory (--max-mem sets a limit)",
+            Size(budget_bytes)
+        );
+        self.tell(
+            "over_budget",
+            json!({ "used_bytes": used_bytes, "budget_bytes": budget_bytes }),
+            Some(text),
+        );
+    }
+
+    pub(super) fn killed_at_limit(&mut self, used_bytes: u64, limit_bytes: u64) {
+        let text = format!(
+            "killed the command, because it needs more than --max-mem {}",
+            Size(limit_bytes)
+        );
+        self.warn(
+            "out_of_memory",
+            json!({ "used_bytes": used_bytes, "limit_bytes": limit_bytes }),
+            text,
+        );
+    }
+
+    pub(super) fn killed_as_runaway(&mut self, used_bytes: u64, available_bytes: u64) {
+        let text = format!(
+            "killed the command for lack of memory: it has grown to {}, and only {} are left (if it may take all, give its size with --mem)",
+            Size(used_bytes),
+            Size(available_bytes)
+        );
+        self.warn("out_of_memory", json!({ "used_bytes": used_bytes }), text);
     }
 
     pub(super) fn killed_by_system(&mut self, used_bytes: u64, reruns: bool) {

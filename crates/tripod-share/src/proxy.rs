@@ -28,7 +28,7 @@ pub(super) fn run(mut member: Member, invocation: Invocation) -> ExitCode {
             supervisor::detach_stdio();
             inherited::release_descriptors();
             let status = relay(&signals, &channel, watcher).unwrap_or_else(|| {
-                table::kill_all_descendants();
+                table::kill_all_but_daemons(None);
                 member.remove(COMMAND);
                 ExitStatus::Signal(SIGKILL)
             });

@@ -3,12 +3,17 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use tripod_machine::estimates::Observation;
+use tripod_machine::ledger;
+use tripod_machine::rules::single::Single;
 use tripod_machine::rules::{Entry, LedgerView};
 use tripod_os::process::cgroup::CommandGroup;
+use tripod_os::process::daemons::Daemons;
 use tripod_os::process::job_terminal::JobTerminal;
 use tripod_os::process::oom::{self, KillCounter};
 use tripod_os::process::pause_guard::PauseGuard;
-use tripod_os::process::reaper::ExitStatus;
+use tripod_os::process::reaper::{self, ExitStatus};
+use tripod_os::process::table;
 use tripod_os::process::tree::{SharedPageCounter, Tree};
 
 use super::jobserver::Jobserver;
@@ -17,6 +22,12 @@ use super::jobserver::Jobserver;
 pub(super) struct StartedCommand {
     pub(super) pid: i32,
     pub(super) tree: Tree,
+    pub(super) account: Single,
+    /// Whether the last turn has found it to be a runaway.
+    pub(super) seemed_runaway: bool,
+    daemons: Daemons,
+    /// The most that it has used together with the daemons that work for it.
+    joint_peak_bytes: u64,
     pub(super) jobserver: Option<Jobserver>,
     terminal: Option<JobTerminal>,
     started: Instant,
@@ -35,11 +46,20 @@ pub(super) struct StartedCommand {
 }
 
 impl StartedCommand {
-    pub(super) fn new(pid: i32, group: Option<CommandGroup>, jobserver: Option<Jobserver>) -> Self {
+    pub(super) fn new(
+        pid: i32,
+        account: Single,
+        group: Option<CommandGroup>,
+        jobserver: Option<Jobserver>,
+    ) -> Self {
         let now = Instant::now();
         Self {
             pid,
             tree: Tree::of_all_children(pid, group, now),
+            account,
+            seemed_runaway: false,
+            daemons: Daemons::default(),
+            joint_peak_bytes: 0,
             jobserver,
             terminal: JobTerminal::open(),
             started: now,
@@ -53,32 +73,47 @@ impl StartedCommand {
         }
     }
 
-    /// Measures the command.
+    /// Measures the command, and returns what it uses together with the daemons that work for it.
     ///
     /// # Errors
     /// If the system lacks a resource.
-    pub(super) fn measure(&mut self) -> io::Result<()> {
+    pub(super) fn measure(&mut self) -> io::Result<u64> {
         self.tree.measure(Instant::now())?;
         self.shared_pages.count_one([&mut self.tree].into_iter());
         self.kernel_kills.get_or_insert_with(KillCounter::open).update(Instant::now());
         if self.tree.has_stopped_process() {
             self.lend_terminal();
         }
-        Ok(())
+        let used_bytes = self.tree.confirmed_bytes()
+            + self.daemons.measure(self.tree.pids(), ledger::is_left_behind);
+        self.joint_peak_bytes = self.joint_peak_bytes.max(used_bytes);
+        self.account.observe(Observation::of_size(self.ran(), used_bytes));
+        Ok(used_bytes)
     }
 
-    /// Lets the kernel hold the command to its part of the `room_bytes` that the budget has left, until the next turn
+    /// The most that the ended command has needed.
+    pub(super) fn peak_bytes(&self) -> u64 {
+        self.tree.peak_bytes(reaper::largest_child_bytes()).max(self.joint_peak_bytes)
+    }
+
+    /// How long the command has run, without its pauses.
+    fn ran(&self) -> Duration {
+        (self.paused.unwrap_or_else(Instant::now) - self.started).saturating_sub(self.stopped_for)
+    }
+
+    /// Lets the kernel hold the command to its part of the `room_bytes` that the rule gives it, until the next turn
     /// decides. It is held only for a senior command, and killed only if it may run again.
     pub(super) fn limit_by_kernel(&mut self, ledger: &LedgerView, entry: &Entry, room_bytes: u64) {
         let has_senior = ledger.holders().any(|other| other.seniority() < entry.seniority());
         let growing = ledger.holders().filter(|other| other.is_growing && other.id() != entry.id());
         let part_bytes = room_bytes / (growing.count() as u64 + 1);
-        let bytes = |more_bytes: u64| (entry.used_bytes + more_bytes).max(entry.share_bytes());
+        let bytes =
+            |more_bytes: u64| entry.used_bytes.saturating_add(more_bytes).max(entry.share_bytes());
         // With no room left, the rules have either paused the command or let it go beyond the budget.
         let limit_if = |is_allowed: bool, more_bytes: u64| {
             if is_allowed && has_senior && room_bytes > 0 { bytes(more_bytes) } else { u64::MAX }
         };
-        let hard_bytes = limit_if(entry.may_rerun, room_bytes);
+        let hard_bytes = limit_if(entry.may_rerun, ledger.unused_bytes(entry).max(room_bytes));
         self.tree
             .limit_by_kernel(limit_if(entry.may_pause, part_bytes).min(hard_bytes), hard_bytes);
     }
@@ -101,6 +136,20 @@ impl StartedCommand {
                 break;
             }
             std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+
+    /// Kills the command for good, and its daemons too if they have most of its memory.
+    pub(super) fn kill_for_memory(&mut self) {
+        let used_bytes = self.tree.confirmed_bytes();
+        // The search for all processes takes time, in which the command must not grow.
+        self.tree.pause(Instant::now());
+        self.paused = None;
+        table::kill_all_but_daemons(Some(self.pid));
+        if self.tree.measure(Instant::now()).is_err()
+            || self.tree.confirmed_bytes() > used_bytes / 2
+        {
+            table::kill_all_descendants();
         }
     }
 
@@ -159,6 +208,6 @@ impl StartedCommand {
         self.guard = None;
         self.tree.release();
         oom::spare_descendants();
-        self.started.elapsed().saturating_sub(self.stopped_for)
+        self.ran()
     }
 }

@@ -16,6 +16,33 @@ pub(super) enum NotAdmitted {
     LedgerUnusable,
 }
 
+/// Where the size that a command asks for comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Need {
+    Given,
+    Learned,
+    /// It is that of a command with other arguments, or 0.
+    Guessed,
+}
+
+impl Need {
+    /// Whether the command should rather start without a reservation than wait for one. It is paused if it grows.
+    fn can_do_without(self, ledger: &LedgerView, entry: &Entry) -> bool {
+        let is_optional = match self {
+            Self::Given => false,
+            Self::Learned => entry.need_bytes <= ledger.allowance_bytes(entry),
+            Self::Guessed => true,
+        };
+        let waits_for_memory = || {
+            ledger.queue().any(|(other, claim)| {
+                other.id() == entry.id()
+                    && !matches!(claim, Ok(_) | Err(WaitCause::Processors | WaitCause::Resource(_)))
+            })
+        };
+        is_optional && entry.need_bytes > 0 && waits_for_memory()
+    }
+}
+
 /// What is left of `--max-wait`.
 #[derive(Debug)]
 pub(super) struct Patience {
@@ -49,6 +76,7 @@ impl Patience {
 /// [`NotAdmitted`]; the member has then left the ledger.
 pub(super) fn until_admitted(
     member: &mut Member,
+    need: Need,
     notices: &mut Notices,
     patience: &mut Patience,
 ) -> Result<(), NotAdmitted> {
@@ -62,6 +90,12 @@ pub(super) fn until_admitted(
         };
         let waits = !member.entry(COMMAND).is_some_and(Entry::is_holder);
         let Some(left) = patience.count(waits, Instant::now()) else { return Ok(()) };
+        if let Some(entry) = member.entry_mut(COMMAND).filter(|it| need.can_do_without(&ledger, it))
+        {
+            entry.need_bytes = 0;
+            entry.is_guess = true;
+            continue;
+        }
         if left.is_zero() {
             let reason = Reason::of_member(&ledger, member.id());
             if reason.as_ref().is_some_and(|reason| reason.obstacle == WaitCause::Processors) {

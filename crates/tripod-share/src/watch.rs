@@ -6,10 +6,10 @@
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
-use tripod_machine::cgroups;
-use tripod_machine::ledger::reason::Reason;
-use tripod_machine::ledger::{self, Member};
-use tripod_machine::rules::{Entry, LedgerView, State, processors};
+use tripod_machine::ledger::Member;
+use tripod_machine::rules::single::Single;
+use tripod_machine::rules::{Entry, processors};
+use tripod_machine::{cgroups, tuning};
 use tripod_os::process::cgroup::CommandGroups;
 use tripod_os::process::groups::{group_of, own_group};
 use tripod_os::process::launch::Call;
@@ -19,19 +19,16 @@ use tripod_os::process::{inherited, supervisor, table};
 use tripod_os::signal::{
     self, SIGCONT, SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGSTOP, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU,
 };
-use tripod_text::units::whole_ms;
 
 use super::channel::{Channel, Message};
 use super::estimate::Usage;
-use super::group_signals::{GroupSignals, SIGNAL_GRACE};
+use super::group_signals::GroupSignals;
 use super::started::StartedCommand;
-use super::{COMMAND, EXIT_WAIT_TIMED_OUT, Invocation, cannot_start, jobserver};
+use super::{COMMAND, Invocation, cannot_start, jobserver};
+use turn::TURN_EVERY_MIN;
 
-/// The time between two turns: shorter for a command that grows while the budget has little room.
-const TURN_EVERY_MIN: Duration = Duration::from_millis(10);
-const TURN_EVERY_MAX: Duration = Duration::from_millis(100);
-/// This many processes of the machine are expected to grow into the free budget at once.
-const GROWING_PROCESSES: u64 = 4;
+mod turn;
+
 /// The signals that ask a command to end.
 const ENDING: [i32; 4] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM];
 /// How long to wait for a signal to the group that may follow one to the proxy.
@@ -52,6 +49,17 @@ struct Watcher {
     is_proxy_stopped: bool,
     turn_due: Instant,
     groups: Option<CommandGroups>,
+    /// When the limits of the groups were last renewed.
+    renewed: Instant,
+    /// The size of the command when it was last killed to run again.
+    killed_bytes: u64,
+}
+
+/// Whether the command is expected to be over before anybody measures it, and has nothing to wait for.
+pub(super) fn ends_before_first_turn(entry: &Entry) -> bool {
+    entry.expected.is_some_and(|time| time < TURN_EVERY_MIN)
+        && entry.need_bytes <= tuning::NEGLIGIBLE_BYTES
+        && entry.uses.is_empty()
 }
 
 /// Runs the command to its end, and tells the proxy its exit status.
@@ -68,8 +76,8 @@ pub(super) fn run(
     if let Some(least) = processors::niceness(invocation.entry.priority) {
         tripod_os::exec::raise_niceness(least);
     }
-    let groups = cgroups::is_worthwhile(&invocation.entry)
-        .then(|| cgroups::create(&mut member, None))
+    let groups = (invocation.limit_bytes.is_some() || cgroups::is_worthwhile(&invocation.entry))
+        .then(|| cgroups::create(&mut member, invocation.limit_bytes))
         .flatten();
     if let Some(problem) = tripod_os::process::measuring_problem().filter(|_| groups.is_none()) {
         invocation.notices.unmeasured(problem);
@@ -86,6 +94,8 @@ pub(super) fn run(
         stop_signal: SIGTSTP,
         is_proxy_stopped: false,
         turn_due: Instant::now(),
+        renewed: Instant::now(),
+        killed_bytes: 0,
     };
     let status = watcher.start().unwrap_or_else(|| watcher.watch());
     watcher.finish(status);
@@ -104,7 +114,9 @@ impl Watcher {
         // Signals that came before the start have not reached the command.
         self.receive_signals();
         self.group_signals = GroupSignals::default();
-        let group = self.groups.as_ref().and_then(|groups| cgroups::take(groups, &entry));
+        // If the system refuses a group, the command is measured without one.
+        let dies_whole = entry.may_rerun || self.invocation.limit_bytes.is_some();
+        let group = self.groups.as_ref().and_then(|groups| groups.take(dies_whole).ok());
         let call =
             Call { words: &words, name: self.invocation.surroundings.name.as_deref(), variables };
         let pid = match self.signals.spawn(call, group.as_ref()) {
@@ -113,7 +125,12 @@ impl Watcher {
         };
         self.invocation.notices.started(&entry, pid);
         self.invocation.ended.reserved_bytes = entry.share_bytes();
-        self.started = Some(StartedCommand::new(pid, group, jobserver));
+        self.started = Some(StartedCommand::new(
+            pid,
+            Single::new(&entry, self.killed_bytes),
+            group,
+            jobserver,
+        ));
         if !entry.may_rerun {
             supervisor::detach_stdio();
             inherited::release_descriptors();
@@ -166,7 +183,7 @@ impl Watcher {
             Some(_) => self.is_proxy_stopped = false,
             None => {
                 // The proxy was killed, which was meant for the command.
-                table::kill_all_descendants();
+                table::kill_all_but_daemons(self.started.as_ref().map(|it| it.pid));
                 self.is_proxy_stopped = false;
                 return Some(ExitStatus::Signal(SIGKILL));
             }
@@ -248,140 +265,14 @@ impl Watcher {
         None
     }
 
-    fn take_turn(&mut self) -> Option<ExitStatus> {
-        self.turn_due = Instant::now() + TURN_EVERY_MAX;
-        if let Some(started) = &self.started {
-            self.group_signals
-                .take_due(Instant::now())
-                .for_each(|signal| signal::send(started.pid, signal));
-        }
-        self.report();
-        let turn = self.member.turn();
-        match turn {
-            Ok(ledger) => {
-                return self.apply_decisions(&ledger).or_else(|| self.enforce_max_wait(&ledger));
-            }
-            Err(error) => tracing::warn!(%error, "cannot use the ledger"),
-        }
-        // Nothing is known of the others, so nothing keeps the command paused.
-        self.resume();
-        None
-    }
-
-    /// Measures the command and updates its entry.
-    fn report(&mut self) {
-        let Some(started) = &mut self.started else { return };
-        if started.measure().is_ok() {
-            self.member.observe(
-                COMMAND,
-                started.tree.confirmed_bytes(),
-                Some(started.tree.processor_time()),
-            );
-        }
-        let entry = self.member.entry_mut(COMMAND).expect("the command has an entry until it ends");
-        let is_ending = started.signalled.is_some_and(|time| time.elapsed() < SIGNAL_GRACE);
-        entry.may_pause =
-            self.invocation.entry.may_pause && !is_ending && !started.is_interactive();
-        entry.may_rerun = self.invocation.entry.may_rerun && started.signalled.is_none();
-        if started.suspended.is_some() {
-            entry.active = Duration::ZERO;
-        } else if entry.active.is_zero() {
-            entry.active = ledger::now();
-        }
-        if let Some(jobserver) = &mut started.jobserver {
-            jobserver.report(entry);
-        }
-    }
-
-    /// Does what the rules have decided in this turn. Returns how the command has ended if it fails to start again.
-    fn apply_decisions(&mut self, ledger: &LedgerView) -> Option<ExitStatus> {
-        let entry = *self.entry();
-        let Some(started) = &mut self.started else {
-            super::wait::report_reason(&self.member, ledger, &mut self.invocation.notices);
-            return if entry.is_holder() { self.start() } else { None };
-        };
-        if let Some(jobserver) = &mut started.jobserver {
-            jobserver.follow(ledger, &entry);
-        }
-        let room_bytes = ledger.unused_bytes(&entry);
-        started.tree.limit(entry.used_bytes + room_bytes / GROWING_PROCESSES);
-        started.limit_by_kernel(ledger, &entry, room_bytes);
-        if let Some(time) = started.tree.time_to_limit() {
-            self.turn_due = Instant::now() + time.clamp(TURN_EVERY_MIN, TURN_EVERY_MAX);
-        }
-        match entry.state {
-            State::Evicted => self.evict(ledger, &entry),
-            State::Paused if started.pause() => {
-                self.invocation.notices.paused(self.member.viewer(), ledger, &entry);
-            }
-            State::Paused => {}
-            _ => self.resume(),
-        }
-        None
-    }
-
-    /// Counts pauses, and waits to run again, for `--max-wait`. When that is used up, a waiting command gives up. A paused
-    /// one continues and is not paused again, because ending it would lose its work.
-    fn enforce_max_wait(&mut self, ledger: &LedgerView) -> Option<ExitStatus> {
-        let is_paused =
-            |started: &StartedCommand| started.is_paused() && started.suspended.is_none();
-        let Invocation { patience, notices, entry, .. } = &mut self.invocation;
-        patience
-            .count(self.started.as_ref().is_none_or(is_paused), Instant::now())
-            .filter(Duration::is_zero)?;
-        if self.started.is_some() {
-            (entry.may_pause, self.turn_due) = (false, Instant::now());
-            return None;
-        }
-        let reason = Reason::of_member(ledger, self.member.id());
-        notices.gave_up(self.member.viewer(), reason.as_ref(), patience.waited());
-        Some(ExitStatus::Code(EXIT_WAIT_TIMED_OUT))
-    }
-
-    fn resume(&mut self) {
-        if let Some(paused) = self.started.as_mut().and_then(StartedCommand::resume) {
-            self.invocation.notices.resumed(paused);
-            self.invocation.ended.paused_ms += whole_ms(paused);
-        }
-    }
-
-    fn evict(&mut self, ledger: &LedgerView, entry: &Entry) {
-        self.requeue(entry.used_bytes);
-        self.invocation.notices.evicted(self.member.viewer(), ledger, entry);
-    }
-
-    /// Says so if the system has killed the command for memory. Returns whether the command runs again, which it does
-    /// if the caller allows that and more memory can be reserved.
-    fn reruns_after(&mut self, status: ExitStatus) -> bool {
-        let entry = *self.entry();
-        let Some(started) = &mut self.started else { return false };
-        if !started.was_killed_by_system(status) {
-            return false;
-        }
-        let peak_bytes = started.tree.peak_bytes(reaper::largest_child_bytes());
-        let reruns = entry.may_rerun && entry.share_bytes() < entry.largest_share_bytes();
-        self.invocation.notices.killed_by_system(peak_bytes, reruns);
-        if reruns {
-            self.requeue(peak_bytes.max(entry.share_bytes()));
-        }
-        reruns
-    }
-
-    /// Kills the command, and queues it again with twice the memory that it has used. It keeps its place in the queue,
-    /// and its turn on the processors.
-    fn requeue(&mut self, used_bytes: u64) {
-        if let Some(started) = self.started.take() {
-            started.kill();
-        }
-        let need_bytes = self.entry().share_bytes().max(2 * used_bytes);
-        self.member.add(Entry { need_bytes, is_guess: false, load: 0, ..self.invocation.entry });
-        self.turn_due = Instant::now();
-    }
-
     fn finish(mut self, status: ExitStatus) {
         if let Some(mut started) = self.started.take() {
-            let peak_bytes = started.tree.peak_bytes(reaper::largest_child_bytes());
+            let peak_bytes = started.peak_bytes();
             let ran = started.finish();
+            let entry = *self.entry();
+            if !matches!(status, ExitStatus::Signal(_)) {
+                self.invocation.notices.check_budget(&entry, peak_bytes);
+            }
             self.member.remove(COMMAND);
             let processor_time = started.tree.processor_time();
             let used = Usage { ran, peak_bytes, processor_time };

@@ -64,7 +64,7 @@ class Places(unittest.TestCase):
     def test_a_login_and_a_terminal_get_a_scope(self):
         for caller in login, terminal:
             output = caller(WHERE + "; tripod doctor")
-            self.assert_places(output, r"/app.slice/tripod-[\d-]+.scope/tripod-run-\d+/1")
+            self.assert_places(output, r"/app.slice/app-tripod.slice/tripod-[\d-]+.scope/tripod-run-\d+/1")
             self.assertIn("held by the kernel", output)
 
     def test_a_delegated_unit_is_used_and_restored(self):
@@ -102,7 +102,7 @@ class Places(unittest.TestCase):
         self.assert_places(login(deny + WHERE), r"/session-\w+\.scope")
 
     def test_a_scope_has_the_limits_and_the_slice_of_its_terminal(self):
-        show = "d=$(group $(cat pid))/../..; echo $(cat $d/memory.max $d/pids.max) $(basename $(realpath $d/../..))"
+        show = "d=$(group $(cat pid))/../..; echo $(cat $d/memory.max $d/pids.max) $(basename $(realpath $d/../../..))"
         script = f"tripod share -- sh -c 'echo $$ >pid; exec sleep 600' & until_true '[ -s pid ]'; {show}; kill $!"
         self.assertIn(f"{400 * MIB} 2000 work.slice", terminal(script, "MemoryMax=400M", "TasksMax=2000", "Slice=work.slice"))
 
@@ -212,6 +212,7 @@ class Enforcement(unittest.TestCase):
                 code=$?; kill $!; wait; (exit $code)""",
             "share": "for n in $six; do TRIPOD_SHARE_MEM=60M tripod share -q --mem 34M -- sh job || touch failed & done; wait; [ ! -e failed ]",
         }
+        root("dmesg --clear")
         for number in range(int(os.environ["ROUNDS"])):
             (verb, start), way = list(starts.items())[number % len(starts)], WAYS[number % len(WAYS)]
             # The callers of `share` have no common group below their slice, which holds Tripod's processes too.
@@ -225,6 +226,48 @@ class Enforcement(unittest.TestCase):
             self.assertLessEqual(max(peaks), 60 * MIB, f"{verb}, {way}")
         victims = re.findall(r"Killed process \d+ \((\S+)\)", root("dmesg"))
         self.assertLessEqual(set(victims), {"allocate", "bash", "sh"})
+
+
+class Desktop(unittest.TestCase):
+    """A small program stands for the desktop, and reports how long its frames take. Times are only printed."""
+
+    def beside_desktop(self, title, script):
+        output = login(f"""systemd-run -q --user --scope desktop & desktop=$!; until_true '[ -e shown ]'
+            tab() {{ systemd-run -q --user --scope timeout -s KILL 200 "$@"; }}
+            ( {script} ); kill $desktop; wait $desktop""")
+        frames = re.search("frames .*", output)
+        print(f"\n    {title}: {frames[0] if frames else 'the desktop was killed'}; {output.count('exit 0')} succeeded")
+        return output
+
+    def test_terminals_of_different_programs_and_a_login_have_one_ceiling(self):
+        outputs = [login("tripod doctor"), terminal("tripod doctor", "Slice=app-other.slice"), terminal("tripod doctor", "MemoryMax=8G")]
+        for output in outputs:
+            self.assertRegex(output, r"ceiling +1\.[0-3]\d* GiB for all callers .*/app.slice/app-tripod.slice/memory.max")
+
+    def test_the_kernel_holds_the_ceiling_while_tripod_is_stopped(self):
+        output = self.beside_desktop("a runaway, ceiling only", """tab tripod share -- sh -c '
+            kill -STOP $PPID; echo 1000 >/proc/self/oom_score_adj; allocate steps 3000 0; echo exit $?; kill -CONT $PPID'""")
+        self.assertRegex(output, "exit 137(.|\n)*frames")
+        self.assertIn("app-tripod.slice,", re.findall("oom-kill:.*", root("dmesg"))[-1])
+
+    def test_a_runaway_is_ended(self):
+        runaway = "allocate steps 3000 0; echo exit $?"
+        self.beside_desktop("at rest", "sleep 5")
+        self.beside_desktop("a runaway, without Tripod", f"tab {runaway}")
+        for cgroups in "true", "false":
+            output = self.beside_desktop(f"a runaway, cgroups={cgroups}", f"TRIPOD_SHARE_CGROUPS={cgroups} tab tripod share --no-learn -- {runaway}")
+            self.assertRegex(output, "whole budget(.|\n)*killed the command for lack of memory(.|\n)*exit 137(.|\n)*frames")
+
+    def test_eight_callers_that_exceed_the_machine_all_succeed(self):
+        eight = "for n in $(seq 8); do (tab {} allocate steps 400 3; echo exit $?) & done; wait"
+        self.beside_desktop("eight, without Tripod", eight.format(""))
+        for cgroups in "true", "false":
+            output = self.beside_desktop(f"eight, cgroups={cgroups}", f"export TRIPOD_SHARE_CGROUPS={cgroups}; " + eight.format("tripod share --no-learn --"))
+            self.assertEqual((output.count("exit 0"), output.count("frames")), (8, 1), output)
+
+    def test_the_limit_of_a_command_holds_however_it_allocates(self):
+        for way in WAYS:
+            self.assertRegex(terminal(f"tripod share --max-mem 50M -- allocate {way} 200 5; echo exit $?"), "--max-mem 50 MiB(.|\n)*exit 137")
 
 
 class Signals(unittest.TestCase):

@@ -1,5 +1,6 @@
-//! `tripod doctor`: says what holds for the memory of commands on this machine, and how to get more.
+//! `tripod doctor`: tries what holds for the memory of commands on this machine, and says how to get more.
 
+use std::io;
 use std::process::ExitCode;
 
 use clap::Args;
@@ -7,6 +8,7 @@ use tripod_machine::ledger::{Settings, Viewer};
 use tripod_os::capacity::{self, Memory};
 use tripod_os::process::cgroup::CommandGroups;
 use tripod_os::process::delegation::NoDelegation;
+use tripod_os::process::trial::{self, Findings, LIMIT_MIB, TOUCHED_MIB};
 use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::printable::one_line;
 use tripod_text::units::Size;
@@ -24,9 +26,20 @@ pub(super) fn run() -> VerbResult {
     // The budget comes first, because the trial of control groups can move this process.
     let mut lines = budget(&settings);
     let groups = settings.uses_cgroups.then(|| CommandGroups::create(None));
-    let has_groups = matches!(groups, Some(Ok(_)));
-    lines.extend(enforcement(groups));
-    lines.push(("pauses", pauses(has_groups, capacity::free_swap_bytes())));
+    let created = groups.as_ref().and_then(|groups| groups.as_ref().ok());
+    let tried = trial::run(created);
+    lines.push(("limits", limits(created, &tried)));
+    lines.extend(why_no_groups(groups.as_ref()));
+    lines.push(("ceiling", ceiling(created)));
+    lines.push((
+        "pauses",
+        match tried {
+            Ok(Findings { was_paused: true, .. }) => {
+                pauses(created.is_some(), capacity::free_swap_bytes())
+            }
+            _ => "may not work: a trial process was not seen to stop".to_owned(),
+        },
+    ));
     lines.extend(shims::lines());
     print(|out| {
         lines
@@ -69,37 +82,42 @@ fn budget(settings: &Settings) -> Vec<Line> {
     ]
 }
 
-fn enforcement(groups: Option<Result<CommandGroups, NoDelegation>>) -> Vec<Line> {
-    if tripod_os::portable::is_selected() {
-        let method =
-            "held by measuring: a command that grows fast can exceed the budget for a moment";
-        return vec![(
-            "limits",
-            tripod_os::process::measuring_problem().unwrap_or(method).to_owned(),
-        )];
-    }
-    let (reason, advice) = match groups {
-        Some(Ok(groups)) => {
-            let place = if groups.is_in_own_scope() {
-                "a scope of your systemd"
-            } else {
-                "the delegated group of this caller"
-            };
-            return vec![(
-                "limits",
-                format!("held by the kernel: commands get control groups in {place}"),
-            )];
+fn limits(groups: Option<&CommandGroups>, tried: &io::Result<Findings>) -> String {
+    match (tried, groups) {
+        (Err(error), _) => format!("unknown, because a trial has failed: {error}"),
+        (Ok(Findings { was_held_by_kernel: true, .. }), Some(groups)) => {
+            let place = if groups.is_in_own_scope() { "a scope of your systemd" } else { "the delegated group of this caller" };
+            format!("held by the kernel: in {place}, a trial process touched {TOUCHED_MIB} MiB and was kept to {LIMIT_MIB}")
         }
-        Some(Err(reason)) => (reason.to_string(), advice(&reason)),
+        (Ok(Findings { was_measured: true, .. }), _) => {
+            "held by measuring, as tried on a process; one that grows fast can exceed the budget for a moment".to_owned()
+        }
+        (Ok(_), _) => tripod_os::process::measuring_problem().unwrap_or("not held: the memory of a trial process was not seen").to_owned(),
+    }
+}
+
+fn why_no_groups(groups: Option<&Result<CommandGroups, NoDelegation>>) -> Vec<Line> {
+    let (reason, advice) = match groups {
+        _ if tripod_os::portable::is_selected() => return Vec::new(),
+        Some(Ok(_)) => return Vec::new(),
+        Some(Err(reason)) => (reason.to_string(), advice(reason)),
         None => ("`cgroups` is false in the settings".to_owned(), Some("remove that setting")),
     };
-    let method = tripod_os::process::measuring_problem().unwrap_or(
-        "held by measuring /proc: a command that grows fast can exceed the budget for a moment",
-    );
-    let mut lines =
-        vec![("limits", method.to_owned()), ("", format!("no control groups, because {reason}"))];
+    let mut lines = vec![("", format!("no control groups, because {reason}"))];
     lines.extend(advice.map(|advice| ("", format!("to get them, {advice}"))));
     lines
+}
+
+fn ceiling(groups: Option<&CommandGroups>) -> String {
+    let Some((group, bytes)) = groups.and_then(CommandGroups::ceiling) else {
+        return "none in the kernel; `share` kills a runaway when it measures one".to_owned();
+    };
+    let whose = if groups.is_some_and(CommandGroups::is_in_own_scope) {
+        "all callers together"
+    } else {
+        "each caller"
+    };
+    format!("{} for {whose}, as read from {}/memory.max", Size(bytes), group.display())
 }
 
 fn advice(reason: &NoDelegation) -> Option<&'static str> {

@@ -5,7 +5,10 @@ use crate::harness::{Bench, stdout};
 #[test]
 fn it_names_the_budget_and_why_the_kernel_does_not_hold_it() {
     let bench = Bench::new();
-    let output = bench.tripod("doctor").env("TRIPOD_SHARE_MEM", "300M").output().unwrap();
+    let mut doctor = bench.tripod("doctor");
+    // The developer may have shims.
+    doctor.env("HOME", bench.home()).env("PATH", "/usr/bin:/bin");
+    let output = doctor.env("TRIPOD_SHARE_MEM", "300M").output().unwrap();
     let report = stdout(&output).replace(bench.ledger().to_str().unwrap(), "[ledger]");
     let (memory, rest) = report.split_once('\n').unwrap();
     assert!(output.status.success() && memory.contains("iB available"), "{output:?}");
@@ -13,7 +16,8 @@ fn it_names_the_budget_and_why_the_kernel_does_not_hold_it() {
         insta::assert_snapshot!(rest, @r"
         budget    300 MiB, as `mem` in [share] or TRIPOD_SHARE_MEM sets it
                   shared by all callers that use [ledger]
-        limits    held by measuring: a command that grows fast can exceed the budget for a moment
+        limits    held by measuring, as tried on a process; one that grows fast can exceed the budget for a moment
+        ceiling   none in the kernel; `share` kills a runaway when it measures one
         pauses    stop a command with SIGSTOP, and free no memory
         ");
         return;
@@ -21,9 +25,10 @@ fn it_names_the_budget_and_why_the_kernel_does_not_hold_it() {
     insta::assert_snapshot!(rest, @r"
     budget    300 MiB, as `mem` in [share] or TRIPOD_SHARE_MEM sets it
               shared by all callers that use [ledger]
-    limits    held by measuring /proc: a command that grows fast can exceed the budget for a moment
+    limits    held by measuring, as tried on a process; one that grows fast can exceed the budget for a moment
               no control groups, because `cgroups` is false in the settings
               to get them, remove that setting
+    ceiling   none in the kernel; `share` kills a runaway when it measures one
     pauses    stop a command with SIGSTOP, and free no memory
     ");
 }

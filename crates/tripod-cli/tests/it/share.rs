@@ -12,6 +12,7 @@ use serde_json::Value;
 use crate::harness::{Bench, records, run_on, stderr, stdout, within_deadline};
 
 mod counting;
+mod daemons;
 mod estimates;
 mod faults;
 mod foreground;
@@ -21,6 +22,7 @@ mod liveness;
 mod members;
 mod one_budget;
 mod queue;
+mod runaway;
 mod shims;
 mod top;
 mod users;
@@ -133,8 +135,7 @@ fn finish(command: Command) -> Output {
 
 /// The state of a process, such as `T` for stopped; `None` if it has ended.
 fn state_of(pid: u64) -> Option<char> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    stat.rsplit_once(") ")?.1.chars().next().filter(|state| *state != 'Z')
+    crate::harness::state_of(pid)
 }
 
 fn until_state(pid: u64, wanted: impl Fn(Option<char>) -> bool + Send + 'static) {

@@ -33,6 +33,13 @@ pub struct Observation {
     pub waits_for_lock: bool,
 }
 
+impl Observation {
+    /// A measurement that says nothing about work.
+    pub fn of_size(ran: Duration, used_bytes: u64) -> Self {
+        Self { ran, used_bytes, confirmed_bytes: used_bytes, ..Self::default() }
+    }
+}
+
 /// The measurements of a command so far.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Course {
@@ -78,7 +85,7 @@ impl Course {
     }
 
     /// Whether it seems to have reached its peak.
-    pub(super) fn has_settled(&self) -> bool {
+    pub(crate) fn has_settled(&self) -> bool {
         self.last.ran > tuning::settled_at(self.grew_until)
     }
 

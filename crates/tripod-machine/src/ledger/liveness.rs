@@ -6,6 +6,8 @@
 use std::time::Duration;
 
 use super::own_entry::OwnEntry;
+use crate::estimates::Observation;
+use crate::rules::single::Single;
 use crate::rules::tests::PLENTY;
 use crate::rules::{Entry, LedgerView, Readings, State};
 
@@ -49,7 +51,8 @@ const fn rests(end: End, resting_percent: u32, program: Program) -> Program {
     Program { end, resting_percent, ..program }
 }
 
-const JOBS: [Program; 5] = [
+const JOBS: [Program; 6] = [
+    job(0, 1400, |entry| entry.is_guess = true),
     job(1500, 1500, |_| {}),
     job(100, 1400, |_| {}),
     job(100, 1400, |entry| entry.may_rerun = true),
@@ -57,7 +60,8 @@ const JOBS: [Program; 5] = [
     job(100, 100, |entry| (entry.load, entry.expected) = (1, Some(Duration::from_secs(5)))),
 ];
 
-const OTHERS: [Program; 8] = [
+const OTHERS: [Program; 9] = [
+    rests(End::Replaced, 100, job(0, 300, |entry| entry.is_guess = true)),
     rests(End::Never, 0, job(300, 300, |_| {})),
     rests(End::Never, 100, job(300, 300, |_| {})),
     rests(End::Never, 100, job(100, 300, |entry| entry.may_pause = false)),
@@ -78,6 +82,9 @@ const OTHERS: [Program; 8] = [
 struct Command {
     program: Program,
     own: OwnEntry,
+    /// For a started command of `share`.
+    single: Option<Single>,
+    killed_bytes: u64,
     /// In how many rounds it has run.
     rounds: u64,
     processor_time: Duration,
@@ -97,12 +104,20 @@ impl Command {
             ..Entry::default()
         };
         (program.options)(&mut entry);
-        if program.need_mib == 0 {
+        if program.need_mib == 0 && entry.has_cap {
             // A small command of a run does not ask.
             (entry.state, entry.started, entry.active) = (State::Running, arrived, arrived);
         }
         let (own, processor_time) = (OwnEntry::new(entry), Duration::ZERO);
-        Self { program, own, rounds: 0, processor_time, has_ended: false }
+        Self {
+            program,
+            own,
+            single: None,
+            killed_bytes: 0,
+            rounds: 0,
+            processor_time,
+            has_ended: false,
+        }
     }
 
     fn is_done(&self) -> bool {
@@ -116,6 +131,7 @@ impl Command {
             State::Waiting | State::Claiming => return,
             State::Evicted => {
                 *self = Self::new(self.program, entry.member, entry.arrived);
+                self.killed_bytes = entry.used_bytes;
                 self.own.entry.need_bytes = entry.share_bytes().max(2 * entry.used_bytes);
                 return;
             }
@@ -149,6 +165,14 @@ impl Machine {
         {
             self.commands[at].own.entry = next;
         }
+        let ledger = LedgerView::new(self.entries().collect(), readings);
+        let Command { own: OwnEntry { entry, .. }, single, killed_bytes, has_ended, .. } =
+            &mut self.commands[at];
+        if entry.is_holder() && !entry.has_cap && !*has_ended {
+            let single = single.get_or_insert_with(|| Single::new(entry, *killed_bytes));
+            single.observe(Observation::of_size(self.now - entry.started, entry.used_bytes));
+            entry.state = single.decide(&ledger, entry).state();
+        }
     }
 
     /// Runs a command for a `tick`, and takes its turn. Returns whether that was progress of one that has to end.
@@ -171,7 +195,14 @@ impl Machine {
         self.take_turn(at);
         let command = &self.commands[at];
         let has_worked = rounds <= GROWING_ROUNDS && command.rounds != rounds;
-        end != End::Replaced && (has_worked || command.own.entry.state != state)
+        let has_changed = command.own.entry.state != state;
+        if end == End::Replaced {
+            // Of an endless series, only the end of a long pause is progress.
+            return has_changed
+                && state == State::Paused
+                && self.now > command.own.entry.started + 2 * TICK_MAX;
+        }
+        has_worked || has_changed
     }
 
     /// Runs the `programs`, which come one after the other. Returns whether all have ended that can, and the most memory

@@ -286,8 +286,9 @@ impl Member {
     /// Creates the named pipe for a jobserver, which is removed with the member. Returns its path as well.
     ///
     /// # Errors
-    /// If the ledger is not open, or the system refuses.
-    pub fn create_jobserver(&self) -> io::Result<(File, PathBuf)> {
+    /// If the ledger cannot be opened, or the system refuses.
+    pub fn create_jobserver(&mut self) -> io::Result<(File, PathBuf)> {
+        self.lock_records()?;
         let store = self.viewer.store.as_ref().ok_or(io::ErrorKind::NotFound)?;
         let pipe = store.create_pipe(self.id, MemberFile::Jobserver)?;
         Ok((pipe, store.public_path(self.id, MemberFile::Jobserver)))

@@ -30,7 +30,18 @@ pub(super) fn is_told() -> bool {
 
 /// The process in the variable, and whether it is of this namespace.
 fn told() -> Option<(i32, bool)> {
-    let value = std::env::var(VARIABLE).ok()?;
+    parse(&std::env::var(VARIABLE).ok()?)
+}
+
+/// Whether the process `pid` was a part of a command that has ended, so that nobody measures it any more.
+pub fn is_left_behind(pid: i32) -> bool {
+    let told = table::environment_variable(pid, VARIABLE).and_then(|value| parse(&value));
+    told.is_some_and(|(watcher, is_visible)| {
+        is_visible && !table::ancestors(pid).any(|it| it == watcher)
+    })
+}
+
+fn parse(value: &str) -> Option<(i32, bool)> {
     let (pid, namespace) = value.split_once(':')?;
     Some((pid.parse().ok()?, namespace == own_namespace().to_string()))
 }

@@ -7,7 +7,7 @@ use crate::rules::{Entry, State};
 
 /// A peak is remembered for one to two of these periods.
 const PEAK_PERIOD: Duration = Duration::from_secs(30);
-/// After this time, what a command has used replaces the guess of its need.
+/// After this time, what a command of a run has used replaces the guess of its need.
 const GUESS_LASTS: Duration = Duration::from_secs(30);
 /// A command counts as active each time it has used this much processor time within one [`WORK_PERIOD`]. A server that
 /// only looks for work, or a loop that polls and sleeps, needs less.
@@ -60,7 +60,11 @@ impl OwnEntry {
         self.period.1 = self.period.1.max(used_bytes);
         entry.peak_bytes = entry.peak_bytes.max(used_bytes);
         entry.used_bytes = used_bytes;
-        if entry.is_guess && entry.state == State::Running && now > entry.started + GUESS_LASTS {
+        if entry.is_guess
+            && entry.has_cap
+            && entry.state == State::Running
+            && now > entry.started + GUESS_LASTS
+        {
             entry.need_bytes = entry.need_bytes.min(entry.observed_need_bytes());
         }
         self.observe_growth(now);
@@ -84,8 +88,7 @@ impl OwnEntry {
 
     fn observe_work(&mut self, now: Duration, processor_time: Duration) {
         let entry = &mut self.entry;
-        // The processor time falls when a process leaves the tree.
-        if processor_time.abs_diff(self.processor_time) >= WORK_MIN {
+        if processor_time.saturating_sub(self.processor_time) >= WORK_MIN {
             (self.processor_time, entry.active) = (processor_time, now);
         }
         let (since, before) = *self.work_period.get_or_insert((now, processor_time));
@@ -105,8 +108,13 @@ mod tests {
     #[test]
     fn an_editor_does_not_keep_a_guess_or_an_old_peak() {
         let at = |seconds: u64| Duration::from_secs(1000 + seconds);
-        let entry =
-            Entry { budget_bytes: 10_000, need_bytes: 2000, is_guess: true, ..Entry::default() };
+        let entry = Entry {
+            budget_bytes: 10_000,
+            need_bytes: 2000,
+            is_guess: true,
+            has_cap: true,
+            ..Entry::default()
+        };
         let mut own =
             OwnEntry::new(Entry { state: State::Running, started: at(0), active: at(0), ..entry });
         let samples = [(1, 100), (2, 3000), (3, 100), (32, 100), (63, 100), (64, 400)];

@@ -27,9 +27,10 @@ impl Entry {
         self.writes_to(other) || other.writes_to(self)
     }
 
-    /// Whether the command starts whatever others hold, as the small ones of a run do. There may always be another.
+    /// Whether the command starts whatever others hold, as the small ones of a run and the unknown ones of `share` do.
+    /// There may always be another.
     pub(super) fn starts_unasked(&self) -> bool {
-        self.has_cap && self.need_bytes == 0
+        if self.has_cap { self.need_bytes == 0 } else { self.is_guess }
     }
 
     /// Whether the command has started while `waiter`, which is ahead of it in the queue, was waiting.

@@ -13,6 +13,7 @@ use super::entry::kept_for_small_bytes;
 use super::pool::{MACHINE, Pool};
 use super::{Entry, LedgerView, State};
 use crate::resources::{Name, Use, Uses};
+use crate::tuning::NEGLIGIBLE_BYTES;
 
 /// Within this time, lasting commands give up the memory that they have not used.
 const RELEASED_WITHIN: Duration = Duration::from_secs(1);
@@ -210,12 +211,22 @@ impl PoolMemory {
     /// never get here.
     fn admit(&self, entry: &Entry, pool: Pool, ledger: &LedgerView) -> Result<u64, WaitCause> {
         let (supply, free_bytes) = (ledger.supply(pool), self.free_bytes(pool));
+        if entry.starts_unasked() && entry.need_bytes == 0 {
+            // Each may take a little before its pause, so hundreds at once have to take turns.
+            let unasked = self.ending.iter().filter(|other| other.starts_unasked()).count() as u64;
+            let is_crowded = unasked * NEGLIGIBLE_BYTES > supply.available_bytes / 2;
+            return if is_crowded { Err(WaitCause::Stalls) } else { Ok(0) };
+        }
         let machine_free_bytes = supply.room_bytes(self.unallocated_bytes);
-        let may_wait =
-            self.ending.iter().any(|other| !(other.starts_unasked() && other.has_overtaken(entry)));
+        // There may always be another of these, so nobody waits for their memory.
+        let is_unasked = |other: &Entry| other.starts_unasked() && other.has_overtaken(entry);
+        let unasked_bytes: u64 =
+            self.ending.iter().filter(|it| is_unasked(it)).map(Entry::held_bytes).sum();
+        let may_wait = !self.ending.iter().all(is_unasked);
         let mut share_bytes = entry.share_bytes();
         if share_bytes > free_bytes {
-            if may_wait || !self.starts_with_less(entry, pool, ledger) {
+            let lacks_more = share_bytes + self.held_bytes - unasked_bytes > pool.budget_bytes;
+            if (may_wait && lacks_more) || !self.starts_with_less(entry, pool, ledger) {
                 return Err(WaitCause::Memory { free_bytes });
             }
             share_bytes = free_bytes;
@@ -237,19 +248,13 @@ impl PoolMemory {
             entry.is_guess && self.free_bytes(pool) > kept_for_small_bytes(entry.budget_bytes);
         let has_waited = ledger.readings.now >= entry.arrived + RELEASED_WITHIN;
         (!self.is_active && (guess_fits || entry.has_cap))
-            || (has_waited && self.fits_machine(entry, pool, ledger, 0))
+            || (has_waited && self.fits_machine(entry, pool, ledger))
     }
 
-    /// Whether the memory that is really there is enough for `entry`, once `freed_bytes` more are available.
-    fn fits_machine(
-        &self,
-        entry: &Entry,
-        pool: Pool,
-        ledger: &LedgerView,
-        freed_bytes: u64,
-    ) -> bool {
+    /// Whether the memory that is really there is enough for `entry`, once only lasting holders are left.
+    fn fits_machine(&self, entry: &Entry, pool: Pool, ledger: &LedgerView) -> bool {
         let mut supply = ledger.supply(pool);
-        supply.available_bytes = supply.available_bytes.saturating_add(freed_bytes);
+        supply.available_bytes = supply.available_bytes.saturating_add(self.ending_bytes());
         let room_bytes = if self.is_active {
             supply.room_bytes(self.unallocated_bytes)
         } else {
@@ -265,9 +270,8 @@ impl PoolMemory {
 
     /// Whether `entry` can start once only lasting holders are left.
     fn will_admit(&self, entry: &Entry, pool: Pool, ledger: &LedgerView) -> bool {
-        let freed_bytes: u64 = self.ending.iter().map(Entry::held_bytes).sum();
-        entry.share_bytes() + self.held_bytes - freed_bytes <= pool.budget_bytes
-            || self.fits_machine(entry, pool, ledger, freed_bytes)
+        entry.share_bytes() + self.held_bytes - self.ending_bytes() <= pool.budget_bytes
+            || self.fits_machine(entry, pool, ledger)
     }
 
     /// Limits what later commands may take, if `entry` is the first that waits. If it `waits_here` only for commands that
@@ -287,6 +291,10 @@ impl PoolMemory {
         let spare_bytes = pool.budget_bytes.saturating_sub(entry.share_bytes() + overtaken_bytes);
         let is_next = waits_here && self.ending.iter().all(|other| other.has_overtaken(entry));
         self.spare_bytes = Some(if is_next { 0 } else { spare_bytes });
+    }
+
+    fn ending_bytes(&self) -> u64 {
+        self.ending.iter().map(Entry::held_bytes).sum()
     }
 
     fn free_bytes(&self, pool: Pool) -> u64 {

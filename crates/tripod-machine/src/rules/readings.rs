@@ -47,19 +47,8 @@ impl Readings {
 }
 
 impl Supply {
-    /// Whether less than the floor is available, after `extra_bytes` more were allocated.
-    pub(super) fn is_short(self, extra_bytes: u64) -> bool {
-        self.available_bytes < self.floor_bytes + extra_bytes
-    }
-
     pub(super) fn is_stalled(self) -> bool {
         self.stalled_percent >= STALLED_PERCENT
-    }
-
-    /// Whether the kernel is about to kill, and commands that use `used_bytes` together are worth killing first.
-    pub(super) fn is_nearly_out(self, used_bytes: u64) -> bool {
-        self.available_bytes < tuning::exhausted_bytes(self.floor_bytes)
-            && used_bytes >= self.floor_bytes
     }
 
     /// The memory for new commands, once the running ones have allocated their `unallocated_bytes`.

@@ -4,6 +4,7 @@ use super::accounts::Rival;
 use super::bank::{Bound, Command, Pool, Scope};
 use super::{Entry, LedgerView, MACHINE, State};
 use crate::estimates::{Activity, Estimate};
+use crate::tuning;
 
 impl LedgerView {
     /// The running commands of all members but this one.
@@ -28,13 +29,20 @@ impl LedgerView {
         shared.collect()
     }
 
-    fn as_rival(&self, entry: &Entry) -> Command {
+    pub(super) fn as_rival(&self, entry: &Entry) -> Command {
+        // A run keeps room for its own claims, and no guess is worth room for a command that sleeps.
+        let sleeps = !entry.is_growing && self.readings.now > entry.active + tuning::IDLE_AFTER;
+        let estimate = if entry.has_cap || sleeps {
+            Estimate::exactly(entry.held_bytes())
+        } else {
+            Estimate::of_entry(entry)
+        };
         Command {
             scope: if entry.counts_in(self.readings.group) { Scope::Group } else { Scope::Machine },
             priority: entry.priority,
             arrival: 0,
             used_bytes: entry.used_bytes,
-            estimate: Estimate::exactly(entry.held_bytes()),
+            estimate,
             keeps_given_size: false,
             is_growing: entry.is_growing,
             activity: match entry.state {

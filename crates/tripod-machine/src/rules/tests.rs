@@ -5,7 +5,9 @@ use std::time::Duration;
 use tripod_model::Priority;
 
 use super::progress::IDLE_AFTER;
+use super::single::Single;
 use super::*;
+use crate::estimates::Observation;
 use crate::resources::{Name, Use, Uses};
 
 pub(super) const MIB: u64 = 1 << 20;
@@ -87,6 +89,17 @@ fn settled(readings: Readings, entries: &[Entry]) -> Vec<Entry> {
         {
             entries[at] = next;
         }
+        let own = entries[at];
+        if own.is_holder() && !own.has_cap {
+            let mut single = Single::new(&own, 0);
+            single.observe(Observation::of_size(Duration::ZERO, own.used_bytes));
+            entries[at].state = single
+                .decide(
+                    &LedgerView::new(entries.clone(), Readings { group: own.group, ..readings }),
+                    &own,
+                )
+                .state();
+        }
     }
     entries
 }
@@ -132,7 +145,7 @@ fn other_programs_delay_a_start_only_while_a_command_can_end() {
 }
 
 #[test]
-fn a_guess_takes_half_at_most_and_does_not_wait_for_idle_commands() {
+fn a_guess_of_an_earlier_release_takes_half_at_most_and_does_not_wait_for_idle_commands() {
     let guess = |member| Entry { is_guess: true, ..waits(member, 2048) };
     check_queue(PLENTY, &[guess(1), guess(2), guess(3)], &["starts", "starts", "memory"]);
     check_queue(PLENTY, &[runs(1, 1200, 0), guess(2)], &["memory"]);
@@ -193,18 +206,11 @@ fn no_memory_is_kept_free_for_a_command_that_does_not_grow() {
     use State::{Paused, Running};
     let (server, paused) =
         (runs(1, 200, 200), |used| Entry { state: Paused, ..runs(2, 100, used) });
-    check_states(PLENTY, &[steady(server), paused(1400)], &[Running, Running]);
+    // The last 16 MiB of a budget are its cushion.
+    check_states(PLENTY, &[steady(server), paused(1383)], &[Running, Running]);
     check_states(PLENTY, &[steady(server), paused(1401)], &[Running, Paused]);
     check_states(PLENTY, &[lasting(server), paused(1401)], &[Running, Running]);
-    check_states(available(199), &[lasting(server), paused(1401)], &[Running, Paused]);
-}
-
-#[test]
-fn the_oldest_is_paused_for_a_command_that_cannot_be_only_while_that_grows() {
-    use State::{Paused, Running};
-    let (oldest, timed) = (runs(1, 1000, 1000), Entry { may_pause: false, ..runs(2, 100, 700) });
-    check_states(PLENTY, &[oldest, timed], &[Paused, Running]);
-    check_states(PLENTY, &[Entry { state: Paused, ..oldest }, steady(timed)], &[Running; 2]);
+    check_states(available(170), &[lasting(server), paused(1401)], &[Running, Paused]);
 }
 
 #[test]
@@ -251,9 +257,9 @@ fn a_command_in_a_control_group_is_bound_by_its_budget_and_by_that_of_the_machin
         &["starts", "memory"],
     );
     check_queue(PLENTY, &[first, waits(2, 1101)], &["memory"]);
-    check_states(PLENTY, &[first, within(7, runs(2, 400, 400))], &[Running, Paused]);
-    check_states(PLENTY, &[first, within(8, runs(2, 400, 400))], &[Running, Running]);
-    check_states(PLENTY, &[runs(1, 1300, 1300), within(8, runs(2, 400, 400))], &[Running, Paused]);
+    check_states(PLENTY, &[first, within(7, runs(2, 300, 400))], &[Running, Paused]);
+    check_states(PLENTY, &[first, within(8, runs(2, 300, 400))], &[Running, Running]);
+    check_states(PLENTY, &[runs(1, 1300, 1300), within(8, runs(2, 300, 400))], &[Running, Paused]);
     let with_earlier_rules = Entry { machine_budget_mib: 0, ..first };
     check_queue(PLENTY, &[with_earlier_rules, waits(2, 1101)], &["memory"]);
 }
@@ -300,36 +306,26 @@ fn a_run_that_is_alone_keeps_to_its_own_budget() {
 }
 
 #[test]
-fn what_outgrows_its_share_gets_what_is_free_and_then_the_youngest_is_paused() {
+fn a_command_grows_while_the_older_ones_keep_room() {
     use State::{Paused, Running};
-    // The share of the first, 800, and the margin of 200 leave 600.
-    check_states(PLENTY, &[runs(1, 800, 100), runs(2, 100, 600)], &[Running, Running]);
-    check_states(PLENTY, &[runs(1, 800, 100), runs(2, 100, 601)], &[Running, Paused]);
-    check_states(
-        PLENTY,
-        &[runs(1, 100, 1000), runs(2, 400, 300), runs(3, 200, 200)],
-        &[Running; 3],
-    );
-    check_states(
-        PLENTY,
-        &[runs(1, 100, 1001), runs(2, 400, 300), runs(3, 200, 200)],
-        &[Running, Running, Paused],
-    );
-    let editor = Entry { may_pause: false, ..runs(3, 200, 200) };
-    check_states(
-        PLENTY,
-        &[runs(1, 100, 1001), runs(2, 400, 400), editor],
-        &[Running, Paused, Running],
-    );
+    let beside = |older, room| {
+        check_states(PLENTY, &[older, runs(2, 100, room - 1)], &[Running, Running]);
+        check_states(PLENTY, &[older, runs(2, 100, room)], &[Running, Paused]);
+    };
+    beside(runs(1, 800, 100), 800);
+    // An unknown one claims eight times its size: up to three quarters, and half once it has settled.
+    beside(runs(1, 0, 50), 1200);
+    beside(runs(1, 0, 300), 400);
+    beside(steady(runs(1, 0, 300)), 800);
+    check_states(PLENTY, &[runs(1, 100, 1700), runs(2, 400, 400)], &[Running; 2]);
 }
 
 #[test]
 fn a_paused_command_goes_on_when_there_is_room_or_nobody_works() {
     use State::{Paused, Running};
     let paused = |used| Entry { state: Paused, ..runs(2, 100, used) };
-    // The share of the first, the margin of 200 and the headroom of 50 leave 550.
-    check_states(PLENTY, &[runs(1, 800, 0), paused(551)], &[Running, Paused]);
-    check_states(PLENTY, &[runs(1, 800, 0), paused(550)], &[Running, Running]);
+    check_states(PLENTY, &[runs(1, 800, 0), paused(800)], &[Running, Paused]);
+    check_states(PLENTY, &[runs(1, 800, 0), paused(799)], &[Running, Running]);
     check_states(PLENTY, &[idle(runs(1, 800, 0)), paused(900)], &[Running, Running]);
     check_states(PLENTY, &[paused(9999)], &[Running]);
 }
@@ -350,9 +346,10 @@ fn a_machine_that_is_short_brakes_all_but_the_oldest() {
     use State::{Evicted, Paused, Running};
     let all =
         [runs(1, 200, 200), runs(2, 200, 200), Entry { may_rerun: true, ..runs(3, 200, 200) }];
-    check_states(available(200), &all, &[Running; 3]);
-    check_states(available(199), &all, &[Running, Paused, Paused]);
-    check_states(available(49), &all, &[Running, Paused, Evicted]);
+    // A tenth of what other programs leave stays free, and the cushion.
+    check_states(available(90), &all, &[Running; 3]);
+    check_states(available(80), &all, &[Running, Paused, Paused]);
+    check_states(available(45), &all, &[Running, Paused, Evicted]);
 }
 
 #[test]

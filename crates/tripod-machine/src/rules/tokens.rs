@@ -36,6 +36,12 @@ impl LedgerView {
         self.working().any(|other| other.wants_tokens && other.id() != own.id())
     }
 
+    /// Whether the commands that share a budget with `entry` should start no more jobs.
+    fn is_tight(&self, entry: &Entry) -> bool {
+        entry.pools().any(|pool| self.used_bytes(pool.group) > pool.budget_bytes / 8 * 7)
+            || self.is_short()
+    }
+
     /// How many tokens `own` may have.
     pub fn tokens_allowed(&self, own: &Entry) -> u16 {
         if own.state != State::Running || self.is_tight(own) {

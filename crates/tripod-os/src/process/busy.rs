@@ -12,14 +12,24 @@ pub fn descendant_threads() -> usize {
     while let Some(process) = unvisited.pop() {
         for thread in fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten()
         {
-            let read = |name| fs::read(thread.path().join(name)).unwrap_or_default();
-            let stat = read("stat");
-            let state = stat.iter().rposition(|byte| *byte == b')').and_then(|at| stat.get(at + 2));
-            count += usize::from(process != "self" && matches!(state, Some(b'R' | b'D' | b'T')));
-            let children = read("children");
+            count += usize::from(
+                process != "self" && matches!(state(&thread), Some(b'R' | b'D' | b'T')),
+            );
+            let children = fs::read(thread.path().join("children")).unwrap_or_default();
             unvisited
                 .extend(String::from_utf8_lossy(&children).split_whitespace().map(str::to_owned));
         }
     }
     count
+}
+
+/// Whether a thread of `pid` runs, or waits for a processor or a disk. The first thread of Go or the JVM mostly sleeps.
+pub(super) fn has_busy_thread(pid: i32) -> bool {
+    let threads = || fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    !crate::portable::is_selected() && threads().any(|it| matches!(state(&it), Some(b'R' | b'D')))
+}
+
+fn state(thread: &fs::DirEntry) -> Option<u8> {
+    let stat = fs::read(thread.path().join("stat")).ok()?;
+    stat.get(stat.iter().rposition(|byte| *byte == b')')? + 2).copied()
 }

@@ -3,7 +3,7 @@
 //! ```text
 //! the delegated group     see `delegation`
 //! ├─ tripod-leaf          Tripod itself, and commands that are known to be short and small
-//! └─ tripod-run-PID       memory.max: the budget, if it is strict
+//! └─ tripod-run-PID       memory.max: the budget, if it is strict; else the `ceiling`, unless a slice has that
 //!    └─ 1, 2, ...         a command; memory.high: its use and its part of the room
 //! ```
 //!
@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::delegation::{NoDelegation, SCOPE_PREFIX, Subtree};
-use super::table;
+use super::{ceiling, table};
 use crate::cgroup::{RUN_PREFIX, stat};
 use crate::kernel_file;
 
@@ -108,12 +108,44 @@ impl CommandGroups {
         run.alive.try_lock().map_err(io::Error::from)?;
         fs::write(run.directory.join("cgroup.subtree_control"), run.subtree.controllers('+'))?;
         run.review(&mut run.lock())?;
-        Ok(Self(Arc::new(run)))
+        let groups = Self(Arc::new(run));
+        groups.renew_ceiling();
+        Ok(groups)
+    }
+
+    /// Adjusts the limits to the machine and to the commands. Call it regularly.
+    pub fn renew_limits(&self) {
+        self.renew_ceiling();
+        if self.0.limit_bytes.is_some() {
+            self.make_room_for_mapped_files();
+        }
+    }
+
+    /// The group that has the [`ceiling`], and its limit as the kernel reports it.
+    pub fn ceiling(&self) -> Option<(&Path, u64)> {
+        let group = self.ceiling_group()?;
+        Some((group, read_number(group, "memory.max")?))
+    }
+
+    fn ceiling_group(&self) -> Option<&Path> {
+        let RunGroup { subtree, limit_bytes, directory, .. } = &*self.0;
+        subtree.common_slice().or(limit_bytes.is_none().then_some(directory))
+    }
+
+    /// The slice is Tripod's own. A call to systemd for each change would cost a process and a file.
+    fn renew_ceiling(&self) {
+        if let Some(group) = self.ceiling_group()
+            && let Some(bytes) = ceiling::due_bytes(group)
+            && read_number(group, "memory.max") != Some(bytes)
+            && let Err(error) = fs::write(group.join("memory.max"), bytes.to_string())
+        {
+            tracing::debug!(%error, "commands have no ceiling");
+        }
     }
 
     /// Raises the limit by the mapped files of the commands if those do not fit beside them, since they are no memory
-    /// that a command needs. The kernel would otherwise drop and read their pages over and over. Call it regularly.
-    pub fn make_room_for_mapped_files(&self) {
+    /// that a command needs. The kernel would otherwise drop and read their pages over and over.
+    fn make_room_for_mapped_files(&self) {
         let memory = kernel_file::read(self.0.directory.join("memory.stat")).unwrap_or_default();
         let value = |key| stat(&memory, key).unwrap_or(0);
         // Shared memory counts as mapped too.
@@ -127,6 +159,13 @@ impl CommandGroups {
         if std::mem::replace(&mut pool.mapped_bytes, allowed_bytes) != allowed_bytes {
             let _ = self.0.review(&mut pool);
         }
+    }
+
+    /// Whether the commands have needed more than the limit that was given for them.
+    pub fn have_exceeded_limit(&self) -> bool {
+        let events =
+            kernel_file::read(self.0.directory.join("memory.events.local")).unwrap_or_default();
+        self.0.limit_bytes.is_some() && stat(&events, "oom").is_some_and(|count| count > 0)
     }
 
     /// The size of the files that ended commands have left in a tmpfs.
@@ -324,7 +363,20 @@ impl CommandGroup {
         kill(&self.directory);
     }
 
-    fn write(&self, file: &str, value: impl ToString) -> bool {
+    pub(super) fn is_frozen(&self) -> bool {
+        self.event("cgroup.events", "frozen") > 0
+    }
+
+    /// Whether the kernel has had to hold the group at its `memory.max`.
+    pub(super) fn has_reached_limit(&self) -> bool {
+        self.event("memory.events", "max") > 0
+    }
+
+    fn event(&self, file: &str, key: &str) -> u64 {
+        stat(&kernel_file::read(self.directory.join(file)).unwrap_or_default(), key).unwrap_or(0)
+    }
+
+    pub(super) fn write(&self, file: &str, value: impl ToString) -> bool {
         fs::write(self.directory.join(file), value.to_string()).is_ok()
     }
 }
@@ -394,6 +446,11 @@ fn processor_time(directory: &Path) -> Duration {
 fn used_bytes(directory: &Path) -> Option<u64> {
     let text = kernel_file::read(directory.join("memory.stat")).ok()?;
     sum_needed(&text, read_number(directory, "memory.swap.current").unwrap_or(0))
+}
+
+/// The memory of a group that is neither cache nor in swap.
+pub(super) fn resident_bytes(directory: &Path) -> Option<u64> {
+    sum_needed(&kernel_file::read(directory.join("memory.stat")).ok()?, 0)
 }
 
 /// Sums the values of `memory.stat` that the kernel cannot drop, and the swap. Older kernels lack some of them.

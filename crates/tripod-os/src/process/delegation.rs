@@ -5,7 +5,8 @@
 //!
 //! 1. The caller's group is delegated, by `Delegate=yes` or by a container. Tripod works within it, unless
 //!    groups would harm the unit.
-//! 2. The caller is a terminal or a login. The user's systemd makes a scope beside it, with the same limits. If the
+//! 2. The caller is a terminal or a login. The user's systemd makes a scope with the same limits, in a slice that
+//!    has the [ceiling](super::ceiling) of all callers. If the
 //!    caller's memory is limited, its scopes share a slice with that limit. Tripod's first process stays behind, so the
 //!    commands end if the caller's unit is killed.
 //!
@@ -29,6 +30,10 @@ use crate::{clock, kernel_file};
 const LEAF: &str = "tripod-leaf";
 /// How the names of Tripod's scopes begin.
 pub(super) const SCOPE_PREFIX: &str = "tripod-";
+/// How the name of the slice of all callers ends.
+const COMMON_SLICE: &str = "-tripod.slice";
+/// The slice in which desktops start programs (systemd.special(7)).
+const APP_SLICE: &str = "app.slice";
 /// The limits that a scope gets from the caller's unit: the file, and the property of systemd.
 const COPIED_LIMITS: [(&str, &str); 4] = [
     ("memory.max", "MemoryMax"),
@@ -141,6 +146,12 @@ impl Subtree {
         for (_, file, value) in &self.shown {
             let _ = fs::write(group.join(file), value);
         }
+    }
+
+    /// The slice in which the scopes of all callers are, if this is such a scope.
+    pub(super) fn common_slice(&self) -> Option<&Path> {
+        let mut above = self.directory.ancestors().filter(|_| self.is_own_scope);
+        above.find(|group| group.to_str().is_some_and(|path| path.ends_with(COMMON_SLICE)))
     }
 
     pub(super) fn leaf(&self) -> PathBuf {
@@ -293,13 +304,13 @@ impl Unit {
         let quota = quota_us_per_second(directory);
         limits.extend(quota.map(|time| words(&["CPUQuotaPerSecUSec", "t", &time.to_string()])));
         let mut properties = limits.clone();
-        let mut slice = "app.slice".to_owned();
+        let mut slice = APP_SLICE;
         if self.manager == Manager::User {
-            // The limits of the slice go on to hold, and `systemctl stop` of the terminal stops the commands too.
-            let parent = self.path.parent().and_then(|slice| slice.file_name()?.to_str());
-            parent.filter(|it| it.ends_with(".slice")).unwrap_or("-.slice").clone_into(&mut slice);
+            slice = binding_slice(directory).unwrap_or(APP_SLICE);
+            // So `systemctl stop` of the terminal stops the commands too.
             properties.push(words(&["PartOf", "as", "1", &self.name]));
         }
+        let mut slice = format!("{}{COMMON_SLICE}", slice.trim_end_matches(".slice"));
         let shares_limits = limits.iter().any(|limit| limit[0].starts_with("Memory"));
         if shares_limits {
             slice = shared_slice(&slice, (&self.name, &limits));
@@ -336,11 +347,25 @@ impl Unit {
     }
 }
 
+/// The nearest slice of the user's manager above a `unit` that commands have to stay in: one that the user has chosen, or
+/// that has limits. Desktops also make a slice for each terminal program, and those would each get a ceiling.
+fn binding_slice(unit: &Path) -> Option<&str> {
+    let named =
+        unit.ancestors().skip(1).map_while(|group| Some((group, group.file_name()?.to_str()?)));
+    let has_limits = |group: &Path| {
+        binding_limit(group, false).is_some()
+            || COPIED_LIMITS.iter().any(|(file, _)| read_number(group, file).is_some())
+    };
+    let mut slices = named.take_while(|(_, name)| name.ends_with(".slice"));
+    slices
+        .find(|(group, name)| !name.starts_with("app-") || has_limits(group))
+        .map(|(_, name)| name)
+}
+
 /// The name of a slice below `parent` for all scopes of one `caller`.
 fn shared_slice(parent: &str, caller: impl Hash) -> String {
-    let prefix = parent.strip_suffix(".slice").filter(|it| *it != "-").map(|it| format!("{it}-"));
     let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(caller);
-    format!("{}tripod{hash:x}.slice", prefix.unwrap_or_default())
+    format!("{}-{hash:x}.slice", parent.trim_end_matches(".slice"))
 }
 
 /// Keeps this process's unit alive for as long as `pid`, a daemon in a scope of Tripod, would have done so itself.

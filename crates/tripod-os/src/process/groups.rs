@@ -25,11 +25,15 @@ pub fn has_members(group: i32) -> bool {
     Pid::from_raw(group).is_some_and(|group| test_kill_process_group(group).is_ok())
 }
 
+/// `None` if the process is gone, or the session has no number here.
+pub(super) fn session_of(pid: i32) -> Option<i32> {
+    // SAFETY: it takes and returns a number.
+    Some(unsafe { libc::getsid(pid) }).filter(|session| *session > 0)
+}
+
 /// Whether a process lives in another session than this one.
 pub fn has_left_session(pid: i32) -> bool {
-    // SAFETY: it takes and returns a number.
-    let [theirs, own] = [pid, 0].map(|pid| unsafe { libc::getsid(pid) });
-    theirs > 0 && theirs != own
+    session_of(pid).is_some_and(|theirs| Some(theirs) != session_of(0))
 }
 
 /// Whether the group of this process may read a terminal; `None` if that cannot be told.

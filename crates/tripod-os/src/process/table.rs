@@ -19,9 +19,9 @@ use super::own_id;
 use crate::kernel_file;
 use crate::portable::is_selected as is_portable;
 #[cfg(target_os = "freebsd")]
-use crate::process::freebsd::all_pids;
+pub(super) use crate::process::freebsd::all_pids;
 #[cfg(target_os = "macos")]
-use crate::process::macos::all_pids;
+pub(super) use crate::process::macos::all_pids;
 use crate::signal;
 
 mod kill;
@@ -29,7 +29,7 @@ pub(super) mod marks;
 mod procfs;
 pub(crate) mod snapshot;
 
-pub use kill::{Mark, kill_all_descendants, kill_marked};
+pub use kill::{Mark, kill_all_but_daemons, kill_all_descendants, kill_marked};
 pub(super) use kill::{kill_known_descendants, spare_present_children, started_descendants};
 
 /// How long a process may take to obey SIGSTOP before its children get the signal anyway.
@@ -120,7 +120,7 @@ impl Processes {
     }
 
     /// Adds the tree below `root`. Processes that end during the scan are skipped.
-    fn add_tree(&mut self, root: i32) -> io::Result<()> {
+    pub(super) fn add_tree(&mut self, root: i32) -> io::Result<()> {
         let mut unvisited = vec![root];
         while let Some(pid) = unvisited.pop() {
             let Some(stat) = read_stat(pid)? else { continue };
@@ -376,7 +376,7 @@ fn is_own_child(pid: Pid) -> bool {
 }
 
 #[cfg(target_os = "linux")]
-fn all_pids() -> io::Result<Vec<i32>> {
+pub(super) fn all_pids() -> io::Result<Vec<i32>> {
     let entries = procfs::unless_shortage(fs::read_dir("/proc"))?.into_iter().flatten().flatten();
     Ok(entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect())
 }

@@ -9,11 +9,13 @@ use std::time::{Duration, Instant};
 
 use super::cgroup::CommandGroup;
 use super::table::{self, Processes};
-use super::{groups, oom};
+use super::{busy, groups, oom};
 use crate::signal::{self, SIGKILL, Signal};
+use demand::Demand;
 use growth::GrowthRate;
 use run_state::RunState;
 
+mod demand;
 mod growth;
 mod run_state;
 
@@ -50,6 +52,7 @@ pub struct Tree {
     peak_bytes: u64,
     limit_bytes: u64,
     growth_rate: GrowthRate,
+    demand: Demand,
     /// When the tree was last measured or resumed.
     measured: Instant,
     /// When its last pause began.
@@ -98,6 +101,7 @@ impl Tree {
             paused: now,
             limit_bytes: u64::MAX,
             growth_rate: GrowthRate::FRESH,
+            demand: Demand::default(),
             measured: now,
             run_state: RunState::Running,
         }
@@ -164,6 +168,9 @@ impl Tree {
         // A command that is paused, or not found yet, shows nothing of its growth.
         if used_bytes > 0 && !self.run_state.is_paused() {
             self.growth_rate.observe(grown_bytes, since);
+            let Processes { has_busy, pids, .. } = &self.processes;
+            let is_busy = || *has_busy || pids.iter().copied().any(busy::has_busy_thread);
+            self.demand.observe(since, self.processor_time(), is_busy);
         }
         Ok(())
     }
@@ -258,6 +265,15 @@ impl Tree {
         of_group.unwrap_or_default().max(self.processes.processor_time())
     }
 
+    /// The processor time so far, and the time for which the command was starved.
+    pub fn wanted_time(&self) -> Duration {
+        self.demand.time
+    }
+
+    pub(super) fn is_frozen(&self) -> bool {
+        self.group.as_ref().is_some_and(CommandGroup::is_frozen)
+    }
+
     /// The processes as of the last measurement.
     pub fn pids(&self) -> &[i32] {
         &self.processes.pids
@@ -265,7 +281,7 @@ impl Tree {
 
     /// Whether the last measurement has found a process that runs, or waits for a processor or a disk.
     pub fn has_busy_process(&self) -> bool {
-        self.processes.has_busy
+        self.processes.has_busy || self.demand.is_starved()
     }
 
     /// Whether the command does nothing but wait for a file lock.

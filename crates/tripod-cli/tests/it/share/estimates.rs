@@ -39,12 +39,15 @@ fn a_large_run_fades_even_after_trivial_ones() {
 }
 
 #[test]
-fn a_killed_run_raises_a_guess_and_never_lowers_it() {
+fn a_run_that_a_signal_ends_teaches_its_size() {
     let found = reserved_mib(
         "export TRIPOD_SHARE_MEM=100M
-        for mib in 1 60 1; do MIB=$mib reserved sh -c \"$hog \\$MIB; kill -9 \\$\\$\"; done",
+        for mib in 20 60 1 1; do MIB=$mib reserved sh -c \"$hog \\$MIB; kill -9 \\$\\$\"; done",
     );
-    assert!(found[..2] == [50, 50] && (60..75).contains(&found[2]), "{found:?}");
+    assert!(
+        (20..35).contains(&found[1]) && found[2..].iter().all(|mib| (60..75).contains(mib)),
+        "{found:?}"
+    );
 }
 
 #[test]

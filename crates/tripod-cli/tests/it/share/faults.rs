@@ -15,7 +15,7 @@ fn when_either_process_is_killed_the_command_ends_and_the_next_starts() {
     for kills_watcher in [false, true] {
         let machine = Machine::new();
         let mut first =
-            machine.start("--mem 300M --use gpu=2", "setsid sleep 1000 & echo $!; wait");
+            machine.start("--mem 300M --use gpu=2", "bash -c 'set -m; sleep 1000 & echo $!; wait'");
         let descendant = first.line();
         let mut next = machine.start(
             "--mem 300M --use gpu=2",

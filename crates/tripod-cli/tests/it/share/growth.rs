@@ -69,42 +69,18 @@ fn only_a_command_that_allows_it_is_killed_and_run_again() {
 }
 
 #[test]
-fn a_machine_that_is_short_of_memory_pauses_all_but_the_oldest() {
+fn an_unknown_command_starts_at_once_and_is_paused_only_if_it_grows() {
     let machine = Machine::new();
-    let meminfo = machine.bench.path().join("meminfo");
-    let set = |kib: &str| {
-        let mut file = std::fs::File::options()
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(&meminfo)
-            .unwrap();
-        std::io::Write::write_all(&mut file, format!("MemAvailable: {kib} kB\n").as_bytes())
-            .unwrap();
-    };
-    set("9000000");
-    let _oldest = machine.hold("--mem 10M");
-    let share = machine.command("--json --mem 10M", super::HOLD);
-    let mut command = std::process::Command::new("unshare");
-    command.args([
-        "--map-root-user",
-        "--mount",
-        "sh",
-        "-c",
-        r#"mount --bind meminfo /proc/meminfo && exec "$0" "$@""#,
-    ]);
-    command.arg(share.get_program()).args(share.get_args()).current_dir(machine.bench.path());
-    command
-        .envs(share.get_envs().filter_map(|(name, value)| Some((name, value?))))
-        .env_remove("TRIPOD_SHARED");
-    let mut younger = super::Caller::start(command);
-    let first = younger.message();
-    if !first.contains("started") {
-        assert!(std::env::var_os("CI").is_none(), "no mount namespace (CI is set): {first}");
-        return eprintln!("skipped: no mount namespace: {first}");
+    machine.shell("share -- sh -c 'echo first' large");
+    let _build = machine.hold("--mem 375M");
+    let _rest = machine.hold("--mem 25M");
+    // The first has only its verb in common with an earlier command, and the last is known to be small.
+    for script in ["echo first", "sleep 0.1", "sleep 0.1"] {
+        let mut harmless = machine.start("", script);
+        harmless.expect("started");
+        harmless.expect("ended");
     }
-    set("0040000");
-    younger.expect("paused");
-    set("9000000");
-    younger.expect("resumed");
+    let mut large = machine.start("", &grow(100));
+    large.expect("started");
+    large.expect("paused");
 }

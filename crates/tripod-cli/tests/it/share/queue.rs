@@ -94,10 +94,10 @@ fn memory_and_time_are_learned_by_command_and_directory() {
         assert!(caller.end().success());
         reserved_bytes / MIB
     };
-    assert_eq!(reserved_mib(machine.bench.path()), 200, "a guess");
+    assert_eq!(reserved_mib(machine.bench.path()), 0, "it is unknown");
     let learned_mib = reserved_mib(machine.bench.path());
     assert!((60..75).contains(&learned_mib), "{learned_mib}");
-    assert_eq!(reserved_mib(machine.bench.home()), 200);
+    assert_eq!(reserved_mib(machine.bench.home()), 0);
 }
 
 #[test]

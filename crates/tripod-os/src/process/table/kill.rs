@@ -8,7 +8,7 @@ use super::{
     all_pids, ancestors, current_stat, environment, has_children, is_exiting, marks,
     own_descendants, start_tick, variable_in,
 };
-use crate::process::groups::{group_of, has_members};
+use crate::process::groups::{group_of, has_members, session_of};
 use crate::process::own_id;
 use crate::signal::{self, SIGKILL};
 
@@ -59,6 +59,16 @@ pub(crate) fn started_descendants() -> Vec<i32> {
 /// left. The caller must reap them.
 pub fn kill_all_descendants() -> usize {
     kill_in_rounds(|| Some(started_descendants()).filter(|found| !found.is_empty()))
+}
+
+/// As [`kill_all_descendants`], but spares the processes in sessions of their own: other commands may use them. The
+/// session of the command's `first` process is not spared.
+pub fn kill_all_but_daemons(first: Option<i32>) {
+    let is_of_command = |pid: &i32| [None, session_of(0), first].contains(&session_of(*pid));
+    kill_in_rounds(|| {
+        Some(Vec::from_iter(started_descendants().into_iter().filter(is_of_command)))
+            .filter(|found| !found.is_empty())
+    });
 }
 
 /// As [`kill_all_descendants`], but also spares the daemons that inherited children have started. Those look like

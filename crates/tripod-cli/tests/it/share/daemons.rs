@@ -1,0 +1,69 @@
+//! Daemons that one command starts and others use.
+
+use super::{MIB, Machine, state_of};
+use crate::guides::is_installed;
+use crate::harness::{lacks_linux, runner_of, send};
+
+/// Holds 60 MiB and accepts connections, until its input ends.
+const DAEMON: &str = "
+import os, socket, sys, threading
+listener = socket.socket(getattr(socket, sys.argv[1]))
+listener.bind('socket' if sys.argv[1] == 'AF_UNIX' else ('127.0.0.1', 0))
+listener.listen()
+if os.fork() == 0:
+    os.setsid()
+    held = [b'x' * (60 << 20)]
+    threading.Thread(target=lambda: held.extend(iter(listener.accept, None)), daemon=True).start()
+    print(os.getpid(), repr(listener.getsockname()), sep='\\n', flush=True)
+    sys.stdin.read()
+";
+
+fn machine_with_daemon() -> Machine {
+    let machine = Machine::new();
+    std::fs::write(machine.bench.path().join("daemon.py"), DAEMON).unwrap();
+    machine
+}
+
+#[test]
+fn a_daemon_survives_the_kill_of_the_command_that_started_it() {
+    if !is_installed("python3") {
+        return;
+    }
+    for kills_watcher in [false, true] {
+        let machine = machine_with_daemon();
+        let mut first = machine.start("", "python3 daemon.py AF_INET; sleep 1000");
+        let _input = first.child.stdin.take();
+        let daemon = first.line().parse().unwrap();
+        send("-KILL", if kills_watcher { runner_of(first.pid()).unwrap() } else { first.pid() });
+        machine.until(|list| list.len() == 1);
+        assert!(state_of(daemon).is_some(), "the daemon was killed");
+    }
+}
+
+#[test]
+fn the_commands_that_use_a_daemon_divide_its_memory() {
+    if lacks_linux() || !is_installed("python3") {
+        return;
+    }
+    for family in ["AF_INET", "AF_UNIX"] {
+        let machine = machine_with_daemon();
+        let mut first = machine.start("", &format!("python3 daemon.py {family}"));
+        let _input = first.child.stdin.take();
+        first.line();
+        let address = first.line();
+        first.end();
+        let script = format!(
+            r#"python3 -c "import socket, sys; s = socket.socket(socket.{family}); s.connect({address}); sys.stdin.read()""#
+        );
+        let used_mib = |row: &serde_json::Value| row["used_bytes"].as_u64().unwrap() / MIB;
+        let mut one = machine.start("", &script);
+        machine.until(|list| used_mib(&list[0]) >= 60);
+        let _other = machine.start("", &script);
+        machine.until(|list| {
+            list.len() == 3 && list[1..].iter().all(|row| (30..55).contains(&used_mib(row)))
+        });
+        one.end();
+        one.expect("started");
+        assert!(one.expect("ended")["memory_peak_bytes"].as_u64() > Some(60 * MIB));
+    }
+}

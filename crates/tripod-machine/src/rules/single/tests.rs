@@ -1,0 +1,91 @@
+//! Sizes are in MiB, and the budget is 1,600.
+
+use std::time::Duration;
+
+use super::*;
+use crate::rules::tests::{MIB, PLENTY, available, runs, waits};
+
+fn unknown(entry: Entry) -> Entry {
+    Entry { is_guess: true, ..entry }
+}
+
+#[test]
+fn an_unknown_command_starts_in_a_full_budget_unless_hundreds_do() {
+    let mut entries = vec![runs(1, 1500, 1700), waits(2, 1500)];
+    entries.extend((3..500).map(|member| unknown(waits(member, 0))));
+    assert_eq!(LedgerView::new(entries, available(3200)).ready().count(), 101);
+}
+
+#[test]
+fn a_large_command_does_not_starve_behind_unknown_ones() {
+    let entries = vec![waits(1, 1500), unknown(runs(2, 0, 900))];
+    assert_eq!(LedgerView::new(entries, available(1100)).ready().count(), 1, "it waits");
+}
+
+#[test]
+fn a_server_is_not_paused_for_a_request() {
+    let mut server = Single::default();
+    let states = [(1, 10, 300), (9, 10, 300), (10, 1700, 300), (11, 1700, 350), (12, 1700, 450)]
+        .map(|(seconds, build_mib, server_mib)| {
+            let own = unknown(runs(2, 0, server_mib));
+            server.observe(Observation::of_size(Duration::from_secs(seconds), own.used_bytes));
+            server
+                .decide(&LedgerView::new(vec![runs(1, 100, build_mib), own], PLENTY), &own)
+                .state()
+        });
+    assert_eq!(states[..4], [State::Running; 4]);
+    assert_eq!(states[4], State::Paused, "it has grown by more than its allowance");
+}
+
+#[test]
+fn the_largest_growing_command_is_ended_before_the_machine_runs_out() {
+    let ended = |available_mib, machine, has_ceiling| {
+        let ledger =
+            LedgerView::new(vec![runs(1, 0, 200), runs(2, 0, 1650)], available(available_mib));
+        let runaways = ledger.holders().filter(|it| ledger.is_runaway(it, machine, has_ceiling));
+        Vec::from_iter(runaways.map(|it| it.member))
+    };
+    let plain = Machine { total_bytes: 3000 * MIB, ..Machine::default() };
+    assert_eq!(ended(149, plain, false), [2]);
+    assert!(ended(151, plain, false).is_empty());
+    assert!(ended(0, Machine { hidden_cache_bytes: 500 * MIB, ..plain }, false).is_empty());
+
+    let with_swap = Machine { free_swap_bytes: 1000 * MIB, ..plain };
+    assert_eq!(ended(100, with_swap, false), [2]);
+    assert!(ended(100, with_swap, true).is_empty(), "the commands swap, and not the desktop");
+    assert!(ended(0, Machine { total_bytes: 8000 * MIB, ..with_swap }, false).is_empty());
+}
+
+/// The most that so many unknown commands use together, if each grows to `size_mib` and they start `gap` rounds apart.
+fn peak_mib(count: u64, size_mib: u64, gap: u64) -> u64 {
+    let mut commands: Vec<(Entry, Single)> = Vec::new();
+    let mut coming = (0..count).peekable();
+    let mut peak_bytes = 0;
+    for round in 0.. {
+        while let Some(member) = coming.next_if(|member| member * gap <= round) {
+            commands.push((unknown(runs(member, 0, 0)), Single::default()));
+        }
+        let ledger = LedgerView::new(commands.iter().map(|(entry, _)| *entry).collect(), PLENTY);
+        peak_bytes = peak_bytes.max(ledger.used_bytes(MACHINE));
+        commands.retain_mut(|(entry, single)| {
+            single.observe(Observation::of_size(Duration::ZERO, entry.used_bytes));
+            entry.state = single.decide(&ledger, entry).state();
+            entry.used_bytes += if entry.state == State::Running { 5 * MIB } else { 0 };
+            entry.used_bytes <= size_mib * MIB
+        });
+        if commands.is_empty() && coming.peek().is_none() {
+            break;
+        }
+    }
+    peak_bytes / MIB
+}
+
+#[test]
+fn eight_unknown_commands_of_up_to_half_the_machine_leave_it_a_tenth() {
+    for size_mib in [300, 600, 1000] {
+        for gap in [0, 3, 20, 100] {
+            let peak_mib = peak_mib(8, size_mib, gap);
+            assert!(peak_mib <= 1800, "{peak_mib} for {size_mib} each, {gap} rounds apart");
+        }
+    }
+}

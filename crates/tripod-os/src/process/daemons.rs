@@ -1,0 +1,90 @@
+//! The daemons that work for a command, such as Gradle's or sccache: those that an earlier command has left behind, and
+//! to which this one has a connection. Only Linux tells.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::time::{Duration, Instant};
+
+use super::own_id;
+use super::table::{self, Processes};
+
+mod connections;
+
+/// After a search, the next one waits this many times as long as it took.
+const SEARCH_PAUSE_FACTOR: u32 = 50;
+const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Default)]
+pub struct Daemons {
+    serving: Vec<Daemon>,
+    search_due: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Daemon {
+    pid: i32,
+    /// Its connections to this command, and to all processes but its own.
+    own_clients: u64,
+    all_clients: u64,
+}
+
+impl Daemons {
+    /// The memory of the daemons that serve the processes `clients`. Several commands divide it by their connections.
+    pub fn measure(&mut self, clients: &[i32], is_left_behind: impl Fn(i32) -> bool) -> u64 {
+        let now = Instant::now();
+        if !crate::portable::is_selected() && self.search_due.is_none_or(|due| now >= due) {
+            self.serving = search(clients, is_left_behind);
+            self.search_due =
+                Some(now + (now.elapsed() * SEARCH_PAUSE_FACTOR).min(SEARCH_PAUSE_MAX));
+        }
+        let part_bytes = |it: &Daemon| family(it.pid).used_bytes * it.own_clients / it.all_clients;
+        self.serving.iter().map(part_bytes).sum()
+    }
+}
+
+fn search(clients: &[i32], is_left_behind: impl Fn(i32) -> bool) -> Vec<Daemon> {
+    // Agents give their commands sockets for standard input and output.
+    let own_sockets = sockets_of(clients, 3);
+    if own_sockets.is_empty() {
+        return Vec::new();
+    }
+    let mut left = BTreeSet::from_iter(table::all_pids().unwrap_or_default());
+    left.retain(|pid| !clients.contains(pid) && is_left_behind(*pid));
+    // A terminal multiplexer that was left behind may have started this very command.
+    let is_root = |pid: &i32| {
+        *pid != own_id()
+            && !table::is_ancestor(*pid)
+            && !table::ancestors(*pid).any(|above| left.contains(&above))
+    };
+    let peers = std::cell::LazyCell::new(connections::peers);
+    let serving = left.iter().copied().filter(is_root).filter_map(|pid| {
+        let sockets = sockets_of(&family(pid).pids, 0);
+        let ends =
+            || sockets.iter().filter_map(|it| peers.get(it)).filter(|it| !sockets.contains(it));
+        let own_clients = ends().filter(|end| own_sockets.contains(end)).count() as u64;
+        (own_clients > 0).then(|| Daemon { pid, own_clients, all_clients: ends().count() as u64 })
+    });
+    serving.collect()
+}
+
+fn family(root: i32) -> Processes {
+    let mut processes = Processes::default();
+    // What was read before an error is a lower bound.
+    let _ = processes.add_tree(root);
+    processes
+}
+
+/// The inodes of the sockets that `pids` have open, from `first_descriptor` on.
+fn sockets_of(pids: &[i32], first_descriptor: u32) -> BTreeSet<u32> {
+    let inode = |link: fs::DirEntry| {
+        link.file_name()
+            .to_str()?
+            .parse()
+            .ok()
+            .filter(|number: &u32| *number >= first_descriptor)?;
+        let target = fs::read_link(link.path()).ok()?;
+        target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()
+    };
+    let folders = pids.iter().flat_map(|pid| fs::read_dir(format!("/proc/{pid}/fd")));
+    folders.flatten().flatten().filter_map(inode).collect()
+}

@@ -1,0 +1,219 @@
+//! A turn of the watcher: it measures the command, reads the ledger, and pauses, resumes or kills the command.
+
+use std::time::{Duration, Instant};
+
+use tripod_machine::ledger;
+use tripod_machine::ledger::reason::Reason;
+use tripod_machine::rules::bank::Verdict;
+use tripod_machine::rules::{Entry, LedgerView, State};
+use tripod_os::capacity::Machine;
+use tripod_os::process::cgroup::CommandGroups;
+use tripod_os::process::reaper::ExitStatus;
+use tripod_os::signal::{self, SIGKILL};
+use tripod_text::units::whole_ms;
+
+use super::Watcher;
+use crate::group_signals::SIGNAL_GRACE;
+use crate::started::StartedCommand;
+use crate::{COMMAND, EXIT_WAIT_TIMED_OUT, Invocation};
+
+/// The time between two turns: shorter for a command that grows while the budget has little room.
+pub(super) const TURN_EVERY_MIN: Duration = Duration::from_millis(10);
+const TURN_EVERY_MAX: Duration = Duration::from_millis(100);
+const TURN_WHILE_SHORT: Duration = Duration::from_millis(1);
+/// How often the ceiling follows the other programs of the machine.
+const RENEW_EVERY: Duration = Duration::from_millis(500);
+/// This many processes of the machine are expected to grow into the free budget at once.
+const GROWING_PROCESSES: u64 = 4;
+
+impl Watcher {
+    pub(super) fn take_turn(&mut self) -> Option<ExitStatus> {
+        self.turn_due = Instant::now() + TURN_EVERY_MAX;
+        if let Some(started) = &self.started {
+            self.group_signals
+                .take_due(Instant::now())
+                .for_each(|signal| signal::send(started.pid, signal));
+        }
+        if self.renewed.elapsed() >= RENEW_EVERY {
+            self.renewed = Instant::now();
+            self.groups.iter().for_each(CommandGroups::renew_limits);
+        }
+        self.report();
+        if let Some(status) = self.enforce_limit() {
+            return Some(status);
+        }
+        let turn = self.member.turn();
+        match turn {
+            Ok(ledger) => {
+                return self
+                    .end_runaway(&ledger)
+                    .or_else(|| self.apply_decisions(&ledger))
+                    .or_else(|| self.enforce_max_wait(&ledger));
+            }
+            Err(error) => tracing::warn!(%error, "cannot use the ledger"),
+        }
+        // Nothing is known of the others, so nothing keeps the command paused.
+        self.resume();
+        None
+    }
+
+    /// Measures the command and updates its entry.
+    fn report(&mut self) {
+        let Some(started) = &mut self.started else { return };
+        if let Ok(used_bytes) = started.measure() {
+            self.member.observe(COMMAND, used_bytes, Some(started.tree.wanted_time()));
+        }
+        let entry = self.member.entry_mut(COMMAND).expect("the command has an entry until it ends");
+        let is_ending = started.signalled.is_some_and(|time| time.elapsed() < SIGNAL_GRACE);
+        entry.may_pause =
+            self.invocation.entry.may_pause && !is_ending && !started.is_interactive();
+        entry.may_rerun = self.invocation.entry.may_rerun
+            && started.signalled.is_none()
+            && started.account.may_be_killed();
+        if started.suspended.is_some() {
+            entry.active = Duration::ZERO;
+        } else if entry.active.is_zero() {
+            entry.active = ledger::now();
+        }
+        if let Some(jobserver) = &mut started.jobserver {
+            jobserver.report(entry);
+        }
+    }
+
+    /// Asks the rule, and does what it decides. Returns how the command has ended if it fails to start again.
+    fn apply_decisions(&mut self, ledger: &LedgerView) -> Option<ExitStatus> {
+        let entry = *self.entry();
+        let Some(started) = &mut self.started else {
+            crate::wait::report_reason(&self.member, ledger, &mut self.invocation.notices);
+            return if entry.is_holder() { self.start() } else { None };
+        };
+        if let Some(jobserver) = &mut started.jobserver {
+            jobserver.follow(ledger, &entry);
+        }
+        let verdict = started.account.decide(ledger, &entry);
+        let room_bytes = if let Verdict::Run { room_bytes } = verdict { room_bytes } else { 0 };
+        let next_bytes =
+            entry.used_bytes + room_bytes.min(ledger.unused_bytes(&entry)) / GROWING_PROCESSES;
+        started.tree.limit(next_bytes.min(self.invocation.limit_bytes.unwrap_or(u64::MAX)));
+        started.limit_by_kernel(ledger, &entry, room_bytes);
+        if let Some(time) = started.tree.time_to_limit() {
+            let shortest = if ledger.is_short() { TURN_WHILE_SHORT } else { TURN_EVERY_MIN };
+            self.turn_due = Instant::now() + time.clamp(shortest, TURN_EVERY_MAX);
+        }
+        self.invocation.notices.check_budget(&entry, entry.used_bytes);
+        let own = self.member.entry_mut(COMMAND).expect("the command has an entry until it ends");
+        if own.need_bytes == 0 && own.used_bytes > ledger.allowance_bytes(own) {
+            // It has started without its reservation, and turns out to be no mere question.
+            own.need_bytes = self.invocation.entry.need_bytes;
+        }
+        if std::mem::replace(&mut own.state, verdict.state()) != own.state {
+            // The other callers have to know at once.
+            self.turn_due = Instant::now();
+        }
+        match own.state {
+            State::Evicted => self.evict(ledger, &entry),
+            State::Paused if started.pause() => {
+                self.invocation.notices.paused(self.member.viewer(), ledger, &entry);
+            }
+            State::Paused => {}
+            _ => self.resume(),
+        }
+        None
+    }
+
+    /// Kills the command if it uses more than `--max-mem`.
+    fn enforce_limit(&mut self) -> Option<ExitStatus> {
+        let started = self.started.as_mut()?;
+        let used_bytes = started.tree.confirmed_bytes();
+        let limit_bytes = self.invocation.limit_bytes.filter(|bytes| used_bytes > *bytes)?;
+        started.kill_for_memory();
+        self.invocation.notices.killed_at_limit(used_bytes, limit_bytes);
+        Some(ExitStatus::Signal(SIGKILL))
+    }
+
+    /// Kills the command if it is about to take the last memory of the machine.
+    fn end_runaway(&mut self, ledger: &LedgerView) -> Option<ExitStatus> {
+        let entry = *self.entry();
+        let started = self.started.as_mut()?;
+        let has_ceiling = || self.groups.as_ref().is_some_and(|groups| groups.ceiling().is_some());
+        let is_runaway = ledger.is_short()
+            && self.invocation.given_bytes.is_none_or(|bytes| entry.used_bytes > bytes)
+            && Machine::read().is_some_and(|it| ledger.is_runaway(&entry, it, has_ceiling()));
+        // A turn reads the machine before the ledger, and the real runaway may have ended in between.
+        let is_confirmed = std::mem::replace(&mut started.seemed_runaway, is_runaway) && is_runaway;
+        is_confirmed.then(|| {
+            started.kill_for_memory();
+            self.invocation
+                .notices
+                .killed_as_runaway(entry.used_bytes, ledger.readings().available_bytes);
+            ExitStatus::Signal(SIGKILL)
+        })
+    }
+
+    /// Counts pauses, and waits to run again, for `--max-wait`. When that is used up, a waiting command gives up. A paused
+    /// one continues and is not paused again, because ending it would lose its work.
+    fn enforce_max_wait(&mut self, ledger: &LedgerView) -> Option<ExitStatus> {
+        let is_paused =
+            |started: &StartedCommand| started.is_paused() && started.suspended.is_none();
+        let Invocation { patience, notices, entry, .. } = &mut self.invocation;
+        patience
+            .count(self.started.as_ref().is_none_or(is_paused), Instant::now())
+            .filter(Duration::is_zero)?;
+        if self.started.is_some() {
+            (entry.may_pause, self.turn_due) = (false, Instant::now());
+            return None;
+        }
+        let reason = Reason::of_member(ledger, self.member.id());
+        notices.gave_up(self.member.viewer(), reason.as_ref(), patience.waited());
+        Some(ExitStatus::Code(EXIT_WAIT_TIMED_OUT))
+    }
+
+    fn resume(&mut self) {
+        if let Some(paused) = self.started.as_mut().and_then(StartedCommand::resume) {
+            self.invocation.notices.resumed(paused);
+            self.invocation.ended.paused_ms += whole_ms(paused);
+        }
+    }
+
+    fn evict(&mut self, ledger: &LedgerView, entry: &Entry) {
+        self.requeue(entry.used_bytes);
+        self.invocation.notices.evicted(self.member.viewer(), ledger, entry);
+    }
+
+    /// Says so if the system has killed the command for memory. Returns whether the command runs again, which it does
+    /// if the caller allows that and more memory can be reserved.
+    pub(super) fn reruns_after(&mut self, status: ExitStatus) -> bool {
+        let entry = *self.entry();
+        let Some(started) = &mut self.started else { return false };
+        if !started.was_killed_by_system(status) {
+            return false;
+        }
+        let peak_bytes = started.peak_bytes();
+        if let Some(limit_bytes) = self.invocation.limit_bytes
+            && self.groups.as_ref().is_some_and(CommandGroups::have_exceeded_limit)
+        {
+            self.invocation.notices.killed_at_limit(peak_bytes, limit_bytes);
+            return false;
+        }
+        let reruns = self.invocation.entry.may_rerun
+            && started.signalled.is_none()
+            && entry.share_bytes() < entry.largest_share_bytes();
+        self.invocation.notices.killed_by_system(peak_bytes, reruns);
+        if reruns {
+            self.requeue(peak_bytes.max(entry.share_bytes()));
+        }
+        reruns
+    }
+
+    /// Kills the command, and queues it again with twice the memory that it has used. It keeps its place in the queue,
+    /// and its turn on the processors.
+    fn requeue(&mut self, used_bytes: u64) {
+        if let Some(started) = self.started.take() {
+            started.kill();
+        }
+        self.killed_bytes = used_bytes;
+        let need_bytes = self.entry().share_bytes().max(2 * used_bytes);
+        self.member.add(Entry { need_bytes, is_guess: false, load: 0, ..self.invocation.entry });
+        self.turn_due = Instant::now();
+    }
+}
