@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Lints what CI leaves out: the program and the tests of the libraries for macOS and FreeBSD, the library for Windows, and
+# Lints what CI leaves out: the program, the libraries and their tests for macOS and FreeBSD, the library for Windows, and
 # the metrics and their history for WebAssembly. The check `packages` links for macOS.
 #
 #     xtask/verify/other-systems.sh [--probe]
@@ -17,7 +17,8 @@ cargo clippy --locked -p tripod --features protected,remote --target x86_64-pc-w
 cargo clippy --locked -p tripod-metrics -p tripod-history --features tripod-metrics/history \
     --target wasm32-unknown-unknown -- -D warnings
 for target in aarch64-apple-darwin x86_64-unknown-freebsd; do
-    cargo-zigbuild clippy --locked -p tripod-cli --target $target --keep-going -- -D warnings
+    cargo-zigbuild clippy --locked --package=tripod-{cli,machine,runner,share} --bins --tests \
+        --target $target --keep-going -- -D warnings
     cargo-zigbuild clippy --locked --package=tripod{,-os,-history,-metrics,-memory,-model,-scheduler,-queue} --all-features --tests \
         --target $target --keep-going -- -D warnings
 done

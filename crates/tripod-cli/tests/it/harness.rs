@@ -257,9 +257,24 @@ pub(crate) fn send(signal: &str, pid: u32) {
 
 /// The runner process of a supervisor; `None` before the fork.
 pub(crate) fn runner_of(supervisor: u32) -> Option<u32> {
-    let children = format!("/proc/{supervisor}/task/{supervisor}/children");
-    let children = std::fs::read_to_string(children).unwrap();
+    let children = if lacks_linux() {
+        stdout(&Command::new("pgrep").args(["-o", "-P", &supervisor.to_string()]).output().unwrap())
+    } else {
+        std::fs::read_to_string(format!("/proc/{supervisor}/task/{supervisor}/children")).unwrap()
+    };
     children.split_whitespace().next().map(|pid| pid.parse().unwrap())
+}
+
+/// The state of a process, such as `T` for stopped; `None` if it has ended.
+pub(crate) fn state_of(pid: impl std::fmt::Display) -> Option<char> {
+    let state = if lacks_linux() {
+        let shown = Command::new("ps").args(["-o", "state=", "-p", &pid.to_string()]).output();
+        stdout(&shown.unwrap()).trim().chars().next()
+    } else {
+        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+        stat.rsplit_once(") ")?.1.chars().next()
+    };
+    state.filter(|state| *state != 'Z')
 }
 
 pub(crate) fn stdout(output: &Output) -> String {

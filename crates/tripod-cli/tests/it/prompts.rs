@@ -75,7 +75,7 @@ fn ctrl_z_at_a_question_suspends_the_run_and_it_goes_on_there() {
     terminal.read_until("? ");
     terminal.type_in("\u{1a}");
     let pid = Pid::from_child(&child);
-    within_deadline(move || waitid(WaitId::Pid(pid), WaitIdOptions::STOPPED)).unwrap();
+    within_deadline(move || waitid(WaitId::Pid(pid), WaitIdOptions::STOPPED).map(drop)).unwrap();
     send("-CONT", child.id());
     terminal.type_in("Ann\n");
     terminal.read_until("a is Ann");

@@ -1,10 +1,8 @@
 //! Tests `tripod data` with intact and damaged files.
 
-use std::fs::{self, File};
-use std::mem::MaybeUninit;
+use std::fs;
 use std::path::PathBuf;
 
-use rustix::fs::inotify::{self, CreateFlags, Reader, WatchFlags};
 use serde_json::json;
 
 use crate::harness::{Bench, assert_session, run_on, transcript_with};
@@ -102,11 +100,16 @@ fn the_log_of_a_running_server_cannot_be_checked() {
     assert!(shell(&bench, "tripod data check tasks").status.success());
 }
 
-/// The number of times a server without patience would open the lock file.
-const OPENS_WITHOUT_WAITING: usize = 6;
-
 #[test]
+#[cfg(target_os = "linux")]
 fn a_server_waits_for_the_lock_of_a_killed_one() {
+    use std::mem::MaybeUninit;
+
+    use rustix::fs::inotify::{self, CreateFlags, Reader, WatchFlags};
+
+    /// The number of times a server without patience would open the lock file.
+    const OPENS_WITHOUT_WAITING: usize = 6;
+
     let bench = Bench::new();
     let server = Server::start(&bench, &[]);
     assert_eq!(server.post("/v1/tasks", &json!({})).status, 201);
@@ -114,7 +117,7 @@ fn a_server_waits_for_the_lock_of_a_killed_one() {
 
     // The files of a killed server stay locked until the system has freed its memory.
     let path = bench.path().join("tasks/log.lock");
-    let lock = File::open(&path).unwrap();
+    let lock = fs::File::open(&path).unwrap();
     lock.try_lock().unwrap();
     let notices = inotify::init(CreateFlags::CLOEXEC).unwrap();
     inotify::add_watch(&notices, &path, WatchFlags::OPEN).unwrap();

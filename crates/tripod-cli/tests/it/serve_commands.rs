@@ -19,8 +19,7 @@ fn add_sleeper(server: &Server) {
 }
 
 fn is_alive(pid: &str) -> bool {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    stat.rsplit(')').next().is_some_and(|rest| !rest.is_empty() && !rest.starts_with(" Z"))
+    crate::harness::state_of(pid).is_some()
 }
 
 #[test]

@@ -160,15 +160,9 @@ fn records_are_complete_when_the_run_is_terminated() {
     assert_eq!((&summary["not_run"], &summary["exit_code"]), (&2.into(), &143.into()));
 }
 
-/// The state letter of proc_pid_stat(5).
-fn state_of(pid: &str) -> String {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
-    stat.rsplit(')').next().unwrap().trim_start()[..1].to_owned()
-}
-
-fn until(pid: impl ToString, wanted: &'static str) {
+fn until(pid: impl ToString, wanted: char) {
     let pid = pid.to_string();
-    within_deadline(move || while state_of(&pid) != wanted {});
+    within_deadline(move || while crate::harness::state_of(&pid) != Some(wanted) {});
 }
 
 #[test]
@@ -194,13 +188,13 @@ fn ctrl_z_suspends_the_commands_and_fg_lets_them_go_on() {
         .unwrap();
     let (ears, pids) = Ears::open(&fifo).lines(1);
     let pid = pids[0].clone();
-    until(&pid, "S");
+    until(&pid, 'S');
     send("-TSTP", child.id());
-    until(&pid, "T");
+    until(&pid, 'T');
     // A shell takes over only now.
-    until(child.id(), "T");
+    until(child.id(), 'T');
     send("-CONT", child.id());
-    until(&pid, "S");
+    until(&pid, 'S');
     send("-TERM", child.id());
     ears.until_all_are_gone();
     assert_eq!(wait(child).status.code(), Some(143));
@@ -211,7 +205,7 @@ fn a_server_can_be_suspended_and_still_stopped() {
     let bench = Bench::new();
     let server = Server::start(&bench, &[]);
     send("-TSTP", server.id());
-    until(server.id(), "T");
+    until(server.id(), 'T');
     send("-CONT", server.id());
     assert_eq!(within_deadline(move || server.stop()).0, Some(0));
 }

@@ -2,9 +2,12 @@
 
 use std::fs::File;
 use std::io::{Read, Write};
+use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
-use rustix::pty::{OpenptFlags, grantpt, ioctl_tiocgptpeer, openpt, unlockpt};
+use rustix::fs::{Mode, OFlags, open};
+use rustix::process::{ioctl_tiocsctty, setsid};
+use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, tcgetattr};
 
 use crate::harness::{heed_signals, within_deadline};
@@ -19,18 +22,22 @@ pub(crate) struct Terminal {
 
 impl Terminal {
     pub(crate) fn new() -> Self {
-        let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
-        let outside = openpt(flags).unwrap();
+        let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
+        let outside = openpt(OpenptFlags::from_bits_retain(flags.bits())).unwrap();
         grantpt(&outside).unwrap();
         unlockpt(&outside).unwrap();
-        let inside = ioctl_tiocgptpeer(&outside, flags).unwrap().into();
+        let inside = open(ptsname(&outside, []).unwrap(), flags, Mode::empty()).unwrap().into();
         Self { outside: outside.into(), inside }
     }
 
     /// Starts `command` as the only process of this terminal.
+    #[expect(unsafe_code, reason = "the standard library cannot start a session")]
     pub(crate) fn run(&self, command: &Command) -> Child {
-        let mut within = Command::new("setsid");
-        within.arg("--ctty").arg(command.get_program()).args(command.get_args());
+        let mut within = Command::new(command.get_program());
+        within.args(command.get_args());
+        let take_terminal = || Ok(setsid().and_then(|_| ioctl_tiocsctty(rustix::stdio::stdin()))?);
+        // SAFETY: between fork and exec it only makes system calls.
+        unsafe { within.pre_exec(take_terminal) };
         within.current_dir(command.get_current_dir().unwrap());
         for (name, value) in command.get_envs() {
             match value {

@@ -1,10 +1,10 @@
 //! Tasks that run while others need them.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::process::Output;
 
-use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
+use rustix::net;
 
 use super::{
     await_message, check_refused, fates, interrupt, printed, read, run, start, why, write,
@@ -92,9 +92,7 @@ fn a_check_is_repeated_in_the_directory_and_environment_of_its_service() {
 
 /// A port on which nothing listens, and which no other test gets while the socket is open.
 fn reserved_port() -> (OwnedFd, u16) {
-    let socket =
-        net::socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None);
-    let socket = socket.unwrap();
+    let socket = tokio::net::TcpSocket::new_v4().unwrap().as_fd().try_clone_to_owned().unwrap();
     net::bind(&socket, &SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).unwrap();
     let address = SocketAddr::try_from(net::getsockname(&socket).unwrap()).unwrap();
     (socket, address.port())
