@@ -6,9 +6,6 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use rustix::fs::{XattrFlags, setxattr};
-use rustix::io::Errno;
-
 use crate::harness::{Bench, as_other_user, can_be_another_user, run_on, stderr, stdout};
 use crate::key::key_count;
 
@@ -200,7 +197,11 @@ fn standard_output_is_written_in_place() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 fn permissions_of_an_access_control_list_are_not_given_to_the_group() {
+    use rustix::fs::{XattrFlags, setxattr};
+    use rustix::io::Errno;
+
     let bench = two_people();
     let secret = bench.path().join("secret");
     fs::write(&secret, "old").unwrap();
