@@ -33,7 +33,7 @@ const TESTS: [Step; 2] = [
     cargo(
         "portable",
         "test --workspace --all-features --locked --tests --config=env.TRIPOD_PORTABLE=\"1\" -- \
-         portable:: memory::tests:: acquire:: file::a_ page_sizes:: zeroed:: threads:: sealed::a_ process::the_ log_kill:: share::foreground::",
+         portable:: memory::tests:: acquire:: file::a_ page_sizes:: zeroed:: threads:: sealed::a_ process::the_ log_kill:: share::foreground:: doorbell::",
     ),
 ];
 

@@ -13,6 +13,8 @@ const TRIVIAL: (Duration, u64) = (Duration::from_millis(250), 64 << 20);
 /// Creates the groups for the commands of `member`, if the settings and the system allow them. The member's budget
 /// stays that of the group in which it was started. No other thread may reap children meanwhile.
 pub fn create(member: &mut Member, limit_bytes: Option<u64>) -> Option<CommandGroups> {
+    // The viewer has to find that group before this process leaves it.
+    member.viewer().readings();
     let created =
         member.viewer().settings().uses_cgroups.then(|| CommandGroups::create(limit_bytes))?;
     let groups = created.inspect_err(|why| tracing::debug!(%why, "measuring by /proc")).ok()?;

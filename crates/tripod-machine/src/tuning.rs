@@ -39,6 +39,12 @@ pub(crate) fn guessed_claim_bytes_max(
     budget_bytes / 4 * if is_strict { quarters } else { quarters - 1 }
 }
 
+/// The most that a command of `share` claims while it does not grow. The longer it has run, the less a surprise is
+/// likely: the factor falls from eight at the age of 4 seconds to two at 15.
+pub(crate) fn settled_claim_bytes(held_bytes: u64, age: Duration) -> u64 {
+    (held_bytes * 30 / age.as_secs().max(1)).max(2 * held_bytes)
+}
+
 /// What has to be free for a start. Where peaks vary, that is up to a fifth less than expected: the command may be a
 /// small one, and if not, another has often ended before it needs the rest.
 pub(crate) fn needed_to_start_bytes(expected_bytes: u64, claim_bytes: u64) -> u64 {

@@ -13,6 +13,9 @@ use crate::kernel_file;
 /// other programs.
 const DEFAULT_BUDGET_PERCENT: u64 = 80;
 
+/// How the name of the slice ends that has the scopes of all callers.
+pub(crate) const COMMON_SLICE: &str = "-tripod.slice";
+
 /// The number of processors that this process may use; 1 if unknown.
 pub fn processors() -> NonZeroUsize {
     std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN)
@@ -61,10 +64,16 @@ impl Memory {
             .into_iter()
             .flat_map(|path| path.levels().take(1).chain(path.levels().find(is_of_user)));
         let watched = watched.collect();
-        let limited = paths.iter().filter_map(|path| Some((tightest(path)?, path)));
-        let (limits, paths): (Vec<_>, Vec<_>) = limited.unzip();
-        let groups = paths.into_iter().flat_map(CgroupPath::levels).collect();
-        Self { groups, tightest: limits.into_iter().min().map(|(_, inode)| inode), watched }
+        let limits = Vec::from_iter(paths.iter().map(tightest));
+        let limited = paths.iter().zip(&limits).filter(|(path, limit)| {
+            limit.is_some() || path.levels().any(|group| has_ceiling(&group.directory))
+        });
+        let groups = limited.flat_map(|(path, _)| path.levels()).collect();
+        Self {
+            groups,
+            tightest: limits.into_iter().flatten().min().map(|(_, inode)| inode),
+            watched,
+        }
     }
 
     /// Also counts the stalls of the group of version 2 in `directory`.
@@ -168,6 +177,11 @@ fn unused_bytes(system: &sysinfo::System) -> u64 {
     system.total_memory().saturating_sub(system.used_memory() + dirty_bytes)
 }
 
+/// Whether `group` is the slice of all callers.
+pub(crate) fn has_ceiling(group: &Path) -> bool {
+    group.to_str().is_some_and(|path| path.ends_with(COMMON_SLICE))
+}
+
 /// The limits of `group`. Those of a command of Tripod follow its use, so they say nothing about what it can get.
 fn limits(group: &Cgroup) -> Limits {
     let parent = group.directory.parent().and_then(|parent| parent.file_name()?.to_str());
@@ -177,8 +191,9 @@ fn limits(group: &Cgroup) -> Limits {
 
 /// The lowest limit of a group and its ancestors, and the inode of the outermost one that sets it.
 fn tightest(path: &CgroupPath) -> Option<(u64, u64)> {
-    let limits =
-        path.levels().filter_map(|group| Some((limits(&group).lowest_bytes()?, group.directory)));
+    // The ceiling stands for the machine, with its swap. It is no container with a budget of its own.
+    let groups = path.levels().filter(|group| !has_ceiling(&group.directory));
+    let limits = groups.filter_map(|group| Some((limits(&group).lowest_bytes()?, group.directory)));
     let (limit_bytes, directory) = limits.min()?;
     Some((limit_bytes, directory.metadata().ok()?.ino()))
 }
@@ -245,6 +260,19 @@ mod tests {
         let system = memory_by_sysinfo().unwrap();
         assert!(unused_bytes(&system) > 1 << 20);
         assert!(unused_bytes(&system) + system.used_memory() <= system.total_memory());
+    }
+
+    #[test]
+    fn the_ceiling_is_no_container() {
+        let root = tempfile::tempdir().unwrap();
+        let is_container = |name: &str| {
+            fs::create_dir(root.path().join(name)).unwrap();
+            fs::write(root.path().join(name).join("memory.max"), "2000\n").unwrap();
+            let path =
+                CgroupPath { version: Version::V2, mount: root.path().into(), below: name.into() };
+            tightest(&path).is_some()
+        };
+        assert_eq!(["app.slice", "app-tripod.slice"].map(is_container), [true, false]);
     }
 
     #[test]

@@ -13,6 +13,7 @@ use tripod_os::process::reaper::ExitStatus;
 use tripod_text::console::say;
 use tripod_text::units::unix_ms;
 
+use crate::wait::Need;
 use identity::Identity;
 use runs::{Outcome, Run, RunFile};
 
@@ -45,8 +46,8 @@ struct Expectation {
     duration: Option<Duration>,
     /// The processor time of the runs in which it was measured, and how long they took.
     work: (Duration, Duration),
-    /// Whether the peak is that of a command with other arguments, which may do something else altogether.
-    is_borrowed: bool,
+    /// Where the peak comes from.
+    need: Need,
     /// Whether a complete run had the same words and directory.
     is_own: bool,
 }
@@ -78,9 +79,8 @@ impl Estimate {
         Some(estimates::with_margin(self.expected.peak_bytes?, may_be_killed))
     }
 
-    /// Whether the size is that of a run with the same words.
-    pub(super) fn is_learned(&self) -> bool {
-        self.expected.peak_bytes.is_some() && !self.expected.is_borrowed
+    pub(super) fn need(&self) -> Need {
+        self.expected.need
     }
 
     pub(super) fn duration(&self) -> Option<Duration> {
@@ -89,8 +89,7 @@ impl Estimate {
 
     /// How many processors the command keeps busy; 0 if that is unknown.
     pub(super) fn load(&self) -> u8 {
-        let (processor_time, ran) = self.expected.work;
-        if ran.is_zero() { 0 } else { processors::load_of(processor_time, ran) }
+        self.expected.load()
     }
 
     /// Learns from a run. `was_signalled` says that it was asked to end.
@@ -113,6 +112,20 @@ impl Estimate {
 }
 
 impl Expectation {
+    /// A short command that has once run on a busy machine seems long, so its processor time decides.
+    fn load(&self) -> u8 {
+        let (processor_time, ran) = self.work;
+        let is_short = |usual: Duration| {
+            usual.as_secs_f64() * processor_time.div_duration_f64(ran)
+                < processors::LONG_MIN.as_secs_f64()
+        };
+        if ran.is_zero() || self.duration.is_some_and(is_short) {
+            0
+        } else {
+            processors::load_of(processor_time, ran)
+        }
+    }
+
     /// `runs` begin with the oldest.
     fn of(identity: &Identity, runs: &[Run]) -> Self {
         let mut expected = Self::default();
@@ -133,7 +146,11 @@ impl Expectation {
                 // Zero stands for a peak that was not measured.
                 if run.peak_bytes > expected.peak_bytes.unwrap_or(0) && !is_outdated {
                     expected.peak_bytes = Some(run.peak_bytes);
-                    expected.is_borrowed = likeness == 1;
+                    expected.need = match run.outcome {
+                        _ if likeness == 1 => Need::Guessed,
+                        Outcome::Complete => Need::Learned,
+                        _ => Need::CutShort,
+                    };
                 }
                 complete.extend((run.outcome == Outcome::Complete).then_some(run));
             }
@@ -233,6 +250,20 @@ mod tests {
     }
 
     #[test]
+    fn a_short_command_that_was_starved_once_does_not_wait_for_processors() {
+        let load = |processor_ms| {
+            let processor_time = Duration::from_millis(processor_ms);
+            let ended = Run {
+                ran: Duration::from_secs(7),
+                processor_time,
+                ..run(OWN, Outcome::Complete, 0, 1)
+            };
+            Expectation::of(&OWN, &[ended]).load()
+        };
+        assert_eq!([800, 5000].map(load), [0, 1]);
+    }
+
+    #[test]
     fn a_runaway_stops_counting_once_the_command_has_ended_by_itself() {
         let runs = [run(OWN, Outcome::Killed, 0, 9000), run(OWN, Outcome::Complete, 0, 100)];
         assert_eq!(Expectation::of(&OWN, &runs).peak_bytes, Some(100));
@@ -247,7 +278,7 @@ mod tests {
             let expected = Expectation::of(&OWN, &runs);
             assert_eq!((expected.peak_bytes, expected.duration), (Some(expected_bytes), None));
             assert_eq!(expected.work, (Duration::from_secs(2), Duration::from_secs(1)));
-            assert_eq!(expected.is_borrowed, killed_bytes < 300);
+            assert_eq!(expected.need == Need::Guessed, killed_bytes < 300);
         }
     }
 }

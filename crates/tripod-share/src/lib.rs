@@ -305,11 +305,7 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
     let mut member = Member::new(settings, label.clone());
     let estimate = Estimate::of(&args.words, !args.no_learn);
     let need_bytes = args.mem.or_else(|| estimate.memory_bytes(args.rerun)).unwrap_or(0);
-    let need = match args.mem {
-        Some(_) => Need::Given,
-        None if estimate.is_learned() => Need::Learned,
-        None => Need::Guessed,
-    };
+    let need = if args.mem.is_some() { Need::Given } else { estimate.need() };
     let entry = Entry {
         number: COMMAND,
         priority: args.priority,

@@ -131,6 +131,14 @@ impl Notices {
         self.tell("resumed", json!({ "paused_ms": whole_ms(paused) }), Some(text));
     }
 
+    pub(super) fn failed_after_pause(&self) {
+        if self.form == NoticeFormat::Text {
+            say(
+                "if a timeout of the command has expired in its pause, run it again; --no-pause prevents pauses",
+            );
+        }
+    }
+
     pub(super) fn evicted(&mut self, viewer: &Viewer, ledger: &LedgerView, entry: &Entry) {
         let text = format!("killed {}; it will run again", describe_yield(viewer, ledger, entry));
         self.warn("rerun", json!({ "used_bytes": entry.used_bytes }), text);
@@ -171,7 +179,7 @@ impl Notices {
 
     pub(super) fn killed_as_runaway(&mut self, used_bytes: u64, available_bytes: u64) {
         let text = format!(
-            "killed the command for lack of memory: it has grown to {}, and only {} are left (if it may take all, give its size with --mem)",
+            "killed the command for lack of memory: it has grown to {}, and only {} are left (look for a leak, or run fewer jobs; a command within its --mem is spared)",
             Size(used_bytes),
             Size(available_bytes)
         );

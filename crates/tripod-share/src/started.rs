@@ -25,7 +25,7 @@ pub(super) struct StartedCommand {
     pub(super) account: Single,
     /// Whether the last turn has found it to be a runaway.
     pub(super) seemed_runaway: bool,
-    daemons: Daemons,
+    pub(super) daemons: Daemons,
     /// The most that it has used together with the daemons that work for it.
     joint_peak_bytes: u64,
     pub(super) jobserver: Option<Jobserver>,
@@ -207,6 +207,7 @@ impl StartedCommand {
         self.tree.resume(Instant::now());
         self.guard = None;
         self.tree.release();
+        self.daemons.release();
         oom::spare_descendants();
         self.ran()
     }

@@ -17,11 +17,14 @@ pub(super) enum NotAdmitted {
 }
 
 /// Where the size that a command asks for comes from.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Need {
     Given,
     Learned,
+    /// It was learned from a run that a signal has ended.
+    CutShort,
     /// It is that of a command with other arguments, or 0.
+    #[default]
     Guessed,
 }
 
@@ -30,7 +33,9 @@ impl Need {
     fn can_do_without(self, ledger: &LedgerView, entry: &Entry) -> bool {
         let is_optional = match self {
             Self::Given => false,
-            Self::Learned => entry.need_bytes <= ledger.allowance_bytes(entry),
+            // That was a runaway, and this run may try its mend.
+            Self::CutShort if entry.need_bytes > entry.budget_bytes => true,
+            Self::Learned | Self::CutShort => entry.need_bytes <= ledger.allowance_bytes(entry),
             Self::Guessed => true,
         };
         let waits_for_memory = || {

@@ -276,6 +276,12 @@ impl Watcher {
             self.member.remove(COMMAND);
             let processor_time = started.tree.processor_time();
             let used = Usage { ran, peak_bytes, processor_time };
+            if matches!(status, ExitStatus::Code(1..))
+                && started.signalled.is_none()
+                && self.invocation.ended.paused_ms > 0
+            {
+                self.invocation.notices.failed_after_pause();
+            }
             self.invocation.record_end(status, started.signalled.is_some(), used);
             self.invocation.notices.ended(status, ran, peak_bytes);
         } else {

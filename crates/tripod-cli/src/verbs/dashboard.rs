@@ -51,11 +51,13 @@ pub(super) async fn run(args: &DashboardArgs) -> VerbResult {
 
 /// Opens an address in the browser of the user; returns false if there is no screen, or no browser.
 fn open(address: &str) -> bool {
-    let has_screen = ["DISPLAY", "WAYLAND_DISPLAY"].iter().any(|name| env::var_os(name).is_some());
+    let is_mac = cfg!(target_os = "macos");
+    let has_screen = (is_mac && env::var_os("SSH_CONNECTION").is_none())
+        || ["DISPLAY", "WAYLAND_DISPLAY"].iter().any(|name| env::var_os(name).is_some());
     let Some(file) = has_screen.then(|| write_redirect_page(address).ok()).flatten() else {
         return false;
     };
-    let mut command = Command::new("xdg-open");
+    let mut command = Command::new(if is_mac { "open" } else { "xdg-open" });
     command.arg(file).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     command.status().is_ok_and(|status| status.success())
 }

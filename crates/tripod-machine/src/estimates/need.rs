@@ -5,7 +5,6 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Course;
-use crate::rules::Entry;
 use crate::tuning;
 
 /// The memory that a command will need.
@@ -58,22 +57,8 @@ impl Estimate {
         Self { expected_bytes: bytes, claim_bytes: bytes }
     }
 
-    /// The estimate for a command of `tripod share`. It follows from the entry alone, so all callers agree on it.
-    pub(crate) fn of_entry(entry: &Entry) -> Self {
-        let held_bytes = entry.held_bytes();
-        let possible_bytes = Self::exactly(entry.share_bytes()).extrapolate(held_bytes);
-        let claim_bytes_max =
-            tuning::guessed_claim_bytes_max(entry.budget_bytes, true, !entry.is_growing);
-        let expected_bytes_max =
-            if entry.is_growing { tuning::guessed_size_bytes_max(entry.budget_bytes) } else { 0 };
-        Self {
-            expected_bytes: possible_bytes.min(expected_bytes_max).max(held_bytes),
-            claim_bytes: possible_bytes.min(claim_bytes_max).max(held_bytes),
-        }
-    }
-
     /// The peak of a command, or the size that it may reach if it has exceeded this claim.
-    fn extrapolate(self, peak_bytes: u64) -> u64 {
+    pub(crate) fn extrapolate(self, peak_bytes: u64) -> u64 {
         let surprise_bytes = peak_bytes.saturating_sub(self.claim_bytes);
         peak_bytes + surprise_bytes * (tuning::SURPRISE_FACTOR - 1)
     }

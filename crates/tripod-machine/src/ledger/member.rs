@@ -63,8 +63,8 @@ impl Member {
     /// Adds a command, or replaces the one with its number. Others see it after the next turn.
     pub fn add(&mut self, entry: Entry) {
         let (user, pid) = (process::own_user(), std::process::id());
-        let (group, is_nested) = (self.viewer.group(), !self.viewer.settings().accounts);
-        let mut entry = Entry { member: self.id, user, pid, group, is_nested, ..entry };
+        let is_nested = !self.viewer.settings().accounts;
+        let mut entry = Entry { member: self.id, user, pid, is_nested, ..entry };
         if !entry.has_cap {
             let pipes = [process::pipes::inode(io::stdin()), process::pipes::inode(io::stdout())];
             [entry.input_pipe, entry.output_pipe] = pipes.map(|inode| inode.unwrap_or(0) as u16);
@@ -137,6 +137,7 @@ impl Member {
         self.join_mirror();
         let was_woken = self.doorbell.as_ref().is_some_and(Doorbell::answer);
         let (readings, mut entries) = (self.viewer.readings(), self.read()?);
+        self.own.values_mut().for_each(|own| own.entry.group = readings.group);
         if readings.available_bytes.max(readings.machine_available_bytes) < u64::MAX
             || self.entries().any(|entry| entry.budget_bytes == 0)
         {

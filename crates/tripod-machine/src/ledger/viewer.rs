@@ -5,6 +5,8 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::num::NonZeroUsize;
+use std::sync::LazyLock;
 
 use tripod_os::capacity::{self, Memory};
 
@@ -24,17 +26,22 @@ const FRONT: usize = 2;
 #[derive(Debug)]
 pub struct Viewer {
     settings: Settings,
-    pub(super) memory: Memory,
-    jobs: u16,
+    /// Found on first use, which the shortest commands never reach.
+    pub(super) memory: LazyLock<Memory>,
+    processors: LazyLock<NonZeroUsize>,
     pub(super) store: Option<Store>,
     pub(super) mirror: Option<Mirror>,
 }
 
 impl Viewer {
     pub fn new(settings: Settings) -> Self {
-        let jobs = settings.jobs.unwrap_or_else(capacity::processors).get();
-        let jobs = u16::try_from(jobs).unwrap_or(u16::MAX);
-        Self { settings, memory: Memory::find(), jobs, store: None, mirror: None }
+        Self {
+            settings,
+            memory: LazyLock::new(Memory::find),
+            processors: LazyLock::new(capacity::processors),
+            store: None,
+            mirror: None,
+        }
     }
 
     pub fn memory(&self) -> &Memory {
@@ -158,13 +165,14 @@ impl Viewer {
             MACHINE => available_bytes,
             _ => capacity::machine_available_bytes().unwrap_or(u64::MAX),
         };
+        let jobs = self.settings.jobs.unwrap_or_else(|| *self.processors);
         Readings {
             now: now(),
             group: self.group(),
             available_bytes,
             machine_available_bytes,
             stalled_percent: self.memory.stalled_percent(),
-            jobs: self.jobs,
+            jobs: u16::try_from(jobs.get()).unwrap_or(u16::MAX),
         }
     }
 

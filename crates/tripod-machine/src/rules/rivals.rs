@@ -1,5 +1,7 @@
 //! The other members of the ledger, as [the rule](super::bank) sees them.
 
+use std::time::Duration;
+
 use super::accounts::Rival;
 use super::bank::{Bound, Command, Pool, Scope};
 use super::{Entry, LedgerView, MACHINE, State};
@@ -35,7 +37,7 @@ impl LedgerView {
         let estimate = if entry.has_cap || sleeps {
             Estimate::exactly(entry.held_bytes())
         } else {
-            Estimate::of_entry(entry)
+            estimate_of(entry, self.readings.now)
         };
         Command {
             scope: if entry.counts_in(self.readings.group) { Scope::Group } else { Scope::Machine },
@@ -54,5 +56,23 @@ impl LedgerView {
             may_rerun: entry.may_rerun,
             is_service: entry.is_service(),
         }
+    }
+}
+
+/// The estimate for a command of `tripod share`. It follows from the entry alone, so all callers agree on it.
+fn estimate_of(entry: &Entry, now: Duration) -> Estimate {
+    let held_bytes = entry.held_bytes();
+    let possible_bytes = Estimate::exactly(entry.share_bytes()).extrapolate(held_bytes);
+    let mut claim_bytes_max =
+        tuning::guessed_claim_bytes_max(entry.budget_bytes, true, !entry.is_growing);
+    if !entry.is_growing {
+        claim_bytes_max = claim_bytes_max
+            .min(tuning::settled_claim_bytes(held_bytes, now.saturating_sub(entry.started)));
+    }
+    let expected_bytes_max =
+        if entry.is_growing { tuning::guessed_size_bytes_max(entry.budget_bytes) } else { 0 };
+    Estimate {
+        expected_bytes: possible_bytes.min(expected_bytes_max).max(held_bytes),
+        claim_bytes: possible_bytes.min(claim_bytes_max).max(held_bytes),
     }
 }

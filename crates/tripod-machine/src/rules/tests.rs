@@ -316,7 +316,9 @@ fn a_command_grows_while_the_older_ones_keep_room() {
     // An unknown one claims eight times its size: up to three quarters, and half once it has settled.
     beside(runs(1, 0, 50), 1200);
     beside(runs(1, 0, 300), 400);
-    beside(steady(runs(1, 0, 300)), 800);
+    beside(steady(runs(1, 0, 500)), 800);
+    // After a while, twice its size is enough.
+    beside(steady(runs(1, 0, 200)), 1200);
     check_states(PLENTY, &[runs(1, 100, 1700), runs(2, 400, 400)], &[Running; 2]);
 }
 

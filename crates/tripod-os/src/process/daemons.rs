@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::time::{Duration, Instant};
 
-use super::own_id;
 use super::table::{self, Processes};
+use super::{oom, own_id};
+use crate::signal::{self, SIGKILL};
 
 mod connections;
 
@@ -33,12 +34,34 @@ impl Daemons {
     pub fn measure(&mut self, clients: &[i32], is_left_behind: impl Fn(i32) -> bool) -> u64 {
         let now = Instant::now();
         if !crate::portable::is_selected() && self.search_due.is_none_or(|due| now >= due) {
-            self.serving = search(clients, is_left_behind);
+            let found = search(clients, is_left_behind);
+            self.serving.retain(|old| !found.iter().any(|new| new.pid == old.pid));
+            self.release();
+            self.serving = found;
+            // Otherwise the kernel would kill every small command before a daemon that leaks.
+            self.pids().for_each(oom::prefer);
             self.search_due =
                 Some(now + (now.elapsed() * SEARCH_PAUSE_FACTOR).min(SEARCH_PAUSE_MAX));
         }
         let part_bytes = |it: &Daemon| family(it.pid).used_bytes * it.own_clients / it.all_clients;
         self.serving.iter().map(part_bytes).sum()
+    }
+
+    /// Kills their largest process: Gradle's daemon itself, but only the compiler of sccache.
+    pub fn kill_largest(&self) {
+        if let Some(pid) = self.pids().max_by_key(|pid| table::used_bytes_of(&[*pid]).unwrap_or(0))
+        {
+            signal::send(pid, SIGKILL);
+        }
+    }
+
+    /// Makes them ordinary programs again.
+    pub fn release(&mut self) {
+        self.serving.drain(..).for_each(|daemon| oom::spare(family(daemon.pid).pids));
+    }
+
+    fn pids(&self) -> impl Iterator<Item = i32> {
+        self.serving.iter().flat_map(|daemon| family(daemon.pid).pids)
     }
 }
 

@@ -22,6 +22,7 @@ use std::time::{Duration, Instant};
 use super::cgroup::{is_populated, move_process, processes_in, read_number};
 use super::{own_id, own_user, supervisor, table};
 use crate::attributes;
+use crate::capacity::{COMMON_SLICE, has_ceiling};
 use crate::cgroup::{CgroupPath, RUN_PREFIX, Version};
 use crate::systemd::{self, Manager};
 use crate::{clock, kernel_file};
@@ -30,8 +31,6 @@ use crate::{clock, kernel_file};
 const LEAF: &str = "tripod-leaf";
 /// How the names of Tripod's scopes begin.
 pub(super) const SCOPE_PREFIX: &str = "tripod-";
-/// How the name of the slice of all callers ends.
-const COMMON_SLICE: &str = "-tripod.slice";
 /// The slice in which desktops start programs (systemd.special(7)).
 const APP_SLICE: &str = "app.slice";
 /// The limits that a scope gets from the caller's unit: the file, and the property of systemd.
@@ -151,7 +150,7 @@ impl Subtree {
     /// The slice in which the scopes of all callers are, if this is such a scope.
     pub(super) fn common_slice(&self) -> Option<&Path> {
         let mut above = self.directory.ancestors().filter(|_| self.is_own_scope);
-        above.find(|group| group.to_str().is_some_and(|path| path.ends_with(COMMON_SLICE)))
+        above.find(|group| has_ceiling(group))
     }
 
     pub(super) fn leaf(&self) -> PathBuf {

@@ -28,8 +28,12 @@ pub fn spare_descendants() {
     if table::own_children().is_ok_and(|children| children.is_empty()) {
         return;
     }
+    spare(table::own_descendants());
+}
+
+pub(super) fn spare(pids: Vec<i32>) {
     let Ok(own) = kernel_file::read("/proc/self/oom_score_adj") else { return };
-    for pid in table::own_descendants() {
+    for pid in pids {
         let file = format!("/proc/{pid}/oom_score_adj");
         if kernel_file::read(&file).is_ok_and(|score| score.trim() == SCORE_ADJUSTMENT) {
             let _ = std::fs::write(file, &own);

@@ -220,6 +220,8 @@ pub fn own_children() -> io::Result<Vec<i32>> {
 pub fn own_children_except(is_known: impl Fn(i32) -> bool) -> io::Result<Vec<i32>> {
     if is_portable() {
         snapshot::scan()?;
+    } else if !has_children() {
+        return Ok(Vec::new());
     }
     let mut children = Vec::new();
     append_children(own_id(), u64::MAX, &mut children)?;

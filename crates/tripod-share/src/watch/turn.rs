@@ -96,7 +96,11 @@ impl Watcher {
             entry.used_bytes + room_bytes.min(ledger.unused_bytes(&entry)) / GROWING_PROCESSES;
         started.tree.limit(next_bytes.min(self.invocation.limit_bytes.unwrap_or(u64::MAX)));
         started.limit_by_kernel(ledger, &entry, room_bytes);
-        if let Some(time) = started.tree.time_to_limit() {
+        // No pause reaches a daemon, and the tree does not show its growth.
+        let daemon_may_grow = entry.is_growing && entry.used_bytes > started.tree.confirmed_bytes();
+        if let Some(time) =
+            started.tree.time_to_limit().or(daemon_may_grow.then_some(Duration::ZERO))
+        {
             let shortest = if ledger.is_short() { TURN_WHILE_SHORT } else { TURN_EVERY_MIN };
             self.turn_due = Instant::now() + time.clamp(shortest, TURN_EVERY_MAX);
         }
@@ -142,6 +146,9 @@ impl Watcher {
         // A turn reads the machine before the ledger, and the real runaway may have ended in between.
         let is_confirmed = std::mem::replace(&mut started.seemed_runaway, is_runaway) && is_runaway;
         is_confirmed.then(|| {
+            if entry.used_bytes / 2 > started.tree.confirmed_bytes() {
+                started.daemons.kill_largest();
+            }
             started.kill_for_memory();
             self.invocation
                 .notices

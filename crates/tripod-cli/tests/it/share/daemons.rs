@@ -1,6 +1,6 @@
 //! Daemons that one command starts and others use.
 
-use super::{MIB, Machine, state_of};
+use super::{MIB, Machine, state_of, until_state};
 use crate::guides::is_installed;
 use crate::harness::{lacks_linux, runner_of, send};
 
@@ -12,7 +12,7 @@ listener.bind('socket' if sys.argv[1] == 'AF_UNIX' else ('127.0.0.1', 0))
 listener.listen()
 if os.fork() == 0:
     os.setsid()
-    held = [b'x' * (60 << 20)]
+    held = [b'x' * (60 << 20), socket.socketpair()[0]]  # The JVM keeps half a pair too.
     threading.Thread(target=lambda: held.extend(iter(listener.accept, None)), daemon=True).start()
     print(os.getpid(), repr(listener.getsockname()), sep='\\n', flush=True)
     sys.stdin.read()
@@ -66,4 +66,22 @@ fn the_commands_that_use_a_daemon_divide_its_memory() {
         one.expect("started");
         assert!(one.expect("ended")["memory_peak_bytes"].as_u64() > Some(60 * MIB));
     }
+}
+
+#[test]
+fn a_daemon_that_takes_the_machine_is_killed_with_its_client() {
+    if !is_installed("python3") {
+        return;
+    }
+    let machine = machine_with_daemon();
+    machine.set_available(1);
+    // The outer command only gives both one namespace.
+    let script = r#"unset TRIPOD_SHARED; export TRIPOD_SHARE_DIR=$PWD/inner
+        "$TRIPOD" share --mem 100M -- python3 daemon.py AF_UNIX
+        "$TRIPOD" share -- python3 -c "import socket; s = socket.socket(socket.AF_UNIX); s.connect('socket'); input()"
+        read line"#;
+    let Some(mut both) = machine.start_with_meminfo("--mem 300M", script) else { return };
+    let daemon = both.line().parse().unwrap();
+    both.skip_to("killed the command for lack of memory");
+    until_state(daemon, |state| state.is_none());
 }

@@ -10,7 +10,7 @@ use crate::harness::{hog, lacks_linux, stderr};
 
 impl Machine {
     /// Sets what the callers of [`start_with_meminfo`](Self::start_with_meminfo) find available.
-    fn set_available(&self, mib: u64) {
+    pub(super) fn set_available(&self, mib: u64) {
         let path = self.bench.path().join("meminfo");
         let mut file = File::options().write(true).create(true).truncate(false).open(path).unwrap();
         let text = format!("MemTotal: 9000000 kB\nMemAvailable: {:09} kB\n", mib << 10);
@@ -18,12 +18,15 @@ impl Machine {
     }
 
     /// `None` if this machine allows no mount namespace.
-    fn start_with_meminfo(&self, options: &str, script: &str) -> Option<Caller> {
+    pub(super) fn start_with_meminfo(&self, options: &str, script: &str) -> Option<Caller> {
         let share = self.command(&format!("--json {options}"), script);
         let mut command = self.bench.program("unshare");
         let mount = r#"mount --bind meminfo /proc/meminfo && exec "$0" "$@""#;
         command.args(["--map-root-user", "--mount", "sh", "-c", mount]);
-        command.arg(share.get_program()).args(share.get_args());
+        command
+            .arg(share.get_program())
+            .args(share.get_args())
+            .env("TRIPOD", env!("CARGO_BIN_EXE_tripod"));
         let mut caller = (!lacks_linux()).then(|| Caller::start(command))?;
         let first = caller.message();
         if !first.contains("started") {
@@ -96,4 +99,14 @@ fn a_machine_that_is_short_of_memory_pauses_a_younger_command_that_grows() {
     younger.expect("paused");
     machine.set_available(9000);
     younger.expect("resumed");
+}
+
+#[test]
+fn the_run_after_a_runaway_does_not_wait_for_the_whole_budget() {
+    let machine = Machine::new();
+    machine.set(b"[share]\nmem = '50M'\n");
+    let script = format!("[ -e mended ] || {{ : > mended; {} 80; kill -9 $$; }}", hog().display());
+    assert_eq!(machine.run("", &script).status.signal(), Some(libc::SIGKILL));
+    let _other = machine.hold("--mem 20M");
+    assert!(machine.run("--max-wait 0", &script).status.success());
 }

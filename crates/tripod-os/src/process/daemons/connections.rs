@@ -77,7 +77,8 @@ fn unix_peers() -> io::Result<Vec<(u32, u32)>> {
 fn parse_message(message: &[u8]) -> Option<(u32, u32)> {
     let kinds = [field(message, 4)?, field(message, 34)?].map(u16::from_ne_bytes);
     let inodes = [field(message, 20)?, field(message, 36)?].map(u32::from_ne_bytes);
-    (kinds == [SOCK_DIAG_BY_FAMILY, UNIX_DIAG_PEER]).then_some(inodes.into())
+    // The inode 0 stands for an end that is closed, or not yet accepted.
+    (kinds == [SOCK_DIAG_BY_FAMILY, UNIX_DIAG_PEER] && inodes[1] != 0).then_some(inodes.into())
 }
 
 fn field<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
