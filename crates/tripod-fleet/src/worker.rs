@@ -109,7 +109,7 @@ async fn work(signals: OwnedFd, supervisor: i32, scratch: &Path) -> io::Result<(
 }
 
 fn own_space() -> String {
-    format!("{}/{}", host::process_space(), process::own_user())
+    format!("{}/{}", process::id_space(), process::own_user())
 }
 
 /// Whether another worker has ended. If its processes were killed at once, this kills its commands and waits for them.

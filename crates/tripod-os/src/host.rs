@@ -110,13 +110,6 @@ pub(crate) fn sysctl<const BYTES: usize>(name: &str) -> io::Result<[u8; BYTES]> 
     if failed == 0 { Ok(value) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Identifies where the process IDs of this process are valid, as `BOOT/NAMESPACE`.
-#[cfg(feature = "program")]
-pub fn process_space() -> String {
-    let boot = boot_id().map_or_else(|_| name(), |id| id.trim().to_owned());
-    format!("{boot}/{}", crate::process::own_namespace())
-}
-
 #[cfg(test)]
 mod tests {
     /// `xtask/verify/wine.sh` compares what it prints after two boots.

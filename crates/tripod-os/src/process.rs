@@ -16,7 +16,7 @@ use std::{fs, io};
 use rustix::fs::{Mode, OFlags};
 
 pub mod busy;
-pub mod ceiling;
+mod ceiling;
 pub mod cgroup;
 pub mod daemons;
 pub mod delegation;
@@ -72,6 +72,13 @@ pub fn own_namespace() -> u64 {
     }
     static NAMESPACE: OnceLock<u64> = OnceLock::new();
     *NAMESPACE.get_or_init(|| fs::metadata("/proc/self/ns/pid").map_or(0, |link| link.ino()))
+}
+
+/// Identifies where the process IDs of this process are valid, as `BOOT/NAMESPACE`.
+pub fn id_space() -> String {
+    let boot =
+        crate::host::boot_id().map_or_else(|_| crate::host::name(), |id| id.trim().to_owned());
+    format!("{boot}/{}", own_namespace())
 }
 
 /// Whether the first argument of this program is `word`. It allocates nothing, so an allocator can ask before `main`.

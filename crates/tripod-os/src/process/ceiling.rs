@@ -9,7 +9,7 @@ use crate::capacity::{self, Machine};
 
 /// What stays available to other programs, of the memory that they leave to commands. With less, the kernel drops the
 /// code of running programs, and the desktop stalls.
-pub fn reserve_bytes(capacity_bytes: u64) -> u64 {
+fn reserve_bytes(capacity_bytes: u64) -> u64 {
     (capacity_bytes / 20).clamp(16 << 20, 2 << 30)
 }
 

@@ -121,7 +121,7 @@ impl CommandGroups {
         }
     }
 
-    /// The group that has the [`ceiling`], and its limit as the kernel reports it.
+    /// The group that has the ceiling, and its limit as the kernel reports it.
     pub fn ceiling(&self) -> Option<(&Path, u64)> {
         let group = self.ceiling_group()?;
         Some((group, read_number(group, "memory.max")?))

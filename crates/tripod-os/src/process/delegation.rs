@@ -6,7 +6,7 @@
 //! 1. The caller's group is delegated, by `Delegate=yes` or by a container. Tripod works within it, unless
 //!    groups would harm the unit.
 //! 2. The caller is a terminal or a login. The user's systemd makes a scope with the same limits, in a slice that
-//!    has the [ceiling](super::ceiling) of all callers. If the
+//!    has the ceiling of all callers. If the
 //!    caller's memory is limited, its scopes share a slice with that limit. Tripod's first process stays behind, so the
 //!    commands end if the caller's unit is killed.
 //!

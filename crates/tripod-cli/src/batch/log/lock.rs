@@ -11,7 +11,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
 use tripod_os::process::table;
-use tripod_os::{files, host, private};
+use tripod_os::{files, private};
 
 use super::location::LOCK;
 
@@ -56,7 +56,7 @@ impl RunLock {
 
     /// Names this process, and touches the file for as long as this exists.
     pub(crate) fn hold(&self) -> io::Result<()> {
-        self.write(&format!("{}\n{}\n", std::process::id(), host::process_space()))?;
+        self.write(&format!("{}\n{}\n", std::process::id(), tripod_os::process::id_space()))?;
         let touch = |file: Weak<File>| {
             std::thread::sleep(TOUCH_EVERY);
             // The file system may work again later.
@@ -104,7 +104,8 @@ impl Holder {
 
     /// The process that ran the commands, unless that was on another machine.
     pub(crate) fn local_pid(&self) -> Option<i32> {
-        self.pid.filter(|_| self.space.as_ref().is_none_or(|it| *it == host::process_space()))
+        self.pid
+            .filter(|_| self.space.as_ref().is_none_or(|it| *it == tripod_os::process::id_space()))
     }
 }
 
@@ -152,7 +153,7 @@ fn is_held(tried: Result<(), TryLockError>, folder: &Path) -> io::Result<bool> {
     let Holder { pid: Some(pid), space: Some(space), silent_for } = Holder::of(folder)? else {
         return Ok(false);
     };
-    let own = host::process_space();
+    let own = tripod_os::process::id_space();
     Ok(if has_locks && space.split('/').next() == own.split('/').next() {
         false
     } else if space == own {
