@@ -195,14 +195,7 @@ impl Machine {
         self.take_turn(at);
         let command = &self.commands[at];
         let has_worked = rounds <= GROWING_ROUNDS && command.rounds != rounds;
-        let has_changed = command.own.entry.state != state;
-        if end == End::Replaced {
-            // Of an endless series, only the end of a long pause is progress.
-            return has_changed
-                && state == State::Paused
-                && self.now > command.own.entry.started + 2 * TICK_MAX;
-        }
-        has_worked || has_changed
+        end != End::Replaced && (has_worked || command.own.entry.state != state)
     }
 
     /// Runs the `programs`, which come one after the other. Returns whether all have ended that can, and the most memory
