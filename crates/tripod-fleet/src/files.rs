@@ -11,6 +11,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use serde::Serialize;
 use tempfile::TempPath;
+use tripod_os::replace::{Durability, RealFileSystem, replace_on};
 use tripod_text::printable::one_line;
 
 use crate::frame::{Outbox, PAYLOAD_BYTES_MAX, Piece};
@@ -119,7 +120,7 @@ fn visit(
             }
         }
     } else if !file.is_file() {
-        return Err(io::Error::other("it is no regular file"));
+        return Err(io::Error::other("it is not a regular file"));
     }
     Ok(file)
 }
@@ -342,7 +343,12 @@ impl Arrival {
             return Err(about(path)(io::ErrorKind::IsADirectory.into()));
         }
         let name = |(temporary, path): (TempPath, PathBuf)| {
-            temporary.persist(&path).map_err(|failed| about(&path)(failed.error)).map(|()| path)
+            let temporary = temporary.keep()?;
+            replace_on(&RealFileSystem, &temporary, &path, Durability::Unsynced, || {
+                Ok(&*temporary)
+            })
+            .map_err(about(&path))?;
+            Ok(path)
         };
         self.files.into_iter().map(name).collect()
     }

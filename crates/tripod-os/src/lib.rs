@@ -5,7 +5,7 @@
 //!
 //! | subject | modules |
 //! |---|---|
-//! | for the libraries too | [`memory`], [`cgroup`], [`own_process`], [`disk`], [`fast_clock`], [`host`], [`portable`] |
+//! | for the libraries too | [`memory`], [`cgroup`], [`own_process`], [`disk`], [`replace`], [`fast_clock`], [`host`], [`portable`] |
 //! | processes | [`process`], with the [`Tree`](process::tree::Tree) of a command; [`exec`], [`signal`] |
 //! | the machine | [`capacity`], [`load`], [`clock`], [`random`], [`network`], [`systemd`] |
 //! | files that others must not reach | [`private`], [`secret`], [`socket`], [`user_dirs`] |
@@ -39,6 +39,7 @@ mod kernel_file;
 pub mod memory;
 #[cfg(feature = "own-process")]
 pub mod own_process;
+pub mod replace;
 
 #[cfg(feature = "program")]
 mod attributes;

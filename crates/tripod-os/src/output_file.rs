@@ -13,6 +13,7 @@ use tempfile::NamedTempFile;
 
 use crate::descriptor::{Descriptor, folder, links};
 use crate::private::{FILE_MODE, is_planted, path_of};
+use crate::replace::{Durability, RealFileSystem, replace_on, temporary_beside};
 
 const STDOUT: i32 = 1;
 
@@ -128,8 +129,11 @@ impl Output {
                 .keep();
             }
             Destination::Direct(_) => return Ok(()),
-            Destination::Nameless(file) => link_as(&file, &path, replaces)?,
-            Destination::Temporary(file) if replaces => drop(file.persist(&path)?),
+            Destination::Nameless(file) => link_as(file, &path, replaces)?,
+            Destination::Temporary(file) if replaces => {
+                let (file, temporary) = file.keep()?;
+                rename_synced(file, &temporary, &path)?;
+            }
             Destination::Temporary(file) => drop(file.persist_noclobber(&path)?),
         }
         sync_folder(folder(&path))
@@ -192,16 +196,22 @@ fn copy_permissions(file: &File, path: &Path, existing: &Metadata, mode: u32) {
     let _ = file.set_permissions(Permissions::from_mode(mode & existing.mode() & kept));
 }
 
-fn link_as(file: &File, path: &Path, replaces: bool) -> io::Result<()> {
-    let link = |name: &Path| linkat(CWD, path_of(file), CWD, name, AtFlags::SYMLINK_FOLLOW);
+fn link_as(file: File, path: &Path, replaces: bool) -> io::Result<()> {
+    let link = |name: &Path| linkat(CWD, path_of(&file), CWD, name, AtFlags::SYMLINK_FOLLOW);
     match link(path) {
         // Unlike a rename, a link cannot replace a file. So create it under a temporary name first.
         Err(Errno::EXIST) if replaces => {
-            let other = tempfile::Builder::new().make_in(folder(path), |name| Ok(link(name)?))?;
-            Ok(other.into_temp_path().persist(path)?)
+            let temporary = temporary_beside(path);
+            link(&temporary)?;
+            rename_synced(file, &temporary, path)
         }
         linked => Ok(linked?),
     }
+}
+
+/// [`Output::keep`] does the syncing, which a file that replaces none needs too.
+fn rename_synced(file: File, temporary: &Path, path: &Path) -> io::Result<()> {
+    replace_on(&RealFileSystem, temporary, path, Durability::Unsynced, || Ok(file)).map(drop)
 }
 
 /// Syncs a directory; otherwise a power failure could remove the new name.

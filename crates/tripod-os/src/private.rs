@@ -5,12 +5,14 @@
 //! cannot replace.
 
 use std::fs::{DirBuilder, File, Metadata, OpenOptions, Permissions};
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::OFlags;
 use rustix::io::Errno;
+
+use crate::replace::{Durability, replace_file};
 
 /// The access rights of group and others.
 const OTHERS_ALL: u32 = 0o077;
@@ -224,13 +226,11 @@ pub fn give_to_owner_of(folder: &Path, file: &File) -> io::Result<()> {
 
 /// Replaces a private file in `directory` as a whole, and durably.
 pub fn write_json(directory: &Path, path: &Path, value: &impl serde::Serialize) -> io::Result<()> {
-    // `tempfile` creates private files.
-    let mut file = tempfile::NamedTempFile::new_in(directory)?;
-    serde_json::to_writer_pretty(&mut file, value)?;
-    give_to_owner_of(directory, file.as_file())?;
-    crate::disk::sync_all(file.as_file())?;
-    file.persist(path)?;
-    crate::disk::sync_directory(directory)
+    let text = serde_json::to_vec_pretty(value)?;
+    replace_file(path, FILE_MODE, Durability::Durable, |file| {
+        file.write_all(&text)?;
+        give_to_owner_of(directory, file)
+    })
 }
 
 /// Opens a directory, but does not follow a link.

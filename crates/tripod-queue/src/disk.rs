@@ -7,6 +7,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use tripod_os::disk;
+use tripod_os::replace::{FileSystem, Written};
 
 #[cfg(any(test, fuzzing))]
 pub(crate) mod simulated;
@@ -46,6 +47,20 @@ pub(crate) trait Disk: Debug + Send + Sync {
     }
 }
 
+impl FileSystem for dyn Disk {
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        Disk::rename(self, from, to)
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        Disk::remove(self, path)
+    }
+
+    fn sync_directory(&self, path: &Path) -> io::Result<()> {
+        self.sync_dir(path)
+    }
+}
+
 /// An open file.
 pub(crate) trait DiskFile: Debug + Send + Sync {
     fn len(&self) -> io::Result<u64>;
@@ -66,6 +81,12 @@ pub(crate) trait DiskFile: Debug + Send + Sync {
 
     /// Drops cached pages, so that the next reads come from the medium.
     fn forget(&self) -> io::Result<()>;
+}
+
+impl Written for &dyn DiskFile {
+    fn sync(&self) -> io::Result<()> {
+        self.sync_data()
+    }
 }
 
 /// A lock on a file, released on drop or when the process ends.

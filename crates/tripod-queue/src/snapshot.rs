@@ -15,6 +15,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use tripod_os::replace::{Durability, replace_on};
+
 use crate::disk::{Disk, DiskFile, RealDisk};
 
 pub(crate) mod format;
@@ -180,9 +182,9 @@ impl SnapshotWriter {
 
     fn put_in_place(&mut self) -> io::Result<()> {
         self.write(&BlockHeader::end(self.blocks).encode())?;
-        self.file.sync_data()?;
-        self.disk.rename(&self.unfinished, &path(&self.directory, self.index))?;
-        self.disk.sync_dir(&self.directory)
+        let path = path(&self.directory, self.index);
+        replace_on(&*self.disk, &self.unfinished, &path, Durability::Durable, || Ok(&*self.file))
+            .map(drop)
     }
 }
 

@@ -10,11 +10,12 @@ use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, Read, Write};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
+use tripod_os::replace::{Durability, is_temporary, replace_file};
 use tripod_text::console::say;
 use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::units::DurationError;
@@ -82,9 +83,9 @@ enum ShimError {
     NoHome,
     #[error("{0} is not in PATH, and a shim would make it seem installed")]
     NotInstalled(String),
-    #[error("{} is no shim or was edited, so it stays; choose another directory with --shims", .0.display())]
+    #[error("{} is not a shim or was edited, so it stays; choose another directory with --shims", .0.display())]
     Foreign(PathBuf),
-    #[error("{} is no shim, and shims need a directory of their own; choose one with --shims", .0.display())]
+    #[error("{} is not a shim, and shims need a directory of their own; choose one with --shims", .0.display())]
     Mixed(PathBuf),
     #[error(
         "ccache and sccache would take a shim of {0} for the compiler, and miss its upgrades; write one for the build tool"
@@ -119,11 +120,10 @@ pub(super) fn install(args: &InstallArgs) -> VerbResult {
     if tools.is_empty() {
         tools.extend(TOOLS.into_iter().filter(is_installed));
     }
-    let mut paths = tools.iter().map(|tool| directory.join(tool));
-    if let Some(path) =
-        paths.find(|path| path.symlink_metadata().is_ok() && !is_unchanged_shim(path))
-    {
-        return Err(ShimError::Foreign(path).into());
+    for path in tools.iter().map(|tool| directory.join(tool)) {
+        if path.symlink_metadata().is_ok() && !is_unchanged_shim(&path).map_err(failed_at(&path))? {
+            return Err(ShimError::Foreign(path).into());
+        }
     }
     if let Some(path) = programs_in(&directory).find(|path| !is_shim(path)) {
         return Err(ShimError::Mixed(path).into());
@@ -148,16 +148,17 @@ pub(super) fn uninstall(args: &UninstallArgs) -> VerbResult {
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         entries => Some(entries.map_err(failed_at(&directory))?),
     };
-    let mut tools: Vec<String> = entries
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter_map(|entry| entry.file_name().into_string().ok())
-        .collect();
-    tools.retain(|tool| {
-        (args.tools.is_empty() || args.tools.contains(tool))
-            && is_unchanged_shim(&directory.join(tool))
-    });
+    let mut tools = Vec::new();
+    for entry in entries.into_iter().flatten() {
+        let Ok(tool) = entry.map_err(failed_at(&directory))?.file_name().into_string() else {
+            continue;
+        };
+        let path = directory.join(&tool);
+        let is_wanted = args.tools.is_empty() || args.tools.contains(&tool);
+        if is_wanted && is_unchanged_shim(&path).map_err(failed_at(&path))? {
+            tools.push(tool);
+        }
+    }
     tools.sort_unstable();
     for path in tools.iter().map(|tool| directory.join(tool)) {
         fs::remove_file(&path).map_err(failed_at(&path))?;
@@ -260,7 +261,7 @@ fn is_program(path: &Path) -> bool {
 
 fn programs_in(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let files = fs::read_dir(folder).into_iter().flatten().flatten();
-    files.map(|file| file.path()).filter(|path| is_program(path))
+    files.map(|file| file.path()).filter(|path| is_program(path) && !is_temporary(path))
 }
 
 /// Whether this is a name such as `gcc`, `clang++-17` or `arm-none-eabi-g++`.
@@ -301,28 +302,38 @@ impl Repeats {
 
 /// The beginning of a file; empty if it cannot be read.
 fn head_of(path: &Path) -> Vec<u8> {
+    read_head(path).unwrap_or_default()
+}
+
+fn read_head(path: &Path) -> io::Result<Vec<u8>> {
     let mut head = Vec::new();
     // Opening a named pipe would block.
     if path.is_file() {
-        let _ = File::open(path).and_then(|file| file.take(8192).read_to_end(&mut head));
+        File::open(path)?.take(8192).read_to_end(&mut head)?;
     }
-    head
+    Ok(head)
 }
 
 fn is_shim(path: &Path) -> bool {
-    let head = head_of(path);
+    begins_a_shim(&head_of(path))
+}
+
+fn begins_a_shim(head: &[u8]) -> bool {
     head.split(|byte| *byte == b'\n').nth(1) == Some(MARK.as_bytes())
         || EARLIER_HEADS.iter().any(|known| head.starts_with(known.as_bytes()))
 }
 
 /// Whether `path` is a shim without lines of the user, so that it may be replaced or removed.
-fn is_unchanged_shim(path: &Path) -> bool {
-    let head = head_of(path);
+fn is_unchanged_shim(path: &Path) -> io::Result<bool> {
+    let head = match read_head(path) {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Ok(false),
+        head => head?,
+    };
     let is_code = |line: &&[u8]| !line.is_empty() && *line != MARK.as_bytes();
     let lines = head.split(|byte| *byte == b'\n').filter(is_code).count();
-    is_shim(path)
+    Ok(begins_a_shim(&head)
         && !path.is_symlink()
-        && lines == if head.starts_with(b"#!/bin/sh\n") { 2 } else { 1 }
+        && lines == if head.starts_with(b"#!/bin/sh\n") { 2 } else { 1 })
 }
 
 /// The text of the shim for `tool`. It calls `tripod-share` if that is beside the program `own`.
@@ -358,11 +369,9 @@ fn lasting_path(program: &Path) -> PathBuf {
         .unwrap_or_else(|| program.to_owned())
 }
 
-/// Replaces the file as a whole, because a shell may be reading it.
+/// Replaces the file as a whole, because a shell may be reading it. An empty script would succeed without running its tool.
 fn write_script(path: &Path, script: &[u8]) -> io::Result<()> {
-    let new = path.with_file_name(format!(".tripod-{}", std::process::id()));
-    File::options().write(true).create_new(true).mode(0o755).open(&new)?.write_all(script)?;
-    fs::rename(new, path)
+    replace_file(path, 0o755, Durability::OldOrNew, |file| file.write_all(script))
 }
 
 /// `path` in quotes, for a line that the user may paste into a shell.

@@ -5,6 +5,8 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
 use std::path::Path;
 
+use tripod_os::replace::{Durability, FileSystem, Written, replace_on};
+
 /// A file system.
 pub(super) trait Disk: std::fmt::Debug + Send + Sync {
     fn create_dir(&self, path: &Path) -> io::Result<()>;
@@ -28,6 +30,38 @@ pub(super) trait Disk: std::fmt::Debug + Send + Sync {
 
     /// Locks a file against other processes, and creates it if necessary.
     fn lock(&self, path: &Path) -> Result<Lock, TryLockError>;
+}
+
+impl dyn Disk {
+    /// Creates or replaces a file durably, completely or not at all. The next opening removes what a crash leaves.
+    pub(super) fn replace(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
+        let temporary = path.with_extension("tmp");
+        let write = || self.write(&temporary, bytes).map(|()| Synced);
+        replace_on(self, &temporary, path, Durability::Durable, write).map(drop)
+    }
+}
+
+impl FileSystem for dyn Disk {
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        Disk::rename(self, from, to)
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        Disk::remove(self, path)
+    }
+
+    fn sync_directory(&self, path: &Path) -> io::Result<()> {
+        self.sync_dir(path)
+    }
+}
+
+/// A file that [`Disk::write`] has already synced.
+struct Synced;
+
+impl Written for Synced {
+    fn sync(&self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// A lock on a file, released on drop.

@@ -62,18 +62,7 @@ impl Store {
     ) -> io::Result<()> {
         let Some(bytes) = block.memory() else { return Ok(()) };
         let path = dir.join(block.file_name());
-        let temporary = path.with_extension("tmp");
-        let written = self
-            .disk
-            .write(&temporary, &bytes)
-            .and_then(|()| self.disk.rename(&temporary, &path))
-            .and_then(|()| self.disk.sync_dir(dir));
-        if let Err(error) = written {
-            // Free the space, since the disk may be full. A leftover file is removed at the next
-            // opening.
-            let _ = self.disk.remove(&temporary);
-            return Err(error);
-        }
+        self.disk.replace(&path, &bytes)?;
         block.moved_to(&path);
         done.blocks_written += 1;
         done.bytes_written += bytes.len() as u64;

@@ -9,6 +9,8 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
 
+use tripod_os::replace::{Durability, PRIVATE, replace_file};
+
 use super::{Features, Peak};
 use crate::tuning::REMEMBERED_PEAKS;
 
@@ -22,10 +24,8 @@ pub(super) fn read(folder: &Path) -> Vec<Peak> {
 /// Adds the `new` peaks, and drops the oldest. The caller holds the lock of the estimates.
 pub(super) fn extend(folder: &Path, new: &[Peak]) -> io::Result<()> {
     let all = [&read(folder), new].concat();
-    let mut file = tempfile::Builder::new().prefix(NAME).tempfile_in(folder)?;
-    file.write_all(&encode(&all[all.len().saturating_sub(REMEMBERED_PEAKS)..]))?;
-    file.persist(folder.join(NAME))?;
-    Ok(())
+    let bytes = encode(&all[all.len().saturating_sub(REMEMBERED_PEAKS)..]);
+    replace_file(&folder.join(NAME), PRIVATE, Durability::Unsynced, |file| file.write_all(&bytes))
 }
 
 fn encode(peaks: &[Peak]) -> Vec<u8> {

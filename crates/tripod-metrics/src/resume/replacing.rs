@@ -5,9 +5,19 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use tripod_os::disk;
+use tripod_os::replace::FileSystem;
 
 /// How the names of replaced files begin.
 const PREFIX: &str = "tripod-metrics.replaced.";
+
+/// The real file system, on which [`replace`] renames.
+pub(super) struct MappedFiles;
+
+impl FileSystem for MappedFiles {
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        replace(from, to)
+    }
+}
 
 /// After a kill during this, `path` is one of the two files once [`finish`] has run.
 pub(super) fn replace(new: &Path, path: &Path) -> io::Result<()> {

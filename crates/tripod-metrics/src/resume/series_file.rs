@@ -4,14 +4,15 @@
 //! store. Anything that a killed process wrote after that position is ignored. The file is
 //! rewritten once it is 1 MiB longer than twice the valid records.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
 use tripod_os::disk;
+use tripod_os::replace::{Durability, Written, replace_on};
 
 use super::header::{COMMITTED, Header, Page, VOID, committed, void};
-use super::replacing;
+use super::replacing::MappedFiles;
 use crate::cells::{Extent, PAGE_BYTES};
 use crate::sync::Ordering;
 
@@ -28,18 +29,20 @@ pub(super) struct SeriesFile {
     end: u64,
 }
 
+impl Written for SeriesFile {
+    fn sync(&self) -> io::Result<()> {
+        self.file.sync()
+    }
+}
+
 impl SeriesFile {
     /// Writes a complete file that atomically replaces the existing one.
     ///
     /// The inode of the file itself in `header` is filled in.
     pub(super) fn create(directory: &Path, header: Header, records: &[u8]) -> io::Result<Self> {
-        let path = directory.join(NEW_NAME);
-        let created = Self::write(&path, header, records)
-            .and_then(|file| replacing::replace(&path, &directory.join(NAME)).map(|()| file));
-        if created.is_err() {
-            let _may_not_be_there = fs::remove_file(&path);
-        }
-        created
+        let new = directory.join(NEW_NAME);
+        let write = || Self::write(&new, header, records);
+        replace_on(&MappedFiles, &new, &directory.join(NAME), Durability::Unsynced, write)
     }
 
     fn write(path: &Path, header: Header, records: &[u8]) -> io::Result<Self> {

@@ -9,6 +9,8 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use tripod_os::replace::{Durability, PRIVATE, replace_file};
+
 use super::codec::Codec;
 use super::table::{GroupStats, Table};
 
@@ -64,29 +66,12 @@ impl GroupStats {
 
 /// Replaces a file atomically. It is private, because it shows which programs were run.
 pub(super) fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let temporary = with_suffix(path, &format!(".{}.tmp", std::process::id()));
-    let mut options = tripod_os::disk::private_file();
-    let created = options.write(true).create(true).truncate(true).open(&temporary);
-    let written = created.and_then(|mut file| {
-        file.write_all(bytes)?;
-        tripod_os::disk::sync_data(&file)
-    });
-    let renamed = written.and_then(|()| fs::rename(&temporary, path));
-    if renamed.is_err() {
-        let _ = fs::remove_file(&temporary);
-    }
-    renamed
+    replace_file(path, PRIVATE, Durability::OldOrNew, |file| file.write_all(bytes))
 }
 
 /// Renames a damaged file, and returns its new path.
 pub(super) fn set_aside(path: &Path) -> io::Result<PathBuf> {
-    let aside = with_suffix(path, ".damaged");
+    let aside = path.with_added_extension("damaged");
     fs::rename(path, &aside)?;
     Ok(aside)
-}
-
-fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(suffix);
-    PathBuf::from(name)
 }

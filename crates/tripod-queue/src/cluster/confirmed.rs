@@ -10,6 +10,8 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
+use tripod_os::replace::{Durability, replace_on};
+
 use super::host::Host;
 use super::locked;
 use super::marks::Slot;
@@ -106,18 +108,20 @@ impl Confirmed {
         } else {
             host.disk.create(&unfinished)?
         };
-        if found.members.is_none() {
-            file.write_at(&vec![0; MEMBERS.bytes], MEMBERS.offset)?;
-        }
         let promises = Promises {
             born: born(host, if found.exists { &path } else { &unfinished }),
             ..promises
         };
-        PROMISES.write(&*file, &promises)?;
-        file.sync_data()?;
-        if !found.exists {
-            host.disk.rename(&unfinished, &path)?;
-            host.disk.sync_dir(&host.folder)?;
+        let write = || {
+            if found.members.is_none() {
+                file.write_at(&vec![0; MEMBERS.bytes], MEMBERS.offset)?;
+            }
+            PROMISES.write(&*file, &promises).map(|()| &*file)
+        };
+        if found.exists {
+            write()?.sync_data()?;
+        } else {
+            replace_on(&*host.disk, &unfinished, &path, Durability::Durable, write)?;
         }
         Ok(Self { file: file.into(), state: Mutex::new(State { promises, durable: None }) })
     }

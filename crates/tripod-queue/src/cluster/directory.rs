@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, fs, io};
 
+use tripod_os::replace::{Durability, RealFileSystem, replace_on};
+
 use super::Member;
 use super::host::Host;
 use super::image::Image;
@@ -288,10 +290,8 @@ pub(super) fn found(host: &Host, image: &mut Image, member: &Member) -> io::Resu
 fn mark(directory: &Path) -> io::Result<()> {
     let ((path, mark), unfinished) = (log::member_mark(directory), directory.join("mark.tmp"));
     let file = RealDisk.create(&unfinished)?;
-    file.write_at(&mark, 0)?;
-    file.sync_data()?;
-    fs::rename(unfinished, &path)?;
-    RealDisk.sync_dir(directory)?;
+    let write = || file.write_at(&mark, 0).map(|()| &*file);
+    replace_on(&RealFileSystem, &unfinished, &path, Durability::Durable, write)?;
     remove_data(directory, standing::is_live_data, Some(&path))
 }
 

@@ -6,6 +6,8 @@
 use std::io;
 use std::sync::Arc;
 
+use tripod_os::replace::{Durability, replace_on};
+
 use super::host::Host;
 use super::raft::{LogId, Vote, bytes_of};
 use crate::codec::{Decode, Encode, record};
@@ -57,11 +59,14 @@ impl MarksFile {
     /// Creates the file, or replaces it as a whole.
     pub(super) fn create(host: &Host, marks: Marks) -> io::Result<()> {
         let unfinished = host.folder.join("marks.tmp");
-        let file = Self(host.disk.create(&unfinished)?.into());
-        file.0.write_at(&[0; FILE_BYTES], 0)?;
-        file.save(marks)?;
-        host.disk.rename(&unfinished, &host.folder.join(NAME))?;
-        host.disk.sync_dir(&host.folder)
+        let file = host.disk.create(&unfinished)?;
+        let write = || {
+            file.write_at(&[0; FILE_BYTES], 0)?;
+            COPIES.into_iter().try_for_each(|slot| slot.write(&*file, &marks))?;
+            Ok(&*file)
+        };
+        replace_on(&*host.disk, &unfinished, &host.folder.join(NAME), Durability::Durable, write)
+            .map(drop)
     }
 
     pub(super) fn open(host: &Host) -> io::Result<(Self, Marks)> {

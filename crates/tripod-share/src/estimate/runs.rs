@@ -18,6 +18,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use tripod_os::replace::{Durability, PRIVATE, replace_file};
 use tripod_os::{private, user_dirs};
 use tripod_text::units::whole_ms;
 
@@ -80,13 +81,10 @@ impl RunFile {
     /// Changes the runs, and drops the oldest if there are too many. Callers take turns.
     pub(super) fn update(&self, change: impl FnOnce(&mut Vec<Run>)) -> io::Result<()> {
         private::create_folders(self.0.parent().unwrap_or(&self.0))?;
-        let create = |extension| {
-            private::open_own(
-                &self.0.with_extension(extension),
-                File::options().write(true).create(true).truncate(true),
-            )
-        };
-        let lock = create("lock")?;
+        let lock = private::open_own(
+            &self.0.with_extension("lock"),
+            File::options().write(true).create(true).truncate(true),
+        )?;
         tripod_os::files::lock_if_possible(&lock)?;
         let mut runs = self.read();
         change(&mut runs);
@@ -100,8 +98,7 @@ impl RunFile {
         });
         runs.truncate(RUNS_MAX);
         runs.reverse();
-        create("new")?.write_all(&encode(&runs))?;
-        fs::rename(self.0.with_extension("new"), &self.0)
+        replace_file(&self.0, PRIVATE, Durability::Unsynced, |file| file.write_all(&encode(&runs)))
     }
 }
 

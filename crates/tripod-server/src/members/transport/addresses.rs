@@ -2,12 +2,14 @@
 //! for long. The last address that worked is kept as a fallback in `cluster/addresses.json`, which may be deleted.
 
 use std::collections::BTreeMap;
+use std::io::{self, Write};
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::{fs, io, thread};
+use std::{fs, thread};
 
 use tokio::sync::watch;
+use tripod_os::replace::{Durability, replace_file};
 
 /// The result of a look-up; `None` while it runs.
 type LookUpResult = Option<Result<Vec<SocketAddr>, Arc<io::Error>>>;
@@ -82,9 +84,9 @@ impl Addresses {
         {
             return;
         }
-        if let (Some(file), Ok(text)) = (&self.file, serde_json::to_vec(&names.worked)) {
+        if let (Some(path), Ok(text)) = (&self.file, serde_json::to_vec(&names.worked)) {
             // The file matters only for a start while the name server is down, so errors are ignored.
-            let _ = fs::write(file, text);
+            let _ = replace_file(path, 0o666, Durability::Unsynced, |file| file.write_all(&text));
         }
     }
 }

@@ -17,6 +17,7 @@ use std::sync::{Arc, OnceLock};
 use serde::{Deserialize, Serialize};
 use tripod_os::byte_lock::ByteLocks;
 use tripod_os::private::{self, PrivateFolder};
+use tripod_os::replace::{Durability, PRIVATE, replace_file};
 
 use super::digest::{self, Digests};
 use crate::batch::log::journal::open_project_dir;
@@ -91,11 +92,9 @@ impl RecordStore {
 
     pub(super) fn write(&self, record: &TaskRecord) -> io::Result<()> {
         let handle = self.open_folder()?;
-        let folder = private::path_of(&handle);
-        let mut file = tempfile::NamedTempFile::new_in(&folder)?;
-        file.write_all(&serde_json::to_vec(record)?)?;
-        file.persist(folder.join(self.name(&record.task)))?;
-        Ok(())
+        let path = private::path_of(&handle).join(self.name(&record.task));
+        let text = serde_json::to_vec(record)?;
+        replace_file(&path, PRIVATE, Durability::Unsynced, |file| file.write_all(&text))
     }
 
     /// Returns whether the task had a record.
