@@ -1,10 +1,11 @@
 //! Sends a request to one address: over a socket, TCP, or TLS.
 
 use std::fs::File;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-use std::{env, io};
+use std::{env, io, thread};
 
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
@@ -17,6 +18,7 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::runtime::{self, Handle};
+use tokio::sync::oneshot;
 use tokio_rustls::TlsConnector;
 use tripod_api::{Problem, ProblemKind};
 use tripod_os::socket;
@@ -140,7 +142,7 @@ impl Endpoint {
             Address::Socket(path) => return Ok(Box::new(connect_socket(path).await?)),
             Address::Network { host, port, .. } => (host, *port),
         };
-        let stream = TcpStream::connect((host.as_str(), port)).await?;
+        let stream = TcpStream::connect(&*resolve(host, port).await?).await?;
         stream.set_nodelay(true)?;
         let Some(config) = &self.tls else { return Ok(Box::new(stream)) };
         let name = ServerName::try_from(host.clone()).map_err(io::Error::other)?;
@@ -203,6 +205,18 @@ impl Endpoint {
 #[derive(Debug, thiserror::Error)]
 #[error("the socket may belong to another user")]
 struct ForeignSocket;
+
+/// Looks a name up on a thread of its own. Tokio would do that too, but panics if the system has no thread left.
+async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    if let Ok(address) = host.parse() {
+        return Ok(vec![SocketAddr::new(address, port)]);
+    }
+    let name = (host.to_owned(), port);
+    let (sender, found) = oneshot::channel();
+    let look_up = move || drop(sender.send(name.to_socket_addrs().map(Vec::from_iter)));
+    thread::Builder::new().name("look-up".to_owned()).spawn(look_up)?;
+    found.await.map_err(io::Error::other)?
+}
 
 /// Connects to a socket. At the default path, which the user has not chosen, the server must belong to a trusted user.
 async fn connect_socket(path: &Path) -> io::Result<UnixStream> {

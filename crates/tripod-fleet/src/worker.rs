@@ -55,7 +55,7 @@ pub fn main(words: Vec<OsString>) -> VerbResult {
     let ended = match supervisor::split()? {
         Role::Supervisor(code) => Ok(code),
         Role::Runner(signals) => {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            let runtime = tripod_runner::runtime::current_thread()?;
             let work = work(signals, supervisor, &scratch);
             let ended = tokio::task::LocalSet::new().block_on(&runtime, work);
             runtime.shutdown_background();

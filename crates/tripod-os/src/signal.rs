@@ -12,6 +12,8 @@ pub use libc::{
 };
 pub use rustix::process::Signal;
 
+pub mod pipe;
+
 /// A bit for each signal that ever had an [`Action`] with a handler.
 static HANDLED: AtomicU64 = AtomicU64::new(0);
 

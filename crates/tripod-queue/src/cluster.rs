@@ -36,12 +36,13 @@ mod tests;
 
 use std::fmt::Debug;
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::Duration;
 
 use openraft::type_config::TypeConfigExt;
-use tokio::runtime::{Builder, Handle};
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::watch;
 
 use crate::codec::record;
@@ -132,7 +133,7 @@ impl DurableQueueBuilder {
         // A runtime of its own, so that no request of a client holds up a heartbeat.
         let thread = queue::spawn("queue-cluster", move || {
             let _lock = lock;
-            let runtime = match Builder::new_current_thread().enable_all().build() {
+            let runtime = match start_runtime() {
                 Ok(runtime) => runtime,
                 Err(error) => return drop(started.send(Err(OpenError::Thread(error)))),
             };
@@ -151,6 +152,16 @@ impl DurableQueueBuilder {
             has_started.recv().map_err(|error| OpenError::Thread(io::Error::other(error)))??;
         Ok((self.into_queue(Arc::clone(&cluster.node.replica.engine), vec![thread]), cluster))
     }
+}
+
+/// Tokio panics if the system refuses its first thread for blocking work, but can do without further ones. So a member
+/// gets that thread at its start, and keeps it.
+fn start_runtime() -> io::Result<Runtime> {
+    let runtime =
+        Builder::new_current_thread().enable_all().thread_keep_alive(Duration::MAX).build()?;
+    catch_unwind(AssertUnwindSafe(|| drop(runtime.spawn_blocking(|| ()))))
+        .map_err(|_| io::Error::other("the system has none left"))?;
+    Ok(runtime)
 }
 
 impl Cluster {

@@ -15,6 +15,7 @@
 //! | [`warm`] | changes its reservation, if it runs one task after the other |
 //!
 //! [`eta`], `workload` and `telemetry` report progress, and [`signals`] receives the signals that the supervisor forwards.
+//! [`runtime`] starts the async runtime for all this.
 //!
 //! A process can have only one runner, which owns all its child processes.
 #![allow(
@@ -66,6 +67,7 @@ mod leftovers;
 mod limits;
 pub mod monitor;
 mod need;
+pub mod runtime;
 mod sharing;
 pub mod signals;
 pub mod slots;

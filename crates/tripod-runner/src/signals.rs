@@ -12,7 +12,8 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// Listens on the pipe that [`split`](tripod_os::process::supervisor::split) returned.
+    /// Listens on the pipe that [`split`](tripod_os::process::supervisor::split) or
+    /// [`catch`](tripod_os::signal::pipe::catch) returned.
     ///
     /// # Errors
     /// If the runtime cannot register the pipe.

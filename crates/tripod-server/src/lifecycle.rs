@@ -83,15 +83,12 @@ pub fn run(
     if !joining::form(options, secret.as_ref(), &signals)? {
         return Ok(());
     }
+    let runtime = start_runtime()?;
     let opened = open_queue(options)?;
     let processes = monitor::kill_leftovers_of(last_server);
     if processes > 0 {
         tracing::info!(processes, "killed the commands that the last server has left");
     }
-    // Leave one processor to the writer thread, which clients that add tasks wait for.
-    let workers = available_parallelism().map_or(1, NonZeroUsize::get).saturating_sub(1).max(1);
-    let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    let runtime = runtime.worker_threads(workers).enable_all().build()?;
     runtime.block_on(async {
         let signals = Signals::listen(signals)?;
         let queue = opened.membership.as_ref().map(|_| opened.queue.clone());
@@ -104,10 +101,18 @@ pub fn run(
     })
 }
 
+fn start_runtime() -> std::io::Result<tokio::runtime::Runtime> {
+    // Leave one processor to the writer thread, which clients that add tasks wait for.
+    let workers = available_parallelism().map_or(1, NonZeroUsize::get).saturating_sub(1).max(1);
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    builder.worker_threads(workers);
+    tripod_runner::runtime::start(builder)
+}
+
 /// Checks the limits, and that the listeners can be opened, without opening the queue.
 fn check_options(options: &Options, has_tokens: bool) -> Result<(), ServeError> {
     limits(options)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = tripod_runner::runtime::current_thread()?;
     runtime.block_on(Listeners::open(options, has_tokens))?.socket_name.remove();
     Ok(())
 }

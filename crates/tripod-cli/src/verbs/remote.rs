@@ -31,17 +31,15 @@ const EXIT_NO_SERVER: u8 = 3;
 
 #[derive(Debug, thiserror::Error)]
 #[error("cannot start: {0}")]
-pub(super) struct RuntimeError(io::Error);
+pub(super) struct RuntimeError(pub(super) io::Error);
 
 /// Runs an async verb. A [`ClientError`] that the verb passes on with `?` gets its exit code and hint here.
 pub(super) fn block_on(verb: impl Future<Output = VerbResult>) -> VerbResult {
-    let runtime = runtime()?;
-    let result = runtime.block_on(verb);
-    // The threads that read keys or resolve host names may still be blocked.
-    runtime.shutdown_background();
-    result.map_err(|failure| failure.map_error(client_failure))
+    runtime()?.block_on(verb).map_err(|failure| failure.map_error(client_failure))
 }
 
+/// A runtime without threads, so that a server can be reached when the system has none left. Blocking work needs
+/// [`tripod_runner::runtime`].
 pub(super) fn runtime() -> Result<Runtime, RuntimeError> {
     Builder::new_current_thread().enable_all().build().map_err(RuntimeError)
 }

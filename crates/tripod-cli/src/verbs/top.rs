@@ -6,6 +6,7 @@
 
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
+use std::thread;
 
 use clap::Args;
 use futures_util::StreamExt;
@@ -13,16 +14,17 @@ use ratatui::Terminal;
 use ratatui::backend::TermionBackend;
 use ratatui::termion::event::Key;
 use ratatui::termion::input::TermRead;
-use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tripod_api::{BulkAction, Filter, Incident, Missed, TaskState};
 use tripod_client::{Client, ClientError, Event, retry_during_outage};
+use tripod_os::signal::{self, SIGHUP, SIGINT, SIGTERM, SIGWINCH};
+use tripod_runner::signals::Signals;
 use tripod_share::Listing;
 use tripod_text::failure::{Failure, OutputError, VerbResult};
 
 use super::output::print_json;
 use super::remote::display::now;
-use super::remote::{ServerArgs, client_failure, local_commands};
+use super::remote::{RuntimeError, ServerArgs, client_failure, local_commands};
 use screen::RawScreen;
 use state::{Snapshot, TopState, UserAction};
 
@@ -92,7 +94,8 @@ pub(super) async fn run(args: &TopArgs) -> VerbResult {
     };
     let mut top = TopState::new(client.address().to_string(), first);
     top.commands = commands;
-    show(client, top).await.map_err(OutputError::from)?;
+    let inputs = Inputs::start(&client).map_err(RuntimeError)?;
+    show(client, top, inputs).await.map_err(OutputError::from)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -116,31 +119,43 @@ async fn print_events(client: &Client) -> VerbResult {
     }
 }
 
-/// Updates the screen until the user quits.
-async fn show(client: Client, mut top: TopState) -> io::Result<()> {
-    // Catch the signals that end the process, so that the terminal is restored first.
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut hangup = signal(SignalKind::hangup())?;
-    let mut resized = signal(SignalKind::window_change())?;
-    let (sender, mut events) = unbounded_channel();
-    tokio::spawn(poll::snapshots(client.clone(), sender.clone()));
-    tokio::spawn(poll::incidents(client.clone(), sender.clone()));
-    let listings = sender.clone();
-    std::thread::spawn(move || poll::commands(&listings));
-    let keys = sender.clone();
-    std::thread::spawn(move || read_keys(&keys));
+/// All that the screen reacts to.
+struct Inputs {
+    signals: Signals,
+    sender: UnboundedSender<UiEvent>,
+    events: UnboundedReceiver<UiEvent>,
+}
 
+impl Inputs {
+    fn start(client: &Client) -> io::Result<Self> {
+        // Catch the signals that end the process, so that the terminal is restored first.
+        let signals = Signals::listen(signal::pipe::catch(&[SIGINT, SIGTERM, SIGHUP, SIGWINCH])?)?;
+        let (sender, events) = unbounded_channel();
+        tokio::spawn(poll::snapshots(client.clone(), sender.clone()));
+        tokio::spawn(poll::incidents(client.clone(), sender.clone()));
+        let listings = sender.clone();
+        thread::Builder::new()
+            .name("ledger".to_owned())
+            .spawn(move || poll::commands(&listings))?;
+        let keys = sender.clone();
+        thread::Builder::new().name("keys".to_owned()).spawn(move || read_keys(&keys))?;
+        Ok(Self { signals, sender, events })
+    }
+}
+
+/// Updates the screen until the user quits.
+async fn show(client: Client, mut top: TopState, inputs: Inputs) -> io::Result<()> {
+    let Inputs { mut signals, sender, mut events } = inputs;
     let _screen = RawScreen::enter()?;
     let mut terminal = Terminal::new(TermionBackend::new(io::stdout()))?;
     loop {
         terminal.draw(|frame| draw::draw(frame, &top, now()))?;
         let event = tokio::select! {
             event = events.recv() => event,
-            _ = resized.recv() => continue,
-            _ = interrupt.recv() => return Ok(()),
-            _ = terminate.recv() => return Ok(()),
-            _ = hangup.recv() => return Ok(()),
+            signal = signals.next() => match signal {
+                Some(SIGWINCH) => continue,
+                _ => return Ok(()),
+            },
         };
         match event {
             Some(UiEvent::Key(key)) => match top.press(key) {

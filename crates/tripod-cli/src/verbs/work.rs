@@ -17,7 +17,7 @@ use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::units::{parse_duration, parse_memory};
 use tripod_work::{Options, WorkError};
 
-use super::remote::{self, ServerArgs, client_failure};
+use super::remote::{ServerArgs, client_failure};
 
 const AFTER_HELP: &str = "\
 The program names its queues and kinds of tasks, and gets one task after the other as lines of JSON. \
@@ -87,12 +87,11 @@ pub(super) fn run(args: WorkArgs) -> VerbResult {
         Role::Supervisor(code) => return Ok(code),
         Role::Runner(signals) => signals,
     };
-    remote::block_on(async {
-        tripod_work::run(options, signals).await.map(|()| ExitCode::SUCCESS).map_err(|error| {
-            match error {
-                WorkError::Server(error) => client_failure(error).exit_code(1),
-                _ => Failure::new(error),
-            }
-        })
+    let runtime = tripod_runner::runtime::current_thread().map_err(WorkError::from)?;
+    let worked = runtime.block_on(tripod_work::run(options, signals));
+    runtime.shutdown_background();
+    worked.map(|()| ExitCode::SUCCESS).map_err(|error| match error {
+        WorkError::Server(error) => client_failure(error).exit_code(1),
+        _ => Failure::new(error),
     })
 }

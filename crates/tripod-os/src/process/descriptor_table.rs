@@ -2,9 +2,7 @@
 //! limit of open files holds for each table.
 //!
 //! Descriptors that are open at that moment stay open in its table, with the same numbers, until
-//! the thread ends. It does not see those that other threads open or close later. The table cannot
-//! be emptied: any thread may handle a signal, and the handler writes to a descriptor of the
-//! runtime.
+//! the thread ends. It does not see those that other threads open or close later.
 #![allow(unsafe_code, reason = "unsharing descriptors is not offered by a safe crate")]
 
 use std::io;

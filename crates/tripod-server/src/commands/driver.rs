@@ -72,7 +72,7 @@ pub(super) fn run(
     load: Arc<watch::Sender<Load>>,
     started: &thread_mpsc::Sender<io::Result<()>>,
 ) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = tripod_runner::runtime::current_thread();
     let result = runtime.and_then(|runtime| {
         runtime.block_on(async {
             let driver = Driver::start(settings, requests, load)?;

@@ -64,7 +64,7 @@ pub(super) fn form(
     check_options(options, true)?;
     let needs_tokens = matches!(check_options(options, false), Err(ServeError::Insecure { .. }));
     let formation = Formation { directory, options: member, peers, secret, needs_tokens };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = tripod_runner::runtime::current_thread()?;
     let formed = runtime.block_on(async {
         let mut signals = Signals::listen(signals.try_clone()?)?;
         tokio::select! {

@@ -129,7 +129,7 @@ impl Invitation {
         let MemberInfo { name, address, .. } = identity.own.clone();
         let request =
             serde_json::to_vec(&JoinRequest { name, address, secret: self.secret.clone() })?;
-        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        tripod_runner::runtime::current_thread()?.block_on(async {
             let links = Links::new(identity)?;
             let answer =
                 tokio::time::timeout(JOIN_TIMEOUT, links.ask(&self.host, Topic::Join, &request))
