@@ -17,7 +17,7 @@ use tripod_machine::ledger::label::Label;
 use tripod_machine::ledger::settings::parse_memory;
 use tripod_machine::ledger::settings::priority_parser;
 use tripod_machine::ledger::{self, Member, Settings};
-use tripod_machine::resources::Request;
+use tripod_machine::resources::{Request, Uses};
 use tripod_machine::rules::{Entry, State};
 use tripod_model::Priority;
 use tripod_os::process::launch::{self, Call};
@@ -304,31 +304,13 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
     }
     let mut member = Member::new(settings, label.clone());
     let estimate = Estimate::of(&args.words, !args.no_learn);
-    let need_bytes = args.mem.or_else(|| estimate.memory_bytes(args.rerun)).unwrap_or(0);
-    let need = if args.mem.is_some() { Need::Given } else { estimate.need() };
-    let entry = Entry {
-        number: COMMAND,
-        priority: args.priority,
-        arrived: ledger::now(),
-        expected: estimate.duration(),
-        load: estimate.load(),
-        need_bytes: need_bytes.min(args.max_mem.unwrap_or(u64::MAX)),
-        is_guess: need == Need::Guessed,
-        may_pause: !args.no_pause,
-        may_rerun: args.rerun,
-        uses,
-        ..Entry::default()
-    };
+    let (entry, need) = request(&args, &estimate, uses);
     let mut notices = Notices::new(args.json, args.quiet);
     let mut patience = Patience::new(args.max_wait);
     let admitted = if need == Need::Learned && !args.json && watch::ends_before_first_turn(&entry) {
         // The files of the ledger would take longer than the command. If it does last, its first turn enters it there.
-        member.add(Entry {
-            state: State::Running,
-            started: entry.arrived,
-            active: entry.arrived,
-            ..entry
-        });
+        let started = entry.arrived;
+        member.add(Entry { state: State::Running, started, active: started, ..entry });
         Ok(())
     } else {
         member.add(entry);
@@ -362,6 +344,26 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
         }
         Err(NotAdmitted::LedgerUnusable) => ExitCode::from(EXIT_OWN_FAILURE),
     })
+}
+
+/// What the command asks the ledger for, and where that size comes from.
+fn request(args: &CommandArgs, estimate: &Estimate, uses: Uses) -> (Entry, Need) {
+    let need_bytes = args.mem.or_else(|| estimate.memory_bytes(args.rerun)).unwrap_or(0);
+    let need = if args.mem.is_some() { Need::Given } else { estimate.need() };
+    let entry = Entry {
+        number: COMMAND,
+        priority: args.priority,
+        arrived: ledger::now(),
+        expected: estimate.duration(),
+        load: estimate.load(),
+        need_bytes: need_bytes.min(args.max_mem.unwrap_or(u64::MAX)),
+        is_guess: need == Need::Guessed,
+        may_pause: !args.no_pause,
+        may_rerun: args.rerun,
+        uses,
+        ..Entry::default()
+    };
+    (entry, need)
 }
 
 /// Puts the real program in the words of a shim, and refuses a command that keeps calling itself.
