@@ -63,6 +63,9 @@ pub enum BuildError {
     /// The metrics could not be registered.
     #[error("cannot register the scheduler's metrics: {0}")]
     Telemetry(#[from] TelemetryError),
+    /// The system has refused the threads of rayon's global pool. Only with the feature `rayon`.
+    #[error("cannot start the threads for compute tasks")]
+    NoThreads,
 }
 
 /// The memory that a scheduler reserves from: a [`Budget`], or the root budget of a [`MemoryManager`].
@@ -510,12 +513,17 @@ impl TaskSchedulerBuilder {
     ///
     /// # Errors
     /// [`BuildError::NoRuntime`] outside of a tokio runtime if none was set,
-    /// [`BuildError::Telemetry`] if the collector has other metrics of the same names.
+    /// [`BuildError::Telemetry`] if the collector has other metrics of the same names,
+    /// [`BuildError::NoThreads`] if rayon's global pool cannot start.
     pub fn build(self) -> Result<TaskScheduler, BuildError> {
         let runtime = match &self.runtime {
             Some(runtime) => runtime.clone(),
             None => Handle::try_current().map_err(|_| BuildError::NoRuntime)?,
         };
+        #[cfg(feature = "rayon")]
+        if self.compute_pool.is_none() && !crate::engine::compute_pool::start_default_pool() {
+            return Err(BuildError::NoThreads);
+        }
         let processors = std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN);
         let rules = self.rules(processors);
         let metrics = self.metrics.clone().unwrap_or_default();

@@ -1,5 +1,6 @@
 //! Runs compute tasks on a rayon pool.
 
+use std::error::Error;
 use std::sync::{Arc, OnceLock, Weak};
 
 use crate::engine::shared::Shared;
@@ -10,6 +11,22 @@ pub(crate) struct ComputePool {
     /// `None` for rayon's global pool.
     pool: Option<Arc<rayon::ThreadPool>>,
     shared: OnceLock<Weak<Shared>>,
+}
+
+/// Returns whether rayon has a pool for this thread. Its first use would start the global one too, but panic on failure.
+pub(crate) fn start_default_pool() -> bool {
+    static IS_RUNNING: OnceLock<bool> = OnceLock::new();
+    // An error without a source says that the pool was started before.
+    let start = || {
+        rayon::ThreadPoolBuilder::new()
+            .build_global()
+            .err()
+            .is_none_or(|error| error.source().is_none())
+    };
+    // On WebAssembly, rayon can do without threads if it starts by itself.
+    cfg!(target_family = "wasm")
+        || rayon::current_thread_index().is_some()
+        || *IS_RUNNING.get_or_init(start)
 }
 
 impl ComputePool {
