@@ -74,10 +74,10 @@ pub fn restore(contents: Contents, directory: &Path) -> Result<(), BackupDirecto
     let failed = |error| BackupDirectoryError::File { path: directory.into(), error };
     private::create_folders(directory).map_err(failed)?;
     // The tokens come first, so that the tasks are never unprotected.
-    tokens::import(directory, contents.notes())?;
-    let restored = contents.restore(directory);
+    let imported = tokens::import(directory, contents.notes()).map_err(BackupDirectoryError::from);
+    let restored = imported.and_then(|()| contents.restore(directory).map_err(failed));
     if restored.is_err() && Standing::of(directory) == Standing::Empty {
         let _ = fs::remove_file(directory.join(tokens::FILE));
     }
-    restored.map_err(failed)
+    restored
 }
