@@ -58,7 +58,7 @@ pub struct Options {
 pub enum PlanError {
     #[error("write ssh://HOST,HOST, slurm, k8s or exec:COMMAND")]
     Target,
-    #[error("{0:?} is no host; write for example ssh://a,me@b,4/c:2222")]
+    #[error("{0:?} is not a host; write for example ssh://a,me@b,4/c:2222")]
     Login(String),
     #[error("cannot start {program}: {error}")]
     Start { program: &'static str, error: io::Error },

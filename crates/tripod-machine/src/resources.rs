@@ -20,7 +20,7 @@ const CUDA: &str = "CUDA_VISIBLE_DEVICES";
 /// Why a command cannot ask for a resource.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ResourceError {
-    #[error("{0:?} is no name of a resource; write up to {NAME_BYTES_MAX} letters, digits or _")]
+    #[error("{0:?} is not a resource name; write up to {NAME_BYTES_MAX} letters, digits or _")]
     InvalidName(String),
     #[error("write {0}=N, with N from 1 to {UNITS_MAX}")]
     InvalidCount(Name),

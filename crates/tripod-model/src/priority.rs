@@ -89,7 +89,7 @@ impl FromStr for Priority {
 /// assert!(error.to_string().contains("one of: low, normal, high, critical, emergency"));
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is no priority (one of: low, normal, high, critical, emergency)")]
+#[error("{text:?} is not a priority (one of: low, normal, high, critical, emergency)")]
 pub struct ParsePriorityError {
     text: String,
 }

@@ -15,7 +15,7 @@ use tripod_machine::ledger::{Settings, Viewer};
 use tripod_machine::rules::{Entry, LedgerView, State};
 use tripod_text::failure::{Failure, OutputError, VerbResult};
 use tripod_text::table::{Cell, Table};
-use tripod_text::units::{Elapsed, Size, whole_ms};
+use tripod_text::units::{Elapsed, Size, plural, whole_ms};
 
 use super::ended;
 use super::notice::{VERSION, reason_fields};
@@ -205,8 +205,9 @@ impl fmt::Display for BudgetTotals {
             [budget_bytes, reserved_bytes, used_bytes].map(|bytes| Size(*bytes));
         write!(
             f,
-            "memory: {reserved} of {budget} reserved, {used} used; jobs: {} of {}",
-            jobs.0, jobs.1
+            "memory: {reserved} of {budget} reserved, {used} used; {} running, sharing {}",
+            plural(jobs.0 as usize, "job"),
+            plural(jobs.1.into(), "processor")
         )?;
         resources
             .iter()

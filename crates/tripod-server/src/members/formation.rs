@@ -227,7 +227,7 @@ impl Answerer for NonMember {
     async fn answer(&self, key: &[u8], _: Topic, question: &[u8]) -> io::Result<Vec<u8>> {
         let (secret, own, peers) = &*self.0;
         let question = serde_json::from_slice(question)
-            .map_err(|_| io::Error::other("it is no member of a cluster yet"))?;
+            .map_err(|_| io::Error::other("it is not a member of a cluster yet"))?;
         let answer =
             GreetingReply::NotMember { address: own.address.clone(), peers: peers.0.clone() };
         let ends = ConnectionKeys { asker: key, answerer: &own.key.0 };

@@ -36,7 +36,7 @@ pub(super) enum ParallelError {
     File { action: &'static str, path: PathBuf, error: io::Error },
     #[error("--pipe-part cannot read {}: {error}; --pipe reads streams", path.display())]
     NotSeekable { path: PathBuf, error: io::Error },
-    #[error("{} has a line of no job log: {line:.80}", path.display())]
+    #[error("{} is not a job log; it has the line: {line:.80}", path.display())]
     NoJoblog { path: PathBuf, line: String },
     #[error("cannot use the regular expression {pattern}: {reason}")]
     Regex { pattern: String, reason: String },

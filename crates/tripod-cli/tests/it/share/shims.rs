@@ -45,8 +45,8 @@ fn an_earlier_shim_that_calls_itself_fails_and_can_be_replaced() {
 #[test]
 fn no_shim_replaces_a_program_or_pretends_that_there_is_one() {
     let script = "share install --shims new tool 2> said || echo $?; share install absent 2>> said || echo $?
-        grep -oE 'is no shim|not in PATH' said; tool";
-    assert_eq!(with_tools(script), "1\n2\nis no shim\nnot in PATH\nnew\n");
+        grep -oE 'is not a shim|not in PATH' said; tool";
+    assert_eq!(with_tools(script), "1\n2\nis not a shim\nnot in PATH\nnew\n");
 }
 
 #[test]
