@@ -17,12 +17,13 @@ use tripod_text::console::{EXIT_USAGE, say};
 use tripod_text::failure::Failure;
 
 use crate::settings::SettingsError;
-use crate::verbs::{Verb, map, parallel, run, xargs};
+use crate::verbs::{Verb, map, no_effect, parallel, run, xargs};
 
 mod allocator;
 mod batch;
 mod help;
 mod settings;
+mod unknown_verb;
 mod verbs;
 
 #[global_allocator]
@@ -86,24 +87,27 @@ impl Cli {
             for warning in settings::misspelt(&options) {
                 say(warning);
             }
+            let typed = matches.clone();
             if !flags.is_empty() {
                 // After the names of the program and the verb, so that the options of the user override them.
                 words.splice(2..2, flags);
                 matches = Self::matches(&words);
             }
+            no_effect::check_batch(&typed, &matches);
         }
         Ok(Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()))
     }
 }
 
 /// Says what is wrong with the command line, and ends the process.
-fn exit_with_usage_error(error: clap::Error, words: &[OsString]) -> ! {
+fn exit_with_usage_error(mut error: clap::Error, words: &[OsString]) -> ! {
     if words.get(1).is_some_and(|verb| verb == MAP)
         && let Some(advice) = map::args::foreign::advice(&error)
     {
         say(advice);
         std::process::exit(i32::from(EXIT_USAGE));
     }
+    unknown_verb::suggest(&mut error, &Cli::definition(), words);
     tripod_text::printable::usage_error(error).exit()
 }
 

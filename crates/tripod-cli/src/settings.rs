@@ -168,6 +168,11 @@ pub(crate) fn misspelt(options: &Command) -> Vec<String> {
     warnings.collect()
 }
 
+/// The files that [`load`] reads.
+pub(crate) fn files() -> impl Iterator<Item = PathBuf> {
+    [user_file(), project_file()].into_iter().flatten()
+}
+
 /// The settings file in the working directory or its nearest ancestor.
 fn project_file() -> Option<PathBuf> {
     let folder = env::current_dir().ok()?;

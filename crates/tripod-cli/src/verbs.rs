@@ -37,9 +37,11 @@ mod log;
 mod ls;
 mod man;
 pub(crate) mod map;
+pub(crate) mod no_effect;
 #[cfg(feature = "seal")]
 mod open;
 mod output;
+mod overwrite;
 pub(crate) mod parallel;
 #[cfg(feature = "serve")]
 mod pause;
@@ -70,6 +72,7 @@ mod show;
 mod token;
 #[cfg(feature = "serve")]
 mod top;
+mod unread_input;
 #[cfg(feature = "serve")]
 mod wait;
 mod why;

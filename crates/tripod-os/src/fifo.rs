@@ -40,7 +40,7 @@ impl ReadingEnd {
 
     /// How many bytes the pipe holds; 0 if that is unknown.
     pub fn unread_bytes(&self) -> u64 {
-        rustix::io::ioctl_fionread(&self.0).unwrap_or(0)
+        crate::files::unread_bytes(&self.0)
     }
 
     /// Whether the pipe holds a byte. It must have a writer.

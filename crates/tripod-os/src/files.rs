@@ -13,6 +13,11 @@ pub fn file_type(descriptor: impl AsFd) -> Option<FileType> {
     Some(file.metadata().ok()?.file_type())
 }
 
+/// How many bytes a pipe, a socket or a regular file has ready to be read; 0 if that is unknown.
+pub fn unread_bytes(descriptor: impl AsFd) -> u64 {
+    rustix::io::ioctl_fionread(descriptor).unwrap_or(0)
+}
+
 /// Creates a file without a path: on Linux in memory, elsewhere in the directory for temporary files.
 pub fn nameless() -> io::Result<File> {
     on_linux!(
@@ -62,7 +67,13 @@ pub fn set_umask(mask: u32) {
 
 /// Whether the file system of `file` has no block left for ordinary users.
 pub fn is_disk_full(file: &File) -> bool {
-    fstatvfs(file).is_ok_and(|disk| disk.f_blocks > 0 && disk.f_bavail == 0)
+    free_bytes(file) == Some(0)
+}
+
+/// The space that ordinary users have left on the file system of `file`; `None` if it does not tell.
+pub fn free_bytes(file: &File) -> Option<u64> {
+    let disk = fstatvfs(file).ok().filter(|disk| disk.f_blocks > 0)?;
+    Some(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
 /// Whether `error` comes from symbolic links that lead to each other.

@@ -1,6 +1,7 @@
 //! Reads the arguments: from the command line, files or standard input, one for each command or
 //! several.
 
+use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::num::NonZeroUsize;
 use std::os::unix::ffi::OsStringExt;
@@ -20,6 +21,7 @@ pub(crate) use group::Grouping;
 use group::Groups;
 use list::List;
 pub(crate) use list::{InputError, Items, ListOrigin};
+pub(crate) use remarks::warn_of_quotes;
 
 mod blocks;
 mod columns;
@@ -27,6 +29,7 @@ mod combine;
 mod group;
 mod lines;
 mod list;
+mod remarks;
 mod words;
 
 /// How far to read ahead of the commands, by number and by memory: the limits of a batch, times the
@@ -34,6 +37,8 @@ mod words;
 const BATCHES_AHEAD_MAX: usize = 128;
 const BATCH_LEN_MAX: usize = 1024;
 const READ_AHEAD_BYTES_MAX: usize = 32 << 20;
+/// How much of the input is compared with earlier runs, in order to resume one of them.
+const BATCHES_COMPARED_MAX: usize = 8;
 
 /// The memory of a batch: 256 KiB, or two of the longest arguments where pages are large.
 fn batch_bytes_max() -> usize {
@@ -97,6 +102,9 @@ pub(crate) enum Source {
     Stream(Box<dyn Iterator<Item = io::Result<Argument>> + Send>),
 }
 
+/// Looks at a batch of arguments before any of them runs. An error ends the input.
+pub(crate) type BatchCheck = Box<dyn FnMut(&[Argument]) -> io::Result<()> + Send>;
+
 /// The channel for batches of arguments.
 pub(crate) type ArgumentChannel = mpsc::Receiver<io::Result<Vec<Argument>>>;
 
@@ -111,6 +119,8 @@ pub(crate) struct Argument {
     pub(crate) has_words: bool,
     /// The standard input of the command, if it has one.
     pub(crate) stdin: Option<Arc<Block>>,
+    /// Identifies the header at the start of that input. The values identify the rest.
+    pub(crate) header_checksum: Option<u32>,
     /// The command, if a front end has composed it.
     pub(crate) composed: Option<Arc<dyn ComposedCommand>>,
 }
@@ -150,9 +160,35 @@ impl Source {
         Ok((Self::Lists(Box::new(ArgumentReader::new(lists, input))), names))
     }
 
+    pub(crate) fn with_check(self, mut check: BatchCheck) -> Self {
+        match self {
+            Self::Lists(reader) => Self::Lists(Box::new(ArgumentReader { check, ..*reader })),
+            Self::Stream(arguments) => Self::Stream(Box::new(arguments.map(move |argument| {
+                argument.and_then(|one| check(std::slice::from_ref(&one)).map(|()| one))
+            }))),
+        }
+    }
+
     /// Whether the user types the arguments.
     pub(crate) fn is_terminal(&self) -> bool {
         matches!(self, Self::Lists(reader) if reader.is_terminal)
+    }
+
+    /// Reads ahead, and returns the texts of the first arguments. There are fewer than `wanted` only at the end of the
+    /// input, or if no more may be kept in memory.
+    pub(crate) fn read_ahead(&mut self, wanted: usize) -> Vec<OsString> {
+        let text = |argument: &Argument| argument.values.text().into_owned();
+        match self {
+            Self::Lists(reader) => reader.read_ahead(wanted).map(text).collect(),
+            // There may be room for only one block.
+            Self::Stream(arguments) => {
+                let first = arguments.next();
+                let texts = first.iter().flatten().map(text).collect();
+                let rest = std::mem::replace(arguments, Box::new(iter::empty()));
+                *arguments = Box::new(first.into_iter().chain(rest));
+                texts
+            }
+        }
     }
 
     /// Starts to read on a separate thread. The channel closes after the last argument, or after an error.
@@ -181,12 +217,15 @@ impl Source {
 pub(crate) struct ArgumentReader {
     rows: Combinations<List>,
     groups: Groups,
+    check: BatchCheck,
     input: Input,
     is_terminal: bool,
     /// Whether any list comes from a file or a pipe, where an empty argument may be a mistake.
     is_streamed: bool,
     /// How the input has ended. An error waits here until the arguments before it are sent.
     end: Option<io::Result<()>>,
+    /// Batches that were read before the run has started.
+    ahead: VecDeque<Vec<Argument>>,
 }
 
 impl ArgumentReader {
@@ -197,9 +236,37 @@ impl ArgumentReader {
             is_streamed: lists.iter().any(|(list, _)| matches!(list, List::Streamed(_))),
             rows: Combinations::new(lists, input.links_all),
             groups: Groups::default(),
+            check: Box::new(|_| Ok(())),
             input,
             end: None,
+            ahead: VecDeque::new(),
         }
+    }
+
+    /// Reads until it has `wanted` arguments, and then those that need no wait.
+    fn read_ahead(&mut self, wanted: usize) -> impl Iterator<Item = &Argument> {
+        let has_enough = |reader: &Self| {
+            let arguments = || reader.ahead.iter().flatten();
+            let bytes: usize = arguments().map(|it| it.values.bytes() + size_of_val(it)).sum();
+            bytes >= batch_bytes_max() * BATCHES_COMPARED_MAX
+                || arguments().count() >= wanted && reader.rows.may_wait(List::may_wait)
+        };
+        while self.end.is_none() && !has_enough(self) {
+            let batch = self.next_arguments();
+            self.ahead.extend(batch);
+        }
+        self.ahead.iter().flatten()
+    }
+
+    /// The next batch with the sizes of its files; `None` after the last argument.
+    fn next_arguments(&mut self) -> Option<Vec<Argument>> {
+        let batch = self.next_batch();
+        let argument = |values: Values| Argument {
+            is_blank_line: self.is_streamed && values.is_empty_text(),
+            has_words: self.input.suggests_words && values.iter().any(words::has_several),
+            ..Argument::from(values)
+        };
+        (!batch.is_empty()).then(|| batch.into_iter().map(argument).collect())
     }
 
     /// The values of the next command.
@@ -250,16 +317,10 @@ impl Iterator for ArgumentReader {
     type Item = io::Result<Vec<Argument>>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let batch = self.next_batch();
-        if batch.is_empty() {
-            return self.end.replace(Ok(()))?.err().map(Err);
+        match self.ahead.pop_front().or_else(|| self.next_arguments()) {
+            Some(batch) => Some((self.check)(&batch).map(|()| batch)),
+            None => self.end.replace(Ok(()))?.err().map(Err),
         }
-        let argument = |values: Values| Argument {
-            is_blank_line: self.is_streamed && values.is_empty_text(),
-            has_words: self.input.suggests_words && values.iter().any(words::has_several),
-            ..Argument::from(values)
-        };
-        Some(Ok(batch.into_iter().map(argument).collect()))
     }
 }
 

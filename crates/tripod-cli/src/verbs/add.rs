@@ -24,9 +24,11 @@ use tripod_text::failure::{Failure, OutputError, VerbResult};
 use tripod_text::text_file::{self, TextFileError};
 use tripod_text::units::{parse_duration, parse_size, whole_ms};
 
+use super::overwrite::ProtectedFiles;
 use super::remote::filter::parse_label;
 use super::remote::time::parse_time;
 use super::remote::{ServerArgs, print_as};
+use super::unread_input::UnreadInput;
 use super::wait;
 
 const AFTER_HELP: &str = "\
@@ -70,7 +72,7 @@ pub(crate) struct AddArgs {
     environment: Vec<OsString>,
 
     /// Memory to reserve, such as 2G [default: estimated from earlier commands]
-    #[arg(long, value_name = "SIZE", value_parser = parse_size, help_heading = COMMANDS)]
+    #[arg(long = "mem", visible_alias = "memory", value_name = "SIZE", value_parser = parse_size, help_heading = COMMANDS)]
     memory: Option<u64>,
 
     /// Store standard error separately from standard output
@@ -186,6 +188,13 @@ fn priorities() -> impl TypedValueParser<Value = Priority> {
 }
 
 pub(super) async fn run(args: &AddArgs) -> VerbResult {
+    let payload = args.json_payload.as_deref();
+    if let Some(file) =
+        payload.and_then(|text| text.strip_prefix('@').or((text == "-").then_some(text)))
+    {
+        ProtectedFiles::default().add_input("the payload", file).check_stdout()?;
+    }
+    let _input = payload.is_none().then(|| UnreadInput::watch("let the command read a file"));
     let client = args.server.client()?;
     // The task depends on which member receives it, so first find a member that has a majority.
     if client.has_failover() {

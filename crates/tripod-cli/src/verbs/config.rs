@@ -11,6 +11,7 @@ use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::printable::one_line;
 
 use super::output::{RECORD_VERSION, print_or, write_json};
+use super::overwrite::ProtectedFiles;
 use crate::settings::{self, Origin, Setting};
 
 /// The column in which the origins begin.
@@ -46,6 +47,12 @@ pub(super) fn run(args: &ConfigArgs, mut options: Command) -> VerbResult {
     options.build();
     let settings = settings::load(&options).map_err(Failure::usage)?;
     settings::flags(&options, &settings).map_err(Failure::usage)?;
+    // A file without settings may get them, as in `tripod config > tripod.toml`.
+    let files = settings.iter().filter_map(|setting| match &setting.origin {
+        Origin::File { file, .. } => Some(file),
+        Origin::Variable { .. } => None,
+    });
+    ProtectedFiles::default().add_all("the settings file", files).check_stdout()?;
     let options: Vec<_> =
         settings::settable(&options).map(|arg| EffectiveSetting::of(arg, &settings)).collect();
     print_or("cannot write the settings", |out| {

@@ -13,8 +13,10 @@ use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::printable::one_line;
 
 use super::output::write_record;
+use super::overwrite::ProtectedFiles;
 
 mod backup;
+pub(super) mod files;
 mod member;
 
 /// The exit code for a damaged log.
@@ -58,6 +60,9 @@ enum DataVerb {
 }
 
 pub(super) fn run(args: &DataArgs) -> VerbResult {
+    if let DataVerb::Check { directory, .. } | DataVerb::Repair { directory, .. } = &args.verb {
+        files::protect(&mut ProtectedFiles::default(), directory).check_stdout()?;
+    }
     match &args.verb {
         DataVerb::Backup(args) => backup::backup(args),
         DataVerb::Restore(args) => backup::restore(args),

@@ -131,6 +131,14 @@ pub(crate) fn open_terminal() -> io::Result<File> {
         .map_err(|error| io::Error::other(format!("cannot open the terminal: {error}")))
 }
 
+/// The text for `--version`. Scripts read the first line, so that is the one of the `original`.
+pub(crate) fn version(original: impl std::fmt::Display) -> String {
+    let own = env!("CARGO_PKG_VERSION");
+    format!(
+        "{original}\nThis is not the GNU program, but tripod {own}, which is compatible with it."
+    )
+}
+
 /// Prints the answer to an option such as `--version`.
 pub(crate) fn answer(text: impl std::fmt::Display) -> ExitCode {
     let printed = ignore_broken_pipe(writeln!(io::stdout(), "{text}"));

@@ -10,12 +10,15 @@ use std::time::{Duration, SystemTime};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use tripod::memory::sealed::{Key, KeyFileError, Keyring, Password, PasswordError};
+use tripod_os::descriptor::Descriptor;
 use tripod_os::secret;
 use tripod_text::console::say;
 use tripod_text::failure::{Failure, VerbResult};
 
 use self::file::{KeyFile, NewKeyFile};
+use super::no_effect;
 use super::output::{print, write_record};
+use super::overwrite::ProtectedFiles;
 
 mod file;
 mod prompt;
@@ -46,7 +49,7 @@ pub(crate) struct KeyFileArgs {
     /// File with your secret keys [default: $TRIPOD_KEYS, or ~/.config/tripod/keys]
     #[arg(long, value_name = "FILE", global = true)]
     keys: Option<PathBuf>,
-    /// Read the password from the first line of FILE, such as /dev/fd/3, instead of asking
+    /// Read the password of your keys from the first line of FILE, such as /dev/fd/3, instead of asking
     #[arg(long, value_name = "FILE", global = true)]
     password_file: Option<PathBuf>,
 }
@@ -92,6 +95,11 @@ pub(crate) enum KeyError {
         "{path} contains public keys; use a file with secret keys, such as `tripod key export` writes"
     )]
     PublicKeys { path: PathBuf },
+    #[error(
+        "cannot read {path}: {}; blanks around the password in its file count too",
+        KeyFileError::Wrong
+    )]
+    WrongPasswordFile { path: PathBuf },
     #[error("cannot write {path}: {error}")]
     Write { path: PathBuf, error: KeyFileError },
     #[error("{path}: {error}")]
@@ -126,6 +134,15 @@ impl KeyError {
 }
 
 pub(super) fn run(KeyArgs { verb, own }: &KeyArgs) -> VerbResult {
+    match verb {
+        KeyVerb::Show { .. } => own.files().check_stdout()?,
+        // Any other existing file is refused when it is created.
+        KeyVerb::Export(to) if Descriptor::at(&to.file).is_some() => own
+            .files()
+            .add_all("the password file", &to.export_password_file)
+            .check_output("the export to", Some(&to.file))?,
+        _ => {}
+    }
     let changed = match verb {
         KeyVerb::Show { json } => return show(&own.keyring().map_err(Failure::usage)?, *json),
         KeyVerb::Generate { password } => generate(own, *password),
@@ -138,6 +155,7 @@ pub(super) fn run(KeyArgs { verb, own }: &KeyArgs) -> VerbResult {
 
 fn rotate(own: &KeyFileArgs) -> Result<(), KeyError> {
     let mut file = own.lock(own.password()?.as_ref())?;
+    own.warn_of_unused_password(&file);
     file.keyring.rotate(now_s())?;
     file.replace()
 }
@@ -160,17 +178,23 @@ fn generate(own: &KeyFileArgs, has_password: bool) -> Result<(), KeyError> {
 fn export(own: &KeyFileArgs, to: &ExportArgs) -> Result<(), KeyError> {
     let file = NewKeyFile::create(&to.file)?;
     let given = own.password()?;
-    let keyring = own.read(given.as_ref())?.keyring;
+    let keys = own.read(given.as_ref())?;
+    if to.export_password_file.is_some() {
+        own.warn_of_unused_password(&keys);
+    }
     let password = match to.password()?.or(given) {
         Some(password) => password,
         None => file.new_password()?,
     };
-    file.write(&keyring, Some(&password))
+    file.write(&keys.keyring, Some(&password))
 }
 
 fn import(own: &KeyFileArgs, from: &ExportArgs) -> Result<(), KeyError> {
     let given = own.password()?;
     let new = KeyFile::read(&from.file, from.password()?.or_else(|| given.clone()).as_ref())?;
+    if from.export_password_file.is_some() {
+        new.warn_if_plain("--export-password-file");
+    }
     match own.lock(given.as_ref()) {
         // If a password protected the old keys, it also protects the new ones.
         Err(KeyError::Missing { .. }) => {
@@ -178,6 +202,9 @@ fn import(own: &KeyFileArgs, from: &ExportArgs) -> Result<(), KeyError> {
         }
         file => {
             let mut file = file?;
+            if from.export_password_file.is_some() || new.password.is_none() {
+                own.warn_of_unused_password(&file);
+            }
             file.keyring.merge(&new.keyring)?;
             file.replace()
         }
@@ -211,11 +238,41 @@ fn now_s() -> u64 {
 }
 
 impl KeyFileArgs {
+    /// The password file, and all key files of the user, even if the verb does not need them.
+    pub(crate) fn files(&self) -> ProtectedFiles {
+        // An empty file is one that the shell has just created, such as for restored keys.
+        let has_keys = |path: &PathBuf| path.metadata().is_ok_and(|file| file.len() > 0);
+        let mut files = ProtectedFiles::default();
+        files.add_all("the key file", self.paths().filter(has_keys));
+        files.add_all("the password file", &self.password_file);
+        files
+    }
+
+    /// Names the options that are given, for a verb that does not read the keys. `when` ends the message.
+    pub(crate) fn warn_of_all(&self, when: &str) {
+        for (option, path) in [("--keys", &self.keys), ("--password-file", &self.password_file)] {
+            if path.is_some() {
+                no_effect::warn(option, when);
+            }
+        }
+    }
+
+    fn warn_of_unused_password(&self, keys: &KeyFile) {
+        if self.password_file.is_some() {
+            keys.warn_if_plain("--password-file");
+        }
+    }
+
     fn path(&self) -> Result<PathBuf, KeyError> {
+        self.paths().next().ok_or(KeyError::NoHome)
+    }
+
+    /// The places of the key file, in descending precedence.
+    fn paths(&self) -> impl Iterator<Item = PathBuf> {
         let set = |name| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-        let named = self.keys.clone().or_else(|| set("TRIPOD_KEYS"));
-        let folder = || set("XDG_CONFIG_HOME").or_else(|| Some(set("HOME")?.join(".config")));
-        named.or_else(|| Some(folder()?.join("tripod/keys"))).ok_or(KeyError::NoHome)
+        let folder = set("XDG_CONFIG_HOME").or_else(|| Some(set("HOME")?.join(".config")));
+        let default = folder.map(|folder| folder.join("tripod/keys"));
+        [self.keys.clone(), set("TRIPOD_KEYS"), default].into_iter().flatten()
     }
 
     /// The password from `--password-file`, if that is given. Callers that need it twice must keep it, since a pipe
@@ -226,7 +283,9 @@ impl KeyFileArgs {
 
     /// Reads the keys; asks for the password if they are encrypted.
     pub(crate) fn keyring(&self) -> Result<Keyring, KeyError> {
-        Ok(self.read(self.password()?.as_ref())?.keyring)
+        let keys = self.read(self.password()?.as_ref())?;
+        self.warn_of_unused_password(&keys);
+        Ok(keys.keyring)
     }
 
     fn read(&self, given: Option<&Password>) -> Result<KeyFile, KeyError> {

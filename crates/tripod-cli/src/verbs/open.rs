@@ -10,7 +10,9 @@ use tripod_os::output_file::Output;
 use tripod_text::failure::{Failure, VerbResult};
 
 use crate::verbs::key::KeyFileArgs;
-use crate::verbs::seal::{FileError, NamedInput, fail, memory, open_output, public_keys};
+use crate::verbs::seal::{
+    FileError, NamedInput, check_output, fail, memory, open_output, public_keys,
+};
 
 const AFTER_HELP: &str = "\
 With -o, OUT is created only after all data is verified, and only you can read a new file. Without -o, data is \
@@ -42,6 +44,7 @@ pub(crate) struct OpenArgs {
 }
 
 pub(super) fn run(args: &OpenArgs) -> VerbResult {
+    check_output(&args.own, &args.from, args.file.as_deref(), args.output.as_deref())?;
     let Err(error) = open(args) else { return Ok(ExitCode::SUCCESS) };
     let FileError::Open { error: cause, .. } = &error else { return fail(error) };
     Err(match cause {

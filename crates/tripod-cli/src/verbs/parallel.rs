@@ -24,6 +24,7 @@ use crate::verbs::front_end::{self, answer};
 use crate::verbs::launch::Launch;
 use composer::Composer;
 use counter::JobStatus;
+use profile::CommandLine;
 use run_setup::Printing;
 
 mod assembly;
@@ -39,6 +40,7 @@ mod list;
 mod logins;
 mod notation;
 mod options;
+mod outputs;
 mod perl;
 mod placeholder;
 mod profile;
@@ -81,11 +83,14 @@ pub(crate) fn main(words: Vec<OsString>) -> Result<ExitCode, Failure> {
 }
 
 fn run(words: Vec<OsString>) -> Result<ExitCode, Failure> {
-    let (given, mut words) = profile::read(words)?;
+    let CommandLine { given, typed, mut words, profiles } = profile::read(words)?;
     if let Some(code) = print_information(&given)? {
         return Ok(code);
     }
     conflicts::check(&given)?;
+    conflicts::warn_of_unused(&given, &typed);
+    let lists = list::split_off(&mut words, &given)?;
+    let protected = outputs::check(&given, &profiles, &words, &lists)?;
     let mut args = front_end::arguments(&given, jobs(&given)?)?;
     let fleet = logins::request(&given, &mut args)?;
     let mut launch = Launch::new(args, fleet)?;
@@ -103,7 +108,8 @@ fn run(words: Vec<OsString>) -> Result<ExitCode, Failure> {
     } else {
         NonZeroUsize::MAX
     };
-    let mut composer = assembly::composer(&given, &mut words, launch.limits.jobs)?;
+    let mut composer =
+        assembly::composer(&given, &mut words, lists, protected, launch.limits.jobs)?;
     if launch.fleet.is_some() {
         let ahead = composer.permits.get() - launch.limits.jobs.get();
         composer.setup.counter.follow_workers(composer.slots.clone(), ahead, blocks_max);
@@ -146,8 +152,7 @@ fn print_information(given: &GivenOptions) -> Result<Option<ExitCode>, OptionErr
     let text = if given.has("help") {
         definition().bin_name("tripod parallel").render_help().to_string()
     } else if given.has("version") {
-        // Scripts look for these words, to tell it from the `parallel` of moreutils.
-        format!("tripod {}, compatible with GNU parallel {VERSION}", env!("CARGO_PKG_VERSION"))
+        front_end::version(format_args!("GNU parallel {VERSION}"))
     } else if given.has("max-line-length-allowed") {
         batches::LINE_BYTES_POSSIBLE.to_string()
     } else if given.has("number-of-threads") {

@@ -21,7 +21,9 @@ use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::text_file;
 use tripod_text::units::Elapsed;
 
+use super::no_effect;
 use super::output::{RECORD_VERSION, print_or, write_json};
+use super::overwrite::ProtectedFiles;
 use crate::batch::log::{Details, RunLog};
 
 const AFTER_HELP: &str = "\
@@ -46,8 +48,8 @@ pub(crate) struct ReplayArgs {
     #[arg(short, long, value_name = "N", default_value = "16")]
     workers: NonZeroU32,
 
-    /// Scale arrival times to this utilisation, such as 0.7; comma-separated for several
-    #[arg(long, value_name = "PART", value_delimiter = ',', default_values_t = [0.7, 0.9, 1.2], value_parser = parse_load)]
+    /// Scale arrival times to this utilisation, such as 0.7; comma-separated for several [default: 0.7,0.9,1.2]
+    #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = parse_load)]
     load: Vec<f64>,
 
     /// Also simulate inverted, random and constant forecasts
@@ -75,6 +77,8 @@ enum ReplayError {
     Empty { path: PathBuf },
 }
 
+const LOADS_DEFAULT: [f64; 3] = [0.7, 0.9, 1.2];
+
 /// With a lower gain, forecasts are reported as useless.
 const GAIN_MIN: f64 = 0.05;
 
@@ -92,12 +96,17 @@ const STRESS_POLICIES: [(&str, Discipline, Forecasts); 3] = [
 ];
 
 pub(super) fn run(args: &ReplayArgs) -> VerbResult {
+    ProtectedFiles::default().add("the log", &args.log).add_run_log(&args.log).check_stdout()?;
     let is_run = args.log.is_dir();
+    if is_run && !args.load.is_empty() {
+        no_effect::warn("--load", "for a run log, whose commands arrive at once");
+    }
     let log = if is_run { read_run(&args.log)? } else { read_workload(&args.log)? };
     let policies = POLICIES.iter().chain(STRESS_POLICIES.iter().filter(|_| args.stress));
     let (names, orders): (Vec<_>, Vec<_>) =
         policies.map(|&(name, discipline, forecasts)| (name, (discipline, forecasts))).unzip();
-    let loads = if is_run { vec![None] } else { args.load.iter().copied().map(Some).collect() };
+    let loads = if args.load.is_empty() { &LOADS_DEFAULT[..] } else { &args.load };
+    let loads = if is_run { vec![None] } else { loads.iter().copied().map(Some).collect() };
     for load in loads {
         let workers = args.workers.get();
         let scaled = load.map(|load| log.scaled(workers, load));

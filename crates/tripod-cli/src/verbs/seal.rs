@@ -65,7 +65,7 @@ pub(super) enum FileError {
     Memory(#[from] BuildError),
     #[error(transparent)]
     Buffer(#[from] AcquireError),
-    #[error("{name}: {error}")]
+    #[error("{name}: {}", in_terms_of_files(error))]
     Open { name: String, error: OpenError },
     #[error("cannot read {name}: {error}")]
     Read { name: String, error: io::Error },
@@ -77,8 +77,32 @@ pub(super) enum FileError {
     Terminal,
 }
 
+/// The library calls sealed data an envelope, a word that users of the program do not know.
+fn in_terms_of_files(error: &OpenError) -> String {
+    match error {
+        OpenError::NoEnvelope => {
+            "this is not a sealed file; only `tripod seal` writes those".into()
+        }
+        _ => error.to_string().replace("envelope", "sealed file"),
+    }
+}
+
 pub(super) fn run(args: &SealArgs) -> VerbResult {
+    check_output(&args.own, &args.recipients, args.file.as_deref(), args.output.as_deref())?;
     seal(args).map_or_else(fail, |()| Ok(ExitCode::SUCCESS))
+}
+
+/// Refuses an `output` of `seal` or `open` that is the `input`, or has keys or a password.
+pub(super) fn check_output(
+    own: &KeyFileArgs,
+    public_keys: &[String],
+    input: Option<&Path>,
+    output: Option<&Path>,
+) -> Result<(), Failure> {
+    own.files()
+        .add_all("the public keys in", public_keys)
+        .add_input("the input", input.unwrap_or("-".as_ref()))
+        .check_output("--output", output)
 }
 
 /// Ends `seal` or `open` with exit code 2. A closed pipe needs no message, but is no success: the data is incomplete.
@@ -117,8 +141,12 @@ fn seal(args: &SealArgs) -> Result<(), FileError> {
 }
 
 fn sealer(args: &SealArgs) -> Result<Sealer, FileError> {
-    let own =
-        if args.sign || args.recipients.is_empty() { Some(args.own.keyring()?) } else { None };
+    let own = if args.sign || args.recipients.is_empty() {
+        Some(args.own.keyring()?)
+    } else {
+        args.own.warn_of_all("with --recipient, unless you add --sign: your keys are not used");
+        None
+    };
     let mut recipients = Vec::new();
     for text in &args.recipients {
         recipients.extend(public_keys::recipients(text)?);

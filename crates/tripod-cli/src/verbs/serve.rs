@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{ArgGroup, Args};
+use tripod::queue::cluster::is_member;
 use tripod_os::process::supervisor::{self, Role};
 use tripod_os::socket::{self, SocketError};
 use tripod_server::members::{FirstToken, Invitation, JoinError, Peers, parse_address, parse_name};
@@ -20,6 +21,7 @@ use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::units::{parse_duration, parse_memory};
 
 use super::cluster::member_failure;
+use super::no_effect;
 
 const AFTER_HELP: &str = "\
 Only your user can connect to the socket, so it needs no token. The loopback address needs none \
@@ -30,6 +32,8 @@ Exit codes: 0 stopped by SIGTERM or SIGINT, 1 failed, 2 bad usage or the directo
 Examples:
   tripod serve ~/tasks
   tripod serve /var/lib/tripod --listen 0.0.0.0:8747 --tls-cert cert.pem --tls-key key.pem";
+
+const ELECTION_TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
 
 const CONNECTIONS: &str = "Connections";
 const CLUSTER: &str = "Cluster";
@@ -122,9 +126,9 @@ struct MemberArgs {
     #[arg(long, value_name = "ADDRESS", help_heading = CLUSTER)]
     cluster_listen: Option<SocketAddr>,
 
-    /// How long a silent leader stays, from 200ms to 1m; slow disks and networks add to it
-    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = parse_election_timeout, help_heading = CLUSTER)]
-    election_timeout: Duration,
+    /// How long a silent leader stays, from 200ms to 1m; slow disks and networks add to it [default: 1s]
+    #[arg(long, value_name = "DURATION", value_parser = parse_election_timeout, help_heading = CLUSTER)]
+    election_timeout: Option<Duration>,
 }
 
 fn requirements() -> impl TypedValueParser<Value = Requirement> {
@@ -161,13 +165,14 @@ impl From<ServeArgs> for Options {
                 address: member.address,
                 name: member.name,
                 listen: member.cluster_listen,
-                election_timeout: member.election_timeout,
+                election_timeout: member.election_timeout.unwrap_or(ELECTION_TIMEOUT_DEFAULT),
             },
         }
     }
 }
 
 pub(super) fn run(args: ServeArgs) -> VerbResult {
+    warn_of_member_options(&args);
     let (log_format, options) = (args.log_format, Options::from(args));
     let served = match supervisor::split() {
         Ok(Role::Supervisor(code)) => return Ok(code),
@@ -177,6 +182,20 @@ pub(super) fn run(args: ServeArgs) -> VerbResult {
         Err(error) => Err(error.into()),
     };
     served.map(|()| ExitCode::SUCCESS).map_err(failure)
+}
+
+/// Names the options for a cluster that a single server was given.
+fn warn_of_member_options(ServeArgs { directory, member, require, .. }: &ServeArgs) {
+    let joins = member.peers.is_some() || member.join.is_some();
+    if joins || matches!(require, Some(Requirement::Member)) || is_member(directory) {
+        return;
+    }
+    if member.cluster_listen.is_some() {
+        no_effect::warn("--cluster-listen", "on a single server");
+    }
+    if member.election_timeout.is_some() {
+        no_effect::warn("--election-timeout", "on a single server");
+    }
 }
 
 /// Prints the address of the server, and a command to try.

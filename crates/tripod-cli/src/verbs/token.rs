@@ -16,7 +16,9 @@ use tripod_text::console::say;
 use tripod_text::failure::{Failure, OutputError, VerbResult};
 use tripod_text::printable::one_line;
 
+use super::data::files;
 use super::output::print;
+use super::overwrite::ProtectedFiles;
 
 const CLUSTER_TOKENS: &str = "/v1/cluster/tokens";
 
@@ -109,6 +111,9 @@ fn token_failure(error: TokenError) -> Failure {
 }
 
 pub(super) async fn run(args: &TokenArgs) -> VerbResult {
+    if let TokenVerb::Add { directory, .. } | TokenVerb::Ls { directory } = &args.verb {
+        files::protect(&mut ProtectedFiles::default(), directory).check_stdout()?;
+    }
     match &args.verb {
         TokenVerb::Add { directory, name, roles } => {
             let failed = |error| TokenError::File { path: directory.join(tokens::FILE), error };

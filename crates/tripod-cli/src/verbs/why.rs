@@ -15,8 +15,10 @@ use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::units::Elapsed;
 
 use super::output::{print_or, write_record};
+use super::overwrite::ProtectedFiles;
 #[cfg(feature = "serve")]
 use super::remote::{self, ServerArgs};
+use super::report::outputs::stderr_tail;
 use crate::batch::log::{Details, RunLog, find_command, location};
 use command::CommandExplanation;
 use run::RunExplanation;
@@ -75,7 +77,10 @@ pub(super) fn run(args: &WhyArgs) -> VerbResult {
     if let Some(id) = args.task() {
         return remote::block_on(task::explain(&args.server, id, args.json));
     }
+    #[cfg(feature = "serve")]
+    args.server.warn_of_all("for a run of this directory; --task ID asks the server");
     let directory = location::find(args.run.as_deref())?;
+    ProtectedFiles::default().add_run_log(&directory).check_stdout()?;
     let Some(command) = args.command.clone() else {
         let log = RunLog::read(&directory, Details::None)?;
         let text_of = |number| Some(find_command(&directory, |it, _| it == number)?.1);
@@ -83,7 +88,8 @@ pub(super) fn run(args: &WhyArgs) -> VerbResult {
     };
     let number = number_of(&directory, &command);
     let log = RunLog::read(&directory, number.map_or(Details::None, Details::Of))?;
-    let Some(explanation) = number.and_then(|number| CommandExplanation::of(&log, number)) else {
+    let explain = |number| CommandExplanation::of(&log, number, stderr_tail(&log, number));
+    let Some(explanation) = number.and_then(explain) else {
         let last = log.timeline.commands.last().map_or(0, |command| command.number);
         let failure = Failure::new(NoSuchCommand { command, directory: log.directory.clone() });
         return Err(failure.hint(format!("give a number from 1 to {last}, or an argument")));

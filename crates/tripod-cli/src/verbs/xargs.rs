@@ -17,8 +17,9 @@ use tripod_text::console::say;
 use tripod_text::failure::Failure;
 
 use crate::batch::input::Argument;
-use crate::verbs::front_end;
 use crate::verbs::launch::Launch;
+use crate::verbs::overwrite::ProtectedFiles;
+use crate::verbs::{front_end, no_effect};
 use batches::CommandLines;
 use command::{XargsCommand, XargsRun};
 use items::Items;
@@ -88,10 +89,7 @@ fn run(words: Vec<OsString>) -> Result<ExitCode, Failure> {
         return Ok(front_end::answer(definition().bin_name("tripod xargs").render_help()));
     }
     if given.has("version") {
-        let version = env!("CARGO_PKG_VERSION");
-        return Ok(front_end::answer(format_args!(
-            "xargs (tripod {version}, compatible with GNU findutils) 4.9.0"
-        )));
+        return Ok(front_end::answer(front_end::version("xargs (GNU findutils) 4.9.0")));
     }
     let options = XargsOptions::from_options(&given)?;
     if given.has("show-limits") {
@@ -100,6 +98,10 @@ fn run(words: Vec<OsString>) -> Result<ExitCode, Failure> {
     if words.is_empty() {
         words.push("echo".into());
     }
+    let typed = Vec::from_iter(given.iter().map(|(name, _)| name));
+    no_effect::apply(&[no_effect::METRICS_RULE], &typed, |name| given.has(name));
+    let list = OsStr::from_bytes(options.file.as_deref().unwrap_or(b"-"));
+    ProtectedFiles::default().add_input("the input", list).check_stdout()?;
     let input = open(options.file.as_deref()).map_err(Failure::new)?;
     let items = Items::new(BufReader::new(input), options.syntax.clone());
     let batches = CommandLines::new(&words, items, &options).map_err(Failure::new)?;

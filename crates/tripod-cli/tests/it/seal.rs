@@ -30,9 +30,8 @@ pub(crate) fn command(bench: &Bench, arguments: &[&str]) -> Command {
 pub(crate) fn shell(bench: &Bench, line: &str) -> Output {
     let binaries = Path::new(env!("CARGO_BIN_EXE_tripod")).parent().unwrap();
     let path = format!("{}:{}", binaries.display(), std::env::var("PATH").unwrap());
-    let mut shell = Command::new("sh");
-    shell.args(["-c", line]).current_dir(bench.path()).env("PATH", path);
-    shell.env("XDG_CONFIG_HOME", bench.home()).env("XDG_DATA_HOME", bench.home());
+    let mut shell = bench.program("sh");
+    shell.args(["-c", line]).env("PATH", path).env_remove("TRIPOD_KEYS");
     run_on(shell, b"")
 }
 
@@ -90,9 +89,13 @@ fn a_damaged_or_truncated_file_leaves_no_output() {
     let mut damaged = envelope.clone();
     damaged[100_000] ^= 1;
     let complaints = [
-        (&damaged[..], 1, "standard input: the envelope is damaged in chunk 1"),
-        (&envelope[..150_000], 1, "standard input: the envelope is cut short"),
-        (b"Dear Sir or Madam", 2, "standard input: this is no envelope"),
+        (&damaged[..], 1, "standard input: the sealed file is damaged in chunk 1"),
+        (&envelope[..150_000], 1, "standard input: the sealed file is cut short"),
+        (
+            b"Dear Sir or Madam",
+            2,
+            "standard input: this is not a sealed file; only `tripod seal` writes those",
+        ),
     ];
     for (input, expected, complaint) in complaints {
         let (code, _, said) = tripod(&bench, &["open", "--keys", "ours", "-o", "out"], input);

@@ -554,7 +554,7 @@ impl From<SealError> for io::Error {
 #[non_exhaustive]
 pub enum OpenError {
     /// The data does not begin like an envelope.
-    #[error("this is no envelope")]
+    #[error("the data is not sealed")]
     NoEnvelope,
     /// It has the format of a newer version of Tripod.
     #[error("the envelope has version {version}; only 1 is supported")]

@@ -5,6 +5,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
 use regex::bytes::Regex;
 
+use super::remarks::warn_of_quotes;
 use super::words;
 
 /// The separator of columns.
@@ -23,7 +24,8 @@ impl Columns {
         let line = line.as_bytes();
         match self {
             Self::At(separator) => {
-                separator.split(line).map(|column| OsString::from_vec(column.to_vec())).collect()
+                let columns = separator.split(line).inspect(|column| warn_of_quotes(column));
+                columns.map(|column| OsString::from_vec(column.to_vec())).collect()
             }
             Self::Csv { separator } => fields(line, *separator).0,
             // An unclosed quote was already refused when the list was read.

@@ -10,7 +10,7 @@ use tripod_os::exec::argument_bytes_max;
 use tripod_text::printable::one_line;
 
 use super::lines::{self, LineCleaner};
-use super::{ArgumentList, columns, words};
+use super::{ArgumentList, columns, remarks, words};
 
 /// Where a list is.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -127,14 +127,18 @@ impl StreamedList {
                 Items::LinesOfWords if words::split(item.as_encoded_bytes())?.is_empty() => {}
                 Items::EndingIn(_) | Items::LinesOfWords => return Ok(Some(item)),
                 Items::Lines | Items::Csv { .. } if item.is_empty() => self.blank += 1,
-                Items::Lines | Items::Csv { .. } => self.next.push(item),
+                Items::Lines | Items::Csv { .. } => {
+                    remarks::warn_of_last_blank(&item);
+                    self.next.push(item);
+                }
             }
         }
     }
 
     /// Reads up to the next separator; a CSV record up to the end of its last field.
     fn read_item(&mut self) -> io::Result<Option<OsString>> {
-        if self.line_end.is_none() {
+        let is_first = self.line_end.is_none();
+        if is_first {
             let is_csv = matches!(self.items, Items::Csv { .. });
             match self.reader.fill_buf()? {
                 // A terminal reports its end only once.
@@ -145,9 +149,12 @@ impl StreamedList {
         if let Items::EndingIn(separator) = self.items
             && separator != b'\n'
         {
-            return next_item(&mut self.reader, separator);
+            return self.read_delimited(separator);
         }
         let Some(mut item) = self.read_line()? else { return Ok(None) };
+        if is_first && let Items::Csv { separator } = self.items {
+            remarks::warn_of_separator(item.as_encoded_bytes(), separator);
+        }
         while self.items == Items::LinesOfWords
             && words::is_continued(item.as_encoded_bytes())
             && let Some(line) = self.read_line()?
@@ -165,10 +172,26 @@ impl StreamedList {
         Ok(Some(item))
     }
 
+    /// Reads an item of `-d` or `-0`. Only with `-0` are the line ends after the last item a part of it.
+    fn read_delimited(&mut self, separator: u8) -> io::Result<Option<OsString>> {
+        let Some((item, is_last)) = next_item(&mut self.reader, separator)? else {
+            return Ok(None);
+        };
+        if separator == 0 {
+            return Ok(Some(item));
+        }
+        let mut item = self.lines.clean(item)?.into_vec();
+        let text_len = item.trim_ascii_end().len();
+        if is_last && let Some(at) = memchr::memchr2(b'\n', b'\r', &item[text_len..]) {
+            item.truncate(text_len + at);
+        }
+        Ok((!is_last || !item.is_empty()).then(|| OsString::from_vec(item)))
+    }
+
     fn read_line(&mut self) -> io::Result<Option<OsString>> {
         let separator = self.separator();
         let line = next_item(&mut self.reader, separator)?;
-        line.map(|line| self.lines.clean(line)).transpose()
+        line.map(|(line, _)| self.lines.clean(line)).transpose()
     }
 
     fn separator(&self) -> u8 {
@@ -179,23 +202,22 @@ impl StreamedList {
     }
 }
 
-/// Reads one item, or `None` at the end.
+/// Reads one item, and whether the input has ended in it; `None` after the last one.
 ///
 /// An argument that is too long for the kernel is cut, but stays too long. Its command then fails
 /// with the reason, and a file without separators does not fill the memory.
-fn next_item(reader: &mut impl BufRead, separator: u8) -> io::Result<Option<OsString>> {
+fn next_item(reader: &mut impl BufRead, separator: u8) -> io::Result<Option<(OsString, bool)>> {
     let kept_max = argument_bytes_max() + 1;
     let mut item = Vec::new();
     // A buffer is far smaller than the address space, so no length is lost here.
     let len = reader.by_ref().take(kept_max as u64).read_until(separator, &mut item)?;
-    if item.last() == Some(&separator) {
-        item.pop();
-    } else if len == kept_max {
+    let has_separator = item.pop_if(|last| *last == separator).is_some();
+    if !has_separator && len == kept_max {
         reader.skip_until(separator)?;
         // The vector may have twice the capacity that it needs.
         item.shrink_to_fit();
     }
-    Ok((len > 0).then(|| OsString::from_vec(item)))
+    Ok((len > 0).then(|| (OsString::from_vec(item), !has_separator && len < kept_max)))
 }
 
 impl ListOrigin {

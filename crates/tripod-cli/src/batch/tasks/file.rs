@@ -79,6 +79,15 @@ impl TaskList {
         tasks.into_iter().map(|task| (task.written_name(), task.description.as_str())).collect()
     }
 
+    pub(crate) fn dotenv_files(&self) -> &[String] {
+        &self.preamble.dotenv_files
+    }
+
+    /// Searches for the files that the tasks have as `inputs`.
+    pub(crate) fn input_files(&self) -> impl Iterator<Item = PathBuf> {
+        self.tasks.iter().flat_map(FileTask::input_files)
+    }
+
     /// Keeps the tasks with `names` and their dependencies; without names, all tasks.
     ///
     /// # Errors

@@ -18,6 +18,7 @@ use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::printable::one_line;
 use tripod_text::units::plural;
 
+use super::files;
 use crate::verbs::remote::{ServerArgs, client_failure, runtime};
 
 #[derive(Debug, Args)]
@@ -76,6 +77,11 @@ fn failure(file: &Path, error: BackupError) -> Failure {
 }
 
 pub(super) fn backup(args: &BackupArgs) -> VerbResult {
+    let mut protected = args.server.files();
+    for directory in args.directory.iter().chain(&files::directory_around(&args.file)) {
+        files::protect(&mut protected, directory);
+    }
+    protected.check_output("the backup", Some(&args.file))?;
     let failed = |error| failure(&args.file, error);
     let mut output = create(&args.file).map_err(Failure::usage)?;
     let tasks = match &args.directory {

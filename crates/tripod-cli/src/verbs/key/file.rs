@@ -12,6 +12,7 @@ use tripod_os::secret;
 use tripod_text::console::say;
 
 use super::{KeyError, prompt};
+use crate::verbs::no_effect;
 
 /// The content of a key file, with its password.
 pub(super) struct KeyFile {
@@ -56,7 +57,21 @@ impl KeyFile {
             Err(KeyFileError::NoKeys) if has_public_keys(&file) => {
                 Err(KeyError::PublicKeys { path })
             }
+            Err(KeyFileError::Wrong) if given.is_some() => {
+                Err(KeyError::WrongPasswordFile { path })
+            }
             Err(error) => Err(KeyError::Read { path, error }),
+        }
+    }
+
+    /// Says that `option` has given a password in vain, if the keys have none.
+    pub(super) fn warn_if_plain(&self, option: &str) {
+        if self.password.is_none() {
+            let path = self.path.display();
+            no_effect::warn(
+                option,
+                format_args!("here: it only unlocks keys, and those in {path} have no password"),
+            );
         }
     }
 

@@ -23,6 +23,7 @@ use super::throttle::LoadThrottle;
 use super::transform::{Evaluator, Transform};
 use crate::batch::input::ListSpec;
 use crate::verbs::front_end::getopt::GivenOptions;
+use crate::verbs::overwrite::BatchFiles;
 
 /// How many jobs to compose ahead of the running ones: of one row each, and of several rows.
 const AHEAD_MAX: usize = 1024;
@@ -54,15 +55,16 @@ pub(super) fn reads_blocks(given: &GivenOptions) -> bool {
         && !given.has("tee")
 }
 
-/// Builds the composer from the options. Removes the lists of arguments from `words`, so that only the command is left.
+/// Builds the composer from the options. `words` are the command, which `--retry-failed` removes.
 pub(super) fn composer(
     given: &GivenOptions,
     words: &mut Vec<OsString>,
+    lists: Vec<ListSpec>,
+    protected: BatchFiles,
     jobs: NonZeroUsize,
 ) -> Result<Composer, ParallelError> {
     let (grouping, past, shell) =
         (RowGrouping::from_options(given)?, PastJoblog::read(given)?, CallerShell::of_caller()?);
-    let lists = list::split_off(words, given)?;
     let mut input = if given.has("retry-failed") {
         words.clear();
         JobInput::of_failures(&past)
@@ -117,6 +119,7 @@ pub(super) fn composer(
         stdin: input.stdin,
         numbers,
         done: past.done,
+        protected,
         options,
         throttle,
         slots: Slots::default(),

@@ -1,10 +1,10 @@
 //! Composes the jobs of `tripod parallel`, one after the other, from arguments, data or an earlier job log.
 
 use std::collections::BTreeSet;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io;
 use std::num::NonZeroUsize;
-use std::os::unix::ffi::OsStringExt;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
@@ -21,6 +21,7 @@ use super::throttle::LoadThrottle;
 use super::transform::{Evaluator, PartialCommand};
 use crate::batch::output::Tag;
 use crate::verbs::front_end::is_confirmed;
+use crate::verbs::overwrite::{BatchFiles, OverwriteError};
 
 pub(super) struct Composer {
     pub(super) setup: Arc<RunSetup>,
@@ -33,6 +34,7 @@ pub(super) struct Composer {
     /// The numbers of the commands that an earlier run has done.
     pub(super) done: BTreeSet<u64>,
     pub(super) options: JobOptions,
+    pub(super) protected: BatchFiles,
     pub(super) throttle: Option<LoadThrottle>,
     pub(super) slots: Slots,
     /// How many jobs may exist at a time. If that is the number that run at once, each job's permit is its job
@@ -92,9 +94,22 @@ impl Composer {
             if let Some(throttle) = &mut self.throttle {
                 throttle.wait();
             }
-            return self.job(command, results, permit, data.flatten().transpose()?).map(Some);
+            let job = self.job(command, results, permit, data.flatten().transpose()?)?;
+            self.check_outputs(&job).map_err(io::Error::other)?;
+            return Ok(Some(job));
         }
         Ok(None)
+    }
+
+    fn check_outputs(&mut self, job: &ParallelJob) -> Result<(), OverwriteError> {
+        if let Some(results) = &job.results {
+            self.protected.add_arguments(job.values.iter().map(|value| OsStr::from_bytes(value)));
+            self.protected.check_results(results)?;
+        }
+        let read = &self.protected.read;
+        job.copies.iter().try_for_each(|(path, _)| read.check("the copy", path))?;
+        let [_, returned] = &job.travelling;
+        returned.iter().try_for_each(|path| read.check("--return", path))
     }
 
     fn job(

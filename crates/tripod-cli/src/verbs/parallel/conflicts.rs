@@ -1,7 +1,9 @@
-//! Options of `tripod parallel` that cannot be combined, in GNU parallel or here.
+//! Options of `tripod parallel` that cannot be combined, in GNU parallel or here, and those that have no effect.
 
 use super::error::ParallelError;
 use crate::verbs::front_end::getopt::GivenOptions;
+use crate::verbs::no_effect::Condition::{Always, With, Without};
+use crate::verbs::no_effect::{self, Rule};
 
 /// Options, those that they cannot be combined with, and a hint.
 const CONFLICTS: [(&[&str], &[&str], &str); 11] = [
@@ -25,6 +27,33 @@ const CONFLICTS: [(&[&str], &[&str], &str); 11] = [
     (&["retry-failed"], &["shuf", "header", "colsep"], "leave that out"),
     (&["csv"], &["L", "max-lines"], "use -N"),
 ];
+
+const PIPES: &[&str] = &["pipe", "pipe-part", "cat", "fifo"];
+const LOGINS: &[&str] = &["sshlogin", "sshloginfile"];
+
+const UNUSED: &[Rule] = &[
+    no_effect::METRICS_RULE,
+    (&["block", "recstart", "recend", "regexp", "remove-rec-sep"], Without(PIPES)),
+    (&["transfer", "transferfile", "return", "trc", "basefile", "ssh"], Without(LOGINS)),
+    (&["cleanup"], Without(&["sshlogin", "sshloginfile", "template"])),
+    (&["null"], With(&["delimiter"])),
+    (&["controlmaster", "ssh-delay"], Always("here: each host gets one connection")),
+    (&["filter-hosts"], Always("here: hosts that fail are always left out")),
+    (&["compress"], Always("here: output is not compressed")),
+];
+
+/// Names the `typed` options that have no effect.
+pub(super) fn warn_of_unused(given: &GivenOptions, typed: &[&str]) {
+    let apply = |rules: &[Rule]| no_effect::apply(rules, typed, |name| given.has(name));
+    apply(UNUSED);
+    if !given.has("tee") {
+        apply(&[(&["colsep", "trim", "link", "null", "delimiter"], With(PIPES))]);
+    }
+    // Only local commands print directly.
+    if !LOGINS.iter().any(|name| given.has(name)) && !given.has("dry-run") {
+        apply(&[(&["tag", "tagstring", "keep-order"], With(&["ungroup"]))]);
+    }
+}
 
 pub(super) fn check(given: &GivenOptions) -> Result<(), ParallelError> {
     for (some, others, hint) in CONFLICTS {

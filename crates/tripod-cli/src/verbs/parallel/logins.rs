@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 
 use tripod_fleet::engine::{Login, Target};
 use tripod_fleet::frame::FilePlace;
-use tripod_text::console::say;
 use tripod_text::failure::Failure;
 use tripod_text::printable::one_line;
 use tripod_text::text_file;
@@ -21,7 +20,6 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// What cannot work on another machine.
 const LOCAL_ONLY: [&str; 8] =
     ["tty", "open-tty", "cat", "fifo", "round-robin", "load", "memfree", "noswap"];
-const FILE_OPTIONS: [&str; 5] = ["transfer", "transferfile", "return", "trc", "basefile"];
 
 pub(super) fn is_remote(given: &GivenOptions) -> bool {
     (given.has("sshlogin") || given.has("sshloginfile")) && !given.has("dry-run")
@@ -38,11 +36,6 @@ pub(super) fn request(
     args: &mut BatchArgs,
 ) -> Result<Option<FleetRequest>, Failure> {
     if !is_remote(given) {
-        if let Some(name) =
-            FILE_OPTIONS.iter().find(|name| given.has(name) && !given.has("dry-run"))
-        {
-            say(format_args!("--{name} is ignored without --sshlogin"));
-        }
         return Ok(None);
     }
     if let Some(name) = LOCAL_ONLY.iter().find(|name| given.has(name)) {
@@ -114,23 +107,29 @@ fn unrecorded_variables() -> Result<Vec<OsString>, Failure> {
         .collect())
 }
 
+/// Whether a value of `--sshlogin` stands for a file.
+fn is_file(login: &[u8]) -> bool {
+    matches!(login, b".." | b"-")
+}
+
+/// The files with hosts; `-` is standard input.
+pub(super) fn files(given: &GivenOptions) -> impl Iterator<Item = PathBuf> {
+    let names = given.all("sshloginfile").chain(given.all("sshlogin").filter(|it| is_file(it)));
+    names.map(OsStr::from_bytes).map(|name| match name.as_bytes() {
+        b".." => own_file("sshloginfile".as_ref()),
+        b"." => "/etc/parallel/sshloginfile".into(),
+        _ => Some(own_file(name))
+            .filter(|own| name != "-" && !Path::new(name).exists() && own.exists())
+            .unwrap_or(name.into()),
+    })
+}
+
 fn logins(given: &GivenOptions) -> Result<Vec<Login>, Failure> {
-    let (mut logins, mut files) = (Vec::new(), Vec::from_iter(given.all("sshloginfile")));
-    for list in given.all("sshlogin") {
-        match list {
-            b".." | b"-" => files.push(list),
-            _ => logins
-                .extend(Login::parse_list(&String::from_utf8_lossy(list)).map_err(Failure::usage)?),
-        }
+    let mut logins = Vec::new();
+    for list in given.all("sshlogin").filter(|it| !is_file(it)) {
+        logins.extend(Login::parse_list(&String::from_utf8_lossy(list)).map_err(Failure::usage)?);
     }
-    for name in files.into_iter().map(OsStr::from_bytes) {
-        let path = match name.as_bytes() {
-            b".." => own_file("sshloginfile".as_ref()),
-            b"." => "/etc/parallel/sshloginfile".into(),
-            _ => Some(own_file(name))
-                .filter(|own| name != "-" && !Path::new(name).exists() && own.exists())
-                .unwrap_or(name.into()),
-        };
+    for path in files(given) {
         for line in read(&path)?
             .split(['\n', '\r'])
             .map(str::trim)

@@ -11,17 +11,33 @@ use super::error::ParallelError;
 use super::options::TABLE;
 use crate::verbs::front_end::getopt::GivenOptions;
 
-/// Returns all options, and the words after them. A profile may have the first words of the command.
-pub(super) fn read(words: Vec<OsString>) -> Result<(GivenOptions, Vec<OsString>), ParallelError> {
+/// A command line with all that was added to it.
+pub(super) struct CommandLine {
+    pub(super) given: GivenOptions,
+    /// The names of the options that come neither from a profile nor from `$PARALLEL`.
+    pub(super) typed: Vec<&'static str>,
+    /// The words after the options. A profile may have the first ones.
+    pub(super) words: Vec<OsString>,
+    pub(super) profiles: Vec<PathBuf>,
+}
+
+pub(super) fn read(words: Vec<OsString>) -> Result<CommandLine, ParallelError> {
     let (typed, command) = TABLE.parse(of_script(words)?)?;
+    let names = typed.iter().map(|(name, _)| name).collect();
     if typed.has("plain") {
-        return Ok((typed, command));
+        return Ok(CommandLine {
+            given: typed,
+            typed: names,
+            words: command,
+            profiles: Vec::new(),
+        });
     }
     let mut of_profiles = Vec::new();
-    for path in profiles(&typed)? {
-        let text = fs::read(&path).map_err(ParallelError::file("read", &path))?;
+    let profiles = profiles(&typed)?;
+    for path in &profiles {
+        let text = fs::read(path).map_err(ParallelError::file("read", path))?;
         let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&text);
-        for line in text.split(|byte| *byte == b'\n') {
+        for line in text.split(|byte| matches!(byte, b'\n' | b'\r')) {
             of_profiles.extend(split(line.trim_ascii(), path.as_os_str())?);
         }
     }
@@ -37,7 +53,7 @@ pub(super) fn read(words: Vec<OsString>) -> Result<(GivenOptions, Vec<OsString>)
         given.extend(options);
         words.extend(more);
     }
-    Ok((given, words))
+    Ok(CommandLine { given, typed: names, words, profiles })
 }
 
 /// The command line that `#!/usr/bin/parallel --shebang OPTIONS` stands for. The kernel passes the rest of that line as

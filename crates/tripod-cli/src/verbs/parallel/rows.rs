@@ -10,7 +10,7 @@ use tripod_text::console::say;
 use super::error::ParallelError;
 use super::list::{self, ListReader, ListSyntax};
 use super::notation::regex;
-use crate::batch::input::{Columns, Combinations, ListOrigin, ListSpec};
+use crate::batch::input::{Columns, Combinations, ListOrigin, ListSpec, warn_of_quotes};
 use crate::verbs::front_end::getopt::GivenOptions;
 
 /// An argument of each list, or its columns.
@@ -106,7 +106,11 @@ fn header(lists: &mut [(ListReader, bool)], given: &GivenOptions) -> Result<Row,
 fn split(columns: Option<&Columns>, value: Vec<u8>) -> Row {
     match columns.filter(|_| !value.is_empty()) {
         None => vec![value],
-        Some(Columns::At(separator)) => split_at(separator, &value),
+        Some(Columns::At(separator)) => {
+            let columns = split_at(separator, &value);
+            columns.iter().for_each(|column| warn_of_quotes(column));
+            columns
+        }
         Some(columns) => {
             let value = value.strip_suffix(b"\r").unwrap_or(&value).to_vec();
             let fields = columns.split(&OsStringExt::from_vec(value));

@@ -13,6 +13,8 @@ use tripod_text::failure::Failure;
 use tripod_text::text_file::{self, TextFileError};
 
 use super::client_failure;
+use crate::verbs::no_effect;
+use crate::verbs::overwrite::ProtectedFiles;
 
 const TOKEN_FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -54,6 +56,7 @@ impl ServerArgs {
     pub(crate) fn client_and_variables(
         &self,
     ) -> Result<(Client, Vec<(OsString, OsString)>), Failure> {
+        self.files().check_stdout()?;
         let addresses = match self.named() {
             Some(text) => Address::parse_list(&text).map_err(Failure::usage)?,
             None => vec![Address::Socket(socket::client_path())],
@@ -66,6 +69,26 @@ impl ServerArgs {
             client,
             variables.filter_map(|(name, value)| Some((name.into(), value?.into()))).collect(),
         ))
+    }
+
+    /// The files that these options read.
+    pub(crate) fn files(&self) -> ProtectedFiles {
+        let mut files = ProtectedFiles::default();
+        files.add_all("the token file", &self.token_file);
+        files
+    }
+
+    /// Names the options that are given, for a verb that asks no server. `when` ends the message.
+    pub(crate) fn warn_of_all(&self, when: &str) {
+        let Self { server, token_file, stale } = self;
+        let options = [
+            ("--server", server.is_some()),
+            ("--token-file", token_file.is_some()),
+            ("--stale", *stale),
+        ];
+        for (option, _) in options.into_iter().filter(|(_, is_given)| *is_given) {
+            no_effect::warn(option, when);
+        }
     }
 
     /// The server that the user has asked for, if any.
@@ -87,6 +110,10 @@ impl ServerArgs {
         let text = text.map(|text| text.trim_start_matches('\u{feff}').trim().to_owned());
         match text.filter(|text| !text.is_empty()) {
             Some(text) if text.contains(char::is_control) => Err(TokenFileError::SeveralLines),
+            None if self.token_file.is_some() => {
+                no_effect::warn("--token-file", "here: the file is empty");
+                Ok(None)
+            }
             token => Ok(token),
         }
     }

@@ -12,6 +12,9 @@ use crate::batch::log::change::Change;
 use crate::batch::log::{AttemptEnd, LoggedAttempt, LoggedCommand, RunLog, RunStatus};
 use crate::batch::output::Skip;
 
+/// How much of standard error the text shows.
+const STDERR_LINES_MAX: usize = 20;
+
 /// A command of a run. Times are in milliseconds from the start of the run, without pauses between
 /// a stop and a resume.
 #[derive(Debug, Serialize)]
@@ -46,6 +49,11 @@ pub(super) struct CommandExplanation<'a> {
     attempts: Vec<&'a LoggedAttempt>,
     /// The maximum number of commands that run at once.
     jobs: u64,
+    /// The end of the standard error of the last attempt.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    stderr_tail: String,
+    #[serde(skip)]
+    is_stderr_cut: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -62,8 +70,10 @@ enum CommandState {
 }
 
 impl<'a> CommandExplanation<'a> {
-    /// Explains command `number`; `None` if the run has no such command.
-    pub(super) fn of(log: &'a RunLog, number: u64) -> Option<Self> {
+    /// Explains command `number`; `None` if the run has no such command. `stderr` is the end of its standard error,
+    /// and the number of bytes before that.
+    pub(super) fn of(log: &'a RunLog, number: u64, stderr: Option<(String, u64)>) -> Option<Self> {
+        let (stderr_tail, cut_bytes) = stderr.unwrap_or_default();
         let command = log.commands.get(&number)?;
         let attempts: Vec<&LoggedAttempt> = log.attempts_of(number).collect();
         let state = command.skip.map_or_else(|| state(log, &attempts), |_| CommandState::Skipped);
@@ -99,6 +109,8 @@ impl<'a> CommandExplanation<'a> {
             ),
             attempts,
             jobs: log.jobs,
+            stderr_tail,
+            is_stderr_cut: cut_bytes > 0,
         })
     }
 }
@@ -141,7 +153,11 @@ impl fmt::Display for CommandExplanation<'_> {
         self.write_times(f)?;
         self.write_waits(f)?;
         self.write_order(f)?;
-        self.attempts.iter().enumerate().try_for_each(|(index, a)| self.write_attempt(f, index, a))
+        self.attempts
+            .iter()
+            .enumerate()
+            .try_for_each(|(index, a)| self.write_attempt(f, index, a))?;
+        self.write_stderr(f)
     }
 }
 
@@ -155,6 +171,17 @@ fn explain_skip(skip: Skip) -> &'static str {
 }
 
 impl CommandExplanation<'_> {
+    fn write_stderr(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let lines = Vec::from_iter(self.stderr_tail.trim_end().lines());
+        if lines.is_empty() {
+            return Ok(());
+        }
+        let first = lines.len().saturating_sub(STDERR_LINES_MAX);
+        let part = if first > 0 || self.is_stderr_cut { "The end of its" } else { "Its" };
+        writeln!(f, "{part} standard error:")?;
+        lines[first..].iter().try_for_each(|line| writeln!(f, "  {}", one_line(line)))
+    }
+
     fn write_changes(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.changes.is_empty() {
             writeln!(f, "It had to run:")?;

@@ -32,6 +32,9 @@ fn describe(state: TaskState, task: &Task) -> String {
                 progress.map_or(String::new(), |raw| format!(", {}", progress_text(raw)));
             format!("task {} is {}: {}{progress}", task.id, state.as_str(), task_note(now(), task))
         }
+        TaskState::Dead if task.command.is_some() => {
+            format!("{}; `tripod log {}` prints its output", describe_end(task), task.id)
+        }
         _ => describe_end(task),
     }
 }

@@ -89,6 +89,8 @@ impl Oracle {
                     "CR;",
                     "; -0 reads",
                     "exclude each",
+                    "has no effect",
+                    "add --csv",
                     " failed (exit",
                     " failed (killed",
                     "no more commands",

@@ -21,6 +21,7 @@ pub(super) struct Preamble {
     pub(super) vars: Table,
     /// The variables of `dotenv` and `env`.
     pub(super) env: Table,
+    pub(super) dotenv_files: Vec<String>,
     /// Whether a script ends at its first command that fails.
     pub(super) stops_on_error: bool,
 }
@@ -38,18 +39,21 @@ impl Preamble {
         check_given(given, &written_vars).map_err(|error| vars.problem(error))?;
         let written = [&written_vars, &written_env];
         let mut loaded = Table::new();
+        let mut dotenv_files = Vec::new();
         for path in dotenv.parse(value::texts)? {
             let outer = |name: &str| loaded.get(name).cloned().or_else(|| inherited(name));
             let path = Resolver::new(written, given, &outer).expand(&path);
             let path = path.map_err(|error| dotenv.problem(error))?;
             add_dotenv(&path, &mut loaded).map_err(|error| dotenv.problem(error))?;
+            dotenv_files.push(path);
         }
         let outer = |name: &str| loaded.get(name).cloned().or_else(|| inherited(name));
         let mut resolver = Resolver::new(written, given, &outer);
         let vars = resolver.table(vars::Key::Vars).map_err(|error| vars.problem(error))?;
         let mut env = resolver.table(vars::Key::Env).map_err(|error| env.problem(error))?;
         loaded.append(&mut env);
-        Ok(Self { vars, env: loaded, stops_on_error: stop_on_error.parse(value::switch)? })
+        let stops_on_error = stop_on_error.parse(value::switch)?;
+        Ok(Self { vars, env: loaded, dotenv_files, stops_on_error })
     }
 
     /// The variables that all tasks see.

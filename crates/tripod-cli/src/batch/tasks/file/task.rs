@@ -1,6 +1,7 @@
 //! The fields of a task.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 
 use serde_json::Value;
 use tripod_machine::ledger;
@@ -237,6 +238,11 @@ impl FileTask {
 
     fn has_files(&self) -> bool {
         self.inputs.as_ref().is_some_and(|inputs| !inputs.is_empty()) || !self.outputs.is_empty()
+    }
+
+    pub(super) fn input_files(&self) -> Vec<PathBuf> {
+        let directory = without_dots(self.directory.as_deref().unwrap_or_default().as_ref());
+        self.inputs.iter().flat_map(|inputs| inputs.files(&directory)).collect()
     }
 
     pub(super) fn tracking(&self) -> Tracking {

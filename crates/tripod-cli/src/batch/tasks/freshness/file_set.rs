@@ -87,6 +87,11 @@ impl FileSet {
         self.0.is_empty()
     }
 
+    /// The files that [`find`](Self::find) finds; none if it fails.
+    pub(crate) fn files(&self, directory: &Path) -> Vec<PathBuf> {
+        self.find(directory).iter().flat_map(Found::files).cloned().collect()
+    }
+
     /// Searches from `directory`, which is empty for the working directory.
     pub(super) fn find(&self, directory: &Path) -> Result<Found, Unreadable> {
         let mut found = Found::default();

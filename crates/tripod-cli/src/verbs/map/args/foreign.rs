@@ -6,8 +6,10 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 /// Options that change nothing, because they ask for the default behaviour.
 #[derive(Debug, Args)]
 pub(crate) struct IgnoredArgs {
-    #[arg(long, aliases = ["bibtex", "no-notice", "gnu", "plain", "quote", "compress"], hide = true)]
+    #[arg(long, aliases = ["bibtex", "no-notice", "gnu", "plain", "quote"], hide = true)]
     will_cite: bool,
+    #[arg(long, hide = true)]
+    compress: bool,
     /// Progress is shown on every terminal.
     #[arg(long, hide = true)]
     bar: bool,
@@ -80,9 +82,13 @@ pub(crate) fn advice(error: &clap::Error) -> Option<String> {
         return None;
     };
     if error.kind() == ErrorKind::InvalidValue && option.starts_with("--progress") {
-        return Some(
-            "--progress has a value here, such as lines; a terminal shows a bar anyway".into(),
-        );
+        let Some(ContextValue::Strings(values)) = error.get(ContextKind::ValidValue) else {
+            return None;
+        };
+        return Some(format!(
+            "--progress must be followed by one of: {}; leave it out to get a bar on a terminal",
+            values.join(", ")
+        ));
     }
     let name = option.split('=').next().unwrap_or_default();
     let (_, advice) = ADVICE

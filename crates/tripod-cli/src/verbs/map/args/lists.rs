@@ -8,7 +8,9 @@ use clap::Args;
 use regex::bytes::{Regex, RegexBuilder};
 
 use crate::batch::input::{BlockInput, Columns, Grouping, Input, Items, ListOrigin, ListSpec};
+use crate::batch::log::identity::Identity;
 use crate::batch::template::{Bundling, Syntax};
+use crate::verbs::no_effect;
 
 /// How the arguments are read and shared out.
 #[derive(Debug, Args)]
@@ -122,6 +124,28 @@ fn file(path: &Path) -> ListOrigin {
 }
 
 impl ListArgs {
+    /// Adds the options that change the result of a command.
+    pub(crate) fn identify(&self, identity: &mut Identity) {
+        let Self {
+            mark,
+            // Their effect shows in the argument and the text of each command.
+            arg_file: _,
+            null: _,
+            delimiter: _,
+            words: _,
+            no_run_if_empty: _,
+            colsep: _,
+            csv: _,
+            header: _,
+            link: _,
+            shuf: _,
+            max_args: _,
+            max_lines: _,
+            fits: _,
+        } = self;
+        identity.add("-I", mark.iter().filter(|mark| *mark != "{}"));
+    }
+
     /// Describes the input: the lists in the order of the command line, and how their arguments are split and
     /// grouped. With `-X`, the last arguments are spread evenly over `jobs` commands.
     pub(crate) fn input(
@@ -135,6 +159,9 @@ impl ListArgs {
         let mut lists: Vec<ListSpec> = files.chain(given).collect();
         if lists.is_empty() {
             lists.push(ListSpec { origin: ListOrigin::Stdin, is_linked: false });
+        }
+        if blocks.is_none() {
+            self.warn_of_unused(&lists);
         }
         let (items, columns) = self.format();
         let is_read = lists.iter().all(|list| !matches!(list.origin, ListOrigin::Given(_)));
@@ -157,6 +184,25 @@ impl ListArgs {
             shuffles: self.shuf,
             grouping,
             blocks,
+        }
+    }
+
+    /// Names the options that have no effect on these `lists`.
+    fn warn_of_unused(&self, lists: &[ListSpec]) {
+        let are_given = lists.iter().all(|list| matches!(list.origin, ListOrigin::Given(_)));
+        let formats = [
+            ("--null", self.null),
+            ("--delimiter", self.delimiter.is_some()),
+            ("--words", self.words && self.max_lines.is_none()),
+        ];
+        for (option, _) in formats.into_iter().filter(|(_, is_set)| *is_set && are_given) {
+            no_effect::warn(option, "on the arguments after :::");
+        }
+        if self.link && lists.len() == 1 {
+            no_effect::warn("--link", "with only one list");
+        }
+        if self.csv && self.colsep.as_ref().is_some_and(|it| parse_byte(it.as_str()).is_err()) {
+            no_effect::warn("--colsep", "with --csv, unless it is one character");
         }
     }
 

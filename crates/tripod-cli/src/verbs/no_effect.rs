@@ -1,0 +1,135 @@
+//! Names the options that have no effect in a command line.
+//!
+//! They are not refused, since scripts pass them. Only typed options are named: a setting or a profile is meant for
+//! many command lines.
+
+use std::fmt::Display;
+
+use clap::ArgMatches;
+use clap::parser::ValueSource;
+use tripod_text::console::say;
+
+use super::front_end::getopt::flag;
+use Condition::{Always, With, Without};
+
+/// Options, and when they have no effect.
+pub(super) type Rule = (&'static [&'static str], Condition);
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Condition {
+    /// One of these options is in force.
+    With(&'static [&'static str]),
+    /// None of these is in force. The message names the first.
+    Without(&'static [&'static str]),
+    /// The text ends the message.
+    Always(&'static str),
+}
+
+const PIPES: &[&str] = &["pipe", "pipe-part"];
+
+pub(super) const METRICS_RULE: Rule = (&["allow-insecure"], Without(&["metrics-addr"]));
+
+const OF_MAP_AND_RUN: &[Rule] = &[
+    METRICS_RULE,
+    (&["line-buffer"], With(&["tty", "keep-order", "json", "results", "ungroup"])),
+    (&["ungroup"], With(&["keep-order", "json", "results"])),
+    (&["tag"], With(&["tagstring", "json", "results"])),
+    (&["tagstring"], With(&["results"])),
+    (&["jobs"], With(&["tty"])),
+    (&["fail-fast"], With(&["halt"])),
+    (&["logs-max"], With(&["no-log", "log"])),
+    (&["joblog", "results", "log", "metrics-addr"], With(&["dry-run"])),
+];
+
+const OF_MAP: &[Rule] = &[
+    (&["block", "recstart", "recend"], Without(PIPES)),
+    (&["null", "delimiter", "words", "no-run-if-empty", "colsep", "csv"], With(PIPES)),
+    (&["link", "shuf", "xargs", "I"], With(PIPES)),
+    (&["group"], With(&["ungroup", "line-buffer"])),
+    (&["compress"], Always("here: output is not compressed")),
+    (&["env"], Without(&["on"])),
+    // Tasks can have retries of their own, and `--logs` also places their records.
+    (&["retry-delay"], Without(&["retries"])),
+    (&["logs"], With(&["no-log", "log"])),
+];
+
+/// Says that `option` has no effect. `when` is for example "without --pipe".
+pub(super) fn warn(option: &str, when: impl Display) {
+    say(format_args!("{option} has no effect {when}"));
+}
+
+/// Warns of the `typed` options that the `rules` make useless.
+pub(super) fn apply(rules: &[Rule], typed: &[&str], is_in_force: impl Fn(&'static str) -> bool) {
+    for (options, condition) in rules {
+        let in_force = |names: &[&'static str]| names.iter().copied().find(|it| is_in_force(it));
+        for option in options.iter().filter(|option| typed.contains(option)) {
+            let when = match *condition {
+                With(others) => in_force(others).map(|other| format!("with {}", flag(other))),
+                Without(others) => {
+                    in_force(others).is_none().then(|| format!("without {}", flag(others[0])))
+                }
+                Always(text) => Some(text.to_owned()),
+            };
+            if let Some(when) = when {
+                warn(&flag(option), when);
+            }
+        }
+    }
+}
+
+/// Checks `map` or `run`. The command line is parsed as it was `typed`, and with the settings as `effective`.
+pub(crate) fn check_batch(typed: &ArgMatches, effective: &ArgMatches) {
+    let Some(((verb, matches), (_, effective))) = typed.subcommand().zip(effective.subcommand())
+    else {
+        return;
+    };
+    let [typed, effective] = [matches, effective].map(given_options);
+    let typed = Vec::from_iter(typed.iter().map(String::as_str));
+    let is_in_force = |name| effective.iter().any(|given| given == name);
+    apply(OF_MAP_AND_RUN, &typed, is_in_force);
+    if verb == "map" {
+        apply(OF_MAP, &typed, is_in_force);
+    } else if !matches.contains_id("words") && !typed.contains(&"only") {
+        let options = &["force", "resume", "resume-failed", "json", "joblog", "results", "log"];
+        apply(&[(options, Always("without a task or a file to run"))], &typed, is_in_force);
+    }
+}
+
+/// The names of the options in `matches`, without those that only have their default.
+fn given_options(matches: &ArgMatches) -> Vec<String> {
+    let ids = matches.ids().map(clap::Id::as_str);
+    let given = ids.filter(|id| matches.value_source(id) == Some(ValueSource::CommandLine));
+    given.filter_map(option_name).collect()
+}
+
+/// The option with this ID of clap; `None` for the positional words.
+fn option_name(id: &str) -> Option<String> {
+    Some(match id {
+        "words" => return None,
+        "blanks" => "words".to_owned(),
+        "fits" => "xargs".to_owned(),
+        "mark" => "I".to_owned(),
+        _ => id.replace('_', "-"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Cli;
+
+    #[test]
+    fn the_rules_name_options_as_they_are_typed() {
+        let definition = Cli::definition();
+        let map = definition.find_subcommand("map").unwrap();
+        for (options, condition) in OF_MAP.iter().chain(OF_MAP_AND_RUN) {
+            let others = if let With(others) | Without(others) = *condition { others } else { &[] };
+            for name in options.iter().chain(others) {
+                let has_name =
+                    |arg: &&clap::Arg| option_name(arg.get_id().as_str()).as_deref() == Some(name);
+                let arg = map.get_arguments().find(has_name).expect(name);
+                assert!(arg.get_long().is_none_or(|long| long == *name), "{name}");
+            }
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! The outputs of a batch, against the files that Tripod reads and those that its commands are given.
+//!
+//! An argument may name an output of an earlier run by chance, as with `::: *`. So a job log may replace a job log,
+//! and results may replace results. Standard output may be an argument too, as in `find . | xargs wc > counts`.
+
+use std::collections::HashSet;
+use std::ffi::OsString;
+use std::io;
+use std::path::Path;
+
+use tripod_text::failure::Failure;
+
+use super::{FileId, OverwriteError, ProtectedFiles, start_of};
+use crate::batch::input::{Argument, ListOrigin, ListSpec, Source};
+use crate::batch::log::location;
+use crate::batch::output::OptionTemplates;
+use crate::batch::output::joblog::Joblog;
+use crate::batch::output::results_dir::ResultFiles;
+use crate::settings;
+
+/// Enough of a table for its first row, up to the command.
+const ROW_BYTES: usize = 512;
+
+/// The files that the outputs of a batch must not replace.
+#[derive(Debug)]
+pub(crate) struct BatchFiles {
+    /// The files that Tripod itself reads.
+    pub(crate) read: ProtectedFiles,
+    arguments: HashSet<FileId>,
+    /// Whether an option names an output. Otherwise no argument is looked up.
+    has_outputs: bool,
+}
+
+impl BatchFiles {
+    /// Protects the settings, and the events of the run logs of this directory and in `log`.
+    pub(crate) fn new(has_outputs: bool, log: Option<&Path>) -> Self {
+        let mut read = ProtectedFiles::default();
+        read.add_all("the settings file", settings::files());
+        let numbers = if has_outputs { location::numbers() } else { Vec::new() };
+        let logs = numbers.into_iter().map(location::of_number).chain(log.map(Path::to_owned));
+        read.add_all("the run log", logs.map(|log| log.join(location::EVENTS)));
+        Self { read, arguments: HashSet::new(), has_outputs }
+    }
+
+    /// Protects the `lists`, and the files that they or the `command` name on the command line.
+    pub(crate) fn add_command_line(&mut self, command: &[OsString], lists: &[ListSpec]) {
+        self.add_arguments(command);
+        self.add_arguments(command.iter().filter_map(|it| it.to_str()?.split(' ').next()).take(1));
+        for list in lists {
+            match &list.origin {
+                ListOrigin::Given(words) => self.add_arguments(words),
+                ListOrigin::Stdin => _ = self.read.add_input("the input", "-"),
+                ListOrigin::File(path) => _ = self.read.add("the input", path),
+            }
+        }
+    }
+
+    /// Protects files that commands are given.
+    pub(crate) fn add_arguments(&mut self, words: impl IntoIterator<Item: AsRef<Path>>) {
+        if self.has_outputs {
+            let files = words.into_iter().filter_map(|word| word.as_ref().metadata().ok());
+            self.arguments.extend(files.filter_map(|file| FileId::of(&file)));
+        }
+    }
+
+    /// Checks standard output and the job log.
+    pub(crate) fn check_run(&self, joblog: Option<&Joblog>) -> Result<(), Failure> {
+        self.read.check_stdout()?;
+        joblog.and_then(Joblog::path).map_or(Ok(()), |path| self.check_table("--joblog", path))
+    }
+
+    /// Checks a file that gets a row for each command.
+    pub(crate) fn check_table(&self, option: &str, path: &Path) -> Result<(), Failure> {
+        self.check(option, path, || is_table(&start_of(path, ROW_BYTES))).map_err(Failure::usage)
+    }
+
+    pub(crate) fn check_results(&self, files: &ResultFiles) -> Result<(), OverwriteError> {
+        let is_earlier_result = || files.iter().all(|path| path.is_file());
+        files.iter().try_for_each(|path| self.check("--results", path, is_earlier_result))
+    }
+
+    /// Makes `source` end with an error before a command whose `--results` or `--return` is refused.
+    pub(crate) fn guard(mut self, source: Source, templates: &OptionTemplates) -> Source {
+        let results = templates.results.clone();
+        let returned = templates.returned.clone();
+        if results.is_none() && returned.is_empty() {
+            return source;
+        }
+        let mut numbers = 1..;
+        let mut check = move |batch: &[Argument]| -> Result<(), OverwriteError> {
+            self.add_arguments(batch.iter().flat_map(|argument| argument.values.iter()));
+            for (Argument { values, .. }, number) in batch.iter().zip(&mut numbers) {
+                if let Some(results) = &results {
+                    self.check_results(&results.files(values, number))?;
+                }
+                // `--send {} --return {}` is how a command changes its file on another machine.
+                for path in returned.iter().flat_map(|name| name.fill_each(values, number)) {
+                    self.read.check("--return", path.as_ref())?;
+                }
+            }
+            Ok(())
+        };
+        source.with_check(Box::new(move |batch| check(batch).map_err(io::Error::other)))
+    }
+
+    fn check(
+        &self,
+        option: &str,
+        path: &Path,
+        is_earlier_output: impl FnOnce() -> bool,
+    ) -> Result<(), OverwriteError> {
+        self.read.check(option, path)?;
+        if FileId::at(path).is_some_and(|id| self.arguments.contains(&id)) && !is_earlier_output() {
+            return Err(OverwriteError::new(option, path, "an input of the commands"));
+        }
+        Ok(())
+    }
+}
+
+/// Whether a file that begins with `start` is empty, a job log, or a table of `--results`.
+fn is_table(start: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(start);
+    let Some(line) = text.lines().next() else { return true };
+    // `--joblog +FILE` writes no header.
+    let is_row = matches!(Vec::from_iter(line.split('\t'))[..], [_, ":", _, _, _, _, _, _, _, ..]);
+    is_row || line.contains("JobRuntime")
+}
