@@ -332,14 +332,14 @@ class Server(unittest.TestCase):
             until_true '[ "$(pgrep -x allocate | grep -vx $first)" ]'; systemctl show -p NRestarts tripod""")
         self.assertRegex(output, r"cannot start in /root(.|\n)*/tripod.service/tripod-run-\d+/1(.|\n)*NRestarts=0")
 
-    def test_the_kernel_holds_a_warm_process_to_its_share_and_its_neighbour_lives(self):
+    def test_the_kernel_holds_a_warm_process_to_the_budget_and_its_neighbour_lives(self):
         output = login(r"""tripod serve tasks --listen 127.0.0.1:0 2>/dev/null & until_true 'tripod ls >/dev/null 2>&1'
             echo '{"ready": {"queues": ["default"], "kinds": ["default"]}}' >ready; echo '{"complete": {}}' >complete
             tripod work --no-learn -j 2 --mem 200M -- sh -c 'cat ready >&0; while read -r task; do
                 task=${task#*payload???}; eval "${task%%\"*}" || exit; cat complete >&0; done' 2>log &
             add() { tripod add --attempts 1 --json-payload "\"$1\""; }
-            add 'cat /proc/self/cgroup; touch begun; until grep -q killed log; do sleep 1; done'; until_true '[ -e begun ]'
-            add 'allocate call 150 3'; tripod wait 1 2 && echo both have ended
+            add 'cat /proc/self/cgroup; mkfifo grown; touch begun; cat grown'; until_true '[ -e begun ]'
+            add 'allocate call 150 3 && echo >grown'; tripod wait 1 2 && echo both have ended
             add 'allocate call 1000 1'; tripod wait 3; kill $!; wait $!; kill %1; wait; cat log""")
         self.assertEqual(len(re.findall(r"^0::.*/tripod-run-\d+/", output, re.MULTILINE)), 1, output)
         self.assertRegex(output, r"both have ended(.|\n)* (19|2\d)\d MiB,? running alone")

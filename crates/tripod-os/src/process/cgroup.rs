@@ -68,6 +68,7 @@ pub struct CommandGroup {
     directory: PathBuf,
     /// The figures that earlier commands have left.
     before: Counters,
+    run_hits_before: u64,
     /// The values of `memory.high` and `memory.max`.
     limits_bytes: [u64; 2],
     /// Exists while the group is frozen, and its memory may go to swap.
@@ -163,9 +164,7 @@ impl CommandGroups {
 
     /// Whether the commands have needed more than the limit that was given for them.
     pub fn have_exceeded_limit(&self) -> bool {
-        let events =
-            kernel_file::read(self.0.directory.join("memory.events.local")).unwrap_or_default();
-        self.0.limit_bytes.is_some() && stat(&events, "oom").is_some_and(|count| count > 0)
+        self.0.limit_hits() > 0
     }
 
     /// The size of the files that ended commands have left in a tmpfs.
@@ -195,8 +194,14 @@ impl CommandGroups {
         })?;
         drop(pool);
         let (run, before) = (Arc::clone(&self.0), Counters::read(&directory));
-        let group =
-            CommandGroup { run, directory, before, limits_bytes: [u64::MAX; 2], reclaim: None };
+        let group = CommandGroup {
+            run_hits_before: run.limit_hits(),
+            run,
+            directory,
+            before,
+            limits_bytes: [u64::MAX; 2],
+            reclaim: None,
+        };
         group.write("memory.oom.group", u8::from(dies_whole));
         self.0.subtree.show_limits(&group.directory);
         Ok(group)
@@ -204,6 +209,12 @@ impl CommandGroups {
 }
 
 impl RunGroup {
+    /// How often the commands together have needed more than the limit that was given for them.
+    fn limit_hits(&self) -> u64 {
+        let read = |_| kernel_file::read(self.directory.join("memory.events.local")).ok();
+        self.limit_bytes.and_then(read).and_then(|events| stat(&events, "oom")).unwrap_or(0)
+    }
+
     fn lock(&self) -> MutexGuard<'_, Pool> {
         self.pool.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -266,10 +277,20 @@ impl CommandGroup {
         Counters::read(&self.directory).kills > self.before.kills
     }
 
-    /// The hard limit, if the command has needed more than that.
+    /// Whether all commands together have needed more than their limit while this one ran.
+    pub(super) fn has_run_hit_limit(&self) -> bool {
+        self.run.limit_hits() > self.run_hits_before
+    }
+
+    /// The hard limit, if the command has needed more than that. Alone, it may reach the limit of its run first.
     pub(super) fn exceeded_bytes(&self) -> Option<u64> {
         let limit_bytes = self.limits_bytes[1].min(self.run.limit_bytes.unwrap_or(u64::MAX));
-        (Counters::read(&self.directory).limit_hits > self.before.limit_hits)
+        let is_alone = || {
+            subgroups(&self.run.directory)
+                .all(|it| it == self.directory || processes_in(&it).is_empty())
+        };
+        let has_hit_own = Counters::read(&self.directory).limit_hits > self.before.limit_hits;
+        (has_hit_own || self.has_run_hit_limit() && self.was_killed_for_memory() && is_alone())
             .then_some(limit_bytes)
             .filter(|it| *it < u64::MAX)
     }

@@ -256,7 +256,9 @@ impl Tree {
 
     /// Whether the command has needed more than its [hard limit](Self::limit_by_kernel), or that of its run.
     pub fn has_hit_limit(&self) -> bool {
-        self.group.as_ref().is_some_and(|group| group.exceeded_bytes().is_some())
+        self.group
+            .as_ref()
+            .is_some_and(|group| group.exceeded_bytes().is_some() || group.has_run_hit_limit())
     }
 
     /// The processor time so far.
