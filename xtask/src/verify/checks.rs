@@ -168,6 +168,7 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
         static_build(),
         real_builds(root),
         Check::new("pipeline", Load::Machine, with_release(root, "pipeline.py")),
+        sweep(root),
         Check::new("rolling-upgrade", Load::Machine, words("xtask/verify/upgrade.sh")),
         portable_command(),
         Check::new("slow-line", Load::Machine, ignored_test("crosses_a_slow_line")),
@@ -589,6 +590,17 @@ fn with_release(root: &Path, script: &str) -> Vec<String> {
         format!(r#""$0" build --release --locked -p tripod-cli && xtask/verify/{script} "$1""#);
     let tripod = build_folder(root).join("release/tripod").display().to_string();
     [words("sh -c"), vec![script, cargo_program(), tripod]].concat()
+}
+
+/// Each system call of each verb that stores something fails in turn.
+fn sweep(root: &Path) -> Check {
+    Check {
+        tool: Some(Tool {
+            probe: [words("sh -c"), vec!["uname -sm | grep -x 'Linux x86_64'".to_owned()]].concat(),
+            remedy: "use Linux on x86-64",
+        }),
+        ..Check::new("sweep", Load::Machine, with_release(root, "sweep/sweep.py"))
+    }
 }
 
 /// Published projects, each alone and under the shims of a release build.
