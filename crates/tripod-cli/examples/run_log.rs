@@ -36,6 +36,7 @@ type Running = Reverse<(u64, u64, u64, u64)>;
 struct Simulation<W> {
     log: W,
     commands: u64,
+    failed: u64,
     now_ms: u64,
     sampled_ms: u64,
     started: u64,
@@ -48,6 +49,7 @@ impl<W: Write> Simulation<W> {
         Self {
             log,
             commands,
+            failed: 0,
             now_ms: 0,
             sampled_ms: 0,
             started: 0,
@@ -79,6 +81,7 @@ impl<W: Write> Simulation<W> {
         }
         self.event(json!({
             "type": "summary", "memory_peak_bytes": BUDGET_BYTES / 4 * 3, "memory_waits": 12, "exit_code": 1,
+            "commands": self.commands, "succeeded": self.commands - self.failed, "failed": self.failed,
         }))
     }
 
@@ -111,6 +114,7 @@ impl<W: Write> Simulation<W> {
             _ => ("succeeded", None, true),
         };
         if let (Some(_), true) = (reason, is_final) {
+            self.failed += 1;
             let text = format!("xz: {}: File format not recognized\n", argument(number));
             fs::write(directory.join(format!("output/{number}.stderr")), text)?;
         }

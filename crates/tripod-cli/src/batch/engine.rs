@@ -52,6 +52,7 @@ pub(crate) mod halt;
 mod intake;
 mod plan;
 mod reporter;
+mod resumption;
 mod signalled;
 mod statistics;
 mod stopping;
@@ -64,6 +65,8 @@ const QUEUED_MAX: usize = 32;
 const UNWRITTEN_MAX: usize = 256;
 /// More arguments are read while the backlog has fewer jobs than this.
 const BACKLOG_MIN: usize = 1024;
+/// How long a resumed run waits for the end of its input, so that it can say exactly how many commands are left.
+const COUNTING_TIME: Duration = Duration::from_millis(500);
 /// How long to wait before checking again whether a stopped service has left its port.
 const PORT_PAUSE: Duration = Duration::from_millis(20);
 /// How long writing may stall after the run was stopped by force.
@@ -103,7 +106,7 @@ pub(crate) fn run(
     plan: BatchPlan,
     signals: OwnedFd,
 ) -> Result<ExitStatus, StartError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = tripod_runner::runtime::current_thread()?;
     let status = tokio::task::LocalSet::new().block_on(&runtime, async {
         let mut engine = Engine::start(work, reporting, plan, signals).await?;
         engine.run_jobs().await;
@@ -199,8 +202,15 @@ impl<'a> Engine<'a> {
             stderr.line(format!("tripod: commands of the earlier run may still run on other machines; waiting {} for their end", Elapsed(wait)));
             backlog_due = Some(Instant::now() + wait);
         }
-        let intake =
-            Intake::new(work, source.start()?, journal.clone(), resumed, &stderr, is_quiet);
+        let intake = Intake::new(
+            work,
+            templates,
+            source.start()?,
+            journal.clone(),
+            resumed,
+            &stderr,
+            is_quiet,
+        );
         let keeps_order = timing == OutputTiming::InOrder;
         Ok(Self {
             work,
@@ -232,6 +242,9 @@ impl<'a> Engine<'a> {
             let arguments = self.intake.read().await;
             self.on_input(arguments);
         }
+        if self.intake.resumption.previous_run.name.is_some() {
+            self.announce_resumption().await;
+        }
         loop {
             let now = Instant::now();
             while let Some(ended) = self.signalled.release(now, self.stopping.is_interrupted) {
@@ -260,6 +273,19 @@ impl<'a> Engine<'a> {
             self.print_runner_messages();
             self.handle_event().await;
         }
+    }
+
+    async fn announce_resumption(&mut self) {
+        let deadline = tokio::time::Instant::now() + COUNTING_TIME;
+        while self.intake.is_open()
+            && self.intake.count <= 8 * BACKLOG_MIN as u64
+            && let Ok(arguments) = tokio::time::timeout_at(deadline, self.intake.read()).await
+        {
+            self.on_input(arguments);
+        }
+        self.intake.resumption.announce(!self.intake.is_open());
+        // Another thread prints the saved output, which should come after the announcement.
+        let _ = tokio::time::timeout(WRITE_GRACE, self.stderr.flush()).await;
     }
 
     async fn handle_event(&mut self) {
@@ -426,7 +452,7 @@ impl Engine<'_> {
             }
             let Some(mut job) = self.backlog.take() else { return };
             match (job.finished.take(), self.graph.obstacle(job.number)) {
-                (Some(finished), _) => self.show(self.reporter.report(job, *finished), false),
+                (Some(finished), _) => self.show_saved(job, *finished),
                 (None, Some(cause)) => self.omit(job, cause),
                 (None, None) => self.submit(job),
             }
@@ -634,29 +660,30 @@ impl Engine<'_> {
         if self.stopping.has_enough_successes && finished.outcome == Outcome::Killed {
             // Nobody needs this result any more.
             self.journal.ended(attempt, &finished);
+            let report = self.reporter.report(&job, finished);
+            self.add_rows(job.entry, &report);
             return self.omit(job, OmissionCause::Stopped);
         }
         let is_cut_short =
             !self.may_start() && (is_ctrl_c || would_continue(&job, &finished.outcome));
         let front_end_stop =
             job.composed.as_ref().and_then(|composed| composed.concluded(&finished.outcome));
-        let report = self.reporter.report(job, finished);
+        let report = self.reporter.report(&job, finished);
+        drop(job);
+        self.add_rows(attempt.entry, &report);
         if is_cut_short {
             self.journal.ended(attempt, &report.finished);
         } else {
-            self.journal.concluded(attempt, &report);
+            self.journal.concluded(attempt, &report, || self.intake.paths_of(&report));
             if matches!(report.finished.outcome, Outcome::Exited(_)) && !report.is_success() {
                 self.signalled.note_failure(Instant::now(), attempt.entry);
             }
-        }
-        if let Some(joblog) = &self.reporter.joblog {
-            joblog.add(&report);
         }
         // `--halt` counts neither an allowed failure nor the planned end of a service.
         if !(report.is_failure_allowed || (is_service && report.is_success())) {
             self.stopping.counted.count(report.is_success());
         }
-        self.show(report, true);
+        self.show(report);
         if !self.graph.is_in_cleanup()
             && let Some(stop) = self.stopping.check_halt(self.intake.count)
         {
@@ -667,16 +694,31 @@ impl Engine<'_> {
         }
     }
 
-    /// Counts a final result, and prints it in its turn. Unless the command `has_run` now, the result is that of a
-    /// resumed run.
-    fn show(&mut self, report: CommandReport, has_run: bool) {
+    /// Uses the result that the resumed run has for `job`.
+    fn show_saved(&mut self, mut job: Job, finished: Finished) {
+        let report = self.reporter.saved_report(&mut job, finished);
+        self.intake.resumption.check_files(&job.files);
+        self.add_rows(job.entry, &report);
+        self.show(report);
+    }
+
+    /// Adds a command to the job logs of the run and of the user.
+    fn add_rows(&mut self, entry: u64, report: &CommandReport) {
+        self.journal.add_row(entry, report);
+        if let Some(joblog) = &mut self.reporter.joblog {
+            joblog.add(report);
+        }
+    }
+
+    /// Counts a final result, and prints it in its turn.
+    fn show(&mut self, report: CommandReport) {
         self.statistics.counts.count(report.is_success());
         self.statistics.counts.failed_allowed += u64::from(report.is_failure_allowed);
         if let Some(dashboard) = self.displays.dashboard.as_mut().filter(|_| !report.is_success()) {
             dashboard.note_failure(&report);
         }
         let effect = if report.is_success() || report.is_failure_allowed {
-            Effect::Unblocks { has_run }
+            Effect::Unblocks { has_run: !report.is_saved }
         } else {
             Effect::Blocks(OmissionCause::Failed(report.number))
         };

@@ -5,8 +5,10 @@
 
 pub(crate) mod change;
 pub(crate) mod event;
+pub(crate) mod identity;
 pub(crate) mod journal;
 mod lanes;
+mod lines;
 pub(crate) mod location;
 pub(crate) mod lock;
 pub(crate) mod machines;

@@ -8,7 +8,7 @@ pub(crate) use freshness::RecordStore;
 pub(crate) use graph::{Decision, PortConflict, TaskGraph};
 pub(crate) use job::Job;
 pub(crate) use step::Effect;
-pub(crate) use work::{CommandOptions, NamedTask, Work, index_of};
+pub(crate) use work::{CommandOptions, NamedTask, TaskRole, Work, index_of};
 
 mod checks;
 mod dependencies;

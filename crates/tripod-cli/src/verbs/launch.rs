@@ -21,7 +21,8 @@ use tripod_text::units::Size;
 
 use crate::batch::engine::{self, Advice, BatchPlan, FrontEnd, Reporting, StartError};
 use crate::batch::input::Source;
-use crate::batch::log::journal::{LogDirChoice, Resume, ResumeTarget, RunLogDir, RunLogDirError};
+use crate::batch::log::identity::Identity;
+use crate::batch::log::journal::{LogDirChoice, Resume, RunLogDir, RunLogDirError};
 use crate::batch::output::joblog::Joblog;
 use crate::batch::output::{Hosts, OptionTemplates, ProgressMode, TagOption};
 use crate::batch::tasks::{CommandOptions, Work};
@@ -70,6 +71,8 @@ impl LaunchError {
 #[derive(Debug)]
 pub(super) struct Launch {
     pub(super) args: BatchArgs,
+    /// The verb adds its own options.
+    pub(super) identity: Identity,
     pub(super) limits: Limits,
     pub(super) ledger: ledger::Settings,
     pub(super) templates: OptionTemplates,
@@ -83,11 +86,22 @@ pub(super) struct Launch {
 impl Launch {
     /// Reads the settings of the machine, and decides on the number of jobs and the memory.
     pub(super) fn new(args: BatchArgs, fleet: Option<FleetRequest>) -> Result<Self, Failure> {
+        process::inherited::survive_file_size_limit();
         let mut ledger = ledger::Settings::load().map_err(Failure::usage)?;
         ledger.uses_cgroups &= fleet.is_none();
         let limits = limits(&args, &ledger, fleet.as_ref())?;
         let (templates, advice) = Default::default();
-        Ok(Self { args, limits, ledger, templates, warning: None, advice, front_end: None, fleet })
+        Ok(Self {
+            args,
+            identity: Identity::default(),
+            limits,
+            ledger,
+            templates,
+            warning: None,
+            advice,
+            front_end: None,
+            fleet,
+        })
     }
 
     /// The default options for each command.
@@ -134,10 +148,18 @@ impl Launch {
 
     /// Runs `work` for the arguments of `source`, or only prints its commands, and returns the exit code. A later run
     /// can resume this one if it has the same `command`.
-    pub(super) fn run(self, work: &Work, source: Source, command: &[OsString]) -> VerbResult {
-        let Self { args, limits, ledger, templates, warning, mut advice, front_end, fleet } = self;
-        let (metrics, log) =
-            if args.dry_run { (None, None) } else { (listen(&args)?, open_logs(&args, command)?) };
+    pub(super) fn run(self, work: &Work, mut source: Source, command: &[OsString]) -> VerbResult {
+        let Self {
+            args,
+            mut identity,
+            limits,
+            ledger,
+            templates,
+            warning,
+            mut advice,
+            front_end,
+            fleet,
+        } = self;
         let warning = warning.or_else(|| Some(fleet.as_ref()?.advice()?.to_owned()));
         if let Some(warning) = warning.filter(|_| !args.quiet) {
             say(warning);
@@ -152,6 +174,10 @@ impl Launch {
             ignore_broken_pipe(dry_run::print_commands(work, source))?;
             return Ok(ExitCode::SUCCESS);
         }
+        identity.command = command.to_vec();
+        args.identify(&mut identity);
+        let metrics = listen(&args)?;
+        let log = open_logs(&args, identity, &mut source)?;
         // A progress display would disturb commands that use the terminal, or the user who types arguments.
         let is_terminal_taken = args.tty || source.is_terminal();
         let reporting = Reporting {
@@ -250,8 +276,12 @@ fn listen(args: &BatchArgs) -> Result<Option<(TcpListener, Hosts)>, Failure> {
 }
 
 /// Opens the directory of the run log, and checks that the job log can be written.
-fn open_logs(args: &BatchArgs, command: &[OsString]) -> Result<Option<RunLogDir>, Failure> {
-    let log = if args.no_log { None } else { open_run_log(args, command)? };
+fn open_logs(
+    args: &BatchArgs,
+    identity: Identity,
+    source: &mut Source,
+) -> Result<Option<RunLogDir>, Failure> {
+    let log = if args.no_log { None } else { open_run_log(args, identity, source)? };
     if let Some(path) = args.output.joblog.as_ref().and_then(Joblog::path) {
         let opened = File::options().append(true).create(true).open(path);
         opened.map_err(|error| {
@@ -262,18 +292,18 @@ fn open_logs(args: &BatchArgs, command: &[OsString]) -> Result<Option<RunLogDir>
 }
 
 /// If the log cannot be opened and the user has not asked for one, the run goes on without it.
-fn open_run_log(args: &BatchArgs, command: &[OsString]) -> Result<Option<RunLogDir>, Failure> {
+fn open_run_log(
+    args: &BatchArgs,
+    identity: Identity,
+    source: &mut Source,
+) -> Result<Option<RunLogDir>, Failure> {
     let choice = LogDirChoice {
         named: args.log.as_deref(),
         location: args.logs,
         old_bytes_max: args.logs_max,
-        // GNU parallel resumes from the job log.
-        resumed: match &args.output.joblog {
-            None => ResumeTarget::Latest,
-            Some(joblog) => ResumeTarget::SameCommand { joblog: joblog.path() },
-        },
+        joblog: args.output.joblog.as_ref().and_then(Joblog::path),
     };
-    match RunLogDir::open(choice, args.resume(), command).map_err(log_failure) {
+    match RunLogDir::open(choice, args.resume(), identity, source).map_err(log_failure) {
         Err(failure) if args.log.is_none() && args.resume() == Resume::No => {
             say(failure);
             Ok(None)
@@ -292,6 +322,7 @@ fn log_failure(error: RunLogDirError) -> Failure {
         RunLogDirError::OtherFile { .. } | RunLogDirError::Enclosing { .. } => {
             "choose another directory with --log"
         }
+        RunLogDirError::OtherWork { .. } => "repeat it as it was, or choose a new --log directory",
         RunLogDirError::Newer { .. } => "use a newer tripod",
         RunLogDirError::OtherCommand { own: None, .. } => return Failure::usage(error),
         RunLogDirError::OtherCommand { own: Some(log), .. } => {

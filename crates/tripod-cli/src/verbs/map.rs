@@ -14,7 +14,9 @@ use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::units::plural;
 
 use super::launch::Launch;
-use super::launch::fleet::WorkDirectory;
+use super::launch::fleet::{FleetArgs, WorkDirectory};
+use super::overwrite::BatchFiles;
+use super::unread_input::{UnreadInput, is_stdin};
 use crate::batch::input::{BlockInput, Input, ListOrigin, Source};
 use crate::batch::tasks::Work;
 use crate::batch::template::{Template, TemplateError, Text};
@@ -30,6 +32,8 @@ enum MapError {
     ForgottenSeparator { first: String },
     #[error("--pipe takes its data from standard input or -a FILE")]
     PipeWithArguments,
+    #[error("--pipe reads only one file")]
+    PipeWithFiles,
     #[error("with --pipe, -n is the number of records for each command")]
     PipeWithoutRecords,
     #[error("standard input is named as {count} lists, and can be read only once")]
@@ -45,6 +49,11 @@ pub(super) fn run(args: MapArgs) -> VerbResult {
     };
     let request = fleet.request(&batch, files)?;
     let mut launch = Launch::new(batch, request)?;
+    lists.identify(&mut launch.identity);
+    pipe.identify(&mut launch.identity);
+    fleet.identify(&mut launch.identity);
+    launch.identity.add_paths("--wd", &wd);
+    launch.identity.directory = wd.clone().unwrap_or_default().into();
     let given = split_lists(&mut command);
     let blocks = match pipe.records(lists.count_max(), lists.has_header()) {
         None => None,
@@ -63,9 +72,11 @@ pub(super) fn run(args: MapArgs) -> VerbResult {
     }
     let input = lists.input(given, blocks, launch.limits.jobs);
     check_input(&command, &input)?;
+    let mut protected = check_outputs(&launch, &fleet, &command, &input)?;
+    let ignores_stdin = !reads_stdin(&input);
     let mut syntax = lists.syntax(&input);
     let opened = Source::open(input);
-    let (source, names) =
+    let (mut source, names) =
         opened.map_err(|error| Failure::usage(error).hint("give a readable file"))?;
     syntax.names = names;
     launch.parse_templates(wd.as_deref(), &syntax)?;
@@ -74,6 +85,7 @@ pub(super) fn run(args: MapArgs) -> VerbResult {
     };
     launch.templates.sent = parse(&fleet.send).map_err(Failure::usage)?;
     launch.templates.returned = parse(&fleet.returns).map_err(Failure::usage)?;
+    launch.templates.common.clone_from(&fleet.send_all);
     let shell = launch.args.shell.clone().unwrap_or_default();
     let (template, kind) = match &command[..] {
         [] => (Template::of_lines(shell), None),
@@ -81,6 +93,8 @@ pub(super) fn run(args: MapArgs) -> VerbResult {
             (Template::parse(words, &syntax, shell).map_err(Failure::usage)?, Some(Kind::of(words)))
         }
     };
+    protected.check_first_arguments(launch.args.output.joblog.as_ref(), &mut source)?;
+    let source = protected.guard(source, template.clone(), &launch.templates);
     let work = Work::Map { template, kind, options: Box::new(launch.command_options()?) };
     launch.warning = misplaced::operator_as_word(&command).or_else(|| {
         let others = plural(Allocation::own().other_nodes as usize, "other node");
@@ -88,7 +102,33 @@ pub(super) fn run(args: MapArgs) -> VerbResult {
             .then(|| format!("this job has {others}; --on slurm uses all"))
     });
     launch.advice = misplaced::advice(&command);
+    let hint = "`:::: -` reads arguments from it, and --pipe divides it among the commands";
+    let _input = ignores_stdin.then(|| UnreadInput::watch(hint));
     launch.run(&work, source, &command)
+}
+
+/// Refuses an output of the run that is also an input. Returns the files against which to check each command.
+fn check_outputs(
+    Launch { args, .. }: &Launch,
+    fleet: &FleetArgs,
+    command: &[OsString],
+    input: &Input,
+) -> Result<BatchFiles, Failure> {
+    let mut files = BatchFiles::new(args.output.has_files(), args.log.as_deref());
+    files.add_command_line(command, &input.lists);
+    files.add_arguments(&fleet.send);
+    files.read.add_all("--send-all", &fleet.send_all);
+    files.read.add_all("--pod-template", &fleet.pod_template);
+    files.check_run(args.output.joblog.as_ref())?;
+    Ok(files)
+}
+
+fn reads_stdin(input: &Input) -> bool {
+    input.lists.iter().any(|list| match &list.origin {
+        ListOrigin::Given(_) => false,
+        ListOrigin::Stdin => true,
+        ListOrigin::File(path) => is_stdin(path),
+    })
 }
 
 /// Refuses obvious mistakes: standard input as two lists, nothing to run, or arguments without `:::`.
@@ -96,6 +136,9 @@ fn check_input(command: &[OsString], input: &Input) -> Result<(), Failure> {
     let count = input.lists.iter().filter(|list| list.origin == ListOrigin::Stdin).count();
     if count > 1 {
         return Err(Failure::usage(MapError::StdinTwice { count }).hint("save it to a file"));
+    }
+    if input.blocks.is_some() && input.lists.len() > 1 {
+        return Err(Failure::usage(MapError::PipeWithFiles).hint("join them with `cat`"));
     }
     // Standard input is a terminal or /dev/null, so nobody has redirected it.
     let reads_nothing = input.reads_only_stdin()

@@ -22,6 +22,7 @@ mod batch;
 
 /// How a file with secret keys begins; see `docs/formats/sealed.md`.
 const KEYS_MAGIC: [u8; 8] = *b"TRPDKEYS";
+const SEALED_MAGIC: [u8; 8] = *b"TRPDSEAL";
 
 /// The files that a verb must not write, each with its description for a message.
 #[derive(Debug, Default)]
@@ -130,6 +131,11 @@ impl FileId {
 
 fn has_keys(path: &Path) -> bool {
     start_of(path, KEYS_MAGIC.len()) == KEYS_MAGIC
+}
+
+/// Whether `path` is a file with contents that are not sealed.
+pub(super) fn has_plain_data(path: &Path) -> bool {
+    path.is_file() && !SEALED_MAGIC.starts_with(&start_of(path, SEALED_MAGIC.len()))
 }
 
 /// The first `len` bytes of a regular file, as far as they can be read.

@@ -15,11 +15,12 @@ use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::printable::one_line;
 
 use super::output::{print_or, write_record};
+use super::overwrite::ProtectedFiles;
 use crate::batch::log::location::{self, REPORT};
 use crate::batch::log::{Details, RunLog};
 use totals::Totals;
 
-mod outputs;
+pub(super) mod outputs;
 mod page;
 mod totals;
 
@@ -47,6 +48,9 @@ const WRITE_HINT: &str = "choose another file with --output";
 
 pub(super) fn run(args: &ReportArgs) -> VerbResult {
     let directory = location::find(args.run.as_deref())?;
+    let mut files = ProtectedFiles::default();
+    files.add_run_log(&directory).check_stdout()?;
+    files.check_output("--output", args.output.as_deref())?;
     let log = RunLog::read(&directory, Details::All)?;
     let totals = Totals::of(&log);
     if args.json {

@@ -15,6 +15,8 @@ use tripod_text::printable::one_line;
 
 use super::launch::{BatchArgs, Launch};
 use super::output::print_or;
+use super::overwrite::BatchFiles;
+use super::unread_input::{UnreadInput, is_stdin};
 use crate::batch::input::Source;
 use crate::batch::tasks::file::{TaskFile, TaskList};
 use crate::batch::tasks::{RecordStore, Work};
@@ -71,30 +73,55 @@ fn parse_var(text: &str) -> Result<(String, String), &'static str> {
 struct DirectoryError(PathBuf, io::Error);
 
 pub(super) fn run(args: RunArgs) -> VerbResult {
-    let mut launch = Launch::new(args.batch, None)?;
-    let (file, names) = TaskFile::find(&args.words).map_err(Failure::usage)?;
+    // For a resumed run, `vars` show in the scripts and variables of the tasks, and the others only choose tasks.
+    let RunArgs { words, only, force, vars, batch } = args;
+    let mut launch = Launch::new(batch, None)?;
+    let (file, names) = TaskFile::find(&words).map_err(Failure::usage)?;
     let names: Vec<String> =
-        names.iter().map(|name| name.to_string_lossy().into_owned()).chain(args.only).collect();
+        names.iter().map(|name| name.to_string_lossy().into_owned()).chain(only).collect();
     if let Some(directory) = &file.directory {
         enter(directory, &mut launch.args)
             .map_err(|error| Failure::usage(DirectoryError(directory.clone(), error)))?;
     }
     let defaults = launch.command_options()?;
-    let tasks = TaskList::parse(&file, &args.vars, defaults, launch.limits, &launch.ledger)
+    let tasks = TaskList::parse(&file, &vars, defaults, launch.limits, &launch.ledger)
         .map_err(Failure::usage)?;
-    if args.words.is_empty() && names.is_empty() {
+    let protected = check_outputs(&launch.args, &file, &tasks)?;
+    if words.is_empty() && names.is_empty() {
         print_or("cannot list the tasks", |out| write_list(out, &tasks.descriptions()))
             .map_err(Failure::usage)?;
         return Ok(ExitCode::SUCCESS);
     }
     let shell = launch.args.shell.clone().unwrap_or_default();
     let records = RecordStore::of(&file.path, launch.args.logs);
-    let tasks =
-        tasks.select(&names).map_err(Failure::usage)?.into_tasks(&shell, records, args.force);
+    let tasks = tasks.select(&names).map_err(Failure::usage)?.into_tasks(&shell, records, force);
+    launch.parse_templates(None, &Syntax::default())?;
+    if let Some(results) = &launch.templates.results {
+        for (number, task) in (1..).zip(&tasks) {
+            let files = results.files(&OsString::from(&task.name).into(), number);
+            protected.check_results(&files).map_err(Failure::usage)?;
+        }
+    }
+    let _input = (!is_stdin(&file.path)).then(|| UnreadInput::watch("let the task read a file"));
     let source = Source::given(tasks.iter().map(|task| OsString::from(&task.name)).collect());
     let work = Work::Tasks { tasks, shell };
-    launch.parse_templates(None, &Syntax::default())?;
     launch.run(&work, source, &["tripod".into(), "run".into(), file.path.into()])
+}
+
+/// Refuses an output of the run that is also an input. Returns the files against which to check each task.
+fn check_outputs(
+    args: &BatchArgs,
+    file: &TaskFile,
+    tasks: &TaskList,
+) -> Result<BatchFiles, Failure> {
+    let mut files = BatchFiles::new(args.output.has_files(), args.log.as_deref());
+    files.read.add_input("the task file", &file.path);
+    files.add_arguments(tasks.input_files());
+    // A task may print the variables for a new file, as in `tripod run secrets > .env`.
+    let has_text = |path: &&String| Path::new(path).metadata().is_ok_and(|file| file.len() > 0);
+    files.read.add_all("the dotenv file", tasks.dotenv_files().iter().filter(has_text));
+    files.check_run(args.output.joblog.as_ref())?;
+    Ok(files)
 }
 
 /// Changes to the directory of the task file. The paths in `args` keep their meaning.

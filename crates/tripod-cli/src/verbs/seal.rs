@@ -11,12 +11,13 @@ use clap::Args;
 use tripod::memory::sealed::{OpenError, SealError, Sealer};
 use tripod::memory::{AcquireError, BuildError, MemoryManager};
 use tripod_os::output_file::Output;
-use tripod_text::console::EXIT_USAGE;
+use tripod_text::console::{EXIT_USAGE, say};
 use tripod_text::failure::{Failure, VerbResult};
 
 use self::progress::ByteProgress;
 use self::public_keys::PublicKeyError;
 use crate::verbs::key::{KeyError, KeyFileArgs};
+use crate::verbs::overwrite::has_plain_data;
 
 pub(super) mod progress;
 pub(super) mod public_keys;
@@ -55,6 +56,10 @@ pub(crate) struct SealArgs {
 /// Why a file was not encrypted or decrypted.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FileError {
+    #[error(
+        "the input is empty, and would overwrite {name}; to seal that file, write `tripod seal {name} -o OTHER`"
+    )]
+    ForgottenInput { name: String },
     #[error(transparent)]
     Key(#[from] KeyError),
     #[error(transparent)]
@@ -123,19 +128,25 @@ fn seal(args: &SealArgs) -> Result<(), FileError> {
     let memory = memory()?;
     let (mut input, mut progress) = NamedInput::open(args.file.as_deref())?;
     let mut chunk = memory.acquire(CHUNK_BYTES)?;
+    if args.file.is_none() && io::stdin().is_terminal() {
+        say("reading from the terminal; end with Ctrl-D");
+    }
+    let mut len = input.read(&mut chunk)?;
+    if let Some(path) =
+        args.output.as_ref().filter(|path| len == 0 && args.file.is_none() && has_plain_data(path))
+    {
+        return Err(FileError::ForgottenInput { name: path.display().to_string() });
+    }
     let (name, output) = open_output(args.output.as_deref(), |path| Output::create(path, 0o666))?;
     let cannot_write = |error| FileError::Write { name: name.clone(), error };
     let mut writer = match sealer.writer(output, memory.root()) {
         Err(SealError::Io(error)) => return Err(cannot_write(error)),
         writer => writer?,
     };
-    loop {
-        let len = input.read(&mut chunk)?;
-        if len == 0 {
-            break;
-        }
+    while len > 0 {
         writer.write_all(&chunk[..len]).map_err(cannot_write)?;
         progress.add(len);
+        len = input.read(&mut chunk)?;
     }
     writer.finish().and_then(Output::keep).map_err(cannot_write)
 }

@@ -47,9 +47,12 @@ fn a_run_leaves_a_log_of_what_it_did() {
 
     let written = |name| fs::read_to_string(folder.join("output").join(name)).unwrap();
     assert_eq!((written("stdout"), written("stderr")), ("out a\nout b\n".into(), "why\n".into()));
-    let place = |at, bytes| serde_json::json!({ "at": at, "bytes": bytes });
-    assert_eq!((&ended(1)["stdout"], ended(1).get("stderr")), (&place(0, 6), None));
-    assert_eq!((&ended(2)["stdout"], &ended(2)["stderr"]), (&place(6, 6), &place(0, 4)));
+    let place = |at, text: &[u8]| serde_json::json!({ "at": at, "bytes": text.len(), "checksum": crc32c::crc32c(text) });
+    assert_eq!((&ended(1)["stdout"], ended(1).get("stderr")), (&place(0, b"out a\n"), None));
+    assert_eq!(
+        (&ended(2)["stdout"], &ended(2)["stderr"]),
+        (&place(6, b"out b\n"), &place(0, b"why\n"))
+    );
     let ignored = fs::read_to_string(bench.path().join(".tripod/.gitignore")).unwrap();
     assert_eq!(ignored, "*\n");
 }
@@ -69,7 +72,11 @@ fn only_long_outputs_have_files_of_their_own() {
     files.sort_unstable();
     assert_eq!(files, ["2.stderr", "2.stdout", "4.stderr", "4.stdout", "stderr", "stdout"]);
     let again = run(&["--resume"]);
-    assert!(again.stdout == first.stdout && again.stderr == first.stderr, "{}", stderr(&again));
+    assert!(again.stdout == first.stdout);
+    assert_eq!(
+        stderr(&again),
+        format!("tripod: resuming run 1: 4 done, 0 failed, 0 left\n{}", stderr(&first))
+    );
 }
 
 #[test]

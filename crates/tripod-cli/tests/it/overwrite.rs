@@ -39,6 +39,7 @@ fn keys_passwords_and_the_input_of_seal_are_kept() {
          keys: key export --password-file word /dev/stdout >> keys
          spare: seal data -o spare
          spare: map --joblog spare true ::: 1
+         data: seal -o data < /dev/null
          data: seal data -o hard
          data: seal -o soft < data
          sealed: open sealed -o /dev/fd/3 3>> sealed
@@ -50,7 +51,7 @@ fn keys_passwords_and_the_input_of_seal_are_kept() {
 #[test]
 fn the_inputs_of_a_batch_are_kept() {
     let bench = bench_after(
-        r#"echo a > list; echo b > in.csv; echo : > hosts; echo A=1 > env; echo jobs=1 > tripod.toml; echo -k > profile
+        r#"echo a > list; echo list > names; echo b > in.csv; echo : > hosts; echo A=1 > env; echo jobs=1 > tripod.toml; echo -k > profile
          printf 'dotenv = "env"\n[task.env]\ncommand = "true"\ninputs = ["list"]' > tasks.toml"#,
     );
     assert_refused(
@@ -60,6 +61,8 @@ fn the_inputs_of_a_batch_are_kept() {
          list: map --joblog +list true ::: list
          list: map --results {} true ::: list
          list: map --results {.} true ::: list.x list
+         in.csv: map --results {}.csv wc {}.csv ::: in
+         list: map --joblog list -a names wc
          tripod.toml: map --joblog tripod.toml true ::: 1
          tripod.toml: config >> tripod.toml
          tasks.toml: run --joblog tasks.toml env
@@ -94,6 +97,15 @@ fn logs_tokens_and_the_data_of_a_server_are_kept() {
          token: data backup --server unix:none --token-file token token
          token: ls --server unix:none --token-file token >> token
          token: add --server unix:none --json-payload @token >> token",
+    );
+}
+
+#[test]
+fn a_result_that_two_commands_write_is_named() {
+    let output = shell(&Bench::new(), "tripod map -q --results out/{/} echo ::: a x/a y/a");
+    assert_eq!(
+        stderr(&output),
+        "tripod: several commands write out/a, and only the last result stays\n"
     );
 }
 

@@ -10,6 +10,19 @@ use crate::harness::{
     Bench, Ears, records, runner_of, send, stderr, stdout, wait, within_deadline,
 };
 
+mod damage;
+mod identity;
+mod random;
+
+/// Both outputs of a script for bash, in which `map` is a quiet `tripod map` that runs one command at a time.
+fn shell(script: &str) -> String {
+    let bench = Bench::new();
+    let prelude = r#"exec 2>&1; tripod() { "$PROGRAM" "$@"; }; map() { tripod map -qkj1 --progress none "$@"; }"#;
+    let mut bash = bench.program("bash");
+    bash.args(["-c", &format!("{prelude}\n{script}")]).env("PROGRAM", env!("CARGO_BIN_EXE_tripod"));
+    stdout(&within_deadline(move || bash.output().unwrap()))
+}
+
 /// Each command notes that it runs; `b` fails until there is a file `fixed`.
 const PROGRAM: &str = "echo {} >> ran; echo out {}; [ {} != b ] || [ -e fixed ]";
 
@@ -64,12 +77,12 @@ fn a_number_in_the_template_has_to_be_the_same() {
 }
 
 #[test]
-fn another_command_is_refused_and_both_are_shown() {
+fn another_command_starts_its_own_run_and_is_refused_in_a_named_log() {
     let bench = Bench::new();
     for words in ["two {}", "one {}"] {
         assert!(bench.run(&["echo", words, ":::", "a"], b"").status.success());
     }
-    check(&bench.run(&["--resume", "echo", "three {}", ":::", "a"], b""), 2, "");
+    check(&bench.run(&["--resume", "echo", "three {}", ":::", "a"], b""), 0, "three a\n");
     let output =
         bench.run(&["--resume", "--log", ".tripod/runs/2", "echo", "two {}", ":::", "a"], b"");
     check(&output, 2, "");
@@ -216,7 +229,7 @@ fn a_resume_waits_for_the_run_that_has_the_log() {
     let (ears, _) = Ears::open(&fifo).lines(1);
     drop(ears);
     let other = bench.run(&["--resume", "echo other", ":::", "a"], b"");
-    assert_eq!(other.status.code(), Some(2), "another command has nothing to wait for");
+    assert_eq!(other.status.code(), Some(0), "another command has nothing to wait for");
     let mut resumed = bench
         .map(&["-q", "--resume", program, ":::", "a"])
         .stdout(Stdio::piped())
@@ -236,7 +249,8 @@ fn a_resume_waits_for_the_run_that_has_the_log() {
     check(&wait(resumed), 0, "out a\n");
     let mut rest = String::new();
     errors.read_to_string(&mut rest).unwrap();
-    assert_eq!((ran(&bench).as_str(), rest.as_str()), ("a", ""));
+    assert_eq!(ran(&bench), "a");
+    assert_eq!(rest, "tripod: resuming run 1: 1 done, 0 failed, 0 left\n");
 }
 
 /// Numbers that look random and are the same for the same seed (Knuth's MMIX).

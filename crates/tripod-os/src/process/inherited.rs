@@ -41,9 +41,14 @@ extern "C" fn record() {
     });
 }
 
-/// Makes a write beyond `ulimit -f` fail, instead of ending this process.
+/// Makes a write beyond `ulimit -f` fail, instead of ending this process. Unlike an ignored signal, a handler does not
+/// pass to the programs that this process starts.
 pub fn survive_file_size_limit() {
-    crate::signal::ignore(libc::SIGXFSZ);
+    extern "C" fn do_nothing(_: i32, _: *mut libc::siginfo_t, _: *mut libc::c_void) {}
+    if !is_ignored(libc::SIGXFSZ) {
+        // SAFETY: a function that does nothing is safe at any moment.
+        unsafe { crate::signal::Action::calling(do_nothing) }.install(libc::SIGXFSZ);
+    }
 }
 
 /// Restores the state of the start, just before a program is executed. It only makes system calls.

@@ -3,24 +3,27 @@
 use std::ffi::OsStr;
 use std::io;
 use std::mem::replace;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use tripod_fleet::client::SharedDirectory;
 
+use super::resumption::Resumption;
 use crate::batch::input::{Argument, ArgumentChannel};
 use crate::batch::log::event::Queued;
+use crate::batch::log::identity::{from_here, paths_in};
 use crate::batch::log::journal::{JobHistory, Journal, PreviousRun, variables};
-use crate::batch::output::ConsoleWriter;
+use crate::batch::output::{CommandReport, ConsoleWriter, OptionTemplates};
 use crate::batch::tasks::Work;
 
 pub(super) struct Intake<'a> {
     work: &'a Work,
+    templates: &'a OptionTemplates,
     /// `None` after the end of the input.
     batches: Option<ArgumentChannel>,
     /// The number of jobs so far.
     pub(super) count: u64,
     journal: Journal,
-    previous_run: PreviousRun,
+    pub(super) resumption: Resumption<'a>,
     stderr: ConsoleWriter,
     /// Each remark about the input is printed once.
     has_noted_log_file: bool,
@@ -31,6 +34,7 @@ pub(super) struct Intake<'a> {
 impl<'a> Intake<'a> {
     pub(super) fn new(
         work: &'a Work,
+        templates: &'a OptionTemplates,
         batches: ArgumentChannel,
         journal: Journal,
         previous_run: PreviousRun,
@@ -41,8 +45,9 @@ impl<'a> Intake<'a> {
             work,
             batches: Some(batches),
             count: 0,
+            templates,
+            resumption: Resumption::new(work, previous_run, journal.clone(), stderr.clone()),
             journal,
-            previous_run,
             stderr: stderr.clone(),
             has_noted_log_file: false,
             has_noted_blank_line: false,
@@ -61,6 +66,9 @@ impl<'a> Intake<'a> {
         let batch = batches.recv().await;
         if !matches!(batch, Some(Ok(_))) {
             self.batches = None;
+        }
+        if batch.is_none() {
+            self.journal.input_ended();
         }
         batch.unwrap_or(Ok(Vec::new()))
     }
@@ -89,20 +97,53 @@ impl<'a> Intake<'a> {
         let command = work.command_text(argument.composed.as_deref(), &argument.values, number);
         let old_command = work.task(number).and_then(|task| task.script_with_values.as_deref());
         let variables = work.variables(number);
+        let details = self.details(argument);
         let describe = |entry| {
             let mut queued = Queued::new(entry, text, &command);
             queued.size_bytes = argument.size_bytes;
+            queued.details.clone_from(&details);
             queued.after = work.dependency_names(number);
             queued.flags = work.flags(number);
             queued.variables_hash = variables::hash(variables);
             queued
         };
-        let mut known = self.previous_run.take(text, &command, variables)?;
+        let previous_run = &mut self.resumption.previous_run;
+        let mut known = previous_run.take(text, &command, &details, variables)?;
         // Logs of version 0.1.0 contain the values of variables in the command.
         if let (None, Some(old_command)) = (&known, old_command) {
-            known = self.previous_run.take(text, old_command, &[])?;
+            known = previous_run.take(text, old_command, &details, &[])?;
         }
-        Ok(known.unwrap_or_else(|| self.journal.queue(describe)))
+        let mut history = known.unwrap_or_else(|| self.journal.queue(describe));
+        let directory = self.templates.directory(&argument.values, number).unwrap_or_default();
+        self.resumption.review(number, &command, &directory, &mut history);
+        Ok(history)
+    }
+
+    /// What identifies the work of the latest job besides its argument and its command.
+    fn details(&self, argument: &Argument) -> Vec<String> {
+        let mut paths = self.templates.files(&argument.values, self.count);
+        paths.extend(self.templates.directory(&argument.values, self.count));
+        let mut details = Vec::from_iter(paths.iter().map(|path| from_here(path)));
+        details.sort_unstable();
+        details.extend(argument.header_checksum.map(|checksum| format!("header {checksum:08x}")));
+        details
+    }
+
+    /// The paths whose change a resumed run should mention for this command.
+    pub(super) fn paths_of(&self, report: &CommandReport) -> Vec<PathBuf> {
+        // A front end does not resume from the log, and a tracked task has declared its files.
+        let is_tracked = self.work.task(report.number).is_some_and(|task| task.tracked.is_some());
+        if report.composed.is_some() || is_tracked {
+            return Vec::new();
+        }
+        let directory = self.templates.directory(&report.values, report.number).unwrap_or_default();
+        let mut paths = paths_in(&report.command, &directory);
+        paths.extend(report.values.iter().map(|value| directory.join(value)));
+        paths.extend(self.templates.files(&report.values, report.number));
+        paths.extend(self.templates.common.iter().cloned());
+        paths.sort_unstable();
+        paths.dedup();
+        paths
     }
 
     /// Warns if a line is probably not passed as the user meant it.

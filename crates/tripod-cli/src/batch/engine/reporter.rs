@@ -13,7 +13,7 @@ use super::plan::{OutputTiming, Reporting};
 use crate::batch::output::joblog::JoblogWriter;
 use crate::batch::output::{
     Capture, CommandReport, ConsoleWriter, Finished, JobResult, LiveOutput, Omission,
-    OmissionCause, PrintStyle, Printer, ReorderBuffer, Summary,
+    OmissionCause, PrintStyle, Printer, ReorderBuffer, Summary, results_dir,
 };
 use crate::batch::tasks::{Job, Work};
 
@@ -112,17 +112,27 @@ impl<'a> Reporter<'a> {
         self.work.task(number).filter(|_| is_wanted).map(|task| task.name.as_str().into())
     }
 
-    pub(super) fn report(&self, job: Job, finished: Finished) -> CommandReport {
+    /// The report of a result from the log. Its files of `--results` are written again if they are gone or replaced.
+    pub(super) fn saved_report(&self, job: &mut Job, mut finished: Finished) -> CommandReport {
+        if let Some(results) = &self.options.templates.results {
+            let files = results.files(&job.values, job.number);
+            finished = results_dir::restore(&files, job.number, finished, &mut job.files);
+        }
+        CommandReport { is_saved: true, ..self.report(job, finished) }
+    }
+
+    pub(super) fn report(&self, job: &Job, finished: Finished) -> CommandReport {
         let has_failed = !finished.outcome.is_success() && finished.outcome != Outcome::Killed;
         CommandReport {
             tag: self.options.templates.tag(&job.values, job.number),
             heading: self.heading(job.number),
             is_failure_allowed: has_failed && self.work.flags(job.number).may_fail,
+            is_saved: false,
             number: job.number,
             command: self.work.command_text(job.composed.as_deref(), &job.values, job.number),
-            composed: job.composed,
+            composed: job.composed.clone(),
             is_named: self.work.has_names(),
-            values: job.values,
+            values: job.values.clone(),
             attempts: job.attempts,
             memory_stops: job.need.memory_stops,
             budget_bytes: self.budget_bytes,

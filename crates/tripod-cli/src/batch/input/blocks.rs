@@ -94,6 +94,7 @@ impl<R: Read> BlockReader<R> {
             values: OsString::from(name).into(),
             size_bytes: Some((self.header.len() + len) as u64),
             stdin: Some(Arc::new(block)),
+            header_checksum: (!self.header.is_empty()).then(|| crc32c::crc32c(&self.header)),
             ..Argument::default()
         }))
     }

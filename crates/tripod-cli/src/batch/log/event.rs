@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use std::ffi::{OsStr, OsString};
 use std::ops::Not;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::PathBuf;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -15,6 +16,7 @@ use tripod_fleet::client::WorkerRecord;
 use tripod_machine::rules::bank::Bound;
 
 use super::change::Change;
+use super::identity::{Context, FileStamps};
 use super::output::KeptOutput;
 use crate::batch::output::{Skip, Summary};
 
@@ -34,6 +36,8 @@ pub(crate) struct Line<'a> {
 pub(crate) enum Event<'a> {
     Run(RunBegan),
     Queued(Queued<'a>),
+    /// All arguments are queued.
+    InputEnded,
     Started(Started),
     /// A command is paused for this reason, or goes on.
     MemoryPause {
@@ -44,8 +48,8 @@ pub(crate) enum Event<'a> {
     Sample(Sample),
     Summary(Summary),
     Worker(WorkerRecord),
-    /// The result of an ended command does not count, and a resumed run repeats it: its output is gone, or it failed
-    /// when the whole job received a signal.
+    /// The result of an ended command does not count, and a resumed run repeats it: its output is gone, its work has
+    /// changed, or it failed when the whole job received a signal.
     Lost {
         number: u64,
     },
@@ -88,6 +92,8 @@ pub(crate) struct RunBegan {
     pub(crate) resumed: bool,
     /// Whether the commands that failed before this line run again.
     pub(crate) reruns_failed: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) context: Option<Box<Context>>,
 }
 
 /// A command was added to the queue.
@@ -102,6 +108,9 @@ pub(crate) struct Queued<'a> {
     command: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     command_base64: Option<String>,
+    /// What else differs from command to command, such as the directory of `--wd {#}`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) details: Vec<String>,
     /// The size of the file that the argument names.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) size_bytes: Option<u64>,
@@ -181,6 +190,12 @@ pub(crate) struct Ended<'a> {
     pub(crate) stdout: Option<KeptOutput>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) stderr: Option<KeptOutput>,
+    /// The files that the command names, as it has left them.
+    #[serde(default, skip_serializing_if = "FileStamps::is_empty")]
+    pub(crate) files: FileStamps,
+    /// In a resumed run, the `at_ms` of its `run` event. If that line is damaged, the context of this result is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) resumed_ms: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -212,6 +227,10 @@ impl RunBegan {
             directory_base64,
             ..Self::default()
         }
+    }
+
+    pub(crate) fn directory(&self) -> Option<PathBuf> {
+        text(self.directory.as_deref(), self.directory_base64.as_deref()).map(PathBuf::from)
     }
 
     pub(crate) fn words(&self) -> Option<Vec<OsString>> {

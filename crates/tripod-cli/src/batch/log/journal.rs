@@ -3,12 +3,13 @@
 //!
 //! The log is consistent at any time, even after `kill -9`: the output of a command is complete in
 //! its files before the event for its end is written. Commands whose end was not yet written run
-//! again. Nothing is synced: after a power failure the last seconds may be missing.
+//! again. Nothing is synced: after a power failure the last seconds may be missing, which checksums reveal.
 
+use std::fs::File;
 use std::io;
 use std::path::{self, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use tokio::sync::Notify;
@@ -16,32 +17,34 @@ use tripod::MemoryManager;
 use tripod::scheduler::adaptive::Forecast;
 use tripod_fleet::client::WorkerRecord;
 use tripod_machine::rules::bank::Bound;
-use tripod_os::private::PrivateFolder;
+use tripod_os::private::{self, PrivateFolder};
 use tripod_runner::command::Stream;
 use tripod_runner::{Limits, Start};
 use tripod_text::units::{Elapsed, plural, unix_ms, whole_ms};
 
 use super::change::Change;
 use super::event::{Ended, Event, Outdated, Queued, RunBegan, Started};
-use super::location::{self, OUTPUT};
+use super::identity::FileStamps;
+use super::location::{self, JOBLOG, OUTPUT};
 use super::lock::TOUCH_EVERY;
 use super::output::KeptOutput;
+use crate::batch::output::joblog::KnownRows;
 use crate::batch::output::report::reason_with_hint;
 use crate::batch::output::{CommandReport, ConsoleWriter, Finished, Skip, Summary, joblog};
 use crate::batch::template::Values;
-pub(crate) use log_dir::{
-    LogDirChoice, Resume, ResumeTarget, RunLogDir, RunLogDirError, open_project_dir,
-};
+pub(crate) use log_dir::{LogDirChoice, Resume, RunLogDir, RunLogDirError, open_project_dir};
 use output::ShortOutputs;
-use previous_run::PastEvents;
-pub(crate) use previous_run::{JobHistory, PreviousRun};
+pub(crate) use previous_run::{Counts, JobHistory, PreviousRun};
+use previous_run::{PastEvents, in_file};
 pub(crate) use writer::Sampler;
 use writer::{LogFiles, LogWriter};
 
+mod choice;
 mod log_dir;
 mod old_runs;
 mod output;
 mod previous_run;
+mod room;
 pub(crate) mod variables;
 mod writer;
 
@@ -69,8 +72,9 @@ struct OpenLog {
     own: PathBuf,
     /// The directories that contain nothing but run logs.
     only_logs: Vec<PathBuf>,
-    /// Whether an earlier run may have left output here.
-    is_resumed: bool,
+    /// The time of the `run` event, if it has resumed an earlier run.
+    resumed_ms: Option<u64>,
+    known_rows: Mutex<KnownRows>,
     /// The highest number of a command. Only the thread that runs commands changes it.
     last_number: AtomicU64,
     /// Notified when old runs were removed.
@@ -121,8 +125,10 @@ impl Journal {
         let none = (Self { log: None }, PreviousRun::none(memory.clone()));
         let Some(log_dir) = log_dir else { return Ok(none) };
         let (path, files) = (log_dir.path.clone(), log_dir.files());
-        let (is_resumed, is_named) = (log_dir.resume != Resume::No, log_dir.is_named());
-        let read = |()| PastEvents::of(&files, naming != Naming::Argument);
+        let is_resumed = log_dir.resume != Resume::No && choice::first_run(&files).is_some();
+        let is_named = log_dir.is_named();
+        let read =
+            |()| PastEvents::of(&files, &path, naming != Naming::Argument, &log_dir.identity);
         let begun = log_dir.lock.hold().and_then(read).and_then(|mut past| {
             if log_dir.resume == Resume::Failed {
                 past.forget_failures();
@@ -130,8 +136,17 @@ impl Journal {
             let has_names = naming == Naming::Task;
             // That run may have answered its workers until its next touch of the lock was due.
             past.workers.passed = log_dir.silent_for.saturating_sub(TOUCH_EVERY);
+            if log_dir.resume != Resume::No {
+                remark_on(&past, &log_dir, stderr);
+            }
+            let run_of_tasks = past.run.as_ref().filter(|_| has_names);
+            let other_starts = run_of_tasks.map(|run| choice::other_starts(&log_dir.identity, run));
+            let name = is_resumed.then(|| log_dir.name());
             let log = OpenLog::begin(log_dir, &past, has_names, limits, sampler, stderr)?;
-            Ok((Self { log: Some(Arc::new(log)) }, past.into_previous_run(&files, memory)))
+            let mut previous_run = past.into_previous_run(&files, memory);
+            previous_run.name = name;
+            previous_run.other_starts = other_starts.unwrap_or_default();
+            Ok((Self { log: Some(Arc::new(log)) }, previous_run))
         });
         match begun {
             Ok(begun) => Ok(begun),
@@ -167,6 +182,11 @@ impl Journal {
             Event::Queued(queued)
         });
         JobHistory { entry, ..JobHistory::default() }
+    }
+
+    pub(crate) fn input_ended(&self) {
+        let Some(log) = &self.log else { return };
+        log.writer.add(Event::InputEnded);
     }
 
     /// Records why a task is not up to date.
@@ -234,7 +254,7 @@ impl Journal {
     pub(crate) async fn keep_output(&self, attempt: AttemptId, mut finished: Finished) -> Finished {
         let Some(log) = &self.log else { return finished };
         let is_due = if log.log_dir.is_named() {
-            log.is_resumed || attempt.number > 1 || !finished.output.is_empty()
+            log.resumed_ms.is_some() || attempt.number > 1 || !finished.output.is_empty()
         } else {
             !output::is_short(&finished.output) || log.writer.is_behind()
         };
@@ -243,8 +263,14 @@ impl Journal {
         }
         let log = Arc::clone(log);
         let kept = tokio::task::spawn_blocking(move || {
-            match output::write(&log.log_dir.files(), attempt.entry, &finished.output) {
-                Ok(()) => finished.output.is_logged = true,
+            let bytes = output::STREAMS.map(|stream| finished.output.stream(stream).len());
+            let room = log.writer.room().take(bytes.iter().sum());
+            let write = |()| output::write(&log.log_dir.files(), attempt.entry, &finished.output);
+            match room.and_then(write) {
+                Ok(checksums) => {
+                    finished.output.logged_checksums = Some(checksums);
+                    log.writer.room().add_output(attempt.entry);
+                }
                 Err(error) => log.writer.close_after_error(&error),
             }
             finished
@@ -258,18 +284,40 @@ impl Journal {
         log.writer.add(Event::Ended(log.ended(attempt, finished, false)));
     }
 
-    /// Records the final result of a command.
-    pub(crate) fn concluded(&self, attempt: AttemptId, report: &CommandReport) {
+    /// Adds a row to the job log. A saved result gets one only if the file has lost it.
+    pub(crate) fn add_row(&self, entry: u64, report: &CommandReport) {
+        let Some(log) = &self.log else { return };
+        let mut row = Vec::new();
+        joblog::write_line(&mut row, entry, report);
+        let mut known_rows = log.known_rows.lock().unwrap_or_else(PoisonError::into_inner);
+        if !(report.is_saved && known_rows.take(&row)) {
+            log.writer.add_row(&row);
+        }
+    }
+
+    /// Records the final result of a command, and the state of the `files` that it names.
+    pub(crate) fn concluded(
+        &self,
+        attempt: AttemptId,
+        report: &CommandReport,
+        files: impl FnOnce() -> Vec<PathBuf>,
+    ) {
         let Some(log) = &self.log else { return };
         let mut ended = log.ended(attempt, &report.finished, true);
+        ended.files = FileStamps::of(files());
         log.writer.add_with(|lines| {
             lines.unfinished = lines.unfinished.saturating_sub(1);
-            joblog::write_line(&mut lines.joblog, attempt.entry, report);
             let output = &report.finished.output;
-            let keep = |copies: &mut ShortOutputs, stream| match output.stream(stream) {
-                stored if stored.is_empty() => None,
-                stored if output.is_logged => Some(KeptOutput { bytes: stored.len(), at: None }),
-                stored => Some(copies.add(stored)),
+            let keep = |copies: &mut ShortOutputs, stream| {
+                let bytes = output.written_bytes(stream);
+                let in_own_file =
+                    |checksum| KeptOutput { bytes, at: None, checksum: Some(checksum) };
+                (bytes > 0).then(|| match output.logged_checksums {
+                    Some(checksums) => in_own_file(checksums[stream as usize]),
+                    // There is no such file, so a resumed run repeats the command.
+                    None if output.discarded_bytes.is_some() => in_own_file(0),
+                    None => copies.add(output.stream(stream)),
+                })
             };
             let [out, err] = &mut lines.copies;
             (ended.stdout, ended.stderr) = (keep(out, Stream::Out), keep(err, Stream::Err));
@@ -295,6 +343,24 @@ impl Journal {
     }
 }
 
+/// Says what has happened to a resumed run and its log in the meantime.
+fn remark_on(past: &PastEvents, log_dir: &RunLogDir, stderr: &ConsoleWriter) {
+    if let Some(damage) = &past.damage {
+        stderr.line(format!("tripod: {damage}; commands without an intact record run again"));
+    }
+    if !past.lost.is_empty() {
+        let commands = plural(past.lost.len(), "command");
+        stderr.line(format!(
+            "tripod: running {commands} again, whose saved output is damaged or gone"
+        ));
+    }
+    if past.run.is_some()
+        && let Some(number) = choice::later_variant(&log_dir.identity, &log_dir.files())
+    {
+        stderr.line(format!("tripod: run {number} has since run this command with other variables; if it has replaced files, leave out --resume"));
+    }
+}
+
 impl OpenLog {
     fn begin(
         log_dir: RunLogDir,
@@ -315,16 +381,25 @@ impl OpenLog {
         });
         let folder = log_dir.files();
         PrivateFolder::open(&folder.join(OUTPUT)).map_err(io::Error::other)?;
+        let mut options = File::options();
+        let table =
+            private::open_own(&folder.join(JOBLOG), options.read(true).append(true).create(true));
+        let known_rows = table.and_then(|file| KnownRows::read(&file)).map_err(in_file(JOBLOG))?;
         let mut files = LogFiles::open(&folder)?;
         let now_unix_ms = unix_ms(SystemTime::now());
         // The working directory may have been removed.
         let directory = std::env::current_dir().unwrap_or_default();
         let Limits { jobs, budget_bytes, .. } = limits;
-        let mut run =
-            RunBegan::new(&log_dir.command, jobs.get(), budget_bytes, directory.as_os_str());
+        let mut run = RunBegan::new(
+            &log_dir.identity.command,
+            jobs.get(),
+            budget_bytes,
+            directory.as_os_str(),
+        );
         run.started_unix_ms = earlier.run.as_ref().map_or(now_unix_ms, |run| run.started_unix_ms);
         let is_resumed = earlier.run.is_some();
         run.has_names = has_names;
+        run.context = Some(Box::new(log_dir.identity.context()));
         run.array_task = tripod_machine::allocation::array_task();
         run.resumed = is_resumed;
         run.reruns_failed = is_resumed && log_dir.resume == Resume::Failed;
@@ -336,7 +411,8 @@ impl OpenLog {
         for number in &earlier.lost {
             files.append(Event::Lost { number: *number }, at_ms)?;
         }
-        let writer = LogWriter::start(files, at_ms, earlier.unfinished(), sampler, stderr)?;
+        let writer =
+            LogWriter::start(files, log_dir.room()?, at_ms, earlier.unfinished(), sampler, stderr)?;
         Ok(Self {
             removed,
             own: path::absolute(&log_dir.path).unwrap_or_default(),
@@ -345,8 +421,9 @@ impl OpenLog {
             budget_bytes,
             working_directory: directory,
             only_logs: location::only_logs(),
-            is_resumed,
-            last_number: AtomicU64::new(earlier.last_number()),
+            resumed_ms: is_resumed.then_some(at_ms),
+            known_rows: Mutex::new(known_rows),
+            last_number: AtomicU64::new(earlier.last_number),
         })
     }
 
@@ -370,6 +447,8 @@ impl OpenLog {
             paused_for: finished.paused.map(|paused| paused.bound),
             stdout: None,
             stderr: None,
+            files: FileStamps::default(),
+            resumed_ms: self.resumed_ms,
         }
     }
 }

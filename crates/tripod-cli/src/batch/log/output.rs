@@ -21,6 +21,8 @@ pub(crate) struct KeptOutput {
     /// The offset in the shared file; absent if the output has a file of its own.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) at: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) checksum: Option<u32>,
 }
 
 /// The standard output and the standard error of a command that has ended.
@@ -43,14 +45,15 @@ impl Outputs {
         let (own, shared) =
             (location::outputs(directory, number), location::shared_outputs(directory));
         [0, 1].map(|stream| {
-            let KeptOutput { bytes, at } = match self {
+            let KeptOutput { bytes, at, checksum } = match self {
                 Self::Files => {
-                    KeptOutput { bytes: own[stream].symlink_metadata().ok()?.len(), at: None }
+                    let bytes = own[stream].symlink_metadata().ok()?.len();
+                    KeptOutput { bytes, at: None, checksum: None }
                 }
                 Self::Known(kept) => kept[stream]?,
             };
             let paths = if at.is_some() { &shared } else { &own };
-            Some(Section { path: paths[stream].clone(), start: at.unwrap_or(0), bytes })
+            Some(Section { path: paths[stream].clone(), start: at.unwrap_or(0), bytes, checksum })
         })
     }
 }

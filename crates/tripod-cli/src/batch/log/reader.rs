@@ -7,16 +7,18 @@
 use std::collections::{BTreeMap, HashMap};
 use std::ffi::OsString;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader};
+use std::io;
 use std::path::{self, Path, PathBuf};
 use std::time::SystemTime;
 
 use serde::Serialize;
 use tripod_machine::rules::bank::Bound;
+use tripod_text::console::say;
 use tripod_text::units::unix_ms;
 
 use super::event::{Ended, Event, Line, Outdated, Sample, Started, TaskFlags, VERSION};
 use super::lanes;
+use super::lines::EventLines;
 use super::location::EVENTS;
 use super::lock;
 use super::machines::Machines;
@@ -188,7 +190,7 @@ impl RunLog {
 
     /// Reads the log in `directory`.
     ///
-    /// Lines that are not valid events are skipped: a killed process may leave an incomplete one.
+    /// Damaged lines are named on standard error, and skipped.
     pub(crate) fn read(directory: &Path, details: Details) -> Result<Self, LogError> {
         // If the run ends meanwhile, its log says so.
         let is_live = lock::is_live(directory);
@@ -198,8 +200,8 @@ impl RunLog {
         let timeline = Timeline::for_log_of(file.metadata().map_err(failed)?.len());
         let log = Self { timeline, ..Self::default() };
         let mut reader = EventReader { log, details, ..EventReader::default() };
-        for line in BufReader::new(file).split(b'\n') {
-            let Ok(line) = serde_json::from_slice::<Line>(&line.map_err(failed)?) else { continue };
+        let mut lines = EventLines::new(file);
+        while let Some((_, line)) = lines.next().map_err(failed)? {
             match line.event {
                 Event::Run(run) if run.v > VERSION => {
                     return Err(LogError::Version { path: events, version: run.v });
@@ -210,6 +212,9 @@ impl RunLog {
         let Some(period) = reader.log.periods.last() else {
             return Err(LogError::NoLog { path: events });
         };
+        if let Some(damage) = lines.damage(&events) {
+            say(format_args!("{damage}, and left out"));
+        }
         if is_live && reader.log.summary.is_none() {
             // The last event may be long ago.
             let now_ms =
@@ -257,15 +262,14 @@ pub(crate) fn find_command(
     directory: &Path,
     is_wanted: impl Fn(u64, &str) -> bool,
 ) -> Option<(u64, String)> {
-    let lines = BufReader::new(File::open(directory.join(EVENTS)).ok()?).split(b'\n');
-    let may_be_queued = |line: &Vec<u8>| memchr::memmem::find(line, b"\"queued\"").is_some();
-    lines.map_while(Result::ok).filter(may_be_queued).find_map(|line| {
-        let Line { event: Event::Queued(queued), .. } = serde_json::from_slice(&line).ok()? else {
-            return None;
-        };
-        is_wanted(queued.number, &lossy(&queued.argument().unwrap_or_default()))
-            .then(|| (queued.number, lossy(&queued.command().unwrap_or_default())))
-    })
+    let mut lines = EventLines::new(File::open(directory.join(EVENTS)).ok()?);
+    loop {
+        if let Event::Queued(queued) = lines.next_with(&["\"queued\""]).ok()??.1.event
+            && is_wanted(queued.number, &lossy(&queued.argument().unwrap_or_default()))
+        {
+            return Some((queued.number, lossy(&queued.command().unwrap_or_default())));
+        }
+    }
 }
 
 /// Applies the events in order.
@@ -344,7 +348,7 @@ impl EventReader {
                 let Some(command) = self.command(number) else { return };
                 command.serving_ms = Some(now_ms);
             }
-            Event::Lost { .. } | Event::Unknown => {}
+            Event::InputEnded | Event::Lost { .. } | Event::Unknown => {}
         }
     }
 

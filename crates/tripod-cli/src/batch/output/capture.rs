@@ -31,8 +31,8 @@ pub(crate) struct Capture {
     memory: MemoryManager,
     /// Standard output and standard error.
     streams: [CapturedStream; 2],
-    /// Whether the run log already has this output.
-    pub(crate) is_logged: bool,
+    /// The checksums of both streams, if the run log has them in files of their own.
+    pub(crate) logged_checksums: Option<[u32; 2]>,
     /// Prints the output while the command runs.
     pub(crate) live: Option<LiveOutput>,
     /// The length of each stream so far, if the output is only printed and not kept.
@@ -56,7 +56,7 @@ impl Capture {
         Self {
             memory,
             streams: Default::default(),
-            is_logged: false,
+            logged_checksums: None,
             live: None,
             discarded_bytes: None,
             gate_closer: None,
@@ -67,7 +67,7 @@ impl Capture {
     /// Output of an earlier run, in its log.
     pub(crate) fn of_log(memory: MemoryManager, sections: [Option<Section>; 2]) -> Self {
         let streams = sections.map(|past| CapturedStream { past, ..CapturedStream::default() });
-        Self { is_logged: true, streams, ..Self::new(memory) }
+        Self { streams, ..Self::new(memory) }
     }
 
     pub(crate) fn clear(&mut self) {
@@ -131,9 +131,6 @@ impl Output for Capture {
     /// # Errors
     /// If a temporary file is needed and cannot be written, as on a full disk.
     fn append(&mut self, stream: Stream, bytes: &[u8]) -> io::Result<()> {
-        if self.memory_bytes() + bytes.len() > MEMORY_BYTES_MAX {
-            self.spill()?;
-        }
         if let Some(live) = &mut self.live {
             live.write(stream, bytes);
         }
@@ -144,7 +141,18 @@ impl Output for Capture {
             discarded_bytes[stream as usize] += bytes.len() as u64;
             return Ok(());
         }
-        self.streams[stream as usize].append(&self.memory, bytes)
+        let is_too_long = self.memory_bytes() + bytes.len() > MEMORY_BYTES_MAX;
+        let spilled = if is_too_long { self.spill() } else { Ok(()) };
+        let kept = spilled.and_then(|()| self.streams[stream as usize].append(&self.memory, bytes));
+        if kept.is_err() && self.live.is_some() {
+            // The output is printed, and the copy was only for the log.
+            let mut lengths = self.streams.each_ref().map(CapturedStream::len);
+            lengths[stream as usize] += bytes.len() as u64;
+            self.discarded_bytes = Some(lengths);
+            self.clear();
+            return Ok(());
+        }
+        kept
     }
 
     async fn ready(&mut self) {
@@ -185,15 +193,20 @@ impl CapturedStream {
         self.buffers.is_empty() && self.file.is_none() && self.past.is_none()
     }
 
-    /// The number of bytes captured in this run.
     pub(crate) fn len(&self) -> u64 {
+        if let Some(section) = &self.past {
+            return section.bytes;
+        }
         let in_file = self.file.as_ref().and_then(|file| file.metadata().ok());
         let in_memory: usize = self.chunks().map(<[u8]>::len).sum();
         in_memory as u64 + in_file.map_or(0, |file| file.len())
     }
 
-    /// Copies the output of this run to a file.
+    /// Copies the output to a file.
     pub(crate) fn copy_to(&self, mut copy: File) -> io::Result<()> {
+        if self.past.is_some() {
+            return self.write_to(None, &mut copy);
+        }
         if let Some(mut file) = self.file.as_ref() {
             file.rewind()?;
             // The kernel copies the data, and some file systems share it instead.

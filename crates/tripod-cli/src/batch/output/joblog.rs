@@ -15,6 +15,9 @@ use tripod_text::units::unix_ms;
 
 use super::console_writer::ConsoleWriter;
 use super::report::CommandReport;
+pub(crate) use rows::{KnownRows, is_torn};
+
+mod rows;
 
 pub(crate) const HEADER: &str =
     "Seq\tHost\tStarttime\tJobRuntime\tSend\tReceive\tExitval\tSignal\tCommand\n";
@@ -59,6 +62,12 @@ impl Joblog {
         self.path().map_or_else(|| "-".to_owned(), |path| path.display().to_string())
     }
 
+    /// The rows so far; `None` unless the table is an ordinary file.
+    fn known_rows(&self) -> Option<KnownRows> {
+        let path = self.path().filter(|path| path.is_file() && !path.starts_with("/dev"))?;
+        KnownRows::read(&File::options().read(true).append(true).open(path).ok()?).ok()
+    }
+
     /// Opens the file, and writes the header if the table is new.
     fn open(&self, is_resumed: bool) -> io::Result<File> {
         let append = |path| File::options().create(true).append(true).open(path);
@@ -81,6 +90,7 @@ pub(crate) struct JoblogWriter {
     lines: mpsc::Sender<Vec<u8>>,
     /// Dropped after the last line.
     ended: oneshot::Receiver<()>,
+    known_rows: Option<KnownRows>,
 }
 
 impl JoblogWriter {
@@ -90,6 +100,7 @@ impl JoblogWriter {
         is_resumed: bool,
         stderr: ConsoleWriter,
     ) -> io::Result<Self> {
+        let known_rows = if is_resumed { joblog.known_rows() } else { None };
         let mut file = joblog.open(is_resumed)?;
         let (lines, receiver) = mpsc::channel::<Vec<u8>>();
         let (done, ended) = oneshot::channel();
@@ -103,12 +114,16 @@ impl JoblogWriter {
             }
             drop(done);
         })?;
-        Ok(Self { lines, ended })
+        Ok(Self { lines, ended, known_rows })
     }
 
-    pub(crate) fn add(&self, report: &CommandReport) {
+    /// Adds a row. A saved result gets one only if the file has lost it.
+    pub(crate) fn add(&mut self, report: &CommandReport) {
         let mut line = Vec::new();
         write_line(&mut line, report.number, report);
+        if report.is_saved && self.known_rows.as_mut().is_none_or(|known| known.take(&line)) {
+            return;
+        }
         // The thread ends early if the file cannot be written.
         let _ = self.lines.send(line);
     }
@@ -124,7 +139,7 @@ pub(crate) fn write_line(out: &mut Vec<u8>, number: u64, report: &CommandReport)
     let finished = &report.finished;
     let started = unix_ms(finished.started) as f64 / 1000.0;
     let seconds = finished.wall_time.as_secs_f64();
-    let bytes = finished.output.stream(Stream::Out).len();
+    let bytes = finished.output.written_bytes(Stream::Out);
     let host = finished.remote.as_ref().map_or(":", |remote| &remote.name);
     let signal = finished.outcome.signal().unwrap_or(0);
     // A command that the run has stopped, or never started, has neither exit code nor signal. It must not look like

@@ -16,6 +16,8 @@ pub(crate) struct OptionTemplates {
     /// The files that travel to a worker, and back.
     pub(crate) sent: Vec<Text>,
     pub(crate) returned: Vec<Text>,
+    /// The files that all commands on a worker get.
+    pub(crate) common: Vec<PathBuf>,
 }
 
 /// The text before each line of output.
@@ -58,6 +60,15 @@ impl OptionTemplates {
     pub(crate) fn tag(&self, values: &Values, number: u64) -> Option<Tag> {
         let text = self.tag.as_ref()?.fill(values, number);
         Some(Tag::new(&[text.as_encoded_bytes(), b"\t"].concat()))
+    }
+
+    /// The files that the options name for a command: its results, and those that travel.
+    pub(crate) fn files(&self, values: &Values, number: u64) -> Vec<PathBuf> {
+        let results = self.results.iter().map(|results| results.files(values, number));
+        let results = results.flat_map(|[out, _, seq]| [out, seq]);
+        let travelling = self.sent.iter().chain(&self.returned);
+        let travelling = travelling.flat_map(|text| text.fill_each(values, number));
+        results.chain(travelling.map(PathBuf::from)).collect()
     }
 
     pub(crate) fn directory(&self, values: &Values, number: u64) -> Option<PathBuf> {

@@ -90,7 +90,7 @@ impl Printer {
         // Most commands print nothing, and waking the thread for them would cost more than the rest of their handling.
         if let JobResult::Command(report) = &record
             && !(self.style.json || self.style.verbose || report.composed.is_some())
-            && report.finished.output.is_empty()
+            && !report.finished.output.has_received_any()
             && report.is_success()
         {
             return;

@@ -55,6 +55,8 @@ pub(crate) struct CommandReport {
     pub(crate) heading: Option<Arc<str>>,
     /// Whether the task has failed and has `may_fail`.
     pub(crate) is_failure_allowed: bool,
+    /// Whether the result comes from the log of the resumed run.
+    pub(crate) is_saved: bool,
     /// Set if a front end has composed the command. The front end then prints the result.
     pub(crate) composed: Option<Arc<dyn ComposedCommand>>,
 }
@@ -117,7 +119,8 @@ impl CommandReport {
         let allowed = if self.is_failure_allowed { ", allowed" } else { "" };
         let place =
             self.finished.remote.as_ref().map(|it| format!(" on {}", it.name)).unwrap_or_default();
-        format!("{name} failed{place} ({reason}{attempts}{allowed}): {command}")
+        let saved = if self.is_saved { ", earlier; --resume-failed runs it again" } else { "" };
+        format!("{name} failed{place} ({reason}{attempts}{allowed}{saved}): {command}")
     }
 }
 
@@ -279,6 +282,7 @@ mod tests {
             tag: None,
             heading: None,
             is_failure_allowed: false,
+            is_saved: false,
         }
     }
 

@@ -10,6 +10,7 @@ use tripod_runner::CommandError;
 use tripod_runner::command::{Outcome, Stream};
 
 use super::capture::Finished;
+use crate::batch::log::identity::FileStamps;
 use crate::batch::template::{Text, Values};
 
 /// The directory, or the pattern for file names, that `--results` has given.
@@ -70,6 +71,23 @@ pub(crate) fn write(files: &ResultFiles, number: u64, mut finished: Finished) ->
         finished.outcome = Outcome::Error(CommandError::Given(text));
     }
     finished
+}
+
+/// Like [`write()`] for a saved result, if its files are gone or another run has replaced them. A user who edits the
+/// output leaves the file with the number alone.
+pub(crate) fn restore(
+    files: &ResultFiles,
+    number: u64,
+    finished: Finished,
+    stamps: &mut FileStamps,
+) -> Finished {
+    let [out, _, seq] = files;
+    let is_replaced = stamps.take(seq).changes().next().is_some() && seq.exists();
+    if out.exists() && !is_replaced {
+        return finished;
+    }
+    stamps.take(out);
+    write(files, number, finished)
 }
 
 /// A value as the name of a directory.

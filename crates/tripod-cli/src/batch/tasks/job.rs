@@ -7,6 +7,7 @@ use tripod_runner::Need;
 use super::freshness::PendingRecord;
 use super::work::{CommandOptions, Work};
 use crate::batch::input::{Argument, Block};
+use crate::batch::log::identity::FileStamps;
 use crate::batch::log::journal::{AttemptId, JobHistory};
 use crate::batch::output::{ComposedCommand, Finished};
 use crate::batch::template::Values;
@@ -26,6 +27,8 @@ pub(crate) struct Job {
     pub(crate) options: CommandOptions,
     /// The result in the resumed run, if the job has already ended there.
     pub(crate) finished: Option<Box<Finished>>,
+    /// The files of the command as they were at that end.
+    pub(crate) files: FileStamps,
     /// Whether the resumed run had this job, and none of its dependencies has run since.
     pub(crate) is_resumed: bool,
     /// The lock of a task that is out of date, and the record to save after its success.
@@ -67,6 +70,7 @@ impl Job {
             attempts: history.attempts,
             options,
             finished: history.finished.map(Box::new),
+            files: history.files,
             is_resumed: history.is_resumed,
             record: None,
         }

@@ -17,6 +17,7 @@ use tripod_text::units::{
 use super::output_args::OutputArgs;
 use crate::batch::engine::halt::Halt;
 use crate::batch::engine::{BatchOptions, OutputTiming};
+use crate::batch::log::identity::Identity;
 use crate::batch::log::journal::Resume;
 use crate::batch::log::location::LogLocation;
 use crate::batch::output::ProgressMode;
@@ -125,7 +126,7 @@ pub(crate) struct BatchArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(..=19), help_heading = HEADING, hide_short_help = true)]
     pub(crate) nice: Option<u8>,
 
-    /// Resume the latest run of this command in this directory
+    /// Resume an earlier run of this command in this directory
     ///
     /// Finished commands are skipped, and their saved output is printed.
     #[arg(long, conflicts_with = "dry_run")]
@@ -134,6 +135,10 @@ pub(crate) struct BatchArgs {
     /// Like --resume, but also rerun failed commands
     #[arg(long, conflicts_with = "dry_run", hide_short_help = true)]
     resume_failed: bool,
+
+    /// Resume even if the variable NAME has changed, such as a renewed token; can be repeated
+    #[arg(long, value_name = "NAME", hide_short_help = true)]
+    ignore_env: Vec<String>,
 
     /// Write the run log to DIR [default: a new directory in .tripod/runs]
     #[arg(long, value_name = "DIR", hide_short_help = true)]
@@ -197,6 +202,46 @@ impl PerMachine<NonZeroUsize> {
 }
 
 impl BatchArgs {
+    /// Adds the options that change the result of a command.
+    pub(crate) fn identify(&self, identity: &mut Identity) {
+        let Self {
+            shell,
+            log,
+            ignore_env,
+            output,
+            // When and whether a command runs. If one has failed at a limit, `--resume-failed` repeats it.
+            mem: _,
+            task_mem: _,
+            jobs: _,
+            uses: _,
+            timeout: _,
+            retries: _,
+            priority: _,
+            dry_run: _,
+            fail_fast: _,
+            halt: _,
+            delay: _,
+            retry_delay: _,
+            nice: _,
+            no_learn: _,
+            // How the run is shown and recorded.
+            tty: _,
+            resume: _,
+            resume_failed: _,
+            logs: _,
+            logs_max: _,
+            no_log: _,
+            progress: _,
+            quiet: _,
+            metrics_addr: _,
+            allow_insecure: _,
+        } = self;
+        identity.add("--shell", shell.as_ref().map(Shell::name));
+        identity.named_log.clone_from(log);
+        identity.ignored_variables.clone_from(ignore_env);
+        output.identify(identity);
+    }
+
     pub(super) fn resume(&self) -> Resume {
         match (self.resume_failed, self.resume) {
             (true, _) => Resume::Failed,

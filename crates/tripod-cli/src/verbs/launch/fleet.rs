@@ -16,7 +16,9 @@ use tripod_text::units::{jobs_for_processors, parse_duration, parse_size};
 
 use super::BatchArgs;
 use crate::batch::engine::FleetPlan;
+use crate::batch::log::identity::Identity;
 use crate::batch::log::location::PROJECT_DIR;
+use crate::verbs::no_effect;
 
 const HEADING: &str = "Other machines";
 const SILENCE_DEFAULT: Duration = Duration::from_secs(120);
@@ -78,7 +80,7 @@ pub(crate) struct FleetArgs {
 
     /// The manifest of a Pod that the pods follow, for volumes and tolerations
     #[arg(long, value_name = "FILE", requires = "on", hide_short_help = true)]
-    pod_template: Option<PathBuf>,
+    pub(crate) pod_template: Option<PathBuf>,
 
     /// One more word for ssh, srun or kubectl, such as --engine-arg=--partition=short; can be repeated
     #[arg(
@@ -142,6 +144,34 @@ pub(crate) struct FleetRequest {
 struct CommonFileError(PathBuf, io::Error);
 
 impl FleetArgs {
+    /// Adds the options that change the result of a command.
+    pub(crate) fn identify(&self, identity: &mut Identity) {
+        let Self {
+            send,
+            send_all,
+            returns,
+            env,
+            image,
+            pod_template,
+            // Which machines do the work. A run may go on with others.
+            on: _,
+            workers: _,
+            worker_cpus: _,
+            worker_mem: _,
+            worker_time: _,
+            engine_arg: _,
+            ssh: _,
+            silence: _,
+        } = self;
+        identity.add_paths("--send", send);
+        identity.add_paths("--send-all", send_all);
+        identity.add_paths("--return", returns);
+        identity.add_paths("--pod-template", pod_template);
+        identity.add("--image", image);
+        identity.add("--env", env);
+        identity.passed_variables.clone_from(env);
+    }
+
     pub(crate) fn has_files(&self) -> bool {
         !(self.send.is_empty() && self.send_all.is_empty() && self.returns.is_empty())
     }
@@ -154,6 +184,9 @@ impl FleetArgs {
     ) -> Result<Option<FleetRequest>, Failure> {
         if self.on.is_empty() || batch.dry_run {
             return Ok(None);
+        }
+        if self.ssh.is_some() && !self.on.iter().any(|it| matches!(it, Target::Logins(_))) {
+            no_effect::warn("--ssh", "without --on ssh://HOST");
         }
         for path in &self.send_all {
             tripod_fleet::client::check_common_file(path, files)

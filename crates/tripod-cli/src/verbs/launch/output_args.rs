@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 
+use crate::batch::log::identity::Identity;
 use crate::batch::output::joblog::Joblog;
 use crate::settings::HEADING;
 
@@ -53,6 +54,30 @@ pub(crate) struct OutputArgs {
     /// Print each command on standard error before its output
     #[arg(short = 't', long, short_alias = 'v', hide_short_help = true)]
     pub(crate) verbose: bool,
+}
+
+impl OutputArgs {
+    /// Whether an option names files to write.
+    pub(crate) fn has_files(&self) -> bool {
+        self.results.is_some() || self.joblog.is_some()
+    }
+
+    /// Adds the options that change the result of a command.
+    pub(crate) fn identify(&self, identity: &mut Identity) {
+        let Self {
+            results,
+            // These apply to saved results too.
+            keep_order: _,
+            line_buffer: _,
+            ungroup: _,
+            tag: _,
+            tagstring: _,
+            joblog: _,
+            json: _,
+            verbose: _,
+        } = self;
+        identity.add_paths("--results", results);
+    }
 }
 
 /// Refuses a name such as `out.csv`, for which GNU parallel would write one table instead of a directory.

@@ -5,17 +5,21 @@
 
 use std::collections::HashSet;
 use std::ffi::OsString;
+use std::hash::BuildHasher;
 use std::io;
 use std::path::Path;
 
+use tripod_text::console::say;
 use tripod_text::failure::Failure;
 
 use super::{FileId, OverwriteError, ProtectedFiles, start_of};
 use crate::batch::input::{Argument, ListOrigin, ListSpec, Source};
+use crate::batch::log::identity::paths_in;
 use crate::batch::log::location;
 use crate::batch::output::OptionTemplates;
 use crate::batch::output::joblog::Joblog;
 use crate::batch::output::results_dir::ResultFiles;
+use crate::batch::template::Template;
 use crate::settings;
 
 /// Enough of a table for its first row, up to the command.
@@ -69,6 +73,18 @@ impl BatchFiles {
         joblog.and_then(Joblog::path).map_or(Ok(()), |path| self.check_table("--joblog", path))
     }
 
+    /// Checks a job log that would replace another kind of file against the first arguments of `source`.
+    pub(crate) fn check_first_arguments(
+        &mut self,
+        joblog: Option<&Joblog>,
+        source: &mut Source,
+    ) -> Result<(), Failure> {
+        let is_other_file = |path: &&Path| path.is_file() && !is_table(&start_of(path, ROW_BYTES));
+        let Some(path) = joblog.and_then(Joblog::path).filter(is_other_file) else { return Ok(()) };
+        self.add_arguments(source.read_ahead(1));
+        self.check_table("--joblog", path)
+    }
+
     /// Checks a file that gets a row for each command.
     pub(crate) fn check_table(&self, option: &str, path: &Path) -> Result<(), Failure> {
         self.check(option, path, || is_table(&start_of(path, ROW_BYTES))).map_err(Failure::usage)
@@ -80,18 +96,32 @@ impl BatchFiles {
     }
 
     /// Makes `source` end with an error before a command whose `--results` or `--return` is refused.
-    pub(crate) fn guard(mut self, source: Source, templates: &OptionTemplates) -> Source {
+    pub(crate) fn guard(
+        mut self,
+        source: Source,
+        template: Template,
+        templates: &OptionTemplates,
+    ) -> Source {
         let results = templates.results.clone();
         let returned = templates.returned.clone();
         if results.is_none() && returned.is_empty() {
             return source;
         }
         let mut numbers = 1..;
+        let mut written = WrittenFiles::default();
         let mut check = move |batch: &[Argument]| -> Result<(), OverwriteError> {
             self.add_arguments(batch.iter().flat_map(|argument| argument.values.iter()));
             for (Argument { values, .. }, number) in batch.iter().zip(&mut numbers) {
                 if let Some(results) = &results {
-                    self.check_results(&results.files(values, number))?;
+                    let files = results.files(values, number);
+                    if files[0].metadata().is_ok_and(|file| file.len() > 0) {
+                        self.add_arguments(paths_in(
+                            &template.display(values, number),
+                            "".as_ref(),
+                        ));
+                    }
+                    self.check_results(&files)?;
+                    written.add(&files[0]);
                 }
                 // `--send {} --return {}` is how a command changes its file on another machine.
                 for path in returned.iter().flat_map(|name| name.fill_each(values, number)) {
@@ -114,6 +144,25 @@ impl BatchFiles {
             return Err(OverwriteError::new(option, path, "an input of the commands"));
         }
         Ok(())
+    }
+}
+
+/// Names the first file of `--results` that two commands write.
+#[derive(Debug, Default)]
+struct WrittenFiles {
+    hashes: HashSet<u64>,
+    has_warned: bool,
+}
+
+impl WrittenFiles {
+    fn add(&mut self, path: &Path) {
+        if !self.has_warned && !self.hashes.insert(self.hashes.hasher().hash_one(path)) {
+            self.has_warned = true;
+            say(format_args!(
+                "several commands write {}, and only the last result stays",
+                path.display()
+            ));
+        }
     }
 }
 

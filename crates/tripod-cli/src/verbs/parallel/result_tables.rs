@@ -8,10 +8,12 @@ use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 
+use tripod_text::console::say;
+
 use super::counter::JobStatus;
 use super::error::ParallelError;
 use super::notation::is_space;
-use crate::batch::output::joblog::HEADER;
+use crate::batch::output::joblog::{self, HEADER};
 use crate::verbs::front_end::getopt::GivenOptions;
 use crate::verbs::front_end::replace_all;
 
@@ -31,6 +33,8 @@ pub(super) struct JoblogRow<'a> {
 /// The job log of an earlier run.
 #[derive(Debug, Default)]
 pub(super) struct PastJoblog {
+    /// Where a last row begins that a crash has cut short.
+    torn_at: Option<u64>,
     /// The numbers of the commands that are not run again.
     pub(super) done: BTreeSet<u64>,
     /// The commands that have failed and not succeeded since.
@@ -105,17 +109,35 @@ impl PastJoblog {
                 });
             }
         };
-        let text = match fs::read(path) {
+        let mut text = match fs::read(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound && !given.has("retry-failed") => {
                 Vec::new()
             }
             read => read.map_err(ParallelError::file("read", path))?,
         };
-        let mut past = Self { has_header: !text.is_empty(), ..Self::default() };
+        let whole_len = text.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+        let torn_at = joblog::is_torn(&text[whole_len..]).then_some(whole_len as u64);
+        if torn_at.is_some() {
+            say(format_args!(
+                "the last row of {} lacks its end, and does not count",
+                path.display()
+            ));
+            text.truncate(whole_len);
+        }
+        let mut past = Self { has_header: !text.is_empty(), torn_at, ..Self::default() };
         let lines = text.split(|byte| *byte == b'\n').map(|l| l.strip_suffix(b"\r").unwrap_or(l));
         // `--joblog +FILE` writes no header.
-        for line in lines.filter(|line| !line.is_empty() && !line.ends_with(b"\tSignal\tCommand")) {
+        for line in lines
+            .filter(|line| !line.trim_ascii().is_empty() && !line.ends_with(b"\tSignal\tCommand"))
+        {
             let fields: Vec<_> = line.splitn(9, |byte| *byte == b'\t').collect();
+            // Only the command may contain NUL, for a line feed.
+            if fields.iter().take(8).any(|field| field.contains(&0))
+                && text.starts_with(HEADER.as_bytes())
+            {
+                say(format_args!("a row of {} is damaged, and does not count", path.display()));
+                continue;
+            }
             let number = String::from_utf8_lossy(fields[0]).parse();
             let (Ok(number), [.., code, signal, command]) =
                 (number, &fields[fields.len().min(6)..])
@@ -137,6 +159,9 @@ impl PastJoblog {
     pub(super) fn open_log(&self, name: &[u8]) -> Result<File, ParallelError> {
         let appends = self.has_header || name.starts_with(b"+");
         let mut file = create(name.strip_prefix(b"+").unwrap_or(name), name == b"-", appends)?;
+        if let Some(len) = self.torn_at {
+            file.set_len(len).map_err(ParallelError::file("write", "the job log"))?;
+        }
         let header = if appends { "" } else { HEADER };
         file.write_all(header.as_bytes()).map_err(ParallelError::file("write", "the job log"))?;
         Ok(file)

@@ -46,6 +46,12 @@ pub(super) fn failures(log: &RunLog) -> Vec<FailedOutput> {
     failures.collect()
 }
 
+/// The end of the standard error of command `number`, and how many bytes come before it.
+pub(crate) fn stderr_tail(log: &RunLog, number: u64) -> Option<(String, u64)> {
+    let [_, section] = log.commands.get(&number)?.outputs.sections(&log.directory, number);
+    output("standard error", section?).ok().map(|tail| (tail.text, tail.cut_bytes))
+}
+
 /// Reads the last part of an output, as text without colours.
 fn output(name: &'static str, section: Section) -> io::Result<OutputTail> {
     let Section { start, bytes, .. } = section;
@@ -67,7 +73,7 @@ mod tests {
         let path = folder.path().join("long");
         let long = "0123456789".repeat(1000) + "\x1b[31mthe end\x1b[0m";
         std::fs::write(&path, format!("before{long}after")).unwrap();
-        let section = Section { path, start: 6, bytes: long.len() as u64 };
+        let section = Section { path, start: 6, bytes: long.len() as u64, checksum: None };
         let OutputTail { text, cut_bytes, .. } = output("standard output", section).unwrap();
         assert_eq!(cut_bytes, long.len() as u64 - TAIL_BYTES_MAX);
         assert!(text.starts_with("4567890") && text.ends_with("9the end"), "{text}");

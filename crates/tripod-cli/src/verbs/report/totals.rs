@@ -3,16 +3,17 @@
 use serde::Serialize;
 
 use crate::batch::log::{AttemptEnd, RunLog, RunStatus};
+use crate::batch::output::Summary;
 
-/// The totals of the run, counted from its log so that they also exist for a killed run.
+/// The totals of the run. Its summary has the counts of commands; for a run without one, the events are counted.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Totals {
     state: RunStatus,
-    /// Commands with a final result: those that succeeded and those that failed.
+    /// Those that succeeded and those that failed.
     commands: u64,
     succeeded: u64,
     pub(super) failed: u64,
-    /// Commands that were started and have no final result.
+    /// Commands that were started and have no final result. A summary counts those that were stopped as failed.
     unfinished: u64,
     not_run: u64,
     /// Tasks that did not have to run.
@@ -41,7 +42,7 @@ impl Totals {
         let not_run = commands(None) - skipped;
         let memory_sampled = log.memory.iter().map(|(_, sample)| sample.memory_used_bytes).max();
         let memory_summed_up = log.summary.as_ref().map(|summary| summary.memory_peak_bytes);
-        Self {
+        let counted = Self {
             state: log.state(),
             commands: succeeded + failed,
             succeeded,
@@ -61,6 +62,12 @@ impl Totals {
             memory_budget_bytes: log.memory_budget_bytes,
             memory_peak_bytes: memory_sampled.max(memory_summed_up).unwrap_or(0),
             exit_code: log.summary.as_ref().map(|summary| summary.exit_code),
+        };
+        match log.summary {
+            Some(Summary { commands, succeeded, failed, not_run, skipped, .. }) => {
+                Self { commands, succeeded, failed, not_run, skipped, ..counted }
+            }
+            None => counted,
         }
     }
 }

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::{DirBuilder, File};
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, Read, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -19,11 +19,14 @@ use tripod_os::process::table;
 use tripod_runner::monitor;
 use tripod_text::console::say;
 
+use super::choice::{self, first_run};
 use super::old_runs;
-use crate::batch::log::event::{Event, Line, RunBegan, VERSION};
+use super::room::Room;
+use crate::batch::input::Source;
+use crate::batch::log::event::VERSION;
+use crate::batch::log::identity::{Difference, Identity};
 use crate::batch::log::location::{
-    EVENTS, JOBLOG, LOCK, LogLocation, PROJECT_DIR, RUNS, latest_begun, numbers, numbers_in,
-    of_number,
+    EVENTS, JOBLOG, LOCK, LogLocation, PROJECT_DIR, RUNS, numbers, numbers_in, of_number,
 };
 use crate::batch::log::lock::{self, Holder, RunLock};
 use crate::batch::output::joblog;
@@ -59,8 +62,7 @@ pub(crate) struct RunLogDir {
     /// The time since the last sign of life of the run that had the log before.
     pub(super) silent_for: Duration,
     pub(super) resume: Resume,
-    /// The words of the template.
-    pub(super) command: Vec<OsString>,
+    pub(super) identity: Identity,
 }
 
 /// Which directory to use.
@@ -72,17 +74,8 @@ pub(crate) struct LogDirChoice<'a> {
     pub(crate) location: LogLocation,
     /// How much disk space older runs may take.
     pub(crate) old_bytes_max: u64,
-    /// Which run to resume if no directory is named.
-    pub(crate) resumed: ResumeTarget<'a>,
-}
-
-/// Which run to resume.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ResumeTarget<'a> {
-    /// The latest run of the same command. If there are only runs of other commands, that is an error.
-    Latest,
-    /// The latest run of the same command. If there is none, or the file `joblog` does not exist, a new run begins.
-    SameCommand { joblog: Option<&'a Path> },
+    /// The file of `--joblog`. As in GNU parallel, a new run begins if it does not exist.
+    pub(crate) joblog: Option<&'a Path>,
 }
 
 /// Why the directory cannot be used.
@@ -107,6 +100,8 @@ pub(crate) enum RunLogDirError {
         as_typed(now)
     )]
     OtherCommand { path: PathBuf, then: Vec<OsString>, now: Vec<OsString>, own: Option<PathBuf> },
+    #[error("the run in {path} had {difference}")]
+    OtherWork { path: PathBuf, difference: Box<Difference> },
     #[error("{path} is not of a run log, which would replace it")]
     OtherFile { path: PathBuf },
     #[error("the log in {path} has version {version}, but this tripod reads up to {VERSION}")]
@@ -127,7 +122,8 @@ impl RunLogDir {
     pub(crate) fn open(
         choice: LogDirChoice<'_>,
         resume: Resume,
-        command: &[OsString],
+        identity: Identity,
+        source: &mut Source,
     ) -> Result<Self, RunLogDirError> {
         let (path, handle, runs) = match choice.named {
             // An existing directory keeps its mode: it may also have other uses.
@@ -136,17 +132,17 @@ impl RunLogDir {
                 Err(error) => return Err(RunLogDirError::Unusable { path: path.into(), error }),
             },
             None => {
-                let (path, runs) = choose_run(choice, resume, command)?;
+                let (path, runs) = choose_run(choice, resume, &identity, source)?;
                 let handle = PrivateFolder::open_existing(&path)?.handle;
                 (path, handle, Some(runs))
             }
         };
         let lock = RunLock::open(&private::path_of(&handle));
         let lock = lock.map_err(|error| RunLogDirError::Unusable { path: path.clone(), error })?;
-        let (old_bytes_max, command) = (choice.old_bytes_max, command.to_vec());
+        let old_bytes_max = choice.old_bytes_max;
         let silent_for = Duration::ZERO;
         let mut log_dir =
-            Self { path, handle, runs, old_bytes_max, lock, silent_for, resume, command };
+            Self { path, handle, runs, old_bytes_max, lock, silent_for, resume, identity };
         log_dir.take_lock()?;
         log_dir.check()?;
         let holder = Holder::of(&log_dir.files()).unwrap_or_default();
@@ -184,6 +180,19 @@ impl RunLogDir {
     /// Whether the user has chosen this directory by name.
     pub(super) fn is_named(&self) -> bool {
         self.runs.is_none()
+    }
+
+    /// Such as "run 7", for messages.
+    pub(super) fn name(&self) -> String {
+        match self.path.file_name().filter(|_| !self.is_named()) {
+            Some(number) => format!("run {}", number.display()),
+            None => format!("the run in {}", self.path.display()),
+        }
+    }
+
+    pub(super) fn room(&self) -> io::Result<Room> {
+        let runs = self.runs.as_ref().map(File::try_clone).transpose()?;
+        Ok(Room::new(self.handle.try_clone()?, runs))
     }
 
     /// Returns a function that removes the oldest runs beside this one, which may take long.
@@ -227,7 +236,9 @@ impl RunLogDir {
             return Err(RunLogDirError::OtherFile { path: self.path.join(name) });
         }
         if self.resume != Resume::No {
-            say("there is no run to resume; starting a new one");
+            let reason = if self.is_named() { None } else { choice::why_none(&self.identity) };
+            let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
+            say(format_args!("there is no run to resume{reason}; starting a new one"));
         }
         Ok(())
     }
@@ -245,11 +256,16 @@ impl RunLogDir {
         if run.v > VERSION {
             return Err(RunLogDirError::Newer { path, version: run.v });
         }
-        let (then, now) = (run.words().unwrap_or_default(), self.command.clone());
-        if then == now {
-            return Ok(true);
+        let then = run.words().unwrap_or_default();
+        let now = self.identity.command.clone();
+        if then != now {
+            let own = choice::runs_of(&now).pop().map(|(number, _)| of_number(number));
+            return Err(RunLogDirError::OtherCommand { path, own, then, now });
         }
-        Err(RunLogDirError::OtherCommand { path, own: latest_of(&now).map(of_number), then, now })
+        match self.identity.changes_since(&run).for_all.map(Box::new) {
+            Some(difference) => Err(RunLogDirError::OtherWork { path, difference }),
+            None => Ok(true),
+        }
     }
 }
 
@@ -278,49 +294,19 @@ fn foreign_file(path: &Path) -> Option<&'static str> {
     checks.into_iter().find(|(_, is_of_log)| !is_of_log).map(|(name, _)| name)
 }
 
-/// The first event of the log in `path`, if there is one.
-pub(super) fn first_run(path: &Path) -> Option<RunBegan> {
-    let mut line = String::new();
-    BufReader::new(File::open(path.join(EVENTS)).ok()?).read_line(&mut line).ok()?;
-    match serde_json::from_str(line.strip_suffix('\n')?).ok()? {
-        Line { event: Event::Run(run), .. } => Some(run),
-        _ => None,
-    }
-}
-
-fn latest_of(command: &[OsString]) -> Option<u64> {
-    let task = array_task_of(command);
-    let latest_with = |wanted: Option<u64>| {
-        let is_same = |run: RunBegan| {
-            run.words().as_deref() == Some(command) && (task.is_none() || wanted == run.array_task)
-        };
-        numbers()
-            .into_iter()
-            .rev()
-            .find(|number| first_run(&of_number(*number)).is_some_and(is_same))
-    };
-    // Released versions have not logged the index.
-    latest_with(task).or_else(|| task.and_then(|_| latest_with(None)))
-}
-
-/// The index in the job array, if `command` names it. Other arrays may be chains, whose tasks continue one run.
-fn array_task_of(command: &[OsString]) -> Option<u64> {
-    array_task().filter(|_| command.iter().any(|word| word.to_string_lossy().contains(ARRAY_TASK)))
-}
-
 /// Finds the run to resume, or creates the directory of the next one. Returns its path, and the directory of all runs.
 fn choose_run(
-    LogDirChoice { location, resumed, .. }: LogDirChoice<'_>,
+    LogDirChoice { location, joblog, .. }: LogDirChoice<'_>,
     resume: Resume,
-    command: &[OsString],
+    identity: &Identity,
+    source: &mut Source,
 ) -> Result<(PathBuf, File), RunLogDirError> {
-    let same = || match resumed {
-        ResumeTarget::SameCommand { joblog: Some(joblog) } if !joblog.exists() => None,
-        _ => latest_of(command),
+    let mut same = || match joblog {
+        Some(joblog) if !joblog.exists() => None,
+        _ => choice::choose(identity, source),
     };
-    let takes_any = resumed == ResumeTarget::Latest && array_task_of(command).is_none();
     if resume != Resume::No
-        && let Some(number) = same().or_else(|| takes_any.then(latest_begun)?)
+        && let Some(number) = same()
     {
         return find_run(number);
     }

@@ -4,13 +4,15 @@
 //! directory with a number there, or keep notes beside the events.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Seek, SeekFrom};
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use tripod_os::private;
 
-use super::log_dir::first_run;
+use super::choice::first_run;
+use crate::batch::log::event::Event;
+use crate::batch::log::lines::EventLines;
 use crate::batch::log::location::{EVENTS, JOBLOG, LOCK, OUTPUT, REPORT, is_output, numbers_in};
 use crate::batch::log::lock::RunLock;
 
@@ -31,9 +33,45 @@ pub(super) fn remove(runs: &File, bytes_max: u64) {
         bytes += bytes_of(&path).unwrap_or(0);
         if age >= RUNS_MAX || (age >= LATEST && bytes > bytes_max) {
             // A failure does no harm; the next run tries again.
-            let _ = remove_run(&path);
+            let _ = remove_run(&path, Part::All);
         }
     }
+}
+
+/// About the space that [`remove_spare_output`] would free.
+pub(super) fn spare_bytes(runs: &File) -> u64 {
+    with_spare_output(runs).map(|(_, bytes)| bytes).sum()
+}
+
+/// Makes room on a tight disk.
+pub(super) fn remove_spare_output(runs: &File) {
+    for (path, _) in with_spare_output(runs) {
+        // A failure only frees less.
+        let _ = remove_run(&path, Part::Output);
+    }
+}
+
+/// The large runs that nobody needs to resume, with their sizes.
+fn with_spare_output(runs: &File) -> impl Iterator<Item = (PathBuf, u64)> {
+    const LARGE_BYTES: u64 = 1 << 20;
+    let runs = private::path_of(runs);
+    numbers_in(&runs).filter_map(move |number| {
+        let path = runs.join(number.to_string());
+        let bytes = bytes_of(&path).ok().filter(|bytes| *bytes >= LARGE_BYTES)?;
+        has_succeeded(&path).ok()?.then_some((path, bytes))
+    })
+}
+
+fn has_succeeded(path: &Path) -> io::Result<bool> {
+    const SUMMARY_BYTES_MAX: u64 = 4096;
+    let mut events = File::open(path.join(EVENTS))?;
+    events.seek(SeekFrom::Start(events.metadata()?.len().saturating_sub(SUMMARY_BYTES_MAX)))?;
+    let mut lines = EventLines::new(events);
+    let mut has_succeeded = false;
+    while let Some((_, line)) = lines.next()? {
+        has_succeeded = matches!(line.event, Event::Summary(summary) if summary.exit_code == 0);
+    }
+    Ok(has_succeeded)
 }
 
 /// The disk space that the files of a run take.
@@ -48,7 +86,13 @@ fn bytes_of(path: &Path) -> io::Result<u64> {
     Ok(bytes)
 }
 
-fn remove_run(path: &Path) -> io::Result<()> {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Part {
+    Output,
+    All,
+}
+
+fn remove_run(path: &Path, part: Part) -> io::Result<()> {
     let folder = private::open_folder(path)?;
     let files = private::path_of(&folder);
     if !private::is_own(&folder.metadata()?) || !is_run_log(&files)? {
@@ -62,6 +106,9 @@ fn remove_run(path: &Path) -> io::Result<()> {
     let is_there = |name: &&str| files.join(name).exists();
     if is_there(&OUTPUT) {
         fs::remove_dir_all(files.join(OUTPUT))?;
+    }
+    if part == Part::Output {
+        return Ok(());
     }
     // Remove the events last, because they identify the directory as a log.
     for name in [JOBLOG, REPORT, LOCK, EVENTS].iter().filter(|name| is_there(name)) {

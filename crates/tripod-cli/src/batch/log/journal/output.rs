@@ -39,11 +39,13 @@ impl ShortOutputs {
     /// Copies an output that [`is_short`], and returns where it will be.
     pub(super) fn add(&mut self, stored: &CapturedStream) -> KeptOutput {
         let at = self.end;
+        let mut checksum = 0;
         for chunk in stored.chunks() {
             self.waiting.extend_from_slice(chunk);
             self.end += chunk.len() as u64;
+            checksum = crc32c::crc32c_append(checksum, chunk);
         }
-        KeptOutput { bytes: self.end - at, at: Some(at) }
+        KeptOutput { bytes: self.end - at, at: Some(at), checksum: Some(checksum) }
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -61,14 +63,22 @@ pub(super) fn is_short(output: &Capture) -> bool {
     !output.is_in_files() && out + err <= SHORT_BYTES_MAX
 }
 
-/// Writes output of any length to files of its own, in place of those of an earlier attempt; may take long.
-pub(super) fn write(folder: &Path, number: u64, output: &Capture) -> io::Result<()> {
+/// Writes output of any length to files of its own, in place of those of an earlier attempt, and returns the
+/// checksums of both streams; may take long.
+pub(super) fn write(folder: &Path, number: u64, output: &Capture) -> io::Result<[u32; 2]> {
+    let mut checksums = [0; 2];
     for (path, stream) in location::outputs(folder, number).iter().zip(STREAMS) {
         let stored = output.stream(stream);
         if !stored.is_empty() {
             let mut options = File::options();
-            let file = private::open_own(path, options.write(true).create(true).truncate(true))?;
-            if let Err(error) = stored.copy_to(file) {
+            let mut file =
+                private::open_own(path, options.write(true).create(true).truncate(true))?;
+            let checksum = &mut checksums[stream as usize];
+            let copied = stored.for_each_chunk(|chunk| {
+                *checksum = crc32c::crc32c_append(*checksum, chunk);
+                file.write_all(chunk)
+            });
+            if let Err(error) = copied {
                 // On a full disk, an incomplete file would only take space from others.
                 let _ = fs::remove_file(path);
                 return Err(error);
@@ -79,7 +89,7 @@ pub(super) fn write(folder: &Path, number: u64, output: &Capture) -> io::Result<
             return Err(error);
         }
     }
-    Ok(())
+    Ok(checksums)
 }
 
 /// The file for the short outputs of one stream. It is created with the first output.

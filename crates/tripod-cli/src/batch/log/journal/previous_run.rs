@@ -1,13 +1,12 @@
 //! Reads from the log of an earlier run which commands are already done.
 //!
-//! A command is identified by its argument, and among equal arguments by their order, so new
-//! arguments and another order do no harm. If the template has `{#}`, the number must match as
-//! well, and so must the variables of a task.
+//! A command is identified by its argument and its text, and among equal ones by their order, so new
+//! arguments and another order do no harm. The variables of a task must match as well.
 //!
 //! A log can have millions of commands, so only a hash and the position of the last event are kept for each.
 
 use std::collections::HashMap;
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Seek, SeekFrom};
 use std::num::NonZeroU64;
@@ -23,11 +22,14 @@ use tripod_os::process::reaper::ExitStatus;
 use tripod_runner::CommandError;
 use tripod_runner::command::{Outcome, Paused, Remote};
 
+use super::choice::OtherStarts;
 use super::variables::{self, Variables};
 use crate::batch::log::event::{Ended, Event, Line, Queued, RunBegan};
-use crate::batch::log::location::{EVENTS, JOBLOG};
+use crate::batch::log::identity::{Changes, FileStamps, Identity};
+use crate::batch::log::lines::EventLines;
+use crate::batch::log::location::EVENTS;
 use crate::batch::log::output::Outputs;
-use crate::batch::output::{Capture, Finished, Section};
+use crate::batch::output::{Capture, Finished};
 
 /// Fewer bytes of the log than any command takes.
 const COMMAND_BYTES_MIN: u64 = 64;
@@ -35,6 +37,9 @@ const COMMAND_BYTES_MIN: u64 = 64;
 /// The commands of an earlier run, and which of them have appeared in this one.
 #[derive(Debug)]
 pub(crate) struct PreviousRun {
+    /// Such as "run 7"; `None` if nothing is resumed.
+    pub(crate) name: Option<String>,
+    pub(crate) other_starts: OtherStarts,
     memory: MemoryManager,
     path: PathBuf,
     /// Sorted by their keys. Among equal ones, those that are taken come first, and the others follow by number.
@@ -55,6 +60,37 @@ pub(crate) struct JobHistory {
     pub(crate) memory_stops: u32,
     /// The final result with its output, if there is one.
     pub(crate) finished: Option<Finished>,
+    /// The position of that result in the log.
+    pub(crate) ended_at: u64,
+    pub(crate) files: FileStamps,
+}
+
+/// How far a run has got.
+#[derive(Debug, Default, Clone, Copy)]
+pub(crate) struct Counts {
+    pub(crate) done: u64,
+    pub(crate) failed: u64,
+    pub(crate) left: u64,
+}
+
+impl Counts {
+    /// Counts a command. If it has a result, `is_success` describes that.
+    pub(crate) fn add(&mut self, is_success: Option<bool>) {
+        match is_success {
+            Some(true) => self.done += 1,
+            Some(false) => self.failed += 1,
+            None => self.left += 1,
+        }
+    }
+}
+
+/// The part of a log from one `run` event to the next.
+#[derive(Debug)]
+struct Period {
+    offset: u64,
+    at_ms: u64,
+    version: u32,
+    changes: Changes,
 }
 
 impl JobHistory {
@@ -78,6 +114,15 @@ struct PastCommand {
     state: PastState,
 }
 
+impl PastCommand {
+    /// Lets the command run as if for the first time, if it has a result.
+    fn forget_result(&mut self) {
+        if self.ended_at.is_some() {
+            *self = Self { number: self.number, key: self.key, ..Self::default() };
+        }
+    }
+}
+
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 enum PastState {
     #[default]
@@ -96,8 +141,7 @@ pub(super) struct PastEvents {
     pub(super) run: Option<RunBegan>,
     /// The time of the last event.
     pub(super) at_ms: u64,
-    /// Where each run in the log begins, and its format version.
-    versions: Vec<(u64, u32)>,
+    periods: Vec<Period>,
     /// Sorted by their numbers.
     commands: Vec<PastCommand>,
     variables_hashes: HashMap<u64, String>,
@@ -105,25 +149,45 @@ pub(super) struct PastEvents {
     pub(super) lost: Vec<u64>,
     pub(super) workers: EarlierWorkers,
     has_numbers: bool,
+    /// The highest number of a command, even of one whose `queued` event is damaged.
+    pub(super) last_number: u64,
+    /// The names of tasks by their numbers. A task gets another number whenever it changes.
+    task_names: HashMap<u64, OsString>,
+    /// The number under which each task has last started.
+    latest_tasks: HashMap<OsString, u64>,
+    /// Names the damaged lines.
+    pub(super) damage: Option<String>,
 }
 
 impl PastEvents {
-    /// Reads the log in `folder`, and removes an incomplete last line.
+    /// Reads the log in `folder`, which messages call `shown`, and removes an incomplete last line.
     /// `has_numbers` says whether the number of a command is part of it.
     ///
     /// # Errors
-    /// If a file cannot be read or truncated, or has an invalid line.
-    pub(super) fn of(folder: &Path, has_numbers: bool) -> io::Result<Self> {
+    /// If a file cannot be read or truncated.
+    pub(super) fn of(
+        folder: &Path,
+        shown: &Path,
+        has_numbers: bool,
+        identity: &Identity,
+    ) -> io::Result<Self> {
         let mut past = Self { has_numbers, ..Self::default() };
         let events = folder.join(EVENTS);
         // Room that is never used takes no memory, but a list that grows is copied.
         let count_max = events.metadata().map_or(0, |file| file.len() / COMMAND_BYTES_MIN);
         let _ = past.commands.try_reserve_exact(usize::try_from(count_max).unwrap_or(0));
-        for_each_line(&folder.join(JOBLOG), |_, _| Ok(()))?;
-        for_each_line(&events, |offset, line| {
-            past.add(folder, offset, serde_json::from_slice(line)?);
-            Ok(())
-        })?;
+        let file = match private::open_own(&events, File::options().read(true).write(true)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(past),
+            opened => opened.map_err(in_file(EVENTS))?,
+        };
+        let mut lines = EventLines::new(file.try_clone()?);
+        while let Some((offset, line)) = lines.next().map_err(in_file(EVENTS))? {
+            past.add(folder, offset, line, identity)?;
+        }
+        if file.metadata()?.len() > lines.whole_bytes {
+            file.set_len(lines.whole_bytes).map_err(in_file(EVENTS))?;
+        }
+        past.damage = lines.damage(&shown.join(EVENTS));
         past.forget_lost();
         Ok(past)
     }
@@ -132,22 +196,18 @@ impl PastEvents {
     /// before it gets more output, which would take the same positions in the shared files.
     fn forget_lost(&mut self) {
         for record in self.commands.iter_mut().filter(|record| record.is_output_lost) {
-            self.lost.extend(record.ended_at.take().map(|_| record.number));
+            self.lost.extend(record.ended_at.map(|_| record.number));
+            record.forget_result();
         }
     }
 
     /// Marks all failed commands as not done.
     pub(super) fn forget_failures(&mut self) {
         for record in &mut self.commands {
-            if record.ended_at.is_some() && record.state != PastState::Succeeded {
-                *record =
-                    PastCommand { number: record.number, key: record.key, ..Default::default() };
+            if record.state != PastState::Succeeded {
+                record.forget_result();
             }
         }
-    }
-
-    pub(super) fn last_number(&self) -> u64 {
-        self.commands.last().map_or(0, |record| record.number)
     }
 
     /// The number of commands without a final result.
@@ -157,45 +217,92 @@ impl PastEvents {
 
     pub(super) fn into_previous_run(mut self, folder: &Path, memory: MemoryManager) -> PreviousRun {
         self.commands.sort_unstable_by_key(|record| (record.key, record.number));
-        PreviousRun { memory, path: folder.to_owned(), past: self, events: None }
+        PreviousRun {
+            name: None,
+            other_starts: OtherStarts::new(),
+            memory,
+            path: folder.to_owned(),
+            past: self,
+            events: None,
+        }
     }
 
-    fn version_at(&self, offset: u64) -> u32 {
-        self.versions.iter().rfind(|(start, _)| *start <= offset).map_or(0, |(_, version)| *version)
+    fn period_at(&self, offset: u64) -> &Period {
+        let count = self.periods.partition_point(|period| period.offset <= offset);
+        self.periods[..count].last().expect("a result counts only after a `run` event")
+    }
+
+    /// In a log without a context, the text of a command counts only if it has the number, and details never do.
+    fn key(&self, argument: &OsStr, command: &OsStr, details: &[String]) -> Key {
+        let has_context = self.run.as_ref().is_some_and(|run| run.context.is_some());
+        let mut hash = Sha256::new_with_prefix(argument.as_bytes());
+        if self.has_numbers || has_context {
+            hash = hash.chain_update([0]).chain_update(command.as_bytes());
+        }
+        for detail in details.iter().filter(|_| has_context) {
+            hash = hash.chain_update([0]).chain_update(detail);
+        }
+        *hash.finalize().first_chunk().expect("a hash is longer than a key")
+    }
+
+    fn forget_result(&mut self, number: u64) {
+        self.last_number = self.last_number.max(number);
+        if let Ok(index) = self.find(number) {
+            self.commands[index].forget_result();
+        }
     }
 
     fn find(&self, number: u64) -> Result<usize, usize> {
         self.commands.binary_search_by_key(&number, |record| record.number)
     }
 
-    fn add(&mut self, folder: &Path, offset: u64, line: Line<'_>) {
+    fn add(
+        &mut self,
+        folder: &Path,
+        offset: u64,
+        line: Line<'_>,
+        identity: &Identity,
+    ) -> io::Result<()> {
         self.at_ms = line.at_ms;
         match line.event {
             Event::Run(run) => {
                 if run.reruns_failed {
                     self.forget_failures();
                 }
-                self.versions.push((offset, run.v));
+                let changes = identity.changes_since(&run);
+                self.periods.push(Period { offset, at_ms: line.at_ms, version: run.v, changes });
                 self.run.get_or_insert(run);
             }
             Event::Queued(queued) => self.add_queued(queued),
-            Event::Ended(ended) => self.add_ended(folder, offset, &ended),
+            Event::Ended(ended) => self.add_ended(folder, offset, &ended)?,
+            Event::Started(started) => self.add_started(started.number),
             Event::Worker(record) => self.workers.add(record),
             Event::Summary(_) => self.workers.forget_jobs(),
-            Event::Lost { number } => {
-                if let Ok(index) = self.find(number) {
-                    self.commands[index].ended_at = None;
-                }
-            }
+            Event::Lost { number } => self.forget_result(number),
             _ => {}
+        }
+        Ok(())
+    }
+
+    /// A command that starts again overwrites the files of its earlier result, and so does another version of a task.
+    fn add_started(&mut self, number: u64) {
+        self.forget_result(number);
+        if let Some(name) = self.task_names.get(&number)
+            && let Some(other) = self.latest_tasks.insert(name.clone(), number)
+        {
+            self.forget_result(other);
         }
     }
 
     fn add_queued(&mut self, queued: Queued<'_>) {
         let [argument, command] =
             [queued.argument(), queued.command()].map(Option::unwrap_or_default);
-        let key = key(&argument, &command, self.has_numbers);
+        let key = self.key(&argument, &command, &queued.details);
         let Queued { number, variables_hash, .. } = queued;
+        self.last_number = self.last_number.max(number);
+        if self.run.as_ref().is_some_and(|run| run.has_names) {
+            self.task_names.insert(number, argument);
+        }
         self.variables_hashes.extend(variables_hash.map(|hash| (number, hash)));
         let record = PastCommand { number, key, ..PastCommand::default() };
         match self.find(number) {
@@ -204,9 +311,12 @@ impl PastEvents {
         }
     }
 
-    fn add_ended(&mut self, folder: &Path, offset: u64, ended: &Ended<'_>) {
-        let outputs = Outputs::of(ended, self.version_at(offset));
-        let Ok(index) = self.find(ended.number) else { return };
+    fn add_ended(&mut self, folder: &Path, offset: u64, ended: &Ended<'_>) -> io::Result<()> {
+        self.forget_result(ended.number);
+        let is_its_own = |period: &&Period| ended.resumed_ms.is_none_or(|ms| ms == period.at_ms);
+        let Some(period) = self.periods.last().filter(is_its_own) else { return Ok(()) };
+        let Ok(index) = self.find(ended.number) else { return Ok(()) };
+        let outputs = Outputs::of(ended, period.version);
         let record = &mut self.commands[index];
         let was_cut_short = ended.outcome == "killed";
         record.attempts = ended.attempt.saturating_sub(u32::from(was_cut_short));
@@ -215,8 +325,12 @@ impl PastEvents {
         record.ended_at = NonZeroU64::new(offset).filter(|_| ended.is_final);
         let has_succeeded = ended.outcome == "succeeded";
         record.state = if has_succeeded { PastState::Succeeded } else { PastState::Unsuccessful };
-        record.is_output_lost = matches!(outputs, Outputs::Known(kept) if kept != [None, None])
-            && !outputs.sections(folder, ended.number).iter().flatten().all(Section::is_whole);
+        if ended.is_final && outputs != Outputs::Known([None, None]) {
+            for section in outputs.sections(folder, ended.number).iter().flatten() {
+                record.is_output_lost |= !section.is_whole().map_err(in_file("output"))?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -230,6 +344,18 @@ impl PreviousRun {
         std::mem::take(&mut self.past.workers)
     }
 
+    /// What has changed since the result at the position `ended_at`.
+    pub(crate) fn changes_since(&self, ended_at: u64) -> &Changes {
+        &self.past.period_at(ended_at).changes
+    }
+
+    /// Adds the commands that have not been [taken](Self::take).
+    pub(crate) fn count_rest(&self, counts: &mut Counts) {
+        for record in self.past.commands.iter().filter(|it| it.state != PastState::Taken) {
+            counts.add(record.ended_at.map(|_| record.state == PastState::Succeeded));
+        }
+    }
+
     /// Takes the state of the next command with this argument; `None` if it is new.
     ///
     /// # Errors
@@ -238,13 +364,14 @@ impl PreviousRun {
         &mut self,
         argument: &OsStr,
         command: &OsStr,
+        details: &[String],
         variables: &Variables,
     ) -> io::Result<Option<JobHistory>> {
-        let PastEvents { commands, variables_hashes, has_numbers, .. } = &mut self.past;
-        if commands.is_empty() {
+        if self.past.commands.is_empty() {
             return Ok(None);
         }
-        let key = key(argument, command, *has_numbers);
+        let key = self.past.key(argument, command, details);
+        let PastEvents { commands, variables_hashes, .. } = &mut self.past;
         let first =
             commands.partition_point(|it| (it.key, it.state != PastState::Taken) < (key, true));
         let has_variables = |record: &PastCommand| {
@@ -255,17 +382,20 @@ impl PreviousRun {
         commands[first..=first + skipped].rotate_right(1);
         commands[first].state = PastState::Taken;
         let PastCommand { number, attempts, memory_stops, ended_at, .. } = commands[first];
+        let (finished, files) = ended_at.map(|at| self.finished(at.get())).transpose()?.unzip();
         Ok(Some(JobHistory {
             entry: number,
             is_resumed: true,
             attempts,
             memory_stops: memory_stops.into(),
-            finished: ended_at.map(|offset| self.finished(offset.get())).transpose()?,
+            finished,
+            ended_at: ended_at.map_or(0, NonZeroU64::get),
+            files: files.unwrap_or_default(),
         }))
     }
 
     /// The result in the event at `offset`.
-    fn finished(&mut self, offset: u64) -> io::Result<Finished> {
+    fn finished(&mut self, offset: u64) -> io::Result<(Finished, FileStamps)> {
         let events = match &mut self.events {
             Some(events) => events,
             none => {
@@ -278,11 +408,11 @@ impl PreviousRun {
         let Line { event: Event::Ended(ended), at_ms } = serde_json::from_slice(&line)? else {
             return Err(io::Error::other("the run log has changed"));
         };
-        let outputs = Outputs::of(&ended, self.past.version_at(offset));
+        let outputs = Outputs::of(&ended, self.past.period_at(offset).version);
         let output =
             Capture::of_log(self.memory.clone(), outputs.sections(&self.path, ended.number));
         let ended_unix_ms = self.past.run.as_ref().map_or(0, |run| run.started_unix_ms) + at_ms;
-        Ok(Finished {
+        let finished = Finished {
             started: UNIX_EPOCH
                 + Duration::from_millis(ended_unix_ms.saturating_sub(ended.wall_ms)),
             wall_time: Duration::from_millis(ended.wall_ms),
@@ -299,16 +429,9 @@ impl PreviousRun {
                 budget_bytes: ended.memory_reserved_bytes,
             }),
             ..Finished::without_a_run(output, outcome(&ended))
-        })
+        };
+        Ok((finished, ended.files))
     }
-}
-
-fn key(argument: &OsStr, command: &OsStr, has_numbers: bool) -> Key {
-    let mut hash = Sha256::new_with_prefix(argument.as_bytes());
-    if has_numbers {
-        hash = hash.chain_update([0]).chain_update(command.as_bytes());
-    }
-    *hash.finalize().first_chunk().expect("a hash is longer than a key")
 }
 
 fn outcome(ended: &Ended<'_>) -> Outcome {
@@ -321,29 +444,9 @@ fn outcome(ended: &Ended<'_>) -> Outcome {
     }
 }
 
-/// Passes each line of the file and its offset to `take`, if the file exists. Removes an incomplete last line,
-/// because the next event would be appended to it.
-fn for_each_line(
-    path: &Path,
-    mut take: impl FnMut(u64, &[u8]) -> io::Result<()>,
-) -> io::Result<()> {
-    let name = path.file_name().unwrap_or_default().display();
-    let describe = |error: io::Error| io::Error::new(error.kind(), format!("{name}: {error}"));
-    let file = match private::open_own(path, File::options().read(true).write(true)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        opened => opened.map_err(describe)?,
-    };
-    let mut reader = BufReader::with_capacity(1 << 16, &file);
-    let (mut line, mut whole_bytes) = (Vec::new(), 0);
-    loop {
-        line.clear();
-        let len = reader.read_until(b'\n', &mut line).map_err(describe)?;
-        if line.last() != Some(&b'\n') {
-            return if len == 0 { Ok(()) } else { file.set_len(whole_bytes).map_err(describe) };
-        }
-        take(whole_bytes, &line).map_err(describe)?;
-        whole_bytes += len as u64;
-    }
+/// Puts the `name` of a file before an error.
+pub(super) fn in_file(name: &str) -> impl Fn(io::Error) -> io::Error {
+    move |error| io::Error::new(error.kind(), format!("{name}: {error}"))
 }
 
 #[cfg(test)]
@@ -370,7 +473,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let text = format!("{BEGAN}\n{}\n{tail}", lines.join("\n"));
         std::fs::write(folder.path().join(EVENTS), text).unwrap();
-        let past = PastEvents::of(folder.path(), has_numbers).unwrap();
+        let past = PastEvents::of(folder.path(), "log".as_ref(), has_numbers, &Identity::default())
+            .unwrap();
         (folder, past)
     }
 
@@ -383,7 +487,8 @@ mod tests {
 
     /// The number in the log, and whether the command is done.
     fn take(previous_run: &mut PreviousRun, argument: &str, command: &str) -> Option<(u64, bool)> {
-        let known = previous_run.take(OsStr::new(argument), OsStr::new(command), &[]).unwrap()?;
+        let known =
+            previous_run.take(OsStr::new(argument), OsStr::new(command), &[], &[]).unwrap()?;
         Some((known.entry, known.finished.is_some()))
     }
 
@@ -421,7 +526,7 @@ mod tests {
             ended(1, 3, "killed", false),
         ];
         let known = previous_run(&lines, false)
-            .take(OsStr::new("a"), OsStr::new(""), &[])
+            .take(OsStr::new("a"), OsStr::new(""), &[], &[])
             .unwrap()
             .unwrap();
         assert_eq!((known.attempts, known.memory_stops), (2, 1));
@@ -439,7 +544,7 @@ mod tests {
             again,
         ];
         let mut previous_run = previous_run(&lines, false);
-        let known = previous_run.take(OsStr::new("a"), OsStr::new(""), &[]).unwrap().unwrap();
+        let known = previous_run.take(OsStr::new("a"), OsStr::new(""), &[], &[]).unwrap().unwrap();
         assert_eq!((known.entry, known.attempts, known.finished.is_some()), (1, 0, false));
         assert_eq!(take(&mut previous_run, "b", ""), Some((2, true)));
     }
@@ -447,16 +552,18 @@ mod tests {
     #[test]
     fn a_torn_last_line_is_cut_off() {
         let (folder, past) = read(&[queued(1, "a")], r#"{"type":"ended","numb"#, false);
-        assert_eq!((past.last_number(), past.unfinished()), (1, 1));
+        assert_eq!((past.last_number, past.unfinished()), (1, 1));
         let left = std::fs::read_to_string(folder.path().join(EVENTS)).unwrap();
         assert_eq!(left, format!("{BEGAN}\n{}\n", queued(1, "a")));
     }
 
     #[test]
-    fn an_invalid_line_is_refused_with_the_name_of_the_file() {
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::write(folder.path().join(EVENTS), "something\n").unwrap();
-        let error = PastEvents::of(folder.path(), false).unwrap_err().to_string();
-        assert!(error.starts_with("events.jsonl: expected value"), "{error}");
+    fn a_damaged_line_costs_its_command_whose_number_is_not_given_again() {
+        let done = |number| ended(number, 1, "succeeded", true);
+        let lines = [queued(1, "a"), queued(2, "\0"), done(1), done(2)];
+        let (_, past) = read(&lines, "", false);
+        assert_eq!(past.damage.unwrap(), "line 3 of log/events.jsonl is damaged");
+        assert_eq!(past.last_number, 2);
+        assert_eq!(take(&mut previous_run(&lines, false), "a", ""), Some((1, true)));
     }
 }

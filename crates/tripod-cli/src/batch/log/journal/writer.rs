@@ -16,6 +16,7 @@ use tripod_os::private;
 use tripod_text::units::whole_ms;
 
 use super::output::{SharedFile, ShortOutputs};
+use super::room::Room;
 use crate::batch::log::event::{Event, Line, Sample};
 use crate::batch::log::location::{self, EVENTS, JOBLOG};
 use crate::batch::output::{ConsoleWriter, joblog};
@@ -31,6 +32,7 @@ pub(crate) type Sampler = Box<dyn Fn() -> Sample + Send>;
 #[derive(Debug)]
 pub(super) struct LogWriter {
     lines: Mutex<PendingLines>,
+    room: Mutex<Room>,
     /// Notified after the first line, and at the end.
     woken: Condvar,
     /// The instant that corresponds to `began_ms` in the log's time.
@@ -45,7 +47,7 @@ pub(super) struct LogWriter {
 #[derive(Debug, Default)]
 pub(super) struct PendingLines {
     events: Vec<u8>,
-    pub(super) joblog: Vec<u8>,
+    joblog: Vec<u8>,
     /// Short outputs on standard output and standard error.
     pub(super) copies: [ShortOutputs; 2],
     /// The number of commands without a final result.
@@ -89,6 +91,7 @@ impl LogWriter {
     /// earlier run has left.
     pub(super) fn start(
         mut files: LogFiles,
+        room: Room,
         began_ms: u64,
         unfinished: usize,
         sampler: Sampler,
@@ -98,7 +101,8 @@ impl LogWriter {
         let lines = Mutex::new(PendingLines { copies, unfinished, ..PendingLines::default() });
         let (woken, written) = (Condvar::new(), Notify::new());
         let (clock, stderr) = (Instant::now(), stderr.clone());
-        let handle = Arc::new(Self { lines, woken, clock, began_ms, stderr, written });
+        let room = Mutex::new(room);
+        let handle = Arc::new(Self { lines, room, woken, clock, began_ms, stderr, written });
         let writer = Arc::clone(&handle);
         std::thread::Builder::new().name("journal".to_owned()).spawn(move || {
             if let Err(error) = writer.write_until_closed(&mut files, &sampler) {
@@ -113,7 +117,7 @@ impl LogWriter {
         self.add_with(|_| event);
     }
 
-    /// Adds the event that `make` returns. `make` runs under the lock, and may add output and a line of the job log.
+    /// Adds the event that `make` returns. `make` runs under the lock, and may add output.
     pub(super) fn add_with<'a>(&self, make: impl FnOnce(&mut PendingLines) -> Event<'a>) {
         let mut lines = self.lock();
         if lines.is_closed {
@@ -126,6 +130,18 @@ impl LogWriter {
         if is_first {
             self.woken.notify_one();
         }
+    }
+
+    /// Adds a row to the job log, which is written with the next event.
+    pub(super) fn add_row(&self, row: &[u8]) {
+        let mut lines = self.lock();
+        if !lines.is_closed {
+            lines.joblog.extend(row);
+        }
+    }
+
+    pub(super) fn room(&self) -> MutexGuard<'_, Room> {
+        self.room.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Closes the log with its `last` event, and waits until the thread has written everything.
@@ -150,12 +166,14 @@ impl LogWriter {
 
     /// Stops writing. The log stays consistent, and the run continues without it.
     pub(super) fn close_after_error(&self, error: &io::Error) {
+        let others =
+            if self.room().has_removed_copies() { ", and those that had output" } else { "" };
         let mut lines = self.lock();
         lines.is_closed = true;
         if !std::mem::replace(&mut lines.has_failed, true) {
             self.stderr.line(format!(
                 "tripod: cannot write the run log: {error}; the run continues, but --resume will \
-                 rerun the commands that end from now on"
+                 rerun the commands that end from now on{others}"
             ));
         }
         (lines.events, lines.joblog) = Default::default();
@@ -189,6 +207,8 @@ impl LogWriter {
                     last_sample = Some(sample);
                 }
             }
+            let bytes: usize = outputs.iter().chain([&events, &joblog]).map(Vec::len).sum();
+            self.room().take(bytes as u64)?;
             for (file, bytes) in files.outputs.iter_mut().zip(outputs) {
                 file.append(&bytes)?;
             }
@@ -234,6 +254,7 @@ mod tests {
         let mut files = LogFiles::open(folder.path()).unwrap();
         let writer = LogWriter {
             lines: Mutex::default(),
+            room: Mutex::new(Room::new(File::open(folder.path()).unwrap(), None)),
             woken: Condvar::new(),
             clock: Instant::now().checked_sub(SAMPLE_EVERY).unwrap(),
             began_ms: 0,

@@ -1,8 +1,8 @@
 //! Turns a command of the file into a script for the shell.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::env;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 
 use serde_json::Value;
 use tripod_runner::command::SLOT;
@@ -12,6 +12,7 @@ use super::error::FieldError;
 use super::reference::{self, ExpandError, ExpandedPart, split_name};
 use super::value::{self, Pairs, is_name};
 use super::vars::Scope;
+use crate::batch::log::identity::used_variables;
 use crate::batch::template::{interpreter_of, quote};
 
 /// Variables that a command does not inherit: its shell or its run sets them.
@@ -48,8 +49,12 @@ impl TaskCommand {
         Ok(Self { vars: scope.for_script(&text), text, stops_on_error })
     }
 
-    /// The variables of the environment that the script names as `$NAME`, `${NAME}` or `$((NAME + 1))`.
-    pub(super) fn inherited(&self) -> impl Iterator<Item = (OsString, OsString)> {
+    /// The variables of the environment that the script names as `$NAME`, `${NAME}` or `$((NAME + 1))`, and those that
+    /// the `whole` script of the task uses in other ways, as in a script file.
+    pub(super) fn inherited(
+        &self,
+        whole: &OsStr,
+    ) -> impl Iterator<Item = (OsString, OsString)> + use<> {
         let starts = self.text.split('$').skip(1).map(|rest| rest.trim_start_matches(['{', '#']));
         let sums = self.text.split("((").skip(1).filter_map(|rest| rest.split("))").next());
         let operands =
@@ -57,8 +62,10 @@ impl TaskCommand {
         let names = starts.map(|rest| split_name(rest).0).chain(operands);
         let is_own = |name: &str| self.vars.iter().any(|(own, _)| own == name);
         let names = names.filter(|name| is_name(name) && !SET_ANEW.contains(name) && !is_own(name));
-        let names: BTreeSet<_> = names.collect();
-        names.into_iter().filter_map(|name| Some((name.into(), env::var_os(name)?)))
+        let named = names.filter_map(|name| Some((name.into(), env::var_os(name)?)));
+        let mut others = used_variables(whole);
+        others.retain(|(name, _)| !name.to_str().is_some_and(is_own));
+        BTreeMap::from_iter(named.chain(others)).into_iter()
     }
 
     /// The program for `sh -c`, as a person would type it. It changes to `directory`, and runs
@@ -146,7 +153,7 @@ mod tests {
     #[test]
     fn a_variable_in_arithmetic_is_named_without_a_dollar() {
         let command = |text: &str| TaskCommand { text: text.to_owned(), ..TaskCommand::default() };
-        assert_eq!(command("echo $((1+PATH))").inherited().count(), 1);
-        assert_eq!(command("echo $((1)) PATH").inherited().count(), 0);
+        assert_eq!(command("echo $((1+PATH))").inherited("".as_ref()).count(), 1);
+        assert_eq!(command("echo $((1)) PATH").inherited("".as_ref()).count(), 0);
     }
 }

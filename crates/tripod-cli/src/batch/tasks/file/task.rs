@@ -264,7 +264,11 @@ impl FileTask {
             shell: shell.name(),
             script: named.script.clone(),
             variables: named.variables.clone(),
-            inherited: self.command.inherited().filter(|(name, _)| !is_own(name)).collect(),
+            inherited: self
+                .command
+                .inherited(&named.script)
+                .filter(|(name, _)| !is_own(name))
+                .collect(),
             directory: without_dots(self.directory.unwrap_or_default().as_ref()),
             inputs: self.inputs.unwrap_or_default(),
             outputs: self.outputs,

@@ -6,6 +6,7 @@ use clap::Args;
 use tripod_text::units::{SizeError, parse_size};
 
 use crate::batch::input::RecordFormat;
+use crate::batch::log::identity::Identity;
 
 /// How standard input is divided among the commands.
 #[derive(Debug, Args)]
@@ -42,6 +43,19 @@ pub(crate) struct PipeArgs {
 }
 
 impl PipeArgs {
+    /// Adds the options that change the result of a command.
+    pub(crate) fn identify(&self, identity: &mut Identity) {
+        let Self {
+            pipe,
+            pipe_part,
+            // The argument of each command has the position and the checksum of its block.
+            block: _,
+            recend: _,
+            recstart: _,
+        } = self;
+        identity.add("--pipe", (*pipe || *pipe_part).then_some(""));
+    }
+
     /// How to divide the input, if it is for the standard input of commands.
     pub(crate) fn records(
         &self,

@@ -6,7 +6,9 @@ function verdict() {
   const { commands: ended, failed, unfinished, not_run: notRun, skipped } = totals;
   const parts = [];
   if (failed) {
-    const link = element('a', { href: '#failures' }, `${plural(failed, 'command')} failed`);
+    const text = `${plural(failed, 'command')} failed`;
+    // Commands that the run has stopped count as failed, but have no output to show.
+    const link = data.failures.length ? element('a', { href: '#failures' }, text) : text;
     parts.push('✕ ', link, ` of ${count(ended)} that ended.`);
   } else if (ended) {
     parts.push(unfinished || notRun ? '' : '✓ ',

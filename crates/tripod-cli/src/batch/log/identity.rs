@@ -1,0 +1,171 @@
+//! What makes the work of two runs the same, so that one may use the results of the other.
+//!
+//! That is the template, the options that change a result, and the variables that a command uses. Each struct of
+//! options has a method `identify` that names all its fields, so a new option does not compile until it is sorted.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::env;
+use std::ffi::{OsStr, OsString};
+use std::fmt;
+use std::path::{self, Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use super::event::RunBegan;
+use environment::HashedEnvironment;
+pub(crate) use environment::used_variables;
+pub(crate) use files::{FileStamps, paths_in};
+
+mod environment;
+mod files;
+
+/// The work of this run, apart from its arguments.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Identity {
+    /// The words of the template.
+    pub(crate) command: Vec<OsString>,
+    /// The variables that the user has declared as used.
+    pub(crate) passed_variables: Vec<OsString>,
+    /// The variables whose change the user has declared as harmless.
+    pub(crate) ignored_variables: Vec<String>,
+    /// The base of the paths in the template.
+    pub(crate) directory: PathBuf,
+    /// The directory of `--log`.
+    pub(crate) named_log: Option<PathBuf>,
+    options: Options,
+}
+
+type Options = BTreeMap<String, BTreeSet<String>>;
+
+/// What a `run` event stores of an [`Identity`], besides the template.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Context {
+    options: Options,
+    /// The directory of `--log`, relative to the working directory if it is below that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    log: Option<String>,
+    #[serde(flatten)]
+    environment: HashedEnvironment,
+}
+
+/// Why a result is that of other work.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Difference {
+    Option { name: String, then: BTreeSet<String>, now: BTreeSet<String> },
+    Directory(PathBuf),
+    Variable(String),
+}
+
+/// What has changed since a `run` event.
+#[derive(Debug, Default)]
+pub(crate) struct Changes {
+    /// A difference for all commands.
+    pub(crate) for_all: Option<Difference>,
+    /// The changed variables, whether or not a command uses them.
+    pub(crate) variables: Vec<String>,
+}
+
+impl Identity {
+    /// Adds an option that changes the result. Without values, the option is not given.
+    pub(crate) fn add(&mut self, option: &str, values: impl IntoIterator<Item: AsRef<OsStr>>) {
+        for value in values {
+            let value = value.as_ref().to_string_lossy().into_owned();
+            self.options.entry(option.to_owned()).or_default().insert(value);
+        }
+    }
+
+    /// Like [`add`](Self::add), for paths: `out`, `./out` and `out/` are the same.
+    pub(crate) fn add_paths(&mut self, option: &str, paths: impl IntoIterator<Item: AsRef<Path>>) {
+        self.add(option, paths.into_iter().map(|path| from_here(path.as_ref())));
+    }
+
+    pub(crate) fn context(&self) -> Context {
+        Context {
+            options: self.options.clone(),
+            log: self.named_log.as_deref().map(from_here),
+            environment: HashedEnvironment::now(&self.passed_variables),
+        }
+    }
+
+    /// Compares with an earlier run of the same template. A log without a context shows no changes.
+    pub(crate) fn changes_since(&self, run: &RunBegan) -> Changes {
+        let Some(then) = &run.context else { return Changes::default() };
+        let mut variables = then.environment.changed(&self.passed_variables);
+        variables.retain(|name| !self.ignored_variables.contains(name));
+        let variable = || {
+            let is_passed = |name: &&String| self.passed_variables.iter().any(|it| it == &***name);
+            let template = self.command.join(OsStr::new(" "));
+            let used = environment::first_used(&variables, &template, &self.directory);
+            variables.iter().find(is_passed).or(used).cloned().map(Difference::Variable)
+        };
+        let for_all =
+            self.other_option(then).or_else(|| self.other_directory(run, then)).or_else(variable);
+        Changes { for_all, variables }
+    }
+
+    fn other_option(&self, then: &Context) -> Option<Difference> {
+        let mut names = then.options.keys().chain(self.options.keys());
+        let name = names.find(|name| then.options.get(*name) != self.options.get(*name))?;
+        Some(Difference::Option {
+            name: name.clone(),
+            then: then.options.get(name).cloned().unwrap_or_default(),
+            now: self.options.get(name).cloned().unwrap_or_default(),
+        })
+    }
+
+    /// Only a named log can be resumed from elsewhere. A directory that was moved, or copied with its log, is the same.
+    fn other_directory(&self, run: &RunBegan, then: &Context) -> Option<Difference> {
+        let log = from_here(self.named_log.as_deref()?);
+        let is_inside = Path::new(&log).is_relative() && !log.starts_with("..");
+        let was_copied = is_inside && then.log.as_ref().is_none_or(|then| *then == log);
+        let directory = run.directory()?.canonicalize().ok()?;
+        (directory != env::current_dir().ok()? && !was_copied)
+            .then_some(Difference::Directory(directory))
+    }
+}
+
+impl Changes {
+    /// The difference for a command that runs `script` in `directory`, and sets the `own` variables itself.
+    pub(crate) fn for_command(
+        &self,
+        script: &OsStr,
+        directory: &Path,
+        own: &[(OsString, OsString)],
+    ) -> Option<Difference> {
+        let mut inherited = self.variables.clone();
+        inherited.retain(|name| own.iter().all(|(own, _)| own != &**name));
+        let used = environment::first_used(&inherited, script, directory);
+        self.for_all.clone().or(used.cloned().map(Difference::Variable))
+    }
+}
+
+/// One spelling for each path: relative to the working directory if it is below that.
+pub(crate) fn from_here(path: &Path) -> String {
+    let absolute = path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    let relative = absolute.strip_prefix(env::current_dir().unwrap_or_default());
+    let plain: PathBuf = relative.unwrap_or(&absolute).components().collect();
+    if plain.as_os_str().is_empty() { ".".to_owned() } else { plain.display().to_string() }
+}
+
+/// Completes "the run had".
+impl fmt::Display for Difference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Option { name, then, now } => {
+                let typed = |values: &BTreeSet<String>| {
+                    let each = values.iter().map(|value| format!("{name} {value}"));
+                    Vec::from_iter(each).join(" ").trim_end().to_owned()
+                };
+                match (then.is_empty(), now.is_empty()) {
+                    (true, _) => write!(f, "no {name}"),
+                    (_, true) => f.write_str(&typed(then)),
+                    _ => write!(f, "{} instead of {}", typed(then), typed(now)),
+                }
+            }
+            Self::Directory(path) => write!(f, "the working directory {}", path.display()),
+            Self::Variable(name) => {
+                write!(f, "another value of {name} (if that is harmless, add --ignore-env {name})")
+            }
+        }
+    }
+}

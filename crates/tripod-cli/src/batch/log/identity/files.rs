@@ -1,0 +1,109 @@
+//! The files that a command names, and whether they have changed since it ended.
+
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::mem::take;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use super::from_here;
+
+/// For each file its size, and the seconds and nanoseconds of its last modification.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct FileStamps(BTreeMap<String, (u64, i64, i64)>);
+
+impl FileStamps {
+    /// The present state of those `paths` that are ordinary files.
+    pub(crate) fn of(paths: impl IntoIterator<Item = PathBuf>) -> Self {
+        let stamped = |path: PathBuf| {
+            let stamp = stamp(&path)?;
+            Some((path.into_os_string().into_string().ok()?, stamp))
+        };
+        Self(paths.into_iter().filter_map(stamped).collect())
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Splits off the stamp of the file at `path`.
+    pub(crate) fn take(&mut self, path: &Path) -> Self {
+        let name = from_here(path);
+        Self(self.0.extract_if(.., |known, _| from_here(known.as_ref()) == name).collect())
+    }
+
+    /// A phrase such as "a.txt has changed" for each file that is no longer as it was.
+    pub(crate) fn changes(&self) -> impl Iterator<Item = String> {
+        self.0.iter().filter_map(|(path, then)| match stamp(Path::new(path)) {
+            None => Some(format!("{path} has been removed")),
+            Some(now) => (now != *then).then(|| format!("{path} has changed")),
+        })
+    }
+}
+
+fn stamp(path: &Path) -> Option<(u64, i64, i64)> {
+    // A name such as `/dev/stdout` means another file in each process.
+    let is_device = path.starts_with("/dev") && !path.starts_with("/dev/shm");
+    let file = path.metadata().ok().filter(|file| file.is_file() && !is_device)?;
+    Some((file.len(), file.mtime(), file.mtime_nsec()))
+}
+
+/// The words of a shell `command` as paths, if it starts in `directory`. Left out are the files that it appends to,
+/// since other commands do that too.
+pub(crate) fn paths_in(command: &OsStr, directory: &Path) -> Vec<PathBuf> {
+    let mut directory = directory.to_owned();
+    let mut paths = Vec::new();
+    let mut words = words_of(command.as_bytes()).into_iter();
+    while let Some(word) = words.next() {
+        match &word[..] {
+            b">>" => drop(words.next()),
+            b"cd" => directory.push(OsStr::from_bytes(&words.next().unwrap_or_default())),
+            [b'-', ..] if !word.contains(&b'=') => {}
+            _ => {
+                // An option or a variable may have the file as its value.
+                let value = word.splitn(2, |byte| *byte == b'=').skip(1);
+                let names = value.chain([&word[..]]);
+                paths.extend(names.map(|name| directory.join(OsStr::from_bytes(name))));
+            }
+        }
+    }
+    paths
+}
+
+/// Splits at blanks and operators, and removes quotes. Of the operators, only `>>` remains.
+fn words_of(command: &[u8]) -> Vec<Vec<u8>> {
+    let mut words = Vec::new();
+    let mut word = Vec::new();
+    let mut quote = None;
+    let mut bytes = command.iter().copied().peekable();
+    while let Some(byte) = bytes.next() {
+        match (quote, byte) {
+            (Some(open), _) if byte == open => quote = None,
+            (None | Some(b'"'), b'\\') => word.extend(bytes.next()),
+            (None, b'\'' | b'"') => quote = Some(byte),
+            (None, b'>') if bytes.next_if_eq(&b'>').is_some() => {
+                words.extend([take(&mut word), b">>".to_vec()]);
+            }
+            (None, _) if b" \t\n;|&<>()`".contains(&byte) => words.push(take(&mut word)),
+            _ => word.push(byte),
+        }
+    }
+    words.push(word);
+    words.retain(|word| !word.is_empty());
+    words
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_follow_quotes_options_and_cd() {
+        let command = r#"./x -v <'a b' >> log;cd "sub" || y --in=c\ d"#;
+        let expected = ["w/./x", "w/a b", "w/sub/y", "w/sub/c d", "w/sub/--in=c d"];
+        assert_eq!(paths_in(command.as_ref(), "w".as_ref()), expected.map(PathBuf::from));
+    }
+}

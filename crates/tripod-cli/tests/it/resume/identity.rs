@@ -1,0 +1,157 @@
+//! Which work is the same, and which run is meant.
+
+use super::shell;
+
+#[test]
+fn an_option_that_changes_the_result_starts_another_run() {
+    let script = "mkdir x y; echo x >x/f; echo y >y/f
+        map --wd x cat ::: f; map --resume --wd y cat ::: f; map --resume --wd ./x/ -j3 --tag cat ::: f
+        map --results r1 echo ::: a; map --resume --results r2 echo ::: a; cat r2/1/a/stdout
+        map --log log --wd x cat ::: f; map --log log --resume cat ::: f; echo $?";
+    insta::assert_snapshot!(shell(script), @r"
+    x
+    tripod: there is no run to resume: run 1 had --wd x instead of --wd y; starting a new one
+    y
+    tripod: resuming run 1: 1 done, 0 failed, 0 left
+    f	x
+    tripod: there is no run to resume: run 3 had --results r1 instead of --results r2; starting a new one
+    a
+    x
+    tripod: the run in log had --wd x; repeat it as it was, or choose a new --log directory
+    2
+    ");
+}
+
+#[test]
+fn a_named_log_is_not_resumed_from_another_directory_unless_it_has_moved() {
+    let script = "mkdir x y; echo x >x/f; echo y >y/f
+        (cd x; map --log ../log cat ::: f); (cd y; map --log ../log --resume cat ::: f 2>/dev/null; echo $?)
+        mv x z; cd z; map --log ../log --resume cat ::: f";
+    insta::assert_snapshot!(shell(script), @r"
+    x
+    2
+    tripod: resuming the run in ../log: 1 done, 0 failed, 0 left
+    x
+    ");
+}
+
+#[test]
+fn a_variable_counts_if_the_command_or_its_script_or_function_names_it() {
+    let script = r#"echo 'echo $V' >show.sh; show() { echo $V; }; export -f show
+        for command in 'echo $V' 'sh show.sh' show; do
+            for value in 1 2; do V=$value map -n0 --resume "$command" ::: a 2>/dev/null; done
+        done | xargs
+        V=3 map -n0 --resume 'echo $V' ::: a
+        V=4 OTHER=1 SSH_TTY=1 map -n0 --resume --ignore-env V 'echo $V' ::: a
+        V=1 map ::: 'echo $V' true; V=2 map --resume ::: 'echo $V' true"#;
+    insta::assert_snapshot!(shell(script), @r"
+    1 2 1 2 1 2
+    tripod: there is no run to resume: run 2 had another value of V (if that is harmless, add --ignore-env V); starting a new one
+    3
+    tripod: resuming run 7: 1 done, 0 failed, 0 left
+    tripod: changed variables: OTHER; commands that do not name them keep their results, unless you leave out --resume
+    3
+    1
+    tripod: commands run again that had another value of V (if that is harmless, add --ignore-env V)
+    tripod: resuming run 8: 1 done, 0 failed, 1 left
+    2
+    ");
+}
+
+const TASKS: &str = r#"cat >tasks.toml <<'END'
+vars = { mode = "debug" }
+task.fetch.command = "echo fetch >>ran"
+task.build = { command = "echo build $mode >>ran", after = "fetch" }
+task.deploy = { command = "echo deploy $TARGET >>ran", after = "build" }
+END
+run() { : >ran; tripod run -q --resume "$@"; xargs <ran; }; export TARGET=staging; run deploy
+"#;
+
+#[test]
+fn only_the_task_that_uses_a_changed_variable_runs_again() {
+    insta::assert_snapshot!(shell(&format!("{TASKS} TARGET=production; run deploy; run deploy")), @r"
+    tripod: there is no run to resume; starting a new one
+    fetch build debug deploy staging
+    tripod: commands run again that had another value of TARGET (if that is harmless, add --ignore-env TARGET)
+    tripod: resuming run 1: 2 done, 0 failed, 1 left
+    deploy production
+    tripod: resuming run 1: 3 done, 0 failed, 0 left
+    tripod: changed variables: TARGET; commands that do not name them keep their results, unless you leave out --resume
+    ");
+}
+
+#[test]
+fn a_task_runs_again_after_another_version_of_itself_or_of_its_dependency() {
+    let script = "run build --var mode=release; run deploy --var mode=release; run deploy";
+    insta::assert_snapshot!(shell(&format!("{TASKS} {script}")), @r"
+    tripod: there is no run to resume; starting a new one
+    fetch build debug deploy staging
+    tripod: resuming run 1: 1 done, 0 failed, 1 left
+    build release
+    tripod: resuming run 1: 2 done, 0 failed, 1 left
+    deploy staging
+    tripod: resuming run 1: 1 done, 0 failed, 2 left
+    build debug deploy staging
+    ");
+}
+
+#[test]
+fn a_task_with_inputs_is_out_of_date_after_a_variable_of_its_script_has_changed() {
+    let script = r#"echo 'echo $TARGET' >deploy.sh
+        echo 'task.deploy = { command = "sh deploy.sh", inputs = "deploy.sh" }' >tasks.toml
+        for target in staging production; do TARGET=$target tripod run deploy --resume; done 2>/dev/null"#;
+    assert_eq!(shell(script), "staging\nproduction\n");
+}
+
+#[test]
+fn a_task_runs_again_once_after_another_run_has_built_its_dependency() {
+    let script = r#"echo 'task.build = { command = "cp source app", inputs = "source", outputs = "app" }
+        task.deploy = { command = "cat app >>site", after = "build" }' >tasks.toml
+        run() { tripod run "$@" 2>/dev/null; }; echo one >source; run deploy --resume
+        echo other >source; run build; run deploy --resume; run deploy --resume; cat site"#;
+    assert_eq!(shell(script), "one\nother\n");
+}
+
+#[test]
+fn a_later_run_with_other_variables_is_named() {
+    let said = shell("for value in 1 2 1; do V=$value map --resume 'test $V != {}' ::: a; done");
+    assert_eq!(said.matches("run 2 has since run this command").count(), 1, "{said}");
+}
+
+#[test]
+fn a_block_has_to_have_the_same_header() {
+    let script = r"for name in a b; do printf '%s\n1\n' $name | map --resume --pipe --header : cat; done 2>/dev/null";
+    assert_eq!(shell(script), "a\n1\nb\n1\n");
+}
+
+#[test]
+fn changed_files_are_named_unless_the_command_has_changed_them_itself() {
+    let script =
+        "echo 1 | tee a b c >/dev/null; line='sed -i.old s/1/one/ {}; echo {} >>ran; cp {} {}.out'
+        map \"$line\" ::: a b c; echo longer >b; rm c.out; map --resume \"$line\" ::: a b c";
+    insta::assert_snapshot!(shell(script), @r"
+    tripod: resuming run 1: 3 done, 0 failed, 0 left
+    tripod: b has changed since its command ran; the saved result is used
+    tripod: c.out has been removed since its command ran; the saved result is used
+    ");
+}
+
+#[test]
+fn a_trial_does_not_hide_the_long_run_but_a_new_start_does() {
+    let script = "line='[ {} != 7 ]'
+        map \"$line\" ::: {1..20} 2>/dev/null; map \"$line\" ::: 1; map \"$line\" ::: 21
+        map --resume \"$line\" ::: {1..30}
+        map --fail-fast \"$line\" ::: {1..30} 2>/dev/null; map --resume \"$line\" ::: {1..30} 2>&1 | grep resuming";
+    insta::assert_snapshot!(shell(script), @r"
+    tripod: resuming run 1: 19 done, 1 failed, 10 left; --resume-failed runs failed commands again
+    tripod: #7 failed (exit code 1, earlier; --resume-failed runs it again): [ 7 != 7 ]
+    tripod: resuming run 4: 6 done, 1 failed, 23 left; --resume-failed runs failed commands again
+    ");
+}
+
+#[test]
+fn a_new_start_that_had_not_read_all_its_input_is_preferred_to_an_old_whole_run() {
+    let script = "map 'test -e' ::: . a .. 2>/dev/null; mkfifo list; exec 3<>list; printf '.\\na\\n' >&3
+        map --fail-fast 'test -e' <list 2>/dev/null; map --resume-failed 'test -e' ::: . a .. 2>&1 | grep resuming";
+    assert_eq!(shell(script), "tripod: resuming run 2: 1 done, 0 failed, 2 left\n");
+}
