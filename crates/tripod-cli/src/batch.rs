@@ -15,6 +15,7 @@
 pub(crate) mod engine;
 pub(crate) mod input;
 pub(crate) mod log;
+pub(crate) mod named_files;
 pub(crate) mod output;
 pub(crate) mod tasks;
 pub(crate) mod template;

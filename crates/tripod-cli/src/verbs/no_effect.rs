@@ -35,6 +35,7 @@ const OF_MAP_AND_RUN: &[Rule] = &[
     (&["ungroup"], With(&["keep-order", "json", "results"])),
     (&["tag"], With(&["tagstring", "json", "results"])),
     (&["tagstring"], With(&["results"])),
+    (&["ignore-env"], Without(&["resume", "resume-failed"])),
     (&["jobs"], With(&["tty"])),
     (&["fail-fast"], With(&["halt"])),
     (&["logs-max"], With(&["no-log", "log"])),
@@ -47,7 +48,6 @@ const OF_MAP: &[Rule] = &[
     (&["link", "shuf", "xargs", "I"], With(PIPES)),
     (&["group"], With(&["ungroup", "line-buffer"])),
     (&["compress"], Always("here: output is not compressed")),
-    (&["env"], Without(&["on"])),
     // Tasks can have retries of their own, and `--logs` also places their records.
     (&["retry-delay"], Without(&["retries"])),
     (&["logs"], With(&["no-log", "log"])),

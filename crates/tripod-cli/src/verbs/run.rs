@@ -117,10 +117,12 @@ fn check_outputs(
     let mut files = BatchFiles::new(args.output.has_files(), args.log.as_deref());
     files.read.add_input("the task file", &file.path);
     files.add_arguments(tasks.input_files());
-    // A task may print the variables for a new file, as in `tripod run secrets > .env`.
-    let has_text = |path: &&String| Path::new(path).metadata().is_ok_and(|file| file.len() > 0);
-    files.read.add_all("the dotenv file", tasks.dotenv_files().iter().filter(has_text));
-    files.check_run(args.output.joblog.as_ref())?;
+    // A task may print variables for a dotenv file, as in `tripod run secrets >> .env`.
+    files.read.check_stdout()?;
+    files.read.add_all("the dotenv file", tasks.dotenv_files());
+    if let Some(path) = args.output.joblog.as_ref().and_then(|joblog| joblog.path()) {
+        files.check_table("--joblog", path)?;
+    }
     Ok(files)
 }
 

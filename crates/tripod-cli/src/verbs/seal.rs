@@ -98,16 +98,31 @@ pub(super) fn run(args: &SealArgs) -> VerbResult {
 }
 
 /// Refuses an `output` of `seal` or `open` that is the `input`, or has keys or a password.
+///
+/// Scripts count on `FILE -o FILE`, which loses nothing: the file is replaced only by a complete result.
 pub(super) fn check_output(
     own: &KeyFileArgs,
     public_keys: &[String],
     input: Option<&Path>,
     output: Option<&Path>,
 ) -> Result<(), Failure> {
-    own.files()
-        .add_all("the public keys in", public_keys)
-        .add_input("the input", input.unwrap_or("-".as_ref()))
-        .check_output("--output", output)
+    let is_plain = |path: &Path| {
+        path.symlink_metadata().is_ok_and(|file| file.is_file()) && !path.starts_with("/dev/fd")
+    };
+    let in_place = input.filter(|path| Some(*path) == output && is_plain(path));
+    let mut files = own.files();
+    files.add_all("the public keys in", public_keys);
+    if in_place.is_none() {
+        files.add_input("the input", input.unwrap_or("-".as_ref()));
+    }
+    files.check_output("--output", output)?;
+    if let Some(path) = in_place {
+        say(format_args!(
+            "replacing the input {} is deprecated; write to another file",
+            path.display()
+        ));
+    }
+    Ok(())
 }
 
 /// Ends `seal` or `open` with exit code 2. A closed pipe needs no message, but is no success: the data is incomplete.

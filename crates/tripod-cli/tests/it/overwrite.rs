@@ -40,6 +40,7 @@ fn keys_passwords_and_the_input_of_seal_are_kept() {
          spare: seal data -o spare
          spare: map --joblog spare true ::: 1
          data: seal -o data < /dev/null
+         spare: seal spare -o spare
          data: seal data -o hard
          data: seal -o soft < data
          sealed: open sealed -o /dev/fd/3 3>> sealed
@@ -107,6 +108,14 @@ fn a_result_that_two_commands_write_is_named() {
         stderr(&output),
         "tripod: several commands write out/a, and only the last result stays\n"
     );
+}
+
+#[test]
+fn a_file_can_still_be_sealed_and_opened_in_place() {
+    let bench = bench_after("tripod key generate; echo x > data; tripod seal data -o data");
+    let output = shell(&bench, "tripod open data -o data && cat data");
+    assert_eq!(stdout(&output), "x\n");
+    assert!(stderr(&output).contains("deprecated"), "{}", stderr(&output));
 }
 
 #[test]

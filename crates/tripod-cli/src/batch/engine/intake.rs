@@ -10,8 +10,8 @@ use tripod_fleet::client::SharedDirectory;
 use super::resumption::Resumption;
 use crate::batch::input::{Argument, ArgumentChannel};
 use crate::batch::log::event::Queued;
-use crate::batch::log::identity::{from_here, paths_in};
 use crate::batch::log::journal::{JobHistory, Journal, PreviousRun, variables};
+use crate::batch::named_files::{from_here, paths_in};
 use crate::batch::output::{CommandReport, ConsoleWriter, OptionTemplates};
 use crate::batch::tasks::Work;
 

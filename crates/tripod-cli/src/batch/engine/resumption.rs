@@ -5,8 +5,9 @@ use std::ffi::OsStr;
 use std::path::Path;
 use std::time::SystemTime;
 
-use crate::batch::log::identity::{Difference, FileStamps};
+use crate::batch::log::identity::Difference;
 use crate::batch::log::journal::{Counts, JobHistory, Journal, PreviousRun};
+use crate::batch::named_files::FileStamps;
 use crate::batch::output::ConsoleWriter;
 use crate::batch::tasks::{NamedTask, TaskRole, Work};
 

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::ffi::{OsStr, OsString};
 use std::ops::Not;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::path::PathBuf;
+use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -16,8 +16,9 @@ use tripod_fleet::client::WorkerRecord;
 use tripod_machine::rules::bank::Bound;
 
 use super::change::Change;
-use super::identity::{Context, FileStamps};
+use super::identity::{Changes, Context, Identity};
 use super::output::KeptOutput;
+use crate::batch::named_files::FileStamps;
 use crate::batch::output::{Skip, Summary};
 
 pub(crate) const VERSION: u32 = 2;
@@ -229,8 +230,11 @@ impl RunBegan {
         }
     }
 
-    pub(crate) fn directory(&self) -> Option<PathBuf> {
-        text(self.directory.as_deref(), self.directory_base64.as_deref()).map(PathBuf::from)
+    /// What is different in the work of `now`. A log without a context shows no changes.
+    pub(crate) fn changes_to(&self, now: &Identity) -> Changes {
+        let Some(context) = &self.context else { return Changes::default() };
+        let directory = text(self.directory.as_deref(), self.directory_base64.as_deref());
+        now.changes_since(context, directory.as_ref().map(Path::new))
     }
 
     pub(crate) fn words(&self) -> Option<Vec<OsString>> {

@@ -7,17 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::env;
 use std::ffi::{OsStr, OsString};
 use std::fmt;
-use std::path::{self, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::event::RunBegan;
+use crate::batch::named_files::from_here;
 use environment::HashedEnvironment;
 pub(crate) use environment::used_variables;
-pub(crate) use files::{FileStamps, paths_in};
 
 mod environment;
-mod files;
 
 /// The work of this run, apart from its arguments.
 #[derive(Debug, Clone, Default)]
@@ -87,9 +85,8 @@ impl Identity {
         }
     }
 
-    /// Compares with an earlier run of the same template. A log without a context shows no changes.
-    pub(crate) fn changes_since(&self, run: &RunBegan) -> Changes {
-        let Some(then) = &run.context else { return Changes::default() };
+    /// Compares with an earlier run of the same template in the working `directory`.
+    pub(crate) fn changes_since(&self, then: &Context, directory: Option<&Path>) -> Changes {
         let mut variables = then.environment.changed(&self.passed_variables);
         variables.retain(|name| !self.ignored_variables.contains(name));
         let variable = || {
@@ -98,8 +95,10 @@ impl Identity {
             let used = environment::first_used(&variables, &template, &self.directory);
             variables.iter().find(is_passed).or(used).cloned().map(Difference::Variable)
         };
-        let for_all =
-            self.other_option(then).or_else(|| self.other_directory(run, then)).or_else(variable);
+        let for_all = self
+            .other_option(then)
+            .or_else(|| self.other_directory(directory?, then))
+            .or_else(variable);
         Changes { for_all, variables }
     }
 
@@ -114,11 +113,11 @@ impl Identity {
     }
 
     /// Only a named log can be resumed from elsewhere. A directory that was moved, or copied with its log, is the same.
-    fn other_directory(&self, run: &RunBegan, then: &Context) -> Option<Difference> {
+    fn other_directory(&self, directory: &Path, then: &Context) -> Option<Difference> {
         let log = from_here(self.named_log.as_deref()?);
         let is_inside = Path::new(&log).is_relative() && !log.starts_with("..");
         let was_copied = is_inside && then.log.as_ref().is_none_or(|then| *then == log);
-        let directory = run.directory()?.canonicalize().ok()?;
+        let directory = directory.canonicalize().ok()?;
         (directory != env::current_dir().ok()? && !was_copied)
             .then_some(Difference::Directory(directory))
     }
@@ -137,14 +136,6 @@ impl Changes {
         let used = environment::first_used(&inherited, script, directory);
         self.for_all.clone().or(used.cloned().map(Difference::Variable))
     }
-}
-
-/// One spelling for each path: relative to the working directory if it is below that.
-pub(crate) fn from_here(path: &Path) -> String {
-    let absolute = path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    let relative = absolute.strip_prefix(env::current_dir().unwrap_or_default());
-    let plain: PathBuf = relative.unwrap_or(&absolute).components().collect();
-    if plain.as_os_str().is_empty() { ".".to_owned() } else { plain.display().to_string() }
 }
 
 /// Completes "the run had".

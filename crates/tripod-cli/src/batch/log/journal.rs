@@ -24,10 +24,10 @@ use tripod_text::units::{Elapsed, plural, unix_ms, whole_ms};
 
 use super::change::Change;
 use super::event::{Ended, Event, Outdated, Queued, RunBegan, Started};
-use super::identity::FileStamps;
 use super::location::{self, JOBLOG, OUTPUT};
 use super::lock::TOUCH_EVERY;
 use super::output::KeptOutput;
+use crate::batch::named_files::FileStamps;
 use crate::batch::output::joblog::KnownRows;
 use crate::batch::output::report::reason_with_hint;
 use crate::batch::output::{CommandReport, ConsoleWriter, Finished, Skip, Summary, joblog};

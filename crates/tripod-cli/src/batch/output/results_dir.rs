@@ -10,7 +10,7 @@ use tripod_runner::CommandError;
 use tripod_runner::command::{Outcome, Stream};
 
 use super::capture::Finished;
-use crate::batch::log::identity::FileStamps;
+use crate::batch::named_files::FileStamps;
 use crate::batch::template::{Text, Values};
 
 /// The directory, or the pattern for file names, that `--results` has given.

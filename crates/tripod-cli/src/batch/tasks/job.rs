@@ -7,8 +7,8 @@ use tripod_runner::Need;
 use super::freshness::PendingRecord;
 use super::work::{CommandOptions, Work};
 use crate::batch::input::{Argument, Block};
-use crate::batch::log::identity::FileStamps;
 use crate::batch::log::journal::{AttemptId, JobHistory};
+use crate::batch::named_files::FileStamps;
 use crate::batch::output::{ComposedCommand, Finished};
 use crate::batch::template::Values;
 

@@ -11,6 +11,7 @@ use tripod_fleet::client::{Config, SharedDirectory};
 use tripod_fleet::engine::{Options, Plan, PlanError, Target};
 use tripod_fleet::frame::{Bytes, Directory, FilePlace, LOCALE, Setup};
 use tripod_machine::allocation;
+use tripod_text::console::say;
 use tripod_text::failure::Failure;
 use tripod_text::units::{jobs_for_processors, parse_duration, parse_size};
 
@@ -18,7 +19,6 @@ use super::BatchArgs;
 use crate::batch::engine::FleetPlan;
 use crate::batch::log::identity::Identity;
 use crate::batch::log::location::PROJECT_DIR;
-use crate::verbs::no_effect;
 
 const HEADING: &str = "Other machines";
 const SILENCE_DEFAULT: Duration = Duration::from_secs(120);
@@ -54,7 +54,7 @@ pub(crate) struct FleetArgs {
     )]
     pub(crate) returns: Vec<OsString>,
 
-    /// Pass the variable NAME to commands on other machines; can be repeated
+    /// Pass the variable NAME to commands on other machines, and compare it for --resume; can be repeated
     #[arg(long, value_name = "NAME", hide_short_help = true)]
     pub(crate) env: Vec<OsString>,
 
@@ -186,7 +186,7 @@ impl FleetArgs {
             return Ok(None);
         }
         if self.ssh.is_some() && !self.on.iter().any(|it| matches!(it, Target::Logins(_))) {
-            no_effect::warn("--ssh", "without --on ssh://HOST");
+            say("--ssh has no effect without --on ssh://HOST");
         }
         for path in &self.send_all {
             tripod_fleet::client::check_common_file(path, files)

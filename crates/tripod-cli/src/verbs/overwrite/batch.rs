@@ -14,8 +14,8 @@ use tripod_text::failure::Failure;
 
 use super::{FileId, OverwriteError, ProtectedFiles, start_of};
 use crate::batch::input::{Argument, ListOrigin, ListSpec, Source};
-use crate::batch::log::identity::paths_in;
 use crate::batch::log::location;
+use crate::batch::named_files::paths_in;
 use crate::batch::output::OptionTemplates;
 use crate::batch::output::joblog::Joblog;
 use crate::batch::output::results_dir::ResultFiles;

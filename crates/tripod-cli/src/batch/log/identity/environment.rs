@@ -13,7 +13,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::files::paths_in;
+use crate::batch::named_files::paths_in;
 
 /// Variables that say where a run takes place, and differ in each login, terminal or job. A name that ends in `_` is a
 /// prefix.

@@ -18,7 +18,7 @@ use crate::batch::log::location::{EVENTS, latest_begun, numbers, of_number};
 /// The number of the run to resume. If several have the same work, this reads ahead in `source`.
 pub(super) fn choose(identity: &Identity, source: &mut Source) -> Option<u64> {
     let mut runs = runs_of(&identity.command);
-    runs.retain(|(_, run)| identity.changes_since(run).for_all.is_none());
+    runs.retain(|(_, run)| run.changes_to(identity).for_all.is_none());
     if runs.len() < 2 {
         return runs.pop().map(|(number, _)| number);
     }
@@ -88,7 +88,7 @@ impl Overlap {
 /// Why [`choose`] has found nothing, if there is a run that the user may have meant.
 pub(super) fn why_none(identity: &Identity) -> Option<String> {
     let other_work = runs_of(&identity.command).pop().and_then(|(number, run)| {
-        Some(format!("run {number} had {}", identity.changes_since(&run).for_all?))
+        Some(format!("run {number} had {}", run.changes_to(identity).for_all?))
     });
     let damage = |path: &Path| {
         let mut lines = lines_in(path)?;
@@ -110,7 +110,7 @@ pub(super) fn later_variant(identity: &Identity, folder: &Path) -> Option<u64> {
     let modified = |folder: &Path| folder.join(EVENTS).metadata().and_then(|it| it.modified()).ok();
     let mut runs = runs_of(&identity.command);
     runs.retain(|(number, run)| {
-        matches!(identity.changes_since(run).for_all, Some(Difference::Variable(_)))
+        matches!(run.changes_to(identity).for_all, Some(Difference::Variable(_)))
             && modified(&of_number(*number)) > modified(folder)
     });
     runs.pop().map(|(number, _)| number)

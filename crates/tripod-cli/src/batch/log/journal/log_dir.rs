@@ -262,7 +262,7 @@ impl RunLogDir {
             let own = choice::runs_of(&now).pop().map(|(number, _)| of_number(number));
             return Err(RunLogDirError::OtherCommand { path, own, then, now });
         }
-        match self.identity.changes_since(&run).for_all.map(Box::new) {
+        match run.changes_to(&self.identity).for_all.map(Box::new) {
             Some(difference) => Err(RunLogDirError::OtherWork { path, difference }),
             None => Ok(true),
         }

@@ -25,10 +25,11 @@ use tripod_runner::command::{Outcome, Paused, Remote};
 use super::choice::OtherStarts;
 use super::variables::{self, Variables};
 use crate::batch::log::event::{Ended, Event, Line, Queued, RunBegan};
-use crate::batch::log::identity::{Changes, FileStamps, Identity};
+use crate::batch::log::identity::{Changes, Identity};
 use crate::batch::log::lines::EventLines;
 use crate::batch::log::location::EVENTS;
 use crate::batch::log::output::Outputs;
+use crate::batch::named_files::FileStamps;
 use crate::batch::output::{Capture, Finished};
 
 /// Fewer bytes of the log than any command takes.
@@ -269,7 +270,7 @@ impl PastEvents {
                 if run.reruns_failed {
                     self.forget_failures();
                 }
-                let changes = identity.changes_since(&run);
+                let changes = run.changes_to(identity);
                 self.periods.push(Period { offset, at_ms: line.at_ms, version: run.v, changes });
                 self.run.get_or_insert(run);
             }

@@ -1,15 +1,14 @@
 //! The files that a command names, and whether they have changed since it ended.
 
 use std::collections::BTreeMap;
+use std::env;
 use std::ffi::OsStr;
 use std::mem::take;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::{self, Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-
-use super::from_here;
 
 /// For each file its size, and the seconds and nanoseconds of its last modification.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -49,6 +48,14 @@ fn stamp(path: &Path) -> Option<(u64, i64, i64)> {
     let is_device = path.starts_with("/dev") && !path.starts_with("/dev/shm");
     let file = path.metadata().ok().filter(|file| file.is_file() && !is_device)?;
     Some((file.len(), file.mtime(), file.mtime_nsec()))
+}
+
+/// One spelling for each path: relative to the working directory if it is below that.
+pub(crate) fn from_here(path: &Path) -> String {
+    let absolute = path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    let relative = absolute.strip_prefix(env::current_dir().unwrap_or_default());
+    let plain: PathBuf = relative.unwrap_or(&absolute).components().collect();
+    if plain.as_os_str().is_empty() { ".".to_owned() } else { plain.display().to_string() }
 }
 
 /// The words of a shell `command` as paths, if it starts in `directory`. Left out are the files that it appends to,
