@@ -54,6 +54,11 @@ impl EventLines {
         }
     }
 
+    /// After the end: a last event that lacks only its line feed. A resumed run cuts it off.
+    pub(crate) fn unterminated(&self) -> Option<Line<'static>> {
+        serde_json::from_slice(&self.line).ok()
+    }
+
     /// Names the damaged lines so far, if there are any, as those of the file at `path`.
     pub(crate) fn damage(&self, path: &Path) -> Option<String> {
         let path = path.display();

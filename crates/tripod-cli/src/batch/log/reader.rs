@@ -201,7 +201,9 @@ impl RunLog {
         let log = Self { timeline, ..Self::default() };
         let mut reader = EventReader { log, details, ..EventReader::default() };
         let mut lines = EventLines::new(file);
-        while let Some((_, line)) = lines.next().map_err(failed)? {
+        while let Some(line) =
+            lines.next().map_err(failed)?.map(|(_, line)| line).or_else(|| lines.unterminated())
+        {
             match line.event {
                 Event::Run(run) if run.v > VERSION => {
                     return Err(LogError::Version { path: events, version: run.v });
