@@ -13,7 +13,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use crate::harness::{Bench, run_on, stderr, stdout};
-use crate::seal::{done, shell};
+use crate::seal::{done, shell, tripod};
 use crate::serve::{JSON, Server};
 
 /// What is read by people, or goes on with the clock.
@@ -192,7 +192,10 @@ fn what_was_sealed_opens_with_the_keys_of_then() {
     assert_eq!(done(&bench, &[&locked, &from[..]].concat(), b""), plan);
     let public = done(&bench, &["key", "show", "--keys", "keys"], b"");
     assert_eq!(public, fs::read(bench.path().join("public-keys")).unwrap());
-    let sealed = done(&bench, &["seal", "--keys", "keys", "-r", "public-keys"], b"new");
+    let (code, sealed, said) =
+        tripod(&bench, &["seal", "--keys", "keys", "-r", "public-keys"], b"new");
+    assert_eq!(code, Some(0), "{said}");
+    assert!(said.starts_with("tripod: --keys has no effect with --recipient"), "{said}");
     assert_eq!(done(&bench, &["open", "--keys", "keys"], &sealed), b"new");
 }
 
