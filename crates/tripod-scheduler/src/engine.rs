@@ -1,18 +1,20 @@
 //! The engine: polls tasks on the user's tokio runtime, in the order that the [`queue`](crate::queue) decides.
 //!
-//! - [`shared`] holds the queue behind one lock, and carries out what it decides.
-//! - A [`driver`] polls tasks. It takes them into its [`run_queue`], from which others can steal, and puts completed
-//!   ones into its [`completion_ring`]. The [`driver_pool`] wakes drivers.
-//! - A [`cell`] is a task in memory. While it waits for its first poll it is in the queue, later in [`woken_tasks`].
-//! - Submitted tasks go through the [`inbox`] if they have only a priority.
-//! - `blocking_pool` and `compute_pool` run code that would block a driver. If a task blocks one anyway, the
-//!   [`watchdog`] names it, and a [`stand_in`] may take over.
-//! - [`admission`] gives tasks their memory. It is the only part that reserves in the memory manager, or changes the
-//!   [`heap`](crate::heap).
+//! It has three layers, and `cargo xtask tidy` checks that imports run only downward:
 //!
-//! Of the [`api`](crate::api) it uses only errors and reports, which are plain values.
+//! 1. **Loops** run the scheduler. A [`driver`] polls tasks, the [`alarm`] fires timers, and the [`patrol`] looks after
+//!    blocked threads.
+//! 2. **[`shared`]** holds the queue behind one lock, carries out what the queue decides, and asks
+//!    [`admission`](crate::admission) for the memory of tasks.
+//! 3. **Parts** know neither of those.
+//!    - A [`cell`] is a task in memory. Until its first poll it is in the queue, or in the [`inbox`] on its way there. Later
+//!      it waits in [`woken_tasks`]. Its waker needs the scheduler, so the cell alone points up to [`shared`].
+//!    - The [`driver_pool`] wakes drivers. Each has a [`run_queue`], from which others can steal, and a [`completion_ring`].
+//!    - [`blocking_pool`] and `compute_pool` have threads for code that would block a driver. If a task blocks one anyway,
+//!      the [`watchdog`] names it.
+//!
+//! Of the [`api`](crate::api) the engine uses only errors and reports, which are plain values.
 
-pub(crate) mod admission;
 pub(crate) mod alarm;
 pub(crate) mod blocking_pool;
 pub(crate) mod callback;
@@ -30,15 +32,15 @@ pub(crate) mod extra;
 #[cfg(test)]
 pub(crate) mod fixture;
 pub(crate) mod inbox;
+pub(crate) mod job;
 pub(crate) mod kind;
 #[cfg(all(test, loom))]
 pub(crate) mod model;
 pub(crate) mod panics;
+pub(crate) mod patrol;
 pub(crate) mod retry_budget;
 pub(crate) mod run_queue;
 pub(crate) mod shared;
-pub(crate) mod stand_in;
-pub(crate) mod task_heap;
 pub(crate) mod telemetry;
 pub(crate) mod termination;
 pub(crate) mod times;

@@ -2,7 +2,7 @@
 //!
 //! It is active only if the global allocator is a [`CountingAllocator`](tripod_memory::CountingAllocator).
 //! Before a task starts or is polled, its [`attempt`] asks for what the [`forecast`] of its [`class`] says, and the
-//! [`rule`] answers. This module knows nothing of the engine, which calls it from `engine/admission.rs`.
+//! [`rule`] answers. This module knows nothing of the engine, which reaches it through [`admission`](crate::admission).
 //!
 //! No model of loom has such an allocator, so locks and atomics are those of the standard library.
 

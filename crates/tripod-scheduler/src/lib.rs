@@ -42,9 +42,10 @@
 //! # }
 //! ```
 
-// `queue` and `heap` decide, `engine` executes their decisions, and `api` is what users hold. Each may import only those before
-// it, and `engine` also the errors and reports of `api`; `cargo xtask tidy` checks this.
+// `queue` and `heap` decide, `admission` gives tasks their memory, `engine` runs them, and `api` is what users hold. Each may
+// import only those before it, and the errors and reports of `api`; `cargo xtask tidy` checks this.
 pub mod adaptive;
+mod admission;
 mod api;
 mod engine;
 mod heap;

@@ -19,6 +19,11 @@ pub(crate) fn lock<V>(mutex: &Mutex<V>) -> MutexGuard<'_, V> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
+/// A value with cache lines of its own, so that writing it does not slow down readers of its neighbours.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+pub(crate) struct CachePadded<V>(pub(crate) V);
+
 /// Like the cell of the standard library, but with methods for reading and writing, which loom tracks.
 #[cfg(not(loom))]
 #[derive(Debug)]

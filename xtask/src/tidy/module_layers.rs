@@ -33,11 +33,13 @@ const LAYERS: [(&str, &[Layer]); 5] = [
         &[
             ("queue", &[]),
             ("heap", &["queue::TaskId"]),
+            ("admission", &["queue", "heap", "sync", "api::error", "api::stats"]),
             (
                 "engine",
                 &[
                     "queue",
                     "heap",
+                    "admission",
                     "adaptive",
                     "sync",
                     "api::error",
@@ -89,9 +91,38 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
         let (sources, layers) = LAYERS.iter().find(|(sources, _)| file.starts_with(sources))?;
         let module = Module::read(sources, file, text)?;
         let layer = layers.iter().find(|(name, _)| module.path.first() == Some(name))?;
-        Some(check_file(file, &module.imports, layer))
+        let mut findings = check_file(file, &module.imports, layer);
+        if *sources == SCHEDULER {
+            findings.extend(check_engine(file, &module));
+        }
+        Some(findings)
     });
     findings.flatten().collect()
+}
+
+/// The layer of a module of the scheduler's engine: its parts are below `shared`, and the loops that run it above.
+fn engine_layer(path: &[&str]) -> Option<u8> {
+    match path {
+        // Tests and their fixture drive the parts through the whole engine.
+        [.., "tests" | "model" | "fixture"] => Some(3),
+        ["engine", "driver" | "alarm" | "patrol", ..] => Some(2),
+        ["engine", "shared", ..] => Some(1),
+        ["engine", _, ..] => Some(0),
+        _ => None,
+    }
+}
+
+fn check_engine(file: &str, module: &Module) -> Vec<Finding> {
+    let Some(own) = engine_layer(&module.path) else { return Vec::new() };
+    // The waker of a task has nothing but its cell to find the scheduler.
+    let highest = if module.path.starts_with(&["engine", "cell"]) { own.max(1) } else { own };
+    let upward = module.imports.iter().filter(|it| engine_layer(&it.path) > Some(highest));
+    let findings = upward.map(|Import { line, path, .. }| {
+        let problem = format!("`crate::{}` is in a higher layer of the engine", path.join("::"));
+        let remedy = "pass in a value or a job; `engine.rs` describes the layers";
+        Finding::new(format!("{file}:{line}"), problem, remedy)
+    });
+    findings.collect()
 }
 
 fn check_file(file: &str, imports: &[Import], (module, below): &Layer) -> Vec<Finding> {
@@ -150,6 +181,17 @@ mod tests {
     fn the_engine_imports_plain_values_of_the_api_and_no_handles() {
         let text = "use crate::api::error::TaskError;\nuse crate::api::handle::TaskHandle;";
         assert_lines("engine/cell.rs", text, &[2]);
+    }
+
+    #[test]
+    fn within_the_engine_only_the_cell_imports_upward() {
+        let text = "use crate::engine::shared::Shared;\nuse crate::engine::driver::Driver;";
+        assert_lines("engine/watchdog.rs", text, &[1, 2]);
+        assert_lines("engine/cell/new_task.rs", text, &[2]);
+        assert_lines("engine/shared/run.rs", text, &[2]);
+        assert_lines("engine/alarm.rs", text, &[]);
+        assert_lines("engine/run_queue/model.rs", text, &[]);
+        assert_lines("admission/requester.rs", text, &[1, 2]);
     }
 
     #[test]

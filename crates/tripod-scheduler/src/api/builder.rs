@@ -12,19 +12,19 @@ use tripod_metrics::MetricsCollector;
 use tripod_model::Priority;
 
 use crate::adaptive::Learner;
+use crate::admission::Admission;
 use crate::api::error::TelemetryError;
 use crate::api::scheduler::TaskScheduler;
 use crate::api::status::TaskEnd;
-use crate::engine::admission::requester::request_memory;
 use crate::engine::alarm;
 use crate::engine::blocking_pool::BlockingPool;
 use crate::engine::callback::Callback;
-use crate::engine::driver::Driver;
-use crate::engine::panics;
+use crate::engine::driver::{Driver, stand_in};
 use crate::engine::shared::{Parts, Shared};
-use crate::engine::telemetry::{self, Telemetry};
+use crate::engine::telemetry::Telemetry;
 use crate::engine::user_values::UserValues;
 use crate::engine::watchdog::Watchdog;
+use crate::engine::{panics, patrol};
 use crate::heap::Heap;
 use crate::queue::discipline::Discipline;
 use crate::queue::nanos;
@@ -531,6 +531,7 @@ impl TaskSchedulerBuilder {
         let max_wait = self.max_wait.unwrap_or(MAX_WAIT);
         let emergencies = rules.emergency_slots as usize;
         let memory = self.memory.clone().map(|memory| memory.0);
+        let heap = if self.ignores_heap { None } else { Heap::new(memory.as_ref()) };
         let report_after = self.report_blocking_after.unwrap_or(REPORT_BLOCKING_AFTER);
         // Without this, the clock could not follow the runtime's clock; see `Clock::new`.
         let _runtime = runtime.enter();
@@ -540,8 +541,7 @@ impl TaskSchedulerBuilder {
             drivers: workers,
             blocking_pool: BlockingPool::new(self.threads(processors) + emergencies),
             telemetry: Telemetry::register(&metrics)?,
-            heap: if self.ignores_heap { None } else { Heap::new(memory.as_ref()) },
-            memory,
+            admission: Admission::new(heap, memory),
             watchdog: Watchdog::new(report_after),
             user_values: self.user_values,
             learner: self.discipline.learns().then(|| self.learner.unwrap_or_default()),
@@ -550,18 +550,19 @@ impl TaskSchedulerBuilder {
             #[cfg(feature = "rayon")]
             compute_pool: self.compute_pool,
         }));
-        telemetry::observe(&metrics, &shared)?;
+        shared.observe(&metrics)?;
         panics::record_locations();
-        shared.blocking_pool.serve(&shared);
+        shared.blocking_pool.jobs.set(&shared, Shared::run_blocking_tasks);
         #[cfg(feature = "rayon")]
-        shared.compute_pool.serve(&shared);
+        shared.compute_pool.jobs.set(&shared, Shared::run_compute_tasks);
         let has_threads = runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
         if has_threads {
-            shared.drivers.stand_ins.serve(&shared);
+            shared.drivers.stand_ins.jobs.set(&shared, stand_in);
         }
-        let needs_watchdog = has_threads || shared.heap.is_some() || report_after < Duration::MAX;
+        let needs_watchdog =
+            has_threads || shared.admission.heap.is_some() || report_after < Duration::MAX;
         // Miri takes a thread that outlives the program for an error.
-        if needs_watchdog && (cfg!(miri) || !shared.watchdog.start(&shared)) {
+        if needs_watchdog && (cfg!(miri) || !patrol::start(&shared)) {
             shared.drivers.stand_ins.expect_blocking();
         }
         // With a single worker, a search would block the tasks that could create work.
@@ -572,9 +573,9 @@ impl TaskSchedulerBuilder {
         }
         runtime.spawn(Arc::clone(&shared).watch_runtime());
         runtime.spawn(alarm::ring(Arc::clone(&shared)));
-        if let Some(budget) = &shared.memory {
+        if let Some(budget) = &shared.admission.budget {
             QueueOf(budget).watch(Arc::<Shared>::downgrade(&shared));
-            runtime.spawn(request_memory(Arc::clone(&shared)));
+            runtime.spawn(Arc::clone(&shared).request_memory());
         }
         Ok(TaskScheduler::of(shared))
     }

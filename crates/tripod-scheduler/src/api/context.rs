@@ -53,7 +53,7 @@ impl TaskContext {
     pub(crate) fn current() -> Self {
         let task = current::task().expect("the scheduler's futures are polled by it");
         let extra = task.extra();
-        let memory = extra.and_then(|extra| extra.memory());
+        let memory = extra.and_then(|extra| extra.holdings.reservation());
         let attempt = extra.map_or(1, |extra| extra.attempt().max(1));
         Self { task, memory, attempt }
     }
@@ -261,7 +261,7 @@ impl TaskContext {
     /// [heap is counted](crate::TaskSchedulerBuilder::count_heap).
     #[must_use]
     pub fn heap_peak_bytes(&self) -> Option<u64> {
-        self.task.extra()?.heap.as_ref()?.running_peak_bytes()
+        self.task.extra()?.holdings.heap.as_ref()?.running_peak_bytes()
     }
 
     /// Reports progress: `fraction` from 0 to 1, and a note. Both are shown in the task's

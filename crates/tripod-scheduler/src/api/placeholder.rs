@@ -12,7 +12,6 @@ use crate::api::cancel_on_drop::CancelOnDrop;
 use crate::api::error::TaskError;
 use crate::api::handle::TaskHandle;
 use crate::api::task::Task;
-use crate::engine::admission;
 use crate::engine::cell::TaskRef;
 use crate::engine::driver::LONG_POLL_NS;
 use crate::engine::panics::Panic;
@@ -83,7 +82,7 @@ impl Placeholder {
         let begin_ns = shared.clock.now_ns();
         let polled = shared.watchdog.watch(|current| {
             current.begin(task.id());
-            admission::poll_within(task, cx, poll)
+            shared.poll_within(task, cx, poll)
         });
         let took_ns = shared.clock.now_ns().saturating_sub(begin_ns);
         if took_ns > LONG_POLL_NS {

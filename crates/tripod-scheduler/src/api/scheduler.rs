@@ -198,7 +198,7 @@ impl TaskScheduler {
     /// ```
     pub fn limit_kind(&self, kind: impl Into<Arc<str>>, limits: KindLimits) {
         let shared = self.shared();
-        shared.kinds.limit(&kind.into(), limits.into_limits(), shared);
+        shared.limit_kind(&kind.into(), limits.into_limits());
     }
 
     /// Returns how many tasks of a kind may run at once now; `None` if there is no limit.
@@ -218,7 +218,7 @@ impl TaskScheduler {
     /// ```
     #[must_use]
     pub fn kind_concurrency(&self, kind: &str) -> Option<u32> {
-        self.shared().kinds.concurrency(kind, self.shared())
+        self.shared().kind_concurrency(kind)
     }
 
     /// Creates a group, whose members can be cancelled together.

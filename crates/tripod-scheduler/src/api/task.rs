@@ -248,7 +248,7 @@ impl<T> Task<T> {
     /// A collection counts whole for the task that makes it grow, also if it is shared.
     /// The task is refused unless the heap is [counted](crate::TaskSchedulerBuilder::count_heap).
     pub fn heap_limit_bytes(mut self, bytes: u64) -> Self {
-        self.new_task.extra_mut().heap.get_or_insert_default().limit_bytes = Some(bytes);
+        self.new_task.extra_mut().holdings.heap.get_or_insert_default().limit_bytes = Some(bytes);
         self
     }
 
@@ -599,7 +599,7 @@ impl<T> Task<T> {
     /// Makes it a request, whose heap is learned for this route.
     #[cfg(feature = "tower")]
     pub(crate) fn on_route(mut self, route: String) -> Self {
-        self.new_task.extra_mut().heap.get_or_insert_default().route = Some(route);
+        self.new_task.extra_mut().holdings.heap.get_or_insert_default().route = Some(route);
         self
     }
 
@@ -632,12 +632,12 @@ impl<T> Task<T> {
         mut self,
         shared: &Arc<Shared>,
     ) -> Result<TaskHandle<T>, (SubmitError, Self)> {
-        if shared.heap.is_none() {
+        if shared.admission.heap.is_none() {
             return self.enqueue(shared);
         }
         // The scheduler's tables outlive the task that submits, and are not its memory.
         tripod_memory::heap::uncounted(|| {
-            self.new_task.extra_mut().heap.get_or_insert_default().is_blocking =
+            self.new_task.extra_mut().holdings.heap.get_or_insert_default().is_blocking =
                 self.executor != Executor::Driver;
             self.enqueue(shared)
         })
@@ -672,16 +672,16 @@ impl<T> Task<T> {
     }
 
     fn prepare_extra(&mut self, shared: &Arc<Shared>) -> Result<(), SubmitError> {
-        shared.check_memory(self.needed_bytes())?;
+        shared.admission.check(self.needed_bytes())?;
         let extra = self.new_task.extra_mut();
-        if extra.heap.is_some() && shared.heap.is_none() {
+        if extra.holdings.heap.is_some() && shared.admission.heap.is_none() {
             return Err(SubmitError::HeapNotCounted);
         }
         let Some(cold) = extra.cold.as_deref_mut() else { return Ok(()) };
         check_names(cold)?;
         extra.times.write_to(cold, &shared.clock);
         if let Some(name) = &cold.kind_name {
-            let kind = shared.kinds.get(name, shared);
+            let kind = shared.kind(name);
             cold.kind = Some(kind.limiter());
             extra.kind = Some(kind);
         }

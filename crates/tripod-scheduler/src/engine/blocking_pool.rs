@@ -4,10 +4,10 @@
 //! They take tasks from the same queue as the drivers, so the same order and limits apply. tokio's `spawn_blocking`
 //! has no order, and no limit on waiting tasks.
 
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
 use crate::engine::cell::Token;
-use crate::engine::shared::Shared;
+use crate::engine::job::Jobs;
 
 #[derive(Debug, Default)]
 struct Threads {
@@ -25,7 +25,8 @@ pub(crate) struct BlockingPool {
     threads_max: usize,
     threads: Mutex<Threads>,
     called: Condvar,
-    shared: OnceLock<Weak<Shared>>,
+    /// A job is the whole life of a thread.
+    pub(crate) jobs: Jobs,
 }
 
 impl BlockingPool {
@@ -34,14 +35,8 @@ impl BlockingPool {
             threads_max,
             threads: Mutex::default(),
             called: Condvar::new(),
-            shared: OnceLock::new(),
+            jobs: Jobs::default(),
         }
-    }
-
-    /// Sets the scheduler whose tasks the threads run.
-    pub(crate) fn serve(&self, shared: &Arc<Shared>) {
-        // Called once, when the scheduler is built.
-        let _ = self.shared.set(Arc::downgrade(shared));
     }
 
     /// Makes a thread look for a task.
@@ -70,21 +65,21 @@ impl BlockingPool {
         self.start_thread();
     }
 
-    fn take_started(&self) -> Option<Token> {
+    pub(crate) fn take_started(&self) -> Option<Token> {
         self.threads.lock().unwrap_or_else(PoisonError::into_inner).started.pop()
     }
 
     fn start_thread(&self) {
-        let Some(shared) = self.shared.get().and_then(Weak::upgrade) else { return };
+        let Some(job) = self.jobs.next() else { return };
         let thread = std::thread::Builder::new().name("tripod-blocking".to_owned());
-        if let Err(error) = thread.spawn(move || work(&shared)) {
+        if let Err(error) = thread.spawn(job) {
             tracing::error!(%error, "cannot create a thread for blocking tasks; they wait until one can be created");
             self.threads.lock().unwrap_or_else(PoisonError::into_inner).count -= 1;
         }
     }
 
     /// Waits for the next call; false if the thread has to end, because there are too many or the scheduler has ended.
-    fn wait(&self) -> bool {
+    pub(crate) fn wait(&self) -> bool {
         let mut threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
         while threads.calls == 0 && !threads.is_over {
             if threads.count > self.threads_max {
@@ -103,15 +98,5 @@ impl BlockingPool {
     pub(crate) fn end(&self) {
         self.threads.lock().unwrap_or_else(PoisonError::into_inner).is_over = true;
         self.called.notify_all();
-    }
-}
-
-fn work(shared: &Arc<Shared>) {
-    let _runtime = shared.runtime.enter();
-    while shared.blocking_pool.wait() {
-        while let Some(token) = shared.blocking_pool.take_started() {
-            shared.call(token);
-        }
-        while shared.run_blocking() {}
     }
 }

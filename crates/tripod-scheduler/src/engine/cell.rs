@@ -47,11 +47,11 @@ use std::time::Duration;
 use tripod_model::Priority;
 
 use crate::api::error::TaskError;
+use crate::engine::current;
 use crate::engine::extra::Extra;
 use crate::engine::kind::Kind;
 use crate::engine::panics::{Panic, catch};
 use crate::engine::shared::Shared;
-use crate::engine::{admission, current};
 use crate::queue::TaskId;
 use crate::queue::lifecycle::{Event, Outcome};
 use crate::queue::prefetch::prefetch;
@@ -589,8 +589,8 @@ impl Token {
             Err(panic) => Poll::Ready(Err(panic)),
         };
         let polled = match task.extra() {
-            Some(extra) if extra.heap.is_some() && !extra.is_placeholder => {
-                admission::poll_within(task, &mut cx, poll)
+            Some(extra) if extra.holdings.heap.is_some() && !extra.is_placeholder => {
+                task.shared().poll_within(task, &mut cx, poll)
             }
             _ => current::within(task, || poll(&mut cx)),
         };
@@ -727,7 +727,7 @@ impl Token {
         if flags & FAILED == 0
             && let Some(outcome) = stop_of(now)
         {
-            let of_heap = self.0.extra().and_then(|extra| extra.heap.as_ref()?.error());
+            let of_heap = self.0.extra().and_then(|extra| extra.holdings.heap.as_ref()?.error());
             self.fail(
                 of_heap.unwrap_or_else(|| TaskError::of_outcome(outcome, self.0.timeout_ns())),
             );

@@ -1,16 +1,15 @@
 //! Runs compute tasks on a rayon pool.
 
 use std::error::Error;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 
-use crate::engine::shared::Shared;
-use crate::queue::Executor;
+use crate::engine::job::Jobs;
 
 #[derive(Debug)]
 pub(crate) struct ComputePool {
     /// `None` for rayon's global pool.
     pool: Option<Arc<rayon::ThreadPool>>,
-    shared: OnceLock<Weak<Shared>>,
+    pub(crate) jobs: Jobs,
 }
 
 /// Returns whether rayon has a pool for this thread. Its first use would start the global one too, but panic on failure.
@@ -31,25 +30,15 @@ pub(crate) fn start_default_pool() -> bool {
 
 impl ComputePool {
     pub(crate) fn new(pool: Option<Arc<rayon::ThreadPool>>) -> Self {
-        Self { pool, shared: OnceLock::new() }
-    }
-
-    /// Sets the scheduler whose tasks the pool runs.
-    pub(crate) fn serve(&self, shared: &Arc<Shared>) {
-        // Called once, when the scheduler is built.
-        let _ = self.shared.set(Arc::downgrade(shared));
+        Self { pool, jobs: Jobs::default() }
     }
 
     /// Has the pool look for a task. Each task that ends looks for the next one.
     pub(crate) fn wake(&self) {
-        let Some(shared) = self.shared.get().and_then(Weak::upgrade) else { return };
-        let work = move || {
-            let _runtime = shared.runtime.enter();
-            while shared.run_at(Executor::Compute) {}
-        };
+        let Some(job) = self.jobs.next() else { return };
         match &self.pool {
-            Some(pool) => pool.spawn(work),
-            None => rayon::spawn(work),
+            Some(pool) => pool.spawn(job),
+            None => rayon::spawn(job),
         }
     }
 }

@@ -3,9 +3,13 @@
 //! Each worker of the user's runtime has one, so timers and sockets work inside tasks as usual. A driver takes
 //! several tasks with one lock. Before each poll it checks for more urgent tasks. It yields often enough for the
 //! runtime to do its other work.
+//!
+//! A driver never touches the queue or its lock. It trades completed tasks for new ones in [`Shared::exchange`], and gets
+//! the token for the first poll of each from [`Shared::begin`].
 
 #[cfg(all(test, loom))]
 mod model;
+mod stand_in;
 
 use std::sync::Arc;
 
@@ -15,11 +19,12 @@ use tripod_model::Priority;
 use crate::engine::cell::{Ended, PollOutcome, TaskPtr, TaskRef, Token, storage};
 use crate::engine::driver_pool::Remote;
 use crate::engine::run_queue::{BATCH_MAX, OVERDUE, RunQueueCursor};
-use crate::engine::shared::{DeferredActions, SchedulerState, Shared};
+use crate::engine::shared::{DeferredActions, Shared};
 use crate::engine::watchdog::CurrentPoll;
 use crate::queue::policy::Turns;
-use crate::queue::{Executor, NEVER, Start};
+use crate::queue::{NEVER, Start};
 use crate::sync::{Ordering, fence};
+pub(crate) use stand_in::stand_in;
 
 /// How long a driver runs before it yields, while another driver sleeps. A worker of the runtime is then free to
 /// handle sockets and timers.
@@ -174,7 +179,7 @@ impl Driver {
                     continue;
                 }
                 // The poll may take long, and the other driver may have left more.
-                return self.steal().inspect(|_| self.shared.drivers.stand_ins.call());
+                return self.steal().inspect(|_| self.shared.drivers.call_stand_in());
             }
             let row = self.turns.pick(own | shared);
             if own & (1 << row) == 0 {
@@ -219,7 +224,7 @@ impl Driver {
         let Self { shared, cursor, starts, deferred, .. } = self;
         let remote = &shared.drivers.remotes()[self.number];
         // The first poll of a task shows how much heap it needs, and so whether the next one may start.
-        let is_one_by_one = shared.limits_heap();
+        let is_one_by_one = shared.admission.limits_heap();
         let room = if is_one_by_one { 1 } else { fair }.min(remote.run_queue.room(cursor, OVERDUE));
         if room == 0 || remote.run_queue.room(cursor, priority.index()) == 0 {
             return;
@@ -240,27 +245,9 @@ impl Driver {
                 break;
             }
         }
-        {
-            let mut state = shared.state_with_submissions();
-            shared.finalize_completed(&mut state, &remote.completed, deferred);
-            let SchedulerState { queue, effects, .. } = &mut *state;
-            // If there are few, tasks of lower priorities are taken too; the run queue keeps them apart.
-            for level in (0..=priority.index()).rev() {
-                let room = room.min(starts.len() + remote.run_queue.room(cursor, level));
-                queue.dispatch(
-                    self.now,
-                    Executor::Driver,
-                    Priority::ALL[level],
-                    room,
-                    starts,
-                    effects,
-                );
-            }
-            // Another thread has written these tasks, so they are not in this processor's caches.
-            starts.iter().for_each(|start| start.payload.prefetch());
-            shared.apply(&mut state, self.now, deferred);
-        }
-        shared.run_deferred(deferred);
+        // If there are few, tasks of lower priorities are taken too; the run queue keeps them apart.
+        let room_at = |level, taken: usize| room.min(taken + remote.run_queue.room(cursor, level));
+        shared.exchange(self.now, &remote.completed, priority, room_at, starts, deferred);
         self.last_started = starts.len();
         for start in starts.drain(..) {
             if let Some(token) = shared.begin(&start) {
@@ -344,15 +331,9 @@ impl Driver {
     fn finalize(&mut self) {
         self.must_report = false;
         let remote = &self.shared.drivers.remotes()[self.number];
-        if remote.completed.is_empty() {
-            return;
+        if !remote.completed.is_empty() {
+            self.shared.hand_in(self.now, &remote.completed, &mut self.deferred);
         }
-        {
-            let mut state = self.shared.state();
-            self.shared.finalize_completed(&mut state, &remote.completed, &mut self.deferred);
-            self.shared.apply(&mut state, self.now, &mut self.deferred);
-        }
-        self.shared.run_deferred(&mut self.deferred);
     }
 
     /// Searches for work for a moment, then sleeps until there is some.

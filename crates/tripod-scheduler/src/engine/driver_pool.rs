@@ -6,6 +6,7 @@
 
 #[cfg(all(test, loom))]
 mod model;
+mod stand_ins;
 
 use std::future::poll_fn;
 use std::task::Poll;
@@ -16,9 +17,8 @@ use tokio::task::yield_now;
 
 use crate::engine::completion_ring::CompletionRing;
 use crate::engine::run_queue::RunQueue;
-use crate::engine::shared::CachePadded;
-use crate::engine::stand_in::StandIns;
-use crate::sync::{AtomicBool, AtomicUsize, Mutex, Ordering, fence, lock};
+use crate::sync::{AtomicBool, AtomicUsize, CachePadded, Mutex, Ordering, fence, lock};
+use stand_ins::StandIns;
 
 /// The part of a driver that other threads access.
 #[derive(Debug, Default)]
@@ -74,10 +74,28 @@ impl DriverPool {
     #[inline]
     pub(crate) fn wake_helper(&self) {
         if self.sleeping.load(Ordering::Relaxed) == 0 {
-            self.stand_ins.call();
+            self.call_stand_in();
         } else if !self.is_searching.load(Ordering::Relaxed) {
             self.wake_sleeper();
         }
+    }
+
+    /// Calls a stand-in, if drivers may be blocked.
+    #[inline]
+    pub(crate) fn call_stand_in(&self) {
+        self.stand_ins.call(&self.runtime);
+    }
+
+    /// Notes that a stand-in has begun; false if it is needless, because a driver is free.
+    pub(crate) fn begin_stand_in(&self) -> bool {
+        self.stand_ins.note_begin();
+        let is_needed = self.are_all_working();
+        if is_needed {
+            self.stand_ins.expect_blocking()
+        } else {
+            self.stand_ins.note_needless()
+        }
+        is_needed
     }
 
     #[cold]
@@ -129,7 +147,7 @@ impl DriverPool {
         self.working.0.load(Ordering::SeqCst) > 0
     }
 
-    pub(crate) fn are_all_working(&self) -> bool {
+    fn are_all_working(&self) -> bool {
         self.working.0.load(Ordering::SeqCst) == self.remotes.len()
     }
 

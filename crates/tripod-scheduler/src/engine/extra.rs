@@ -4,15 +4,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
-use tripod_memory::Reservation;
 use tripod_model::Priority;
 
 use crate::adaptive::TaskProfile;
+use crate::admission::Holdings;
 use crate::api::status::Progress;
 use crate::engine::callback::Callback;
 use crate::engine::kind::Kind;
 use crate::engine::panics::catch;
-use crate::engine::task_heap::TaskHeap;
 use crate::engine::times::Times;
 use crate::heap::Attempt;
 use crate::queue::{ColdFields, TaskId};
@@ -34,8 +33,7 @@ pub(crate) struct Extra {
     pub(crate) profile: Option<Box<TaskProfile>>,
     pub(crate) callbacks: Vec<Callback>,
     pub(crate) times: Times,
-    /// `None` if its heap is not counted.
-    pub(crate) heap: Option<Box<TaskHeap>>,
+    pub(crate) holdings: Holdings,
     /// Whether it only holds permits and memory for a future that is polled elsewhere.
     pub(crate) is_placeholder: bool,
     /// The span in which the task was submitted, if tracing is on.
@@ -46,7 +44,6 @@ pub(crate) struct Extra {
     has_begun: AtomicBool,
     /// Created on first use.
     stop: OnceLock<CancellationToken>,
-    memory: Mutex<Option<Arc<Reservation>>>,
     progress: Mutex<Progress>,
     attempt: AtomicU32,
     postponed_ns: AtomicU64,
@@ -64,13 +61,12 @@ impl Default for Extra {
             profile: None,
             callbacks: Vec::new(),
             times: Times::default(),
-            heap: None,
+            holdings: Holdings::default(),
             is_placeholder: false,
             parent_span: None,
             span: Mutex::new(None),
             has_begun: AtomicBool::new(false),
             stop: OnceLock::new(),
-            memory: Mutex::new(None),
             progress: Mutex::default(),
             attempt: AtomicU32::new(0),
             postponed_ns: AtomicU64::new(NOT_POSTPONED),
@@ -118,28 +114,8 @@ impl Extra {
         }
     }
 
-    pub(crate) fn set_memory(&self, memory: Reservation) {
-        *lock(&self.memory) = Some(Arc::new(memory));
-    }
-
-    pub(crate) fn memory(&self) -> Option<Arc<Reservation>> {
-        lock(&self.memory).clone()
-    }
-
-    pub(crate) fn memory_bytes(&self) -> u64 {
-        lock(&self.memory).as_ref().map_or(0, |memory| memory.bytes())
-    }
-
     pub(crate) fn heap_attempt(&self) -> Option<Arc<Attempt>> {
-        self.heap.as_ref()?.attempt()
-    }
-
-    /// Releases the memory, even if a clone of the context still exists.
-    pub(crate) fn release_memory(&self) {
-        let memory = lock(&self.memory).take();
-        if let Some(Err(shared)) = memory.map(Arc::try_unwrap) {
-            shared.shrink(u64::MAX);
-        }
+        self.holdings.attempt()
     }
 
     pub(crate) fn set_progress(&self, progress: Progress) {

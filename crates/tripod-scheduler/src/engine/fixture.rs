@@ -7,6 +7,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tripod_metrics::MetricsCollector;
 use tripod_model::Priority;
 
+use crate::admission::Admission;
 use crate::engine::blocking_pool::BlockingPool;
 use crate::engine::cell::{HandleRef, NewTask, Token};
 use crate::engine::shared::{Parts, Shared};
@@ -43,8 +44,7 @@ pub(crate) fn shared(drivers: usize, permits: u32) -> Arc<Shared> {
         drivers,
         blocking_pool: BlockingPool::new(0),
         telemetry: Telemetry::register(&METRICS).unwrap(),
-        heap: None,
-        memory: None,
+        admission: Admission::default(),
         watchdog: Watchdog::new(Duration::MAX),
         user_values: UserValues::default(),
         learner: None,
@@ -73,12 +73,7 @@ where
 
 /// Starts the first queued task.
 pub(crate) fn start(shared: &Shared) -> Option<Token> {
-    let mut starts = Vec::new();
-    shared.change(|state, now| {
-        let crate::engine::shared::SchedulerState { queue, effects, .. } = state;
-        queue.dispatch(now, Executor::Driver, Priority::Normal, 1, &mut starts, effects);
-    });
-    shared.begin(&starts.pop()?)
+    shared.start_one(Priority::Normal)
 }
 
 /// Creates the static data that loom models use but must not create.

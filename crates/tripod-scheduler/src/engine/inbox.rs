@@ -13,9 +13,8 @@ use std::collections::VecDeque;
 
 use tripod_model::Priority;
 
-use crate::engine::shared::CachePadded;
 use crate::queue::TaskId;
-use crate::sync::{AtomicU32, Mutex, MutexGuard, Ordering, lock};
+use crate::sync::{AtomicU32, CachePadded, Mutex, MutexGuard, Ordering, lock};
 
 /// How many threads can submit without contention.
 const SHARDS: usize = if cfg!(loom) { 2 } else { 8 };

@@ -1,24 +1,18 @@
 //! Tasks of one kind: their limits, metrics and callbacks.
 
-use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use tripod_memory::heap::STEP_BYTES;
-use tripod_metrics::{Counter, Histogram};
 
 use crate::adaptive::{ConcurrencyLimit, Sample};
 use crate::engine::callback::Callback;
 use crate::engine::retry_budget::RetryBudget;
-use crate::engine::shared::Shared;
-use crate::engine::telemetry::seconds;
-use crate::heap::{Class, Heap};
+use crate::engine::telemetry::{KindNumbers, seconds};
+use crate::heap::Class;
 use crate::queue::lifecycle::Outcome;
 use crate::queue::{EndedAttempt, Rate};
 use crate::sync::{AtomicBool, Mutex, Ordering, lock};
-
-/// From this number on, unused kinds are forgotten.
-const KINDS_MAX: usize = 1_000;
 
 /// Retries per second that a kind with limited retries always has, so that a quiet one can retry at all.
 const RETRIES_PER_S: u32 = 10;
@@ -33,14 +27,6 @@ pub(crate) struct Limits {
     /// How many retries there may be per hundred first attempts; `None` if they are not limited.
     pub(crate) retry_share_percent: Option<u32>,
     pub(crate) callbacks: Vec<Callback>,
-}
-
-/// The metrics of a kind.
-#[derive(Debug)]
-pub(crate) struct KindNumbers {
-    pub(crate) run_seconds: Histogram,
-    pub(crate) wait_seconds: Histogram,
-    pub(crate) long_polls: Counter,
 }
 
 /// A kind of task.
@@ -62,6 +48,43 @@ pub(crate) struct Kind {
 }
 
 impl Kind {
+    /// Creates a kind without limits. `limiter` is its number in the queue.
+    pub(crate) fn new(
+        name: Arc<str>,
+        limiter: u32,
+        numbers: KindNumbers,
+        heap: Option<Arc<Class>>,
+    ) -> Self {
+        Self {
+            name,
+            limiter,
+            is_limited: AtomicBool::new(false),
+            callbacks: RwLock::new(Arc::new([])),
+            retries: Mutex::new(None),
+            is_adaptive: AtomicBool::new(false),
+            limit: Mutex::new(None),
+            numbers,
+            heap,
+        }
+    }
+
+    /// Takes over the limits, except those that the queue enforces.
+    pub(crate) fn set_limits(&self, limits: Limits) {
+        self.is_limited.store(true, Ordering::Relaxed);
+        let share_percent = limits.retry_share_percent;
+        *lock(&self.retries) = share_percent.map(|share| RetryBudget::new(share, RETRIES_PER_S));
+        *self.callbacks.write().unwrap_or_else(PoisonError::into_inner) = limits.callbacks.into();
+        self.is_adaptive.store(limits.adaptive.is_some(), Ordering::Relaxed);
+        *lock(&self.limit) = limits.adaptive;
+    }
+
+    /// Whether it has neither tasks, nor limits, nor memory.
+    pub(crate) fn is_unused(self: &Arc<Self>) -> bool {
+        Arc::strong_count(self) == 1
+            && !self.is_limited.load(Ordering::Relaxed)
+            && self.heap.as_ref().is_none_or(|heap| heap.total.bytes() < STEP_BYTES)
+    }
+
     pub(crate) fn name(&self) -> &str {
         &self.name
     }
@@ -121,82 +144,4 @@ impl Kind {
     pub(crate) fn may_retry(&self, now_ns: u64) -> bool {
         lock(&self.retries).as_mut().is_none_or(|retries| retries.try_retry(now_ns))
     }
-}
-
-/// All kinds of a scheduler, by name.
-#[derive(Debug, Default)]
-pub(crate) struct Kinds(RwLock<HashMap<Arc<str>, Arc<Kind>>>);
-
-impl Kinds {
-    /// Finds or creates a kind.
-    pub(crate) fn get(&self, name: &Arc<str>, shared: &Shared) -> Arc<Kind> {
-        let found = self.0.read().unwrap_or_else(PoisonError::into_inner).get(name).cloned();
-        found.unwrap_or_else(|| self.add(name, shared))
-    }
-
-    #[cold]
-    fn add(&self, name: &Arc<str>, shared: &Shared) -> Arc<Kind> {
-        let mut kinds = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        if let Some(kind) = kinds.get(name) {
-            return Arc::clone(kind);
-        }
-        if kinds.len() >= KINDS_MAX {
-            forget_unused(&mut kinds, shared);
-        }
-        let kind = Arc::new(Kind {
-            name: Arc::clone(name),
-            limiter: shared.state().queue.add_kind(),
-            is_limited: AtomicBool::new(false),
-            callbacks: RwLock::new(Arc::new([])),
-            retries: Mutex::new(None),
-            is_adaptive: AtomicBool::new(false),
-            limit: Mutex::new(None),
-            numbers: shared.telemetry.of_kind(name),
-            heap: shared.heap.as_ref().map(Heap::new_class),
-        });
-        shared.telemetry.observe_heap(&kind);
-        kinds.insert(Arc::clone(name), Arc::clone(&kind));
-        kind
-    }
-
-    pub(crate) fn limit(&self, name: &Arc<str>, limits: Limits, shared: &Arc<Shared>) {
-        let kind = self.get(name, shared);
-        kind.is_limited.store(true, Ordering::Relaxed);
-        let share_percent = limits.retry_share_percent;
-        *lock(&kind.retries) = share_percent.map(|share| RetryBudget::new(share, RETRIES_PER_S));
-        *kind.callbacks.write().unwrap_or_else(PoisonError::into_inner) = limits.callbacks.into();
-        kind.is_adaptive.store(limits.adaptive.is_some(), Ordering::Relaxed);
-        *lock(&kind.limit) = limits.adaptive;
-        shared.change(|state, now| {
-            let concurrency = kind.found_limit().unwrap_or(limits.concurrency);
-            state.queue.limit_kind(now, kind.limiter, concurrency, limits.rate);
-        });
-        shared.telemetry.observe_limit(name, shared);
-    }
-
-    /// Returns how many tasks of a kind may run at once, if that is limited.
-    pub(crate) fn concurrency(&self, name: &str, shared: &Shared) -> Option<u32> {
-        // Held until the end, so that the kind and its limiter are not removed.
-        let kind = self.0.read().unwrap_or_else(PoisonError::into_inner).get(name).cloned()?;
-        Some(shared.state().queue.running_max(kind.limiter)).filter(|tasks| *tasks < u32::MAX)
-    }
-
-    pub(crate) fn all(&self) -> Vec<Arc<Kind>> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
-    }
-}
-
-/// Removes kinds without tasks, limits and memory, so that a program can use a new name for each task.
-fn forget_unused(kinds: &mut HashMap<Arc<str>, Arc<Kind>>, shared: &Shared) {
-    let mut state = shared.state();
-    kinds.retain(|_, kind| {
-        let is_used = Arc::strong_count(kind) > 1
-            || kind.is_limited.load(Ordering::Relaxed)
-            || kind.heap.as_ref().is_some_and(|heap| heap.total.bytes() >= STEP_BYTES);
-        if !is_used {
-            shared.telemetry.forget_heap(kind);
-            state.queue.remove_kind(kind.limiter);
-        }
-        is_used
-    });
 }

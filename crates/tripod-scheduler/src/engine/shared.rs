@@ -8,6 +8,10 @@
 //! the lock, and it has been measured on two processors only.
 #![allow(unsafe_code, reason = "the queue hands out pointers, whose references it owns")]
 
+mod drive;
+mod gauges;
+mod kinds;
+mod memory;
 mod query;
 mod run;
 mod submit;
@@ -21,14 +25,12 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
-use tripod_memory::Budget;
 use tripod_model::Priority;
 
 use crate::adaptive::Learner;
+use crate::admission::Admission;
 use crate::api::error::TaskError;
 use crate::api::status::{TaskEnd, TaskStatus};
-use crate::engine::admission::deadlocks::Waits;
-use crate::engine::admission::requester::MemoryRequester;
 use crate::engine::blocking_pool::BlockingPool;
 use crate::engine::callback::{Callback, CallbackThreads};
 use crate::engine::capacity_waiters::CapacityWaiters;
@@ -38,18 +40,19 @@ use crate::engine::completion_ring::CompletionRing;
 use crate::engine::driver_pool::DriverPool;
 use crate::engine::events::Events;
 use crate::engine::inbox::{Inbox, Submission};
-use crate::engine::kind::{Kind, Kinds};
+use crate::engine::kind::Kind;
 use crate::engine::telemetry::Telemetry;
 use crate::engine::termination::{Tally, Termination};
 use crate::engine::user_values::UserValues;
 use crate::engine::watchdog::Watchdog;
 use crate::engine::woken_tasks::WokenTasks;
-use crate::heap::Heap;
 use crate::queue::lifecycle::{Event, Outcome};
 use crate::queue::{Cause, Effect, EndedAttempt, Executor, Finished, NEVER, Queue, Start, TaskId};
 use crate::sync::{
-    AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Mutex, MutexGuard, Ordering, lock,
+    AtomicBool, AtomicU8, AtomicU64, AtomicUsize, CachePadded, Mutex, MutexGuard, Ordering, lock,
 };
+pub(crate) use gauges::NamedTasks;
+use kinds::Kinds;
 
 /// The state behind the lock.
 #[derive(Debug)]
@@ -76,11 +79,6 @@ impl SchedulerState {
     }
 }
 
-/// A value with cache lines of its own, so that writing it does not slow down readers of its neighbours.
-#[derive(Debug, Default)]
-#[repr(align(128))]
-pub(crate) struct CachePadded<V>(pub(crate) V);
-
 /// How often to try the lock before sleeping for it. A driver holds it for some microseconds, which is less than a
 /// sleep costs.
 #[cfg(not(loom))]
@@ -104,12 +102,10 @@ pub(crate) struct Shared {
     pub(crate) blocking_pool: BlockingPool,
     pub(crate) clock: Clock,
     pub(crate) telemetry: Telemetry,
-    /// `None` if the heap is not counted.
-    pub(crate) heap: Option<Heap>,
-    pub(crate) memory: Option<Budget>,
+    pub(crate) admission: Admission,
     pub(crate) watchdog: Watchdog,
     pub(crate) user_values: UserValues,
-    pub(crate) kinds: Kinds,
+    kinds: Kinds,
     /// Learns the duration of tasks, if the order depends on it.
     pub(crate) learner: Option<Learner>,
     pub(crate) callbacks: Vec<Callback>,
@@ -121,8 +117,6 @@ pub(crate) struct Shared {
     pub(crate) queue_limit: usize,
     pub(crate) runtime: Handle,
     pub(crate) alarm: Notify,
-    pub(crate) memory_requester: MemoryRequester,
-    pub(crate) waits: Waits,
     pub(crate) termination: Termination,
     /// Cancelled when a shutdown begins.
     pub(crate) closing: CancellationToken,
@@ -171,8 +165,7 @@ pub(crate) struct Parts {
     pub(crate) drivers: usize,
     pub(crate) blocking_pool: BlockingPool,
     pub(crate) telemetry: Telemetry,
-    pub(crate) heap: Option<Heap>,
-    pub(crate) memory: Option<Budget>,
+    pub(crate) admission: Admission,
     pub(crate) watchdog: Watchdog,
     pub(crate) user_values: UserValues,
     pub(crate) learner: Option<Learner>,
@@ -216,8 +209,7 @@ impl Shared {
             blocking_pool: parts.blocking_pool,
             clock: Clock::new(),
             telemetry: parts.telemetry,
-            heap: parts.heap,
-            memory: parts.memory,
+            admission: parts.admission,
             watchdog: parts.watchdog,
             user_values: parts.user_values,
             kinds: Kinds::default(),
@@ -230,8 +222,6 @@ impl Shared {
             queue_limit: parts.queue_limit,
             runtime: parts.runtime,
             alarm: Notify::new(),
-            memory_requester: MemoryRequester::default(),
-            waits: Waits::default(),
             termination: Termination::default(),
             closing: CancellationToken::new(),
             drivers_left: AtomicUsize::new(parts.drivers),
@@ -328,12 +318,7 @@ impl Shared {
     }
 
     /// Updates what the drivers see, and collects the deferred actions.
-    pub(crate) fn apply(
-        &self,
-        state: &mut SchedulerState,
-        now: u64,
-        deferred: &mut DeferredActions,
-    ) {
+    fn apply(&self, state: &mut SchedulerState, now: u64, deferred: &mut DeferredActions) {
         self.apply_effects(state, now, deferred);
         deferred.wakes |= self.publish(state);
         if self.is_scarce.load(Ordering::Relaxed) {
@@ -418,7 +403,7 @@ impl Shared {
     }
 
     /// Records the ends of a driver's completed tasks. Called under the lock.
-    pub(crate) fn finalize_completed(
+    fn finalize_completed(
         &self,
         state: &mut SchedulerState,
         completed: &CompletionRing,
@@ -471,7 +456,7 @@ impl Shared {
     }
 
     /// Runs the actions that follow from a change, after the lock is released.
-    pub(crate) fn run_deferred(&self, deferred: &mut DeferredActions) {
+    fn run_deferred(&self, deferred: &mut DeferredActions) {
         for End { finalized, attempt, priority, outcome } in deferred.finalized.drain(..) {
             let ran_ns = attempt.ran_ns;
             self.telemetry.ran(priority, ran_ns);
@@ -534,7 +519,7 @@ impl Shared {
             self.discard(token, outcome, cause);
         }
         for token in deferred.returned.drain(..) {
-            self.withdraw_memory(token.task());
+            self.admission.withdraw(self, token.task());
             self.termination.give_back(token);
         }
         if std::mem::take(&mut deferred.makes_room) {
@@ -547,7 +532,7 @@ impl Shared {
             self.group_ended.notify_waiters();
         }
         if std::mem::take(&mut deferred.refreshes_memory_requests) {
-            self.memory_requester.refresh_soon();
+            self.admission.review_soon();
         }
         if std::mem::take(&mut deferred.wakes_pools) {
             self.blocking_pool.wake();
@@ -558,7 +543,7 @@ impl Shared {
             self.termination.finish(self.state().tally);
             self.drivers.wake_all();
             self.alarm.notify_one();
-            self.memory_requester.refresh_soon();
+            self.admission.review_soon();
             self.capacity_waiters.notify_all();
             self.blocking_pool.end();
             self.watchdog.end_sleep();
@@ -571,7 +556,7 @@ impl Shared {
         let is_outside = Handle::try_current().is_err_and(|error| error.is_missing_context());
         let _runtime = is_outside.then(|| self.runtime.enter());
         let task = token.task().clone();
-        self.withdraw_memory(&task);
+        self.admission.withdraw(self, &task);
         let error = match cause {
             Some(Cause::Dependency(task)) => TaskError::DependencyFailed { task },
             Some(Cause::Memory(needed_bytes)) => TaskError::MemoryHeld { needed_bytes },
@@ -617,7 +602,8 @@ impl Shared {
             kind: kind.map(|kind| Arc::clone(kind.shared_name())),
             priority: task.priority(),
             status: TaskStatus::ended(outcome, Some(error), attempt),
-            heap_peak_bytes: extra.and_then(|extra| Some(extra.heap.as_ref()?.peak_bytes())),
+            heap_peak_bytes: extra
+                .and_then(|extra| Some(extra.holdings.heap.as_ref()?.peak_bytes())),
         };
         self.callback_threads.call(own.iter().chain(of_kind).chain(&self.callbacks), end);
     }
@@ -664,25 +650,6 @@ impl Shared {
         self.change(|state, _| state.queue.add_await(awaiter, awaited));
     }
 
-    /// Resolves a wait for memory that has no end, because tasks hold it until the waiting ones have ended.
-    ///
-    /// If one of those needs no more than there will be, it goes first. Otherwise the latest fails, so that the task that
-    /// awaits it can go on.
-    pub(crate) fn resolve_memory_waits(&self) {
-        let Some(budget) = &self.memory else { return };
-        self.change(|state, now| {
-            let (waiting, holders) = state.queue.awaited_memory();
-            let mut held_bytes = 0;
-            for payload in holders {
-                // SAFETY: the lock is held, and the task has not ended.
-                let task = unsafe { payload.share() };
-                held_bytes += task.extra().map_or(0, |extra| extra.memory_bytes());
-            }
-            let free_bytes = budget.limit_bytes().saturating_sub(held_bytes);
-            state.queue.resolve_memory_waits(now, free_bytes, &waiting, &mut state.effects);
-        });
-    }
-
     /// Notes that the handle of an awaited task is gone.
     #[cold]
     pub(crate) fn remove_await(&self, awaited: TaskId) {
@@ -692,7 +659,7 @@ impl Shared {
     /// Lets another task have the permit of a request that waits for its client. Only a limited heap bounds such requests.
     #[cfg(feature = "tower")]
     pub(crate) fn free_permit(&self, id: TaskId) {
-        if self.limits_heap() {
+        if self.admission.limits_heap() {
             self.change(|state, _| state.queue.free_permit(id));
         }
     }

@@ -1,10 +1,9 @@
 //! The scheduler's metrics. Its statistics are read from the same cells.
 
-mod tasks;
-
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
+use tripod_memory::heap::HeapTotal;
 use tripod_metrics::{
     Counter, Family, FloatCounter, Gauge, Histogram, LabelError, MetricsCollector,
 };
@@ -12,11 +11,7 @@ use tripod_model::Priority;
 
 use crate::api::error::TelemetryError;
 use crate::api::stats::SchedulerStats;
-use crate::engine::kind::{Kind, KindNumbers};
-use crate::engine::shared::Shared;
 use crate::queue::lifecycle::Outcome;
-
-pub(crate) use tasks::NamedTasks;
 
 /// Upper bounds in seconds, from 10 microseconds to an hour: tasks can be shorter than a request and as long as a
 /// build.
@@ -24,6 +19,14 @@ const SECONDS: [f64; 16] = [
     0.00001, 0.00005, 0.0001, 0.0005, 0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0, 5.0, 10.0, 60.0,
     600.0, 3600.0,
 ];
+
+/// The metrics of a kind.
+#[derive(Debug)]
+pub(crate) struct KindNumbers {
+    pub(crate) run_seconds: Histogram,
+    pub(crate) wait_seconds: Histogram,
+    pub(crate) long_polls: Counter,
+}
 
 /// The handles of all series, each looked up once.
 #[derive(Debug)]
@@ -42,8 +45,8 @@ pub(crate) struct Telemetry {
     kind_long_polls: Family<Counter>,
     kind_limits: Family<Gauge>,
     kind_heap_bytes: Family<Gauge>,
-    task_heap_bytes: Family<Gauge>,
-    task_blocking_seconds: Family<Gauge>,
+    pub(crate) task_heap_bytes: Family<Gauge>,
+    pub(crate) task_blocking_seconds: Family<Gauge>,
 }
 
 impl Telemetry {
@@ -130,27 +133,24 @@ impl Telemetry {
         })
     }
 
-    /// Exports the heap of a kind, if that is counted.
-    pub(crate) fn observe_heap(&self, kind: &Kind) {
-        if let Some(total) = kind.heap.as_ref().map(|heap| Arc::downgrade(&heap.total)) {
-            // Fails only for a wrong number of labels, as the other calls of `observe` here.
-            let _ = self
-                .kind_heap_bytes
-                .observe(&[kind.name()], move || Some(total.upgrade()?.bytes() as f64));
-        }
+    /// Exports the heap of a kind.
+    pub(crate) fn observe_heap(&self, kind: &str, total: &Arc<HeapTotal>) {
+        let total = Arc::downgrade(total);
+        // Fails only for a wrong number of labels, as the other call of `observe` here.
+        let _ =
+            self.kind_heap_bytes.observe(&[kind], move || Some(total.upgrade()?.bytes() as f64));
     }
 
-    pub(crate) fn forget_heap(&self, kind: &Kind) {
-        self.kind_heap_bytes.remove_observed(&[kind.name()]);
+    pub(crate) fn forget_heap(&self, kind: &str) {
+        self.kind_heap_bytes.remove_observed(&[kind]);
     }
 
-    /// Exports how many tasks of a kind may run at once, while that is limited.
-    pub(crate) fn observe_limit(&self, kind: &Arc<str>, shared: &Arc<Shared>) {
-        let (name, shared) = (Arc::clone(kind), Arc::downgrade(shared));
-        let read = move || {
-            let shared = shared.upgrade()?;
-            shared.kinds.concurrency(&name, &shared).map(f64::from)
-        };
+    /// Exports how many tasks of a kind may run at once, while `read` returns a limit.
+    pub(crate) fn observe_limit(
+        &self,
+        kind: &str,
+        read: impl Fn() -> Option<f64> + Send + Sync + 'static,
+    ) {
         let _ = self.kind_limits.observe(&[kind], read);
     }
 
@@ -243,58 +243,6 @@ impl Telemetry {
 pub(crate) fn seconds(ns: u64) -> f64 {
     // A product instead of a quotient: precise enough for buckets, at a quarter of the cost.
     ns as f64 * 1e-9
-}
-
-/// Has the collector read the lengths of the queue while the scheduler exists.
-pub(crate) fn observe(
-    metrics: &MetricsCollector,
-    shared: &Arc<Shared>,
-) -> Result<(), TelemetryError> {
-    let queued = metrics
-        .gauge("tripod_scheduler_queued", "Tasks that have not started.")
-        .labels(["priority"])
-        .register()?;
-    for priority in Priority::ALL {
-        let shared = Arc::downgrade(shared);
-        let read =
-            move |shared: Arc<Shared>| shared.current_state().queue.waiting_at(priority) as f64;
-        queued.observe(&[priority.as_str()], move || reading(&shared, read))?;
-    }
-    let running =
-        metrics.gauge("tripod_scheduler_running", "Tasks that run or are stopping.").register()?;
-    let counted = Arc::downgrade(shared);
-    let read = |shared: Arc<Shared>| shared.current_state().queue.running() as f64;
-    running.observe(&[], move || reading(&counted, read))?;
-    let cancelling = metrics
-        .gauge("tripod_scheduler_cancelling", "Tasks told to stop that are still running.")
-        .register()?;
-    let counted = Arc::downgrade(shared);
-    let read = |shared: Arc<Shared>| shared.current_state().queue.stopping() as f64;
-    cancelling.observe(&[], move || reading(&counted, read))?;
-    let oldest = metrics
-        .gauge("tripod_scheduler_oldest_wait_seconds", "How long the first queued task has waited.")
-        .labels(["priority"])
-        .register()?;
-    for priority in Priority::ALL {
-        let shared = Arc::downgrade(shared);
-        let read = move |shared: Arc<Shared>| shared.oldest_wait(priority).as_secs_f64();
-        oldest.observe(&[priority.as_str()], move || reading(&shared, read))?;
-    }
-    if shared.heap.is_some() {
-        let help = "What tasks have allocated and not freed, also tasks that have ended.";
-        let counted = Arc::downgrade(shared);
-        let read = move || Some(counted.upgrade()?.heap_bytes()? as f64);
-        metrics.gauge("tripod_scheduler_heap_bytes", help).register()?.observe(&[], read)?;
-        let help = "Tasks that are not polled, because their heap has overdrawn the budget.";
-        let counted = Arc::downgrade(shared);
-        let read = move || Some(counted.upgrade()?.paused_tasks() as f64);
-        metrics.gauge("tripod_scheduler_paused", help).register()?.observe(&[], read)?;
-    }
-    Ok(())
-}
-
-fn reading(shared: &Weak<Shared>, read: impl Fn(Arc<Shared>) -> f64) -> Option<f64> {
-    shared.upgrade().map(read)
 }
 
 /// Makes one value for each priority, or returns the first error.

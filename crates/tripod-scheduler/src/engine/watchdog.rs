@@ -1,30 +1,21 @@
-//! A thread that finds long polls while they last, since the worker that is blocked cannot report them.
+//! Finds long polls while they last, since the worker that is blocked cannot report them.
 //!
-//! A thread that polls writes the task and a count into a [`CurrentPoll`]. The watchdog looks at those a hundred times a
-//! second, and finds the same values again if a poll lasts. It sleeps while nothing is polled. The same thread watches
-//! the heap of blocking tasks, and keeps the series of single tasks in the metrics up to date.
+//! A thread that polls writes the task and a count into a [`CurrentPoll`]. The [patrol](super::patrol) has the watchdog look
+//! at those a hundred times a second, and it finds the same values again if a poll lasts.
 //!
 //! No model of loom starts it, so the atomics are those of the standard library.
 
-use std::collections::HashMap;
-use std::panic::Location;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
 use crate::api::stats::LongPoll;
-use crate::engine::shared::Shared;
-use crate::engine::telemetry::NamedTasks;
-use crate::heap::Heap;
 use crate::queue::TaskId;
 
-const TICK: Duration = Duration::from_millis(10);
-/// After this many ticks without work, the thread sleeps. Then the series of the largest tasks are renewed, too.
-const IDLE_TICKS: u32 = 20;
-/// The log names the same place in the source at most this often.
-const LOG_EVERY: Duration = Duration::from_secs(10);
+/// How often the watchdog looks.
+pub(crate) const TICK: Duration = Duration::from_millis(10);
 
 /// What one thread polls. Only that thread writes it, and a torn reading is gone at the next tick.
 #[derive(Debug, Default)]
@@ -88,14 +79,19 @@ impl Watchdog {
         }
     }
 
-    /// Starts the thread; false if the system refuses.
-    pub(crate) fn start(&self, shared: &Arc<Shared>) -> bool {
-        let shared = Arc::downgrade(shared);
-        let thread = std::thread::Builder::new()
-            .name("tripod-watchdog".to_owned())
-            .spawn(move || watch(&shared));
-        let thread = thread.inspect_err(|error| tracing::error!(%error, "cannot create a thread; tasks that block are not named"));
-        thread.is_ok_and(|thread| self.thread.set(thread.thread().clone()).is_ok())
+    /// Sets the thread that [`wake`](Self::wake) unparks. Called once.
+    pub(crate) fn set_thread(&self, thread: Thread) {
+        let _ = self.thread.set(thread);
+    }
+
+    /// Notes that the thread is about to park. It must check for work once more before it does.
+    pub(crate) fn fall_asleep(&self) {
+        self.is_asleep.store(true, SeqCst);
+    }
+
+    /// Whether a thread without a driver polls a task.
+    pub(crate) fn is_lent(&self) -> bool {
+        self.lock().lent > 0
     }
 
     fn lock(&self) -> MutexGuard<'_, Polls> {
@@ -170,7 +166,7 @@ impl Watchdog {
     }
 
     /// Looks at all threads. Returns whether a poll has lasted for a tick, and the tasks to report now.
-    fn look(&self) -> (bool, Vec<(TaskId, Duration)>) {
+    pub(crate) fn look(&self) -> (bool, Vec<(TaskId, Duration)>) {
         let (now, mut is_any_long, mut new) = (Instant::now(), false, Vec::new());
         for watched in &mut self.lock().watched {
             let seen = watched.current.read();
@@ -193,71 +189,5 @@ impl Watchdog {
 impl Drop for Watchdog {
     fn drop(&mut self) {
         self.end_sleep();
-    }
-}
-
-/// What the thread remembers between ticks.
-#[derive(Default)]
-struct Rounds {
-    ticks: u32,
-    idle_ticks: u32,
-    logged: HashMap<&'static Location<'static>, Instant>,
-    named: NamedTasks,
-}
-
-fn watch(shared: &Weak<Shared>) {
-    let mut rounds = Rounds::default();
-    while let Some(shared) = shared.upgrade().filter(|shared| !shared.termination.is_over()) {
-        let sleeps = {
-            // Tasks may end here, and their destructors may need the runtime.
-            let _runtime = shared.runtime.enter();
-            rounds.tick(&shared)
-        };
-        drop(shared);
-        if sleeps { std::thread::park() } else { std::thread::sleep(TICK) }
-    }
-}
-
-impl Rounds {
-    /// Returns whether the thread may sleep until it is woken.
-    fn tick(&mut self, shared: &Arc<Shared>) -> bool {
-        let (is_any_long, new) = shared.watchdog.look();
-        shared.drivers.stand_ins.tick(is_any_long);
-        if is_any_long {
-            // A blocked driver cannot hand in the tasks that it has completed.
-            shared.finalize_all();
-            shared.call_stand_in();
-        }
-        let has_new = !new.is_empty();
-        for poll in new.into_iter().filter_map(|(id, duration)| shared.long_poll(id, duration)) {
-            self.report(shared, poll);
-        }
-        let has_blocking = || shared.heap.as_ref().is_some_and(Heap::has_blocking);
-        if has_blocking() {
-            shared.watch_blocking_heap();
-        }
-        let is_busy =
-            || shared.drivers.is_any_working() || has_blocking() || shared.watchdog.lock().lent > 0;
-        self.ticks = self.ticks.wrapping_add(1);
-        self.idle_ticks = if is_busy() { 0 } else { self.idle_ticks + 1 };
-        if has_new || self.ticks.is_multiple_of(IDLE_TICKS) {
-            shared.telemetry.name_tasks(shared, &mut self.named);
-        }
-        if self.idle_ticks < IDLE_TICKS {
-            return false;
-        }
-        shared.telemetry.name_tasks(shared, &mut self.named);
-        self.idle_ticks = 0;
-        shared.watchdog.is_asleep.store(true, SeqCst);
-        !is_busy() && !self.named.has_pending()
-    }
-
-    fn report(&mut self, shared: &Shared, poll: LongPoll) {
-        let LongPoll { id, kind, location, duration } = &poll;
-        if self.logged.get(location).is_none_or(|logged| logged.elapsed() >= LOG_EVERY) {
-            self.logged.insert(location, Instant::now());
-            tracing::warn!(task = %id, kind = kind.as_deref(), %location, ?duration, "a task blocks its thread");
-        }
-        shared.send_long_poll(poll);
     }
 }

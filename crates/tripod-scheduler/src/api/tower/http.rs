@@ -61,7 +61,8 @@ impl<B> SchedulerLayer<Request<B>> {
     #[must_use]
     pub fn http(mut self) -> HttpSchedulerLayer<B> {
         self.kind.get_or_insert_with(|| "request".into());
-        let budget = self.scheduler.shared().memory.as_ref().map(|budget| budget.limit_bytes());
+        let budget =
+            self.scheduler.shared().admission.budget.as_ref().map(|budget| budget.limit_bytes());
         let bytes =
             budget.filter(|bytes| *bytes < u64::MAX).map_or(READ_AHEAD_BYTES, |bytes| bytes / 4);
         HttpSchedulerLayer { tasks: self, allowance: Allowance::new(bytes), stall_timeout: None }
@@ -182,12 +183,16 @@ where
         }
         task = layer.with_options(&request, task);
         let is_grpc = failure::is_grpc(request.headers());
-        let is_counted = layer.scheduler.shared().heap.is_some();
+        let is_counted = layer.scheduler.shared().admission.heap.is_some();
         if is_counted {
             task = task.on_route(route::of(&request, is_grpc));
         }
-        let by_default =
-            layer.scheduler.shared().limits_heap().then_some(Duration::from_nanos(STALL_NS));
+        let by_default = layer
+            .scheduler
+            .shared()
+            .admission
+            .limits_heap()
+            .then_some(Duration::from_nanos(STALL_NS));
         let stall_timeout = self.layer.stall_timeout.or(by_default);
         let mut allowance = self.layer.allowance.clone();
         if task.own_priority() > Priority::Normal {

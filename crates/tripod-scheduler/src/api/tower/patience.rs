@@ -57,7 +57,8 @@ impl Patience {
     fn look(&mut self, now: Instant) -> Option<String> {
         let (shared, id) = (self.task.shared(), self.task.id());
         hurry_if_trivial(&self.task);
-        let counted = shared.heap.as_ref().zip(self.task.extra().and_then(Extra::heap_attempt));
+        let counted =
+            shared.admission.heap.as_ref().zip(self.task.extra().and_then(Extra::heap_attempt));
         let of_heap = counted.as_ref().and_then(|(heap, attempt)| heap.moves_for(attempt));
         if now - self.began >= LOOK_EVERY
             && counted.as_ref().is_some_and(|(_, it)| it.waits_for_sender() || it.is_paused())
@@ -85,11 +86,11 @@ fn hurry_if_trivial(task: &TaskRef) {
     let is_trivial = || {
         let extra = task.extra()?;
         let (class, route) =
-            (extra.kind.as_ref()?.heap.as_ref()?, extra.heap.as_ref()?.route.as_ref()?);
+            (extra.kind.as_ref()?.heap.as_ref()?, extra.holdings.heap.as_ref()?.route.as_ref()?);
         Some(class.is_trivial(route, extra.input_bytes()?))
     };
     if shared.is_scarce()
-        && shared.limits_heap()
+        && shared.admission.limits_heap()
         && task.priority() >= Priority::Normal
         && shared.state().queue.saturation(Executor::Driver) >= 1.0
         && is_trivial() == Some(true)

@@ -72,7 +72,7 @@ impl Running {
             });
         };
         let shared = self.placeholder.task().shared();
-        if let Some((heap, attempt)) = shared.heap.as_ref().zip(self.attempt()) {
+        if let Some((heap, attempt)) = shared.admission.heap.as_ref().zip(self.attempt()) {
             let now_ns = shared.clock.now_ns();
             ending.is_instant &= now_ns < began_ns + INSTANT_NS;
             heap.note_response(&attempt, ending, now_ns);

@@ -33,7 +33,9 @@ impl Shared {
         stats.long_polls_by_kind.extend(long);
         stats.long_polls_by_kind.sort_by_key(|(_, polls)| std::cmp::Reverse(*polls));
         (stats.blocking, stats.longest_poll) = (self.blocking_tasks(), self.watchdog.longest());
-        stats.heap = self.heap_stats();
+        let classes =
+            kinds.iter().filter_map(|kind| Some((kind.shared_name(), kind.heap.as_deref()?)));
+        stats.heap = self.admission.heap_stats(classes);
         stats
     }
 
@@ -117,7 +119,7 @@ impl Shared {
             labels: seen.labels,
             priority: seen.priority,
             queued_at: self.clock.instant(seen.queued_ns),
-            heap_bytes: extra.and_then(|extra| extra.heap.as_ref()?.bytes()),
+            heap_bytes: extra.and_then(|extra| extra.holdings.heap.as_ref()?.bytes()),
         }
     }
 
@@ -127,7 +129,7 @@ impl Shared {
         let extra = task.as_ref().and_then(TaskRef::extra);
         let forecast =
             self.learner.as_ref().and_then(|learner| learner.forecast(extra?.profile.as_ref()?));
-        let heap = extra.and_then(|extra| extra.heap.as_ref());
+        let heap = extra.and_then(|extra| extra.holdings.heap.as_ref());
         let now = self.clock.now_ns();
         let state = self.state();
         let seen = state.queue.see(now, id)?;
@@ -136,12 +138,13 @@ impl Shared {
         drop(state);
         let waits_to_start = status == TaskStatus::WaitingFor(WaitReason::Memory);
         let is_paused = heap.and_then(|heap| heap.attempt()).is_some_and(|it| it.is_paused());
-        let standstill = self.standstill_for(id, waits_to_start).or_else(|| {
-            self.heap.as_ref().filter(|_| waits_to_start || is_paused)?.standstill(now)
+        let standstill = self.admission.standstill_for(id, waits_to_start).or_else(|| {
+            self.admission.heap.as_ref().filter(|_| waits_to_start || is_paused)?.standstill(now)
         });
         Some(Why {
             standstill,
             outside_heap_bytes: self
+                .admission
                 .heap
                 .as_ref()
                 .map_or(0, |_| tripod_memory::heap::outside_bytes()),
@@ -163,8 +166,8 @@ impl Shared {
                 .find_map(|(task, time)| (task == id).then_some(time)),
             heap_bytes,
             is_paused,
-            is_group_full: self.heap.as_ref().is_some_and(|heap| heap.lacks_room()),
-            charged_heap_bytes: self.heap.as_ref().map_or(0, |heap| heap.charged_bytes()),
+            is_group_full: self.admission.heap.as_ref().is_some_and(|heap| heap.lacks_room()),
+            charged_heap_bytes: self.admission.heap.as_ref().map_or(0, |heap| heap.charged_bytes()),
             asked: self.clock.instant(self.clock.now_ns()),
         })
     }

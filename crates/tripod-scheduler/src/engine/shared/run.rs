@@ -22,7 +22,7 @@ impl Shared {
     pub(crate) fn begin(&self, start: &Start<TaskPtr>) -> Option<Token> {
         // SAFETY: this is the only token of this start.
         let token = unsafe { start.payload.token() };
-        if !self.admit(start, token.task()) {
+        if !self.admission.admit(self, start, token.task()) {
             token.leave_to_queue();
             self.telemetry.waited_for_memory();
             return None;
@@ -30,6 +30,10 @@ impl Shared {
         self.telemetry.started(start.priority, start.waited_ns);
         if let Some(extra) = token.task().extra() {
             extra.begin_attempt(start.id, start.priority);
+            if extra.holdings.heap.as_ref().is_some_and(|heap| heap.is_blocking) {
+                // Only the watchdog can see such a task grow.
+                self.watchdog.wake();
+            }
             if let Some(kind) = &extra.kind {
                 kind.note_start(self.clock.now_ns(), extra.attempt(), start.waited_ns);
             }
@@ -77,12 +81,26 @@ impl Shared {
         Some(token)
     }
 
-    /// Runs one task on a thread of the blocking pool; false if none can start.
-    pub(crate) fn run_blocking(self: &Arc<Self>) -> bool {
-        self.run_at(Executor::Blocking)
+    /// The life of a thread of the blocking pool.
+    pub(crate) fn run_blocking_tasks(&self) {
+        let _runtime = self.runtime.enter();
+        while self.blocking_pool.wait() {
+            while let Some(token) = self.blocking_pool.take_started() {
+                self.call(token);
+            }
+            while self.run_at(Executor::Blocking) {}
+        }
     }
 
-    pub(crate) fn run_at(self: &Arc<Self>, executor: Executor) -> bool {
+    /// Runs compute tasks on this thread, until none can start.
+    #[cfg(feature = "rayon")]
+    pub(crate) fn run_compute_tasks(&self) {
+        let _runtime = self.runtime.enter();
+        while self.run_at(Executor::Compute) {}
+    }
+
+    /// Runs one task on a thread of a pool; false if none can start.
+    fn run_at(&self, executor: Executor) -> bool {
         let mut starts = Vec::new();
         self.change(|state, now| {
             let super::SchedulerState { queue, effects, .. } = state;
@@ -100,7 +118,7 @@ impl Shared {
     }
 
     /// Runs a task that has started on this thread, to its end.
-    pub(crate) fn call(&self, token: Token) {
+    fn call(&self, token: Token) {
         let (id, timeout_ns) = (token.task().id(), token.task().timeout_ns());
         if timeout_ns != NEVER {
             self.limit_run(id, self.clock.now_ns().saturating_add(timeout_ns));
@@ -136,7 +154,7 @@ impl Shared {
             is_due
         });
         if is_review_due {
-            self.memory_requester.refresh_soon();
+            self.admission.review_soon();
         }
     }
 

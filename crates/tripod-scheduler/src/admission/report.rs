@@ -3,28 +3,25 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use super::Admission;
 use crate::api::stats::{HeapStats, KindHeapStats, TaskHeapStats};
-use crate::engine::shared::Shared;
-use crate::heap::Heap;
+use crate::heap::{Class, Heap};
 
 /// How many of the largest tasks are named.
 const LARGEST: usize = 10;
 
-impl Shared {
-    /// `None` if the heap is not counted.
-    pub(crate) fn heap_stats(&self) -> Option<HeapStats> {
+impl Admission {
+    /// `None` if the heap is not counted. `kinds` has the name and the class of each kind.
+    pub(crate) fn heap_stats<'a>(
+        &self,
+        kinds: impl Iterator<Item = (&'a Arc<str>, &'a Class)>,
+    ) -> Option<HeapStats> {
         let heap = self.heap.as_ref()?;
-
-        let mut by_kind = Vec::new();
-        for kind in self.kinds.all() {
-            let Some(of_kind) = &kind.heap else { continue };
-            let (bytes, learned_bytes) = (of_kind.total.bytes(), of_kind.learned_bytes());
-            by_kind.push(KindHeapStats {
-                kind: Arc::clone(kind.shared_name()),
-                bytes,
-                learned_bytes,
-            });
-        }
+        let mut by_kind = Vec::from_iter(kinds.map(|(name, class)| KindHeapStats {
+            kind: Arc::clone(name),
+            bytes: class.total.bytes(),
+            learned_bytes: class.learned_bytes(),
+        }));
         by_kind.sort_by_key(|kind| Reverse(kind.bytes));
         Some(HeapStats {
             bytes: self.heap_bytes()?,

@@ -10,19 +10,19 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::thread::{self, ThreadId};
 
 use tokio::sync::Notify;
-use tripod_memory::{Reservation, Reserve, ReserveError};
+use tripod_memory::{Budget, Reservation, Reserve, ReserveError};
 use tripod_model::Priority;
 
-use crate::engine::shared::Shared;
+use super::{Admission, Applicant, Engine};
 use crate::queue::{Cause, TaskId};
 
 #[derive(Debug, Default)]
-pub(crate) struct MemoryRequester {
+pub(super) struct MemoryRequester {
     requests: Mutex<Requests>,
     /// Notified when a request is no longer in use.
     released: Condvar,
@@ -46,42 +46,48 @@ struct Requests {
     in_use: Option<(TaskId, ThreadId)>,
 }
 
-/// Requests memory for the first waiting task of each priority.
-pub(crate) async fn request_memory(shared: Arc<Shared>) {
-    let memory_requester = &shared.memory_requester;
-    let heap_changed = async || {
-        shared.heap.as_ref()?.changed.notified().await;
-        Some(())
-    };
-    while !shared.termination.is_over() {
-        memory_requester.refresh(&shared);
-        shared.resolve_memory_waits();
-        let review_ns = shared.review_heap().min(shared.review_waits());
-        shared.change(|state, _| state.review_ns = review_ns);
-        tokio::select! {
-            () = memory_requester.changed.notified() => {}
-            Some(()) = heap_changed() => {}
-            () = poll_fn(|cx| memory_requester.poll(&shared, cx)) => {}
+impl Admission {
+    /// Requests memory for the first waiting task of each priority, until the scheduler has ended.
+    pub(crate) async fn request_memory(&self, engine: &impl Engine) {
+        let Some(budget) = &self.budget else { return };
+        let heap_changed = async || {
+            self.heap.as_ref()?.changed.notified().await;
+            Some(())
+        };
+        while !engine.is_over() {
+            self.requester.refresh(engine, budget);
+            engine.resolve_memory_waits(budget.limit_bytes());
+            engine.review_at(self.review_heap(engine).min(self.review_waits(engine)));
+            tokio::select! {
+                () = self.requester.changed.notified() => {}
+                Some(()) = heap_changed() => {}
+                () = poll_fn(|cx| self.requester.poll(engine, budget, cx)) => {}
+            }
         }
+    }
+
+    /// Has the requester check which tasks wait for memory.
+    pub(crate) fn review_soon(&self) {
+        self.requester.changed.notify_one();
     }
 }
 
 /// Gives a task the memory that it has waited for.
-fn grant(shared: &Shared, id: TaskId, reservation: Reservation) {
-    let Some(task) = shared.live_task(id) else { return };
-    if let Some(extra) = task.extra() {
-        extra.set_memory(reservation);
-        if !shared.change(|state, now| state.queue.got_memory(now, id)) {
-            extra.release_memory();
+fn grant(engine: &impl Engine, id: TaskId, reservation: Reservation) {
+    let Some(task) = engine.task(id) else { return };
+    if let Some(holdings) = task.holdings() {
+        holdings.set_reservation(reservation);
+        if !engine.change_queue(|queue, now, _| queue.got_memory(now, id)) {
+            holdings.release_reservation();
         }
     }
 }
 
 /// Ends a task that cannot get its memory.
-fn refuse(shared: &Shared, id: TaskId, error: &ReserveError) {
+fn refuse(engine: &impl Engine, budget: &Budget, id: TaskId, error: &ReserveError) {
     let cause = match *error {
         ReserveError::Unsatisfiable { needed_bytes, .. } => {
-            let budget_bytes = shared.memory.as_ref().map_or(0, |budget| budget.limit_bytes());
+            let budget_bytes = budget.limit_bytes();
             // If the limit has risen again, the task asks anew.
             (needed_bytes > budget_bytes).then_some(Cause::Budget { needed_bytes, budget_bytes })
         }
@@ -89,18 +95,13 @@ fn refuse(shared: &Shared, id: TaskId, error: &ReserveError) {
         _ => None,
     };
     if let Some(cause) = cause {
-        shared.change(|state, now| state.queue.refuse_memory(now, id, cause, &mut state.effects));
+        engine.change_queue(|queue, now, effects| queue.refuse_memory(now, id, cause, effects));
     }
 }
 
 impl MemoryRequester {
-    /// Has the requester check which tasks wait for memory.
-    pub(crate) fn refresh_soon(&self) {
-        self.changed.notify_one();
-    }
-
     /// Cancels the request of a task that has ended, and releases memory that was granted to it.
-    pub(crate) fn cancel(&self, task: TaskId) {
+    pub(super) fn cancel(&self, task: TaskId) {
         let own = thread::current().id();
         let mut requests = self.lock();
         // It may be this thread, if a waker that it woke has ended the task.
@@ -118,11 +119,11 @@ impl MemoryRequester {
     }
 
     /// Keeps the requests of tasks that still wait, and creates missing ones.
-    fn refresh(&self, shared: &Shared) {
-        let wanted = shared.state().queue.wanted_memory();
+    fn refresh(&self, engine: &impl Engine, budget: &Budget) {
+        let wanted = engine.read_queue(|queue| queue.wanted_memory());
         let normal = Priority::Normal.index();
-        let may_yield =
-            wanted[normal].is_some() && shared.state().queue.awaited_memory().0.is_empty();
+        let may_yield = wanted[normal].is_some()
+            && engine.read_queue(|queue| queue.awaited_memory().0.is_empty());
         let mut is_held = false;
         for (priority, wanted) in Priority::ALL.into_iter().zip(wanted).rev() {
             let wanted = wanted.filter(|_| !is_held);
@@ -139,25 +140,23 @@ impl MemoryRequester {
             // Memory that was granted goes to others, whose wakers are user code.
             self.with_request(level, |_| None);
             let yields = level == normal && may_yield && !is_same;
-            self.lock().of_priority[level] =
-                wanted.zip(shared.memory.as_ref()).map(|((task, bytes), budget)| {
-                    let reserve =
-                        budget.reserve(bytes).priority(if yields { 0 } else { level as u8 });
-                    Request { task, reserve, yields }
-                });
+            self.lock().of_priority[level] = wanted.map(|(task, bytes)| {
+                let reserve = budget.reserve(bytes).priority(if yields { 0 } else { level as u8 });
+                Request { task, reserve, yields }
+            });
         }
     }
 
     /// Passes granted memory to its tasks; ready if there was any.
-    fn poll(&self, shared: &Shared, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll(&self, engine: &impl Engine, budget: &Budget, cx: &mut Context<'_>) -> Poll<()> {
         let mut answer = Poll::Pending;
         for level in (0..Priority::COUNT).rev() {
             self.with_request(level, |mut request| match Pin::new(&mut request.reserve).poll(cx) {
                 Poll::Pending => Some(request),
                 Poll::Ready(granted) => {
                     match granted {
-                        Ok(reservation) => grant(shared, request.task, reservation),
-                        Err(error) => refuse(shared, request.task, &error),
+                        Ok(reservation) => grant(engine, request.task, reservation),
+                        Err(error) => refuse(engine, budget, request.task, &error),
                     }
                     answer = Poll::Ready(());
                     None

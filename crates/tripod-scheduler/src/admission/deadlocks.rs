@@ -11,12 +11,10 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tripod_memory::heap::uncounted;
-use tripod_memory::watch::{QueueOf, REVIEW_EVERY, Stopwatch, Ticket, WaitingRequest, Watcher};
+use tripod_memory::watch::{QueueOf, REVIEW_EVERY, Stopwatch, Ticket, WaitingRequest};
 
-use crate::engine::current;
-use crate::engine::extra::Extra;
-use crate::engine::shared::Shared;
-use crate::queue::{Executor, NEVER, TaskId, nanos};
+use super::{Admission, Applicant, Engine};
+use crate::queue::{NEVER, TaskId, nanos};
 
 /// How many tasks a message names.
 const NAMED_TASKS: usize = 5;
@@ -30,7 +28,7 @@ enum Owner {
 
 /// The requests that have begun to wait. A review forgets those that wait no more.
 #[derive(Debug, Default)]
-pub(crate) struct Waits(Mutex<Known>);
+pub(super) struct Waits(Mutex<Known>);
 
 #[derive(Debug, Default)]
 struct Known {
@@ -44,41 +42,43 @@ struct Known {
     is_passing: bool,
 }
 
-impl Watcher for Shared {
-    fn note_wait(&self, ticket: Ticket) {
-        if self.termination.is_over() {
-            return;
+fn end_deadlock(engine: &impl Engine, queue: QueueOf<'_>, waits: &[(WaitingRequest, Owner)]) {
+    let (mut stuck, mut requests) = (BTreeSet::new(), Vec::new());
+    for (request, owner) in waits {
+        let Owner::Task(id) = owner else { continue };
+        let held = reservations_behind(engine, *id);
+        if !held.is_empty() {
+            requests.push(request);
         }
-        let task = current::task()
-            .filter(|task| std::ptr::eq::<Self>(&**task.shared(), self))
-            .map(|task| task.id());
-        let holds = task.is_some_and(|id| !self.reservations_behind(id).is_empty());
-        let (now, mut known) = (self.clock.now_ns(), self.waits.lock());
-        uncounted(|| {
-            known.owners.insert(
-                ticket,
-                task.map_or_else(|| Owner::Tokio(tokio::task::try_id()), Owner::Task),
-            )
-        });
-        known.changed_ns = now;
-        if holds
-            || known.is_passing
-            || known.review_ns.is_none_or(|due| due > now + nanos(REVIEW_EVERY))
-        {
-            known.review_ns = Some(now);
-            drop(known);
-            self.memory_requester.refresh_soon();
-        }
+        stuck.extend(held);
     }
+    let stuck_bytes = stuck.iter().map(|(_, bytes)| *bytes).fold(0, u64::saturating_add);
+    for request in requests.iter().filter(|it| stuck_bytes > it.first_leaves_bytes) {
+        queue.let_pass(request.ticket);
+    }
+    // A task may wait under a timeout, or shrink its reservation in another branch. It gets a second for that.
+    if requests.iter().all(|it| stuck_bytes > it.leaves_bytes && it.has_had_a_turn)
+        && let Some(youngest) = requests.last()
+    {
+        queue.end_deadlock(youngest.ticket, &describe(Vec::from_iter(stuck)));
+    }
+}
 
-    fn holders(&self) -> Option<String> {
-        let executors = [Executor::Driver, Executor::Blocking, Executor::Compute].into_iter();
-        let held = executors
-            .flat_map(|executor| self.running_tasks(executor))
-            .filter_map(|task| Some((task.id(), task.extra()?.memory_bytes())));
-        Some(describe(held.filter(|(_, bytes)| *bytes > 0).collect()))
-            .filter(|text| !text.is_empty())
-    }
+/// Names the running tasks that have reservations.
+pub(crate) fn describe_holders(engine: &impl Engine) -> Option<String> {
+    let held = with_reservations(engine.running());
+    (!held.is_empty()).then(|| describe(held))
+}
+
+/// The reservations that stay while a task waits: its own, and those of the tasks that await it.
+fn reservations_behind(engine: &impl Engine, id: TaskId) -> Vec<(TaskId, u64)> {
+    let family = engine.read_queue(|queue| queue.with_awaiters(id));
+    with_reservations(family.into_iter().filter_map(|id| engine.task(id)))
+}
+
+fn with_reservations(tasks: impl IntoIterator<Item = impl Applicant>) -> Vec<(TaskId, u64)> {
+    let held = tasks.into_iter().filter_map(|it| Some((it.id(), it.holdings()?.reserved_bytes())));
+    held.filter(|(_, bytes)| *bytes > 0).collect()
 }
 
 fn describe(mut held: Vec<(TaskId, u64)>) -> String {
@@ -98,18 +98,43 @@ impl Waits {
     }
 }
 
-impl Shared {
+impl Admission {
+    /// Notes that the calling thread has begun to wait in the queue of the budget.
+    pub(crate) fn note_wait(&self, engine: &impl Engine, ticket: Ticket) {
+        if engine.is_over() {
+            return;
+        }
+        let task = engine.polled();
+        let holds = task.is_some_and(|id| !reservations_behind(engine, id).is_empty());
+        let (now, mut known) = (engine.now_ns(), self.waits.lock());
+        uncounted(|| {
+            known.owners.insert(
+                ticket,
+                task.map_or_else(|| Owner::Tokio(tokio::task::try_id()), Owner::Task),
+            )
+        });
+        known.changed_ns = now;
+        if holds
+            || known.is_passing
+            || known.review_ns.is_none_or(|due| due > now + nanos(REVIEW_EVERY))
+        {
+            known.review_ns = Some(now);
+            drop(known);
+            self.review_soon();
+        }
+    }
+
     /// Drives the timer of the memory's queue, and ends the waits that are due. Returns when to call it again.
-    pub(super) fn review_waits(&self) -> u64 {
-        let (now, mut known) = (self.clock.now_ns(), self.waits.lock());
-        let (Some(budget), Some(_)) = (&self.memory, known.review_ns.take_if(|due| *due <= now))
+    pub(super) fn review_waits(&self, engine: &impl Engine) -> u64 {
+        let (now, mut known) = (engine.now_ns(), self.waits.lock());
+        let (Some(budget), Some(_)) = (&self.budget, known.review_ns.take_if(|due| *due <= now))
         else {
             return known.review_ns.unwrap_or(NEVER);
         };
         let (queue, owners, mut stopwatch) =
             (QueueOf(budget), known.owners.clone(), known.stopwatch);
         drop(known);
-        let is_active = queue.review(&mut stopwatch, self.clock.instant(now));
+        let is_active = queue.review(&mut stopwatch, engine.instant(now));
         let (mut waits, mut ended) = (Vec::new(), Vec::new());
         for (ticket, owner) in owners {
             match queue.request(ticket) {
@@ -117,7 +142,7 @@ impl Shared {
                 None => ended.push(ticket),
             }
         }
-        self.end_deadlock(queue, &waits);
+        end_deadlock(engine, queue, &waits);
         let mut seen = HashSet::new();
         let firsts = waits
             .iter()
@@ -133,42 +158,11 @@ impl Shared {
         known.review_ns.unwrap_or(NEVER)
     }
 
-    fn end_deadlock(&self, queue: QueueOf<'_>, waits: &[(WaitingRequest, Owner)]) {
-        let (mut stuck, mut requests) = (BTreeSet::new(), Vec::new());
-        for (request, owner) in waits {
-            let Owner::Task(id) = owner else { continue };
-            let held = self.reservations_behind(*id);
-            if !held.is_empty() {
-                requests.push(request);
-            }
-            stuck.extend(held);
-        }
-        let stuck_bytes = stuck.iter().map(|(_, bytes)| *bytes).fold(0, u64::saturating_add);
-        for request in requests.iter().filter(|it| stuck_bytes > it.first_leaves_bytes) {
-            queue.let_pass(request.ticket);
-        }
-        // A task may wait under a timeout, or shrink its reservation in another branch. It gets a second for that.
-        if requests.iter().all(|it| stuck_bytes > it.leaves_bytes && it.has_had_a_turn)
-            && let Some(youngest) = requests.last()
-        {
-            queue.end_deadlock(youngest.ticket, &describe(Vec::from_iter(stuck)));
-        }
-    }
-
-    /// The reservations that stay while a task waits: its own, and those of the tasks that await it.
-    fn reservations_behind(&self, id: TaskId) -> Vec<(TaskId, u64)> {
-        let family = self.state().queue.with_awaiters(id);
-        let held = family
-            .into_iter()
-            .filter_map(|id| Some((id, self.live_task(id)?.extra().map(Extra::memory_bytes)?)));
-        held.filter(|(_, bytes)| *bytes > 0).collect()
-    }
-
     /// The running tasks that wait for a buffer or a reservation.
     pub(super) fn tasks_in_queue(&self) -> Vec<TaskId> {
         let owners = self.waits.lock().owners.clone();
         let waiting = owners.into_iter().filter_map(|(ticket, owner)| match owner {
-            Owner::Task(id) => QueueOf(self.memory.as_ref()?).request(ticket).map(|_| id),
+            Owner::Task(id) => QueueOf(self.budget.as_ref()?).request(ticket).map(|_| id),
             Owner::Tokio(_) => None,
         });
         waiting.collect()
@@ -176,7 +170,7 @@ impl Shared {
 
     /// Says who holds the memory, if a task waits in a queue that stands still: for its start, or within a poll.
     pub(crate) fn standstill_for(&self, id: TaskId, waits_to_start: bool) -> Option<String> {
-        let queue = QueueOf(self.memory.as_ref()?);
+        let queue = QueueOf(self.budget.as_ref()?);
         let own = |(ticket, owner): (&Ticket, &Owner)| {
             (*owner == Owner::Task(id)).then_some(Some(*ticket))
         };

@@ -1,0 +1,249 @@
+//! Gives a task its memory: first the reservation that it has asked for, then room for its [heap](crate::heap).
+//!
+//! The engine calls [`Admission::admit`] before a start, [`Admission::poll`] for each poll, and [`Admission::end_attempt`]. A
+//! task that has to wait goes back to the queue, and the [`requester`] brings it out again. [`deadlocks`] looks after the
+//! buffers and reservations that running code waits for.
+//!
+//! This module knows the engine only through the trait [`Engine`].
+
+mod deadlocks;
+mod engine;
+mod holdings;
+mod report;
+mod requester;
+mod task_heap;
+
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use tripod_memory::Budget;
+use tripod_memory::heap::uncounted;
+use tripod_memory::watch::QueueOf;
+
+use crate::api::error::SubmitError;
+use crate::heap::{Attempt, Awaits, Heap, Identity, Sort};
+use crate::queue::{Cause, NEVER, Start, TaskId};
+use deadlocks::Waits;
+pub(crate) use deadlocks::describe_holders;
+pub(crate) use engine::{Applicant, Engine};
+pub(crate) use holdings::Holdings;
+use requester::MemoryRequester;
+use task_heap::TaskHeap;
+
+#[derive(Debug, Default)]
+pub(crate) struct Admission {
+    /// `None` if the heap is not counted.
+    pub(crate) heap: Option<Heap>,
+    pub(crate) budget: Option<Budget>,
+    requester: MemoryRequester,
+    waits: Waits,
+}
+
+impl Admission {
+    pub(crate) fn new(heap: Option<Heap>, budget: Option<Budget>) -> Self {
+        Self { heap, budget, ..Self::default() }
+    }
+
+    /// Whether tasks wait because of the heap.
+    #[inline]
+    pub(crate) fn limits_heap(&self) -> bool {
+        self.heap.as_ref().is_some_and(Heap::is_limited)
+    }
+
+    /// Refuses a task that needs more memory than there can ever be.
+    pub(crate) fn check(&self, needed_bytes: u64) -> Result<(), SubmitError> {
+        if needed_bytes == 0 {
+            return Ok(());
+        }
+        let Some(budget) = &self.budget else {
+            return Err(SubmitError::NoMemoryManager { needed_bytes });
+        };
+        let budget_bytes = budget.limit_bytes();
+        if needed_bytes > budget_bytes {
+            return Err(SubmitError::Unsatisfiable { needed_bytes, budget_bytes });
+        }
+        Ok(())
+    }
+
+    /// Gets the memory of a task that starts, or gives the task back to the queue and returns false. A task that was told to
+    /// stop in the meantime starts anyway, and reacts when it is polled.
+    #[inline]
+    pub(crate) fn admit<E: Engine>(
+        &self,
+        engine: &E,
+        start: &Start<E::Payload>,
+        task: &E::Task,
+    ) -> bool {
+        let Some(holdings) = task.holdings() else { return true };
+        if start.memory_bytes > 0 && !self.reserve(start, holdings) {
+            return !engine.change_queue(|queue, now, effects| {
+                queue.return_for_memory(now, start.id, effects)
+            });
+        }
+        let (Some(heap), Some(of_task)) = (&self.heap, &holdings.heap) else { return true };
+        if of_task.attempt().is_some_and(|attempt| attempt.has_started()) {
+            return true;
+        }
+        let waiting = uncounted(|| {
+            // A task whose priority was raised while it waited asks anew.
+            self.close_heap(engine, holdings, false);
+            let given_bytes = holdings.reserved_bytes();
+            let attempt = open_attempt(heap, start, task, of_task, given_bytes);
+            (!heap.may_start(&attempt, given_bytes, engine.now_ns())).then_some(attempt)
+        });
+        waiting.is_none_or(|attempt| !return_for_heap(engine, heap, &attempt))
+    }
+
+    /// Reserves the memory that a task needs to start; false if it is not free.
+    fn reserve<P>(&self, start: &Start<P>, holdings: &Holdings) -> bool {
+        let Some(budget) = &self.budget else { return true };
+        let reserved = QueueOf(budget).reserve_in_turn(start.memory_bytes).or_else(|refused| {
+            if !start.may_overtake {
+                return Err(refused);
+            }
+            // It refuses while others wait for memory, and this task may overtake them.
+            let reservation = budget.try_reserve(0)?;
+            reservation.try_grow(start.memory_bytes)?;
+            Ok(reservation)
+        });
+        reserved.map(|reservation| holdings.set_reservation(reservation)).is_ok()
+    }
+
+    /// Polls a future as a part of `task`, unless the task is paused.
+    #[inline]
+    pub(crate) fn poll<E: Engine, R>(
+        &self,
+        engine: &E,
+        task: &E::Task,
+        cx: &mut Context<'_>,
+        poll: impl FnOnce(&mut Context<'_>) -> Poll<R>,
+    ) -> Poll<R> {
+        let (Some(heap), Some(attempt)) = (&self.heap, task.holdings().and_then(Holdings::attempt))
+        else {
+            return poll(cx);
+        };
+        // A task that has to stop frees its memory by going on.
+        let pause_at = || (!task.is_stopping()).then(|| engine.now_ns());
+        let Some(result) = heap.poll(&attempt, pause_at, cx, poll) else { return Poll::Pending };
+        measure(engine, heap, task, &attempt, result.is_pending());
+        result
+    }
+
+    /// Does for blocking tasks what is done for the others after each poll.
+    pub(crate) fn measure_blocking_tasks(&self, engine: &impl Engine) {
+        let Some(heap) = &self.heap else { return };
+        for attempt in heap.holders().iter().filter(|it| it.task.sort == Sort::Blocking) {
+            if let Some(task) = engine.task(attempt.task.id) {
+                measure(engine, heap, &task, attempt, true);
+            }
+        }
+    }
+
+    /// Releases the memory of an attempt that has ended.
+    #[inline]
+    pub(crate) fn end_attempt<E: Engine>(&self, engine: &E, task: &E::Task) {
+        if let Some(holdings) = task.holdings() {
+            self.close_heap(engine, holdings, !task.is_stopping());
+            holdings.release_reservation();
+        }
+    }
+
+    /// Releases the memory of a task that has ended without running, and cancels its request for memory.
+    pub(crate) fn withdraw<E: Engine>(&self, engine: &E, task: &E::Task) {
+        if let (Some(holdings), Some(_)) = (task.holdings(), &self.budget) {
+            self.requester.cancel(task.id());
+            self.close_heap(engine, holdings, false);
+            holdings.release_reservation();
+        }
+    }
+
+    #[inline]
+    fn close_heap(&self, engine: &impl Engine, holdings: &Holdings, is_complete: bool) {
+        if let Some(heap) = &self.heap
+            && let Some(attempt) = holdings.heap.as_ref().and_then(|of_task| of_task.end())
+        {
+            heap.close(&attempt, is_complete, engine.now_ns());
+        }
+    }
+
+    /// Lets the tasks go on for whose heap there is room now. Returns when to do that again at the latest.
+    fn review_heap(&self, engine: &impl Engine) -> u64 {
+        let Some(heap) = &self.heap else { return NEVER };
+        let review = heap.review(|| self.awaits(engine), engine.now_ns());
+        if !review.started.is_empty() {
+            engine.change_queue(|queue, now, _| {
+                review.started.iter().for_each(|it| queue.got_heap(now, it.task.id));
+            });
+        }
+        review.resumed.iter().for_each(|attempt| engine.resume(attempt));
+        review.next_ns.unwrap_or(NEVER)
+    }
+
+    fn awaits(&self, engine: &impl Engine) -> Awaits {
+        let (awaiting, awaited) = engine.read_queue(|queue| queue.awaits());
+        let seniority = |id: TaskId| Some(engine.task(id)?.holdings()?.attempt()?.seniority);
+        let [awaiting, awaited, in_queue] = [awaiting, awaited, self.tasks_in_queue()]
+            .map(|ids| ids.into_iter().filter_map(seniority).collect());
+        Awaits { awaiting, awaited, in_queue }
+    }
+}
+
+fn open_attempt<P>(
+    heap: &Heap,
+    start: &Start<P>,
+    task: &impl Applicant,
+    of_task: &TaskHeap,
+    given_bytes: u64,
+) -> Arc<Attempt> {
+    let (kind, class) = task.kind_and_class().unzip();
+    let identity = Identity {
+        id: start.id,
+        kind: kind.cloned(),
+        location: task.location(),
+        sort: match of_task.route {
+            Some(_) => Sort::Request,
+            None if of_task.is_blocking => Sort::Blocking,
+            None => Sort::Async,
+        },
+        is_given: given_bytes > 0,
+        size_bytes: task.input_bytes(),
+    };
+    let attempt = heap.open(identity, start.priority, class.flatten(), of_task.route.as_deref());
+    of_task.begin(Arc::clone(&attempt));
+    attempt
+}
+
+/// Gives a task whose heap has no room back to the queue; false if it has to start after all.
+fn return_for_heap(engine: &impl Engine, heap: &Heap, attempt: &Attempt) -> bool {
+    let id = attempt.task.id;
+    // Nothing runs alone in a budget of nothing.
+    if let Some(needed_bytes) = heap.need_in_closed_budget(attempt) {
+        return engine.change_queue(|queue, now, effects| {
+            let is_back = queue.return_for_memory(now, id, effects);
+            queue.refuse_memory(now, id, Cause::Budget { needed_bytes, budget_bytes: 0 }, effects);
+            is_back
+        });
+    }
+    // A review may have found room already.
+    engine.change_queue(|queue, now, effects| {
+        !attempt.has_started() && queue.return_for_heap(now, id, effects)
+    })
+}
+
+/// Takes in what a task has allocated, and stops it if that exceeds its own limit.
+fn measure<E: Engine>(
+    engine: &E,
+    heap: &Heap,
+    task: &E::Task,
+    attempt: &Arc<Attempt>,
+    goes_on: bool,
+) {
+    let Some(holdings) = task.holdings() else { return };
+    heap.measure(attempt, holdings.reserved_bytes(), goes_on);
+    if goes_on
+        && !task.is_stopping()
+        && holdings.heap.as_ref().is_some_and(|it| it.exceeds_limit(attempt))
+    {
+        engine.stop(task.id());
+    }
+}

@@ -1,0 +1,69 @@
+//! All that admission needs of the engine.
+
+use std::panic::Location;
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::Holdings;
+use crate::heap::{Attempt, Class};
+use crate::queue::{Effect, Queue, TaskId};
+
+/// The scheduler around admission.
+pub(crate) trait Engine {
+    /// What the queue stores for a task.
+    type Payload: Copy;
+    type Task: Applicant;
+
+    fn now_ns(&self) -> u64;
+
+    fn instant(&self, at_ns: u64) -> Instant;
+
+    /// Whether the scheduler has ended.
+    fn is_over(&self) -> bool;
+
+    fn read_queue<R>(&self, read: impl FnOnce(&Queue<Self::Payload>) -> R) -> R;
+
+    /// Changes the queue, and carries out the effects. `change` also gets the time.
+    fn change_queue<R>(
+        &self,
+        change: impl FnOnce(&mut Queue<Self::Payload>, u64, &mut Vec<Effect<Self::Payload>>) -> R,
+    ) -> R;
+
+    /// Finds a task, unless it has ended.
+    fn task(&self, id: TaskId) -> Option<Self::Task>;
+
+    fn running(&self) -> Vec<Self::Task>;
+
+    /// The task of this scheduler that the calling thread polls.
+    fn polled(&self) -> Option<TaskId>;
+
+    fn stop(&self, id: TaskId);
+
+    /// Wakes a task after a pause.
+    fn resume(&self, attempt: &Attempt);
+
+    /// Has [`Admission::review_soon`](super::Admission::review_soon) called at that time.
+    fn review_at(&self, due_ns: u64);
+
+    /// Ends the waits of tasks whose memory is held by the tasks that await them.
+    fn resolve_memory_waits(&self, limit_bytes: u64);
+}
+
+/// A task, as admission sees it.
+pub(crate) trait Applicant {
+    fn id(&self) -> TaskId;
+
+    /// `None` for a task that has no options, and whose heap is not counted.
+    fn holdings(&self) -> Option<&Holdings>;
+
+    /// Whether it has been told to stop.
+    fn is_stopping(&self) -> bool;
+
+    /// Where it was submitted.
+    fn location(&self) -> &'static Location<'static>;
+
+    /// The name of its kind, and the class of that kind's heap.
+    fn kind_and_class(&self) -> Option<(&Arc<str>, Option<&Arc<Class>>)>;
+
+    fn input_bytes(&self) -> Option<u64>;
+}

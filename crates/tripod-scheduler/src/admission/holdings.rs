@@ -1,0 +1,49 @@
+//! The memory that one task holds: its reservation in the budget, and its heap.
+
+use std::sync::Arc;
+
+use tripod_memory::Reservation;
+
+use super::task_heap::TaskHeap;
+use crate::heap::Attempt;
+use crate::sync::{Mutex, lock};
+
+#[derive(Debug)]
+pub(crate) struct Holdings {
+    /// `None` if its heap is not counted.
+    pub(crate) heap: Option<Box<TaskHeap>>,
+    reservation: Mutex<Option<Arc<Reservation>>>,
+}
+
+impl Default for Holdings {
+    fn default() -> Self {
+        Self { heap: None, reservation: Mutex::new(None) }
+    }
+}
+
+impl Holdings {
+    pub(super) fn set_reservation(&self, reservation: Reservation) {
+        *lock(&self.reservation) = Some(Arc::new(reservation));
+    }
+
+    pub(crate) fn reservation(&self) -> Option<Arc<Reservation>> {
+        lock(&self.reservation).clone()
+    }
+
+    pub(crate) fn reserved_bytes(&self) -> u64 {
+        lock(&self.reservation).as_ref().map_or(0, |reservation| reservation.bytes())
+    }
+
+    /// Releases the reservation, even if a clone of the task's context still refers to it.
+    pub(super) fn release_reservation(&self) {
+        let reservation = lock(&self.reservation).take();
+        if let Some(Err(shared)) = reservation.map(Arc::try_unwrap) {
+            shared.shrink(u64::MAX);
+        }
+    }
+
+    /// The attempt that runs, or waits to start.
+    pub(crate) fn attempt(&self) -> Option<Arc<Attempt>> {
+        self.heap.as_ref()?.attempt()
+    }
+}

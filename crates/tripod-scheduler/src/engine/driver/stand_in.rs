@@ -1,0 +1,43 @@
+//! A stand-in: polls one task while all drivers are blocked. The [pool](crate::engine::driver_pool) decides when one is called.
+
+use std::sync::atomic::Ordering::SeqCst;
+
+use tripod_model::Priority;
+
+use crate::engine::cell::{PollOutcome, Token};
+use crate::engine::shared::Shared;
+
+pub(crate) fn stand_in(shared: &Shared) {
+    if !shared.drivers.begin_stand_in() {
+        return;
+    }
+    let token = take(shared);
+    shared.wake_for_work();
+    let Some(token) = token else { return };
+    let poll = |current: &_| super::poll(shared, current, token, shared.clock.now_ns());
+    match shared.watchdog.watch(poll) {
+        (PollOutcome::Pending, _) => {}
+        (PollOutcome::Woken(token), _) => shared.wake(token),
+        (PollOutcome::Postponed(token, delay_ns), now) => {
+            if let Some(token) = shared.postpone(token, now, delay_ns) {
+                shared.wake(token);
+            }
+        }
+        (PollOutcome::Ended(ended, _), _) => shared.finalize_one(ended),
+    }
+}
+
+/// Takes the most urgent task: one that a blocked driver has left, a woken one, or a new one.
+fn take(shared: &Shared) -> Option<Token> {
+    let top = |rows: u8| rows.checked_ilog2().map(|row| row as usize);
+    let level = top(shared.work(SeqCst));
+    let queues = shared.drivers.remotes().iter().map(|remote| &remote.run_queue);
+    let stolen = queues.filter(|queue| top(queue.rows()) >= level).find_map(|queue| queue.steal());
+    if let Some((_, token)) = stolen {
+        return Some(token);
+    }
+    let level = level?;
+    let mut woken = None;
+    shared.woken.take(level, 1, |token| woken = Some(token));
+    woken.or_else(|| shared.start_one(Priority::ALL[level]))
+}

@@ -1,0 +1,33 @@
+//! How a part of the engine has work done on another thread, without knowing the scheduler that does it.
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+/// One piece of work. It keeps the scheduler alive until it has run.
+type Job = Box<dyn FnOnce() + Send>;
+
+/// Makes the jobs of one part. It does not keep the scheduler alive itself, since the scheduler owns the part.
+#[derive(Default)]
+pub(crate) struct Jobs(OnceLock<Box<dyn Fn() -> Option<Job> + Send + Sync>>);
+
+impl Jobs {
+    /// Sets what each job does. Called once, when the scheduler is built.
+    pub(crate) fn set<S: Send + Sync + 'static>(&self, scheduler: &Arc<S>, work: fn(&S)) {
+        let scheduler = Arc::downgrade(scheduler);
+        let _ = self.0.set(Box::new(move || {
+            let scheduler = scheduler.upgrade()?;
+            Some(Box::new(move || work(&scheduler)))
+        }));
+    }
+
+    /// `None` if no work was set, or the scheduler is gone.
+    pub(crate) fn next(&self) -> Option<Job> {
+        self.0.get()?()
+    }
+}
+
+impl fmt::Debug for Jobs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Jobs").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,101 @@
+//! The thread that does what a blocked worker cannot.
+//!
+//! It has the [watchdog](super::watchdog) look for long polls and reports them, measures the heap of blocking tasks, and keeps
+//! the series of single tasks in the metrics up to date. It sleeps while nothing is polled.
+
+use std::collections::HashMap;
+use std::panic::Location;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use crate::api::stats::LongPoll;
+use crate::engine::shared::{NamedTasks, Shared};
+use crate::engine::watchdog::TICK;
+use crate::heap::Heap;
+
+/// After this many ticks without work, the thread sleeps. Then the series of the largest tasks are renewed, too.
+const IDLE_TICKS: u32 = 20;
+/// The log names the same place in the source at most this often.
+const LOG_EVERY: Duration = Duration::from_secs(10);
+
+/// Starts the thread; false if the system refuses.
+pub(crate) fn start(shared: &Arc<Shared>) -> bool {
+    let watched = Arc::downgrade(shared);
+    let thread = std::thread::Builder::new().name("tripod-watchdog".to_owned());
+    match thread.spawn(move || watch(&watched)) {
+        Ok(handle) => {
+            shared.watchdog.set_thread(handle.thread().clone());
+            true
+        }
+        Err(error) => {
+            tracing::error!(%error, "cannot create a thread; tasks that block are not named");
+            false
+        }
+    }
+}
+
+/// What the thread remembers between ticks.
+#[derive(Default)]
+struct Rounds {
+    ticks: u32,
+    idle_ticks: u32,
+    logged: HashMap<&'static Location<'static>, Instant>,
+    named: NamedTasks,
+}
+
+fn watch(shared: &Weak<Shared>) {
+    let mut rounds = Rounds::default();
+    while let Some(shared) = shared.upgrade().filter(|shared| !shared.termination.is_over()) {
+        let sleeps = {
+            // Tasks may end here, and their destructors may need the runtime.
+            let _runtime = shared.runtime.enter();
+            rounds.tick(&shared)
+        };
+        drop(shared);
+        if sleeps { std::thread::park() } else { std::thread::sleep(TICK) }
+    }
+}
+
+impl Rounds {
+    /// Returns whether the thread may sleep until it is woken.
+    fn tick(&mut self, shared: &Arc<Shared>) -> bool {
+        let (is_any_long, new) = shared.watchdog.look();
+        shared.drivers.stand_ins.tick(is_any_long);
+        if is_any_long {
+            // A blocked driver cannot hand in the tasks that it has completed.
+            shared.finalize_all();
+            shared.wake_for_work();
+        }
+        let has_new = !new.is_empty();
+        for poll in new.into_iter().filter_map(|(id, duration)| shared.long_poll(id, duration)) {
+            self.report(shared, poll);
+        }
+        let has_blocking = || shared.admission.heap.as_ref().is_some_and(Heap::has_blocking);
+        if has_blocking() {
+            shared.admission.measure_blocking_tasks(&**shared);
+        }
+        let is_busy =
+            || shared.drivers.is_any_working() || has_blocking() || shared.watchdog.is_lent();
+        self.ticks = self.ticks.wrapping_add(1);
+        self.idle_ticks = if is_busy() { 0 } else { self.idle_ticks + 1 };
+        if has_new || self.ticks.is_multiple_of(IDLE_TICKS) {
+            shared.name_tasks(&mut self.named);
+        }
+        if self.idle_ticks < IDLE_TICKS {
+            return false;
+        }
+        shared.name_tasks(&mut self.named);
+        self.idle_ticks = 0;
+        shared.watchdog.fall_asleep();
+        !is_busy() && !self.named.has_pending()
+    }
+
+    fn report(&mut self, shared: &Shared, poll: LongPoll) {
+        let LongPoll { id, kind, location, duration } = &poll;
+        if self.logged.get(location).is_none_or(|logged| logged.elapsed() >= LOG_EVERY) {
+            self.logged.insert(location, Instant::now());
+            tracing::warn!(task = %id, kind = kind.as_deref(), %location, ?duration, "a task blocks its thread");
+        }
+        shared.send_long_poll(poll);
+    }
+}

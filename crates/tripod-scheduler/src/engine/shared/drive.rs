@@ -1,0 +1,68 @@
+//! What drivers do under the lock: they hand in completed tasks, and take new ones.
+
+use tripod_model::Priority;
+
+use super::{DeferredActions, SchedulerState, Shared};
+use crate::engine::cell::{TaskPtr, Token};
+use crate::engine::completion_ring::CompletionRing;
+use crate::queue::{Executor, Start};
+
+impl Shared {
+    /// Finalizes the `completed` tasks, and adds new ones of `priority` or less to `starts`, all with one lock.
+    ///
+    /// `room_at` gets a level of priority and the length of `starts`, and returns the length that `starts` may reach.
+    #[inline]
+    pub(crate) fn exchange(
+        &self,
+        now: u64,
+        completed: &CompletionRing,
+        priority: Priority,
+        room_at: impl Fn(usize, usize) -> usize,
+        starts: &mut Vec<Start<TaskPtr>>,
+        deferred: &mut DeferredActions,
+    ) {
+        let mut state = self.state_with_submissions();
+        self.finalize_completed(&mut state, completed, deferred);
+        let SchedulerState { queue, effects, .. } = &mut *state;
+        for level in (0..=priority.index()).rev() {
+            let room = room_at(level, starts.len());
+            queue.dispatch(now, Executor::Driver, Priority::ALL[level], room, starts, effects);
+        }
+        // Another thread has written these tasks, so they are not in this processor's caches.
+        starts.iter().for_each(|start| start.payload.prefetch());
+        self.apply(&mut state, now, deferred);
+        drop(state);
+        self.run_deferred(deferred);
+    }
+
+    /// Finalizes the `completed` tasks.
+    #[inline]
+    pub(crate) fn hand_in(
+        &self,
+        now: u64,
+        completed: &CompletionRing,
+        deferred: &mut DeferredActions,
+    ) {
+        let mut state = self.state();
+        self.finalize_completed(&mut state, completed, deferred);
+        self.apply(&mut state, now, deferred);
+        drop(state);
+        self.run_deferred(deferred);
+    }
+
+    /// Starts the first queued task of a priority, if it may start.
+    pub(crate) fn start_one(&self, priority: Priority) -> Option<Token> {
+        let mut starts = Vec::new();
+        self.change(|SchedulerState { queue, effects, .. }, now| {
+            queue.dispatch(now, Executor::Driver, priority, 1, &mut starts, effects);
+        });
+        self.begin(&starts.pop()?)
+    }
+
+    /// Wakes a driver or calls a stand-in, if any task could be polled.
+    pub(crate) fn wake_for_work(&self) {
+        if self.has_work() {
+            self.drivers.wake_one();
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! The gauges that read the scheduler at each scrape: the lengths of the queue, and the series of single tasks.
+
+use std::collections::HashMap;
+use std::panic::Location;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tripod_metrics::{Family, Gauge, MetricsCollector};
+use tripod_model::Priority;
+
+use super::Shared;
+use crate::api::error::TelemetryError;
+use crate::queue::TaskId;
+
+/// A task gets a series for its heap only once it has been this large for this long, since each series costs a history
+/// memory.
+const NAMED_HEAP_BYTES_MIN: u64 = 1 << 20;
+const NAMED_AFTER: Duration = Duration::from_secs(1);
+
+/// The tasks that have a series in a family, with its label values.
+type TaskSeries = HashMap<TaskId, [String; 3]>;
+
+/// The tasks that the metrics name.
+#[derive(Debug, Default)]
+pub(crate) struct NamedTasks {
+    blocking: TaskSeries,
+    largest: TaskSeries,
+    /// Since when each of the largest tasks has been one.
+    large_since: HashMap<TaskId, Instant>,
+}
+
+impl NamedTasks {
+    /// Whether a large task is yet to be named.
+    pub(crate) fn has_pending(&self) -> bool {
+        self.large_since.len() > self.largest.len()
+    }
+}
+
+impl Shared {
+    /// Has the collector read the lengths of the queue while the scheduler exists.
+    pub(crate) fn observe(
+        self: &Arc<Self>,
+        metrics: &MetricsCollector,
+    ) -> Result<(), TelemetryError> {
+        let by_priority = |name: &str, help: &str, read: fn(&Self, Priority) -> f64| {
+            let family = metrics.gauge(name, help).labels(["priority"]).register()?;
+            for priority in Priority::ALL {
+                let read = self.reading(move |shared| Some(read(shared, priority)));
+                family.observe(&[priority.as_str()], read)?;
+            }
+            Ok::<(), TelemetryError>(())
+        };
+        let plain = |name: &str, help: &str, read: fn(&Self) -> Option<f64>| {
+            metrics.gauge(name, help).register()?.observe(&[], self.reading(read))?;
+            Ok::<(), TelemetryError>(())
+        };
+        by_priority(
+            "tripod_scheduler_queued",
+            "Tasks that have not started.",
+            |shared, priority| shared.current_state().queue.waiting_at(priority) as f64,
+        )?;
+        plain("tripod_scheduler_running", "Tasks that run or are stopping.", |shared| {
+            Some(shared.current_state().queue.running() as f64)
+        })?;
+        plain(
+            "tripod_scheduler_cancelling",
+            "Tasks told to stop that are still running.",
+            |shared| Some(shared.current_state().queue.stopping() as f64),
+        )?;
+        by_priority(
+            "tripod_scheduler_oldest_wait_seconds",
+            "How long the first queued task has waited.",
+            |shared, priority| shared.oldest_wait(priority).as_secs_f64(),
+        )?;
+        if self.admission.heap.is_some() {
+            plain(
+                "tripod_scheduler_heap_bytes",
+                "What tasks have allocated and not freed, also tasks that have ended.",
+                |shared| Some(shared.admission.heap_bytes()? as f64),
+            )?;
+            plain(
+                "tripod_scheduler_paused",
+                "Tasks that are not polled, because their heap has overdrawn the budget.",
+                |shared| Some(shared.admission.paused_tasks() as f64),
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Makes the source of a gauge, which does not keep the scheduler alive.
+    pub(super) fn reading(
+        self: &Arc<Self>,
+        read: impl Fn(&Self) -> Option<f64> + Send + Sync + 'static,
+    ) -> impl Fn() -> Option<f64> + Send + Sync + 'static {
+        let shared = Arc::downgrade(self);
+        move || read(&*shared.upgrade()?)
+    }
+
+    /// Gives a series to each task that blocks its thread or is among the largest, and takes it from all others.
+    pub(crate) fn name_tasks(self: &Arc<Self>, named: &mut NamedTasks) {
+        let tasks = self.blocking_tasks().into_iter().map(|it| (it.id, it.kind, it.location));
+        self.renew(
+            &self.telemetry.task_blocking_seconds,
+            &mut named.blocking,
+            tasks,
+            |shared, id| {
+                let mut polls = shared.watchdog.blocking().into_iter();
+                polls.find_map(|(task, time)| (task == id).then_some(time.as_secs_f64()))
+            },
+        );
+        let mut large = self.admission.largest_tasks();
+        large.retain(|task| task.bytes >= NAMED_HEAP_BYTES_MIN);
+        let since = |id| named.large_since.get(&id).copied().unwrap_or_else(Instant::now);
+        named.large_since = large.iter().map(|task| (task.id, since(task.id))).collect();
+        large.retain(|task| named.large_since[&task.id].elapsed() >= NAMED_AFTER);
+        let tasks = large.into_iter().map(|it| (it.id, it.kind, it.location));
+        self.renew(&self.telemetry.task_heap_bytes, &mut named.largest, tasks, |shared, id| {
+            Some(shared.live_task(id)?.extra()?.holdings.heap.as_ref()?.bytes()? as f64)
+        });
+    }
+
+    /// Makes `tasks` the only ones that have a series in `family`.
+    fn renew(
+        self: &Arc<Self>,
+        family: &Family<Gauge>,
+        known: &mut TaskSeries,
+        tasks: impl Iterator<Item = (TaskId, Option<Arc<str>>, &'static Location<'static>)>,
+        read: fn(&Self, TaskId) -> Option<f64>,
+    ) {
+        let mut before = std::mem::take(known);
+        for (id, kind, location) in tasks {
+            let labels = before.remove(&id).unwrap_or_else(|| {
+                let kind = kind.as_deref().unwrap_or_default().to_owned();
+                let labels = [id.to_string(), kind, location.to_string()];
+                let read = self.reading(move |shared| read(shared, id));
+                let _ = family.observe(&labels.each_ref().map(String::as_str), read);
+                labels
+            });
+            known.insert(id, labels);
+        }
+        for labels in before.values() {
+            family.remove_observed(&labels.each_ref().map(String::as_str));
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! Connects the engine with [admission](crate::admission).
+
+use std::panic::Location;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Instant;
+
+use tripod_memory::watch::{Ticket, Watcher};
+
+use super::{SchedulerState, Shared};
+use crate::admission::{Applicant, Engine, Holdings};
+use crate::engine::cell::{TaskPtr, TaskRef};
+use crate::engine::current;
+use crate::engine::panics::catch;
+use crate::heap::{Attempt, Class};
+use crate::queue::{Effect, Executor, Queue, TaskId};
+
+impl Shared {
+    /// Polls a future as a part of `task`, unless the task is paused.
+    #[inline]
+    pub(crate) fn poll_within<R>(
+        &self,
+        task: &TaskRef,
+        cx: &mut Context<'_>,
+        poll: impl FnOnce(&mut Context<'_>) -> Poll<R>,
+    ) -> Poll<R> {
+        self.admission.poll(self, task, cx, |cx| current::within(task, || poll(cx)))
+    }
+
+    /// Releases the memory of an attempt that has ended.
+    #[inline]
+    pub(crate) fn end_attempt(&self, task: &TaskRef) {
+        self.admission.end_attempt(self, task);
+    }
+
+    /// Serves the tasks that wait for memory, until the scheduler has ended.
+    pub(crate) async fn request_memory(self: Arc<Self>) {
+        self.admission.request_memory(&*self).await;
+    }
+}
+
+impl Engine for Shared {
+    type Payload = TaskPtr;
+    type Task = TaskRef;
+
+    #[inline]
+    fn now_ns(&self) -> u64 {
+        self.clock.now_ns()
+    }
+
+    fn instant(&self, at_ns: u64) -> Instant {
+        self.clock.instant(at_ns)
+    }
+
+    fn is_over(&self) -> bool {
+        self.termination.is_over()
+    }
+
+    fn read_queue<R>(&self, read: impl FnOnce(&Queue<TaskPtr>) -> R) -> R {
+        read(&self.state().queue)
+    }
+
+    fn change_queue<R>(
+        &self,
+        change: impl FnOnce(&mut Queue<TaskPtr>, u64, &mut Vec<Effect<TaskPtr>>) -> R,
+    ) -> R {
+        self.change(|SchedulerState { queue, effects, .. }, now| change(queue, now, effects))
+    }
+
+    fn task(&self, id: TaskId) -> Option<TaskRef> {
+        self.live_task(id)
+    }
+
+    fn running(&self) -> Vec<TaskRef> {
+        let executors = [Executor::Driver, Executor::Blocking, Executor::Compute];
+        executors.into_iter().flat_map(|executor| self.running_tasks(executor)).collect()
+    }
+
+    fn polled(&self) -> Option<TaskId> {
+        let task = current::task()?;
+        std::ptr::eq::<Self>(&**task.shared(), self).then(|| task.id())
+    }
+
+    fn stop(&self, id: TaskId) {
+        self.cancel(id);
+    }
+
+    fn resume(&self, attempt: &Attempt) {
+        if let Err(panic) = catch(|| attempt.wake()) {
+            panic.log("the waker of a paused task");
+        }
+    }
+
+    fn review_at(&self, due_ns: u64) {
+        self.change(|state, _| state.review_ns = due_ns);
+    }
+
+    /// If one of the waiting tasks needs no more than there will be, it goes first. Otherwise the latest fails, so that the
+    /// task that awaits it can go on.
+    fn resolve_memory_waits(&self, limit_bytes: u64) {
+        self.change(|state, now| {
+            let (waiting, holders) = state.queue.awaited_memory();
+            let mut held_bytes = 0;
+            for payload in holders {
+                // SAFETY: the lock is held, and the task has not ended.
+                let task = unsafe { payload.share() };
+                held_bytes += task.holdings().map_or(0, Holdings::reserved_bytes);
+            }
+            let free_bytes = limit_bytes.saturating_sub(held_bytes);
+            state.queue.resolve_memory_waits(now, free_bytes, &waiting, &mut state.effects);
+        });
+    }
+}
+
+impl Applicant for TaskRef {
+    #[inline]
+    fn id(&self) -> TaskId {
+        Self::id(self)
+    }
+
+    #[inline]
+    fn holdings(&self) -> Option<&Holdings> {
+        self.extra().map(|extra| &extra.holdings)
+    }
+
+    #[inline]
+    fn is_stopping(&self) -> bool {
+        self.stop().is_some()
+    }
+
+    fn location(&self) -> &'static Location<'static> {
+        Self::location(self)
+    }
+
+    fn kind_and_class(&self) -> Option<(&Arc<str>, Option<&Arc<Class>>)> {
+        self.kind().map(|kind| (kind.shared_name(), kind.heap.as_ref()))
+    }
+
+    fn input_bytes(&self) -> Option<u64> {
+        self.extra()?.input_bytes()
+    }
+}
+
+impl Watcher for Shared {
+    fn note_wait(&self, ticket: Ticket) {
+        self.admission.note_wait(self, ticket);
+    }
+
+    fn holders(&self) -> Option<String> {
+        crate::admission::describe_holders(self)
+    }
+}
