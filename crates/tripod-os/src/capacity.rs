@@ -124,7 +124,6 @@ pub fn own_memory_bytes() -> Option<u64> {
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Machine {
     pub total_bytes: u64,
-    /// `u64::MAX` on macOS, which adds swap as it needs more.
     pub free_swap_bytes: u64,
     /// The cache of ZFS, which shrinks on demand but does not count as available on Linux.
     pub hidden_cache_bytes: u64,
@@ -142,11 +141,22 @@ impl Machine {
             let row = zfs.lines().find_map(|row| row.strip_prefix(key));
             row.and_then(|row| row.rsplit(' ').next()?.parse::<u64>().ok()).unwrap_or(0)
         };
+        let free_swap_bytes = if cfg!(target_os = "macos") {
+            // macOS adds swap until the disk is full. As much as the machine has memory counts.
+            total_bytes.saturating_sub(memory_by_sysinfo()?.used_swap())
+        } else {
+            free_swap_bytes()
+        };
         Some(Self {
             total_bytes,
-            free_swap_bytes: if cfg!(target_os = "macos") { u64::MAX } else { free_swap_bytes() },
+            free_swap_bytes,
             hidden_cache_bytes: of_zfs("size ").saturating_sub(of_zfs("c_min ")),
         })
+    }
+
+    /// What programs can still get once the available memory is gone.
+    pub fn spare_bytes(self) -> u64 {
+        self.free_swap_bytes.saturating_add(self.hidden_cache_bytes)
     }
 }
 

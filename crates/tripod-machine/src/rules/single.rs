@@ -98,21 +98,11 @@ impl LedgerView {
         self.readings.available_bytes < self.floor_bytes()
     }
 
-    /// Whether the command of `own` has to end, so that the `machine` stays usable. Below a ceiling of the kernel,
-    /// commands go to swap themselves, instead of other programs.
-    pub fn is_runaway(&self, own: &Entry, machine: Machine, has_ceiling: bool) -> bool {
+    /// Whether the command of `own` has to end, so that the `machine` does not run out. Swap counts as memory: a command
+    /// that needs it is slow, but may well finish.
+    pub fn is_runaway(&self, own: &Entry, machine: Machine) -> bool {
         let group = self.readings.group;
-        let mut left_bytes =
-            self.readings.available_bytes.saturating_add(machine.hidden_cache_bytes);
-        let can_swap = machine.free_swap_bytes > self.floor_bytes();
-        if can_swap && self.used_bytes(group) < machine.total_bytes / 2 {
-            left_bytes = u64::MAX;
-        }
-        let least_bytes = if can_swap && has_ceiling {
-            tuning::exhausted_bytes(self.floor_bytes())
-        } else {
-            self.least_available_bytes()
-        };
+        let left_bytes = self.readings.available_bytes.saturating_add(machine.spare_bytes());
         // A kill that loses no result goes first.
         let makes_way = |it: &Entry| {
             it.state == State::Evicted
@@ -125,7 +115,7 @@ impl LedgerView {
             it.is_growing && it.used_bytes > it.share_bytes().max(tuning::NEGLIGIBLE_BYTES)
         };
         let largest = self.holders_in(group).filter(has_outgrown).max_by_key(|it| it.used_bytes);
-        left_bytes < least_bytes
+        left_bytes < self.least_available_bytes()
             && self.used_bytes(group) > worth_a_kill_bytes(own)
             && !self.holders_in(group).any(makes_way)
             && largest.is_some_and(|it| it.id() == own.id())

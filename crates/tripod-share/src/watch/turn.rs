@@ -139,10 +139,9 @@ impl Watcher {
     fn end_runaway(&mut self, ledger: &LedgerView) -> Option<ExitStatus> {
         let entry = *self.entry();
         let started = self.started.as_mut()?;
-        let has_ceiling = || self.groups.as_ref().is_some_and(|groups| groups.ceiling().is_some());
         let is_runaway = ledger.is_short()
             && self.invocation.given_bytes.is_none_or(|bytes| entry.used_bytes > bytes)
-            && Machine::read().is_some_and(|it| ledger.is_runaway(&entry, it, has_ceiling()));
+            && Machine::read().is_some_and(|machine| ledger.is_runaway(&entry, machine));
         // A turn reads the machine before the ledger, and the real runaway may have ended in between.
         let is_confirmed = std::mem::replace(&mut started.seemed_runaway, is_runaway) && is_runaway;
         is_confirmed.then(|| {

@@ -39,21 +39,26 @@ fn a_server_is_not_paused_for_a_request() {
 
 #[test]
 fn the_largest_growing_command_is_ended_before_the_machine_runs_out() {
-    let ended = |available_mib, machine, has_ceiling| {
-        let ledger =
-            LedgerView::new(vec![runs(1, 0, 200), runs(2, 0, 1650)], available(available_mib));
-        let runaways = ledger.holders().filter(|it| ledger.is_runaway(it, machine, has_ceiling));
-        Vec::from_iter(runaways.map(|it| it.member))
-    };
-    let plain = Machine { total_bytes: 3000 * MIB, ..Machine::default() };
-    assert_eq!(ended(149, plain, false), [2]);
-    assert!(ended(151, plain, false).is_empty());
-    assert!(ended(0, Machine { hidden_cache_bytes: 500 * MIB, ..plain }, false).is_empty());
+    assert_eq!(runaways(149, Machine::default()), [2]);
+    assert!(runaways(151, Machine::default()).is_empty());
+    assert!(
+        runaways(0, Machine { hidden_cache_bytes: 500 * MIB, ..Machine::default() }).is_empty()
+    );
+}
 
-    let with_swap = Machine { free_swap_bytes: 1000 * MIB, ..plain };
-    assert_eq!(ended(100, with_swap, false), [2]);
-    assert!(ended(100, with_swap, true).is_empty(), "the commands swap, and not the desktop");
-    assert!(ended(0, Machine { total_bytes: 8000 * MIB, ..with_swap }, false).is_empty());
+#[test]
+fn a_command_may_use_the_swap_before_it_is_ended() {
+    let with_swap = |mib: u64| Machine { free_swap_bytes: mib * MIB, ..Machine::default() };
+    assert!(runaways(0, with_swap(1000)).is_empty());
+    assert!(runaways(50, with_swap(100)).is_empty());
+    assert_eq!(runaways(50, with_swap(50)), [2]);
+}
+
+/// Which of two growing commands, of 200 and 1650 MiB, have to end.
+fn runaways(available_mib: u64, machine: Machine) -> Vec<u64> {
+    let ledger = LedgerView::new(vec![runs(1, 0, 200), runs(2, 0, 1650)], available(available_mib));
+    let runaways = ledger.holders().filter(|it| ledger.is_runaway(it, machine));
+    runaways.map(|it| it.member).collect()
 }
 
 /// The most that so many unknown commands use together, if each grows to `size_mib` and they start `gap` rounds apart.
