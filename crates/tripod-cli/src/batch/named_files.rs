@@ -5,8 +5,9 @@ use std::env;
 use std::ffi::OsStr;
 use std::mem::take;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{self, Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +23,17 @@ impl FileStamps {
             Some((path.into_os_string().into_string().ok()?, stamp))
         };
         Self(paths.into_iter().filter_map(stamped).collect())
+    }
+
+    /// Makes a file count as changed if it was modified after the command's `start`, and the command `only_reads` it.
+    pub(crate) fn date_back(&mut self, start: SystemTime, only_reads: impl Fn(&Path) -> bool) {
+        let start = start.duration_since(UNIX_EPOCH).unwrap_or_default();
+        let start = (start.as_secs().cast_signed(), i64::from(start.subsec_nanos()));
+        for (path, (_, seconds, nanoseconds)) in &mut self.0 {
+            if (*seconds, *nanoseconds) > start && only_reads(path.as_ref()) {
+                (*seconds, *nanoseconds) = start;
+            }
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -78,6 +90,18 @@ pub(crate) fn paths_in(command: &OsStr, directory: &Path) -> Vec<PathBuf> {
         }
     }
     paths
+}
+
+/// The first pipe that `command` has from a process substitution of the calling shell, such as `/dev/fd/63`.
+pub(crate) fn substitution_in(command: &OsStr) -> Option<PathBuf> {
+    // Scripts use the descriptors below 10 themselves, mostly for their logs.
+    let is_of_shell = |path: &PathBuf| {
+        let name = path.strip_prefix("/dev/fd").or_else(|_| path.strip_prefix("/proc/self/fd"));
+        name.ok().and_then(|name| name.to_str()?.parse::<u32>().ok()) >= Some(10)
+            && path.metadata().is_ok_and(|file| file.file_type().is_fifo())
+    };
+    command.as_bytes().windows(4).find(|part| part == b"/fd/")?;
+    paths_in(command, Path::new("")).into_iter().find(is_of_shell)
 }
 
 /// Splits at blanks and operators, and removes quotes. Of the operators, only `>>` remains.

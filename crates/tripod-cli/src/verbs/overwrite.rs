@@ -30,10 +30,13 @@ pub(crate) struct ProtectedFiles(HashMap<FileId, String>);
 
 /// An output that was refused.
 #[derive(Debug, thiserror::Error)]
-#[error("{output} would overwrite {input}; write to another file")]
-pub(crate) struct OverwriteError {
-    output: String,
-    input: String,
+pub(crate) enum OverwriteError {
+    #[error("{output} would overwrite {input}; write to another file")]
+    Prevented { output: String, input: String },
+    #[error(
+        "standard output is {0}, which is empty: `>` empties a file before tripod starts; write to another file"
+    )]
+    Emptied(String),
 }
 
 /// The identity of a regular file.
@@ -100,14 +103,17 @@ impl ProtectedFiles {
         let Some(input) = FileId::behind(io::stdout()).and_then(|id| self.0.get(&id)) else {
             return Ok(());
         };
-        let output = "standard output".to_owned();
-        Err(Failure::usage(OverwriteError { output, input: input.clone() }))
+        let input = input.clone();
+        Err(Failure::usage(match metadata_behind(io::stdout()) {
+            Some(file) if file.len() == 0 => OverwriteError::Emptied(input),
+            _ => OverwriteError::Prevented { output: "standard output".to_owned(), input },
+        }))
     }
 }
 
 impl OverwriteError {
     fn new(option: &str, path: &Path, input: &str) -> Self {
-        Self { output: format!("{option} {}", one_line(path)), input: input.to_owned() }
+        Self::Prevented { output: format!("{option} {}", one_line(path)), input: input.to_owned() }
     }
 }
 
@@ -121,12 +127,22 @@ impl FileId {
     }
 
     fn behind(descriptor: impl AsFd) -> Option<Self> {
-        Self::of(&File::from(descriptor.as_fd().try_clone_to_owned().ok()?).metadata().ok()?)
+        Self::of(&metadata_behind(descriptor)?)
     }
 
     fn of(file: &Metadata) -> Option<Self> {
         file.is_file().then(|| Self { device: file.dev(), inode: file.ino() })
     }
+}
+
+fn metadata_behind(descriptor: impl AsFd) -> Option<Metadata> {
+    File::from(descriptor.as_fd().try_clone_to_owned().ok()?).metadata().ok()
+}
+
+/// Whether `path` is a file with contents that are not a web page.
+pub(super) fn has_other_than_html(path: &Path) -> bool {
+    const HTML: &[u8] = b"<!doctype html";
+    path.is_file() && !HTML.starts_with(&start_of(path, HTML.len()).to_ascii_lowercase())
 }
 
 fn has_keys(path: &Path) -> bool {

@@ -5,7 +5,7 @@
 
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
@@ -15,9 +15,10 @@ use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::printable::one_line;
 
 use super::output::{print_or, write_record};
-use super::overwrite::ProtectedFiles;
+use super::overwrite::{ProtectedFiles, has_other_than_html};
 use crate::batch::log::location::{self, REPORT};
 use crate::batch::log::{Details, RunLog};
+use crate::batch::named_files::paths_in;
 use totals::Totals;
 
 pub(super) mod outputs;
@@ -52,6 +53,11 @@ pub(super) fn run(args: &ReportArgs) -> VerbResult {
     files.add_run_log(&directory).check_stdout()?;
     files.check_output("--output", args.output.as_deref())?;
     let log = RunLog::read(&directory, Details::All)?;
+    if let Some(path) = args.output.as_deref().filter(|path| has_other_than_html(path)) {
+        files
+            .add_all("a file of the run,", named_files(&log))
+            .check_output("--output", Some(path))?;
+    }
     let totals = Totals::of(&log);
     if args.json {
         return to_stdout(|out| write_record(out, "totals", &totals));
@@ -83,6 +89,13 @@ pub(super) fn run(args: &ReportArgs) -> VerbResult {
     let name =
         if io::stdout().is_terminal() { one_line(&path).into() } else { path.into_os_string() };
     to_stdout(|out| out.write_all(&[name.as_bytes(), b"\n"].concat()))
+}
+
+/// The words of the template and of the commands, as paths. The template of `tripod run` is its task file.
+fn named_files(log: &RunLog) -> impl Iterator<Item = PathBuf> {
+    let commands = log.commands.values().map(|logged| &logged.text);
+    let texts = log.template.iter().chain(commands);
+    texts.flat_map(|text| paths_in(text.as_ref(), Path::new("")))
 }
 
 fn to_stdout(write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> VerbResult {

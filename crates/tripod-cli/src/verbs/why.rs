@@ -92,7 +92,10 @@ pub(super) fn run(args: &WhyArgs) -> VerbResult {
     let Some(explanation) = number.and_then(explain) else {
         let last = log.timeline.commands.last().map_or(0, |command| command.number);
         let failure = Failure::new(NoSuchCommand { command, directory: log.directory.clone() });
-        return Err(failure.hint(format!("give a number from 1 to {last}, or an argument")));
+        return Err(failure.hint(match last {
+            0 => "that run has no commands".to_owned(),
+            _ => format!("give a number from 1 to {last}, or an argument"),
+        }));
     };
     print("command", &explanation, args.json)
 }

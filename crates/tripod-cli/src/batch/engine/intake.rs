@@ -115,7 +115,7 @@ impl<'a> Intake<'a> {
         }
         let mut history = known.unwrap_or_else(|| self.journal.queue(describe));
         let directory = self.templates.directory(&argument.values, number).unwrap_or_default();
-        self.resumption.review(number, &command, &directory, &mut history);
+        self.resumption.review(number, text, &command, &directory, &mut history);
         Ok(history)
     }
 
@@ -152,6 +152,13 @@ impl<'a> Intake<'a> {
         if argument.is_blank_line && !replace(&mut self.has_noted_blank_line, true) {
             self.stderr.line(format!(
                 "tripod: argument {number} is a blank line, and is passed as an empty one; -r skips those"
+            ));
+        }
+        let is_resume = |word: &&OsStr| *word == "--resume" || *word == "--resume-failed";
+        if let Some(option) = argument.values.iter().find(is_resume) {
+            self.stderr.line(format!(
+                "tripod: argument {number} is {}, and goes to the command; options of tripod come before the command",
+                option.display()
             ));
         }
         if argument.has_words && !replace(&mut self.has_noted_words, true) {

@@ -62,6 +62,7 @@ impl<'a> Resumption<'a> {
     pub(super) fn review(
         &mut self,
         number: u64,
+        argument: &OsStr,
         command: &OsStr,
         directory: &Path,
         history: &mut JobHistory,
@@ -71,7 +72,11 @@ impl<'a> Resumption<'a> {
         let ready_at = dependencies.map(|index| self.task_ends[index]).max().unwrap_or(0);
         let runs_each_time = task.is_some_and(|task| task.role != TaskRole::Ordinary);
         let is_tracked = task.is_some_and(|task| task.tracked.is_some());
-        let other_start = task.and_then(|task| self.note_other_start(task));
+        let has_succeeded = history.finished.as_ref().is_some_and(|it| it.outcome.is_success());
+        let other_start = match task {
+            Some(task) => self.note_other_start(task),
+            None => self.previous_run.other_starts.get(argument).copied().filter(|_| has_succeeded),
+        };
         if history.finished.is_some()
             && (self.is_other_work(number, command, directory, history.ended_at)
                 || history.ended_at < ready_at
@@ -109,7 +114,12 @@ impl<'a> Resumption<'a> {
         };
         let is_superseded = time > finished.started + finished.wall_time;
         if is_superseded && self.superseding_runs.insert(run) {
-            self.stderr.line(format!("tripod: run {run} has repeated some tasks since, so their saved results and those of their dependents do not count"));
+            let has_tasks = self.work.task(1).is_some();
+            self.stderr.line(if has_tasks {
+                format!("tripod: run {run} has repeated some tasks since, so their saved results and those of their dependents do not count")
+            } else {
+                format!("tripod: run {run} has since started some commands again without success, so their saved results do not count")
+            });
         }
         is_superseded
     }
@@ -176,7 +186,7 @@ impl<'a> Resumption<'a> {
                 "tripod: more files have changed; to run all commands again, leave out --resume"
                     .into()
             } else {
-                format!("tripod: {change} since its command ran; the saved result is used")
+                format!("tripod: {change} since its command ran; the saved result is used, unless you leave out --resume")
             });
         }
     }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::batch::named_files::from_here;
+use crate::batch::named_files::{from_here, paths_in, substitution_in};
 use environment::HashedEnvironment;
 pub(crate) use environment::used_variables;
 
@@ -49,9 +49,15 @@ pub(crate) struct Context {
 /// Why a result is that of other work.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Difference {
-    Option { name: String, then: BTreeSet<String>, now: BTreeSet<String> },
+    Option {
+        name: String,
+        then: BTreeSet<String>,
+        now: BTreeSet<String>,
+    },
     Directory(PathBuf),
     Variable(String),
+    /// A process substitution, which has the same name whatever its contents are.
+    Pipe(PathBuf),
 }
 
 /// What has changed since a `run` event.
@@ -75,6 +81,13 @@ impl Identity {
     /// Like [`add`](Self::add), for paths: `out`, `./out` and `out/` are the same.
     pub(crate) fn add_paths(&mut self, option: &str, paths: impl IntoIterator<Item: AsRef<Path>>) {
         self.add(option, paths.into_iter().map(|path| from_here(path.as_ref())));
+    }
+
+    /// Whether `path` is a script that all commands name, as `run.py` in `python3 run.py {}`.
+    pub(crate) fn names_script(&self, path: &Path) -> bool {
+        let template = self.command.join(OsStr::new(" "));
+        paths_in(&template, &self.directory).iter().any(|named| named == path)
+            && environment::read_script(path).is_some()
     }
 
     pub(crate) fn context(&self) -> Context {
@@ -134,7 +147,8 @@ impl Changes {
         let mut inherited = self.variables.clone();
         inherited.retain(|name| own.iter().all(|(own, _)| own != &**name));
         let used = environment::first_used(&inherited, script, directory);
-        self.for_all.clone().or(used.cloned().map(Difference::Variable))
+        let variable = used.cloned().map(Difference::Variable);
+        self.for_all.clone().or(variable).or_else(|| substitution_in(script).map(Difference::Pipe))
     }
 }
 
@@ -154,6 +168,9 @@ impl fmt::Display for Difference {
                 }
             }
             Self::Directory(path) => write!(f, "the working directory {}", path.display()),
+            Self::Pipe(path) => {
+                write!(f, "a pipe as {}, since its contents cannot be compared", path.display())
+            }
             Self::Variable(name) => {
                 write!(f, "another value of {name} (if that is harmless, add --ignore-env {name})")
             }

@@ -7,7 +7,7 @@
 
 use std::fs::File;
 use std::io;
-use std::path::{self, PathBuf};
+use std::path::{self, Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -114,7 +114,7 @@ impl Journal {
     ///
     /// # Errors
     /// If the log cannot be read or written, and the user has asked to resume it or has named its directory.
-    /// Otherwise the run goes on without a log, and a note says so.
+    /// Otherwise the run goes on without a log, and a note says so. So does a resumed run that only lacks space.
     pub(crate) fn start(
         log_dir: Option<RunLogDir>,
         naming: Naming,
@@ -122,42 +122,47 @@ impl Journal {
         (memory, sampler): (MemoryManager, Sampler),
         stderr: &ConsoleWriter,
     ) -> Result<(Self, PreviousRun), JournalError> {
-        let none = (Self { log: None }, PreviousRun::none(memory.clone()));
-        let Some(log_dir) = log_dir else { return Ok(none) };
-        let (path, files) = (log_dir.path.clone(), log_dir.files());
+        let no_log = Self { log: None };
+        let Some(log_dir) = log_dir else { return Ok((no_log, PreviousRun::none(memory))) };
+        let path = log_dir.path.clone();
+        let files = log_dir.files();
         let is_resumed = log_dir.resume != Resume::No && choice::first_run(&files).is_some();
         let is_named = log_dir.is_named();
-        let read =
-            |()| PastEvents::of(&files, &path, naming != Naming::Argument, &log_dir.identity);
-        let begun = log_dir.lock.hold().and_then(read).and_then(|mut past| {
-            if log_dir.resume == Resume::Failed {
-                past.forget_failures();
-            }
-            let has_names = naming == Naming::Task;
-            // That run may have answered its workers until its next touch of the lock was due.
-            past.workers.passed = log_dir.silent_for.saturating_sub(TOUCH_EVERY);
-            if log_dir.resume != Resume::No {
-                remark_on(&past, &log_dir, stderr);
-            }
-            let run_of_tasks = past.run.as_ref().filter(|_| has_names);
-            let other_starts = run_of_tasks.map(|run| choice::other_starts(&log_dir.identity, run));
-            let name = is_resumed.then(|| log_dir.name());
-            let log = OpenLog::begin(log_dir, &past, has_names, limits, sampler, stderr)?;
-            let mut previous_run = past.into_previous_run(&files, memory);
-            previous_run.name = name;
-            previous_run.other_starts = other_starts.unwrap_or_default();
-            Ok((Self { log: Some(Arc::new(log)) }, previous_run))
-        });
-        match begun {
-            Ok(begun) => Ok(begun),
-            Err(error) if is_resumed => Err(JournalError::Resume { path, error }),
-            Err(error) if is_named => Err(JournalError::Write { path, error }),
+        let held = log_dir.lock.hold();
+        let past = match read_past(&log_dir, naming, stderr) {
+            Ok(past) => past,
+            Err(error) if is_resumed => return Err(JournalError::Resume { path, error }),
+            Err(error) if is_named => return Err(JournalError::Write { path, error }),
             Err(error) => {
-                let path = path.display();
-                stderr.line(format!("tripod: no run log, cannot write in {path}: {error}"));
-                Ok(none)
+                return Ok((Self::none_in(&path, &error, stderr), PreviousRun::none(memory)));
             }
-        }
+        };
+        let other_starts =
+            past.run.as_ref().map(|run| choice::other_starts(&log_dir.identity, run));
+        let name = is_resumed.then(|| log_dir.name());
+        let has_names = naming == Naming::Task;
+        let begun =
+            held.and_then(|()| OpenLog::begin(log_dir, &past, has_names, limits, sampler, stderr));
+        let (journal, folder) = match begun {
+            Ok(log) => (Self { log: Some(Arc::new(log)) }, files),
+            Err(error) if is_resumed && !lacks_space(&error) => {
+                return Err(JournalError::Resume { path, error });
+            }
+            Err(error) if is_named && !is_resumed => {
+                return Err(JournalError::Write { path, error });
+            }
+            Err(error) => (Self::none_in(&path, &error, stderr), path),
+        };
+        let mut previous_run = past.into_previous_run(&folder, memory);
+        previous_run.name = name;
+        previous_run.other_starts = other_starts.unwrap_or_default();
+        Ok((journal, previous_run))
+    }
+
+    /// Says that the run goes on without a log.
+    fn none_in(path: &Path, error: &io::Error, stderr: &ConsoleWriter) -> Self {
+        stderr.line(format!("tripod: no run log, cannot write in {}: {error}", path.display()));
+        Self { log: None }
     }
 
     /// Whether an argument is a file of this log or another one, as `find .` lists them.
@@ -305,6 +310,8 @@ impl Journal {
         let Some(log) = &self.log else { return };
         let mut ended = log.ended(attempt, &report.finished, true);
         ended.files = FileStamps::of(files());
+        let identity = &log.log_dir.identity;
+        ended.files.date_back(report.finished.started, |path| identity.names_script(path));
         log.writer.add_with(|lines| {
             lines.unfinished = lines.unfinished.saturating_sub(1);
             let output = &report.finished.output;
@@ -341,6 +348,30 @@ impl Journal {
             let _ = tokio::time::timeout(REMOVAL_GRACE, removed.notified()).await;
         }
     }
+}
+
+/// Reads what the log has of an earlier run.
+fn read_past(
+    log_dir: &RunLogDir,
+    naming: Naming,
+    stderr: &ConsoleWriter,
+) -> io::Result<PastEvents> {
+    let has_numbers = naming != Naming::Argument;
+    let mut past = PastEvents::of(&log_dir.files(), &log_dir.path, has_numbers, &log_dir.identity)?;
+    if log_dir.resume == Resume::Failed {
+        past.forget_failures();
+    }
+    // That run may have answered its workers until its next touch of the lock was due.
+    past.workers.passed = log_dir.silent_for.saturating_sub(TOUCH_EVERY);
+    if log_dir.resume != Resume::No {
+        remark_on(&past, log_dir, stderr);
+    }
+    Ok(past)
+}
+
+fn lacks_space(error: &io::Error) -> bool {
+    use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
+    matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge)
 }
 
 /// Says what has happened to a resumed run and its log in the meantime.

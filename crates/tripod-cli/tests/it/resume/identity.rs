@@ -131,9 +131,58 @@ fn changed_files_are_named_unless_the_command_has_changed_them_itself() {
         map \"$line\" ::: a b c; echo longer >b; rm c.out; map --resume \"$line\" ::: a b c";
     insta::assert_snapshot!(shell(script), @r"
     tripod: resuming run 1: 3 done, 0 failed, 0 left
-    tripod: b has changed since its command ran; the saved result is used
-    tripod: c.out has been removed since its command ran; the saved result is used
+    tripod: b has changed since its command ran; the saved result is used, unless you leave out --resume
+    tripod: c.out has been removed since its command ran; the saved result is used, unless you leave out --resume
     ");
+}
+
+#[test]
+fn a_script_that_was_edited_while_its_command_ran_is_named() {
+    let script = r"printf 'mkfifo begun; echo $1; cat begun' >s.sh
+        map sh s.sh ::: a & until [ -p begun ]; do :; done
+        echo 'echo new' >new; touch -d '+1 second' new; mv new s.sh; : >begun; wait
+        map --resume sh s.sh ::: a | cat";
+    assert!(shell(script).contains("tripod: s.sh has changed since its command ran"));
+}
+
+#[test]
+fn a_command_with_a_process_substitution_runs_again() {
+    let script = "for word in apple pear; do map --resume cat ::: <(echo $word) 2>/dev/null; done";
+    assert_eq!(shell(script), "apple\npear\n");
+}
+
+#[test]
+fn a_result_does_not_count_if_a_later_run_has_left_it_half_done() {
+    let script = r#"line='echo {} >>ran; echo begin >{}.out; [ ! -e stop ] || exit 1; echo end >>{}.out'
+        map "$line" ::: a b c; map "$line" ::: b; touch stop; map "$line" ::: a 2>/dev/null; rm stop ran
+        map --resume "$line" ::: a b c 2>&1 | grep -v 'has changed'; cat ran a.out"#;
+    insta::assert_snapshot!(shell(script), @r"
+    tripod: run 3 has since started some commands again without success, so their saved results do not count
+    tripod: resuming run 1: 2 done, 0 failed, 1 left
+    a
+    begin
+    end
+    ");
+}
+
+#[test]
+fn a_run_that_cannot_write_its_log_still_uses_the_saved_results() {
+    let script = "map echo ::: a >/dev/null; (ulimit -f 0; map --resume echo ::: a b; echo $?)";
+    let said = shell(script);
+    assert!(said.contains("1 done, 0 failed, 1 left") && said.ends_with("a\nb\n0\n"), "{said}");
+}
+
+#[test]
+fn misplaced_words_are_named() {
+    assert!(shell("map echo ::: a --resume").contains("argument 2 is --resume"));
+    assert!(shell("tripod map echo :::a </dev/null").contains("write a blank after :::"));
+}
+
+#[test]
+fn a_report_does_not_replace_a_file_of_its_run() {
+    let script = r#"printf '[task.a]\ncommand="cat in"\n' >tasks.toml; echo data >in; tripod run -q a >/dev/null
+        for file in in tasks.toml page page; do tripod report -o $file >/dev/null 2>&1; echo $?; done; cat in"#;
+    assert_eq!(shell(script), "2\n2\n0\n0\ndata\n");
 }
 
 #[test]

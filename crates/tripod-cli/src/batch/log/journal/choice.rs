@@ -107,7 +107,6 @@ pub(super) fn why_none(identity: &Identity) -> Option<String> {
 
 /// A run of the same template with other variables that has been active since the one in `folder`. It may have replaced files.
 pub(super) fn later_variant(identity: &Identity, folder: &Path) -> Option<u64> {
-    let modified = |folder: &Path| folder.join(EVENTS).metadata().and_then(|it| it.modified()).ok();
     let mut runs = runs_of(&identity.command);
     runs.retain(|(number, run)| {
         matches!(run.changes_to(identity).for_all, Some(Difference::Variable(_)))
@@ -116,36 +115,55 @@ pub(super) fn later_variant(identity: &Identity, folder: &Path) -> Option<u64> {
     runs.pop().map(|(number, _)| number)
 }
 
-/// When each task has last started in a run of its file other than the resumed one, and the number of that run.
+/// The starts in other runs of the template that may have replaced the files of a saved result: for each task or argument
+/// the time of the latest, and the number of its run.
 pub(super) type OtherStarts = HashMap<OsString, (SystemTime, u64)>;
 
+/// A task may have changed between two runs, so each start counts. A command of `map` is the same in all runs, so a start
+/// counts only if the command has not succeeded, and may have left half a file.
 pub(super) fn other_starts(identity: &Identity, own: &RunBegan) -> OtherStarts {
+    let began = UNIX_EPOCH + Duration::from_millis(own.started_unix_ms);
     let mut starts = OtherStarts::new();
-    let mut runs = runs_of(&identity.command);
-    runs.retain(|(_, run)| {
-        run.started_unix_ms != own.started_unix_ms && run.array_task == own.array_task
-    });
-    for (number, run) in runs {
-        let Some(mut lines) = lines_in(&of_number(number)) else { continue };
-        let mut names = HashMap::new();
-        while let Ok(Some((_, line))) = lines.next_with(&["\"queued\"", "\"started\""]) {
-            let start =
-                (UNIX_EPOCH + Duration::from_millis(run.started_unix_ms + line.at_ms), number);
-            match line.event {
-                // These run each time, and say nothing about their dependents.
-                Event::Queued(queued) if queued.flags.service || queued.flags.always => {}
-                Event::Queued(queued) => {
-                    names.extend(queued.argument().map(|name| (queued.number, name)))
-                }
-                Event::Started(started) if let Some(name) = names.get(&started.number) => {
-                    let latest = starts.entry(name.clone()).or_insert(start);
-                    *latest = start.max(*latest);
-                }
-                _ => {}
-            }
+    for (number, run) in runs_of(&identity.command) {
+        let is_other = run.started_unix_ms != own.started_unix_ms;
+        let is_over = modified(&of_number(number)).is_some_and(|time| time < began);
+        if is_other && !is_over && run.array_task == own.array_task {
+            add_starts(&mut starts, number, &run);
         }
     }
     starts
+}
+
+fn add_starts(starts: &mut OtherStarts, number: u64, run: &RunBegan) {
+    let Some(mut lines) = lines_in(&of_number(number)) else { return };
+    let mut names = HashMap::new();
+    while let Ok(Some((_, line))) = lines.next_with(&["\"queued\"", "\"started\"", "\"ended\""]) {
+        let time = UNIX_EPOCH + Duration::from_millis(run.started_unix_ms + line.at_ms);
+        match line.event {
+            // These run each time, and say nothing about their dependents.
+            Event::Queued(queued) if queued.flags.service || queued.flags.always => {}
+            Event::Queued(queued) => {
+                names.extend(queued.argument().map(|name| (queued.number, name)));
+            }
+            Event::Started(started) if let Some(name) = names.get(&started.number) => {
+                let latest = starts.entry(name.clone()).or_insert((time, number));
+                *latest = (time, number).max(*latest);
+            }
+            Event::Ended(ended) if !run.has_names && ended.outcome == "succeeded" => {
+                if let Some(name) = names.remove(&ended.number)
+                    && starts.get(&name).is_some_and(|(_, latest_run)| *latest_run == number)
+                {
+                    starts.remove(&name);
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+/// When the log in `folder` was last written.
+fn modified(folder: &Path) -> Option<SystemTime> {
+    folder.join(EVENTS).metadata().and_then(|events| events.modified()).ok()
 }
 
 /// The runs of this template, the oldest first.

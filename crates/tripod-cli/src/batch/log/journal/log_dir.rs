@@ -236,7 +236,11 @@ impl RunLogDir {
             return Err(RunLogDirError::OtherFile { path: self.path.join(name) });
         }
         if self.resume != Resume::No {
-            let reason = if self.is_named() { None } else { choice::why_none(&self.identity) };
+            let reason = if self.is_named() {
+                Some(format!("the directory {} has no log", self.path.display()))
+            } else {
+                choice::why_none(&self.identity)
+            };
             let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
             say(format_args!("there is no run to resume{reason}; starting a new one"));
         }

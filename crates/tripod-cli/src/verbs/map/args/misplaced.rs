@@ -50,8 +50,11 @@ fn is_operator(word: &[u8]) -> bool {
     }
 }
 
-/// A hint if the last word is an existing file, and so probably an argument that lacks `:::`.
+/// A hint if `:::` lacks its blank, or if the last word is an existing file, and so probably an argument that lacks `:::`.
 fn missing_separator(command: &[OsString]) -> Option<String> {
+    if let Some(word) = command.iter().find(|word| word.as_bytes().starts_with(b":::")) {
+        return Some(format!("{} is a word of the command; write a blank after :::", quoted(word)));
+    }
     let last = command.get(1..)?.last().filter(|word| Path::new(word).exists())?;
     Some(format!("if {} is an argument, write ::: before the first one", quoted(last)))
 }
