@@ -125,6 +125,8 @@ impl Driver {
     /// Polls tasks until the scheduler has ended.
     pub(crate) async fn drive(mut self) {
         loop {
+            // The worker also serves the connections, even if it never polls one of our tasks.
+            tripod_memory::heap::note_async_thread();
             self.shared.drivers.start_work();
             self.shared.watchdog.wake();
             let pause = self.poll_slice();

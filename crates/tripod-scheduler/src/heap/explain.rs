@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering::Relaxed;
 
+use super::rule::LITTLE_PARTS;
 use super::{Heap, STALL_NS};
 
 /// How many tasks a report names.
@@ -25,9 +26,19 @@ impl Heap {
         } else {
             ""
         };
+        let left = match self.left_bytes() {
+            bytes if bytes <= load.limit_bytes / LITTLE_PARTS => String::new(),
+            bytes => format!("; tasks that have ended have left {} MiB, as in a cache", mib(bytes)),
+        };
         format!(
-            "of a budget of {limit} MiB, tasks and buffers hold {used} and other heap {outside}{group}"
+            "of a budget of {limit} MiB, tasks and buffers hold {used} and other heap {outside}{left}{group}"
         )
+    }
+
+    /// The part of the tasks' heap that no running task holds.
+    fn left_bytes(&self) -> u64 {
+        let held_bytes = self.holders().iter().map(|attempt| attempt.usage().bytes).sum();
+        self.total.bytes().saturating_sub(held_bytes)
     }
 
     /// Says who holds what, if the first waiter's line has stopped.

@@ -256,6 +256,60 @@ async fn a_thread_waits_in_the_allocator_while_the_control_group_of_a_service_is
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_thread_that_has_built_the_layer_never_waits_in_the_allocator() {
+    let (_container, scheduler) = Container::new();
+    let router = Router::new().route("/", any("ok")).layer(SchedulerLayer::new(&scheduler).http());
+    router.oneshot(Request::new(Body::empty())).await.unwrap();
+    let _held = black_box(vec![1_u8; 100 << 20]);
+    // Like the thread of `main`, which accepts connections and polls no request.
+    let acceptor = std::thread::spawn(move || {
+        let _layer = SchedulerLayer::<Request<Body>>::new(&scheduler).http();
+        drop(rows(70));
+    });
+    while !acceptor.is_finished() {
+        assert_eq!(tripod_memory::heap::waiting_threads(), 0);
+        std::thread::yield_now();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn small_requests_behind_an_outlier_wait_for_one_second_and_not_for_one_each() {
+    let lookup = async |uri: axum::http::Uri| {
+        drop((rows(if uri.query().is_some() { 80 } else { 0 }), sleep(MS).await));
+    };
+    let export = async || drop((rows(200), sleep(60 * SECOND).await));
+    let routes = Router::new().route("/lookup", any(lookup)).route("/large", any(export));
+    let service = Service::of(routes).await;
+    for path in ["/lookup"; 8].into_iter().chain(["/lookup?reload"]) {
+        assert_eq!(service.send(path, Body::empty()).await.unwrap().status(), 200);
+    }
+    let _export = service.send("/large", Body::empty());
+    sleep(SECOND).await;
+    let lookups = [(); 10].map(|()| service.send("/lookup", Body::empty()));
+    sleep(2 * SECOND).await;
+    for lookup in lookups {
+        assert!(lookup.is_finished() && lookup.await.unwrap().status() == 200);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_says_that_a_cache_has_the_memory() {
+    let cache = Arc::new(Mutex::new(Vec::new()));
+    let fill = move || async move { cache.lock().unwrap().push(rows(240)) };
+    let large = async || drop((rows(100), sleep(MS).await));
+    let routes = Router::new().route("/fill", any(fill)).route("/large", any(large));
+    let service = Service::of(routes).await;
+    for path in ["/large", "/fill"] {
+        assert_eq!(service.send(path, Body::empty()).await.unwrap().status(), 200);
+    }
+    let refused = service.send("/large", Body::empty()).await.unwrap();
+    let Some(SubmitError::Overloaded { cause }) = refused.extensions().get() else {
+        panic!("{refused:?}");
+    };
+    assert!(cause.contains("tasks that have ended have left 240"), "{cause}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_line_for_permits_that_stands_still_refuses_but_lets_health_checks_by() {
     let service = Service::of(Router::new().route("/never", any(std::future::pending::<()>))).await;
     service.scheduler.set_concurrency(1.try_into().unwrap());

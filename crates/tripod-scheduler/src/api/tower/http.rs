@@ -60,6 +60,8 @@ impl<B> SchedulerLayer<Request<B>> {
     /// ```
     #[must_use]
     pub fn http(mut self) -> HttpSchedulerLayer<B> {
+        // This thread usually goes on to accept the connections, in `block_on`.
+        tripod_memory::heap::note_async_thread();
         self.kind.get_or_insert_with(|| "request".into());
         let budget =
             self.scheduler.shared().admission.budget.as_ref().map(|budget| budget.limit_bytes());

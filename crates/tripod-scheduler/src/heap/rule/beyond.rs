@@ -3,7 +3,7 @@
 //! | who | goes on beyond the budget |
 //! |---|---|
 //! | anyone | *alone*: if the tasks at work hold little, and none is beyond the budget already |
-//! | a request | one at a time, if it probably needs little more |
+//! | a request | one at a time, if it probably needs little more and has waited for a second |
 //! | a paused task | after [`STALL_NS`] in which the line has not moved; after a second if the heap rests too, and the task is not expected to grow |
 //! | a task that has not started | after four times that, and four times again for each task that takes the tasks' own heap beyond the budget |
 //!
@@ -57,11 +57,13 @@ impl<T: Claimant> Gate<T> {
     }
 
     fn goes_beyond(&self, it: &Candidate, is_alone: bool, at: &Situation<'_>) -> bool {
-        let (still_ns, load) = (at.now_ns.saturating_sub(self.still_since_ns(it.key)), at.load);
+        let load = at.load;
+        let still_ns = at.now_ns.saturating_sub(self.still_since_ns(it.key));
+        let waited_ns = at.now_ns.saturating_sub(self.waiters[&it.key].since_ns);
         match (it.claim.may_refuse, self.paused.contains(&it.key)) {
             (true, _)
                 if self.may_need_little(it, at)
-                    && (it.lacking_bytes == 0 || still_ns >= SETTLE_NS) =>
+                    && (it.lacking_bytes == 0 || waited_ns >= SETTLE_NS) =>
             {
                 true
             }

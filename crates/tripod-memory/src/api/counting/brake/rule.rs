@@ -1,8 +1,11 @@
 //! Which thread may grow while the process is at its mark. A plain state machine without clock or lock.
 //!
 //! If all waited, jobs that are half done would never free their memory. So one *leader* may go a tenth beyond the mark, and
-//! after [`PATIENCE`] without a bound. The next thread leads when the leader has ended, has stopped growing, or has led
-//! for twice that time. The job that holds most goes next, since it lacks least and frees most.
+//! after [`PATIENCE`] without a bound. The next thread leads when the leader has ended or has stopped growing. The job that
+//! holds most goes next, since it lacks least and frees most.
+//!
+//! Waiting is of use only if jobs end. They may not: the leader can need a lock that a waiting thread holds, or run for ever.
+//! So if no job has ended for twice that time, nobody waits until one has.
 
 use std::time::{Duration, Instant};
 
@@ -41,12 +44,13 @@ pub(super) struct Brake {
     next: Option<(Job, Instant)>,
     /// When a thread has last passed, or the process was last found settled.
     moved: Option<Instant>,
+    /// The time in which threads have kept asking, and no job has ended: its beginning and its end so far.
+    standstill: Option<(Instant, Instant)>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Leader {
     thread: usize,
-    since: Instant,
     /// When it has last had room, and when it has last asked.
     had_room: Instant,
     asked: Instant,
@@ -54,7 +58,7 @@ struct Leader {
 
 impl Brake {
     pub(super) const fn new() -> Self {
-        Self { leader: None, next: None, moved: None }
+        Self { leader: None, next: None, moved: None, standstill: None }
     }
 
     /// Whether `job` may take the process to `bytes`. A thread that may not asks again soon.
@@ -63,7 +67,9 @@ impl Brake {
         self.next
             .take_if(|(next, asked)| next.thread == job.thread || now - *asked >= SETTLED_AFTER);
         let fits_leader = bytes <= room.mark_bytes + room.mark_bytes / LEAD_PARTS;
-        let passes = bytes <= room.common_bytes() || self.passes_as_leader(job, fits_leader, now);
+        let passes = bytes <= room.common_bytes()
+            || self.note_standstill(now) >= 2 * PATIENCE
+            || self.passes_as_leader(job, fits_leader, now);
         let leads = self.leader.is_some_and(|leader| leader.thread == job.thread);
         if !leads && self.is_next(job) {
             self.next = Some((job, now));
@@ -76,6 +82,15 @@ impl Brake {
 
     pub(super) fn end_job(&mut self, thread: usize) {
         self.leader.take_if(|leader| leader.thread == thread);
+        self.standstill = None;
+    }
+
+    /// Notes that a thread lacks room. Returns for how long threads have, without the end of a job.
+    fn note_standstill(&mut self, now: Instant) -> Duration {
+        self.standstill.take_if(|(_, asked)| now - *asked >= SETTLED_AFTER);
+        let (since, asked) = self.standstill.get_or_insert((now, now));
+        *asked = now;
+        now - *since
     }
 
     fn is_next(&self, job: Job) -> bool {
@@ -84,11 +99,8 @@ impl Brake {
 
     fn passes_as_leader(&mut self, job: Job, fits: bool, now: Instant) -> bool {
         let thread = job.thread;
-        let takes_over = self.leader.map_or(self.is_next(job), |leader| {
-            leader.thread != thread && now - leader.since >= 2 * PATIENCE
-        });
-        if takes_over {
-            self.leader = Some(Leader { thread, since: now, had_room: now, asked: now });
+        if self.leader.is_none() && self.is_next(job) {
+            self.leader = Some(Leader { thread, had_room: now, asked: now });
         }
         let Some(leader) = self.leader.as_mut().filter(|leader| leader.thread == thread) else {
             return false;
@@ -163,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_that_allocates_and_frees_for_ever_does_not_keep_the_lead() {
+    fn a_job_that_allocates_and_frees_for_ever_does_not_keep_the_others_waiting() {
         let mut brake = Brake::new();
         let room = Room { mark_bytes: MARK, jobs: 2 };
         let began = Instant::now();
@@ -173,6 +185,21 @@ mod tests {
             brake.lets_pass(job(1), MARK, room, began + *tick * TICK)
         };
         assert_eq!((0..10_000).find(other_passes), Some(400));
+    }
+
+    #[test]
+    fn jobs_that_allocate_under_one_lock_stop_waiting_after_forty_seconds_in_all() {
+        let mut brake = Brake::new();
+        let room = Room { mark_bytes: MARK, jobs: 20 };
+        let began = Instant::now();
+        let mut waited = Duration::ZERO;
+        // Only the thread that holds the lock can ask, and the lock goes round.
+        for (bytes, thread) in (MARK..2 * MARK).zip((0..20).cycle()) {
+            while !brake.lets_pass(Job { thread, held_bytes: 10 }, bytes, room, began + waited) {
+                waited += TICK;
+            }
+        }
+        assert_eq!(waited, 2 * PATIENCE);
     }
 
     #[test]
