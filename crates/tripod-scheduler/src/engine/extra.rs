@@ -13,7 +13,6 @@ use crate::engine::callback::Callback;
 use crate::engine::kind::Kind;
 use crate::engine::panics::catch;
 use crate::engine::times::Times;
-use crate::heap::Attempt;
 use crate::queue::{ColdFields, TaskId};
 use crate::sync::{AtomicBool, AtomicU32, AtomicU64, Mutex, Ordering, lock};
 
@@ -112,10 +111,6 @@ impl Extra {
         if let Err(panic) = catch(|| self.stop_token().cancel()) {
             panic.log("a waker that waits for a cancellation");
         }
-    }
-
-    pub(crate) fn heap_attempt(&self) -> Option<Arc<Attempt>> {
-        self.holdings.attempt()
     }
 
     pub(crate) fn set_progress(&self, progress: Progress) {

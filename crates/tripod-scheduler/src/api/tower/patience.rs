@@ -9,7 +9,6 @@ use tripod_model::Priority;
 
 use crate::api::error::SubmitError;
 use crate::engine::cell::TaskRef;
-use crate::engine::extra::Extra;
 use crate::engine::panics::catch;
 use crate::queue::{Executor, Line};
 
@@ -57,8 +56,11 @@ impl Patience {
     fn look(&mut self, now: Instant) -> Option<String> {
         let (shared, id) = (self.task.shared(), self.task.id());
         hurry_if_trivial(&self.task);
-        let counted =
-            shared.admission.heap.as_ref().zip(self.task.extra().and_then(Extra::heap_attempt));
+        let counted = shared
+            .admission
+            .heap
+            .as_ref()
+            .zip(self.task.extra().and_then(|extra| extra.holdings.attempt()));
         let of_heap = counted.as_ref().and_then(|(heap, attempt)| heap.moves_for(attempt));
         if now - self.began >= LOOK_EVERY
             && counted.as_ref().is_some_and(|(_, it)| it.waits_for_sender() || it.is_paused())

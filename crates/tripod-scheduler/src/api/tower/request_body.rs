@@ -37,7 +37,8 @@ impl<B: Body<Data = Bytes>> Body for CountedBody<B> {
             return Poll::Ready(Some(Ok(Frame::trailers(trailers))));
         }
         let next = lock(&self.source).poll_next(cx);
-        let attempt = self.is_counted.then(|| current::task()?.extra()?.heap_attempt()).flatten();
+        let attempt =
+            self.is_counted.then(|| current::task()?.extra()?.holdings.attempt()).flatten();
         let Some(attempt) = attempt else { return next };
         let Poll::Ready(next) = next else {
             attempt.note_input(None);

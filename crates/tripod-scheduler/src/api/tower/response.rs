@@ -109,7 +109,7 @@ impl Running {
     }
 
     fn attempt(&self) -> Option<Arc<Attempt>> {
-        self.placeholder.task().extra()?.heap_attempt()
+        self.placeholder.task().extra()?.holdings.attempt()
     }
 
     /// `length` is that of the body, if it is known.
