@@ -258,6 +258,15 @@ class Desktop(unittest.TestCase):
             output = self.beside_desktop(f"a runaway, cgroups={cgroups}", f"TRIPOD_SHARE_CGROUPS={cgroups} tab tripod share --no-learn -- {runaway}")
             self.assertRegex(output, "whole budget(.|\n)*killed the command for lack of memory(.|\n)*exit 137(.|\n)*frames")
 
+    def test_a_command_may_use_the_swap_and_is_ended_when_that_is_full(self):
+        root("modprobe zram; echo 512M >/sys/block/zram0/disksize; mkswap -q /dev/zram0; swapon /dev/zram0")
+        self.addCleanup(root, "swapoff /dev/zram0; echo 1 >/sys/block/zram0/reset")
+        for cgroups in "true", "false":
+            share = f"TRIPOD_SHARE_CGROUPS={cgroups} tab tripod share --no-learn --"
+            script = f"for mib in 1450 3000; do {share} allocate steps $mib 0; echo exit $?; done"
+            output = self.beside_desktop(f"with swap, cgroups={cgroups}", script)
+            self.assertRegex(output, "exit 0(.|\n)*lack of memory(.|\n)*exit 137(.|\n)*frames")
+
     def test_eight_callers_that_exceed_the_machine_all_succeed(self):
         eight = "for n in $(seq 8); do (tab {} allocate steps 400 3; echo exit $?) & done; wait"
         self.beside_desktop("eight, without Tripod", eight.format(""))
