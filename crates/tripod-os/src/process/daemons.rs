@@ -1,12 +1,13 @@
 //! The daemons that work for a command, such as Gradle's or sccache: those that an earlier command has left behind, and
 //! to which this one has a connection. Only Linux tells.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::time::{Duration, Instant};
 
+use super::oom::{self, Preference};
+use super::own_id;
 use super::table::{self, Processes};
-use super::{oom, own_id};
 use crate::signal::{self, SIGKILL};
 
 mod connections;
@@ -19,6 +20,8 @@ const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(2);
 pub struct Daemons {
     serving: Vec<Daemon>,
     search_due: Option<Instant>,
+    /// The least that each daemon has held since the command began. That memory is taken with or without the command.
+    idle_bytes: BTreeMap<i32, u64>,
 }
 
 #[derive(Debug)]
@@ -30,20 +33,26 @@ struct Daemon {
 }
 
 impl Daemons {
-    /// The memory of the daemons that serve the processes `clients`. Several commands divide it by their connections.
+    /// How much the daemons that serve the processes `clients` have grown since the first call. Several commands divide
+    /// that by their connections.
     pub fn measure(&mut self, clients: &[i32], is_left_behind: impl Fn(i32) -> bool) -> u64 {
         let now = Instant::now();
         if !crate::portable::is_selected() && self.search_due.is_none_or(|due| now >= due) {
-            let found = search(clients, is_left_behind);
+            let found = self.search(clients, is_left_behind);
             self.serving.retain(|old| !found.iter().any(|new| new.pid == old.pid));
             self.release();
             self.serving = found;
             // Otherwise the kernel would kill every small command before a daemon that leaks.
-            self.pids().for_each(oom::prefer);
+            self.pids().for_each(|pid| oom::prefer(pid, Preference::BySize));
             self.search_due =
                 Some(now + (now.elapsed() * SEARCH_PAUSE_FACTOR).min(SEARCH_PAUSE_MAX));
         }
-        let part_bytes = |it: &Daemon| family(it.pid).used_bytes * it.own_clients / it.all_clients;
+        let part_bytes = |daemon: &Daemon| {
+            let used_bytes = family(daemon.pid).used_bytes;
+            let idle_bytes = self.idle_bytes.entry(daemon.pid).or_insert(used_bytes);
+            *idle_bytes = used_bytes.min(*idle_bytes);
+            (used_bytes - *idle_bytes) * daemon.own_clients / daemon.all_clients
+        };
         self.serving.iter().map(part_bytes).sum()
     }
 
@@ -63,14 +72,37 @@ impl Daemons {
     fn pids(&self) -> impl Iterator<Item = i32> {
         self.serving.iter().flat_map(|daemon| family(daemon.pid).pids)
     }
+
+    fn search(&mut self, clients: &[i32], is_left_behind: impl Fn(i32) -> bool) -> Vec<Daemon> {
+        // Agents give their commands sockets for standard input and output.
+        let own_sockets = sockets_of(clients, 3);
+        // The first search also learns the sizes: a daemon grows as soon as it is asked, before a search can find it.
+        if own_sockets.is_empty() && self.search_due.is_some() {
+            return Vec::new();
+        }
+        let peers = std::cell::LazyCell::new(connections::peers);
+        let serving = left_behind(clients, is_left_behind).into_iter().filter_map(|pid| {
+            let family = family(pid);
+            self.idle_bytes.entry(pid).or_insert(family.used_bytes);
+            if own_sockets.is_empty() {
+                return None;
+            }
+            let sockets = sockets_of(&family.pids, 0);
+            let ends =
+                || sockets.iter().filter_map(|it| peers.get(it)).filter(|it| !sockets.contains(it));
+            let own_clients = ends().filter(|end| own_sockets.contains(end)).count() as u64;
+            (own_clients > 0).then(|| Daemon {
+                pid,
+                own_clients,
+                all_clients: ends().count() as u64,
+            })
+        });
+        serving.collect()
+    }
 }
 
-fn search(clients: &[i32], is_left_behind: impl Fn(i32) -> bool) -> Vec<Daemon> {
-    // Agents give their commands sockets for standard input and output.
-    let own_sockets = sockets_of(clients, 3);
-    if own_sockets.is_empty() {
-        return Vec::new();
-    }
+/// The first process of each daemon that earlier commands have left.
+fn left_behind(clients: &[i32], is_left_behind: impl Fn(i32) -> bool) -> Vec<i32> {
     let mut left = BTreeSet::from_iter(table::all_pids().unwrap_or_default());
     left.retain(|pid| !clients.contains(pid) && is_left_behind(*pid));
     // A terminal multiplexer that was left behind may have started this very command.
@@ -79,15 +111,7 @@ fn search(clients: &[i32], is_left_behind: impl Fn(i32) -> bool) -> Vec<Daemon> 
             && !table::is_ancestor(*pid)
             && !table::ancestors(*pid).any(|above| left.contains(&above))
     };
-    let peers = std::cell::LazyCell::new(connections::peers);
-    let serving = left.iter().copied().filter(is_root).filter_map(|pid| {
-        let sockets = sockets_of(&family(pid).pids, 0);
-        let ends =
-            || sockets.iter().filter_map(|it| peers.get(it)).filter(|it| !sockets.contains(it));
-        let own_clients = ends().filter(|end| own_sockets.contains(end)).count() as u64;
-        (own_clients > 0).then(|| Daemon { pid, own_clients, all_clients: ends().count() as u64 })
-    });
-    serving.collect()
+    left.iter().copied().filter(is_root).collect()
 }
 
 fn family(root: i32) -> Processes {

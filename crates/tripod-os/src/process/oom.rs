@@ -9,18 +9,34 @@ use crate::cgroup::{CgroupPath, Version, stat};
 use crate::kernel_file;
 use crate::signal::SIGKILL;
 
-/// Makes the kernel choose a command before any ordinary process, however large that is (proc_pid_oom_score_adj(5)).
-const SCORE_ADJUSTMENT: &str = "1000";
 /// How long after a kill the end of a command is put down to it.
 const KILL_EXPLAINS_FOR: Duration = Duration::from_secs(2);
 
-/// Makes `pid` and its future children the first choice of the kernel. That needs no privilege.
-pub(super) fn prefer(pid: i32) {
+/// How much sooner than an ordinary process the kernel chooses a command (proc_pid_oom_score_adj(5)).
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Preference {
+    /// Before any ordinary process, however large that is: the command runs again.
+    Always,
+    /// Before any that has less than half of the memory. The kill is final, and cannot save the machine from a larger one.
+    BySize,
+}
+
+impl Preference {
+    fn score_adjustment(self) -> &'static str {
+        match self {
+            Self::Always => "1000",
+            Self::BySize => "500",
+        }
+    }
+}
+
+/// Makes `pid` and its future children an early choice of the kernel. That needs no privilege.
+pub(super) fn prefer(pid: i32, preference: Preference) {
     if crate::portable::is_selected() {
         return;
     }
     // The process may have ended, or belong to another user.
-    let _ = std::fs::write(format!("/proc/{pid}/oom_score_adj"), SCORE_ADJUSTMENT);
+    let _ = std::fs::write(format!("/proc/{pid}/oom_score_adj"), preference.score_adjustment());
 }
 
 /// Undoes `prefer` for the descendants of this process: they outlive their commands, so they are ordinary programs now.
@@ -33,9 +49,10 @@ pub fn spare_descendants() {
 
 pub(super) fn spare(pids: Vec<i32>) {
     let Ok(own) = kernel_file::read("/proc/self/oom_score_adj") else { return };
+    let raised = [Preference::Always, Preference::BySize].map(Preference::score_adjustment);
     for pid in pids {
         let file = format!("/proc/{pid}/oom_score_adj");
-        if kernel_file::read(&file).is_ok_and(|score| score.trim() == SCORE_ADJUSTMENT) {
+        if kernel_file::read(&file).is_ok_and(|score| raised.contains(&score.trim())) {
             let _ = std::fs::write(file, &own);
         }
     }

@@ -458,11 +458,15 @@ impl Tree {
     fn update_processes(&mut self) -> io::Result<()> {
         let processes = self.read_processes()?;
         let known = sorted(self.pids());
+        let preference = match self.roots.orphans {
+            Some(_) => oom::Preference::Always,
+            None => oom::Preference::BySize,
+        };
         processes
             .pids
             .iter()
             .filter(|pid| known.binary_search(pid).is_err())
-            .for_each(|pid| oom::prefer(*pid));
+            .for_each(|pid| oom::prefer(*pid, preference));
         self.file_bytes_max = self.file_bytes_max.max(processes.file_bytes_max);
         self.processes = processes;
         Ok(())

@@ -19,7 +19,7 @@ fn peaks_mib(program: &str) -> [u64; 2] {
 const UNTIL_MEASURED: &str = "
 import os
 def until_raised():
-    while int(open('/proc/self/oom_score_adj').read()) != 1000:
+    while int(open('/proc/self/oom_score_adj').read()) not in (500, 1000):
         os.sched_yield()
 def until_measured():
     open('/proc/self/oom_score_adj', 'w').write('999')

@@ -4,7 +4,7 @@ use super::{MIB, Machine, state_of, until_state};
 use crate::guides::is_installed;
 use crate::harness::{lacks_linux, runner_of, send};
 
-/// Holds 60 MiB and accepts connections, until its input ends.
+/// Holds 40 MiB and accepts connections, until its input ends. Takes 60 MiB more for a client that sends `!`.
 const DAEMON: &str = "
 import os, socket, sys, threading
 listener = socket.socket(getattr(socket, sys.argv[1]))
@@ -12,15 +12,35 @@ listener.bind('socket' if sys.argv[1] == 'AF_UNIX' else ('127.0.0.1', 0))
 listener.listen()
 if os.fork() == 0:
     os.setsid()
-    held = [b'x' * (60 << 20), socket.socketpair()[0]]  # The JVM keeps half a pair too.
-    threading.Thread(target=lambda: held.extend(iter(listener.accept, None)), daemon=True).start()
+    held = [b'x' * (40 << 20), socket.socketpair()[0]]  # The JVM keeps half a pair too.
+    def serve():
+        for client, _ in iter(listener.accept, None):
+            held.append(client)
+            if client.recv(1) == b'!':
+                held.append(b'x' * (60 << 20))
+    threading.Thread(target=serve, daemon=True).start()
+    with open('daemon.pid', 'w') as file:
+        file.write(str(os.getpid()))
     print(os.getpid(), repr(listener.getsockname()), sep='\\n', flush=True)
     sys.stdin.read()
+";
+
+/// Connects to the daemon, waits until Tripod has found that, and sends its third argument.
+const CLIENT: &str = "
+import os, socket, sys
+client = socket.socket(getattr(socket, sys.argv[1]))
+client.connect(eval(sys.argv[2]))
+daemon_score = f'/proc/{open(\"daemon.pid\").read()}/oom_score_adj'
+while int(open(daemon_score).read()) != 500:
+    os.sched_yield()
+client.send(sys.argv[3].encode())
+sys.stdin.read()
 ";
 
 fn machine_with_daemon() -> Machine {
     let machine = Machine::new();
     std::fs::write(machine.bench.path().join("daemon.py"), DAEMON).unwrap();
+    std::fs::write(machine.bench.path().join("client.py"), CLIENT).unwrap();
     machine
 }
 
@@ -41,7 +61,7 @@ fn a_daemon_survives_the_kill_of_the_command_that_started_it() {
 }
 
 #[test]
-fn the_commands_that_use_a_daemon_divide_its_memory() {
+fn a_daemon_counts_for_a_command_only_with_what_it_takes_meanwhile() {
     if lacks_linux() || !is_installed("python3") {
         return;
     }
@@ -52,19 +72,19 @@ fn the_commands_that_use_a_daemon_divide_its_memory() {
         first.line();
         let address = first.line();
         first.end();
-        let script = format!(
-            r#"python3 -c "import socket, sys; s = socket.socket(socket.{family}); s.connect({address}); sys.stdin.read()""#
-        );
+        let script = |request| format!(r#"python3 client.py {family} "{address}" {request}"#);
         let used_mib = |row: &serde_json::Value| row["used_bytes"].as_u64().unwrap() / MIB;
-        let mut one = machine.start("", &script);
+        let mut one = machine.start("", &script('!'));
         machine.until(|list| used_mib(&list[0]) >= 60);
-        let _other = machine.start("", &script);
-        machine.until(|list| {
-            list.len() == 3 && list[1..].iter().all(|row| (30..55).contains(&used_mib(row)))
-        });
+        let mut other = machine.start("", &script('?'));
+        machine.until(|list| list.len() == 3 && list[1..].iter().all(|row| used_mib(row) < 55));
+        other.end();
+        other.expect("started");
+        assert!(other.expect("ended")["memory_peak_bytes"].as_u64() < Some(30 * MIB));
         one.end();
         one.expect("started");
-        assert!(one.expect("ended")["memory_peak_bytes"].as_u64() > Some(60 * MIB));
+        let peak_mib = one.expect("ended")["memory_peak_bytes"].as_u64().unwrap() / MIB;
+        assert!((60..95).contains(&peak_mib), "{peak_mib}");
     }
 }
 
@@ -78,7 +98,7 @@ fn a_daemon_that_takes_the_machine_is_killed_with_its_client() {
     // The outer command only gives both one namespace.
     let script = r#"unset TRIPOD_SHARED; export TRIPOD_SHARE_DIR=$PWD/inner
         "$TRIPOD" share --mem 100M -- python3 daemon.py AF_UNIX
-        "$TRIPOD" share -- python3 -c "import socket; s = socket.socket(socket.AF_UNIX); s.connect('socket'); input()"
+        "$TRIPOD" share -- python3 client.py AF_UNIX "'socket'" !
         read line"#;
     let Some(mut both) = machine.start_with_meminfo("--mem 300M", script) else { return };
     let daemon = both.line().parse().unwrap();
