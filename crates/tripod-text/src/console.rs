@@ -9,8 +9,13 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::MakeExt;
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::format::{Writer, debug_fn};
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::printable;
+
+mod outbox;
+mod repeats;
 
 /// The exit code for bad usage; nothing was started.
 pub const EXIT_USAGE: u8 = 2;
@@ -36,14 +41,30 @@ pub fn start_log(format: LogFormat, level: LevelFilter) {
     }
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(io::stderr)
+        .with_writer(|| outbox::Stderr)
         // Reporting errors of the logger would panic when standard error is closed.
         .log_internal_errors(false)
         .with_ansi(io::stderr().is_terminal());
     match format {
-        LogFormat::Text => log.fmt_fields(debug_fn(write_field).delimited(" ")).init(),
-        LogFormat::Json => log.json().init(),
+        LogFormat::Text => {
+            let log = log.fmt_fields(debug_fn(write_field).delimited(" "));
+            log.finish().with(repeats::RepeatFilter).init();
+        }
+        LogFormat::Json => log.json().finish().with(repeats::RepeatFilter).init(),
     }
+}
+
+/// For a process that runs unattended: from now on, neither the log nor a message waits for the reader of standard error,
+/// and repeated warnings are summed up. This starts a thread, so call it after the last fork, and [`flush`] at the end.
+pub fn detach() {
+    repeats::start();
+    outbox::start(repeats::log_sums);
+}
+
+/// Writes what is left after [`detach`], if the reader takes it within two seconds.
+pub fn flush() {
+    repeats::log_last_sums();
+    outbox::flush();
 }
 
 /// The deprecated names of modules in the log, and their current ones.
@@ -89,5 +110,5 @@ pub fn say_lines(message: impl Display) {
 
 /// Uses one write, so that the messages of several processes do not mix.
 fn write_message(text: impl Display) {
-    let _ = io::stderr().write_all(format!("tripod: {text}\n").as_bytes());
+    let _ = outbox::Stderr.write_all(format!("tripod: {text}\n").as_bytes());
 }
