@@ -2,7 +2,7 @@
 //!
 //! A backup has the blocks of a [snapshot] and one more in front, under another magic. So its version is that of
 //! snapshots. The magic is `TRPDBACK`, and the first block has the number of tasks and the notes, in which a server
-//! keeps its `tokens.json`. A restore writes the other blocks as a snapshot whose index is 2^32 higher.
+//! keeps its `tokens.json`. A restore writes the other blocks as a snapshot with a far higher index and last ID.
 //!
 //! # Examples
 //! ```
@@ -22,27 +22,24 @@
 //! # }
 //! ```
 
+use std::fmt;
 use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::{fmt, iter};
 
 use crate::codec::{Decode, DecodeError, Encode};
 use crate::disk::RealDisk;
 use crate::engine::Engine;
-use crate::log;
+use crate::snapshot;
 use crate::snapshot::format::{
     BLOCK_HEADER_BYTES, BlockHeader, FILE_HEADER_BYTES, FileHeader, NoHeader, VERSION,
 };
-use crate::snapshot::{self, SnapshotWriter};
 use crate::snapshots::BLOCK_BYTES;
 use crate::table::Table;
+use crate::{log, renumber};
 
 const MAGIC: &[u8; 8] = b"TRPDBACK";
-
-/// A copy may lack leases that were granted. No later lease may get one of their tokens, which are numbers of commands.
-pub(crate) const TOKENS_SKIPPED: u64 = 1 << 32;
 
 /// Why a backup cannot be made, read or restored.
 #[derive(Debug, thiserror::Error)]
@@ -203,25 +200,25 @@ impl Contents {
         &self.notes
     }
 
+    /// Pauses its queues, so that the restored copy starts no task. Returns those that were not paused before.
+    pub fn pause(&mut self) -> Vec<Arc<str>> {
+        self.table.pause_all()
+    }
+
     /// Makes a directory that of a single queue with these contents, in one step.
+    ///
+    /// New tasks get IDs of 16 digits there, which no task has had since the backup was made.
     ///
     /// # Errors
     /// If it cannot be written, or a queue has used it.
-    pub fn restore(mut self, directory: &Path) -> io::Result<()> {
+    pub fn restore(self, directory: &Path) -> io::Result<()> {
         let _lock = log::lock(&RealDisk, directory).map_err(io::Error::other)?;
         if log::check(directory).map_or(true, |log| log.segments > 0 || log.damage.is_some())
             || !snapshot::indices(&RealDisk, directory)?.is_empty()
         {
             return Err(io::Error::other("it has a queue already"));
         }
-        let index = self.commands.saturating_add(TOKENS_SKIPPED);
-        let mut file = SnapshotWriter::create(directory, index).map_err(io::Error::other)?;
-        let queues = self.table.freeze();
-        for block in iter::once(queues).chain(iter::from_fn(|| self.table.next_block(BLOCK_BYTES)))
-        {
-            file.push(&block).map_err(io::Error::other)?;
-        }
-        file.finish().map(drop).map_err(io::Error::other)
+        renumber::save(self.table, self.commands, directory)
     }
 }
 

@@ -26,7 +26,6 @@ pub mod fuzz;
 mod preallocated;
 mod record;
 mod repair;
-#[cfg(feature = "cluster")]
 mod salvage;
 mod scan;
 mod segment;
@@ -36,16 +35,14 @@ mod syncing;
 mod tests;
 
 pub use repair::{Repaired, Report, check, repair_truncate};
+pub(crate) use salvage::salvage;
 pub use scan::TornTail;
 pub(crate) use segmented::lock;
 pub use segmented::{LogOptions, SegmentLog};
 pub use syncing::Syncing;
 #[cfg(feature = "cluster")]
 pub(crate) use {
-    repair::repair_truncate_on,
-    salvage::{salvage, salvage_file},
-    segment::member_mark,
-    segmented::is_full,
+    repair::repair_truncate_on, salvage::salvage_file, segment::member_mark, segmented::is_full,
 };
 
 /// The maximum index and epoch, so that sums of them cannot overflow.

@@ -4,10 +4,11 @@ use std::path::{Path, PathBuf};
 
 use crate::codec::{Decode, DecodeError};
 use crate::command::Command;
+use crate::disk::RealDisk;
 use crate::error::OpenError;
-use crate::log::{Log, LogError};
-use crate::snapshot;
+use crate::log::{self, Log, LogError, Repaired, Report};
 use crate::table::Table;
+use crate::{renumber, snapshot};
 
 /// A restored table.
 pub(crate) struct Restored {
@@ -16,21 +17,67 @@ pub(crate) struct Restored {
     pub(crate) applied: u64,
 }
 
-pub(crate) fn restore(directory: &Path, log: &mut dyn Log) -> Result<Restored, OpenError> {
-    let (mut table, mut applied) = match snapshot::newest(directory, log.first())? {
-        None => (Table::default(), log.first() - 1),
-        Some(mut snapshot) => {
-            let index = snapshot.index();
-            let foreign =
-                |error| foreign(directory, format!("the snapshot of entry {index}"), error);
-            let first = snapshot.next_block()?.unwrap_or_default();
-            let mut table = Table::restore(first).map_err(foreign)?;
-            while let Some(block) = snapshot.next_block()? {
-                table.load(block).map_err(foreign)?;
-            }
-            (table, index)
+/// Makes the directory of a single queue usable again after damage to its log, as [`log::repair_truncate`] does. The IDs of
+/// the tasks that are lost are not given again: new tasks get IDs of 16 digits.
+///
+/// # Errors
+/// If the directory is in use, or cannot be read or written.
+pub fn repair(directory: impl AsRef<Path>) -> Result<Option<Repaired>, LogError> {
+    let directory = directory.as_ref();
+    let lock = log::lock(&RealDisk, directory)?;
+    let report = log::check(directory)?;
+    // This comes first, since the queue can be opened as soon as the log is truncated.
+    if report.damage.is_some() {
+        match read_intact(directory, &report) {
+            Ok(Restored { table, applied }) => renumber::save(table, applied, directory)?,
+            Err(OpenError::Log(error)) => return Err(error),
+            // No queue can open this directory, so none gives IDs.
+            Err(_) => {}
         }
+    }
+    drop(lock);
+    log::repair_truncate(directory)
+}
+
+/// The table as of the last entry before the damage.
+fn read_intact(directory: &Path, report: &Report) -> Result<Restored, OpenError> {
+    let mut restored = read_snapshot(directory, report.first)?;
+    let mut unreadable = None;
+    log::salvage(&RealDisk, directory, &mut |index, entry| {
+        if index == restored.applied + 1 && index < report.next {
+            match Command::decode_all(entry) {
+                Ok(command) => {
+                    restored.table.apply(index, command);
+                    restored.applied = index;
+                }
+                Err(error) => unreadable = Some((index, error)),
+            }
+        }
+        Ok(())
+    })?;
+    match unreadable {
+        Some((index, error)) => Err(foreign(directory, format!("entry {index} of the log"), error)),
+        None => Ok(restored),
+    }
+}
+
+/// Reads the newest snapshot that a log can continue whose first entry is `log_first`.
+fn read_snapshot(directory: &Path, log_first: u64) -> Result<Restored, OpenError> {
+    let Some(mut snapshot) = snapshot::newest(directory, log_first)? else {
+        return Ok(Restored { table: Table::default(), applied: log_first - 1 });
     };
+    let applied = snapshot.index();
+    let foreign = |error| foreign(directory, format!("the snapshot of entry {applied}"), error);
+    let first = snapshot.next_block()?.unwrap_or_default();
+    let mut table = Table::restore(first).map_err(foreign)?;
+    while let Some(block) = snapshot.next_block()? {
+        table.load(block).map_err(foreign)?;
+    }
+    Ok(Restored { table, applied })
+}
+
+pub(crate) fn restore(directory: &Path, log: &mut dyn Log) -> Result<Restored, OpenError> {
+    let Restored { mut table, mut applied } = read_snapshot(directory, log.first())?;
     // The log was truncated after damage; the snapshot contains the missing entries.
     if log.next() <= applied {
         log.restart(applied + 1)?;

@@ -651,7 +651,22 @@ impl DurableQueue {
         if !is_queue_name(&queue) && self.look(|table| table.queue(&queue).is_none()) {
             return Err(QueueError::BadName { name: queue });
         }
-        self.act(Action::Configure { queue, settings: Box::new(settings) }).await.map(drop)
+        let settings = Box::new(settings);
+        self.act(Action::Configure { queue: Arc::clone(&queue), settings }).await?;
+        self.remove_surplus(&queue).await
+    }
+
+    /// Removes the ended tasks beyond the limits of a queue. These are changes of their own, so that each version replays
+    /// the log to the same table.
+    async fn remove_surplus(&self, queue: &str) -> Result<(), QueueError> {
+        let mut last = None;
+        // A task that cannot be removed would be named again.
+        while let Some(action) = self.look(|table| table.surplus(queue))
+            && last.replace(action.clone()).as_ref() != Some(&action)
+        {
+            self.act(action).await?;
+        }
+        Ok(())
     }
 
     /// Replaces the policy of a queue. [`configure`](Self::configure) leaves it alone.

@@ -20,11 +20,11 @@ use super::marks::{Marks, MarksFile};
 use super::raft::{LogId, Membership, SnapshotMeta, StoredMembership, Vote};
 use super::remnants::{Findings, Remnants};
 use super::standing::{self, FOLDER, Standing, is_member};
-use crate::backup::{Backup, TOKENS_SKIPPED};
+use crate::backup::Backup;
 use crate::disk::{Disk, RealDisk};
 use crate::engine::Engine;
 use crate::log::{self, LogOptions, SegmentLog};
-use crate::{OpenError, Table, open, snapshot};
+use crate::{OpenError, Table, open, renumber, snapshot};
 
 /// The contents of a directory that is about to become a member. It is locked meanwhile.
 pub struct Seed {
@@ -271,7 +271,10 @@ pub(super) fn found(host: &Host, image: &mut Image, member: &Member) -> io::Resu
         last.map_or((1, FIRST_INDEX), |last| (last.leader_id.term + 1, last.index + 1));
     let (id, first) = (member.id(), Some(LogId::new_term_index(term, index)));
     let members = Membership::from(BTreeMap::from([(id, member.clone())]));
-    image.commands += last.map_or(0, |_| TOKENS_SKIPPED);
+    if last.is_some() {
+        // The other members may have got further.
+        image.commands = renumber::skip_lost(&mut image.table, image.commands);
+    }
     image.machine = Machine {
         meta: SnapshotMeta {
             last_log_id: first,

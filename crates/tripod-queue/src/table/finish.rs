@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::queue::Queue;
 use super::shelf::{Needs, Shelf};
 use super::{TICK_TASKS_MAX, Table};
-use crate::command::Retention;
+use crate::command::{Action, Retention};
 use crate::effect::Effect;
 use crate::task::{EndInfo, TaskId, TaskState};
 use crate::time::Timestamp;
@@ -120,6 +120,25 @@ impl Table {
             kept.remove((at, id));
             self.let_go(id, effects);
         }
+    }
+
+    /// The action that removes the oldest ended tasks of a queue whose limits have been lowered. Pruning would drop a unique
+    /// key that is still in effect, so such a dead task stays until the next one dies.
+    pub(crate) fn surplus(&self, name: &str) -> Option<Action> {
+        let queue = &self.queues[*self.names.get(name)? as usize];
+        let oldest = |shelf: &Shelf, retention: Retention| {
+            let count = shelf.spare().len().saturating_sub(retention.tasks_max as usize);
+            Vec::from_iter(shelf.spare().iter().take(count).map(|(_, id)| *id))
+        };
+        let mut tasks = oldest(&queue.history, queue.settings.history);
+        tasks.truncate(TICK_TASKS_MAX);
+        if !tasks.is_empty() {
+            return Some(Action::Shed { tasks });
+        }
+        let mut tasks = oldest(&queue.dead, queue.settings.dead);
+        tasks.retain(|id| self.tasks.get(*id).is_some_and(|task| task.unique_until() <= self.now));
+        tasks.truncate(TICK_TASKS_MAX);
+        (!tasks.is_empty()).then_some(Action::Prune { tasks })
     }
 
     /// Removes a task whose retention has ended. If its unique key is still in effect, only the key

@@ -170,9 +170,23 @@ impl Table {
     }
 
     /// The ID that was given last.
-    #[cfg(feature = "cluster")]
     pub(crate) fn last_id(&self) -> u64 {
         self.last_id
+    }
+
+    /// Gives no ID up to `last_id` any more.
+    pub(crate) fn continue_after(&mut self, last_id: u64) {
+        self.last_id = self.last_id.max(last_id.min(LAST_ID_MAX));
+    }
+
+    /// Pauses all queues for the next snapshot, and returns those that were not paused before.
+    pub(crate) fn pause_all(&mut self) -> Vec<Arc<str>> {
+        let mut names = Vec::new();
+        for queue in self.queues.iter_mut().filter(|queue| !queue.paused) {
+            queue.paused = true;
+            names.push(Arc::clone(&queue.name));
+        }
+        names
     }
 
     /// The highest ID of a task that is there; 0 without any.
