@@ -4,12 +4,46 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// What needs attention, besides dead tasks and members of a cluster: `GET /v1/incidents`.
+/// What needs attention: `GET /v1/incidents`, without the severities of [`RatedIncidents`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Incidents {
-    /// The incidents, those of the whole server first.
+    /// The incidents, the most urgent first.
     pub incidents: Vec<Incident>,
+}
+
+/// What needs attention: `GET /v1/incidents`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Incidents"))]
+pub struct RatedIncidents {
+    /// The incidents, the most urgent first.
+    pub incidents: Vec<RatedIncident>,
+}
+
+/// Something that will not go well by itself, and how urgent that is.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Incident"))]
+#[non_exhaustive]
+pub struct RatedIncident {
+    /// What is wrong.
+    #[serde(flatten)]
+    pub incident: Incident,
+    /// How urgent it is.
+    #[serde(default)]
+    pub severity: Severity,
+}
+
+/// How urgent an incident is. The most urgent is the least.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Severity {
+    /// Work is refused or does not get done, now.
+    Critical,
+    /// Work goes on, but somebody has to look.
+    #[default]
+    Warning,
 }
 
 /// Something that will not go well by itself. `Display` writes it as one sentence.
@@ -52,9 +86,25 @@ pub enum IncidentKind {
     Growing,
     /// A schedule cannot add its task, or its last one has failed.
     Schedule,
+    /// A member of the cluster is of no use.
+    Member = 8,
+    /// The certificate for clients has expired, or will soon.
+    Certificate,
+    /// The server has as many connections as it can, and refuses more.
+    Connections,
+    /// A queue has dead tasks.
+    Dead,
     /// A type that this version does not know.
     #[serde(other)]
-    Other,
+    Other = 7,
+}
+
+impl Incident {
+    /// Adds a severity.
+    #[must_use]
+    pub fn rated(self, severity: Severity) -> RatedIncident {
+        RatedIncident { incident: self, severity }
+    }
 }
 
 impl fmt::Display for Incident {

@@ -67,7 +67,7 @@ pub use event::{EventFilter, Missed, TaskEvent};
 #[expect(deprecated, reason = "it stays for released programs")]
 pub use filter::replaced::Search;
 pub use filter::{BulkAction, Filter, QueryError, Rescheduling, Selection, TaskQuery};
-pub use incident::{Incident, IncidentKind, Incidents};
+pub use incident::{Incident, IncidentKind, Incidents, RatedIncident, RatedIncidents, Severity};
 #[expect(deprecated, reason = "they stay for released programs")]
 pub use lease::replaced::{
     Completion, Completions, Failure, Failures, Heartbeat, Heartbeats, Lease, LeaseRequest, Leases,

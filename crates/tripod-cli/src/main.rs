@@ -13,7 +13,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser};
-use tripod_text::console::{EXIT_USAGE, say};
+use tripod_text::console::{self, EXIT_USAGE, say};
 use tripod_text::failure::Failure;
 
 use crate::settings::SettingsError;
@@ -117,5 +117,7 @@ const RUN: &str = "run";
 
 fn main() -> ExitCode {
     let run = || Cli::read().map_err(Failure::usage)?.command.run(Cli::definition);
-    verbs::run_with_own_parser().unwrap_or_else(run).unwrap_or_else(Failure::report)
+    let code = verbs::run_with_own_parser().unwrap_or_else(run).unwrap_or_else(Failure::report);
+    console::flush();
+    code
 }

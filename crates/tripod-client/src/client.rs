@@ -89,6 +89,11 @@ impl Client {
         &self.endpoints[self.current.load(Ordering::Relaxed)].address
     }
 
+    /// How many servers or members the client knows.
+    pub fn addresses(&self) -> usize {
+        self.endpoints.len()
+    }
+
     /// Whether the client knows more than one member.
     pub fn has_failover(&self) -> bool {
         self.endpoints.len() > 1

@@ -179,6 +179,11 @@ impl Endpoint {
             io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {
                 ClientError::NoServer(address)
             }
+            _ if has_expired(error) => {
+                let problem =
+                    format!("its certificate has expired, or this clock is wrong ({error})");
+                ClientError::Unreachable { address, problem }
+            }
             // rustls reports certificate errors with this kind.
             io::ErrorKind::InvalidData => {
                 let problem = format!("{error}; set SSL_CERT_FILE to the certificates to trust");
@@ -236,6 +241,12 @@ async fn connect_socket(path: &Path) -> io::Result<UnixStream> {
 trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
+
+fn has_expired(error: &io::Error) -> bool {
+    use rustls::CertificateError::{Expired, ExpiredContext};
+    let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
+    matches!(inner, Some(rustls::Error::InvalidCertificate(Expired | ExpiredContext { .. })))
+}
 
 /// Trusts the certificates of the system, or those in `SSL_CERT_FILE`.
 ///

@@ -82,18 +82,22 @@ pub struct CommandTask {
     /// The memory that the user specified; otherwise it is estimated from commands of the same `kind`.
     memory_bytes: Option<u64>,
     kind: Arc<str>,
+    /// Whether it tells of dead or late tasks, and so must not wait for a job.
+    is_notice: bool,
 }
 
 impl CommandTask {
     /// `None` if the payload of the task is not a command that this version can run.
     pub fn of(task: &TaskInfo) -> Option<Self> {
         let StoredCommand { mut command, timeout_ms, notice } = stored_command(task)?;
-        if !notice.is_empty() {
+        let is_notice = !notice.is_empty();
+        if is_notice {
             let notice = serde_json::Value::Object(notice).to_string();
             command.environment.insert("TRIPOD_NOTICE".to_owned(), notice.as_str().into());
         }
         let (attempt, timeout) = (TaskAttempt::latest(task), timeout_ms.map(Duration::from_millis));
-        Self::new(attempt, command, Arc::clone(&task.kind), task.priority, timeout)
+        let command = Self::new(attempt, command, Arc::clone(&task.kind), task.priority, timeout)?;
+        Some(Self { is_notice, ..command })
     }
 
     /// `None` if the command is empty or has invalid base64. Time in which it waits does not count for the `timeout`.
@@ -134,7 +138,7 @@ impl CommandTask {
             timeout,
             starter: None,
         };
-        Some(Self { attempt, spec, memory_bytes, kind })
+        Some(Self { attempt, spec, memory_bytes, kind, is_notice: false })
     }
 }
 

@@ -9,6 +9,7 @@
 //! | `routes` | one module for each group of routes, with their handlers |
 //! | `worker` | leases command tasks, and records their results |
 //! | `http` | what all routes share: limits, bodies, responses, the OpenAPI document |
+//! | `gauges` | the metrics of connections, disk and certificate |
 //! | `watchdog` | checks whether the queue can still write to its disk |
 //! | `server` | the state that requests and background tasks share |
 //! | [`members`] | keys, joining and the network of a cluster; Raft is in `tripod::queue::cluster` |
@@ -18,6 +19,7 @@
 //!
 //! Beside them, `options` configures a server and `error` says why it ended. [`backup`] reads and restores a directory,
 //! `demand` records which workers ask for tasks, `peaks` how much memory those need, and `outline` shortens families.
+//! `certificate` is what clients get for TLS, `connections` limits their number,
 //! `memory` limits large requests, `problems` builds the errors of the API, and `wire` converts between the types of the
 //! API and of the queue. The crate writes a log, but prints nothing.
 #![allow(
@@ -37,10 +39,13 @@ pub use options::{Options, Requirement};
 
 pub mod access;
 pub mod backup;
+mod certificate;
 pub mod commands;
+mod connections;
 mod demand;
 pub mod directory;
 mod error;
+mod gauges;
 mod http;
 mod lifecycle;
 pub mod members;

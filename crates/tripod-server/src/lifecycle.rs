@@ -20,15 +20,16 @@ use tripod::metrics::runtime::RuntimeMetrics;
 use tripod::queue::log::LogError;
 use tripod::queue::{DurableQueue, OpenError};
 use tripod_machine::ledger;
-use tripod_os::signal::SIGTSTP;
 use tripod_os::{capacity, private, systemd};
-use tripod_runner::signals::Signals;
 use tripod_runner::{Limits, monitor};
 
 use crate::access::tokens::Tokens;
 use crate::access::{self, ListenerKind};
+use crate::certificate::{Certificate, RELOAD_EVERY};
 use crate::commands::{CommandSettings, CommandThread};
+use crate::connections::Connections;
 use crate::directory::{self, MadePrivate, OUTPUT};
+use crate::gauges;
 use crate::http::openapi;
 use crate::http::route::Route;
 use crate::members::{self, MemberError, Membership, Secret};
@@ -40,9 +41,11 @@ use crate::troubles::Troubles;
 use crate::watchdog;
 use crate::{Options, ServeError, demand, worker};
 use listeners::{ConnectionContext, Listeners, listener_kind};
+use signals::ServerSignals;
 
 mod joining;
 mod listeners;
+mod signals;
 
 /// The time between two attempts to get the lock of a killed server.
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
@@ -90,7 +93,7 @@ pub fn run(
         tracing::info!(processes, "killed the commands that the last server has left");
     }
     runtime.block_on(async {
-        let signals = Signals::listen(signals)?;
+        let signals = ServerSignals::listen(signals)?;
         let queue = opened.membership.as_ref().map(|_| opened.queue.clone());
         let served = serve(options, opened, secret, signals, warning, on_ready).await;
         // Close a member's queue even if the start has failed, since the thread of Raft holds a handle to it.
@@ -112,8 +115,9 @@ fn start_runtime() -> std::io::Result<tokio::runtime::Runtime> {
 /// Checks the limits, and that the listeners can be opened, without opening the queue.
 fn check_options(options: &Options, has_tokens: bool) -> Result<(), ServeError> {
     limits(options)?;
+    certificate(options)?;
     let runtime = tripod_runner::runtime::current_thread()?;
-    runtime.block_on(Listeners::open(options, has_tokens))?.socket_name.remove();
+    runtime.block_on(Listeners::open(options, has_tokens, None))?.socket_name.remove();
     Ok(())
 }
 
@@ -156,25 +160,28 @@ async fn serve(
     options: &Options,
     opened: OpenedQueue,
     secret: Option<Secret>,
-    mut signals: Signals,
+    mut signals: ServerSignals,
     warning: PermissionWarning<'_>,
     on_ready: impl FnOnce(&str),
 ) -> Result<(), ServeError> {
     let routes = routes::all();
     let _runtime_metrics = report_on_process(&opened.metrics);
     let server = Arc::new(create_server(options, opened, &routes)?);
+    signals.certificate.clone_from(&server.certificate);
+    gauges::register(&server);
     if let Some(membership) = &server.membership {
         members::metrics::register(&server.metrics, &membership.cluster);
         tokio::select! {
             started = joining::connect(&server, membership, &options.member, secret) => started?,
-            _ = stop_signal(&mut signals) => return Ok(()),
+            _ = signals.until_stop() => return Ok(()),
         }
         // The cluster may have its first token although this member has not received it yet.
         if listener_kind(options, !server.tokens.is_empty()).is_err() {
             let _ = membership.cluster.catch_up().await;
         }
     }
-    let listeners = Listeners::open(options, !server.tokens.is_empty()).await?;
+    let listeners =
+        Listeners::open(options, !server.tokens.is_empty(), server.certificate.as_ref()).await?;
     let (url, socket) = (listeners.url()?, listeners.socket_name.clone());
     let _is_first = server.url.set(listeners.local_url()?);
     if server.membership.is_some()
@@ -185,6 +192,8 @@ async fn serve(
     let all_closed = start(&server, &routes, listeners).await;
     on_ready(&url);
     drop(warning);
+    // Its warnings follow the line with the address too.
+    tokio::spawn(follow_certificate(Arc::clone(&server)));
     if server.tokens.is_empty() && !server.tokens.is_open() {
         tracing::warn!("{}", access::ALL_REMOVED);
     }
@@ -192,7 +201,7 @@ async fn serve(
 
     // After a failure of the disk, the server ends: only a restart can tell what was saved.
     let failure = tokio::select! {
-        _ = stop_signal(&mut signals) => None,
+        _ = signals.until_stop() => None,
         failure = failure(&server) => Some(failure),
     };
     systemd::notify("STOPPING=1");
@@ -201,7 +210,7 @@ async fn serve(
         () = stop(&server, all_closed) => {}
         // Acknowledged changes are already on disk, and the supervisor kills the running commands,
         // so only the next start takes longer. If the supervisor is dead, nothing else ends this process.
-        Some(signal) = stop_signal(&mut signals) => std::process::exit(128 + signal),
+        Some(signal) = signals.until_stop() => std::process::exit(128 + signal),
     }
     socket.remove();
     failure.map_or(Ok(()), Err)
@@ -243,9 +252,12 @@ fn create_server(
         memory: BodyBudgets::new(capacity::own_memory_bytes().unwrap_or(0) / 8),
         shutdown: CancellationToken::new(),
         command_error: watch::Sender::new(None),
+        connections: Connections::within_limit(),
+        certificate: certificate(options)?,
         demands: demand::Demands::new(),
         troubles: Troubles::default(),
         is_disk_full: AtomicBool::new(false),
+        has_pruned: AtomicBool::new(false),
     })
 }
 
@@ -290,6 +302,29 @@ async fn failure(server: &Server) -> ServeError {
 /// Watches the tokens for changes, so that the open requests of a removed token end.
 async fn follow_tokens(server: Arc<Server>) {
     server.shutdown.run_until_cancelled(server.tokens.follow()).await;
+}
+
+fn certificate(options: &Options) -> Result<Option<Arc<Certificate>>, ServeError> {
+    let files = options.tls_files.as_ref();
+    Ok(files.map(|(chain, key)| Certificate::read(chain, key)).transpose()?)
+}
+
+/// Serves a renewed certificate, and logs once that one is about to expire, and once that it has.
+async fn follow_certificate(server: Arc<Server>) {
+    let Some(certificate) = &server.certificate else { return };
+    let mut logged = None;
+    loop {
+        let warning = certificate.warning();
+        if let Some((_, text)) = warning.as_ref().filter(|_| warning != logged) {
+            tracing::warn!("{text}");
+        }
+        logged = warning;
+        server.sleep(RELOAD_EVERY).await;
+        if server.is_stopping() {
+            return;
+        }
+        certificate.reload();
+    }
 }
 
 /// Finishes the open requests, stops the commands and closes the queue.
@@ -341,18 +376,6 @@ impl Drop for PermissionWarning<'_> {
                 );
             }
             Err(error) => tracing::warn!(%error, "cannot check whether {path} is private"),
-        }
-    }
-}
-
-/// Waits for a signal to stop, and returns it; `None` if the supervisor is dead, because signals
-/// would no longer arrive.
-async fn stop_signal(signals: &mut Signals) -> Option<i32> {
-    loop {
-        match signals.next().await {
-            // The supervisor suspends itself; this process continues.
-            Some(SIGTSTP) => {}
-            end => return end,
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The state of a server.
 
+use std::fs::File;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
@@ -14,7 +15,9 @@ use tripod::queue::cluster::Cluster;
 use tripod_api::{COMMAND_QUEUE, Problem, command_queue_of};
 
 use crate::access::tokens::Tokens;
+use crate::certificate::Certificate;
 use crate::commands::CommandThread;
+use crate::connections::Connections;
 use crate::demand::Demands;
 use crate::members::Membership;
 use crate::memory::BodyBudgets;
@@ -35,6 +38,9 @@ pub(crate) struct Server {
     pub(crate) commands: CommandThread,
     /// The folder with the output of commands.
     pub(crate) output: PathBuf,
+    pub(crate) connections: Connections,
+    /// `None` without TLS.
+    pub(crate) certificate: Option<Arc<Certificate>>,
     pub(crate) demands: Demands,
     pub(crate) peaks: Peaks,
     pub(crate) troubles: Troubles,
@@ -49,6 +55,8 @@ pub(crate) struct Server {
     pub(crate) command_error: watch::Sender<Option<String>>,
     /// Whether a write has failed because the disk was full, and none has succeeded since.
     pub(crate) is_disk_full: AtomicBool,
+    /// Whether tasks were pruned here since their output was last swept.
+    pub(crate) has_pruned: AtomicBool,
 }
 
 impl Server {
@@ -71,6 +79,11 @@ impl Server {
         if queue == COMMAND_QUEUE {
             *queue = self.command_queue();
         }
+    }
+
+    /// The free space of the disk that has the data directory; `None` if the system does not tell.
+    pub(crate) fn disk_free_bytes(&self) -> Option<u64> {
+        tripod_os::files::free_bytes(&File::open(self.output.parent()?).ok()?)
     }
 
     pub(crate) fn is_stopping(&self) -> bool {

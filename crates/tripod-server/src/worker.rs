@@ -35,6 +35,9 @@ mod sweep;
 
 const NAME: &str = "tripod serve";
 
+/// The kinds of the tasks that the policy of a queue adds.
+const NOTICE_KINDS: [&str; 2] = ["on_dead", "on_late"];
+
 /// The duration of a lease; a single server renews it three times as often.
 pub(crate) const LEASE: Duration = Duration::from_secs(60);
 
@@ -178,10 +181,18 @@ pub(crate) fn leases_in(
     Ok(leases.map(|(task, lease)| Claim { task, token: lease.token }).collect())
 }
 
+/// Leases as many commands as there is room for. Notices do not wait for room.
 async fn lease(server: &Server) -> Result<Vec<Lease>, QueueError> {
-    let room = u32::try_from(server.commands.until_capacity().await).unwrap_or(u32::MAX);
-    let request = LeaseRequest::new(queues(server), name(server), LEASE).tasks_max(room);
-    server.queue.lease(&request.owner(lease_owner("server"))).await
+    let request =
+        LeaseRequest::new(queues(server), name(server), LEASE).owner(lease_owner("server"));
+    let notices = request.clone().kinds(NOTICE_KINDS);
+    let room = tokio::select! {
+        biased;
+        room = server.commands.until_capacity() => room,
+        // A cluster with old members refuses to lease by kind, and has no notices either.
+        Ok(leases) = server.queue.lease(&notices) => return Ok(leases),
+    };
+    server.queue.lease(&request.tasks_max(u32::try_from(room).unwrap_or(u32::MAX))).await
 }
 
 /// Submits the command before returning, so that the next capacity includes it.

@@ -26,7 +26,7 @@ use tripod_text::units::{parse_duration, parse_size, whole_ms};
 
 use super::overwrite::ProtectedFiles;
 use super::remote::filter::parse_label;
-use super::remote::time::parse_time;
+use super::remote::time::{parse_start, question_if_past};
 use super::remote::{ServerArgs, print_as};
 use super::unread_input::UnreadInput;
 use super::wait;
@@ -59,7 +59,7 @@ pub(crate) struct AddArgs {
     #[arg(
         value_name = "COMMAND",
         trailing_var_arg = true,
-        required_unless_present = "json_payload"
+        required_unless_present_any = ["json_payload", "kind", "queue"]
     )]
     command: Vec<OsString>,
 
@@ -110,8 +110,8 @@ pub(crate) struct AddArgs {
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, conflicts_with = "at")]
     delay: Option<Duration>,
 
-    /// Start the task no earlier than this local time, such as 2026-12-17T09:30
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    /// Start the task no earlier than this local time, such as 23:00 or 2026-12-17T09:30
+    #[arg(long, value_name = "TIME", value_parser = parse_start)]
     at: Option<Time>,
 
     /// Maximum number of attempts [default: 1 for a command, 10 for a worker's task]
@@ -168,6 +168,10 @@ pub(crate) struct AddArgs {
 enum AddError {
     #[error("there is no member {0:?}; `tripod cluster` lists them")]
     UnknownMember(String),
+    #[error(
+        "a task for a worker needs a payload, as in --json-payload '{{}}'; or give a command after --"
+    )]
+    NoPayload,
     #[error("cannot find the working directory: {0}")]
     Directory(io::Error),
     #[error("invalid --env {0:?}; write NAME=VALUE")]
@@ -189,6 +193,10 @@ fn priorities() -> impl TypedValueParser<Value = Priority> {
 
 pub(super) async fn run(args: &AddArgs) -> VerbResult {
     let payload = args.json_payload.as_deref();
+    if payload.is_none() && args.command.is_empty() {
+        return Err(Failure::usage(AddError::NoPayload));
+    }
+    question_if_past(args.at);
     if let Some(file) =
         payload.and_then(|text| text.strip_prefix('@').or((text == "-").then_some(text)))
     {

@@ -41,9 +41,9 @@ enum DataVerb {
     Backup(backup::BackupArgs),
     /// Make a new data directory from a backup, for a single server or the first member of a new cluster
     Restore(backup::RestoreArgs),
-    /// Read the whole log, or all files of a member of a cluster, and report damage; changes nothing
+    /// Read the whole log, all files of a member of a cluster, or a backup, and report damage; changes nothing
     Check {
-        /// Data directory of the server
+        /// Data directory of the server, or the file of a backup; - reads a backup from standard input
         directory: PathBuf,
         /// Print a JSON object
         #[arg(long)]
@@ -66,6 +66,9 @@ pub(super) fn run(args: &DataArgs) -> VerbResult {
     match &args.verb {
         DataVerb::Backup(args) => backup::backup(args),
         DataVerb::Restore(args) => backup::restore(args),
+        DataVerb::Check { directory: file, json } if file == "-" || file.is_file() => {
+            backup::check(file, *json)
+        }
         DataVerb::Check { directory, json } => check(directory, *json).map_err(Failure::usage),
         DataVerb::Repair { directory, .. } => repair(directory).map_err(Failure::usage),
     }
@@ -102,7 +105,7 @@ fn repair(directory: &Path) -> Result<ExitCode, LogError> {
         ));
         return Ok(ExitCode::from(EXIT_USAGE));
     }
-    let Some(repaired) = log::repair_truncate(existing(directory)?)? else {
+    let Some(repaired) = tripod::queue::repair(existing(directory)?)? else {
         writeln!(io::stdout(), "the log is intact; nothing was changed")?;
         return Ok(ExitCode::SUCCESS);
     };

@@ -5,7 +5,8 @@ use std::process::ExitCode;
 
 use clap::Args;
 use futures_util::StreamExt;
-use tripod_api::{OutputRange, Stream};
+use tripod_api::{OutputRange, Stream, Task};
+use tripod_client::{Client, retry_during_outage};
 use tripod_text::failure::{Failure, OutputError, VerbResult};
 
 use super::remote::{EXIT_CODES, ServerArgs};
@@ -27,17 +28,47 @@ pub(crate) struct LogArgs {
 
 pub(super) async fn run(args: &LogArgs) -> VerbResult {
     let client = args.server.client()?;
-    let copy = async |stream, out: &mut dyn Write| {
-        let range = OutputRange { stream, from: 0, follow: args.follow };
-        let path = format!("/v1/tasks/{}/output?{}", args.id, range.to_query());
-        let mut parts = client.stream(&path).await?;
-        while let Some(part) = parts.next().await {
-            out.write_all(&part?).and_then(|()| out.flush()).map_err(OutputError::from)?;
-        }
-        Ok::<_, Failure>(())
-    };
     // The second stream is empty unless the command uses --split-output.
-    let (mut out, mut err) = (io::stdout(), io::stderr());
-    tokio::try_join!(copy(Stream::Out, &mut out), copy(Stream::Err, &mut err))?;
+    tokio::try_join!(
+        copy(&client, args, Stream::Out, io::stdout()),
+        copy(&client, args, Stream::Err, io::stderr())
+    )?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Prints one stream. If the member that sends it fails, the next one goes on where that has stopped.
+async fn copy(
+    client: &Client,
+    args: &LogArgs,
+    stream: Stream,
+    mut out: impl Write,
+) -> Result<(), Failure> {
+    let task_path = format!("/v1/tasks/{}", args.id);
+    let attempt = async || client.get::<Task>(&task_path).await.map(|task| task.attempts.max(1));
+    let open = async |from| {
+        let range = OutputRange { stream, from, follow: args.follow };
+        client.stream(&format!("{task_path}/output?{}", range.to_query())).await
+    };
+    let mut followed = if client.has_failover() { attempt().await? } else { 1 };
+    let mut printed_bytes = 0;
+    let mut parts = open(0).await?;
+    while let Some(part) = parts.next().await {
+        match part {
+            Ok(bytes) => {
+                out.write_all(&bytes).and_then(|()| out.flush()).map_err(OutputError::from)?;
+                printed_bytes += bytes.len() as u64;
+            }
+            // Without --follow, the member that has the output may be the one that fails each time.
+            Err(error) if args.follow && client.has_failover() && error.is_outage() => {
+                let latest = retry_during_outage(&attempt).await?;
+                if std::mem::replace(&mut followed, latest) != latest {
+                    // The bytes so far were of several attempts, so the latest is printed from its beginning.
+                    printed_bytes = 0;
+                }
+                parts = retry_during_outage(|| open(printed_bytes)).await?;
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
 }

@@ -5,14 +5,14 @@ use tripod_api::{BulkAction, Time};
 use tripod_text::failure::VerbResult;
 
 use super::remote::bulk::{AFTER_HELP, SelectionArgs};
-use super::remote::time::parse_time;
+use super::remote::time::{parse_start, question_if_past};
 
 /// Change when waiting tasks start.
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct RescheduleArgs {
-    /// Earliest start, such as 2026-12-17T09:30 [default: now]
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    /// Earliest start, such as 23:00 or 2026-12-17T09:30 [default: now]
+    #[arg(long, value_name = "TIME", value_parser = parse_start)]
     at: Option<Time>,
 
     #[command(flatten)]
@@ -20,5 +20,6 @@ pub(crate) struct RescheduleArgs {
 }
 
 pub(super) async fn run(args: &RescheduleArgs) -> VerbResult {
+    question_if_past(args.at);
     args.tasks.change(BulkAction::Reschedule(args.at)).await
 }

@@ -16,7 +16,7 @@ use tripod_os::process::supervisor::{self, Role};
 use tripod_os::socket::{self, SocketError};
 use tripod_server::members::{FirstToken, Invitation, JoinError, Peers, parse_address, parse_name};
 use tripod_server::{MemberOptions, Options, Requirement, ServeError};
-use tripod_text::console::{LogFormat, say};
+use tripod_text::console::{self, LogFormat, say};
 use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::units::{parse_duration, parse_memory};
 
@@ -26,6 +26,8 @@ use super::no_effect;
 const AFTER_HELP: &str = "\
 Only your user can connect to the socket, so it needs no token. The loopback address needs none \
 either, until `tripod token add` creates the first one; then every request to an address needs a token.
+
+SIGHUP reloads the certificate, which is also read again every 10 seconds.
 
 Exit codes: 0 stopped by SIGTERM or SIGINT, 1 failed, 2 bad usage or the directory is in use.
 
@@ -176,9 +178,12 @@ pub(super) fn run(args: ServeArgs) -> VerbResult {
     let (log_format, options) = (args.log_format, Options::from(args));
     let served = match supervisor::split() {
         Ok(Role::Supervisor(code)) => return Ok(code),
-        Ok(Role::Runner(signals)) => tripod_server::run(&options, signals, |url| {
-            announce(&options.directory, url, &options.socket, log_format)
-        }),
+        Ok(Role::Runner(signals)) => {
+            console::detach();
+            tripod_server::run(&options, signals, |url| {
+                announce(&options.directory, url, &options.socket, log_format)
+            })
+        }
         Err(error) => Err(error.into()),
     };
     served.map(|()| ExitCode::SUCCESS).map_err(failure)

@@ -118,11 +118,7 @@ pub(super) async fn run(args: &TokenArgs) -> VerbResult {
         TokenVerb::Add { directory, name, roles } => {
             let failed = |error| TokenError::File { path: directory.join(tokens::FILE), error };
             private::create_folders(directory).map_err(failed)?;
-            let token = change(directory, |tokens| tokens.add(name, roles)).await?;
-            // Even a closed pipe is an error here, since the token cannot be shown again.
-            writeln!(io::stdout(), "{token}")
-                .map_err(io::Error::other)
-                .map_err(OutputError::from)?;
+            add(directory, name, roles).await?;
         }
         TokenVerb::Ls { directory } => {
             let TokenSet { tokens, .. } = read(directory).await?;
@@ -140,6 +136,23 @@ pub(super) async fn run(args: &TokenArgs) -> VerbResult {
         TokenVerb::Open { directory } => change(directory, TokenSet::allow_without_token).await?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Creates a token and prints it. A token that nobody has seen is removed, since a first one would lock everybody out.
+async fn add(directory: &Path, name: &str, roles: &[Role]) -> Result<(), Failure> {
+    let add = |tokens: &mut TokenSet| Ok((tokens.is_open(), tokens.add(name, roles)?));
+    let (was_open, token) = change(directory, add).await?;
+    // Even a closed pipe is an error here, since the token cannot be shown again.
+    let Err(error) = writeln!(io::stdout(), "{token}") else { return Ok(()) };
+    let take_back = |tokens: &mut TokenSet| match tokens.remove(name)? {
+        0 if was_open => tokens.allow_without_token(),
+        _ => Ok(()),
+    };
+    let failure = Failure::from(OutputError::from(io::Error::other(error)));
+    Err(match change(directory, take_back).await {
+        Ok(()) => failure.hint("the token was not kept"),
+        Err(_) => failure.hint("remove the token with `tripod token rm`"),
+    })
 }
 
 fn write_token(out: &mut dyn Write, token: &Token) -> io::Result<()> {

@@ -87,6 +87,7 @@ pub(super) fn run(args: WorkArgs) -> VerbResult {
         Role::Supervisor(code) => return Ok(code),
         Role::Runner(signals) => signals,
     };
+    tripod_text::console::detach();
     let runtime = tripod_runner::runtime::current_thread().map_err(WorkError::from)?;
     let worked = runtime.block_on(tripod_work::run(options, signals));
     runtime.shutdown_background();

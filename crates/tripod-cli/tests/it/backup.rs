@@ -82,16 +82,59 @@ fn a_backup_under_load_has_all_that_was_acknowledged() {
     ");
     sh(&bench, "test ! -e none; test ! -e x; tripod data backup - --directory tasks > stopped");
 
-    for (file, last) in [("running", before), ("stopped", acknowledged.into_inner())] {
+    let mut highest_id = acknowledged.into_inner();
+    for (file, last) in [("running", before), ("stopped", highest_id), ("running", before)] {
         sh(&bench, &format!("rm -r tasks; tripod data restore {file} tasks"));
         let server = Server::start(&bench, &["--require", "data"]);
         let count: u64 = sh(&bench, "tripod ls --json --limit 1000 | wc -l").parse().unwrap();
         assert!(count >= last, "{file} has {count} tasks of {last}");
-        assert_eq!(sh(&bench, "tripod add --json-payload 1"), (count + 1).to_string());
+        let id = sh(&bench, "tripod add --json-payload 1").parse().unwrap();
+        assert!(
+            std::mem::replace(&mut highest_id, id) < id,
+            "the ID {id} may have been given before"
+        );
         assert_eq!(sh(&bench, STATE), state);
         assert_eq!(server.get("/v1/queues").status, 401);
         server.stop();
     }
+}
+
+#[test]
+fn a_backup_can_be_checked_and_restored_without_running_its_tasks() {
+    let bench = Bench::new();
+    let server = Server::start(&bench, &[]);
+    sh(
+        &bench,
+        "tripod add --delay 1h -- touch ran; tripod queues --add old; tripod pause old; tripod data backup saved",
+    );
+    server.stop();
+    assert_session!(terminal(&bench), @r"
+    $ tripod data check saved
+    the backup is intact: 1 task in 3 queues, as of [TIME]
+    $ head -c -1 saved | tripod data check -
+    exit code: 1
+    --- stderr
+    tripod: cannot use the backup -: it is damaged or incomplete from byte [N] on
+    ");
+    let said = sh(&bench, "rm -r tasks; tripod data restore --paused saved tasks 2>&1");
+    assert!(said.ends_with("until `tripod resume QUEUE`: default, commands"), "{said}");
+    let _server = Server::start(&bench, &[]);
+    assert!(sh(&bench, "tripod reschedule 1 >&2; tripod why --task 1").contains("paused"));
+    sh(&bench, "test ! -e ran; tripod resume commands; tripod wait 1; test -e ran");
+}
+
+#[test]
+fn the_ids_of_tasks_that_a_repair_discards_are_not_given_again() {
+    let bench = Bench::new();
+    let server = Server::start(&bench, &[]);
+    for payload in ["kept", "damaged", "lost"] {
+        server.add(&json!({ "payload": payload }));
+    }
+    server.kill();
+    sh(&bench, "sed -i s/damaged/DAMAGED/ tasks/log-*; tripod data repair --truncate tasks");
+    let server = Server::start(&bench, &[]);
+    assert_eq!([1, 2, 3].map(|id| server.get(&format!("/v1/tasks/{id}")).status), [200, 404, 404]);
+    assert!(server.add(&json!({})) > 3);
 }
 
 #[test]

@@ -57,6 +57,7 @@ mod serve_policy;
 mod serve_problems;
 mod serve_schema;
 mod serve_steps;
+mod serve_unattended;
 mod serve_worker;
 mod settings;
 mod share;

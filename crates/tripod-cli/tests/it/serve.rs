@@ -127,7 +127,7 @@ impl Server {
     }
 
     /// Leases a task, and returns the claim.
-    fn lease(&self, request: &Value) -> Value {
+    pub(crate) fn lease(&self, request: &Value) -> Value {
         let reply = self.post("/v1/leases", request);
         let lease = &reply.body["leases"][0];
         assert_eq!((reply.status, lease["attempt"].is_u64()), (200, true), "{reply:?}");

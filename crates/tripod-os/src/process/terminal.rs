@@ -15,6 +15,11 @@ use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetpgrp, tcsetattr}
 use super::groups::{is_in_foreground, own_group};
 use crate::signal::SignalSet;
 
+/// Whether this process has a controlling terminal. It loses that when the terminal hangs up.
+pub fn is_present() -> bool {
+    File::open("/dev/tty").map_or_else(|error| super::is_shortage(&error), |_| true)
+}
+
 /// The terminal of this process, to be given to its commands one after the other.
 #[derive(Debug)]
 pub struct Terminal {

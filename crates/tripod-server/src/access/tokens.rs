@@ -138,6 +138,11 @@ impl TokenSet {
         Ok(self.tokens.len())
     }
 
+    /// Whether requests need no token.
+    pub fn is_open(&self) -> bool {
+        self.is_open
+    }
+
     /// Allows requests without a token, until one is created.
     pub fn allow_without_token(&mut self) -> Result<(), TokenError> {
         if !self.tokens.is_empty() {

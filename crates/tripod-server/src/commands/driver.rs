@@ -28,6 +28,8 @@ const PREFETCH: usize = 4;
 /// How many commands may be submitted beyond the running ones if the server ignores the capacity:
 /// the scheduler orders them by priority.
 const QUEUED_MAX: usize = 1024;
+/// How many commands of notices can run beside the jobs.
+const NOTICES_MAX: usize = 4;
 /// How often to save the estimates, so that a crash loses little.
 const SAVE_EVERY: Duration = Duration::from_secs(300);
 
@@ -101,7 +103,7 @@ impl Driver {
             metrics: settings.metrics.clone(),
             delay: Duration::ZERO,
             starts_in_order: false,
-            services: 0,
+            services: NOTICES_MAX,
         };
         let mut driver = Self {
             runner: Runner::start(setup, |text| tracing::warn!("{text}"))?,
@@ -200,12 +202,14 @@ impl Driver {
         // Without a reservation, the budget would not limit the command.
         let memory_bytes = command.memory_bytes.map(|bytes| bytes.max(RESERVATION_BYTES_MIN));
         let identity = command.spec.program.identity();
-        let need = Need::new(
+        let mut need = Need::new(
             Arc::clone(&command.kind),
             Some(identity.as_encoded_bytes()),
             None,
             memory_bytes,
         );
+        // Like a service, it takes no job and is never paused.
+        need.is_service = command.is_notice;
         self.last_number += 1;
         let number = self.last_number;
         command.spec.number = number;

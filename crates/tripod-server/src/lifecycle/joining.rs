@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tripod::queue::cluster::{Cluster, Standing, is_member, restore_mark};
-use tripod_runner::signals::Signals;
 
-use super::{check_options, failure, stop_signal};
+use super::{ServerSignals, check_options, failure};
 use crate::members::{self, Formation, JoinError, MemberError, Membership, Secret};
 use crate::routes::MemberRoutes;
 use crate::server::Server;
@@ -66,7 +65,7 @@ pub(super) fn form(
     let formation = Formation { directory, options: member, peers, secret, needs_tokens };
     let runtime = tripod_runner::runtime::current_thread()?;
     let formed = runtime.block_on(async {
-        let mut signals = Signals::listen(signals.try_clone()?)?;
+        let mut signals = ServerSignals::listen(signals.try_clone()?)?;
         tokio::select! {
             formed = formation.run() => match formed {
                 Err(JoinError::NoTokens) => {
@@ -74,7 +73,7 @@ pub(super) fn form(
                 }
                 formed => Ok(formed.map(|()| true)?),
             },
-            _ = stop_signal(&mut signals) => Ok(false),
+            _ = signals.until_stop() => Ok(false),
         }
     });
     // This closes the port, but does not wait for a name server.

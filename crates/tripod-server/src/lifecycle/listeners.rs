@@ -1,36 +1,38 @@
 //! Opens the Unix socket and the TCP address, and accepts their connections.
 
 use std::convert::Infallible;
-use std::fs::File;
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
 use tripod_os::network;
-use tripod_os::secret::{self, Exposed};
 use tripod_os::socket::{BoundSocket, SocketName};
-use tripod_text::pem::{self, PemError};
 
 use crate::access::ListenerKind;
+use crate::certificate::Certificate;
+use crate::connections::Place;
 use crate::http::input::ClientInput;
+use crate::http::route::refuse;
+use crate::problems::unavailable;
 use crate::routes::RequestHandler;
 use crate::server::Server;
-use crate::{Options, ServeError, TlsError, wait_on_shortage};
+use crate::{Options, ServeError, wait_on_shortage};
 
 /// How long a client may take for the head of a request, and for a TLS handshake.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The maximum size of a request head: 64 KiB each for the URL and the headers.
 const HEAD_BYTES_MAX: usize = 128 << 10;
+
+/// How long a connection may stay for which there is no room.
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a client may leave a response unread.
 const UNREAD_TIMEOUT: Duration = Duration::from_secs(60);
@@ -45,10 +47,13 @@ pub(super) struct Listeners {
 }
 
 impl Listeners {
-    pub(super) async fn open(options: &Options, has_tokens: bool) -> Result<Self, ServeError> {
+    pub(super) async fn open(
+        options: &Options,
+        has_tokens: bool,
+        certificate: Option<&Arc<Certificate>>,
+    ) -> Result<Self, ServeError> {
         let listener_kind = listener_kind(options, has_tokens)?;
-        let files = options.tls_files.as_ref();
-        let tls = files.map(|(certificate, key)| acceptor(certificate, key)).transpose()?;
+        let tls = certificate.map(Certificate::acceptor);
         let listener = TcpListener::bind(options.listen).await;
         let listener =
             listener.map_err(|error| ServeError::Listen { address: options.listen, error })?;
@@ -94,32 +99,6 @@ pub(super) fn listener_kind(
     }
 }
 
-/// Reads a certificate and its key, for TLS 1.3.
-fn acceptor(certificate: &Path, key: &Path) -> Result<TlsAcceptor, TlsError> {
-    let key_der = secret::open(key, warn_if_exposed).map_err(PemError::from).and_then(pem::key);
-    let key_der = key_der.map_err(|error| TlsError::Key { path: key.into(), error })?;
-    let chain = File::open(certificate).map_err(PemError::from).and_then(pem::certificates);
-    let chain = chain.map_err(|error| TlsError::Certificate { path: certificate.into(), error })?;
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let config = ServerConfig::builder_with_provider(provider)
-        .with_protocol_versions(&[&rustls::version::TLS13])
-        .and_then(|config| config.with_no_client_auth().with_single_cert(chain, key_der));
-    let config = config.map_err(|error| TlsError::Mismatch {
-        certificate: certificate.into(),
-        key: key.into(),
-        error,
-    })?;
-    Ok(TlsAcceptor::from(Arc::new(config)))
-}
-
-/// Logs that other users may know the key of the certificate, unless it belongs to root and a
-/// group: servers often share a key like that.
-fn warn_if_exposed(exposed: Exposed) {
-    if !matches!(exposed, Exposed::ReadableByGroupOfRoot { .. }) {
-        tracing::warn!("{exposed}");
-    }
-}
-
 /// The state that all connections of a listener share. The server waits until every copy is
 /// dropped.
 #[derive(Clone)]
@@ -135,7 +114,10 @@ impl ConnectionContext {
         let shutdown = &self.server.shutdown;
         while let Some(accepted) = shutdown.run_until_cancelled(listener.accept()).await {
             match accepted {
-                Ok((stream, _)) => drop(tokio::spawn(self.clone().serve(stream))),
+                Ok((stream, _)) => {
+                    let place = self.server.connections.place(true).await;
+                    spawn(self.clone().serve(stream, place.is_served), place);
+                }
                 Err(error) => wait_on_shortage(&error).await,
             }
         }
@@ -151,9 +133,12 @@ impl ConnectionContext {
                     let _ = stream.set_nodelay(true);
                     // Close the connection of a client that does not read, or has disappeared.
                     network::limit_stall(&stream, UNREAD_TIMEOUT);
+                    let place = self.server.connections.place(false).await;
                     match self.tls.clone() {
-                        Some(tls) => drop(tokio::spawn(self.clone().serve_tls(tls, stream))),
-                        None => drop(tokio::spawn(self.clone().serve(stream))),
+                        Some(tls) => {
+                            spawn(self.clone().serve_tls(tls, stream, place.is_served), place)
+                        }
+                        None => spawn(self.clone().serve(stream, place.is_served), place),
                     }
                 }
                 Err(error) => wait_on_shortage(&error).await,
@@ -161,16 +146,24 @@ impl ConnectionContext {
         }
     }
 
-    async fn serve_tls(self, tls: TlsAcceptor, stream: tokio::net::TcpStream) {
+    async fn serve_tls(self, tls: TlsAcceptor, stream: tokio::net::TcpStream, is_served: bool) {
         match tokio::time::timeout(HEAD_TIMEOUT, tls.accept(stream)).await {
-            Ok(Ok(stream)) => self.serve(stream).await,
+            Ok(Ok(stream)) => self.serve(stream, is_served).await,
             Ok(Err(error)) => tracing::debug!(%error, "a client does not speak TLS 1.3"),
             Err(_) => tracing::debug!("a client was too slow to start TLS"),
         }
     }
 
     /// Answers the requests of a connection. When the server stops, the current request is still answered.
-    async fn serve(self, stream: impl AsyncRead + AsyncWrite + Send + 'static) {
+    async fn serve(
+        self,
+        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        is_served: bool,
+    ) {
+        if !is_served {
+            // Boxed, so that it does not enlarge the task of every connection.
+            return Box::pin(turn_away(stream, self.server.connections.max)).await;
+        }
         let (input, output) = tokio::io::split(stream);
         let input = ClientInput::new(input);
         let stream = tokio::io::join(input.clone(), output);
@@ -194,4 +187,30 @@ impl ConnectionContext {
             tracing::debug!(%error, "a connection was lost");
         }
     }
+}
+
+/// Runs a connection, which keeps its place until it ends.
+fn spawn(connection: impl Future<Output = ()> + Send + 'static, place: Place) {
+    let limit = if place.is_served { None } else { Some(REFUSAL_TIMEOUT) };
+    // Boxed, since the block below would hold it twice.
+    let connection = Box::pin(connection);
+    tokio::spawn(async move {
+        match limit {
+            None => connection.await,
+            Some(limit) => _ = tokio::time::timeout(limit, connection).await,
+        }
+        drop(place);
+    });
+}
+
+/// Answers the first request with a 503, and closes the connection.
+async fn turn_away(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, max: usize) {
+    let answer = async |_| {
+        let detail =
+            format!("the server has its {max} connections; retry later, or raise its `ulimit -n`");
+        Ok::<_, Infallible>(refuse(&unavailable(detail)))
+    };
+    let mut builder = http1::Builder::new();
+    builder.keep_alive(false);
+    let _ = builder.serve_connection(TokioIo::new(stream), service_fn(answer)).await;
 }

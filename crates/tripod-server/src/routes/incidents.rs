@@ -1,16 +1,21 @@
-//! The route that lists incidents, for the dashboard and `tripod top`.
+//! The route that lists incidents, for alerts, the dashboard and `tripod top`.
 
+use std::cmp::Reverse;
 use std::time::{Duration, Instant, SystemTime};
 
 use tripod::queue::{QueueInfo, TaskState, Timestamp, Trouble};
-use tripod_api::{Incident, IncidentKind, Incidents, Workers, is_command_queue};
+use tripod_api::Severity::{Critical, Warning};
+use tripod_api::{
+    Incident, IncidentKind, RatedIncident, RatedIncidents, Workers, is_command_queue,
+};
 use tripod_text::units::{Elapsed, Size};
 
-use super::workers;
+use super::{members, workers};
 use crate::access::tokens::Role;
 use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::route::Route;
 use crate::problems::unavailable;
+use crate::server::Server;
 use crate::{watchdog, wire};
 
 /// How long tasks may wait while none is running before that counts as an incident.
@@ -18,12 +23,51 @@ const STALLED_AFTER: Duration = Duration::from_secs(60);
 
 pub(crate) fn routes() -> Vec<Route> {
     let route = Route::get("/v1/incidents", Role::Read, list)
-        .about("List what needs attention: queues that fail, stall or fall behind, schedules, memory and disk.");
+        .about("List what needs attention: queues, dead tasks, schedules, members, memory, disk, connections and the certificate.");
     vec![route]
 }
 
-async fn list(call: AuthorizedCall) -> ApiResult<Incidents> {
-    let server = &call.server;
+async fn list(call: AuthorizedCall) -> ApiResult<RatedIncidents> {
+    let mut incidents = of_server(&call.server).await;
+    incidents.extend(of_work(&call.server).await?);
+    incidents.extend(of_dead_tasks(call.server.queue.queues()));
+    // The sort is stable, so the queue with the most dead tasks stays first among those.
+    incidents
+        .sort_by_key(|rated| (rated.severity, rated.incident.name.is_some(), rated.incident.kind));
+    Ok(RatedIncidents { incidents })
+}
+
+/// The incidents of the disk, the members, the certificate and the connections.
+async fn of_server(server: &Server) -> Vec<RatedIncident> {
+    let mut incidents = Vec::new();
+    let mut add =
+        |kind, severity, detail| incidents.push(incident(kind, None, detail).rated(severity));
+    if let Err(error) = watchdog::check_disk(server).await {
+        add(IncidentKind::DiskFull, Critical, format!("The server takes no changes: {error}"));
+    }
+    if let Some(cluster) = server.cluster() {
+        cluster.probe().await;
+        let cluster = members::describe(cluster);
+        let severity = if cluster.spare.is_some() { Warning } else { Critical };
+        for member in cluster.members.iter().filter(|member| member.trouble.is_some()) {
+            let detail =
+                format!("Member {}: {}. {}", member.name, member.health(), cluster.verdict());
+            add(IncidentKind::Member, severity, detail);
+        }
+    }
+    if let Some((severity, detail)) = server.certificate.as_ref().and_then(|it| it.warning()) {
+        add(IncidentKind::Certificate, severity, detail);
+    }
+    let max = server.connections.max;
+    if server.connections.open() == max {
+        let detail = format!("The server has its {max} connections, and refuses more (ulimit -n)");
+        add(IncidentKind::Connections, Critical, detail);
+    }
+    incidents
+}
+
+/// The incidents of queues and schedules, and of the memory for their tasks.
+async fn of_work(server: &Server) -> ApiResult<Vec<RatedIncident>> {
     let troubles = server.troubles.get(Instant::now(), &server.queue).await.map_err(unavailable)?;
     let workers = workers::all(server).await;
     let now = Timestamp::from(SystemTime::now());
@@ -47,12 +91,21 @@ async fn list(call: AuthorizedCall) -> ApiResult<Incidents> {
     incidents.extend(
         troubles.into_iter().filter_map(|trouble| describe(now, trouble)).filter(is_not_stalled),
     );
-    if let Err(error) = watchdog::check_disk(server).await {
-        let detail = format!("The server takes no changes: {error}");
-        incidents.push(incident(IncidentKind::DiskFull, None, detail));
-    }
-    incidents.sort_by_key(|incident| incident.kind);
-    Ok(Incidents { incidents })
+    let rate = |incident: Incident| match incident.kind {
+        IncidentKind::Growing | IncidentKind::Schedule => incident.rated(Warning),
+        _ => incident.rated(Critical),
+    };
+    Ok(incidents.into_iter().map(rate).collect())
+}
+
+/// The queues that have dead tasks, the one with the most first.
+fn of_dead_tasks(mut queues: Vec<QueueInfo>) -> impl Iterator<Item = RatedIncident> {
+    queues.retain(|queue| queue.count(TaskState::Dead) > 0);
+    queues.sort_by_key(|queue| Reverse(queue.count(TaskState::Dead)));
+    queues.into_iter().map(|queue| {
+        let detail = format!("has {}", counted(queue.count(TaskState::Dead), "dead task"));
+        incident(IncidentKind::Dead, Some(&queue.name), detail).rated(Warning)
+    })
 }
 
 fn incident(kind: IncidentKind, name: Option<&str>, detail: String) -> Incident {

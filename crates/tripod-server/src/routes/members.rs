@@ -58,13 +58,18 @@ fn for_owner(call: &AuthorizedCall) -> Result<&Cluster, Problem> {
 async fn show(call: AuthorizedCall) -> ApiResult<tripod_api::Cluster> {
     let cluster = cluster(&call)?;
     cluster.probe().await;
+    Ok(describe(cluster))
+}
+
+/// The cluster as this member sees it.
+pub(super) fn describe(cluster: &Cluster) -> tripod_api::Cluster {
     let status = cluster.status();
-    Ok(tripod_api::Cluster {
+    tripod_api::Cluster {
         member: cluster.own().name.to_string(),
         term: status.term,
         spare: status.spare().and_then(|spare| spare.try_into().ok()),
         members: status.members.into_iter().map(member).collect(),
-    })
+    }
 }
 
 fn member(status: MemberStatus) -> Member {

@@ -1,5 +1,6 @@
 //! The routes for tasks: add, list, show and change them.
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use axum::http::{HeaderMap, HeaderName, StatusCode};
@@ -348,7 +349,11 @@ async fn change(
         _ if allowed.is_empty() => Vec::new(),
         BulkAction::Cancel => queue.cancel(&allowed).await?,
         BulkAction::Retry => queue.retry(&allowed).await?,
-        BulkAction::Prune => queue.prune(&allowed).await?,
+        BulkAction::Prune => {
+            let answers = queue.prune(&allowed).await?;
+            call.server.has_pruned.store(true, Ordering::Relaxed);
+            answers
+        }
         BulkAction::Reschedule(run_at) => {
             queue.reschedule(&allowed, run_at.map(wire::time_from_api).unwrap_or_default()).await?
         }

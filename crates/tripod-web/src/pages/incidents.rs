@@ -25,7 +25,7 @@ pub(super) fn line(incident: &Incident) -> Element {
         None => text("code", error),
     });
     element("li")
-        .key(format!("{} {}", *kind as u8, name.as_deref().unwrap_or_default()))
+        .key(format!("{} {}", *kind as u8, name.as_deref().unwrap_or(detail)))
         .all(subject.map(|subject| element("b").with(subject)))
         .text(format!(" {detail}{} ", if error.is_some() { ":" } else { "" }))
         .all(error)

@@ -30,11 +30,3 @@ pub(super) fn section(cluster: &Cluster) -> Element {
         .with(text("p", cluster.verdict()))
         .with(wide(table, "Members"))
 }
-
-/// A line for each member that needs attention.
-pub(super) fn troubles(cluster: &Cluster) -> impl Iterator<Item = Element> {
-    let troubled = cluster.members.iter().filter(|member| member.trouble.is_some());
-    troubled.map(|member| {
-        text("li", format!("Member {}: {}. {}", member.name, member.health(), cluster.verdict()))
-    })
-}

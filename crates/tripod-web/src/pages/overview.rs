@@ -1,6 +1,6 @@
 //! What needs attention, and what goes on.
 
-use tripod_api::{Queue, TaskQuery, TaskState, is_command_queue};
+use tripod_api::{Incident, IncidentKind, Queue, TaskQuery, TaskState, is_command_queue};
 
 use super::parts::{button, command, figure, link, loading, problem};
 use super::{curves, incidents, members, program, queues, run, tasks, workload};
@@ -52,13 +52,15 @@ fn attention(app: &App) -> Option<Element> {
     }
     let (queues, incidents) =
         (&app.data.queues.value()?.queues, &app.data.incidents.value()?.incidents);
-    let mut troubles: Vec<Element> =
-        app.data.cluster.value().into_iter().flat_map(members::troubles).collect();
-    let dead = queues.iter().filter(|queue| queue.counts.dead > 0);
-    let more = (incidents.len() + dead.clone().count()).saturating_sub(QUEUES_MAX);
-    let lines =
-        incidents.iter().map(incidents::line).chain(dead.map(|queue| dead_tasks(app, queue)));
-    troubles.extend(lines.take(QUEUES_MAX));
+    let line = |incident: &Incident| {
+        let queue = incidents::queue(incident).and_then(|name| app.data.queue(name));
+        match queue.filter(|_| incident.kind == IncidentKind::Dead) {
+            Some(queue) => dead_tasks(app, queue),
+            None => incidents::line(incident),
+        }
+    };
+    let mut troubles: Vec<Element> = incidents.iter().take(QUEUES_MAX).map(line).collect();
+    let more = incidents.len().saturating_sub(QUEUES_MAX);
     troubles.extend((more > 0).then(|| text("li", format!("and {} more", count(more as u64)))));
     if troubles.is_empty() {
         return Some(match queues.iter().all(|queue| total(queue) == 0) {

@@ -1,4 +1,4 @@
-//! `tripod data backup` and `restore`.
+//! `tripod data backup` and `restore`, and `check` of a backup.
 
 use std::fs::File;
 use std::io::{self, BufReader, IsTerminal, Read, Write};
@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
+use serde::Serialize;
 use tripod::queue::backup::{BackupError, Contents, verify};
 use tripod::queue::cluster::is_member;
-use tripod_api::{COMMAND_QUEUE, is_command_queue};
-use tripod_client::Download;
+use tripod_api::{COMMAND_QUEUE, Time, is_command_queue};
+use tripod_client::{Client, ClientError, Download};
 use tripod_os::output_file::{Output, is_stdout};
 use tripod_os::private;
 use tripod_server::backup::{self, BackupDirectoryError};
@@ -19,6 +20,8 @@ use tripod_text::printable::one_line;
 use tripod_text::units::plural;
 
 use super::files;
+use crate::verbs::output::{print, write_record};
+use crate::verbs::overwrite::ProtectedFiles;
 use crate::verbs::remote::{ServerArgs, client_failure, runtime};
 
 #[derive(Debug, Args)]
@@ -41,6 +44,10 @@ pub(super) struct RestoreArgs {
 
     /// Data directory for the server; it must be empty, or is created
     directory: PathBuf,
+
+    /// Pause all queues, so that you can look at the copy before any of its tasks runs
+    #[arg(long)]
+    paused: bool,
 }
 
 /// Why the file of a backup cannot be used.
@@ -97,11 +104,7 @@ pub(super) fn backup(args: &BackupArgs) -> VerbResult {
             seed.into_backup(&tokens).try_for_each(write).map_err(failed)?;
             tasks
         }
-        None => {
-            let download = Download::start(&args.server.client()?, "/v1/backup", runtime()?);
-            let tee = TeeReader { from: download.map_err(client_failure)?, to: &mut output };
-            usize::try_from(verify(tee).map_err(failed)?).unwrap_or(usize::MAX)
-        }
+        None => download(&args.server.client()?, &args.file, &mut output)?,
     };
     output.keep().map_err(|error| failed(error.into()))?;
     say(format_args!(
@@ -109,6 +112,29 @@ pub(super) fn backup(args: &BackupArgs) -> VerbResult {
         plural(tasks, "task")
     ));
     Ok(ExitCode::SUCCESS)
+}
+
+/// Writes the backup of a running server to `output`, and returns the number of its tasks. If a member fails meanwhile,
+/// the next one starts over, unless the output is a pipe or the like.
+fn download(client: &Client, file: &Path, output: &mut Output) -> Result<usize, Failure> {
+    let can_start_over = !is_stdout(file) && (file.is_file() || !file.exists());
+    let mut others = if can_start_over { client.addresses() - 1 } else { 0 };
+    loop {
+        let from = Download::start(client, "/v1/backup", runtime()?).map_err(client_failure)?;
+        match verify(TeeReader { from, to: &mut *output }) {
+            Ok(tasks) => return Ok(usize::try_from(tasks).unwrap_or(usize::MAX)),
+            Err(BackupError::Io(error)) if others > 0 && is_outage(&error) => {
+                say(format_args!("{error}; starting over with the next member"));
+                *output = create(file).map_err(Failure::usage)?;
+                others -= 1;
+            }
+            Err(error) => return Err(failure(file, error)),
+        }
+    }
+}
+
+fn is_outage(error: &io::Error) -> bool {
+    error.get_ref().and_then(|inner| inner.downcast_ref()).is_some_and(ClientError::is_outage)
 }
 
 fn create(file: &Path) -> Result<Output, FileError> {
@@ -136,18 +162,51 @@ impl<R: Read, W: Write> Read for TeeReader<R, W> {
     }
 }
 
-pub(super) fn restore(RestoreArgs { file, directory }: &RestoreArgs) -> VerbResult {
-    backup::check_empty(directory).map_err(directory_failure)?;
+/// Reads and checks a whole backup.
+fn read(file: &Path) -> Result<Contents, Failure> {
     let contents = if file.as_os_str() == "-" {
         Contents::read(io::stdin().lock())
     } else {
-        let opened = File::open(file).map_err(|error| FileError::Open(file.clone(), error));
+        let opened = File::open(file).map_err(|error| FileError::Open(file.into(), error));
         Contents::read(BufReader::new(opened.map_err(Failure::usage)?))
     };
-    let contents = contents.map_err(|error| failure(file, error))?;
+    contents.map_err(|error| failure(file, error))
+}
+
+/// The output of `tripod data check --json` for a backup.
+#[derive(Serialize)]
+struct CheckRecord {
+    tasks: usize,
+    queues: usize,
+    as_of: Time,
+}
+
+pub(super) fn check(file: &Path, json: bool) -> VerbResult {
+    ProtectedFiles::default().add_input("the backup", file).check_stdout()?;
+    let contents = read(file)?;
+    let table = contents.table();
+    let record = CheckRecord {
+        tasks: table.len(),
+        queues: table.queues().count(),
+        as_of: Time::from_ms(table.now().as_ms()),
+    };
+    print(|out| {
+        if json {
+            return write_record(out, "backup", &record);
+        }
+        let tasks = plural(record.tasks, "task");
+        let queues = plural(record.queues, "queue");
+        writeln!(out, "the backup is intact: {tasks} in {queues}, as of {}", record.as_of)
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(super) fn restore(RestoreArgs { file, directory, paused }: &RestoreArgs) -> VerbResult {
+    backup::check_empty(directory).map_err(directory_failure)?;
+    let mut contents = read(file)?;
+    let paused_queues = if *paused { contents.pause() } else { Vec::new() };
     let (table, shown) = (contents.table(), one_line(directory));
-    let (tasks, time) =
-        (plural(table.len(), "task"), tripod_api::Time::from_ms(table.now().as_ms()));
+    let (tasks, time) = (plural(table.len(), "task"), Time::from_ms(table.now().as_ms()));
     let names = table.queues().map(|queue| queue.name);
     let member_queues =
         Vec::from_iter(names.filter(|name| is_command_queue(name) && **name != *COMMAND_QUEUE));
@@ -157,6 +216,10 @@ pub(super) fn restore(RestoreArgs { file, directory }: &RestoreArgs) -> VerbResu
         "restored {tasks} as of {time}; start a single server with `tripod serve {shown}`, or a new cluster with \
          `tripod cluster new {shown}`"
     ));
+    if !paused_queues.is_empty() {
+        let queues = one_line(paused_queues.join(", "));
+        say(format_args!("these queues start no task until `tripod resume QUEUE`: {queues}"));
+    }
     if !member_queues.is_empty() {
         let queues = one_line(member_queues.join(", "));
         say(format_args!("the commands in {queues} run only in a cluster with such members"));

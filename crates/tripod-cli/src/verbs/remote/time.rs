@@ -1,14 +1,19 @@
 //! Parses times on the command line.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use jiff::civil::DateTime;
+use jiff::ZonedDateTime;
+use jiff::civil::{self, DateTime};
 use jiff::tz::TimeZone;
 use tripod_api::Time;
-use tripod_text::units::{DurationError, parse_duration};
+use tripod_text::console::say;
+use tripod_text::units::{DurationError, Elapsed, parse_duration};
 
 /// The length of `2026-12-17`.
 const DATE_LEN: usize = 10;
+
+/// A start that is longer ago than this is probably a mistake, such as last year's date.
+const LONG_AGO: Duration = Duration::from_secs(3_600);
 
 const EXAMPLES: &str = "write for example 2026-12-17T09:30, or 2026-12-17T09:30:00Z for UTC";
 
@@ -23,8 +28,32 @@ pub(crate) enum TimeError {
 }
 
 /// Parses a time. Without an offset it is local time, and without a time of day midnight.
-pub(crate) fn parse_time(text: &str) -> Result<Time, TimeError> {
+fn parse_time(text: &str) -> Result<Time, TimeError> {
     parse_time_in(text.trim(), TimeZone::system())
+}
+
+/// Parses the start of a task: a [time](parse_time), or a time of day, which means the next such time.
+pub(crate) fn parse_start(text: &str) -> Result<Time, TimeError> {
+    next_time_of_day(text.trim(), &ZonedDateTime::now()).map_or_else(|| parse_time(text), Ok)
+}
+
+fn next_time_of_day(text: &str, now: &ZonedDateTime) -> Option<Time> {
+    let formats = ["%H:%M", "%H:%M:%S"];
+    let time = formats.into_iter().find_map(|format| civil::Time::strptime(format, text).ok())?;
+    let days = [now.date(), now.date().tomorrow().ok()?];
+    let on =
+        |day: civil::Date| day.to_datetime(time).to_zoned_datetime(now.time_zone().clone()).ok();
+    let next = days.into_iter().filter_map(on).find(|moment| moment > now)?;
+    Some(Time::from_ms(u64::try_from(next.timestamp().as_millisecond()).ok()?))
+}
+
+/// Warns if the start that `--at` gives is long past.
+pub(crate) fn question_if_past(start: Option<Time>) {
+    let now = Time::from(SystemTime::now());
+    let ago = start.map(|start| Duration::from_millis(now.as_ms().saturating_sub(start.as_ms())));
+    if let Some(ago) = ago.filter(|ago| *ago > LONG_AGO) {
+        say(format_args!("--at was {} ago, so the start is now; is the date right?", Elapsed(ago)));
+    }
 }
 
 fn parse_time_in(text: &str, zone: TimeZone) -> Result<Time, TimeError> {
@@ -70,6 +99,16 @@ mod tests {
         check("2026-12-24", "2026-12-23T23:00:00.000Z");
         check("2026-12-24T10:00:00+0200", "2026-12-24T08:00:00.000Z");
         check("2026-12-24T10:00Z", "2026-12-24T10:00:00.000Z");
+    }
+
+    #[test]
+    fn a_time_of_day_is_the_next_one() {
+        let now: ZonedDateTime = "2026-03-28T22:30[Europe/Berlin]".parse().unwrap();
+        let next = |text| next_time_of_day(text, &now).map(|time| time.to_string());
+        assert_eq!(next("23:00").unwrap(), "2026-03-28T22:00:00.000Z");
+        // The clocks go forward in that night.
+        assert_eq!(next("9:15:30").unwrap(), "2026-03-29T07:15:30.000Z");
+        assert_eq!([next("25:00"), next("2026-12-24T10:00")], [None, None]);
     }
 
     #[test]
