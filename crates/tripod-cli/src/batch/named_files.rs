@@ -96,8 +96,8 @@ pub(crate) fn paths_in(command: &OsStr, directory: &Path) -> Vec<PathBuf> {
 pub(crate) fn substitution_in(command: &OsStr) -> Option<PathBuf> {
     // Scripts use the descriptors below 10 themselves, mostly for their logs.
     let is_of_shell = |path: &PathBuf| {
-        let name = path.strip_prefix("/dev/fd").or_else(|_| path.strip_prefix("/proc/self/fd"));
-        name.ok().and_then(|name| name.to_str()?.parse::<u32>().ok()) >= Some(10)
+        path.parent().is_some_and(|folder| folder.ends_with("fd"))
+            && path.file_name().and_then(|name| name.to_str()?.parse::<u32>().ok()) >= Some(10)
             && path.metadata().is_ok_and(|file| file.file_type().is_fifo())
     };
     command.as_bytes().windows(4).find(|part| part == b"/fd/")?;
