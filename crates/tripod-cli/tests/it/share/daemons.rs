@@ -31,8 +31,10 @@ import os, socket, sys
 client = socket.socket(getattr(socket, sys.argv[1]))
 client.connect(eval(sys.argv[2]))
 daemon_score = f'/proc/{open(\"daemon.pid\").read()}/oom_score_adj'
-while int(open(daemon_score).read()) != 500:
-    os.sched_yield()
+for _ in range(2):  # A command around this one raises the score too, but only once.
+    open(daemon_score, 'w').write('499')
+    while int(open(daemon_score).read()) != 500:
+        os.sched_yield()
 client.send(sys.argv[3].encode())
 sys.stdin.read()
 ";
