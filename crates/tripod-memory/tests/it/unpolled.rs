@@ -163,51 +163,33 @@ proptest! {
     fn all_are_woken_and_served_and_nothing_is_left(
         steps in prop::collection::vec((0..10, 0..3_usize, 0..6_usize, 1..=12_usize), 0..60),
     ) {
-        // The background thread may be about to wake a request. That does not happen three times in a row.
-        prop_assert!((0..3).any(|_| !needs_background_thread(&steps)), "a wake-up is missing");
-    }
-}
-
-/// Takes the steps and serves all requests. Returns whether one of them had to wait for the background thread.
-fn needs_background_thread(steps: &[(i32, usize, usize, usize)]) -> bool {
-    let (memory, mut clock) = (manager(), Instant::now());
-    let [a, b] =
-        ["a", "b"].map(|name| memory.budget(name).limit_bytes(12 * PART as u64).create().unwrap());
-    let mut clients: [Option<Client>; 6] = Default::default();
-    let mut scratch = None;
-    for &(step, at, index, parts) in steps {
-        let budget = [memory.root(), &a, &b][at];
-        match step {
-            0..4 => clients[index] = Some(Client::ask(budget, step > 0, parts)),
-            4 => clients[index] = None,
-            5 => _ = clients[index].as_mut().map(Client::is_served),
-            6 => scratch = budget.acquire(parts * PART).ok(),
-            7 => drop(budget.try_reserve((parts * PART) as u64)),
-            8 => a.set_limit_bytes((12 + parts % 5) as u64 * PART as u64),
-            _ => {
-                clock += Duration::from_millis(200 * parts as u64);
-                memory.collect(clock, Duration::MAX);
+        let (memory, mut clock) = (manager(), Instant::now());
+        let [a, b] = ["a", "b"].map(|name| memory.budget(name).limit_bytes(12 * PART as u64).create().unwrap());
+        let mut clients: [Option<Client>; 6] = Default::default();
+        let mut scratch = None;
+        for (step, at, index, parts) in steps {
+            let budget = [memory.root(), &a, &b][at];
+            match step {
+                0..4 => clients[index] = Some(Client::ask(budget, step > 0, parts)),
+                4 => clients[index] = None,
+                5 => _ = clients[index].as_mut().map(Client::is_served),
+                6 => scratch = budget.acquire(parts * PART).ok(),
+                7 => drop(budget.try_reserve((parts * PART) as u64)),
+                8 => a.set_limit_bytes((12 + parts % 5) as u64 * PART as u64),
+                _ => {
+                    clock += Duration::from_millis(200 * parts as u64);
+                    memory.collect(clock, Duration::MAX);
+                }
             }
         }
-    }
-    drop(scratch);
-    let (mut has_waited, began) = (false, Instant::now());
-    while clients.iter().any(Option::is_some) {
-        match clients.iter_mut().find(|it| it.as_ref().is_some_and(Client::can_go_on)) {
-            Some(client) => _ = client.take_if(Client::is_served),
-            None => {
-                assert!(began.elapsed() < Duration::from_secs(10), "a wait does not end");
-                has_waited = true;
-                std::thread::yield_now();
-            }
+        drop(scratch);
+        while let Some(client) = clients.iter_mut().find(|it| it.as_ref().is_some_and(Client::can_go_on)) {
+            client.take_if(Client::is_served);
         }
+        prop_assert!(clients.iter().all(Option::is_none), "a wait does not end");
+        memory.trim();
+        let stats = memory.stats();
+        prop_assert_eq!([stats.committed_bytes, stats.reserved_bytes, a.used_bytes(), b.used_bytes()], [0; 4]);
+        prop_assert!(stats.waiting == 0 && stats.peak_bytes <= stats.budget_bytes);
     }
-    memory.trim();
-    let stats = memory.stats();
-    assert_eq!(
-        [stats.committed_bytes, stats.reserved_bytes, a.used_bytes(), b.used_bytes()],
-        [0; 4]
-    );
-    assert!(stats.waiting == 0 && stats.peak_bytes <= stats.budget_bytes);
-    has_waited
 }
