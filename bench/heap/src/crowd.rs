@@ -60,6 +60,14 @@ pub struct Seen {
     pub wrong: Vec<String>,
 }
 
+impl Seen {
+    /// The 99th percentile of the good answers.
+    pub fn p99_ms(&mut self) -> f64 {
+        self.good_ms.sort_by(f64::total_cmp);
+        self.good_ms.get(self.good_ms.len() * 99 / 100).copied().unwrap_or(f64::NAN)
+    }
+}
+
 pub type Tally = BTreeMap<(&'static str, Manner), Seen>;
 
 #[derive(Clone)]

@@ -7,6 +7,7 @@ use crate::{Result, crowd};
 
 /// Long enough for the cache to fill.
 const UNLIMITED_RUN: Duration = Duration::from_secs(15);
+const HEALTH: &str = "/health";
 const HEALTH_MS_MAX: f64 = 50.0;
 const HEAP_IN_BUDGETS_MAX: f64 = 1.25;
 
@@ -15,7 +16,10 @@ pub fn run(inner: usize, time: Duration) -> Result<()> {
     let (group, runtime) =
         (Group::new(inner)?, tokio::runtime::Builder::new_current_thread().enable_all().build()?);
     let unlimited = group.start("shop", 0)?;
-    runtime.block_on(crowd::run(unlimited.address, UNLIMITED_RUN))?;
+    let mut unlimited_tally = runtime.block_on(crowd::run(unlimited.address, UNLIMITED_RUN))?;
+    for ((_, manner), seen) in unlimited_tally.iter_mut().filter(|((path, _), _)| *path == HEALTH) {
+        println!("tokio alone, without a limit: {HEALTH}, {manner:?}: p99 {:.0} ms", seen.p99_ms());
+    }
     let wanted_mib = unlimited.peak_mib().ok_or("the load does not fit into the machine")?;
     drop(unlimited);
     let budget_mib = group.limit_for(wanted_mib)?;
@@ -30,13 +34,12 @@ pub fn run(inner: usize, time: Duration) -> Result<()> {
     );
     println!("| clients | 200 | 503 | other | p99, ms |\n|---|---|---|---|---|");
     for ((path, manner), mut seen) in tally {
-        seen.good_ms.sort_by(f64::total_cmp);
         let (good, wrong) = (seen.good_ms.len(), seen.wrong.len());
-        let p99_ms = seen.good_ms.get(good * 99 / 100).copied().unwrap_or(f64::NAN);
+        let p99_ms = seen.p99_ms();
         println!("| {path}, {manner:?} | {good} | {} | {wrong} | {p99_ms:.0} |", seen.refused);
         seen.wrong.first().inspect(|error| eprintln!("{path}: {error}"));
         holds &=
-            wrong == 0 && (path != "/health" || (seen.refused == 0 && p99_ms <= HEALTH_MS_MAX));
+            wrong == 0 && (path != HEALTH || (seen.refused == 0 && p99_ms <= HEALTH_MS_MAX));
     }
     if holds { Ok(()) } else { Err("a limit is missed".into()) }
 }
