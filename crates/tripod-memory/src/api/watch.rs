@@ -19,6 +19,12 @@ impl QueueOf<'_> {
         self.0.engine().add_watcher(watcher);
     }
 
+    /// Keeps the background thread away from the queue, for a test that collects by its own clock and counts wake-ups. It
+    /// must be called before the first wait.
+    pub fn leave_to_collections(self) {
+        self.0.engine().leave_reviews_to_collections();
+    }
+
     /// As [`Budget::try_reserve`], for a task that can wait: it leaves room for waiting buffers.
     ///
     /// # Errors

@@ -65,6 +65,11 @@ impl Engine {
         self.lock().reviews.stall_timeout_ns = Some(nanos(timeout));
     }
 
+    /// The thread is only called while no review is planned.
+    pub(crate) fn leave_reviews_to_collections(&self) {
+        self.lock().reviews.is_planned = true;
+    }
+
     pub(crate) fn add_watcher(&self, watcher: Weak<dyn Watcher>) {
         let watchers = &mut self.lock().reviews.watchers;
         watchers.retain(|known| known.strong_count() > 0);

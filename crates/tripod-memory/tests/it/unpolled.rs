@@ -164,6 +164,8 @@ proptest! {
         steps in prop::collection::vec((0..10, 0..3_usize, 0..6_usize, 1..=12_usize), 0..60),
     ) {
         let (memory, mut clock) = (manager(), Instant::now());
+        // Or the thread could hold a waker that it has taken and not yet woken.
+        QueueOf(memory.root()).leave_to_collections();
         let [a, b] = ["a", "b"].map(|name| memory.budget(name).limit_bytes(12 * PART as u64).create().unwrap());
         let mut clients: [Option<Client>; 6] = Default::default();
         let mut scratch = None;
