@@ -12,6 +12,7 @@ from typing import Any
 
 from ._endpoint import Endpoint, default_url
 from ._errors import Refused, Unreachable
+from ._gathering import gatherer_of
 from ._json import Object, encode
 
 _PADDING = "\ufeff, \t\r\n"
@@ -35,7 +36,10 @@ class Client:
     def add(self, tasks: list[Object]) -> list[Object]:
         window_ms = round((self._patience + _LATE_SECONDS) * 1000)
         keyed = [{"unique": {"key": os.urandom(16).hex(), "window_ms": window_ms}} | task for task in tasks]
-        return list(self.ask("/tasks", {"tasks": keyed})["tasks"])
+        return [gatherer_of(self).add(keyed[0], self._add_keyed)] if len(keyed) == 1 else self._add_keyed(keyed)
+
+    def _add_keyed(self, tasks: list[Object]) -> list[Object]:
+        return list(self.ask("/tasks", {"tasks": tasks})["tasks"])
 
     def wait(self, task: int, seconds: float) -> Object:
         return dict(self.ask(f"/tasks/{task}/wait?timeout_ms={round(seconds * 1000)}", wait=seconds))

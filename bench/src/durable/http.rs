@@ -37,7 +37,7 @@ pub(super) fn contenders(runtime: &Rc<Runtime>, tripod: &Path) -> [Contender; 4]
             if whose != Whose::TripodShared {
                 return load.measure(&runtime, Some(&server), callers, time);
             }
-            let shared = runtime.block_on(async { shared::Shared::new(callers) });
+            let shared = runtime.block_on(async { shared::Shared::new(&server, callers) })?;
             load.measure(&runtime, Some(&server), shared, time)
         })
     })

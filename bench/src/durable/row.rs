@@ -79,7 +79,7 @@ pub(crate) enum Whose {
     TripodHttp,
     PostgreSql,
     Redis,
-    /// With these two, all callers share one connection, on which their jobs travel together.
+    /// With these two, all callers share one client, which lets their jobs travel together.
     TripodShared,
     RedisShared,
     /// The limit set by the disk.
@@ -95,7 +95,7 @@ impl fmt::Display for Whose {
             Self::TripodHttp => "tripod over HTTP",
             Self::PostgreSql => "PostgreSQL",
             Self::Redis => "Redis",
-            Self::TripodShared => "tripod on one connection",
+            Self::TripodShared => "tripod's own client",
             Self::RedisShared => "Redis on one connection",
             Self::File => "bare file",
             Self::BareHttp => "(a bare HTTP server)",

@@ -109,6 +109,9 @@ struct Owner {
     has_kinds: Mutex<BTreeMap<Arc<str>, bool>>,
     scheduler: TaskScheduler,
     lease_worker: Events,
+    /// The runtime of that thread.
+    #[cfg(feature = "remote")]
+    runtime: tokio::runtime::Handle,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -120,6 +123,8 @@ impl Owner {
         let runtime = runtime.build().map_err(OpenError::Thread)?;
         let (events, inbox) = mpsc::unbounded_channel();
         let lease_worker = LeaseWorker::new(source.clone(), scheduler.clone(), events.clone());
+        #[cfg(feature = "remote")]
+        let handle = runtime.handle().clone();
         let work = move || {
             let closed = runtime.block_on(lease_worker.run(inbox));
             // Dropping the runtime drops everything that still used the queue.
@@ -136,6 +141,8 @@ impl Owner {
             has_kinds: Mutex::default(),
             scheduler,
             lease_worker: events,
+            #[cfg(feature = "remote")]
+            runtime: handle,
             thread,
         }))
     }

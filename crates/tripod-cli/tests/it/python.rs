@@ -28,6 +28,7 @@ fn passes(tests: &str) {
 #[test]
 fn the_client_adds_tasks() {
     passes("test_client");
+    passes("test_gathering");
 }
 
 #[test]

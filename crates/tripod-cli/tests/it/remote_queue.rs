@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use serde_json::{Value, json};
 use tokio::sync::Barrier;
 use tripod::queue::{Attempt, Failure, NewTask, QueueError, RemoteQueue, TaskId, Transport};
@@ -224,6 +224,30 @@ async fn a_family_stays_within_the_budget_and_a_waiting_parent_holds_none_of_it(
     let id = queue.enqueue(once("documents").kind("ingest")).await.unwrap().id;
     let at_once: Vec<u32> = soon(queue.wait(id)).await.unwrap().result().unwrap();
     assert!(matches!(at_once.iter().max(), Some(1 | 2)), "{at_once:?}");
+}
+
+#[tokio::test]
+async fn tasks_that_are_added_together_share_requests_but_not_a_refusal() {
+    let bench = Bench::new();
+    let server = Server::start(&bench, &[]);
+    let sent = Arc::new(AtomicU32::new(0));
+    let counted = Arc::clone(&sent);
+    let (queue, _) = open(Line(owner(&server), move |_: &str, _: &[u8], _: &[u8]| {
+        counted.fetch_add(1, Ordering::SeqCst);
+        async { true }
+    }));
+    let add_all = async |queues: Vec<&str>| {
+        let tasks = queues.into_iter().enumerate().map(|(it, name)| NewTask::json(name, &it));
+        soon(join_all(tasks.map(|task| queue.enqueue(task.unwrap())))).await
+    };
+    for (number, added) in add_all(vec!["default"; 300]).await.into_iter().enumerate() {
+        assert_eq!(shown(&server, added.unwrap().id)["payload"], number);
+    }
+    assert!(sent.load(Ordering::SeqCst) < 100, "{sent:?} requests");
+
+    let answers = add_all(vec!["default", "default", "misspelt", "default"]).await;
+    assert_eq!(Vec::from_iter(answers.iter().map(Result::is_ok)), [true, true, false, true]);
+    assert_eq!(server.get("/v1/queues/default").body["counts"]["queued"], 303);
 }
 
 #[tokio::test]

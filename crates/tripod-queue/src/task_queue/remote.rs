@@ -2,6 +2,7 @@
 //!
 //! This crate knows the requests, and opens no connection: a [`Transport`] carries them.
 
+mod gathering;
 mod server;
 mod wire;
 
@@ -13,6 +14,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tripod_scheduler::{Drain, TaskScheduler};
 
+use gathering::Gatherer;
 pub(super) use server::Server;
 
 use super::source::Source;
@@ -60,8 +62,11 @@ impl RemoteQueue {
     /// # Errors
     /// [`OpenError::Thread`] if a thread cannot be created.
     pub fn new(transport: impl Transport, scheduler: &TaskScheduler) -> Result<Self, OpenError> {
-        let server = Arc::new(Server::new(Box::new(transport)));
-        Ok(Self { owner: Owner::start(Source::Remote(Arc::clone(&server)), scheduler)?, server })
+        let (gatherer, gathered) = Gatherer::new();
+        let server = Arc::new(Server::new(Box::new(transport), gatherer));
+        let owner = Owner::start(Source::Remote(Arc::clone(&server)), scheduler)?;
+        owner.runtime.spawn(gathering::send_gathered(Arc::downgrade(&server), gathered));
+        Ok(Self { owner, server })
     }
 
     /// Registers a handler, as [`TaskQueue::register`](crate::TaskQueue::register) does. A token needs the role `work`,
@@ -86,6 +91,8 @@ impl RemoteQueue {
     ///
     /// The task's [unique key](NewTask::unique) is the idempotency key, so a request that is sent again within its window
     /// adds no second task. A task without one gets a random key for an hour.
+    ///
+    /// Tasks that several callers add at the same time share a request. A refusal still concerns only its own task.
     ///
     /// # Errors
     /// [`QueueError::Json`], [`QueueError::TooLarge`], [`QueueError::Server`] and [`QueueError::Unreachable`]. After the

@@ -12,6 +12,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::time::{Instant, sleep, timeout};
 use tripod_api::{self as api, limits, work};
 
+use super::gathering::Gatherer;
 use super::{Transport, wire};
 use crate::command::Claim;
 use crate::effect::Refusal;
@@ -47,6 +48,7 @@ const HEARTBEAT: &str = "/v1/leases/heartbeat";
 
 pub(in crate::task_queue) struct Server {
     transport: Box<dyn Transport>,
+    gatherer: Gatherer,
     worker: String,
     /// Whether the log has said why no tasks can be leased.
     has_warned: AtomicBool,
@@ -55,9 +57,15 @@ pub(in crate::task_queue) struct Server {
 }
 
 impl Server {
-    pub(super) fn new(transport: Box<dyn Transport>) -> Self {
+    pub(super) fn new(transport: Box<dyn Transport>, gatherer: Gatherer) -> Self {
         let worker = format!("{}:{}", tripod_os::host::name(), std::process::id());
-        Self { transport, worker, has_warned: AtomicBool::new(false), ordered: Mutex::default() }
+        Self {
+            transport,
+            gatherer,
+            worker,
+            has_warned: AtomicBool::new(false),
+            ordered: Mutex::default(),
+        }
     }
 
     pub(in crate::task_queue) async fn create(&self, queue: &str) -> Result<(), QueueError> {
@@ -86,9 +94,23 @@ impl Server {
             let [high, low] = [0, 1].map(|half| RandomState::new().hash_one((half, &self.worker)));
             task = task.unique(format!("{high:016x}{low:016x}"), IDEMPOTENCY_WINDOW);
         }
-        let added: api::AddedTasks = self.post("/v1/tasks", wire::new_task(task)?).await?;
-        let added = added.tasks.first().ok_or_else(|| unexpected("it names no task"))?;
+        let added = self.gatherer.add(self, wire::new_task(task)?).await?;
         Ok(Enqueued { id: TaskId::new(added.id), is_new: added.is_new || !has_own_key })
+    }
+
+    /// Adds a task that has a unique key.
+    pub(super) async fn add(&self, task: api::NewTask) -> Result<api::Added, QueueError> {
+        let added: api::AddedTasks = self.post("/v1/tasks", task).await?;
+        added.tasks.first().copied().ok_or_else(|| unexpected("it names no task"))
+    }
+
+    /// Adds all tasks or none. The request is not repeated.
+    pub(super) async fn try_add_all(
+        &self,
+        tasks: Vec<api::NewTask>,
+    ) -> Result<Vec<api::Added>, QueueError> {
+        let request = body(api::NewTasks { tasks })?;
+        Ok(self.send_once::<api::AddedTasks>("POST", "/v1/tasks", &request).await?.tasks)
     }
 
     pub(super) async fn wait(&self, id: TaskId) -> Result<TaskInfo, QueueError> {
