@@ -72,7 +72,7 @@ pub struct Incident {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum IncidentKind {
-    /// The disk takes no more changes.
+    /// The disk has no room for new tasks.
     DiskFull,
     /// The memory for tasks is full, or nearly so.
     MemoryFull,
@@ -94,6 +94,10 @@ pub enum IncidentKind {
     Connections,
     /// A queue has dead tasks.
     Dead,
+    /// A worker renews a lease without progress, while other tasks of the queue wait.
+    Hung,
+    /// A queue has tasks of a kind that none of its workers asks for.
+    UnknownKind,
     /// A type that this version does not know.
     #[serde(other)]
     Other = 7,

@@ -88,6 +88,30 @@ pub fn reserve(file: &File, len: u64) -> io::Result<()> {
     Ok(())
 }
 
+/// The size of a file system.
+#[derive(Clone, Copy, Debug)]
+pub struct Capacity {
+    pub total_bytes: u64,
+    /// What ordinary users have left.
+    pub free_bytes: u64,
+}
+
+/// The size of the file system that has `path`; `None` if it does not tell, and on systems other than Unix.
+#[cfg(any(feature = "disk", feature = "program"))]
+#[cfg_attr(any(miri, not(unix)), allow(unused_variables, reason = "it does not tell"))]
+pub fn capacity(path: &std::path::Path) -> Option<Capacity> {
+    cfg_select! {
+        all(unix, not(miri)) => {
+            let disk = rustix::fs::statvfs(path).ok().filter(|disk| disk.f_blocks > 0)?;
+            Some(Capacity {
+                total_bytes: disk.f_blocks.saturating_mul(disk.f_frsize),
+                free_bytes: disk.f_bavail.saturating_mul(disk.f_frsize),
+            })
+        }
+        _ => None,
+    }
+}
+
 /// Removes the clean pages of `file` from the page cache of Linux, which calls pages clean after their write has failed.
 #[cfg(feature = "disk")]
 #[cfg_attr(

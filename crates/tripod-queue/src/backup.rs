@@ -103,6 +103,13 @@ impl Backup {
         backup
     }
 
+    /// Returns how much memory the queue spends on the old states of tasks, for this and all other backups under way.
+    /// A caller that cannot pass the parts on should drop the backup when that grows too large.
+    #[must_use]
+    pub fn kept_bytes(&self) -> u64 {
+        self.engine.state().table.kept_bytes()
+    }
+
     fn framed(&mut self, block: &[u8]) -> Vec<u8> {
         self.blocks += 1;
         [&BlockHeader::of(block, self.blocks - 1).encode(), block].concat()

@@ -27,6 +27,7 @@ mod raft;
 mod reads;
 mod remnants;
 mod replica;
+mod rooms;
 mod roster;
 mod salvage;
 mod standing;

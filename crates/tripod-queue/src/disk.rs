@@ -6,7 +6,7 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::path::Path;
 
-use tripod_os::disk;
+use tripod_os::disk::{self, Capacity};
 use tripod_os::replace::{FileSystem, Written};
 
 #[cfg(any(test, fuzzing))]
@@ -39,6 +39,11 @@ pub(crate) trait Disk: Debug + Send + Sync {
 
     /// Locks a file against other processes, and creates it if necessary.
     fn lock(&self, path: &Path) -> Result<Lock, LockError>;
+
+    /// The size of the file system that has `directory`, and what is free; `None` if it does not tell.
+    fn capacity(&self, _directory: &Path) -> Option<Capacity> {
+        None
+    }
 
     /// A number that a copy of a file does not share, if the file system can tell. A symbolic link may be made at `link`.
     #[cfg(feature = "cluster")]
@@ -134,6 +139,10 @@ impl Disk for RealDisk {
         // It exists, or the file system has no links.
         let _ = disk::symlink(file.file_stem()?, link);
         Some(time(file)?.wrapping_add(time(link).unwrap_or(0)))
+    }
+
+    fn capacity(&self, directory: &Path) -> Option<Capacity> {
+        disk::capacity(directory)
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {

@@ -18,6 +18,7 @@ use crate::effect::Effect;
 use crate::error::QueueError;
 use crate::inbox::Inbox;
 use crate::memory::Memory;
+use crate::room::DiskLimit;
 use crate::step::Step;
 use crate::table::Table;
 use crate::task::{TaskId, TaskInfo, TaskState};
@@ -55,6 +56,8 @@ pub(crate) enum Request {
     },
     /// Responds when everything before it is durable.
     Sync(oneshot::Sender<()>),
+    /// Responds when [`Engine::disk`] is up to date.
+    LookAtDisk(oneshot::Sender<()>),
     /// The log entries before this one are no longer needed.
     Release(u64),
 }
@@ -139,6 +142,7 @@ pub(crate) struct Engine {
     /// The size of the newest snapshot.
     pub(crate) snapshot_bytes: AtomicU64,
     pub(crate) memory: Memory,
+    pub(crate) disk: DiskLimit,
     /// In a member of a cluster, a task takes the requests in place of the writer. Each request or other news adds
     /// a permit, so it can sleep until several have come.
     pub(crate) front: OnceLock<Semaphore>,
@@ -185,6 +189,7 @@ impl Engine {
     pub(crate) fn new(table: Table, applied: u64, memory_bytes_max: u64) -> Self {
         Self {
             memory: Memory::new(memory_bytes_max, &table),
+            disk: DiskLimit::default(),
             inbox: Inbox::new(),
             state: Mutex::new(State { table, applied, ends: BTreeMap::new(), is_over: false }),
             failure: OnceLock::new(),

@@ -18,7 +18,7 @@ pub enum QueueError {
     /// The action is not possible in the current state; nothing has changed.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// The disk is full; nothing has changed, and actions that free space still work.
+    /// The disk has no room for this change; nothing has changed. New tasks are refused first, so that others can end.
     #[error("the disk is full, and nothing was saved: {0}")]
     DiskFull(String),
     /// The disk failed. Whether the change was saved is known after the queue is reopened.

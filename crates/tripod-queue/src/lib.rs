@@ -25,6 +25,7 @@ mod open;
 mod policy;
 mod queue;
 mod renumber;
+mod room;
 pub mod snapshot;
 mod snapshots;
 mod step;

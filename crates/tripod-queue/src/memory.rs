@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::command::Action;
 use crate::effect::Refusal;
 use crate::error::QueueError;
-use crate::table::{TASK_BYTES, Table, Trouble};
-use crate::task::{NewTask, TaskId};
+use crate::table::{Table, Trouble};
+use crate::task::TaskId;
 
 /// A result of up to this size is always stored.
 const RESULT_BYTES_MAX_IF_FULL: usize = 1 << 10;
@@ -69,9 +69,8 @@ impl Memory {
         self.bytes() > self.bytes_max
     }
 
-    /// Refuses new tasks, with `text_bytes` of payloads and names, that would exceed the limit.
-    pub(crate) fn admit(&self, tasks: &[NewTask], text_bytes: usize) -> Result<(), QueueError> {
-        let new_bytes = text_bytes as u64 + TASK_BYTES * tasks.len() as u64;
+    /// Refuses new tasks with `new_bytes` that would exceed the limit.
+    pub(crate) fn admit(&self, new_bytes: u64) -> Result<(), QueueError> {
         if self.has_room(new_bytes) {
             return Ok(());
         }

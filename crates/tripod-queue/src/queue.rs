@@ -23,19 +23,20 @@ use crate::effect::{Effect, Refusal};
 use crate::engine::{Answer, Ask, Change, Durability, Engine, Lease, Request};
 use crate::error::{OpenError, QueueError};
 use crate::holder;
-use crate::log::{Log, LogOptions, SegmentLog};
+use crate::log::{LogOptions, SegmentLog};
 use crate::open::restore;
 use crate::policy::Policy;
 use crate::snapshot::SnapshotError;
 use crate::snapshots;
 use crate::syncer;
 use crate::table::{
-    Filter, LEFT_OUT, Page, QueueInfo, ScheduleInfo, Search, Summarizer, Summary, Table, next_time,
+    Filter, LEFT_OUT, Page, QueueInfo, ScheduleInfo, Search, Summarizer, Summary, TASK_BYTES,
+    Table, next_time,
 };
 use crate::task::{NewTask, TaskId, TaskInfo, TaskState, whole_ms};
 use crate::telemetry::Telemetry;
 use crate::time::Timestamp;
-use crate::writer::Writer;
+use crate::writer::{QueueLog, Writer};
 pub use inspect::Reach;
 
 /// The maximum size of one call's tasks in bytes.
@@ -157,7 +158,7 @@ impl DurableQueueBuilder {
 
     fn start(
         self,
-        mut log: Box<dyn Log>,
+        mut log: Box<dyn QueueLog>,
         watch: Box<dyn Watch>,
     ) -> Result<DurableQueue, OpenError> {
         let restored = restore(&self.directory, &mut *log)?;
@@ -218,8 +219,10 @@ pub(crate) fn spawn(
 /// changes.
 ///
 /// # Failures
-/// - If the disk is full, a change fails as a whole, and the queue continues. Small entries still fit into preallocated
-///   files. Leases do not end while the log accepts nothing.
+/// - When the disk fills up, new tasks are refused first: the queue keeps room for its next snapshot and two segments of
+///   the log. Tasks can still be leased, ended and pruned. If another program takes that room, the log has one spare
+///   segment, of which results above 1 KiB get nothing. Once that is used up too, each change fails as a whole, and the
+///   time until there is room does not count against leases.
 /// - A failed `fdatasync` is not retried, since the kernel may have dropped the pages and marked them clean. Callers
 ///   learn that the result is unknown, and the queue must be reopened.
 /// - Changes of the clock below 2 s are smoothed. After a jump forward, leases move with the clock, and no task is
@@ -442,7 +445,7 @@ impl DurableQueue {
         if tasks.is_empty() {
             return Ok(Vec::new());
         }
-        self.check(&tasks)?;
+        self.check(&tasks).await?;
         let effects = self.act(Action::Enqueue { tasks }).await?;
         let added = effects.into_iter().map(|effect| match effect {
             Effect::Added(id) => Ok(Enqueued { id, is_new: true }),
@@ -513,7 +516,7 @@ impl DurableQueue {
         duration: Duration,
     ) -> Result<TaskState, QueueError> {
         let progress = self.bounded("progress", progress.as_ref())?;
-        let held = vec![(claim, Some(progress).filter(|_| !self.inner.engine.memory.is_over()))];
+        let held = vec![(claim, Some(progress).filter(|_| !self.is_short()))];
         self.one(Action::Heartbeat { held, duration_ms: whole_ms(duration) }).await
     }
 
@@ -730,7 +733,7 @@ impl DurableQueue {
         zone: &str,
         task: NewTask,
     ) -> Result<Timestamp, QueueError> {
-        self.check(std::slice::from_ref(&task))?;
+        self.check(std::slice::from_ref(&task)).await?;
         let now = Timestamp::from(std::time::SystemTime::now())
             .max(self.inner.engine.state().table.now());
         let next = next_time(cron, zone, now)?;
@@ -946,8 +949,27 @@ impl DurableQueue {
     }
 
     /// Refuses tasks that exceed a size limit.
-    fn check(&self, tasks: &[NewTask]) -> Result<(), QueueError> {
-        self.inner.engine.memory.admit(tasks, self.text_bytes(tasks)?)
+    async fn check(&self, tasks: &[NewTask]) -> Result<(), QueueError> {
+        let Engine { memory, disk, .. } = &*self.inner.engine;
+        let new_bytes = self.text_bytes(tasks)? as u64 + TASK_BYTES * tasks.len() as u64;
+        memory.admit(new_bytes)?;
+        self.ask_disk(|| disk.admit_tasks(memory.bytes(), new_bytes)).await
+    }
+
+    /// Repeats a question that the last look at the disk has denied, after a new look. Space may have been freed since.
+    async fn ask_disk(&self, ask: impl Fn() -> Result<(), QueueError>) -> Result<(), QueueError> {
+        if ask().is_ok() {
+            return Ok(());
+        }
+        let (reply, looked) = oneshot::channel();
+        self.inner.engine.post(Request::LookAtDisk(reply));
+        let _ = looked.await;
+        ask()
+    }
+
+    /// Whether memory or disk are so short that progress is dropped, and errors are shortened.
+    fn is_short(&self) -> bool {
+        self.inner.engine.memory.is_over() || !self.inner.engine.disk.has_spare()
     }
 
     /// The length of all payloads and names, if each is within its limit.
@@ -965,12 +987,12 @@ impl DurableQueue {
     }
 
     fn stored_error(&self, error: &str) -> Arc<str> {
-        let is_over = self.inner.engine.memory.is_over();
-        shortened(error, if is_over { ERROR_BYTES_MAX_IF_FULL } else { ERROR_BYTES_MAX })
+        shortened(error, if self.is_short() { ERROR_BYTES_MAX_IF_FULL } else { ERROR_BYTES_MAX })
     }
 
     fn checked_result(&self, claim: Claim, result: &[u8]) -> Result<Arc<[u8]>, QueueError> {
         let (bounded, memory) = (self.bounded("result", result)?, &self.inner.engine.memory);
+        self.inner.engine.disk.admit_result(result.len())?;
         if memory.is_over() {
             self.look(|table| memory.admit_result(table, claim.task, result.len()))?;
         }

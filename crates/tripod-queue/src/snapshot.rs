@@ -4,7 +4,7 @@
 //! - a snapshot exists completely or not at all: it gets its name when it is durable;
 //! - reading returns exactly the written data, or an error;
 //! - the two newest snapshots are kept. If one is damaged, no data is lost as long as the log
-//!   reaches back to the previous one.
+//!   reaches back to the previous one. A queue on a nearly full disk keeps only the newest.
 //!
 //! A snapshot consists of blocks of bytes; this module does not interpret them.
 //!
@@ -169,10 +169,16 @@ impl SnapshotWriter {
     ///
     /// # Errors
     /// [`SnapshotError::Io`] if it cannot be written. The earlier snapshots then remain.
-    pub fn finish(mut self) -> Result<u64, SnapshotError> {
+    pub fn finish(self) -> Result<u64, SnapshotError> {
+        self.finish_on_disk(false)
+    }
+
+    /// As [`finish`](Self::finish). If the disk `is_tight`, the previous snapshot is removed too.
+    pub(crate) fn finish_on_disk(mut self, is_tight: bool) -> Result<u64, SnapshotError> {
         self.put_in_place().map_err(at(&self.unfinished))?;
         let mut indices = indices(&*self.disk, &self.directory).map_err(at(&self.directory))?;
-        let older = indices.split_off(indices.len().min(KEPT));
+        let kept = if is_tight { 1 } else { KEPT };
+        let older = indices.split_off(indices.len().min(kept));
         for index in older {
             let old = path(&self.directory, index);
             self.disk.remove(&old).map_err(at(&old))?;
@@ -389,7 +395,7 @@ pub(crate) fn path(directory: &Path, index: u64) -> PathBuf {
     directory.join(format!("snapshot-{index:020}.tqs"))
 }
 
-fn is_unfinished(name: &str) -> bool {
+pub(crate) fn is_unfinished(name: &str) -> bool {
     name.strip_prefix("snapshot-").is_some_and(|rest| rest.ends_with(".tmp"))
 }
 

@@ -29,6 +29,7 @@ pub(crate) fn take(engine: &Engine, directory: &Path, is_open: bool) -> Result<(
         let mut state = engine.state();
         (state.applied, state.table.freeze())
     };
+    let is_tight = engine.disk.is_tight();
     let mut snapshot = SnapshotWriter::create(directory, index)?;
     snapshot.push(&first)?;
     let mut bytes = first.len() as u64;
@@ -50,7 +51,7 @@ pub(crate) fn take(engine: &Engine, directory: &Path, is_open: bool) -> Result<(
             return Ok(());
         }
     }
-    let oldest = snapshot.finish()?;
+    let oldest = snapshot.finish_on_disk(is_tight)?;
     engine.snapshot_bytes.store(bytes, Ordering::Relaxed);
     engine.post(Request::Release(oldest + 1));
     Ok(())

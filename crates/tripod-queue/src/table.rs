@@ -15,6 +15,7 @@ mod image;
 mod kind_index;
 mod last_runs;
 mod lease;
+mod lease_times;
 mod manage;
 mod needle;
 mod needs;
@@ -43,6 +44,7 @@ mod why;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 pub(crate) use activity::{EndedLease, LeaseOutcome};
 pub use failures::FailedAttempt;
@@ -109,6 +111,8 @@ pub struct Table {
     unkept: BTreeMap<TaskId, (u32, bool)>,
     /// The leases that the last command has ended. For the metrics; not part of the state.
     ended_leases: Vec<EndedLease>,
+    /// How long after its start a lease has last reported new progress. For incidents; not part of the state.
+    progressed_after: BTreeMap<TaskId, Duration>,
     /// Interned kinds of tasks, so that each text is in memory once. Not part of the state.
     kinds: BTreeSet<Arc<str>>,
     kinds_max: usize,
@@ -144,6 +148,7 @@ impl Table {
             doomed: VecDeque::new(),
             unkept: BTreeMap::new(),
             ended_leases: Vec::new(),
+            progressed_after: BTreeMap::new(),
             kinds: BTreeSet::new(),
             kinds_max: 1024,
             no_text: "".into(),

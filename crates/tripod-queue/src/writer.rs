@@ -18,8 +18,10 @@ use crate::codec::Encode;
 use crate::command::{Action, Wanted};
 use crate::engine::{Answer, Ask, Durability, Engine, PANICKED, Reply, Request};
 use crate::error::QueueError;
-use crate::log::{Batch, Log, LogError};
+use crate::log::{Batch, Log, LogError, SegmentLog};
+use crate::room::{Need, Room};
 use crate::syncer::{Group, SyncInbox, give};
+use crate::task::whole_ms;
 use crate::telemetry::Telemetry;
 use crate::time::Timestamp;
 use crate::timekeeper::{Advance, Timekeeper};
@@ -34,12 +36,27 @@ const PATIENCE_MAX: Duration = Duration::from_secs(3_600);
 const PATIENCE_MIN: Duration = Duration::from_millis(1);
 const CLOCK_PATIENCE: Duration = Duration::from_secs(10);
 
+/// A round looks at the disk if this much time has passed, or this much was logged, since the last look.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+const LOOK_EVERY_BYTES: u64 = 256 << 10;
+
+/// A log that knows what its disk has room for.
+pub(crate) trait QueueLog: Log {
+    fn room(&mut self, need: Need) -> Room;
+}
+
+impl QueueLog for SegmentLog {
+    fn room(&mut self, need: Need) -> Room {
+        Self::room(self, need)
+    }
+}
+
 /// Workers that wait for the same tasks, first come, first served.
 type Workers = VecDeque<(Ask, bool)>;
 
 pub(crate) struct Writer {
     engine: Arc<Engine>,
-    log: Box<dyn Log>,
+    log: Box<dyn QueueLog>,
     watch: Box<dyn Watch>,
     timekeeper: Timekeeper,
     batch: Batch,
@@ -51,6 +68,11 @@ pub(crate) struct Writer {
     unsynced_since: Option<Instant>,
     /// The bytes logged since the last snapshot began.
     logged_bytes: u64,
+    /// When the disk was last looked at, and what was logged since.
+    looked_at: Instant,
+    unseen_bytes: u64,
+    /// Since when the log has taken nothing, in monotonic time.
+    full_since: Option<Duration>,
     /// The minimum log size between snapshots; twice the last snapshot if that is more.
     snapshot_after_bytes: u64,
     snapshots: SyncSender<()>,
@@ -73,14 +95,14 @@ impl Drop for StopGuard {
 impl Writer {
     pub(crate) fn new(
         engine: Arc<Engine>,
-        log: Box<dyn Log>,
+        log: Box<dyn QueueLog>,
         watch: Box<dyn Watch>,
         snapshot_after_bytes: u64,
         syncer: Arc<SyncInbox>,
         snapshots: SyncSender<()>,
     ) -> Self {
         let timekeeper = Timekeeper::new(&engine.state().table, watch.read().steady);
-        Self {
+        let mut writer = Self {
             applier: Applier { engine: Arc::clone(&engine), telemetry: None },
             engine,
             log,
@@ -93,9 +115,14 @@ impl Writer {
             syncer,
             unsynced_since: None,
             logged_bytes: 0,
+            looked_at: Instant::now(),
+            unseen_bytes: 0,
+            full_since: None,
             snapshot_after_bytes,
             snapshots,
-        }
+        };
+        writer.look_at_disk();
+        writer
     }
 
     pub(crate) fn reporting_to(mut self, telemetry: Option<Telemetry>) -> Self {
@@ -148,22 +175,49 @@ impl Writer {
         }
         self.keep_up(now, reading.steady)?;
         let mut asks = Vec::with_capacity(requests.len());
+        let mut lookers = Vec::new();
         for request in requests {
             match request {
                 Request::Act(ask) => asks.push(ask),
                 Request::Lease { ask, waits } => self.queue_up(ask, waits),
                 Request::Sync(reply) => self.late.syncs.push(reply),
+                Request::LookAtDisk(reply) => lookers.push(reply),
                 Request::Release(before) => {
                     self.log
                         .release(before)
                         .inspect_err(|error| self.engine.fail(error.to_string()))?;
+                    self.look_at_disk();
                 }
             }
         }
         self.carry_out(now, asks)?;
         self.serve(now)?;
+        let is_due =
+            self.unseen_bytes >= LOOK_EVERY_BYTES || self.looked_at.elapsed() >= LOOK_EVERY;
+        if is_due || !lookers.is_empty() {
+            self.look_at_disk();
+        }
+        lookers.into_iter().for_each(|reply| _ = reply.send(()));
         self.settle()?;
         Ok(now)
+    }
+
+    /// Tells callers what the disk has room for, and asks for a snapshot if that makes more.
+    fn look_at_disk(&mut self) {
+        let need = Need::of(&self.engine.state().table);
+        let room = self.log.room(need);
+        self.engine.disk.publish(room);
+        if room.wants_snapshot {
+            self.ask_for_snapshot();
+        }
+        self.looked_at = Instant::now();
+        self.unseen_bytes = 0;
+    }
+
+    fn ask_for_snapshot(&mut self) {
+        if self.snapshots.try_send(()).is_ok() {
+            self.logged_bytes = 0;
+        }
     }
 
     /// Executes everything that is due.
@@ -172,8 +226,12 @@ impl Writer {
         let mut actions = self.timekeeper.duties(now, steady, &state.table);
         actions.extend(self.engine.memory.relief(&state.table));
         drop(state);
+        // So that the time without a log ends when there is room, and not at the next request.
+        if self.full_since.is_some() && actions.is_empty() {
+            actions.push(Action::EndLeases {});
+        }
         if let Err(error) = self.apply(now, actions)? {
-            tracing::warn!(%error, "cannot end expired leases");
+            tracing::warn!(%error, "no lease ends until the log has room");
         }
         Ok(())
     }
@@ -203,20 +261,32 @@ impl Writer {
         }
     }
 
-    /// Logs actions and applies them. If the disk is full, it applies none.
+    /// Logs actions and applies them. If the disk is full, it applies none. No worker can then renew its lease, so the
+    /// next entry extends all leases by the time that this has lasted.
     fn apply(
         &mut self,
         now: Timestamp,
-        actions: Vec<Action>,
+        mut actions: Vec<Action>,
     ) -> Result<Result<Vec<Answer>, QueueError>, LogError> {
         if actions.is_empty() {
             return Ok(Ok(Vec::new()));
         }
         debug_assert_eq!(self.log.next(), self.engine.state().applied + 1);
+        if let Some(since) = self.full_since {
+            let forward_ms = whole_ms(self.watch.read().steady.saturating_sub(since));
+            actions.insert(0, Action::ClockSet { forward_ms });
+        }
         self.encode(now, &actions);
         match self.log.append(&mut self.batch) {
-            Ok(()) => Ok(Ok(self.applier.apply(now, actions, true, &mut self.late))),
+            Ok(()) => {
+                let mut answers = self.applier.apply(now, actions, true, &mut self.late);
+                if self.full_since.take().is_some() {
+                    answers.remove(0);
+                }
+                Ok(Ok(answers))
+            }
             Err(LogError::Full(error)) => {
+                self.full_since.get_or_insert_with(|| self.watch.read().steady);
                 self.batch.clear();
                 Ok(Err(QueueError::DiskFull(error.to_string())))
             }
@@ -235,6 +305,7 @@ impl Writer {
                 now.encode(out);
                 action.encode(out);
                 self.logged_bytes += (out.len() - before) as u64;
+                self.unseen_bytes += (out.len() - before) as u64;
             });
         }
         self.unsynced_since.get_or_insert_with(Instant::now);
@@ -332,16 +403,17 @@ impl Writer {
             late.tell(&self.engine);
         }
         let snapshot_bytes = self.engine.snapshot_bytes.load(Ordering::Relaxed);
-        if self.logged_bytes >= self.snapshot_after_bytes.max(2 * snapshot_bytes)
-            && self.snapshots.try_send(()).is_ok()
-        {
-            self.logged_bytes = 0;
+        if self.logged_bytes >= self.snapshot_after_bytes.max(2 * snapshot_bytes) {
+            self.ask_for_snapshot();
         }
         Ok(())
     }
 
     /// How long the writer can sleep unless a request comes.
     fn patience(&self, now: Timestamp) -> Duration {
+        if self.full_since.is_some() {
+            return LOOK_EVERY;
+        }
         let state = self.engine.state();
         if self.engine.memory.relief(&state.table).is_some() {
             return PATIENCE_MIN;
@@ -357,6 +429,8 @@ impl Writer {
         let until_sync = self
             .unsynced_since
             .map_or(PATIENCE_MAX, |since| SYNC_AFTER.saturating_sub(since.elapsed()));
-        until_next.min(until_sync).clamp(PATIENCE_MIN, PATIENCE_MAX)
+        // A snapshot may come to fit, or a spare segment.
+        let until_look = if self.engine.disk.is_tight() { LOOK_EVERY } else { PATIENCE_MAX };
+        until_next.min(until_sync).min(until_look).clamp(PATIENCE_MIN, PATIENCE_MAX)
     }
 }

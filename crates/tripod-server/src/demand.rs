@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use tripod::queue::{DurableQueue, Table};
 use tripod_api::work::LeaseRequest;
@@ -12,10 +12,10 @@ use tripod_api::{Demand, Time, Workers, is_command_queue};
 pub(crate) const WORKERS_MAX: usize = 10;
 
 /// A worker without a lease is gone after this silence. No request waits longer.
-const GONE_AFTER_MS: u64 = 60_000;
+pub(crate) const GONE_AFTER: Duration = Duration::from_secs(60);
 
 /// How many leases to search for busy workers, since that holds the table.
-const LEASES_MAX: usize = 50_000;
+pub(crate) const LEASES_MAX: usize = 50_000;
 
 /// The demand for each queue, since the server has started.
 #[derive(Debug)]
@@ -111,8 +111,8 @@ impl Requests {
     }
 
     fn demand(&self, now: Time, queue: &str) -> Demand {
-        let present =
-            self.workers.iter().filter(|(_, at)| now.as_ms() <= at.as_ms() + GONE_AFTER_MS);
+        let silence = |at: &Time| Duration::from_millis(now.as_ms().saturating_sub(at.as_ms()));
+        let present = self.workers.iter().filter(|(_, at)| silence(at) <= GONE_AFTER);
         Demand {
             queue: queue.to_owned(),
             waiting: self.waiting,
@@ -147,8 +147,6 @@ fn now() -> Time {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use tripod::queue::{self, NewTask};
 
     use super::*;

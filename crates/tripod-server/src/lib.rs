@@ -47,6 +47,7 @@ pub mod directory;
 mod error;
 mod gauges;
 mod http;
+mod kinds;
 mod lifecycle;
 pub mod members;
 mod memory;

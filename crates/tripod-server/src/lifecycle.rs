@@ -32,6 +32,7 @@ use crate::directory::{self, MadePrivate, OUTPUT};
 use crate::gauges;
 use crate::http::openapi;
 use crate::http::route::Route;
+use crate::kinds::AskedKinds;
 use crate::members::{self, MemberError, Membership, Secret};
 use crate::memory::BodyBudgets;
 use crate::peaks::Peaks;
@@ -255,8 +256,8 @@ fn create_server(
         connections: Connections::within_limit(),
         certificate: certificate(options)?,
         demands: demand::Demands::new(),
+        kinds: AskedKinds::default(),
         troubles: Troubles::default(),
-        is_disk_full: AtomicBool::new(false),
         has_pruned: AtomicBool::new(false),
     })
 }

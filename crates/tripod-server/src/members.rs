@@ -158,6 +158,12 @@ impl Membership {
         }
     }
 
+    /// The other members that are not in trouble.
+    pub(crate) fn working_others(&self) -> Vec<Member> {
+        let working = self.cluster.status().members.into_iter().filter(|it| it.trouble.is_none());
+        working.map(|status| status.member).filter(|member| member != self.cluster.own()).collect()
+    }
+
     pub(crate) async fn ask(
         &self,
         to: &Member,

@@ -1,6 +1,5 @@
 //! The state of a server.
 
-use std::fs::File;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
@@ -19,6 +18,7 @@ use crate::certificate::Certificate;
 use crate::commands::CommandThread;
 use crate::connections::Connections;
 use crate::demand::Demands;
+use crate::kinds::AskedKinds;
 use crate::members::Membership;
 use crate::memory::BodyBudgets;
 use crate::peaks::Peaks;
@@ -42,6 +42,7 @@ pub(crate) struct Server {
     /// `None` without TLS.
     pub(crate) certificate: Option<Arc<Certificate>>,
     pub(crate) demands: Demands,
+    pub(crate) kinds: AskedKinds,
     pub(crate) peaks: Peaks,
     pub(crate) troubles: Troubles,
     /// The address for a browser on this machine.
@@ -53,8 +54,6 @@ pub(crate) struct Server {
     pub(crate) shutdown: CancellationToken,
     /// Why commands cannot run; `None` if they can.
     pub(crate) command_error: watch::Sender<Option<String>>,
-    /// Whether a write has failed because the disk was full, and none has succeeded since.
-    pub(crate) is_disk_full: AtomicBool,
     /// Whether tasks were pruned here since their output was last swept.
     pub(crate) has_pruned: AtomicBool,
 }
@@ -83,7 +82,7 @@ impl Server {
 
     /// The free space of the disk that has the data directory; `None` if the system does not tell.
     pub(crate) fn disk_free_bytes(&self) -> Option<u64> {
-        tripod_os::files::free_bytes(&File::open(self.output.parent()?).ok()?)
+        Some(tripod_os::disk::capacity(self.output.parent()?)?.free_bytes)
     }
 
     pub(crate) fn is_stopping(&self) -> bool {

@@ -7,7 +7,6 @@
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use serde_json::json;
@@ -114,8 +113,6 @@ pub(crate) async fn prepare(server: &Server) -> bool {
     let error = reclaim_queues(server).await.err();
     if let Some(error) = &error {
         warn(error);
-        // So that `/readyz` checks whether there is free space again.
-        server.is_disk_full.store(true, Ordering::Relaxed);
     }
     server.command_error.send_replace(error.as_ref().map(QueueError::to_string));
     error.is_none()
@@ -240,7 +237,7 @@ async fn finish(
     loop {
         match record_end(server, lease.claim, &end).await {
             Err(QueueError::NoMajority(_) | QueueError::Unconfirmed | QueueError::DiskFull(_))
-                if server.membership.is_some() && !server.is_stopping() => {}
+                if !server.is_stopping() => {}
             recorded => return recorded,
         }
         server.sleep(PAUSE).await;

@@ -168,6 +168,7 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
         static_build(),
         real_builds(root),
         Check::new("pipeline", Load::Machine, with_release(root, "pipeline.py")),
+        Check::new("year", Load::Machine, with_release(root, "year/year.py")),
         sweep(root),
         Check::new("rolling-upgrade", Load::Machine, words("xtask/verify/upgrade.sh")),
         portable_command(),
@@ -517,6 +518,7 @@ fn operated_clusters() -> Check {
         "cluster::formation::",
         "without_a_majority_each",
         "a_member_with_a_full_disk",
+        "a_member_that_a_backlog",
         "answers_hold_over_cuts",
     ];
     Check::new("operated-clusters", Load::Machine, cargo(&[&build[..], &tests].concat()))

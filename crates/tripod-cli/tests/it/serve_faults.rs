@@ -1,12 +1,13 @@
 //! Tests a server with a full, read-only or failing disk, and with changes of the clock.
 
 use std::fs::{self, File};
+use std::io;
 use std::net::TcpListener;
 use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::harness::{Bench, run_on, runner_of, stderr, stdout, wait, within_deadline};
+use crate::harness::{Bench, run_on, runner_of, stderr, stdout, until, wait, within_deadline};
 use crate::serve::{Reply, Server};
 
 /// While the file `broken` exists in the working directory, syncs fail. With `ahead` or `behind`,
@@ -33,7 +34,7 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
 }
 "#;
 
-/// Mounts a disk with space for one log file, but not for a second.
+/// Mounts a disk of which another program has taken half. A segment of the log has 4 MiB there.
 const SMALL_DISK: &str =
     "mount -t tmpfs -o size=72m none tasks && head -c 36m /dev/zero > tasks/filler";
 
@@ -77,11 +78,37 @@ fn in_own_mounts(bench: &Bench, mount: &str) -> Option<Command> {
     Some(command)
 }
 
-/// Frees space on the disk of a server that runs [in its own mounts](in_own_mounts).
-fn remove_filler(bench: &Bench, server: &Server) {
-    let filler = bench.path().join("tasks/filler");
+/// The file of another program on the disk of a server that runs [in its own mounts](in_own_mounts).
+fn filler(bench: &Bench, server: &Server) -> String {
     let root = format!("/proc/{}/root", runner_of(server.id()).unwrap());
-    fs::remove_file(format!("{root}{}", filler.display())).unwrap();
+    format!("{root}{}", bench.path().join("tasks/filler").display())
+}
+
+fn remove_filler(bench: &Bench, server: &Server) {
+    fs::remove_file(filler(bench, server)).unwrap();
+}
+
+/// Lets another program take all free space, until the server has noticed.
+fn fill_disk(bench: &Bench, server: &Server) {
+    let mut filler = File::options().append(true).open(filler(bench, server)).unwrap();
+    until(|| {
+        io::copy(&mut io::repeat(0), &mut filler).unwrap_err();
+        has_full_disk(server).then_some(())
+    });
+}
+
+fn has_full_disk(server: &Server) -> bool {
+    server.get("/v1/incidents").body["incidents"][0]["type"] == "disk_full"
+}
+
+/// A member logs each request for tasks. This sends such requests until not even the smallest one has room.
+fn use_up_the_reserve(member: &Server) {
+    for count in [500, 20, 1] {
+        let kinds = Vec::from_iter((0..count).map(|kind| format!("{kind:0>200}")));
+        let ask = || member.post("/v1/leases", &json!({ "kinds": kinds })).status;
+        assert!(std::iter::repeat_with(ask).take(200).any(|status| status == 507));
+    }
+    while member.post("/v1/queues/default/resume", &json!({})).status < 300 {}
 }
 
 fn add(server: &Server, payload: &str) -> Reply {
@@ -89,7 +116,7 @@ fn add(server: &Server, payload: &str) -> Reply {
 }
 
 /// Adds tasks until the disk is full. First only large payloads are refused, then all.
-fn fill_log(server: &Server) {
+fn fill_with_tasks(server: &Server) {
     for bytes in [1_000_000, 10_000, 1] {
         let payload = "x".repeat(bytes);
         let mut answers = std::iter::repeat_with(|| add(server, &payload));
@@ -105,6 +132,55 @@ fn lease(server: &Server, request: &Value) -> Value {
 }
 
 #[test]
+fn a_backlog_that_has_filled_the_disk_can_end_and_frees_it() {
+    let bench = Bench::new();
+    let Some(mut command) = in_own_mounts(&bench, SMALL_DISK) else { return };
+    let server = Server::of(&mut command, &bench);
+    // Several times, since what is left of one backlog must not pile up.
+    for _ in 0..3 {
+        fill_with_tasks(&server);
+        assert!(has_full_disk(&server));
+        let claims = lease(&server, &json!({}));
+        assert_eq!(server.post("/v1/leases/complete", &claims).status, 200);
+        for path in ["queues/default/pause", "queues/default/resume"] {
+            assert!(server.post(&format!("/v1/{path}"), &json!({})).status < 300);
+        }
+        for verb in ["cancel --state queued", "prune --queue default"] {
+            let line = format!("TRIPOD_URL=unix:socket tripod {verb} --yes");
+            let output = crate::seal::shell(&bench, &line);
+            assert!(output.status.success(), "{output:?}");
+        }
+        until(|| (!has_full_disk(&server)).then_some(()));
+    }
+    assert_eq!(add(&server, "last").status, 201);
+}
+
+#[test]
+fn work_ends_on_a_disk_that_another_program_has_filled() {
+    let bench = Bench::new();
+    let Some(mut command) = in_own_mounts(&bench, SMALL_DISK) else { return };
+    let server = Server::of(&mut command, &bench);
+    for _ in 0..20 {
+        assert_eq!(add(&server, "waits").status, 201);
+    }
+    fill_disk(&bench, &server);
+    assert_eq!(add(&server, "refused").status, 507);
+    // Large results must leave the last segment to small changes.
+    let mut statuses = Vec::new();
+    for _ in 0..20 {
+        let mut claims = lease(&server, &json!({}));
+        claims["claims"][0]["result"] = json!("x".repeat(900_000));
+        statuses.push(server.post("/v1/leases/complete", &claims).status);
+        if statuses.ends_with(&[507]) {
+            claims["claims"][0]["result"] = json!("small");
+            assert_eq!(server.post("/v1/leases/complete", &claims).status, 200);
+        }
+    }
+    assert_eq!((statuses[0], statuses[19]), (200, 507), "{statuses:?}");
+    assert_eq!(server.get("/v1/queues/default").body["counts"]["succeeded"], 20);
+}
+
+#[test]
 fn a_server_with_a_full_disk_continues_when_there_is_space() {
     let bench = Bench::new();
     let Some(mut command) = in_own_mounts(&bench, SMALL_DISK) else { return };
@@ -112,16 +188,14 @@ fn a_server_with_a_full_disk_continues_when_there_is_space() {
     assert_eq!(add(&server, "first").status, 201);
     let claims = lease(&server, &json!({ "duration_ms": 600_000 }));
 
-    fill_log(&server);
+    fill_with_tasks(&server);
     assert_eq!(server.get("/readyz").status, 503);
-    let first_incident = || server.get("/v1/incidents").body["incidents"][0]["type"].clone();
-    assert_eq!(first_incident(), "disk_full");
+    assert!(has_full_disk(&server));
     let listed = server.get("/v1/queues/default").body;
-    let is_done = server.post("/v1/leases/complete", &claims).status;
-    assert!([200, 507].contains(&is_done), "{is_done}");
+    assert_eq!(server.post("/v1/leases/complete", &claims).status, 200);
 
     remove_filler(&bench, &server);
-    assert_ne!(first_incident(), "disk_full");
+    assert!(!has_full_disk(&server));
     assert_eq!(server.get("/readyz").body, "ready\n");
     assert_eq!(server.post("/v1/leases/complete", &claims).status, 200);
     assert_eq!(add(&server, "last").status, 201);
@@ -146,7 +220,8 @@ fn a_member_records_the_result_of_a_command_when_there_is_space() {
     let command = json!({ "command": { "script": "cat fifo" } });
     assert_eq!(server.post_at_socket("/v1/tasks", &command).status, 201);
     let input = within_deadline(move || File::create(fifo).unwrap());
-    fill_log(&server);
+    fill_disk(&bench, &server);
+    use_up_the_reserve(&server);
     drop(input);
 
     let (server, _) = server.until_logged(&[TRIES]);
@@ -169,8 +244,8 @@ fn a_server_started_on_a_full_disk_runs_commands_when_there_is_space() {
     drop(within_deadline(move || File::open(fifo).unwrap()));
     server.kill();
 
-    // With a spare segment, if the earlier server had time to make one, the log would have room on a full disk.
-    let mount = "mount -t tmpfs -o size=72m none tasks && cp -a earlier/. tasks && \
+    // With a spare segment, or room at the end of its last one, the log would have room on a full disk.
+    let mount = "mount -t tmpfs -o size=72m none tasks && cp -a earlier/. tasks && truncate -s 8k tasks/log-* && \
                  find tasks -name 'spare-*' -delete && \
                  { cat /dev/zero > tasks/filler 2> /dev/null || true; }";
     let Some(mut command) = in_own_mounts(&bench, mount) else { return };

@@ -240,3 +240,41 @@ fn add_questions_a_start_long_past_and_asks_for_the_payload_of_a_kind() {
     assert_eq!(sh(&bench, "tripod add --at 23:00 --json-payload 1"), "2\n");
     assert!(sh(&bench, "! tripod add --kind mail").contains("needs a payload"));
 }
+
+#[test]
+fn a_backup_whose_reader_stalls_ends_once_it_costs_much_memory() {
+    let bench = Bench::new();
+    let server = Server::start(&bench, &[]);
+    let large = json!({ "payload": "x".repeat(1_000_000) });
+    let ids = Vec::from_iter((0..45).map(|_| server.add(&large)));
+    let begin_backup = || {
+        let mut reader = UnixStream::connect(&server.socket).unwrap();
+        write!(reader, "GET /v1/backup HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
+            .unwrap();
+        reader.read_exact(&mut [0; 1000]).unwrap();
+        reader
+    };
+    let mut stalled = begin_backup();
+    assert_eq!(server.post("/v1/tasks/cancel", &json!({ "tasks": ids })).status, 200);
+    let (server, _) = server.until_logged(&["a backup has ended"]);
+    let mut rest = Vec::new();
+    stalled.read_to_end(&mut rest).unwrap();
+    assert!(rest.len() < 10_000_000 && !rest.ends_with(b"\r\n0\r\n\r\n"), "it looks complete");
+    assert!(sh(&bench, "tripod data backup whole; tripod data check whole").contains("45 tasks"));
+    drop(server);
+}
+
+#[test]
+fn why_names_a_kind_that_no_worker_knows() {
+    let bench = Bench::new();
+    let server = Server::start(&bench, &[]);
+    let id = server.add(&json!({ "kind": "poster" }));
+    let why = || sh(&bench, &format!("tripod why --task {id}"));
+    assert!(!why().contains("no worker knows"), "{}", why());
+    assert_eq!(
+        server.post("/v1/leases", &json!({ "kinds": ["letter"] })).body["leases"],
+        json!([])
+    );
+    let expected = r#"no worker knows the kind "poster"; its workers ask for "letter""#;
+    assert!(why().contains(expected), "{}", why());
+}

@@ -13,10 +13,10 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
 use super::machine::LEVEL;
-use super::message::Message;
+use super::message::{Message, is_unknown};
 use super::node::{Node, STALE};
 use super::progress::Progress;
-use super::{Member, doubt, locked, roster};
+use super::{Member, doubt, locked, rooms, roster};
 use crate::codec::record;
 use crate::error::QueueError;
 use crate::time::Timestamp;
@@ -55,6 +55,8 @@ pub struct MemberStatus {
     pub version: Arc<str>,
     /// Why it is of no use now, as a phrase.
     pub trouble: Option<String>,
+    /// Whether its disk has no room for new tasks. It still works until its reserve is used up.
+    pub is_short_of_disk: bool,
 }
 
 impl Status {
@@ -203,7 +205,7 @@ pub(super) async fn probe(node: &Node) {
 
 async fn ask(node: &Node, member: &Member) -> io::Result<Health> {
     match node.ask(member, Message::Health {}).await {
-        Err(error) if error.to_string().ends_with("newer version of tripod") => {
+        Err(error) if is_unknown(&error) => {
             let report = node.ask(member, Message::Report {}).await?;
             Ok(Health { report, levels: (1, 1), ..Health::default() })
         }
@@ -290,6 +292,7 @@ pub(super) fn status(node: &Node) -> Status {
             clock_ahead_ms: contact.clock_ahead_ms,
             version: Arc::clone(&contact.health.report.version),
             trouble: contact.trouble(stalled.get(id).copied(), is_led),
+            is_short_of_disk: rooms::is_short(node, *id),
         }
     });
     let mut members: Vec<_> = members.collect();

@@ -14,6 +14,7 @@ use futures_util::future::join_all;
 use tokio::time::sleep;
 
 use super::confirmed::Doubt;
+use super::election::vote_without_lease;
 use super::locked;
 use super::message::Message;
 use super::node::{Node, UPKEEP};
@@ -123,8 +124,7 @@ async fn inquire(node: &Node) -> io::Result<()> {
         // It may have voted in any of their terms. A vote for nobody takes the place of that.
         let term = others.iter().map(|other| other.term).fold(own.term, u64::max);
         let vote = Vote::new(term, NOBODY);
-        let request = VoteRequest { vote, last_log_id: own.has, leadership_transfer: true };
-        node.raft.vote(request).await.map_err(io::Error::other)?;
+        vote_without_lease(node, VoteRequest::new(vote, own.has)).await?;
     }
     node.store.confirmed.change(|promises| {
         promises.last = if promises.last == own.owes { last } else { promises.last.max(last) };

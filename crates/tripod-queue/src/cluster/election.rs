@@ -149,7 +149,7 @@ async fn would_win(node: &Node) -> bool {
     // No member keeps this vote. With any lower term, one of the first release could refuse it.
     let vote = Vote::new(u64::MAX, own);
     let ask = async |id: u64| {
-        let request = VoteRequest { vote, last_log_id, leadership_transfer: false };
+        let request = VoteRequest::new(vote, last_log_id);
         let answer = node.ask(members.get_node(&id)?, Message::PreVote { request }).await;
         answer.is_ok_and(|answer: VoteResponse| answer.vote_granted).then_some(id)
     };
@@ -186,16 +186,25 @@ pub(super) async fn pre_vote(node: &Node, request: VoteRequest) -> io::Result<Vo
 }
 
 pub(super) async fn vote(node: &Node, request: VoteRequest) -> io::Result<VoteResponse> {
-    if (has_leader(node) && !request.leadership_transfer)
+    if (has_leader(node) && request.leadership_transfer_from.is_none())
         || !doubt::may_support(node, request.last_log_id)
     {
         return Err(io::Error::other("it does not vote now"));
     }
-    // That lifts the lease of `openraft`, whose place `has_leader` has taken.
-    let answer = node.raft.vote(VoteRequest { leadership_transfer: true, ..request }).await;
-    let answer = answer.map_err(io::Error::other)?;
+    let answer = vote_without_lease(node, request).await?;
     if answer.vote_granted {
         locked(&node.elections).note_vote();
     }
     Ok(answer)
+}
+
+/// Lets `openraft` answer as if the leader had handed over. That lifts its lease, whose place [`has_leader`] has taken.
+pub(super) async fn vote_without_lease(
+    node: &Node,
+    request: VoteRequest,
+) -> io::Result<VoteResponse> {
+    let own =
+        node.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(io::Error::other)?;
+    let request = VoteRequest { leadership_transfer_from: Some(own), ..request };
+    node.raft.vote(request).await.map_err(io::Error::other)
 }

@@ -116,6 +116,8 @@ impl Front {
         let (Ask { action, reply, .. }, waits) = match request {
             Request::Act(ask) => (ask, false),
             Request::Lease { ask, waits } => (ask, waits),
+            // A member looks several times a second.
+            Request::LookAtDisk(_) => return,
             Request::Sync(_) | Request::Release(_) => {
                 unreachable!("only the snapshots of a single queue ask for that")
             }

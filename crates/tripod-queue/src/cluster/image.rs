@@ -60,7 +60,7 @@ impl Image {
 
     pub(super) fn write(&mut self, host: &Host) -> io::Result<Written> {
         let frozen = Frozen::new(&self.machine, self.commands, &mut self.table);
-        frozen.write(host, || self.table.next_block(BLOCK_BYTES))
+        frozen.write(host, false, || self.table.next_block(BLOCK_BYTES))
     }
 }
 
@@ -80,6 +80,7 @@ impl Frozen {
     pub(super) fn write(
         self,
         host: &Host,
+        is_disk_tight: bool,
         tasks: impl FnMut() -> Option<Vec<u8>>,
     ) -> io::Result<Written> {
         let mut file = SnapshotWriter::create_on(Arc::clone(&host.disk), &host.folder, self.index)
@@ -89,7 +90,7 @@ impl Frozen {
             bytes += block.len() as u64;
             file.push(&block).map_err(plain)?;
         }
-        Ok(Written { bytes, oldest: file.finish().map_err(plain)? })
+        Ok(Written { bytes, oldest: file.finish_on_disk(is_disk_tight).map_err(plain)? })
     }
 }
 

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::raft::{AppendEntriesResponse, TransferLeaderRequest};
+use openraft::raft::{AppendError, TransferLeaderRequest};
 
 use super::image::{Image, Source};
 use super::machine::Proposal;
@@ -59,6 +59,8 @@ pub(super) enum Message {
     /// Members of level 1 do not know the rest.
     Health {},
     Account {},
+    /// Not known to members of the first releases.
+    Room {},
 }
 
 variants!(Message {
@@ -75,6 +77,7 @@ variants!(Message {
     10 => HandOver { to },
     11 => Health {},
     12 => Account {},
+    13 => Room {},
 });
 
 /// The answer to [`Message::Append`].
@@ -134,6 +137,11 @@ impl Message {
     }
 }
 
+/// Whether a member has failed to answer because its version does not know the message.
+pub(super) fn is_unknown(error: &io::Error) -> bool {
+    error.to_string().ends_with("newer version of tripod")
+}
+
 pub(super) async fn answer(node: &Node, key: &[u8], bytes: &[u8]) -> io::Result<Vec<u8>> {
     let sender = node
         .member_with(key)
@@ -181,6 +189,7 @@ pub(super) async fn handle(node: &Node, sender: u64, message: Message) -> io::Re
         Message::Report {} => bytes_of(&contacts::report(node)),
         Message::Health {} => bytes_of(&contacts::health(node)),
         Message::Account {} => bytes_of(&doubt::account(node).await?),
+        Message::Room {} => bytes_of(&node.rooms.own()),
         Message::HandOver { to } => bytes_of(&raft.trigger().transfer_leader(to).await.is_ok()),
     })
 }
@@ -216,9 +225,8 @@ async fn append(node: &Node, request: AppendRequest) -> io::Result<Appended> {
     // The leader has waited for the answer.
     election::heard(node, vote);
     Ok(match answer {
-        AppendEntriesResponse::Success => Appended::All {},
-        AppendEntriesResponse::PartialSuccess(_) => unreachable!("only a network splits requests"),
-        AppendEntriesResponse::Conflict => Appended::Conflict {},
-        AppendEntriesResponse::HigherVote(vote) => Appended::HigherVote { vote },
+        Ok(_) => Appended::All {},
+        Err(AppendError::Conflict { .. }) => Appended::Conflict {},
+        Err(AppendError::HigherVote(vote)) => Appended::HigherVote { vote },
     })
 }

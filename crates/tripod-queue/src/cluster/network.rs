@@ -6,7 +6,7 @@ use std::sync::Arc;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
 };
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
 
@@ -79,11 +79,17 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         request: AppendRequest,
         _: RPCOption,
-    ) -> Answer<AppendEntriesResponse<Types>> {
+    ) -> Answer<AppendResult<Types>> {
+        let before = request.prev_log_id;
+        let last = request.entries.last().map(|entry| entry.log_id).or(before);
         Ok(match self.ask(Message::Append { request }).await? {
-            Appended::All {} => AppendEntriesResponse::Success,
-            Appended::Conflict {} => AppendEntriesResponse::Conflict,
-            Appended::HigherVote { vote } => AppendEntriesResponse::HigherVote(vote),
+            Appended::All {} => Ok(last),
+            Appended::Conflict {} => {
+                let log_id =
+                    before.ok_or_else(|| failed(io::Error::other("a conflict with no entry")))?;
+                Err(AppendError::Conflict { log_id, hint: None })
+            }
+            Appended::HigherVote { vote } => Err(AppendError::HigherVote(vote)),
         })
     }
 

@@ -20,6 +20,7 @@ use super::pace::Pace;
 use super::raft::{self, LogId, Membership, Raft, StoredMembership, Types, parse};
 use super::reads::{self, Reads};
 use super::replica::Replica;
+use super::rooms::{self, Rooms};
 use super::store::Store;
 use super::{Member, Transport, doubt, front, leader, locked, roster, salvage};
 use crate::codec::Decode;
@@ -56,6 +57,7 @@ pub(super) struct Node {
     pub(super) replica: Arc<Replica>,
     pub(super) reads: Reads,
     pub(super) contacts: Contacts,
+    pub(super) rooms: Rooms,
     pub(super) incoming: Mutex<Incoming>,
     pub(super) proposals: mpsc::UnboundedSender<leader::Waiting>,
     operations: mpsc::UnboundedSender<(Operation, Reply)>,
@@ -106,6 +108,7 @@ impl Node {
             replica,
             reads,
             contacts,
+            rooms: Rooms::default(),
             incoming,
             proposals,
             operations,
@@ -124,6 +127,7 @@ impl Node {
             Types::spawn(doubt::run(own())),
             Types::spawn(contacts::run(own())),
             Types::spawn(contacts::sound(own())),
+            Types::spawn(rooms::run(own())),
             Types::spawn(roster::run(own())),
             Types::spawn(own().compact(settings.snapshot_after_bytes)),
         ];
@@ -154,11 +158,13 @@ impl Node {
             if let Err(failure) = self.raft.with_raft_state(|_| ()).await {
                 break failure;
             }
+            let can_purge = self.replica.needless() > self.store.first();
+            let needs_room = rooms::review(&self).await && !can_purge;
             // The next turn reports errors.
-            if self.replica.needs_snapshot(snapshot_after_bytes) {
+            if needs_room || self.replica.needs_snapshot(snapshot_after_bytes) {
                 let _ = self.raft.trigger().snapshot().await;
             }
-            if self.replica.needless() > self.store.first() {
+            if can_purge {
                 let _ = self.raft.trigger().purge_log(self.replica.needless()).await;
             }
         };
@@ -277,7 +283,7 @@ impl Node {
 
     pub(super) async fn ask<T: Decode>(&self, to: &Member, message: Message) -> io::Result<T> {
         if to.id() == self.own.id() {
-            parse("the answer", &message::handle(self, to.id(), message).await?)
+            parse("the answer", &Box::pin(message::handle(self, to.id(), message)).await?)
         } else {
             message.send(&self.pace, to).await
         }

@@ -1,5 +1,5 @@
 //! The types of `openraft`, and their bytes. Disk and network have only our own encoding, which an upgrade of that
-//! crate cannot change. It is pinned to an alpha of 0.10, for hand-overs and for writes that are bound to a term.
+//! crate cannot change.
 //!
 //! An entry is a term, an index, and a tag: 0 for an empty entry, 1 before a round, or 2 before the members.
 
@@ -50,7 +50,7 @@ pub(super) fn config() -> Config {
         // A member that has lost entries gets them again; `doubt` keeps that safe.
         allow_log_reversion: Some(true),
         max_payload_entries: 4_096,
-        backoff: "50ms 100ms ...400ms".to_owned(),
+        backoff: Some("50ms 100ms ...400ms".to_owned()),
         // A leader may have sent entries that a power failure has taken from it, so it must be elected again.
         enable_leader_restore: Some(false),
         // Snapshots follow the bytes of the log, and the log follows the snapshots: see `node`.
@@ -105,7 +105,6 @@ pub(super) fn weight(entry: &Entry) -> usize {
 
 record!(Entry { log_id, payload });
 record!(AppendRequest { vote, prev_log_id, leader_commit, entries });
-record!(VoteRequest { vote, last_log_id, leadership_transfer });
 record!(VoteResponse { vote, vote_granted, last_log_id });
 record!(SnapshotMeta { last_log_id, last_membership });
 
@@ -136,6 +135,16 @@ converted!(Vote, |vote| ((vote.leader_id.term, vote.leader_id.voted_for), vote.c
 )| {
     Vote { committed, ..Vote::new(term, member) }
 });
+// It says only whether a leader has handed over. The voter puts in its own vote for that leader's: see `election`.
+converted!(
+    VoteRequest,
+    |request| ((request.vote, request.last_log_id), request.leadership_transfer_from.is_some()),
+    |((vote, last_log_id), is_transfer)| VoteRequest {
+        vote,
+        last_log_id,
+        leadership_transfer_from: bool::then_some(is_transfer, vote)
+    }
+);
 converted!(StoredMembership, |stored| (*stored.log_id(), stored.membership().clone()), |(
     id,
     members,
@@ -152,7 +161,7 @@ converted!(
         .map_err(|_| DecodeError::Invalid("list of members"))?
 );
 
-impl Encode for EntryPayload<Encoded, u64, Member> {
+impl Encode for EntryPayload<Encoded, Membership> {
     fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Self::Blank => out.push(0),
@@ -162,7 +171,7 @@ impl Encode for EntryPayload<Encoded, u64, Member> {
     }
 }
 
-impl Decode for EntryPayload<Encoded, u64, Member> {
+impl Decode for EntryPayload<Encoded, Membership> {
     fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
         match u8::decode(input)? {
             0 => Ok(Self::Blank),

@@ -244,8 +244,10 @@ impl RaftSnapshotBuilder<Types> for Builder {
             return Ok(self.replica.current());
         };
         let own = Arc::clone(&self.replica);
-        let write =
-            move || frozen.write(&own.host, || own.engine.state().table.next_block(BLOCK_BYTES));
+        let write = move || {
+            let next_block = || own.engine.state().table.next_block(BLOCK_BYTES);
+            frozen.write(&own.host, own.engine.disk.is_tight(), next_block)
+        };
         match self.replica.host.slowly(write).await {
             Ok(written) => *locked(&self.replica.snapshot) = (meta, written),
             Err(error) => {

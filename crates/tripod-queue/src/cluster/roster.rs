@@ -54,7 +54,7 @@ fn next_change(
     if let Some(voter) = members.voter_ids().find(is_removed) {
         return Some(ChangeMembers::RemoveVoters([voter].into()));
     }
-    if let Some(learner) = members.learner_ids().find(is_removed) {
+    if let Some(learner) = members.non_write_voter_ids().find(is_removed) {
         return Some(ChangeMembers::RemoveNodes([learner].into()));
     }
     if let Some(new) = machine.roster.iter().find(|member| members.get_node(&member.id()).is_none())
@@ -65,7 +65,7 @@ fn next_change(
     let is_known_to_all =
         members.nodes().all(|(id, _)| matched.get(id).is_some_and(|last| last >= stored.log_id()));
     let level: BTreeSet<_> =
-        members.learner_ids().filter(|id| has_caught_up(metrics, *id)).collect();
+        members.non_write_voter_ids().filter(|id| has_caught_up(metrics, *id)).collect();
     (is_known_to_all && !level.is_empty()).then_some(ChangeMembers::AddVoterIds(level))
 }
 

@@ -25,6 +25,7 @@ use super::pace::Delays;
 use super::raft::{Entry, LogId, StoredMembership, Types, Vote, parse, weight};
 use crate::codec::Encode;
 use crate::log::{self, Batch, Log, LogError, LogOptions, SegmentLog, Syncing};
+use crate::room::{Need, Room};
 
 /// How much to send to another member at once.
 const SENT_BYTES: usize = 2 << 20;
@@ -146,6 +147,10 @@ impl Store {
     /// Whether the last attempt to find room has failed.
     pub(super) fn is_full(&self) -> bool {
         self.is_full.load(Ordering::Relaxed)
+    }
+
+    pub(super) async fn room(&self, need: Need) -> Room {
+        self.log.lock().await.room(need)
     }
 
     /// Ensures that entries of this size can be appended without waiting.

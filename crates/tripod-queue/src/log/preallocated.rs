@@ -2,7 +2,7 @@
 //!
 //! Appending to a preallocated and zeroed file is 1.5 to 1.8 times as fast as growing one (measured
 //! on ext4). So a background thread always prepares one ahead, and released segments are reused.
-//! Their old records match no new segment.
+//! Their old records match no new segment. The prepared file is also the log's [reserve](crate::room).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -26,6 +26,10 @@ pub(super) struct PreallocatedFiles {
     /// The number of the next file.
     number: u64,
     preparing: Option<JoinHandle<io::Result<PathBuf>>>,
+    /// Whether the disk had no room for a file when one was last wanted.
+    lacks_room: bool,
+    /// Whether the last attempt to prepare one has failed nevertheless, as with a quota.
+    has_failed: bool,
     /// Whether a background thread may be used.
     in_background: bool,
 }
@@ -54,6 +58,8 @@ impl PreallocatedFiles {
             ready: Vec::new(),
             number: 0,
             preparing: None,
+            lacks_room: false,
+            has_failed: false,
             in_background,
             maker: Maker { disk, directory, segment_bytes, is_cancelled: Arc::default() },
         };
@@ -79,15 +85,53 @@ impl PreallocatedFiles {
         if !self.in_background || !self.ready.is_empty() || self.preparing.is_some() {
             return;
         }
+        self.lacks_room = self.maker.check_room(self.maker.segment_bytes).is_err();
+        if self.lacks_room {
+            return;
+        }
         let (maker, number) = (self.maker.clone(), self.take_number());
         let thread = thread::Builder::new().name("log-spare".into());
         // If the thread cannot be created, the file is created when it is needed.
         self.preparing = thread.spawn(move || maker.make_ordinary(number)).ok();
     }
 
+    /// Whether a file is ready, or can be expected. If not, it tries again to prepare one.
+    pub(super) fn has_spare(&mut self) -> bool {
+        if let Some(thread) = self.preparing.take_if(|thread| thread.is_finished()) {
+            let made = thread.join().ok().and_then(Result::ok);
+            self.has_failed = made.is_none();
+            self.ready.extend(made);
+        }
+        self.prepare();
+        !self.ready.is_empty() || !(self.lacks_room || self.has_failed)
+    }
+
+    pub(super) fn segment_bytes(&self) -> u64 {
+        self.maker.segment_bytes
+    }
+
+    /// Removes all prepared files but one.
+    pub(super) fn drop_surplus(&mut self) {
+        for path in self.ready.drain(self.ready.len().min(1)..) {
+            // The next opening takes over what stays.
+            let _ = self.maker.disk.remove(&path);
+        }
+    }
+
+    /// Returns a file that takes half of the free space, but less than a segment, if that holds `bytes`.
+    pub(super) fn take_rest(&mut self, bytes: u64) -> io::Result<PathBuf> {
+        let half_bytes = self.maker.free_bytes().unwrap_or(0).min(self.maker.segment_bytes) / 2;
+        if half_bytes < bytes {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        let number = self.take_number();
+        self.maker.make(number, half_bytes, true)
+    }
+
     /// Returns a file with space for `bytes`; waits for it if necessary.
     pub(super) fn take(&mut self, bytes: u64) -> io::Result<PathBuf> {
         if bytes > self.maker.segment_bytes {
+            self.maker.check_room(bytes)?;
             let number = self.take_number();
             return self.maker.make(number, bytes, false);
         }
@@ -138,7 +182,22 @@ impl Drop for PreallocatedFiles {
 
 impl Maker {
     fn make_ordinary(&self, number: u64) -> io::Result<PathBuf> {
+        self.check_room(self.segment_bytes)?;
         self.make(number, self.segment_bytes, true)
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        Some(self.disk.capacity(&self.directory)?.free_bytes)
+    }
+
+    /// The log leaves half a segment free, for a snapshot and for the small files of the directory.
+    fn check_room(&self, bytes: u64) -> io::Result<()> {
+        match self.free_bytes() {
+            Some(free_bytes) if free_bytes < bytes + self.segment_bytes / 2 => {
+                Err(io::ErrorKind::StorageFull.into())
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Creates a file, and removes it again if there is not enough space.

@@ -16,14 +16,21 @@ use super::segment::{self, RECORDS_START, Records, SegmentHeader};
 use super::syncing::{Progress, Syncing};
 use super::{Batch, Damage, Log, LogError, Visit, pending};
 use crate::disk::{Disk, DiskFile, Lock, LockError, RealDisk};
+use crate::room::{Files, Need, Room, Space};
+use crate::snapshot;
 
 /// The file that is locked while a log is open.
 const LOCK: &str = "log.lock";
+
+/// A disk has room for at least so many segments.
+const SEGMENTS_PER_DISK_MIN: u64 = 16;
 
 /// The options of a log.
 #[derive(Debug, Clone)]
 pub struct LogOptions {
     /// The size of a segment file in bytes, at least 8 KiB; default: 32 MiB.
+    ///
+    /// On a small disk, segments have a sixteenth of its size or less.
     ///
     /// A batch is always in one segment. If it is larger than this, it gets a file of its own size.
     pub segment_bytes: u64,
@@ -108,7 +115,10 @@ impl SegmentLog {
         lock: Lock,
         found: Scan,
     ) -> Result<Self, LogError> {
-        let segment_bytes = options.segment_bytes.max(2 * RECORDS_START);
+        // A power of two, so that the size stays the same if that of the disk varies a little.
+        let disk_bytes = disk.capacity(directory).map_or(u64::MAX, |it| it.total_bytes);
+        let part_bytes = 1 << (disk_bytes / SEGMENTS_PER_DISK_MIN).max(1).ilog2();
+        let segment_bytes = options.segment_bytes.min(part_bytes).max(2 * RECORDS_START);
         let mut preallocated =
             PreallocatedFiles::open(disk.clone(), directory, segment_bytes, in_background)?;
         preallocated.prepare();
@@ -148,7 +158,12 @@ impl SegmentLog {
         // A new segment implies that all earlier entries are durable.
         self.sync()?;
         let file_bytes = RECORDS_START + bytes as u64;
-        let spare = match self.preallocated.take(file_bytes) {
+        let is_forced = self.active.is_none() || header.key.epoch != self.epoch;
+        let taken = match self.preallocated.take(file_bytes) {
+            Err(error) if is_full(&error) && is_forced => self.take_rest(file_bytes),
+            taken => taken,
+        };
+        let spare = match taken {
             Err(error) if is_full(&error) => return Err(LogError::Full(error)),
             taken => self.progress.or_broken("create a file", taken)?,
         };
@@ -164,6 +179,34 @@ impl SegmentLog {
         self.progress.set_durable(header.first);
         self.preallocated.prepare();
         Ok(())
+    }
+
+    /// Finds a smaller file on a full disk, for a log that must leave its last segment although that is not full. The
+    /// unused part of that segment is given back first.
+    fn take_rest(&mut self, bytes: u64) -> io::Result<PathBuf> {
+        if let Some(last) = self.segments.last_mut() {
+            // The end mark stays.
+            let used_bytes = last.end + HEADER_BYTES as u64;
+            if used_bytes < last.file_bytes {
+                let path = segment::path(&self.directory, last.header.first);
+                self.disk.open_to_write(&path)?.set_len(used_bytes)?;
+                last.file_bytes = used_bytes;
+            }
+        }
+        self.preallocated.take_rest(bytes)
+    }
+
+    /// Looks at the disk. If that is tight, only one spare segment stays.
+    pub(crate) fn room(&mut self, need: Need) -> Room {
+        let space = Space {
+            has_spare: self.preallocated.has_spare(),
+            free_bytes: self.disk.capacity(&self.directory).map(|it| it.free_bytes),
+            segment_bytes: self.preallocated.segment_bytes(),
+        };
+        Room::of(space, need, || {
+            self.preallocated.drop_surplus();
+            measure_files(&*self.disk, &self.directory)
+        })
     }
 
     /// Removes the segments that a new one has superseded, and frees unused space at the end of the
@@ -357,6 +400,22 @@ fn remove_stale(disk: &dyn Disk, directory: &Path, found: &Scan) -> io::Result<(
         disk.remove(path)?;
     }
     if found.stale.is_empty() { Ok(()) } else { disk.sync_dir(directory) }
+}
+
+/// Adds up the segments and snapshots of a directory, as far as they can be read.
+fn measure_files(disk: &dyn Disk, directory: &Path) -> Files {
+    let mut files = Files::default();
+    for name in disk.list(directory).unwrap_or_default() {
+        let sum = if snapshot::is_unfinished(&name) {
+            &mut files.unfinished_bytes
+        } else if name.ends_with(".tql") || name.ends_with(".tqs") {
+            &mut files.bytes
+        } else {
+            continue;
+        };
+        *sum += disk.open_to_read(&directory.join(name)).and_then(|file| file.len()).unwrap_or(0);
+    }
+    files
 }
 
 pub(crate) fn is_full(error: &io::Error) -> bool {

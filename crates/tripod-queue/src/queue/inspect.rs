@@ -95,6 +95,15 @@ impl DurableQueue {
         runs.found
     }
 
+    /// Checks whether the disk has room for new tasks; in a cluster, the disks of a majority.
+    ///
+    /// # Errors
+    /// [`QueueError::DiskFull`] if a task of 1 MiB would be refused.
+    pub async fn check_disk(&self) -> Result<(), QueueError> {
+        let engine = &self.inner.engine;
+        self.ask_disk(|| engine.disk.check(engine.memory.bytes())).await
+    }
+
     /// Returns what is going wrong with queues, schedules and memory. A paused queue neither fails nor falls behind.
     ///
     /// Checks all tasks up to twice. Other calls can use the table in between.

@@ -62,13 +62,14 @@ impl DurableQueue {
                 .and_then(|()| limit("batch", bytes, BATCH_BYTES_MAX))
                 .map_err(|error| too_large(name, &error))?;
         }
+        self.inner.engine.disk.admit_result(bytes)?;
         if memory.is_over() {
             self.look(|table| memory.admit_steps(table, claim.task, bytes))?;
         }
         match &mut then {
             AfterSave::Renew { progress, .. } => {
                 self.limit("progress", progress.as_deref().map_or(0, <[u8]>::len))?;
-                progress.take_if(|_| memory.is_over());
+                progress.take_if(|_| self.is_short());
             }
             AfterSave::Fail { error, .. } => *error = self.stored_error(error),
             AfterSave::Release { children, .. } => {
@@ -99,6 +100,7 @@ impl DurableQueue {
         let Some((name, _)) = groups.iter().rfind(|(_, tasks)| !tasks.is_empty()) else {
             return Ok(());
         };
+        self.inner.engine.disk.admit_result(bytes)?;
         let count: usize = groups.iter().map(|(_, tasks)| tasks.len()).sum();
         let (memory, bytes) = (&self.inner.engine.memory, bytes as u64 + TASK_BYTES * count as u64);
         self.look(|table| memory.admit_children(table, id, name, bytes))

@@ -6,13 +6,17 @@ mod power;
 
 use std::io;
 use std::pin::pin;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::task::{Context, Waker};
 
 use super::*;
 use crate::Priority;
+use crate::clock::Reading;
 use crate::disk::simulated::{Faults, SimulatedDisk};
-use crate::log::{Batch, LogError};
+use crate::log::{Batch, Log, LogError};
+use crate::room::{Need, Room};
 
 /// A log in memory; before each sync and append, a test decides the outcome.
 struct Staged {
@@ -65,6 +69,12 @@ impl Log for Staged {
     }
 }
 
+impl QueueLog for Staged {
+    fn room(&mut self, _: Need) -> Room {
+        Room::PLENTY
+    }
+}
+
 fn start(
     directory: &Path,
     stage: impl FnMut(Step) -> Result<(), LogError> + Send + 'static,
@@ -113,6 +123,41 @@ async fn a_full_disk_refuses_a_call_and_stops_nothing() {
     let queue = queue.with(Durability::None);
     assert!(matches!(queue.enqueue(task()).await, Err(QueueError::DiskFull(_))));
     assert_eq!(queue.enqueue(task()).await.unwrap().id, TaskId::new(1));
+}
+
+#[tokio::test]
+async fn the_time_in_which_the_log_takes_nothing_does_not_count_against_leases() {
+    /// Both clocks are ahead by so many seconds.
+    struct Hurried(Arc<AtomicU64>, SystemWatch);
+
+    impl Watch for Hurried {
+        fn read(&self) -> Reading {
+            let (real, ahead) = (self.1.read(), Duration::from_secs(self.0.load(SeqCst)));
+            Reading { wall: real.wall + ahead, steady: real.steady + ahead }
+        }
+    }
+
+    let directory = tempfile::tempdir().unwrap();
+    let is_full = Arc::new(AtomicBool::new(false));
+    let passed_s = Arc::new(AtomicU64::new(0));
+    let seen = Arc::clone(&is_full);
+    let stage = move |step| match step {
+        Step::Append if seen.load(SeqCst) => Err(LogError::Full(io::ErrorKind::StorageFull.into())),
+        _ => Ok(()),
+    };
+    let log = Box::new(Staged { next: 1, stage: Box::new(stage) });
+    let watch = Box::new(Hurried(Arc::clone(&passed_s), SystemWatch::default()));
+    let queue = DurableQueue::builder(directory.path()).start(log, watch).unwrap();
+    queue.enqueue(task()).await.unwrap();
+    let claim = queue.lease(&request()).await.unwrap()[0].claim;
+
+    is_full.store(true, SeqCst);
+    for seconds in [0, 600] {
+        passed_s.store(seconds, SeqCst);
+        assert!(matches!(queue.complete(claim, "").await, Err(QueueError::DiskFull(_))));
+    }
+    is_full.store(false, SeqCst);
+    assert_eq!(queue.complete(claim, "").await.unwrap(), TaskState::Succeeded);
 }
 
 #[tokio::test]

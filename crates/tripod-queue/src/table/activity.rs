@@ -4,8 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Table;
+use super::kind_index::KindIndex;
+use super::record::Task;
 use crate::command::Claim;
 use crate::task::{LeaseInfo, TaskId, TaskState};
+use crate::time::Timestamp;
 
 /// A lease that has ended, for the metrics.
 #[derive(Debug)]
@@ -42,6 +45,26 @@ impl Table {
             .map(|task| &task.kind)
     }
 
+    /// Returns the kinds of a queue whose tasks could start at `now`, each with the time since which the oldest is due.
+    ///
+    /// It is empty for a paused queue, and until a worker that names its kinds has found tasks there.
+    pub fn due_kinds(
+        &self,
+        queue: &str,
+        now: Timestamp,
+    ) -> impl Iterator<Item = (&str, Timestamp)> {
+        let queue = self.names.get(queue).map(|place| &self.queues[*place as usize]);
+        let index = queue.filter(|queue| !queue.paused).and_then(|queue| queue.by_kind.as_ref());
+        index.into_iter().flat_map(KindIndex::next_due).filter(move |(_, due_at)| *due_at <= now)
+    }
+
+    /// When a leased task has last shown progress: by its start, a new report of progress, or a step.
+    pub(super) fn progressed_at(&self, id: TaskId, task: &Task) -> Option<Timestamp> {
+        let reported_after = self.progressed_after.get(&id).copied().unwrap_or_default();
+        let reported_at = task.lease.as_ref()?.started_at + reported_after;
+        Some(task.steps().last().map_or(reported_at, |step| step.saved_at.max(reported_at)))
+    }
+
     pub(crate) fn ended_leases(&self) -> &[EndedLease] {
         &self.ended_leases
     }
@@ -55,6 +78,9 @@ impl Table {
             _ => outcome,
         };
         let (kind, held_for) = (Arc::clone(&task.kind), self.now.since(lease.started_at));
+        if matches!(outcome, LeaseOutcome::Succeeded) {
+            self.queues[task.queue as usize].lease_times.note(&kind, held_for);
+        }
         self.ended_leases.push(EndedLease { kind, held_for, outcome });
     }
 }

@@ -110,6 +110,11 @@ impl Table {
         self.tasks.melt(reader);
     }
 
+    /// The memory of the old tasks that readers have yet to read, added up for all of them.
+    pub(crate) fn kept_bytes(&self) -> u64 {
+        self.tasks.kept_bytes()
+    }
+
     /// Whether a reader has yet to reach the end.
     pub(crate) fn is_frozen_for(&self, reader: u64) -> bool {
         self.tasks.is_frozen(reader)
@@ -159,6 +164,10 @@ impl Table {
             }
             task.kind = self.kind(task.kind);
             self.find_place(id, &task);
+            if let Some(lease) = task.lease.as_ref().filter(|lease| !lease.progress.is_empty()) {
+                // A snapshot does not say when that was reported.
+                self.progressed_after.insert(id, self.now.since(lease.started_at));
+            }
             if task.parent().is_some() {
                 // Its parent was loaded first, and may need it.
                 self.tasks.touch(id);

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::ready_queue::{KeyLine, ReadyQueue, change_line};
 use super::record::Task;
 use crate::task::TaskId;
+use crate::time::Timestamp;
 
 /// The line of each kind that a key has. Most keys have one, for which a map would take kilobytes.
 type Lines = Vec<(Arc<str>, KeyLine)>;
@@ -22,6 +23,11 @@ pub(super) struct KindIndex {
 impl KindIndex {
     pub(super) fn ready(&self, kind: &str) -> Option<&ReadyQueue> {
         self.ready.get(kind)
+    }
+
+    /// Each kind, and when its first task is due.
+    pub(super) fn next_due(&self) -> impl Iterator<Item = (&str, Timestamp)> {
+        self.ready.iter().filter_map(|(kind, ready)| Some((&**kind, ready.next_due()?)))
     }
 
     /// The tasks of a key, by kind.

@@ -136,10 +136,12 @@ impl Table {
         let lease = task.lease.as_mut().expect("it is held");
         let before = lease.until;
         lease.until = before.max(lease_end(now, lease.started_at, duration_ms, timeout_ms));
-        if let Some(progress) = progress {
-            lease.progress = progress;
-        }
         let until = lease.until;
+        if let Some(progress) = progress.filter(|new| *new != lease.progress) {
+            lease.progress = progress;
+            let after = now.since(lease.started_at);
+            self.progressed_after.insert(held.task, after);
+        }
         self.leases.remove(&(before, held.task));
         self.leases.insert((until, held.task));
         Ok(state)
@@ -310,6 +312,7 @@ impl Table {
         queue.stopped(now, task.key());
         queue.watch.set_requeued_at(id, None);
         self.leases.remove(&(lease.until, id));
+        self.progressed_after.remove(&id);
         (lease.token, state)
     }
 

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use tripod_scheduler::Priority;
 
 use super::kind_index::KindIndex;
+use super::lease_times::LeaseTimes;
 use super::rate_limiter::RateLimiter;
 use super::ready_queue::{KeyLine, ReadyKey, ReadyQueue};
 use super::record::Task;
@@ -41,6 +42,8 @@ pub(super) struct Queue {
     ready: ReadyQueue,
     /// Present once a worker has named kinds.
     pub(super) by_kind: Option<KindIndex>,
+    /// For incidents; not part of the state.
+    pub(super) lease_times: LeaseTimes,
     /// When to check a key again, by reason.
     wakes: [BTreeSet<(Timestamp, Arc<str>)>; 2],
     /// The task with each unique key, which may no longer be in effect.
@@ -83,6 +86,7 @@ impl Queue {
             keys: BTreeMap::new(),
             ready: ReadyQueue::default(),
             by_kind: None,
+            lease_times: LeaseTimes::default(),
             wakes: [BTreeSet::new(), BTreeSet::new()],
             unique: BTreeMap::new(),
             counts: [0; TaskState::ALL.len()],

@@ -5,6 +5,7 @@
 //! go through [`Tasks::get_mut`] and [`Tasks::remove`], which do that.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::needs::NeedIndex;
 use super::record::Task;
@@ -38,8 +39,14 @@ struct Page {
 struct Frozen {
     next: u64,
     last: u64,
-    /// The old bytes of tasks that have changed since.
-    kept: BTreeMap<u64, Vec<u8>>,
+    /// The old bytes of tasks that have changed since. Readers share them.
+    kept: BTreeMap<u64, Arc<[u8]>>,
+    kept_bytes: u64,
+}
+
+/// The memory of a kept task, with its entry in the map.
+fn kept_weight(bytes: &[u8]) -> u64 {
+    bytes.len() as u64 + 64
 }
 
 fn place(id: TaskId) -> (u64, usize) {
@@ -143,7 +150,7 @@ impl Tasks {
 
     /// Starts a snapshot of the current tasks up to ID `last`.
     pub(super) fn freeze(&mut self, reader: u64, last: u64) {
-        self.frozen.insert(reader, Frozen { next: 0, last, kept: BTreeMap::new() });
+        self.frozen.insert(reader, Frozen { next: 0, last, kept: BTreeMap::new(), kept_bytes: 0 });
     }
 
     /// Appends the next tasks of the snapshot until `out` has `enough` bytes; returns whether there
@@ -163,6 +170,7 @@ impl Tasks {
             if let Some((id, bytes)) = kept.next_if(|(id, _)| *id <= live_id) {
                 id.encode(out);
                 out.extend_from_slice(&bytes);
+                frozen.kept_bytes -= kept_weight(&bytes);
                 frozen.next = id + 1;
                 if id < live_id {
                     continue;
@@ -193,9 +201,15 @@ impl Tasks {
         self.frozen.contains_key(&reader)
     }
 
+    /// The memory of old tasks, added up for all readers.
+    pub(super) fn kept_bytes(&self) -> u64 {
+        self.frozen.values().map(|frozen| frozen.kept_bytes).sum()
+    }
+
     /// Saves the current bytes of a task that the snapshot has not read yet.
     fn keep(&mut self, id: TaskId) {
         let (number, (page, slot)) = (id.get(), place(id));
+        let mut encoded: Option<Arc<[u8]>> = None;
         for frozen in self.frozen.values_mut() {
             let is_ahead = (frozen.next..=frozen.last).contains(&number);
             if !is_ahead || frozen.kept.contains_key(&number) {
@@ -203,7 +217,13 @@ impl Tasks {
             }
             let task = self.pages.get(&page).and_then(|page| page.tasks[slot].as_deref());
             let Some(task) = task else { return };
-            task.encode(frozen.kept.entry(number).or_default());
+            let bytes = encoded.get_or_insert_with(|| {
+                let mut bytes = Vec::new();
+                task.encode(&mut bytes);
+                bytes.into()
+            });
+            frozen.kept_bytes += kept_weight(bytes);
+            frozen.kept.insert(number, Arc::clone(bytes));
         }
     }
 }

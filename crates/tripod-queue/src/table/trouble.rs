@@ -1,7 +1,7 @@
 //! Finds the queues and schedules that somebody should look at.
 //!
-//! It judges by the stored tasks alone, so all members of a cluster agree, and a restart forgets nothing. The first
-//! round over the tasks finds the periods to compare, and the second counts within them.
+//! It judges by the stored tasks, so all members of a cluster agree, and a restart forgets only
+//! [how long tasks take](super::lease_times). The first round over the tasks finds the periods to compare, and the second counts within them.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -85,6 +85,23 @@ pub enum Trouble {
         /// Its error, as in [`ErrorCount`](super::ErrorCount).
         error: Option<Arc<str>>,
     },
+    /// Workers keep tasks without progress for far longer than their kinds take, while other tasks wait.
+    Hung {
+        /// The queue.
+        queue: Arc<str>,
+        /// The task that has shown no progress for the longest time.
+        task: TaskId,
+        /// Its worker.
+        worker: Arc<str>,
+        /// When it has last shown progress: by its start, a new report of progress, or a step.
+        progressed_at: Timestamp,
+        /// The number of tasks without progress.
+        tasks: u32,
+        /// The number of all running tasks.
+        running: u32,
+        /// The number of tasks that are due.
+        waiting: u32,
+    },
 }
 
 /// A search for troubles, in portions that each hold the table for a moment.
@@ -113,6 +130,10 @@ struct Tally {
     retrying: u32,
     due: u32,
     due_at: Option<Timestamp>,
+    running: u32,
+    hung: u32,
+    /// The last progress, the ID and the worker of the task that has hung longest.
+    first_hung: Option<(Timestamp, TaskId, Arc<str>)>,
 
     // The second round, in the period before the last success and since.
     successes: u32,
@@ -173,7 +194,7 @@ impl Survey {
         }
         let mut looks = 0;
         let below = table.visit(&Search::default(), self.below, looks_max, |id, task| {
-            looks += self.look(&table.queues[task.queue as usize].name, id, task);
+            looks += self.look(table, id, task);
             if looks < looks_max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
         self.below = below.expect("the search names no queue");
@@ -188,13 +209,15 @@ impl Survey {
     }
 
     /// Returns how many looks that was worth, besides the first.
-    fn look(&mut self, queue: &str, id: TaskId, task: &Task) -> usize {
+    fn look(&mut self, table: &Table, id: TaskId, task: &Task) -> usize {
+        let queue = &*table.queues[task.queue as usize].name;
         self.note_schedule(queue, id, task);
         // The index of a queue changes if another one is removed meanwhile.
         let tally = self.tallies.get_mut(task.queue as usize).and_then(Option::as_mut);
         let Some(tally) = tally.filter(|tally| *tally.name == *queue) else { return 0 };
         if !self.is_second_round {
             tally.note_times(self.now, task);
+            tally.note_lease(self.now, table, id, task);
             return 0;
         }
         tally.count_flow(self.now, task);
@@ -223,6 +246,19 @@ impl Survey {
             let queue = || Arc::clone(&tally.name);
             if let Some(due_at) = tally.backlog_at(self.now).filter(|_| tally.is_growing()) {
                 self.troubles.push(Trouble::Growing { queue: queue(), tasks: tally.due, due_at });
+            }
+            if let Some((progressed_at, task, worker)) = tally.first_hung.clone()
+                && tally.backlog_at(self.now).is_some()
+            {
+                self.troubles.push(Trouble::Hung {
+                    queue: queue(),
+                    task,
+                    worker,
+                    progressed_at,
+                    tasks: tally.hung,
+                    running: tally.running,
+                    waiting: tally.due,
+                });
             }
             if tally.is_failing() {
                 let (queue, tasks, succeeded_at) = (queue(), tally.retrying, tally.succeeded_at);
@@ -259,6 +295,16 @@ impl Tally {
         } else if task.state == TaskState::Queued && task.due <= now {
             self.due += 1;
             self.due_at = Some(self.due_at.map_or(task.due, |at| at.min(task.due)));
+        }
+    }
+
+    fn note_lease(&mut self, now: Timestamp, table: &Table, id: TaskId, task: &Task) {
+        let (Some(lease), Some(at)) = (&task.lease, table.progressed_at(id, task)) else { return };
+        self.running += 1;
+        if now.since(at) >= table.queues[task.queue as usize].lease_times.patience(&task.kind) {
+            self.hung += 1;
+            let own = (at, id, Arc::clone(&lease.worker));
+            self.first_hung = self.first_hung.take().into_iter().chain([own]).min();
         }
     }
 

@@ -8,7 +8,6 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use axum::RequestExt;
@@ -250,9 +249,6 @@ impl Route {
                     self.method,
                     self.path
                 );
-                if problem.kind == ProblemKind::DiskFull {
-                    server.is_disk_full.store(true, Ordering::Relaxed);
-                }
                 refuse(&problem)
             }
         }

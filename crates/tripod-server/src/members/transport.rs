@@ -40,6 +40,7 @@ pub(crate) enum Topic {
     Join = 1,
     Output = 2,
     Workers = 3,
+    Kinds = 4,
 }
 
 /// The tags of an answer: a result, or the text of an error.

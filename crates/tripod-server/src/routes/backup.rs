@@ -1,14 +1,28 @@
 //! The route that streams a backup.
 
+use std::pin::Pin;
+use std::task::{Poll, ready};
+use std::time::Duration;
+
 use axum::body::Body;
 use axum::response::Response;
-use futures_util::{StreamExt, stream};
+use futures_util::stream;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tripod::queue::backup::{Backup, BackupError};
 
 use crate::access::tokens::Role;
 use crate::http::answer::{BYTES, streamed};
 use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::route::Route;
 use crate::problems::forbidden;
+
+/// The queue keeps the old state of each task that changes before a backup has it. Once that takes this much memory, the
+/// backups end whose clients have read nothing for [`STALLED_AFTER`].
+const KEPT_BYTES_MAX: u64 = 32 << 20;
+const STALLED_AFTER: Duration = Duration::from_secs(3);
+
+type Part = Result<Vec<u8>, BackupError>;
 
 pub(crate) fn routes() -> Vec<Route> {
     let route = Route::raw("/v1/backup", Some(Role::Admin), BYTES, backup).about(
@@ -25,10 +39,39 @@ async fn backup(call: AuthorizedCall) -> ApiResult<Response> {
         return Err(forbidden(detail).into());
     }
     let backup = call.server.queue.backup(&call.server.tokens.export());
-    // Yield between parts, so that other requests are not blocked.
-    let parts = stream::iter(backup).then(async |part| {
-        tokio::task::yield_now().await;
-        part
+    let (sender, mut parts) = mpsc::channel(1);
+    let mut sending = Some(tokio::spawn(send(backup, sender)));
+    let parts = stream::poll_fn(move |cx| {
+        if let Some(part) = ready!(parts.poll_recv(cx)) {
+            return Poll::Ready(Some(part));
+        }
+        // An error breaks the connection off, so that the client does not take the backup for complete.
+        let Some(task) = &mut sending else { return Poll::Ready(None) };
+        let is_complete = ready!(Pin::new(task).poll(cx)).unwrap_or(false);
+        sending = None;
+        Poll::Ready((!is_complete).then_some(Err(BackupError::Interrupted)))
     });
     Ok(streamed(BYTES, Body::from_stream(parts)))
+}
+
+/// Passes the parts on, and returns whether that was all. It is a task of its own, since a stalled response is not polled.
+async fn send(mut backup: Backup, sender: mpsc::Sender<Part>) -> bool {
+    loop {
+        match timeout(STALLED_AFTER, sender.reserve()).await {
+            Ok(Ok(place)) => match backup.next() {
+                Some(part) => place.send(part),
+                None => return true,
+            },
+            Ok(Err(_)) => return false,
+            Err(_) if backup.kept_bytes() <= KEPT_BYTES_MAX => {}
+            Err(_) => {
+                tracing::warn!(
+                    "a backup has ended, since its client does not read while tasks change"
+                );
+                return false;
+            }
+        }
+        // So that other requests are not blocked.
+        tokio::task::yield_now().await;
+    }
 }

@@ -31,6 +31,7 @@ impl Answerer for MemberRoutes {
             Topic::Join => self.membership.admit(self.secret.as_deref(), key, question).await,
             Topic::Output => output::answer(&self.server, question).await,
             Topic::Workers => Ok(serde_json::to_vec(&self.server.demands.list())?),
+            Topic::Kinds => Ok(serde_json::to_vec(&self.server.kinds.known(&self.server.queue))?),
         }
     }
 }

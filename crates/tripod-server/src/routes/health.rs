@@ -11,7 +11,7 @@ use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::route::Route;
 use crate::members::own_status;
 use crate::problems::unavailable;
-use crate::watchdog::{check_disk, check_writer};
+use crate::watchdog::check_writer;
 
 const TEXT: &str = "text/plain; charset=utf-8";
 
@@ -46,9 +46,8 @@ async fn ready(call: AuthorizedCall) -> ApiResult<Response> {
     match call.server.cluster() {
         Some(cluster) => cluster.check().map_err(|_| unready_member(cluster))?,
         None => {
-            let checked =
-                check_disk(&call.server).await.and(check_writer(&call.server.queue).await);
-            checked.map_err(unavailable)?;
+            let queue = &call.server.queue;
+            check_writer(queue).await.and(queue.check_disk().await).map_err(unavailable)?;
         }
     }
     Ok(response(TEXT, "ready\n"))

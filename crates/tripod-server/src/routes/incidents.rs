@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::time::{Duration, Instant, SystemTime};
 
-use tripod::queue::{QueueInfo, TaskState, Timestamp, Trouble};
+use tripod::queue::{QueueInfo, Table, TaskState, Timestamp, Trouble};
 use tripod_api::Severity::{Critical, Warning};
 use tripod_api::{
     Incident, IncidentKind, RatedIncident, RatedIncidents, Workers, is_command_queue,
@@ -14,12 +14,16 @@ use super::{members, workers};
 use crate::access::tokens::Role;
 use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::route::Route;
+use crate::kinds::{KnownKinds, some_of};
 use crate::problems::unavailable;
 use crate::server::Server;
-use crate::{watchdog, wire};
+use crate::wire;
 
 /// How long tasks may wait while none is running before that counts as an incident.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
+
+/// How long a task may wait for a worker that knows its kind, as during a deploy.
+const UNKNOWN_AFTER: Duration = Duration::from_secs(30);
 
 pub(crate) fn routes() -> Vec<Route> {
     let route = Route::get("/v1/incidents", Role::Read, list)
@@ -30,6 +34,9 @@ pub(crate) fn routes() -> Vec<Route> {
 async fn list(call: AuthorizedCall) -> ApiResult<RatedIncidents> {
     let mut incidents = of_server(&call.server).await;
     incidents.extend(of_work(&call.server).await?);
+    let known = KnownKinds::of(&call.server).await;
+    let now = SystemTime::now().into();
+    incidents.extend(call.server.queue.look(|table| of_unknown_kinds(now, table, &known)));
     incidents.extend(of_dead_tasks(call.server.queue.queues()));
     // The sort is stable, so the queue with the most dead tasks stays first among those.
     incidents
@@ -42,11 +49,24 @@ async fn of_server(server: &Server) -> Vec<RatedIncident> {
     let mut incidents = Vec::new();
     let mut add =
         |kind, severity, detail| incidents.push(incident(kind, None, detail).rated(severity));
-    if let Err(error) = watchdog::check_disk(server).await {
-        add(IncidentKind::DiskFull, Critical, format!("The server takes no changes: {error}"));
+    if server.queue.check_disk().await.is_err() {
+        let free = server.disk_free_bytes().filter(|_| server.cluster().is_none());
+        let free = free.map(|bytes| format!(", with {} free", Size(bytes))).unwrap_or_default();
+        let detail = format!(
+            "The disk is full{free}: new tasks are refused, so that the others can end. Free space, or cancel and prune tasks"
+        );
+        add(IncidentKind::DiskFull, Critical, detail);
     }
     if let Some(cluster) = server.cluster() {
         cluster.probe().await;
+        for status in cluster.status().members {
+            if status.is_short_of_disk && status.trouble.is_none() {
+                let name = status.member.name;
+                let detail =
+                    format!("Member {name}: its disk is nearly full, and it lives on its reserve");
+                add(IncidentKind::Member, Warning, detail);
+            }
+        }
         let cluster = members::describe(cluster);
         let severity = if cluster.spare.is_some() { Warning } else { Critical };
         for member in cluster.members.iter().filter(|member| member.trouble.is_some()) {
@@ -80,22 +100,36 @@ async fn of_work(server: &Server) -> ApiResult<Vec<RatedIncident>> {
         };
         let detail =
             format!("has {}, {why}", counted(queue.count(TaskState::Queued), "waiting task"));
-        Some(incident(IncidentKind::Stalled, Some(&queue.name), detail))
+        Some(incident(IncidentKind::Stalled, Some(&queue.name), detail).rated(Critical))
     });
     let mut incidents: Vec<_> = stalled.collect();
-    let stalled: Vec<_> = incidents.iter().map(|incident| incident.name.clone()).collect();
+    let stalled: Vec<_> = incidents.iter().map(|rated| rated.incident.name.clone()).collect();
     // A stalled queue also has a growing backlog; report only the stall.
-    let is_not_stalled = |incident: &Incident| {
+    let is_not_stalled = |RatedIncident { incident, .. }: &RatedIncident| {
         incident.kind != IncidentKind::Growing || !stalled.contains(&incident.name)
     };
     incidents.extend(
         troubles.into_iter().filter_map(|trouble| describe(now, trouble)).filter(is_not_stalled),
     );
-    let rate = |incident: Incident| match incident.kind {
-        IncidentKind::Growing | IncidentKind::Schedule => incident.rated(Warning),
-        _ => incident.rated(Critical),
+    Ok(incidents)
+}
+
+/// The queues that have workers, and tasks of kinds that none of them asks for.
+fn of_unknown_kinds(now: Timestamp, table: &Table, known: &KnownKinds) -> Vec<RatedIncident> {
+    let of_queue = |queue| {
+        let is_neglected = |(kind, due_at): &(&str, Timestamp)| {
+            now.since(*due_at) >= UNKNOWN_AFTER && known.lacks(queue, kind)
+        };
+        let neglected = Vec::from_iter(table.due_kinds(queue, now).filter(is_neglected));
+        let waited = Elapsed(now.since(neglected.iter().map(|(_, due_at)| *due_at).min()?));
+        let detail = format!(
+            "has tasks of a kind that no worker knows, due for {waited}: {}; {}",
+            some_of(neglected.iter().map(|(kind, _)| *kind)),
+            known.describe(queue)
+        );
+        Some(incident(IncidentKind::UnknownKind, Some(queue), detail).rated(Critical))
     };
-    Ok(incidents.into_iter().map(rate).collect())
+    known.queues().filter_map(of_queue).collect()
 }
 
 /// The queues that have dead tasks, the one with the most first.
@@ -131,8 +165,29 @@ fn describe_stall(now: Timestamp, queue: &QueueInfo, workers: &Workers) -> Optio
     }
 }
 
-fn describe(now: Timestamp, trouble: Trouble) -> Option<Incident> {
-    Some(match trouble {
+fn describe(now: Timestamp, trouble: Trouble) -> Option<RatedIncident> {
+    let severity = match &trouble {
+        Trouble::Hung { tasks, running, .. } if tasks < running => Warning,
+        Trouble::Growing { .. }
+        | Trouble::ScheduleRefused { .. }
+        | Trouble::ScheduleFails { .. } => Warning,
+        _ => Critical,
+    };
+    let described = match trouble {
+        // A command has no way to report progress.
+        Trouble::Hung { queue, .. } if is_command_queue(&queue) => return None,
+        Trouble::Hung { queue, task, worker, progressed_at, tasks, running, waiting } => {
+            let detail = format!(
+                "has {}, and worker {worker:?} has held task {task} for {} without progress ({tasks} of {running} \
+                 running tasks hang)",
+                counted(waiting, "waiting task"),
+                Elapsed(now.since(progressed_at))
+            );
+            Incident {
+                task: Some(task.get()),
+                ..incident(IncidentKind::Hung, Some(&queue), detail)
+            }
+        }
         Trouble::Failing { queue, tasks, succeeded_at, error } => {
             let last =
                 succeeded_at.map(|at| format!(", last success {} ago", Elapsed(now.since(at))));
@@ -176,7 +231,8 @@ fn describe(now: Timestamp, trouble: Trouble) -> Option<Incident> {
             )
         },
         _ => return None,
-    })
+    };
+    Some(described.rated(severity))
 }
 
 #[cfg(test)]

@@ -99,6 +99,7 @@ async fn wait_for_tasks(call: &AuthorizedCall, request: &LeaseRequest) -> ApiRes
     }
     let queue = &call.server.queue;
     let _waiting = call.server.demands.begin(queue, request);
+    let _asking = call.server.kinds.begin(queue, request);
     // A task that is ready is granted even if the wait ends first: because it is short, or because the client has closed its
     // direction after the request.
     let mut leases = queue.try_lease(&wanted).await?;

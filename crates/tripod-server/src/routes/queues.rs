@@ -78,6 +78,7 @@ async fn set_policy(call: AuthorizedCall, new: Policy) -> ApiResult<QueueState> 
 async fn remove(call: AuthorizedCall) -> ApiResult<()> {
     call.server.queue.remove_queue(changeable(&call)?).await?;
     call.server.demands.forget(&call.path_parameter);
+    call.server.kinds.forget(&call.path_parameter);
     Ok(())
 }
 

@@ -3,12 +3,14 @@
 use tripod::queue::{self, Obstacle, Table, TaskId};
 use tripod_api::{
     Dependents, FailedAttempt, FailedAttempts, Reason, ReasonKind, Why, command_queue_of,
+    is_command_queue,
 };
 
 use super::tasks;
 use crate::access::tokens::Role;
 use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::route::Route;
+use crate::kinds::KnownKinds;
 use crate::wire;
 
 /// How many tasks to list that wait for another.
@@ -54,6 +56,15 @@ async fn why(call: AuthorizedCall) -> ApiResult<Why> {
     if let Some(error) = command_error.filter(|_| is_command && is_due) {
         let detail = format!("waiting until the server can run commands: {error}");
         reasons.insert(0, Reason { kind: ReasonKind::Other, detail, until: None });
+    }
+    if state == queue::TaskState::Queued && !is_command_queue(&task.queue) {
+        let known = KnownKinds::of(&call.server).await;
+        if known.lacks(&task.queue, &task.kind) {
+            let others = known.describe(&task.queue);
+            let detail = format!("no worker knows the kind {:?}; {others}", task.kind);
+            // Behind the others, since scripts take the first reason for the state of the task.
+            reasons.push(Reason { kind: ReasonKind::Other, detail, until: None });
+        }
     }
     let members = call.server.cluster().map(|cluster| cluster.status().members);
     for status in members.unwrap_or_default() {

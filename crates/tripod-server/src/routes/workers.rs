@@ -26,11 +26,9 @@ async fn list(call: AuthorizedCall) -> ApiResult<Workers> {
 pub(crate) async fn all(server: &Server) -> Workers {
     let mut all = server.demands.list();
     let Some(membership) = &server.membership else { return all };
-    let mut others = membership.cluster.status().members;
-    others.retain(|other| other.trouble.is_none() && other.member != *membership.cluster.own());
+    let others = membership.working_others();
     let answers =
-        join_all(others.iter().map(|other| membership.ask(&other.member, Topic::Workers, b"")))
-            .await;
+        join_all(others.iter().map(|other| membership.ask(other, Topic::Workers, b""))).await;
     for other in
         answers.iter().flatten().filter_map(|answer| serde_json::from_slice::<Workers>(answer).ok())
     {

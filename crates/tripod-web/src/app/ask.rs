@@ -4,7 +4,8 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tripod_api::{
     Access, Cluster, Dependents, FailedAttempts, Family, Incidents, LastRuns, Queue, Queues, Run,
-    ScheduleStates, Summary, Task, TaskPage, TaskQuery, Why, Workers, Workload,
+    ScheduleStates, Summary, Task, TaskPage, TaskQuery, TaskState, Why, Workers, Workload,
+    is_command_queue,
 };
 
 use super::{App, Effect};
@@ -50,6 +51,8 @@ pub(crate) struct Data {
     pub(crate) newest: Fetched<TaskPage>,
     /// All tasks that match the filter of the list, or those of the shown queue.
     pub(crate) summary: Fetched<Summary>,
+    /// The tasks of the shown queue that workers hold.
+    held: Fetched<TaskPage>,
     pub(crate) task: Fetched<Task>,
     pub(crate) failures: Fetched<FailedAttempts>,
     pub(crate) why: Fetched<Why>,
@@ -83,6 +86,7 @@ impl Data {
             || self.dead.take(answer)
             || self.tasks.take(answer)
             || self.summary.take(answer)
+            || self.held.take(answer)
             || self.task.take(answer)
             || self.why.take(answer)
             || self.dependents.take(answer)
@@ -105,6 +109,7 @@ impl Data {
         self.workers.expire();
         self.failures.expire();
         self.summary.expire();
+        self.held.expire();
         self.task.expire();
         self.why.expire();
         self.dependents.expire();
@@ -142,6 +147,10 @@ impl Data {
         self.summary.answer_to(&summary_path(filter))
     }
 
+    pub(crate) fn held(&self, queue: &str) -> Option<&TaskPage> {
+        self.held.answer_to(&held_path(queue))
+    }
+
     pub(crate) fn why(&self, id: u64) -> Option<&Why> {
         self.why.answer_to(&format!("{}/why", task_path(id)))
     }
@@ -157,6 +166,12 @@ impl Data {
 
 fn task_path(id: u64) -> String {
     format!("v1/tasks/{id}")
+}
+
+fn held_path(queue: &str) -> String {
+    let mut held = in_queue(queue, &[TaskState::Running, TaskState::Stopping]);
+    held.filter.limit = Some(ROWS_MAX);
+    format!("v1/tasks?{}", held.to_query())
 }
 
 fn summary_path(filter: &TaskQuery) -> String {
@@ -262,7 +277,12 @@ impl Asker<'_> {
                 }
             }
             Place::Queues => {}
-            Place::Queue(name) => self.ask(&mut data.summary, &summary_path(&in_queue(name, &[]))),
+            Place::Queue(name) => {
+                self.ask(&mut data.summary, &summary_path(&in_queue(name, &[])));
+                if !is_command_queue(name) {
+                    self.every(5_000.0, &mut data.held, &held_path(name));
+                }
+            }
             Place::Tasks(search) => return self.ask_list(data, search),
             Place::Task(id) => {
                 let path = task_path(*id);

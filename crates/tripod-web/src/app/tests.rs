@@ -320,6 +320,24 @@ fn the_overview_is_calm_only_if_the_server_knows_of_no_incident() {
 }
 
 #[test]
+fn the_page_of_a_queue_says_what_each_worker_holds_and_for_how_long() {
+    let mut page = Page::open("#/queues/mail");
+    // An hour after the first lease began.
+    page.frame(1_767_229_200_000);
+    page.answer("v1/queues", &queues(5, false));
+    let held = |id, worker, started_at| {
+        let mut task = task(id, "running");
+        task["lease"] = json!({ "worker": worker, "started_at": started_at, "until": started_at });
+        task
+    };
+    let tasks = [held(8, "quick", "2026-01-01T00:59:58Z"), held(7, "hung", "2026-01-01T00:00:00Z")];
+    page.answer("v1/tasks?", &json!({ "tasks": tasks }));
+    let content = page.content();
+    let places = ["hung", &crate::format::duration(3_600_000), "quick"].map(|it| content.find(it));
+    assert!(places[0].is_some() && places.is_sorted(), "{content}");
+}
+
+#[test]
 fn a_change_that_is_answered_without_a_body_has_succeeded() {
     let mut page = Page::open("#/schedules");
     page.act(&Action::RemoveSchedule("night".to_owned()));

@@ -1,8 +1,11 @@
 //! A queue: what its tasks wait for, who works on them, and its rules.
 
-use tripod_api::{COMMAND_QUEUE, Queue, Retention, Summary, command_queue_of, is_command_queue};
+use tripod_api::{
+    COMMAND_QUEUE, Holder, Queue, Retention, Summary, Task, TaskPage, command_queue_of,
+    is_command_queue,
+};
 
-use super::parts::{button, link, loading, problem};
+use super::parts::{button, link, loading, number, problem, table, task_link, wide};
 use super::queues::{limits, may_manage, note, pause_button, silence};
 use super::{incidents, tasks, workload};
 use crate::action::Action;
@@ -32,6 +35,7 @@ pub(super) fn page(app: &App, name: &str) -> Vec<Node> {
         .with(tasks::states(&all, Some(&queue.counts)))
         .all(summary.and_then(reasons))
         .all(workers)
+        .all(app.data.held(name).and_then(|page| held(app, page)))
         .with(rules(queue))
         .all(summary.and_then(|summary| tasks::errors(app, &all, summary)));
     vec![title.with(note(queue)).into(), page.into()]
@@ -101,10 +105,44 @@ fn workers(app: &App, queue: &str) -> Element {
         names.insert(names.partition_point(|other| *other < name.as_str()), name);
     }
     let gone = names.is_empty().then_some("No worker is here. ");
-    let names = names.into_iter().map(|name| if name.is_empty() { "(no name)" } else { name });
+    let names = names.into_iter().map(worker_name);
     section
         .with(element("p").all(gone).text(says))
         .with(element("ul").all(names.map(|name| element("li").with(text("code", name)))))
+}
+
+/// What each worker holds, the task that has run longest first.
+fn held(app: &App, page: &TaskPage) -> Option<Element> {
+    let mut leases = Vec::<(&Task, &Holder)>::new();
+    for task in &page.tasks {
+        let Some(lease) = &task.lease else { continue };
+        let place = leases.partition_point(|(_, other)| other.started_at <= lease.started_at);
+        leases.insert(place, (task, lease));
+    }
+    let rows = leases.iter().map(|(task, lease)| {
+        let held_ms = app.server_ms().saturating_sub(lease.started_at.as_ms());
+        let progress = lease.progress.as_ref().map(|progress| text("code", progress.get()));
+        element("tr")
+            .key(task.id)
+            .with(element("td").with(text("code", worker_name(&lease.worker))))
+            .with(block("td", "number").with(task_link(task.id)))
+            .with(text("td", &task.kind))
+            .with(number(duration(held_ms)))
+            .with(element("td").all(progress))
+    });
+    let title = "What workers hold";
+    let columns = ["Worker", "#Task", "Kind", "#Held for", "Progress"];
+    let more = page.next.map(|_| block("p", "quiet").text("Older tasks are running too."));
+    let section = element("section")
+        .key("held")
+        .with(text("h2", title))
+        .with(wide(table(&columns).with(element("tbody").all(rows)), title))
+        .all(more);
+    (!leases.is_empty()).then_some(section)
+}
+
+fn worker_name(name: &str) -> &str {
+    if name.is_empty() { "(no name)" } else { name }
 }
 
 fn rules(queue: &Queue) -> Element {

@@ -151,7 +151,8 @@ fn answers_hold_over_cuts_pauses_wrong_clocks_and_a_rolling_upgrade() {
         resume(&lab, leader);
         lab.mend();
     }
-    // An entry with kinds or a policy would stop every member of an older version.
+    // An entry with kinds or a policy would stop every member of a version that does not know them.
+    let is_from_before_kinds = lab.servers["a"].get("/v1/queues/default/policy").status == 404;
     let lease_by_kind =
         |server: &Server| server.post("/v1/leases", &json!({ "kinds": ["none"] })).status;
     let make_fair = |server: &Server| {
@@ -162,7 +163,7 @@ fn answers_hold_over_cuts_pauses_wrong_clocks_and_a_rolling_upgrade() {
         assert_eq!(lab.take(name).stop().0, Some(0));
         load.goes_on();
         lab.start(name);
-        if name != "c" && std::env::var_os("TRIPOD_CLUSTER_FROM").is_some() {
+        if name != "c" && is_from_before_kinds {
             lab.leader();
             assert_eq!(lease_by_kind(&lab.servers[name]), 503);
             assert_eq!(make_fair(&lab.servers[name]), 503);
@@ -193,6 +194,24 @@ fn a_member_with_a_full_disk_says_so_and_catches_up_later() {
         lab.servers["a"].get("/v1/queues/default").body["counts"]["queued"].as_u64() > Some(added)
     );
     lab.sh("a", "umount --lazy a/tasks");
+}
+
+#[test]
+#[ignore = "starts many servers; `cargo xtask verify operated-clusters` runs it"]
+fn a_member_that_a_backlog_has_filled_returns_once_the_backlog_is_gone() {
+    let Some(mut lab) = Lab::new() else { return };
+    lab.sh("a", "mkdir c/tasks; mount -t tmpfs -o size=40m,mode=700 tmpfs c/tasks");
+    lab.found();
+    let task = json!({ "payload": "x".repeat(1_000_000) });
+    for _ in 0..50 {
+        until(|| (lab.servers["b"].post("/v1/tasks", &task).status == 201).then_some(()));
+    }
+    until(|| lab.sh("b", "tripod cluster || true").contains("its disk is full").then_some(()));
+    lab.sh("b", "tripod cancel --state queued --yes; tripod prune --queue default --yes");
+    lab.leader();
+    let incidents = || lab.servers["c"].get("/v1/incidents").body["incidents"].clone();
+    until(|| (incidents() == json!([])).then_some(()));
+    lab.sh("a", "umount --lazy c/tasks");
 }
 
 #[test]

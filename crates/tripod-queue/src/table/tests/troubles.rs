@@ -55,6 +55,54 @@ fn healthy() -> Fixture {
     fixture
 }
 
+impl Fixture {
+    /// The hung task, and the numbers of hung, running and waiting ones.
+    fn hung(&self) -> Option<(TaskId, [u32; 3])> {
+        self.troubles().into_iter().find_map(|trouble| match trouble {
+            Trouble::Hung { task, tasks, running, waiting, .. } => {
+                Some((task, [tasks, running, waiting]))
+            }
+            _ => None,
+        })
+    }
+
+    fn renew_after(&mut self, seconds: u64, claim: Claim, progress: &str) {
+        let held = vec![(claim, Some(progress.as_bytes().into()))];
+        self.apply(Action::Heartbeat { held, duration_ms: HOUR_MS });
+        self.now_ms += seconds * 1_000;
+    }
+}
+
+#[test]
+fn a_worker_hangs_if_it_shows_no_new_progress_while_others_wait() {
+    let mut fixture = healthy();
+    fixture.add_many(1);
+    let claim = fixture.lease().unwrap();
+    fixture.renew_after(90, claim, "");
+    assert_eq!(fixture.hung(), None, "nobody waits");
+    fixture.add_many(5);
+    fixture.renew_after(30, claim, "");
+    assert_eq!(fixture.hung(), Some((claim.task, [1, 1, 5])));
+    fixture.renew_after(59, claim, "1");
+    assert_eq!(fixture.hung(), None);
+    fixture.renew_after(1, claim, "1");
+    assert_eq!(fixture.hung(), Some((claim.task, [1, 1, 5])));
+}
+
+#[test]
+fn a_kind_that_takes_long_gets_three_times_that_and_an_unknown_one_ten_minutes() {
+    let mut fixture = Fixture { now_ms: HOUR_MS, ..Fixture::new() };
+    fixture.add_many(5);
+    for patience_s in [600, 1_800] {
+        let claim = fixture.lease().unwrap();
+        fixture.renew_after(patience_s - 1, claim, "");
+        assert_eq!(fixture.hung(), None);
+        fixture.renew_after(1, claim, "");
+        assert!(fixture.hung().is_some());
+        fixture.complete(claim);
+    }
+}
+
 #[test]
 fn a_queue_whose_attempts_all_fail_is_named_with_its_error_until_it_is_paused_or_works() {
     let mut fixture = healthy();

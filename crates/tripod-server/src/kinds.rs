@@ -1,0 +1,220 @@
+//! Records which kinds of tasks the workers of each queue ask for, in memory only.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use tripod::queue::DurableQueue;
+use tripod_api::work::LeaseRequest;
+
+use crate::demand::{GONE_AFTER, LEASES_MAX};
+use crate::members::transport::Topic;
+use crate::server::Server;
+
+/// A queue whose workers have named more kinds forgets those that nobody waits for.
+const KINDS_MAX: usize = 10_000;
+
+/// The requests of workers, by queue.
+#[derive(Debug, Default)]
+pub(crate) struct AskedKinds(Mutex<BTreeMap<String, QueueRequests>>);
+
+#[derive(Debug, Default)]
+struct QueueRequests {
+    for_all_kinds: Requests,
+    by_kind: BTreeMap<String, Requests>,
+}
+
+#[derive(Debug, Default)]
+struct Requests {
+    waiting: u32,
+    /// When the last one began or ended, and its worker.
+    last_at: Option<Instant>,
+    last_worker: String,
+}
+
+/// A lease request, which counts as waiting until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Asking<'a> {
+    kinds: &'a AskedKinds,
+    request: &'a LeaseRequest,
+}
+
+/// The kinds that the workers know who are present, by queue. Queues without such workers are left out.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct KnownKinds(BTreeMap<String, Known>);
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Known {
+    has_all: bool,
+    kinds: BTreeSet<String>,
+}
+
+impl AskedKinds {
+    /// Records a lease request for each of its queues that exists.
+    pub(crate) fn begin<'a>(
+        &'a self,
+        queue: &DurableQueue,
+        request: &'a LeaseRequest,
+    ) -> Asking<'a> {
+        let mut all = self.lock();
+        for name in &request.queues {
+            if !all.contains_key(name) && queue.look(|table| table.queue(name).is_some()) {
+                all.insert(name.clone(), QueueRequests::default());
+            }
+            if let Some(requests) = all.get_mut(name) {
+                requests.hear(request, 1);
+            }
+        }
+        Asking { kinds: self, request }
+    }
+
+    /// Forgets a queue that was removed.
+    pub(crate) fn forget(&self, queue: &str) {
+        self.lock().remove(queue);
+    }
+
+    /// What the workers of this server know. A worker is present while it asks or holds a lease, and for a minute after
+    /// its last request.
+    pub(crate) fn known(&self, queue: &DurableQueue) -> KnownKinds {
+        let busy: BTreeSet<_> = queue.look(|table| {
+            table.leases().take(LEASES_MAX).map(|(_, lease)| lease.worker.clone()).collect()
+        });
+        let is_present = |requests: &Requests| {
+            let is_busy = busy.contains(&*requests.last_worker);
+            requests.waiting > 0
+                || requests.last_at.is_some_and(|at| is_busy || at.elapsed() < GONE_AFTER)
+        };
+        let mut known = KnownKinds::default();
+        for (name, requests) in &*self.lock() {
+            let present = requests.by_kind.iter().filter(|(_, requests)| is_present(requests));
+            let kinds: BTreeSet<_> = present.map(|(kind, _)| kind.clone()).collect();
+            let has_all = is_present(&requests.for_all_kinds);
+            if has_all || !kinds.is_empty() {
+                known.0.insert(name.clone(), Known { has_all, kinds });
+            }
+        }
+        known
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, QueueRequests>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Asking<'_> {
+    fn drop(&mut self) {
+        let mut all = self.kinds.lock();
+        for name in &self.request.queues {
+            if let Some(requests) = all.get_mut(name) {
+                requests.hear(self.request, -1);
+            }
+        }
+    }
+}
+
+impl QueueRequests {
+    /// Notes that a request begins (1) or ends (-1).
+    fn hear(&mut self, request: &LeaseRequest, change: i32) {
+        let now = Instant::now();
+        let hear = |requests: &mut Requests| {
+            requests.waiting = requests.waiting.saturating_add_signed(change);
+            requests.last_at = Some(now);
+            requests.last_worker.clone_from(&request.worker);
+        };
+        let Some(kinds) = &request.kinds else { return hear(&mut self.for_all_kinds) };
+        if self.by_kind.len() > KINDS_MAX {
+            self.by_kind.retain(|_, requests| requests.waiting > 0);
+        }
+        for kind in kinds {
+            match self.by_kind.get_mut(kind) {
+                Some(requests) => hear(requests),
+                None => hear(self.by_kind.entry(kind.clone()).or_default()),
+            }
+        }
+    }
+}
+
+impl KnownKinds {
+    /// What the workers of all members know. It is empty if a member that works cannot tell.
+    pub(crate) async fn of(server: &Server) -> Self {
+        let mut all = server.kinds.known(&server.queue);
+        let Some(membership) = &server.membership else { return all };
+        let others = membership.working_others();
+        for answer in join_all(others.iter().map(|it| membership.ask(it, Topic::Kinds, b""))).await
+        {
+            let Some(Self(other)) = answer.ok().and_then(|it| serde_json::from_slice(&it).ok())
+            else {
+                return Self::default();
+            };
+            for (queue, known) in other {
+                let own = all.0.entry(queue).or_default();
+                own.has_all |= known.has_all;
+                own.kinds.extend(known.kinds);
+            }
+        }
+        all
+    }
+
+    /// Whether the queue has workers, and none of them asks for this kind.
+    pub(crate) fn lacks(&self, queue: &str, kind: &str) -> bool {
+        self.0.get(queue).is_some_and(|known| !known.has_all && !known.kinds.contains(kind))
+    }
+
+    /// The queues that have workers.
+    pub(crate) fn queues(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str)
+    }
+
+    /// Says what the workers of a queue ask for instead.
+    pub(crate) fn describe(&self, queue: &str) -> String {
+        let kinds = self.0.get(queue).into_iter().flat_map(|known| &known.kinds);
+        format!("its workers ask for {}", some_of(kinds.map(String::as_str)))
+    }
+}
+
+/// Names the first kinds, and counts the others.
+pub(crate) fn some_of<'a>(mut kinds: impl Iterator<Item = &'a str>) -> String {
+    const NAMED_MAX: usize = 5;
+    let named = Vec::from_iter(kinds.by_ref().take(NAMED_MAX).map(|kind| format!("{kind:?}")));
+    match kinds.count() {
+        0 => named.join(", "),
+        more => format!("{} and {more} more", named.join(", ")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tripod::queue::{self, NewTask};
+
+    use super::*;
+
+    fn request(worker: &str, kinds: Option<&[&str]>) -> LeaseRequest {
+        let kinds = kinds.map(|kinds| kinds.iter().map(|kind| (*kind).to_owned()).collect());
+        LeaseRequest { worker: worker.to_owned(), kinds, ..LeaseRequest::default() }
+    }
+
+    #[tokio::test]
+    async fn a_kind_is_known_while_a_worker_that_has_named_it_asks_or_is_busy() {
+        let directory = tempfile::tempdir().unwrap();
+        let queue = DurableQueue::open(directory.path()).unwrap();
+        let asked = AskedKinds::default();
+        let lacks = |kind| asked.known(&queue).lacks("default", kind);
+        assert!(!lacks("mail"), "a queue without workers is another incident");
+
+        queue.enqueue(NewTask::new("default", "")).await.unwrap();
+        let lease = queue::LeaseRequest::new(["default"], "busy", 100 * GONE_AFTER);
+        queue.lease(&lease).await.unwrap();
+        tokio::time::pause();
+        drop(asked.begin(&queue, &request("busy", Some(&["mail"]))));
+        drop(asked.begin(&queue, &request("gone", Some(&["fax"]))));
+        let waiting = request("waiting", Some(&["print"]));
+        let _waiting = asked.begin(&queue, &waiting);
+        assert_eq!(["mail", "fax", "print", "scan"].map(lacks), [false, false, false, true]);
+        tokio::time::advance(GONE_AFTER).await;
+        assert_eq!(["mail", "fax", "print", "scan"].map(lacks), [false, true, false, true]);
+        drop(asked.begin(&queue, &request("any", None)));
+        assert!(!lacks("scan"));
+    }
+}
