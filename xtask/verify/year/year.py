@@ -97,9 +97,18 @@ class Year:
         self.shop.goes_on()
         assert max(self.shop.order_ids.values()) > lost_id and lost_id not in self.shop.order_ids.values()
 
+    def fill_disks(self, members: list[Member], incident: str) -> None:
+        """Also takes what the members free in their need, such as surplus segments."""
+
+        def is_noticed() -> bool | None:
+            for member in members:
+                member.fill_disk()
+            return self.has_incident(incident)
+
+        until(f"the incident {incident!r} begins", is_noticed)
+
     def another_program_fills_one_disk(self) -> None:
-        self.last.fill_disk()
-        self.sees("its disk is nearly full")
+        self.fill_disks([self.last], "its disk is nearly full")
         self.shop.goes_on()
         assert not self.has_incident("disk_full")
         self.last.free_disk()
@@ -107,9 +116,7 @@ class Year:
 
     def another_program_fills_all_disks(self) -> None:
         waiting = self.first.ask("/v1/tasks", {"queue": "bulk"})[1]["tasks"][0]["id"]
-        for member in self.members:
-            member.fill_disk()
-        self.sees("disk_full")
+        self.fill_disks(self.members, "disk_full")
         assert self.first.ask("/v1/tasks", {"queue": "bulk"})[0] == 507
         until("the accepted orders end on full disks", self.shop.has_finished)
         self.tripod("cancel", str(waiting))
