@@ -203,6 +203,11 @@ impl Engine {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The action that forgets ended tasks early, if memory or disk are short.
+    pub(crate) fn relief(&self, table: &Table) -> Option<Action> {
+        self.memory.relief(table).or_else(|| self.disk.relief(table))
+    }
+
     /// Queues a request. If the queue is closed, the reply channel is dropped.
     pub(crate) fn post(&self, request: Request) {
         self.inbox.post(request);

@@ -219,8 +219,9 @@ pub(crate) fn spawn(
 /// changes.
 ///
 /// # Failures
-/// - When the disk fills up, new tasks are refused first: the queue keeps room for its next snapshot and two segments of
-///   the log. Tasks can still be leased, ended and pruned. If another program takes that room, the log has one spare
+/// - When the disk fills up, new tasks are refused first: the queue keeps room for its next snapshot and four segments of
+///   the log. Tasks can still be leased, ended and pruned, and on a disk that is mostly the queue's own, ended ones are
+///   forgotten early. If another program takes that room, the log has one spare
 ///   segment, of which results above 1 KiB get nothing. Once that is used up too, each change fails as a whole, and the
 ///   time until there is room does not count against leases.
 /// - A failed `fdatasync` is not retried, since the kernel may have dropped the pages and marked them clean. Callers
@@ -969,7 +970,7 @@ impl DurableQueue {
 
     /// Whether memory or disk are so short that progress is dropped, and errors are shortened.
     fn is_short(&self) -> bool {
-        self.inner.engine.memory.is_over() || !self.inner.engine.disk.has_spare()
+        self.inner.engine.memory.is_over() || !self.inner.engine.disk.takes_large_results()
     }
 
     /// The length of all payloads and names, if each is within its limit.

@@ -1,18 +1,27 @@
 //! How the queue keeps room on its disk, so that work can always end.
 //!
-//! The queue frees space by writing a snapshot and dropping the log before it, and that takes space too. So new tasks
-//! are refused while less is free than the next snapshot and two segments of the log need. For example, 100 MiB of tasks
-//! with segments of 32 MiB need 164 MiB free. Below twice that, the disk is *tight*: the queue writes a snapshot as soon
-//! as that frees something, and keeps no older one.
+//! The queue frees space by writing a snapshot and dropping the log before it, and that takes space too. As the disk
+//! fills, it takes these steps. The example has 100 MiB of tasks, and segments of 32 MiB.
 //!
-//! Another program can take the free space at any time. Against that, the log owns a spare segment. When it has begun that
-//! last segment and gets no other, large results are refused too, and the rest is left to small changes.
+//! | free space | example | the queue |
+//! |---|---|---|
+//! | below twice the next line: *tight* | 456 MiB | writes a snapshot as soon as that frees something, and keeps no older one |
+//! | below the tasks and four segments | 228 MiB | refuses new tasks |
+//! | below the tasks and a segment and a quarter | 140 MiB | refuses large results, so that the next snapshot still fits |
+//!
+//! If most of the disk is the queue's own, it also forgets ended tasks early, so that a backlog can drain with any results.
+//!
+//! Another program can take the free space at any time. Against that, the log owns a spare segment. Large results go on
+//! until the log has begun that last segment, and the rest is left to small changes.
 //!
 //! As with [memory](crate::memory), callers compare before they send a change, so the log has no refusals.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
+use tripod_os::disk::Capacity;
+
+use crate::command::Action;
 use crate::error::QueueError;
 use crate::table::{TASK_BYTES, Table};
 
@@ -45,7 +54,7 @@ impl Need {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Space {
     /// `None` if the system does not tell.
-    pub(crate) free_bytes: Option<u64>,
+    pub(crate) disk: Option<Capacity>,
     pub(crate) segment_bytes: u64,
     pub(crate) has_spare: bool,
 }
@@ -64,8 +73,11 @@ pub(crate) struct Files {
 pub(crate) struct Room {
     /// New tasks may take the memory of all tasks up to this.
     pub(crate) tasks_bytes_max: u64,
+    /// Ended tasks are forgotten to stay below this size of all tasks, but keep `history_bytes_min`.
+    pub(crate) forgets_above_bytes: u64,
+    pub(crate) history_bytes_min: u64,
     pub(crate) free_bytes: u64,
-    pub(crate) has_spare: bool,
+    pub(crate) takes_large_results: bool,
     pub(crate) is_tight: bool,
     /// Whether the disk is tight, and a snapshot would fit and free something.
     pub(crate) wants_snapshot: bool,
@@ -74,17 +86,19 @@ pub(crate) struct Room {
 impl Room {
     pub(crate) const PLENTY: Self = Self {
         tasks_bytes_max: u64::MAX,
+        forgets_above_bytes: u64::MAX,
+        history_bytes_min: 0,
         free_bytes: u64::MAX,
-        has_spare: true,
+        takes_large_results: true,
         is_tight: false,
         wants_snapshot: false,
     };
 
     /// Calls `measure_files` only if the disk is tight.
     pub(crate) fn of(space: Space, need: Need, measure_files: impl FnOnce() -> Files) -> Self {
-        let Space { free_bytes, segment_bytes, has_spare } = space;
-        let free_bytes = free_bytes.unwrap_or(u64::MAX);
-        let kept_bytes = need.tasks_bytes + 2 * segment_bytes;
+        let Space { disk, segment_bytes, has_spare } = space;
+        let free_bytes = disk.map_or(u64::MAX, |disk| disk.free_bytes);
+        let kept_bytes = need.tasks_bytes + 4 * segment_bytes;
         let is_tight = !has_spare || free_bytes < 2 * kept_bytes;
         let files = if is_tight { measure_files() } else { Files::default() };
         let free_bytes = free_bytes.saturating_add(files.unfinished_bytes);
@@ -93,10 +107,30 @@ impl Room {
             Some(left_bytes) if has_spare => need.tasks_bytes + left_bytes / 2,
             _ => 0,
         };
-        // The snapshot, the last segment and a spare one would stay.
-        let would_free = files.bytes > kept_bytes + segment_bytes;
-        let wants_snapshot = would_free && need.snapshot_bytes <= free_bytes;
-        Self { tasks_bytes_max, free_bytes, has_spare, is_tight, wants_snapshot }
+        // The log itself leaves half a segment free, so less means that another program has taken the rest.
+        let is_taken_by_others = free_bytes < segment_bytes / 2;
+        let leaves_snapshot = free_bytes >= need.tasks_bytes + segment_bytes + segment_bytes / 4;
+        // The snapshot, the last segment and a spare one stay.
+        let files_bytes_max = need.tasks_bytes + 2 * segment_bytes + segment_bytes / 2;
+        let is_own_disk = is_tight
+            && disk
+                .is_some_and(|it| 2 * files.bytes >= it.total_bytes.saturating_sub(it.free_bytes));
+        // Two snapshots of this size fit, with the segments above. An eighth of it is left to new tasks.
+        let fitting_bytes =
+            free_bytes.saturating_add(files.bytes).saturating_sub(7 * segment_bytes) / 2;
+        Self {
+            tasks_bytes_max,
+            forgets_above_bytes: if is_own_disk {
+                fitting_bytes - fitting_bytes / 8
+            } else {
+                u64::MAX
+            },
+            history_bytes_min: segment_bytes / 2,
+            free_bytes,
+            takes_large_results: has_spare && (leaves_snapshot || is_taken_by_others),
+            is_tight,
+            wants_snapshot: files.bytes > files_bytes_max && need.snapshot_bytes <= free_bytes,
+        }
     }
 
     /// Whether new tasks are refused, beside tasks that have `tasks_bytes`.
@@ -109,20 +143,30 @@ impl Room {
 #[derive(Debug)]
 pub(crate) struct DiskLimit {
     tasks_bytes_max: AtomicU64,
-    has_spare: AtomicBool,
+    forgets_above_bytes: AtomicU64,
+    history_bytes_min: AtomicU64,
+    takes_large_results: AtomicBool,
     is_tight: AtomicBool,
 }
 
 impl Default for DiskLimit {
     fn default() -> Self {
-        Self { tasks_bytes_max: u64::MAX.into(), has_spare: true.into(), is_tight: false.into() }
+        Self {
+            tasks_bytes_max: u64::MAX.into(),
+            forgets_above_bytes: u64::MAX.into(),
+            history_bytes_min: 0.into(),
+            takes_large_results: true.into(),
+            is_tight: false.into(),
+        }
     }
 }
 
 impl DiskLimit {
     pub(crate) fn publish(&self, room: Room) {
         self.tasks_bytes_max.store(room.tasks_bytes_max, Relaxed);
-        self.has_spare.store(room.has_spare, Relaxed);
+        self.history_bytes_min.store(room.history_bytes_min, Relaxed);
+        self.forgets_above_bytes.store(room.forgets_above_bytes, Relaxed);
+        self.takes_large_results.store(room.takes_large_results, Relaxed);
         self.is_tight.store(room.is_tight, Relaxed);
     }
 
@@ -130,8 +174,17 @@ impl DiskLimit {
         self.is_tight.load(Relaxed)
     }
 
-    pub(crate) fn has_spare(&self) -> bool {
-        self.has_spare.load(Relaxed)
+    pub(crate) fn takes_large_results(&self) -> bool {
+        self.takes_large_results.load(Relaxed)
+    }
+
+    /// Returns the action that makes the next snapshot smaller, if that is needed: forgetting the oldest ended tasks.
+    pub(crate) fn relief(&self, table: &Table) -> Option<Action> {
+        let over_bytes = table.bytes().saturating_sub(self.forgets_above_bytes.load(Relaxed));
+        let spare_bytes =
+            table.history_bytes().saturating_sub(self.history_bytes_min.load(Relaxed));
+        let tasks = table.oldest_history(over_bytes.min(spare_bytes));
+        (!tasks.is_empty()).then_some(Action::Shed { tasks })
     }
 
     /// Refuses new tasks with `new_bytes`, beside tasks that have `tasks_bytes`.
@@ -150,9 +203,9 @@ impl DiskLimit {
         self.admit_tasks(tasks_bytes, LARGE_TASK_BYTES)
     }
 
-    /// Refuses a large result, step or group of children while the log is in its last segment.
+    /// Refuses a large result, step or group of children that would take the room for a snapshot or for small changes.
     pub(crate) fn admit_result(&self, bytes: usize) -> Result<(), QueueError> {
-        if bytes as u64 <= SMALL_CHANGE_BYTES || self.has_spare() {
+        if bytes as u64 <= SMALL_CHANGE_BYTES || self.takes_large_results() {
             return Ok(());
         }
         Err(QueueError::DiskFull(format!(
@@ -169,32 +222,45 @@ mod tests {
 
     /// With 100 MiB of tasks and segments of 32 MiB.
     fn room(free_mib: u64, files_mib: u64, unfinished_mib: u64) -> Room {
-        let space =
-            Space { free_bytes: Some(free_mib * MIB), segment_bytes: 32 * MIB, has_spare: true };
+        let disk = Some(Capacity { total_bytes: 600 * MIB, free_bytes: free_mib * MIB });
+        let space = Space { disk, segment_bytes: 32 * MIB, has_spare: true };
         let need = Need { tasks_bytes: 100 * MIB, snapshot_bytes: 90 * MIB };
         let files = Files { bytes: files_mib * MIB, unfinished_bytes: unfinished_mib * MIB };
         Room::of(space, need, || files)
     }
 
     #[test]
-    fn new_tasks_leave_room_for_a_snapshot_and_two_segments() {
-        assert_eq!(room(184, 164, 0).tasks_bytes_max, 110 * MIB);
-        assert!(!room(166, 164, 0).is_full(100 * MIB) && room(165, 164, 0).is_full(100 * MIB));
-        assert_eq!(room(163, 164, 0).tasks_bytes_max, 0);
+    fn new_tasks_leave_room_for_a_snapshot_and_four_segments() {
+        assert_eq!(room(248, 164, 0).tasks_bytes_max, 110 * MIB);
+        assert!(!room(230, 164, 0).is_full(100 * MIB) && room(229, 164, 0).is_full(100 * MIB));
+        assert_eq!(room(227, 164, 0).tasks_bytes_max, 0);
         // The snapshot that is being written is the one for which the room was kept.
-        assert_eq!(room(104, 164, 80).tasks_bytes_max, 110 * MIB);
+        assert_eq!(room(168, 164, 80).tasks_bytes_max, 110 * MIB);
     }
 
     #[test]
     fn a_snapshot_is_wanted_if_the_disk_is_tight_and_it_fits_and_frees_something() {
         let wants = |free_mib, files_mib| room(free_mib, files_mib, 0).wants_snapshot;
-        assert!(wants(327, 197) && wants(90, 197));
-        assert!(!wants(328, 197) && !wants(89, 197) && !wants(327, 196));
+        assert!(wants(455, 181) && wants(90, 181));
+        assert!(!wants(456, 181) && !wants(89, 181) && !wants(455, 180));
+    }
+
+    #[test]
+    fn large_results_leave_room_for_a_snapshot_unless_another_program_has_taken_it() {
+        let takes = [140, 139, 16, 15].map(|free_mib| room(free_mib, 164, 0).takes_large_results);
+        assert_eq!(takes, [true, false, false, true]);
+    }
+
+    #[test]
+    fn ended_tasks_are_forgotten_only_on_a_disk_that_is_mostly_the_queue_s_own() {
+        assert_eq!(room(200, 344, 0).forgets_above_bytes, 140 * MIB);
+        assert_eq!(room(0, 164, 0).forgets_above_bytes, u64::MAX);
     }
 
     #[test]
     fn a_quota_shows_as_a_missing_spare_segment() {
-        let space = Space { free_bytes: Some(1 << 40), segment_bytes: MIB, has_spare: false };
+        let disk = Some(Capacity { total_bytes: 1 << 41, free_bytes: 1 << 40 });
+        let space = Space { disk, segment_bytes: MIB, has_spare: false };
         let limit = DiskLimit::default();
         limit.publish(Room::of(space, Need::of(&Table::default()), Files::default));
         assert!(limit.admit_tasks(0, 1).is_err() && limit.admit_result(1025).is_err());

@@ -224,7 +224,7 @@ impl Writer {
     fn keep_up(&mut self, now: Timestamp, steady: Duration) -> Result<(), LogError> {
         let state = self.engine.state();
         let mut actions = self.timekeeper.duties(now, steady, &state.table);
-        actions.extend(self.engine.memory.relief(&state.table));
+        actions.extend(self.engine.relief(&state.table));
         drop(state);
         // So that the time without a log ends when there is room, and not at the next request.
         if self.full_since.is_some() && actions.is_empty() {
@@ -415,7 +415,7 @@ impl Writer {
             return LOOK_EVERY;
         }
         let state = self.engine.state();
-        if self.engine.memory.relief(&state.table).is_some() {
+        if self.engine.relief(&state.table).is_some() {
             return PATIENCE_MIN;
         }
         let ready = self.waiting.keys().filter_map(|wanted| state.table.ready_for(wanted).ok()?);

@@ -156,6 +156,39 @@ fn a_backlog_that_has_filled_the_disk_can_end_and_frees_it() {
 }
 
 #[test]
+fn a_backlog_drains_without_an_operator_although_its_results_are_larger_than_the_disk() {
+    let bench = Bench::new();
+    let Some(mut command) = in_own_mounts(&bench, "mount -t tmpfs -o size=32m none tasks") else {
+        return;
+    };
+    let server = Server::of(&mut command, &bench);
+    let payload = "x".repeat(100_000);
+    let added =
+        std::iter::repeat_with(|| add(&server, &payload)).take_while(|it| it.status == 201).count();
+    assert!(added * 500_000 > 32 << 20, "{added}");
+    for _ in 0..added {
+        let mut claims = lease(&server, &json!({ "duration_ms": 600_000 }));
+        claims["claims"][0]["result"] = json!("y".repeat(500_000));
+        until(|| (server.post("/v1/leases/complete", &claims).status == 200).then_some(()));
+    }
+    until(|| (!has_full_disk(&server)).then_some(()));
+    assert_eq!(server.get(&format!("/v1/tasks/{added}")).body["state"], "succeeded");
+}
+
+#[test]
+fn the_output_of_a_command_leaves_room_for_tasks() {
+    let bench = Bench::new();
+    let Some(mut command) = in_own_mounts(&bench, "mount -t tmpfs -o size=32m none tasks") else {
+        return;
+    };
+    let server = Server::of(&mut command, &bench);
+    let command = json!({ "command": { "script": "head -c 40000000 /dev/zero" } });
+    assert_eq!(server.post_at_socket("/v1/tasks", &command).status, 201);
+    assert_eq!(server.ask_at_socket("GET", "/v1/tasks/1/wait").body["state"], "succeeded");
+    assert!(!has_full_disk(&server));
+}
+
+#[test]
 fn work_ends_on_a_disk_that_another_program_has_filled() {
     let bench = Bench::new();
     let Some(mut command) = in_own_mounts(&bench, SMALL_DISK) else { return };

@@ -101,7 +101,7 @@ async fn lead(
     let replica = &node.replica;
     let state = replica.engine.state();
     let next = office.timekeeper.next_duty(replica.host.watch.read().steady, &state.table);
-    let next = replica.engine.memory.relief(&state.table).map_or(next, |_| Some(round.now));
+    let next = replica.engine.relief(&state.table).map_or(next, |_| Some(round.now));
     office.patience =
         next.map_or(PULSE, |at| at.since(round.now)).clamp(Duration::from_millis(1), PULSE);
     Ok(Some(office))
@@ -132,7 +132,7 @@ impl Office {
             adjustments = vec![Action::ClockSet { forward_ms: whole_ms(now.since(table.now())) }];
         }
         let mut actions = self.timekeeper.duties(now, reading.steady, table);
-        actions.extend(replica.engine.memory.relief(table));
+        actions.extend(replica.engine.relief(table));
         // The others learn the time only from rounds.
         if (table.has_leases() && now.since(table.now()) >= PULSE)
             || now.since(replica.now()) >= JUMP_MIN

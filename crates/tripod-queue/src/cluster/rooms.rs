@@ -20,7 +20,15 @@ use crate::room::{Need, Room};
 
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
-record!(Room { tasks_bytes_max, free_bytes, has_spare, is_tight, wants_snapshot });
+record!(Room {
+    tasks_bytes_max,
+    forgets_above_bytes,
+    history_bytes_min,
+    free_bytes,
+    takes_large_results,
+    is_tight,
+    wants_snapshot
+});
 
 /// What a member says of its disk.
 #[derive(Clone, Copy, Debug)]
@@ -92,7 +100,7 @@ pub(super) async fn review(node: &Node) -> bool {
 
     let voters = Vec::from_iter(node.members().voter_ids());
     let mut rooms = Vec::from_iter(voters.iter().filter_map(|id| Some(report_of(node, *id)?.room)));
-    rooms.sort_by_key(|room| std::cmp::Reverse((room.has_spare, room.tasks_bytes_max)));
+    rooms.sort_by_key(|room| std::cmp::Reverse((room.takes_large_results, room.tasks_bytes_max)));
     rooms.truncate(voters.len() / 2 + 1);
     let of_majority = rooms.pop().unwrap_or(Room::PLENTY);
 

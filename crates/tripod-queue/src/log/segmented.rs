@@ -200,7 +200,7 @@ impl SegmentLog {
     pub(crate) fn room(&mut self, need: Need) -> Room {
         let space = Space {
             has_spare: self.preallocated.has_spare(),
-            free_bytes: self.disk.capacity(&self.directory).map(|it| it.free_bytes),
+            disk: self.disk.capacity(&self.directory),
             segment_bytes: self.preallocated.segment_bytes(),
         };
         Room::of(space, need, || {

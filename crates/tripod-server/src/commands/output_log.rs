@@ -18,6 +18,10 @@ use super::TaskAttempt;
 /// How much of a stream to buffer while no file descriptor is available for its file.
 const UNWRITTEN_BYTES_MAX: usize = 1 << 20;
 
+/// Long output leaves this much of the disk free, or half of a smaller disk. It looks each time that it has grown by the second.
+const FREE_BYTES_MIN: u64 = 256 << 20;
+const LOOK_EVERY_BYTES: u64 = 256 << 10;
+
 /// The files of an attempt: one for each stream, or one for both.
 pub(crate) fn files(folder: &Path, attempt: TaskAttempt, is_joined: bool) -> Vec<PathBuf> {
     let names: &[&str] = if is_joined { &["log"] } else { &["out", "err"] };
@@ -67,6 +71,19 @@ impl OutputLog {
         Self { outputs: outputs.collect(), bytes_max, kept_bytes: 0, dropped_bytes: 0, error: None }
     }
 
+    /// Ends the output before it takes the space that the queue needs.
+    fn look_at_disk(&mut self, new_bytes: u64) {
+        let is_due =
+            (self.kept_bytes + new_bytes) / LOOK_EVERY_BYTES > self.kept_bytes / LOOK_EVERY_BYTES;
+        if is_due
+            && self.error.is_none()
+            && let Some(disk) = self.outputs[0].path.parent().and_then(tripod_os::disk::capacity)
+            && disk.free_bytes < FREE_BYTES_MIN.min(disk.total_bytes / 2)
+        {
+            self.error = Some("the disk is nearly full".to_owned());
+        }
+    }
+
     /// Counts output that could not be written as dropped.
     fn record(&mut self, index: usize, written: io::Result<()>) {
         let Err(error) = written else { return };
@@ -82,6 +99,7 @@ impl OutputLog {
 impl Output for OutputLog {
     /// Never fails: losing output to a full disk is no reason to rerun a finished command.
     fn append(&mut self, stream: Stream, bytes: &[u8]) -> io::Result<()> {
+        self.look_at_disk(bytes.len() as u64);
         let room_bytes = match self.error {
             Some(_) => 0,
             None => self.bytes_max - self.kept_bytes,
