@@ -36,6 +36,7 @@ mod cluster;
 mod command;
 mod event;
 mod filter;
+pub mod hints;
 mod incident;
 mod lease;
 pub mod limits;

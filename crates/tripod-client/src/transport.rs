@@ -33,6 +33,8 @@ fn to_queue_error(error: ClientError) -> QueueError {
         ClientError::NoToken => 401,
         // No server would take this token, so it is no outage.
         ClientError::InvalidHead(_) => 400,
+        // A proxy has refused the size. Its other refusals end when its server is back.
+        ClientError::Unexpected { problem, .. } if problem.starts_with("413") => 413,
         _ => return QueueError::Unreachable(detail),
     };
     QueueError::Server { status, detail }

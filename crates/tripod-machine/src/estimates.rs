@@ -192,7 +192,8 @@ impl UnsavedEstimates {
     /// # Errors
     /// Those of reading and writing the file.
     pub fn save(self) -> io::Result<()> {
-        let Some(file) = self.file.filter(|_| !self.measurements.is_empty()) else {
+        let has_news = !self.measurements.is_empty() || !self.peaks.is_empty();
+        let Some(file) = self.file.filter(|_| has_news) else {
             return Ok(());
         };
         let folder = file.parent().unwrap_or(&file);

@@ -55,6 +55,9 @@ pub use table::{
 };
 pub use task::{EndInfo, LeaseInfo, NewTask, TaskId, TaskInfo, TaskState};
 #[cfg(feature = "remote")]
+#[doc(hidden)]
+pub use task_queue::remote::Requests;
+#[cfg(feature = "remote")]
 pub use task_queue::remote::{RemoteQueue, Transport};
 pub use task_queue::{Attempt, Children, Failure, Registration, Shutdown, TaskQueue};
 pub use telemetry::TelemetryError;

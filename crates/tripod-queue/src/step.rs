@@ -48,6 +48,15 @@ pub enum StepContent {
 variants!(StepContent { 0 => Result { bytes }, 1 => Children { first, count } });
 
 impl Step {
+    /// The beginning of the name of a [note](Self::is_note).
+    pub const NOTE_PREFIX: &str = "(tripod) ";
+
+    /// Returns whether Tripod has saved it for its own use, such as the digests of the items of a `map`.
+    #[must_use]
+    pub fn is_note(&self) -> bool {
+        self.name.starts_with(Self::NOTE_PREFIX)
+    }
+
     /// Returns its result; `None` if it has added children instead.
     #[must_use]
     pub fn result(&self) -> Option<&[u8]> {

@@ -8,6 +8,7 @@
 mod attempt;
 mod failure;
 mod handler_state;
+mod items;
 mod lease_worker;
 mod leased;
 #[cfg(feature = "remote")]

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tripod::Priority;
+use tripod_machine::estimates::Estimate;
 use tripod_machine::rules::Entry;
 
 use super::Runner;
@@ -10,7 +11,7 @@ use super::monitor::Usage;
 
 /// The most that a task without an estimate asks of the machine's ledger. If that is too little, it is rerun.
 const GUESS_BYTES_MAX: u64 = 256 << 20;
-/// Tasks that are estimated to need less do not ask the ledger. Their estimates include a margin of 50 MiB.
+/// Tasks that are estimated to need less do not ask the ledger.
 pub const SMALL_BYTES: u64 = 64 << 20;
 
 /// A shorter task cannot allocate much, and measuring it would take as long as running it.
@@ -37,7 +38,9 @@ pub struct Assignment {
     /// What the command uses now.
     pub used_bytes: u64,
     pub reservation_bytes: u64,
-    /// Whether that is only an equal share of the budget.
+    /// How much more than that it may plausibly need.
+    pub spread_bytes: u64,
+    /// Whether the reservation is only an equal share of the budget.
     pub is_guess: bool,
     /// Whether the command has asked for that much at its start. The ledger may have let it start with less.
     pub has_asked: bool,
@@ -80,7 +83,11 @@ impl Runner {
         // Nobody may wait for small tasks, since the next one always starts unasked.
         let entry =
             Entry { number, need_bytes: unless_small(task.used_bytes + more_bytes), ..request };
-        let is_assigned = self.environment.monitor.assign(entry, task.reservation_bytes);
+        let estimate = Estimate {
+            expected_bytes: task.reservation_bytes,
+            claim_bytes: task.reservation_bytes + task.spread_bytes,
+        };
+        let is_assigned = self.environment.monitor.assign(entry, estimate);
         if is_assigned {
             sharing.renew(&entry, task.used_bytes);
         }

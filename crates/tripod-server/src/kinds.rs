@@ -1,4 +1,4 @@
-//! Records which kinds of tasks the workers of each queue ask for, in memory only.
+//! Records which kinds of tasks the workers of each queue ask for, and how much memory they have, in memory only.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -15,6 +15,8 @@ use crate::server::Server;
 
 /// A queue whose workers have named more kinds forgets those that nobody waits for.
 const KINDS_MAX: usize = 10_000;
+/// The same for the different sizes of the workers of a kind.
+const SIZES_MAX: usize = 100;
 
 /// The requests of workers, by queue.
 #[derive(Debug, Default)]
@@ -23,7 +25,8 @@ pub(crate) struct AskedKinds(Mutex<BTreeMap<String, QueueRequests>>);
 #[derive(Debug, Default)]
 struct QueueRequests {
     for_all_kinds: Requests,
-    by_kind: BTreeMap<String, Requests>,
+    /// By kind, and then by the memory of the worker.
+    by_kind: BTreeMap<String, BTreeMap<u64, Requests>>,
 }
 
 #[derive(Debug, Default)]
@@ -39,6 +42,7 @@ struct Requests {
 pub(crate) struct Asking<'a> {
     kinds: &'a AskedKinds,
     request: &'a LeaseRequest,
+    memory_bytes: u64,
 }
 
 /// The kinds that the workers know who are present, by queue. Queues without such workers are left out.
@@ -48,26 +52,29 @@ pub(crate) struct KnownKinds(BTreeMap<String, Known>);
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Known {
     has_all: bool,
-    kinds: BTreeSet<String>,
+    /// With the memory of the largest worker for each.
+    kinds: BTreeMap<String, u64>,
 }
 
 impl AskedKinds {
-    /// Records a lease request for each of its queues that exists.
+    /// Records a lease request for each of its queues that exists. A worker that names no memory has no limit.
     pub(crate) fn begin<'a>(
         &'a self,
         queue: &DurableQueue,
         request: &'a LeaseRequest,
+        memory_bytes: Option<u64>,
     ) -> Asking<'a> {
+        let memory_bytes = memory_bytes.unwrap_or(u64::MAX);
         let mut all = self.lock();
         for name in &request.queues {
             if !all.contains_key(name) && queue.look(|table| table.queue(name).is_some()) {
                 all.insert(name.clone(), QueueRequests::default());
             }
             if let Some(requests) = all.get_mut(name) {
-                requests.hear(request, 1);
+                requests.hear(request, memory_bytes, 1);
             }
         }
-        Asking { kinds: self, request }
+        Asking { kinds: self, request, memory_bytes }
     }
 
     /// Forgets a queue that was removed.
@@ -88,8 +95,11 @@ impl AskedKinds {
         };
         let mut known = KnownKinds::default();
         for (name, requests) in &*self.lock() {
-            let present = requests.by_kind.iter().filter(|(_, requests)| is_present(requests));
-            let kinds: BTreeSet<_> = present.map(|(kind, _)| kind.clone()).collect();
+            let largest = requests.by_kind.iter().filter_map(|(kind, by_memory)| {
+                let (bytes, _) = by_memory.iter().rfind(|(_, requests)| is_present(requests))?;
+                Some((kind.clone(), *bytes))
+            });
+            let kinds: BTreeMap<_, _> = largest.collect();
             let has_all = is_present(&requests.for_all_kinds);
             if has_all || !kinds.is_empty() {
                 known.0.insert(name.clone(), Known { has_all, kinds });
@@ -108,7 +118,7 @@ impl Drop for Asking<'_> {
         let mut all = self.kinds.lock();
         for name in &self.request.queues {
             if let Some(requests) = all.get_mut(name) {
-                requests.hear(self.request, -1);
+                requests.hear(self.request, self.memory_bytes, -1);
             }
         }
     }
@@ -116,7 +126,7 @@ impl Drop for Asking<'_> {
 
 impl QueueRequests {
     /// Notes that a request begins (1) or ends (-1).
-    fn hear(&mut self, request: &LeaseRequest, change: i32) {
+    fn hear(&mut self, request: &LeaseRequest, memory_bytes: u64, change: i32) {
         let now = Instant::now();
         let hear = |requests: &mut Requests| {
             requests.waiting = requests.waiting.saturating_add_signed(change);
@@ -125,13 +135,17 @@ impl QueueRequests {
         };
         let Some(kinds) = &request.kinds else { return hear(&mut self.for_all_kinds) };
         if self.by_kind.len() > KINDS_MAX {
-            self.by_kind.retain(|_, requests| requests.waiting > 0);
+            self.by_kind.retain(|_, by_memory| by_memory.values().any(|it| it.waiting > 0));
         }
         for kind in kinds {
-            match self.by_kind.get_mut(kind) {
-                Some(requests) => hear(requests),
-                None => hear(self.by_kind.entry(kind.clone()).or_default()),
+            let by_memory = match self.by_kind.get_mut(kind) {
+                Some(by_memory) => by_memory,
+                None => self.by_kind.entry(kind.clone()).or_default(),
+            };
+            if by_memory.len() > SIZES_MAX {
+                by_memory.retain(|_, requests| requests.waiting > 0);
             }
+            hear(by_memory.entry(memory_bytes).or_default());
         }
     }
 }
@@ -151,7 +165,10 @@ impl KnownKinds {
             for (queue, known) in other {
                 let own = all.0.entry(queue).or_default();
                 own.has_all |= known.has_all;
-                own.kinds.extend(known.kinds);
+                for (kind, bytes) in known.kinds {
+                    let largest_bytes = own.kinds.entry(kind).or_default();
+                    *largest_bytes = bytes.max(*largest_bytes);
+                }
             }
         }
         all
@@ -159,7 +176,13 @@ impl KnownKinds {
 
     /// Whether the queue has workers, and none of them asks for this kind.
     pub(crate) fn lacks(&self, queue: &str, kind: &str) -> bool {
-        self.0.get(queue).is_some_and(|known| !known.has_all && !known.kinds.contains(kind))
+        self.0.get(queue).is_some_and(|known| !known.has_all && !known.kinds.contains_key(kind))
+    }
+
+    /// The memory of the largest worker that takes this kind; `None` if no worker does.
+    pub(crate) fn largest_bytes(&self, queue: &str, kind: &str) -> Option<u64> {
+        let known = self.0.get(queue)?;
+        if known.has_all { Some(u64::MAX) } else { known.kinds.get(kind).copied() }
     }
 
     /// The queues that have workers.
@@ -169,7 +192,7 @@ impl KnownKinds {
 
     /// Says what the workers of a queue ask for instead.
     pub(crate) fn describe(&self, queue: &str) -> String {
-        let kinds = self.0.get(queue).into_iter().flat_map(|known| &known.kinds);
+        let kinds = self.0.get(queue).into_iter().flat_map(|known| known.kinds.keys());
         format!("its workers ask for {}", some_of(kinds.map(String::as_str)))
     }
 }
@@ -207,14 +230,14 @@ mod tests {
         let lease = queue::LeaseRequest::new(["default"], "busy", 100 * GONE_AFTER);
         queue.lease(&lease).await.unwrap();
         tokio::time::pause();
-        drop(asked.begin(&queue, &request("busy", Some(&["mail"]))));
-        drop(asked.begin(&queue, &request("gone", Some(&["fax"]))));
+        drop(asked.begin(&queue, &request("busy", Some(&["mail"])), None));
+        drop(asked.begin(&queue, &request("gone", Some(&["fax"])), None));
         let waiting = request("waiting", Some(&["print"]));
-        let _waiting = asked.begin(&queue, &waiting);
+        let _waiting = asked.begin(&queue, &waiting, None);
         assert_eq!(["mail", "fax", "print", "scan"].map(lacks), [false, false, false, true]);
         tokio::time::advance(GONE_AFTER).await;
         assert_eq!(["mail", "fax", "print", "scan"].map(lacks), [false, true, false, true]);
-        drop(asked.begin(&queue, &request("any", None)));
+        drop(asked.begin(&queue, &request("any", None), None));
         assert!(!lacks("scan"));
     }
 }

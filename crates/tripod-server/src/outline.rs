@@ -61,8 +61,9 @@ struct Walk<'a> {
 
 impl Walk<'_> {
     fn relative(&mut self, id: TaskId, steps_max: usize) -> Option<Relative> {
-        let (info, all) =
+        let (info, mut all) =
             self.queue.look(|table| Some((table.task(id)?, table.steps(id)?.to_vec())))?;
+        all.retain(|step| !step.is_note());
         let (earlier, latest) = all.split_at(all.len() - self.take_room(all.len().min(steps_max)));
         let leading = earlier.iter().find(|step| self.leads_to_task(step));
         let steps = Vec::from_iter(leading.into_iter().chain(latest).map(|step| self.step(step)));

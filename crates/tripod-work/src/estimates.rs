@@ -1,135 +1,278 @@
-//! How much a task of each kind adds to the memory of its process.
+//! How much a task adds to the memory of its process: what its hints say, or else the [peaks](Peaks) of its kind.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
 use std::ffi::OsString;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tripod_machine::estimates::{Kind, Learning, Measurement, with_margin};
+use serde_json::Value;
+use tripod_api::hints;
+use tripod_api::work::Lease;
+use tripod_machine::estimates::{
+    Estimate, Features, Kind, Learning, Measurement, Peak, Peaks, Prior, hash, with_margin,
+};
+use tripod_text::units::parse_size;
 
 use crate::rules::Need;
 
-/// A peak counts for one to two times this number of tasks, so that one outlier does not slow a worker down for ever.
-const PERIOD_TASKS: u64 = 100;
-/// After so many tasks, a kind whose peaks hardly differ gets a narrow margin.
-const STEADY_FROM_TASKS: u64 = 3;
-const STEADY_SPARE_BYTES: u64 = 16 << 20;
-/// How often the reservation of a task doubles before it runs alone.
-const DOUBLINGS_MAX: u32 = 3;
 /// How many killed tasks to remember. Other workers may have finished them.
 const KILLED_MAX: usize = 10_000;
+/// A longer payload is the input itself, and a shorter one may name files.
+const SHORT_PAYLOAD_BYTES: usize = 4 << 10;
+const NAMED_FILES_MAX: usize = 8;
+
+/// What is known of a task before it runs.
+#[derive(Debug, Clone)]
+pub(crate) struct Traits {
+    pub(crate) kind: String,
+    /// What it leaves in its process: the model that it names, or else whatever its kind loads.
+    pub(crate) load: String,
+    pub(crate) names_model: bool,
+    /// The size in its hint.
+    pub(crate) given_bytes: Option<u64>,
+    /// `None` if these stand for any task of the kind.
+    task: Option<u64>,
+    features: Features,
+    has_timeout: bool,
+}
 
 #[derive(Debug)]
 pub(crate) struct Estimates {
     program: Arc<str>,
-    kinds: HashMap<String, Peaks>,
-    /// How often each task was killed for memory, and what it gets next.
+    budget_bytes: u64,
+    /// It fits its lines when it is asked.
+    peaks: RefCell<Peaks>,
+    kinds: HashMap<String, KindOfTasks>,
+    /// How often each task was killed for memory, and how much it had then.
     killed: BTreeMap<u64, (u32, u64)>,
 }
 
-#[derive(Debug, Default)]
-struct Peaks {
-    stored_bytes: Option<u64>,
-    /// The highest of the previous period, and of this one.
-    bytes: [Option<u64>; 2],
-    lowest_bytes: Option<u64>,
-    tasks: u64,
-}
-
-impl Peaks {
-    fn need_bytes(&self) -> Option<u64> {
-        let bytes = self.bytes[0].max(self.bytes[1])?;
-        let narrow =
-            |lowest_bytes| with_margin(bytes, false) + STEADY_SPARE_BYTES + (bytes - lowest_bytes);
-        let narrow_bytes =
-            self.lowest_bytes.filter(|_| self.tasks >= STEADY_FROM_TASKS).map_or(u64::MAX, narrow);
-        Some(with_margin(bytes, true).min(narrow_bytes))
-    }
+#[derive(Debug)]
+struct KindOfTasks {
+    /// The next task is taken to be like the last.
+    usual: Traits,
+    /// The highest peak that is stored, also by releases that stored no other.
+    record_bytes: Option<u64>,
 }
 
 impl Estimates {
-    pub(crate) fn new(words: &[OsString]) -> Self {
-        Self { program: Kind::of(words).text, kinds: HashMap::new(), killed: BTreeMap::new() }
+    pub(crate) fn new(words: &[OsString], budget_bytes: u64, learning: &Learning) -> Self {
+        Self {
+            program: Kind::of(words).text,
+            budget_bytes,
+            peaks: learning.stored_peaks().into(),
+            kinds: HashMap::new(),
+            killed: BTreeMap::new(),
+        }
     }
 
     /// Begins with what earlier workers have learned about a kind.
     pub(crate) fn recall(&mut self, kind: &str, learning: &Learning) {
-        let stored_bytes =
+        let record_bytes =
             learning.forecast(&self.name(kind), None).and_then(|it| it.memory_peak_bytes);
-        self.kinds.entry(kind.to_owned()).or_insert(Peaks {
-            stored_bytes,
-            bytes: [stored_bytes, None],
-            ..Peaks::default()
-        });
+        let usual = self.plain_traits(kind);
+        self.kinds.entry(kind.to_owned()).or_insert(KindOfTasks { usual, record_bytes });
     }
 
     fn name(&self, kind: &str) -> Arc<str> {
         format!("work\0{}\0{kind}", self.program).into()
     }
 
-    /// The need of a kind, or of one of its tasks.
-    pub(crate) fn need<'a>(&self, kind: &'a str, task: Option<u64>) -> Need<'a> {
-        let rerun_bytes = task.and_then(|task| self.killed.get(&task)).map(|(_, bytes)| *bytes);
-        let bytes = self.kinds.get(kind).and_then(Peaks::need_bytes).max(rerun_bytes);
-        Need { kind, bytes, is_rerun: rerun_bytes.is_some() }
+    fn plain_traits(&self, kind: &str) -> Traits {
+        Traits {
+            kind: kind.to_owned(),
+            load: kind.to_owned(),
+            names_model: false,
+            given_bytes: None,
+            task: None,
+            features: Features { kind: hash(self.name(kind).as_bytes()), ..Features::default() },
+            has_timeout: false,
+        }
     }
 
-    /// Learns from a task that has ended by itself. Returns what is worth storing for later workers.
+    pub(crate) fn traits_of(&self, lease: &Lease) -> Traits {
+        let mut traits = self.plain_traits(&lease.kind);
+        if let Some(model) = hints::model(&lease.labels, &lease.kind) {
+            traits.load = format!("model\0{model}");
+            traits.names_model = true;
+            traits.features.kind = hash(self.name(&format!("{}\0{model}", lease.kind)).as_bytes());
+        }
+        traits.given_bytes =
+            hints::memory(&lease.labels, &lease.kind).and_then(|it| parse_size(it).ok());
+        traits.task = Some(lease.task);
+        traits.features.arguments = hash(lease.payload.get().as_bytes());
+        traits.features.input_bytes = input_bytes(lease.payload.get());
+        traits.has_timeout = lease.timeout_ms.is_some();
+        traits
+    }
+
+    /// Those of the next task of a kind that was [recalled](Self::recall).
+    pub(crate) fn usual(&self, kind: &str) -> Option<&Traits> {
+        Some(&self.kinds.get(kind)?.usual)
+    }
+
+    pub(crate) fn need<'a>(&self, traits: &'a Traits) -> Need<'a> {
+        let killed = traits.task.and_then(|task| self.killed.get(&task));
+        let (kills, had_bytes) = killed.copied().unwrap_or_default();
+        let prior = self.prior(traits).after_kills(kills, had_bytes);
+        let estimate = prior.known().map(|known| match prior {
+            // Such a task is killed instead of paused, so its margin has to be its own.
+            Prior::Similar(_) | Prior::Repeated(_) if traits.has_timeout && kills == 0 => {
+                Estimate::exactly(with_margin(known.claim_bytes, true))
+            }
+            _ => known,
+        });
+        let bounded = |bytes: u64| bytes.min(self.budget_bytes);
+        Need {
+            kind: &traits.kind,
+            load: &traits.load,
+            bytes: estimate.map(|it| bounded(it.expected_bytes)),
+            spread_bytes: estimate
+                .map_or(0, |it| bounded(it.claim_bytes) - bounded(it.expected_bytes)),
+            is_rerun: kills > 0,
+        }
+    }
+
+    fn prior(&self, traits: &Traits) -> Prior {
+        if let Some(bytes) = traits.given_bytes {
+            return Prior::Given(bytes);
+        }
+        let mut peaks = self.peaks.borrow_mut();
+        let kind = self.kinds.get(&traits.kind);
+        // A model that has never been loaded is taken to be like the last one.
+        let learned = peaks.prior(traits.features).or_else(|| peaks.prior(kind?.usual.features));
+        let record = kind.and_then(|kind| kind.record_bytes).map(Estimate::exactly);
+        learned.or(record.map(Prior::Similar)).unwrap_or_default()
+    }
+
+    /// Learns from a task that has ended by itself. Returns its measurement if that is a new record for its kind.
     pub(crate) fn learn(
         &mut self,
-        kind: &str,
-        task: u64,
+        traits: &Traits,
         bytes: u64,
         ran: Duration,
     ) -> Option<Measurement> {
-        self.killed.remove(&task);
-        let peaks = self.kinds.get_mut(kind)?;
-        (peaks.bytes[1], peaks.tasks) = (peaks.bytes[1].max(Some(bytes)), peaks.tasks + 1);
-        peaks.lowest_bytes = Some(peaks.lowest_bytes.unwrap_or(bytes).min(bytes));
-        if peaks.tasks.is_multiple_of(PERIOD_TASKS) {
-            peaks.bytes = [peaks.bytes[1], None];
-        }
-        if peaks.stored_bytes.is_some_and(|stored_bytes| bytes <= with_margin(stored_bytes, false))
-        {
+        self.killed.remove(&traits.task?);
+        self.peaks.get_mut().add(Peak { features: traits.features, bytes });
+        let kind = self.kinds.get_mut(&traits.kind)?;
+        kind.usual = Traits { task: None, ..traits.clone() };
+        kind.usual.features.arguments = 0;
+        if kind.record_bytes.is_some_and(|record_bytes| bytes <= with_margin(record_bytes, false)) {
             return None;
         }
-        peaks.stored_bytes = Some(bytes);
-        Some(Measurement { kind: self.name(kind), size_bytes: None, ran, peak_bytes: Some(bytes) })
+        kind.record_bytes = Some(bytes);
+        Some(Measurement {
+            kind: self.name(&traits.kind),
+            size_bytes: None,
+            ran,
+            peak_bytes: Some(bytes),
+        })
+    }
+
+    /// The peaks that later workers do not know yet.
+    pub(crate) fn take_unsaved(&mut self) -> Vec<Peak> {
+        self.peaks.get_mut().take_unsaved()
     }
 
     /// Notes that a task was killed when it had added `bytes`, or had that much reserved.
-    pub(crate) fn outgrew(&mut self, task: u64, bytes: u64, budget_bytes: u64) {
+    pub(crate) fn outgrew(&mut self, task: u64, bytes: u64) {
         if self.killed.len() >= KILLED_MAX {
             self.killed.pop_first();
         }
-        let (kills, next_bytes) = self.killed.entry(task).or_default();
+        let (kills, had_bytes) = self.killed.entry(task).or_default();
         *kills += 1;
-        *next_bytes =
-            if *kills > DOUBLINGS_MAX { budget_bytes } else { budget_bytes.min(2 * bytes) };
+        *had_bytes = bytes;
     }
+}
+
+/// The size of the files that the arguments name, or of a long payload itself.
+fn input_bytes(payload: &str) -> u64 {
+    if payload.len() > SHORT_PAYLOAD_BYTES {
+        return payload.len() as u64;
+    }
+    let arguments = match serde_json::from_str(payload).unwrap_or_default() {
+        Value::Object(by_name) => by_name.into_iter().map(|(_, value)| value).collect(),
+        Value::Array(values) => values,
+        value => vec![value],
+    };
+    let paths = arguments.iter().filter_map(Value::as_str).filter(|text| text.contains(['.', '/']));
+    let files = paths.take(NAMED_FILES_MAX).filter_map(|path| std::fs::metadata(path).ok());
+    files.filter(std::fs::Metadata::is_file).map(|file| file.len()).sum()
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
-    #[test]
-    fn an_outlier_counts_for_a_while_and_a_kill_only_for_its_task() {
-        let mut estimates = Estimates::new(&[]);
-        estimates.recall("ocr", &Learning::of_file(None, drop));
-        let mib = |estimates: &Estimates, task| {
-            estimates.need("ocr", Some(task)).bytes.map(|bytes| bytes >> 20)
-        };
-        let doubled = [10, 20, 40, 80].map(|had_mib: u64| {
-            estimates.outgrew(1, had_mib << 20, 1000 << 20);
-            mib(&estimates, 1).unwrap()
+    const MIB: u64 = 1 << 20;
+
+    fn estimates() -> Estimates {
+        let learning = Learning::of_file(None, drop);
+        let mut estimates = Estimates::new(&[], 1000 * MIB, &learning);
+        estimates.recall("ocr", &learning);
+        estimates
+    }
+
+    fn lease(task: u64, payload: Value, labels: Value) -> Lease {
+        let lease = json!({
+            "task": task, "token": 1, "until": "2026-01-01T00:00:00Z", "queue": "default", "kind": "ocr", "payload": payload,
+            "priority": "normal", "attempt": 1, "attempts_max": 1, "labels": labels
         });
-        assert_eq!((doubled, mib(&estimates, 2)), ([20, 40, 80, 1000], None));
-        assert!(estimates.learn("ocr", 1, 500 << 20, Duration::ZERO).is_some());
-        for _ in 1..2 * PERIOD_TASKS {
-            assert_eq!(mib(&estimates, 1), Some(600));
-            assert!(estimates.learn("ocr", 2, 10 << 20, Duration::ZERO).is_none());
+        serde_json::from_str(&lease.to_string()).unwrap()
+    }
+
+    /// The expected size and the claim.
+    fn mib(estimates: &Estimates, lease: &Lease) -> Option<(u64, u64)> {
+        let traits = estimates.traits_of(lease);
+        let need = estimates.need(&traits);
+        need.bytes.map(|bytes| (bytes / MIB, (bytes + need.spread_bytes) / MIB))
+    }
+
+    fn learn(estimates: &mut Estimates, lease: &Lease, mib: u64) {
+        estimates.learn(&estimates.traits_of(lease), mib * MIB, Duration::ZERO);
+    }
+
+    #[test]
+    fn an_outlier_raises_the_claim_of_its_kind_and_a_kill_only_the_need_of_its_task() {
+        let mut estimates = estimates();
+        let task = |number| lease(number, json!(number), json!({}));
+        assert_eq!(mib(&estimates, &task(1)), None);
+        (1..8).for_each(|number| learn(&mut estimates, &task(number), 1));
+        learn(&mut estimates, &task(8), 145);
+        assert_eq!(mib(&estimates, &task(9)), Some((19, 145)));
+        assert_eq!(mib(&estimates, &task(8)), Some((145, 152)), "the same arguments again");
+        for expected_mib in [400, 1000] {
+            estimates.outgrew(9, 200 * MIB);
+            assert_eq!(mib(&estimates, &task(9)), Some((expected_mib, expected_mib)));
         }
-        assert_eq!(mib(&estimates, 1), Some(26), "the margin of a steady kind");
+        assert_eq!(mib(&estimates, &task(10)), Some((19, 145)));
+    }
+
+    #[test]
+    fn hints_count_for_their_own_kind_and_each_model_has_its_own_peaks() {
+        let mut estimates = estimates();
+        let with = |labels| lease(1, json!(null), labels);
+        assert_eq!(
+            mib(&estimates, &with(json!({ "tripod.memory.ocr": "300M" }))),
+            Some((300, 300))
+        );
+        assert_eq!(mib(&estimates, &with(json!({ "tripod.memory.parent": "300M" }))), None);
+        let model = |name| with(json!({ "tripod.model.ocr": name }));
+        learn(&mut estimates, &model("large"), 500);
+        learn(&mut estimates, &model("small"), 100);
+        let expected =
+            ["large", "small", "new"].map(|name| mib(&estimates, &model(name)).unwrap().0);
+        assert_eq!(expected, [500, 100, 100]);
+    }
+
+    #[test]
+    fn the_input_is_the_named_file_or_a_long_payload() {
+        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
+        let payload = json!({ "path": file, "folder": ".", "url": "https://example.org/a.png" });
+        assert_eq!(input_bytes(&payload.to_string()), std::fs::metadata(file).unwrap().len());
+        assert_eq!(input_bytes(&json!("x".repeat(9_998)).to_string()), 10_000);
     }
 }

@@ -6,7 +6,8 @@
 //! |---|---|
 //! | `worker` | the loop that joins the others |
 //! | `rules` | decides which task fits into which process |
-//! | `estimates` | learns the memory of each kind |
+//! | `estimates` | says what a task needs, by its hints and by the peaks of its kind |
+//! | `code` | notices a deploy |
 //! | `process`, `protocol` | start a process, and exchange lines of JSON with it |
 //! | `server` | sends requests, renews leases, and delivers reports |
 #![allow(
@@ -19,12 +20,14 @@ use std::ffi::OsString;
 use std::io;
 use std::time::Duration;
 
-use tripod_client::{Client, ClientError};
+use tripod::queue::QueueError;
+use tripod_client::Client;
 use tripod_machine::ledger;
 use tripod_runner::Limits;
 
 pub use worker::run;
 
+mod code;
 mod estimates;
 mod process;
 mod protocol;
@@ -57,5 +60,5 @@ pub enum WorkError {
     #[error("the program takes no tasks: {0}")]
     Program(String),
     #[error(transparent)]
-    Server(ClientError),
+    Server(QueueError),
 }

@@ -23,7 +23,7 @@ use tripod_runner::command::{Finished, Output, Program, Spec, Starter, Stream};
 use tripod_runner::{Need, NoResult, Runner};
 
 use crate::Options;
-use crate::protocol::{self, Failure, LINE_BYTES_MAX, Message, VARIABLE};
+use crate::protocol::{self, Failure, LINE_BYTES_MAX, Message, VARIABLES};
 
 /// The time between SIGTERM and SIGKILL.
 pub(crate) const STOP_GRACE: Duration = Duration::from_secs(3);
@@ -33,6 +33,8 @@ const LAST_LINES_WITHIN: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) enum ProcessEvent {
     Line(Result<Message, Failure>),
+    /// Plain text from a process that crashes.
+    LastWords(String),
     /// It comes after all lines.
     Ended {
         result: Result<Finished<Inherited>, NoResult>,
@@ -130,11 +132,17 @@ impl Channel {
 
 async fn read_lines(reader: OwnedReadHalf, tell: impl Fn(ProcessEvent)) -> io::Result<()> {
     let mut reader = BufReader::new(reader);
+    let mut has_last_words = false;
     loop {
         let mut line = Vec::new();
         (&mut reader).take(LINE_BYTES_MAX as u64 + 1).read_until(b'\n', &mut line).await?;
         let is_whole = line.ends_with(b"\n") || line.len() > LINE_BYTES_MAX;
+        if has_last_words && is_whole && !line.starts_with(b"{") {
+            tell(ProcessEvent::LastWords(String::from_utf8_lossy(&line).into_owned()));
+            continue;
+        }
         let read = protocol::parse(&line).transpose();
+        has_last_words |= matches!(&read, Some(Ok(Message::Ready(ready))) if ready.last_words);
         let is_last = !is_whole || matches!(read, Some(Err(_)));
         // A process can be killed in the middle of a line.
         if let Some(read) = read.filter(|read| is_whole || read.is_ok()) {
@@ -148,7 +156,7 @@ async fn read_lines(reader: OwnedReadHalf, tell: impl Fn(ProcessEvent)) -> io::R
 
 fn spec(options: &Options, number: u64, priority: Priority, input: OwnedFd) -> Spec {
     let (name, arguments) = (options.words[0].clone(), options.words[1..].to_vec());
-    let version = (VARIABLE.0.into(), VARIABLE.1.into());
+    let own = VARIABLES.map(|(name, value)| (name.into(), value.into()));
     Spec {
         number,
         shown_number: None,
@@ -158,7 +166,7 @@ fn spec(options: &Options, number: u64, priority: Priority, input: OwnedFd) -> S
         stdin: Some(Arc::new(input.into())),
         terminal: None,
         directory: None,
-        variables: options.variables.iter().cloned().chain([version]).collect(),
+        variables: options.variables.iter().cloned().chain(own).collect(),
         withheld: &[],
         joins_streams: false,
         priority,

@@ -5,8 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use tripod_api::{Child, RawValue, Retry};
 
+use crate::code::Code;
+
 /// The variable that tells a program the version of the protocol.
-pub(crate) const VARIABLE: (&str, &str) = ("TRIPOD_WORK", "1");
+const VERSION: (&str, &str) = ("TRIPOD_WORK", "1");
+/// The fields of `ready` that were added since. Earlier workers refuse them.
+const FIELDS: (&str, &str) = ("TRIPOD_WORK_FIELDS", "code,last_words");
+pub(crate) const VARIABLES: [(&str, &str); 2] = [VERSION, FIELDS];
 pub(crate) const LINE_BYTES_MAX: usize = tripod_api::limits::BODY_BYTES_MAX;
 
 pub(crate) type Steps = BTreeMap<String, Box<RawValue>>;
@@ -15,7 +20,7 @@ pub(crate) type Steps = BTreeMap<String, Box<RawValue>>;
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub(crate) enum Message {
-    Ready(Abilities),
+    Ready(Ready),
     Heartbeat {
         #[serde(default)]
         steps: Steps,
@@ -30,9 +35,20 @@ pub(crate) enum Message {
     Retire {},
 }
 
-/// The tasks for which a process has code.
-#[derive(Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
+pub(crate) struct Ready {
+    pub(crate) queues: BTreeSet<String>,
+    pub(crate) kinds: BTreeSet<String>,
+    #[serde(default)]
+    pub(crate) code: Code,
+    /// Whether the process writes plain text to the socket when it crashes.
+    #[serde(default)]
+    pub(crate) last_words: bool,
+}
+
+/// The tasks for which a process has code.
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Abilities {
     pub(crate) queues: BTreeSet<String>,
     pub(crate) kinds: BTreeSet<String>,
@@ -43,6 +59,9 @@ pub(crate) struct Abilities {
 pub(crate) struct Failure {
     pub(crate) error: String,
     pub(crate) retry: Retry,
+    /// This worker's budget, if that was too small. The server then leaves the task to a larger worker, if there is one.
+    #[serde(skip)]
+    pub(crate) outgrew_bytes: Option<u64>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -62,7 +81,7 @@ pub(crate) struct Answer {
 
 impl Failure {
     pub(crate) fn new(error: String) -> Self {
-        Self { error, retry: Retry::Backoff }
+        Self { error, retry: Retry::Backoff, outgrew_bytes: None }
     }
 }
 
@@ -76,6 +95,7 @@ pub(crate) fn parse(line: &[u8]) -> Result<Option<Message>, Failure> {
                 "the program has sent an invalid line: {problem:.300}; it begins with {start}"
             ),
             retry,
+            outgrew_bytes: None,
         }
     };
     if line.len() > LINE_BYTES_MAX {

@@ -14,15 +14,25 @@ use tripod_runner::{Limits, RESERVATION_BYTES_MIN, SMALL_BYTES};
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Need<'a> {
     pub(crate) kind: &'a str,
-    /// `None` for an equal share of the budget.
+    /// What it leaves in its process, as a key of [`Kept`].
+    pub(crate) load: &'a str,
+    /// Its expected size; `None` for an equal share of the budget.
     pub(crate) bytes: Option<u64>,
+    /// How much more it may plausibly need. The rule for commands keeps that room once, for the oldest.
+    pub(crate) spread_bytes: u64,
     /// Whether it was killed for memory before.
     pub(crate) is_rerun: bool,
 }
 
-/// The most that one task of each kind has left in a process: a model that it has loaded, or a heap to use again.
+/// What the tasks of each kind or model have left in a process: a model that they have loaded, or a heap to use again.
 #[derive(Debug, Default, Clone)]
-pub(crate) struct Kept(HashMap<String, u64>);
+pub(crate) struct Kept(HashMap<String, Left>);
+
+#[derive(Debug, Clone, Copy)]
+struct Left {
+    by_first_bytes: u64,
+    most_bytes: u64,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phase {
@@ -85,24 +95,36 @@ pub(crate) fn equal_share_bytes(limits: Limits) -> u64 {
 }
 
 impl Kept {
-    pub(crate) fn of(&self, kind: &str) -> u64 {
-        self.0.get(kind).copied().unwrap_or(0)
+    /// The most that one task has left.
+    pub(crate) fn of(&self, load: &str) -> u64 {
+        self.0.get(load).map_or(0, |left| left.most_bytes)
+    }
+
+    /// What the first task has left, and so any task in a fresh process would. Later ones leave the heap of an outlier.
+    pub(crate) fn loaded_by_first(&self, load: &str) -> u64 {
+        self.0.get(load).map_or(0, |left| left.by_first_bytes)
     }
 
     pub(crate) fn has_model(&self) -> bool {
-        self.0.values().any(|bytes| *bytes >= SMALL_BYTES)
+        self.0.values().any(|left| left.most_bytes >= SMALL_BYTES)
     }
 
-    pub(crate) fn note(&mut self, kind: &str, bytes: u64) {
-        if bytes > self.of(kind) {
-            self.0.insert(kind.to_owned(), bytes);
+    pub(crate) fn note(&mut self, load: &str, bytes: u64) {
+        match self.0.get_mut(load) {
+            Some(left) => left.most_bytes = left.most_bytes.max(bytes),
+            None => {
+                _ = self
+                    .0
+                    .insert(load.to_owned(), Left { by_first_bytes: bytes, most_bytes: bytes })
+            }
         }
     }
 
     /// Whether a process that has grown by `grown_bytes` in all keeps more with each task, and enough to matter.
     pub(crate) fn is_leak(&self, grown_bytes: u64, limits: Limits) -> bool {
         grown_bytes
-            > 2 * self.0.values().sum::<u64>() + SMALL_BYTES.max(equal_share_bytes(limits) / 4)
+            > 2 * self.0.values().map(|left| left.most_bytes).sum::<u64>()
+                + SMALL_BYTES.max(equal_share_bytes(limits) / 4)
     }
 }
 
@@ -212,11 +234,12 @@ impl Pool<'_> {
     }
 
     fn more_in(&self, process: &Seen<'_>, need: Need<'_>) -> u64 {
-        let (bytes, kept_bytes) = (self.more_bytes(need), process.kept.of(need.kind));
+        let (bytes, kept_bytes) = (self.more_bytes(need), process.kept.of(need.load));
         if need.is_rerun {
             bytes
         } else {
-            bytes.saturating_sub(kept_bytes).max(bytes.min(with_margin(0, true)))
+            // Even what a process has kept is not used again to the last page.
+            bytes.saturating_sub(kept_bytes).max(bytes / 20).max(RESERVATION_BYTES_MIN)
         }
     }
 

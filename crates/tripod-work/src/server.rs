@@ -6,15 +6,16 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
+use tripod::queue::{QueueError, Requests};
 use tripod_api::work::{Completion, Heartbeat, Lease, LeaseRequest, Release};
-use tripod_api::{Claim, RawValue};
-use tripod_client::{Client, ClientError};
+use tripod_api::{Claim, Outcomes, RawValue};
+use tripod_client::Client;
 
 use crate::protocol::{Failure, Wait};
-use requests::Requests;
-pub(crate) use requests::{Reply, is_passing};
+pub(crate) use reports::Reply;
+use reports::Reports;
 
-mod requests;
+mod reports;
 
 /// A cancelled task is noticed within this time.
 const HEARTBEAT_EVERY_MAX: Duration = Duration::from_secs(1);
@@ -37,11 +38,11 @@ pub(crate) enum Report {
 #[derive(Debug)]
 pub(crate) enum ServerEvent {
     /// The answer to the request with this number.
-    Leased(u64, Result<Vec<Lease>, ClientError>),
+    Leased(u64, Result<Vec<Lease>, QueueError>),
     /// The queues that run the tasks of a key one by one, if the server has answered.
     Ordered(Option<BTreeSet<String>>),
     /// A lease with all its outcomes.
-    Fetched(Claim, Result<Box<Lease>, ClientError>),
+    Fetched(Claim, Result<Box<Lease>, QueueError>),
     /// The answer to the heartbeat of a process.
     Saved(Claim, Reply),
     /// These tasks have to stop.
@@ -54,6 +55,7 @@ pub(crate) enum ServerEvent {
 #[derive(Debug)]
 pub(crate) struct Server {
     requests: Requests,
+    reports: Reports,
     pending: JoinSet<ServerEvent>,
     /// Since when each task and token is held. It stays until its report has arrived.
     held: BTreeMap<(u64, u64), Instant>,
@@ -73,8 +75,10 @@ fn bytes_of(completion: &Completion) -> usize {
 
 impl Server {
     pub(crate) fn new(client: Client, lease: Duration) -> Self {
+        let requests = Requests::new(client, None);
         Self {
-            requests: Requests { client, lease },
+            reports: Reports { requests: requests.clone(), lease },
+            requests,
             pending: JoinSet::new(),
             held: BTreeMap::new(),
             completions: VecDeque::new(),
@@ -128,29 +132,34 @@ impl Server {
             && self.pending.len() < REQUESTS_MAX
     }
 
-    pub(crate) fn lease(&mut self, number: u64, request: LeaseRequest) {
+    pub(crate) fn lease(&mut self, number: u64, request: LeaseRequest, memory_bytes: Option<u64>) {
         let requests = self.requests.clone();
-        self.pending
-            .spawn(async move { ServerEvent::Leased(number, requests.lease(request).await) });
+        self.pending.spawn(async move {
+            ServerEvent::Leased(number, requests.lease(&request, memory_bytes).await)
+        });
     }
 
     pub(crate) fn read_queues(&mut self) {
         let requests = self.requests.clone();
-        self.pending.spawn(async move { ServerEvent::Ordered(requests.ordered_queues().await) });
+        self.pending
+            .spawn(async move { ServerEvent::Ordered(requests.ordered_queues().await.ok()) });
     }
 
     pub(crate) fn fetch_outcomes(&mut self, lease: Lease) {
         let requests = self.requests.clone();
         self.pending.spawn(async move {
-            ServerEvent::Fetched(lease.claim(), requests.with_outcomes(lease).await)
+            let (claim, outcomes) = (lease.claim(), requests.outcomes(lease.task).await);
+            let whole = outcomes.map(|Outcomes { inputs, children, .. }| {
+                Box::new(Lease { inputs, children, omits_outcomes: false, ..lease })
+            });
+            ServerEvent::Fetched(claim, whole)
         });
     }
 
     pub(crate) fn save(&mut self, heartbeat: Heartbeat) {
-        let (requests, claim) =
-            (self.requests.clone(), Claim { task: heartbeat.task, token: heartbeat.token });
-        self.pending
-            .spawn(async move { ServerEvent::Saved(claim, requests.save(heartbeat).await) });
+        let (reports, claim) =
+            (self.reports.clone(), Claim { task: heartbeat.task, token: heartbeat.token });
+        self.pending.spawn(async move { ServerEvent::Saved(claim, reports.save(heartbeat).await) });
     }
 
     /// Returns tasks to their queues without using up an attempt.
@@ -167,16 +176,16 @@ impl Server {
         if claims.is_empty() {
             return;
         }
-        let requests = self.requests.clone();
+        let reports = self.reports.clone();
         self.returning += 1;
         self.pending.spawn(async move {
-            requests.give_back(&claims, is_unstarted).await;
+            reports.give_back(&claims, is_unstarted).await;
             ServerEvent::Returned(claims)
         });
     }
 
     pub(crate) fn report(&mut self, claim: Claim, report: Report, memory_peak_bytes: Option<u64>) {
-        let (requests, Claim { task, token }) = (self.requests.clone(), claim);
+        let (reports, Claim { task, token }) = (self.reports.clone(), claim);
         match report {
             Report::Complete(result) => {
                 let completion = Completion { task, token, result, memory_peak_bytes };
@@ -184,12 +193,12 @@ impl Server {
                 self.completions.push_back(completion);
             }
             Report::Fail(failure) => drop(self.pending.spawn(async move {
-                requests.fail(claim, failure, memory_peak_bytes).await;
+                reports.fail(claim, failure, memory_peak_bytes).await;
                 ServerEvent::Reported(claim)
             })),
             Report::Release(Wait { steps, delay_ms, children }) => {
                 drop(self.pending.spawn(async move {
-                    requests
+                    reports
                         .release(Release {
                             task,
                             token,
@@ -209,7 +218,7 @@ impl Server {
     /// Sends the results that have gathered, and the heartbeat if it is due.
     pub(crate) fn flush(&mut self, now: Instant) {
         if !self.is_completing && !self.completions.is_empty() {
-            let (requests, mut batch, mut bytes) = (self.requests.clone(), Vec::new(), 0);
+            let (reports, mut batch, mut bytes) = (self.reports.clone(), Vec::new(), 0);
             while let Some(next) = self
                 .completions
                 .pop_front_if(|it| bytes == 0 || bytes + bytes_of(it) <= BATCH_BYTES_MAX)
@@ -219,14 +228,14 @@ impl Server {
             }
             (self.is_completing, self.backlog_bytes) = (true, self.backlog_bytes - bytes);
             self.pending
-                .spawn(async move { ServerEvent::Completed(requests.complete(batch).await) });
+                .spawn(async move { ServerEvent::Completed(reports.complete(batch).await) });
         }
         if self.heartbeat_due.take_if(|due| now >= *due).is_some() {
             let old =
                 self.held.iter().filter(|(_, since)| now >= **since + self.heartbeat_every / 4);
             let claims = old.map(|(&(task, token), _)| Claim { task, token }).collect();
-            let requests = self.requests.clone();
-            self.pending.spawn(async move { ServerEvent::Renewed(requests.renew(claims).await) });
+            let reports = self.reports.clone();
+            self.pending.spawn(async move { ServerEvent::Renewed(reports.renew(claims).await) });
         }
     }
 }

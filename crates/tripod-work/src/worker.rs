@@ -16,7 +16,7 @@ use tripod_runner::signals::Signals;
 use tripod_runner::{Runner, Setup};
 use tripod_text::units::Elapsed;
 
-use crate::estimates::Estimates;
+use crate::estimates::{Estimates, Traits};
 use crate::process::{ProcessEvent, STOP_GRACE};
 use crate::protocol::Abilities;
 use crate::server::{Server, ServerEvent};
@@ -46,14 +46,21 @@ struct Worker {
     events: UnboundedSender<(u64, ProcessEvent)>,
     starts: Starts,
     leasing: Leasing,
-    /// The tasks that have not started, and when they were leased.
-    waiting: VecDeque<(Lease, Instant)>,
+    /// The tasks that have not started.
+    waiting: VecDeque<Waiting>,
     /// How many tasks have started.
     turn: u64,
     waits_for_machine: bool,
     /// Since when the worker leases nothing more, and how long its tasks may go on.
     drain: Option<(Instant, Duration)>,
     error: Option<WorkError>,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    lease: Lease,
+    leased: Instant,
+    traits: Traits,
 }
 
 /// Works until one of the `signals` of the supervisor comes.
@@ -75,6 +82,7 @@ pub async fn run(options: Options, signals: OwnedFd) -> Result<(), WorkError> {
         }
     }
     table::kill_all_descendants();
+    worker.save_estimates();
     worker.saves.join_all().await;
     worker.error.map_or(Ok(()), Err)
 }
@@ -95,10 +103,15 @@ impl Worker {
             starts_in_order: false,
             services: 0,
         };
+        let mut runner = Runner::start(setup, |text| tracing::warn!("{text}"))?;
         Ok(Self {
-            runner: Runner::start(setup, |text| tracing::warn!("{text}"))?,
             server: Server::new(options.client.clone(), options.lease),
-            estimates: Estimates::new(&options.words),
+            estimates: Estimates::new(
+                &options.words,
+                options.limits.budget_bytes,
+                runner.learning(),
+            ),
+            runner,
             options,
             saves: JoinSet::new(),
             abilities: Abilities::default(),
@@ -126,7 +139,7 @@ impl Worker {
             self.ask_for_tasks(now);
             return true;
         };
-        self.give_back(|_, _| true);
+        self.give_back(|_| true);
         if (now - since).saturating_sub(time) > STOP_GRACE + LAST_REPORTS_WITHIN {
             let tasks = self.server.held();
             tracing::warn!(
@@ -137,6 +150,16 @@ impl Worker {
         }
         // A request that is dropped may have leased a task, which would lose an attempt.
         !self.processes.is_empty() || self.server.held() > 0 || self.leasing.is_asking()
+    }
+
+    /// Stores what was learned, for later workers.
+    fn save_estimates(&mut self) {
+        let unsaved = self.runner.learning().take_unsaved(self.estimates.take_unsaved());
+        self.saves.spawn_blocking(|| {
+            unsaved.save().unwrap_or_else(
+                |error| tracing::warn!(%error, "cannot save the learned estimates"),
+            );
+        });
     }
 
     fn watch_machine(&mut self) {

@@ -29,6 +29,10 @@ Exit codes: 0 done, 1 a task failed or was not found, 2 bad usage, 3 server unre
 /// The exit code if the server is unreachable, or the connection was lost.
 const EXIT_NO_SERVER: u8 = 3;
 
+pub(super) const TOKEN_HINT: &str =
+    "create one with `tripod token add DIR NAME --role ROLE` and set TRIPOD_TOKEN";
+pub(super) const QUEUE_HINT: &str = "`tripod queues --add NAME` creates one";
+
 #[derive(Debug, thiserror::Error)]
 #[error("cannot start: {0}")]
 pub(super) struct RuntimeError(pub(super) io::Error);
@@ -57,12 +61,9 @@ pub(super) fn client_failure(error: ClientError) -> Failure {
         }
         ClientError::Unexpected { .. } => (EXIT_NO_SERVER, None),
         _ if error.is_outage() => (EXIT_NO_SERVER, None),
-        ClientError::NoToken => (
-            1,
-            Some("create one with `tripod token add DIR NAME --role ROLE` and set TRIPOD_TOKEN"),
-        ),
+        ClientError::NoToken => (1, Some(TOKEN_HINT)),
         ClientError::Refused(problem) => match problem.kind {
-            ProblemKind::UnknownQueue => (1, Some("`tripod queues --add NAME` creates one")),
+            ProblemKind::UnknownQueue => (1, Some(QUEUE_HINT)),
             ProblemKind::Malformed | ProblemKind::Invalid | ProblemKind::TooLarge => {
                 (EXIT_USAGE, None)
             }

@@ -9,6 +9,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use tripod::queue::QueueError;
 use tripod_machine::ledger;
 use tripod_os::process::supervisor::{self, Role};
 use tripod_runner::Limits;
@@ -17,7 +18,7 @@ use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::units::{parse_duration, parse_memory};
 use tripod_work::{Options, WorkError};
 
-use super::remote::{ServerArgs, client_failure};
+use super::remote::{QUEUE_HINT, ServerArgs, TOKEN_HINT};
 
 const AFTER_HELP: &str = "\
 The program names its queues and kinds of tasks, and gets one task after the other as lines of JSON. \
@@ -92,7 +93,12 @@ pub(super) fn run(args: WorkArgs) -> VerbResult {
     let worked = runtime.block_on(tripod_work::run(options, signals));
     runtime.shutdown_background();
     worked.map(|()| ExitCode::SUCCESS).map_err(|error| match error {
-        WorkError::Server(error) => client_failure(error).exit_code(1),
+        WorkError::Server(QueueError::Server { status: 401, .. }) => {
+            Failure::new(error).hint(TOKEN_HINT)
+        }
+        WorkError::Server(QueueError::Server { status: 404, .. }) => {
+            Failure::new(error).hint(QUEUE_HINT)
+        }
         _ => Failure::new(error),
     })
 }

@@ -32,6 +32,21 @@ fn the_client_adds_tasks() {
 }
 
 #[test]
+fn values_arrive_as_their_annotations_say() {
+    passes("test_values");
+}
+
+#[test]
+fn tasks_are_told_apart_and_paired_with_their_results() {
+    passes("test_definitions");
+}
+
+#[test]
+fn tripod_work_follows_what_each_task_needs() {
+    passes("test_work.Needs");
+}
+
+#[test]
 fn the_plain_worker_keeps_the_rules() {
     passes("test_workers.Plain");
 }

@@ -111,4 +111,6 @@ pub(super) struct Wait {
     /// That of the longest sleep.
     pub(super) delay_ms: u64,
     pub(super) children: Vec<Group>,
+    /// Steps that describe the children, with their JSON.
+    pub(super) notes: Vec<(Arc<str>, Vec<u8>)>,
 }

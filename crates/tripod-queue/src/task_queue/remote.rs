@@ -3,6 +3,7 @@
 //! This crate knows the requests, and opens no connection: a [`Transport`] carries them.
 
 mod gathering;
+mod requests;
 mod server;
 mod wire;
 
@@ -15,6 +16,7 @@ use serde::de::DeserializeOwned;
 use tripod_scheduler::{Drain, TaskScheduler};
 
 use gathering::Gatherer;
+pub use requests::Requests;
 pub(super) use server::Server;
 
 use super::source::Source;
@@ -63,7 +65,7 @@ impl RemoteQueue {
     /// [`OpenError::Thread`] if a thread cannot be created.
     pub fn new(transport: impl Transport, scheduler: &TaskScheduler) -> Result<Self, OpenError> {
         let (gatherer, gathered) = Gatherer::new();
-        let server = Arc::new(Server::new(Box::new(transport), gatherer));
+        let server = Arc::new(Server::new(transport, gatherer));
         let owner = Owner::start(Source::Remote(Arc::clone(&server)), scheduler)?;
         owner.runtime.spawn(gathering::send_gathered(Arc::downgrade(&server), gathered));
         Ok(Self { owner, server })

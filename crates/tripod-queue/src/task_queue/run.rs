@@ -120,6 +120,7 @@ impl Run {
                 (Some(Ending::Waits(all)), Ending::Waits(more)) => {
                     all.sleeps.extend(more.sleeps);
                     all.children.extend(more.children);
+                    all.notes.extend(more.notes);
                     all.delay_ms = all.delay_ms.max(more.delay_ms);
                 }
                 (before @ (None | Some(Ending::Waits(_))), ending) => *before = Some(ending),

@@ -191,9 +191,12 @@ impl Source {
     pub(super) async fn suspend(&self, ended: Ended, wait: Wait) -> Result<(), QueueError> {
         match self {
             Self::Local(queue) => {
-                let Wait { sleeps, delay_ms, children } = wait;
+                let Wait { sleeps, delay_ms, children, notes } = wait;
                 let then = reallocated(AfterSave::Release { delay_ms, children });
-                let steps = Vec::from_iter(sleeps.iter().map(|name| (&**name, &b"null"[..])));
+                let sleeps = sleeps.iter().map(|name| (&**name, &b"null"[..]));
+                let steps = Vec::from_iter(
+                    sleeps.chain(notes.iter().map(|(name, json)| (&**name, &**json))),
+                );
                 queue.save(ended.claim, &steps, then).await.map(drop)
             }
             #[cfg(feature = "remote")]

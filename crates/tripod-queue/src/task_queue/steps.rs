@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 
 use super::attempt::Attempt;
 use super::failure::Failure;
+use super::items;
 use super::leased::{Ending, Wait};
 use crate::effect::Refusal;
 use crate::error::QueueError;
@@ -92,8 +93,9 @@ impl Attempt {
     /// `handler` is their kind in this task's queue, if this task's handler has a [kind](crate::Registration::kind).
     /// Otherwise it is their queue. They inherit the priority, key and labels.
     ///
-    /// The task waits as in [`sleep`](Self::sleep), unless there are no items. Later attempts get the results of the same
-    /// children, whatever the items are then. Names and limits are as for a [`step`](Self::step).
+    /// The task waits as in [`sleep`](Self::sleep), unless there are no items. Later attempts must come with the same
+    /// items, in any order, and get each result in the place of its item. With other items the task is dead at once, so
+    /// take those that can change from a step. Names and limits are as for a [`step`](Self::step).
     ///
     /// # Errors
     /// A failure that names the first child that is dead or cancelled, or whose result is no `R`. If the handler returns
@@ -129,8 +131,7 @@ impl Attempt {
     ) -> Children<R> {
         let (parent, kind) = (self.task(), Arc::<str>::from(handler));
         let queue = if self.held.has_kind { &parent.queue } else { &kind };
-        let is_saved = self.held.lease.outcomes.children.contains_key(name);
-        let items = items.into_iter().take(if is_saved { 0 } else { CHILDREN_MAX + 1 });
+        let items = items.into_iter().take(CHILDREN_MAX + 1);
         let tasks = items.map(|item| {
             let task = NewTask::json(Arc::clone(queue), &item)?;
             Ok(task.kind(Arc::clone(&kind)).priority(parent.priority))
@@ -187,11 +188,25 @@ impl<R: DeserializeOwned> Children<R> {
         held.run.take_name(&name).await?;
         if let Some(outcomes) = held.lease.outcomes.children.get(&name) {
             let role = format!("a child in step {name:?}");
-            return Ok(outcomes.iter().map(|outcome| outcome.parse(&role)).collect());
+            let note = held.lease.steps.get(&items::note_name(&name)).map(|json| &**json);
+            let tasks = tasks.unwrap_or_default();
+            if let Some(places) = items::places(note, &tasks, outcomes.len()) {
+                return Ok(places.into_iter().map(|place| outcomes[place].parse(&role)).collect());
+            }
+            let message = format!(
+                "step {name:?} has other items than when it added its children ({} now, {} then); get the items from a \
+                 step of their own",
+                tasks.len(),
+                outcomes.len()
+            );
+            return held.run.end(Ending::Failed(Failure::new(message).never_retry())).await;
         }
         let ending = match tasks.and_then(|tasks| Ok(checked(&name, tasks)?)) {
             Ok(tasks) if tasks.is_empty() => return Ok(Vec::new()),
-            Ok(tasks) => Ending::Waits(Wait { children: vec![(name, tasks)], ..Wait::default() }),
+            Ok(tasks) => {
+                let notes = vec![(items::note_name(&name), items::note(&tasks))];
+                Ending::Waits(Wait { children: vec![(name, tasks)], notes, ..Wait::default() })
+            }
             Err(error) => unsaved(&name, &error),
         };
         held.run.end(ending).await

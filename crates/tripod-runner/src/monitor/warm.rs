@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use tripod::Priority;
-use tripod_machine::estimates::Prior;
+use tripod_machine::estimates::{Estimate, Prior};
 use tripod_machine::rules::accounts::{Request, Stage};
 use tripod_machine::rules::{Entry, State};
 
@@ -13,8 +13,8 @@ use super::{MemoryMonitor, Usage};
 use crate::RESERVATION_BYTES_MIN;
 
 impl MemoryMonitor {
-    /// Begins a task of a warm command with this reservation; false if there is no room, or the command is ending.
-    pub(crate) fn assign(&self, entry: Entry, reservation_bytes: u64) -> bool {
+    /// Begins a task of a warm command with this estimate; false if there is no room, or the command is ending.
+    pub(crate) fn assign(&self, entry: Entry, estimate: Estimate) -> bool {
         let now = Instant::now();
         let mut shared = self.lock();
         let commands = &mut shared.commands;
@@ -24,11 +24,12 @@ impl MemoryMonitor {
         command.tree.expect_growth(now);
         let others_bytes =
             commands.reserved_bytes() - commands.accounts[entry.number].reserved_bytes();
-        let fits = others_bytes + reservation_bytes <= commands.surroundings.limits.budget_bytes;
+        let fits =
+            others_bytes + estimate.expected_bytes <= commands.surroundings.limits.budget_bytes;
         if !is_well || !fits || commands.has_paused() {
             return false;
         }
-        commands.renew(entry, Stage::Running, reservation_bytes, now);
+        commands.renew(entry, Stage::Running, estimate, now);
         if let Some(wait) = commands.next_sample(now) {
             self.sample_by(&mut shared, now + wait);
         }
@@ -49,7 +50,7 @@ impl MemoryMonitor {
         commands.renew(
             Entry { priority: Priority::Low, may_rerun: true, ..entry },
             Stage::Resting,
-            kept_bytes,
+            Estimate::exactly(kept_bytes),
             now,
         );
         usage
@@ -57,7 +58,7 @@ impl MemoryMonitor {
 }
 
 impl Commands {
-    fn renew(&mut self, entry: Entry, stage: Stage, reserved_bytes: u64, now: Instant) {
+    fn renew(&mut self, entry: Entry, stage: Stage, estimate: Estimate, now: Instant) {
         let Entry { number, priority, may_pause, .. } = entry;
         let Some(command) = self.all.iter_mut().find(|it| it.entry.number == number) else {
             return;
@@ -65,8 +66,14 @@ impl Commands {
         command.renew(entry, now);
         let account = &mut self.accounts[number];
         if account.stage != Stage::Ending {
+            let is_exact = estimate.claim_bytes == estimate.expected_bytes;
+            account.estimate = estimate;
             account.request = Request {
-                prior: Prior::Given(reserved_bytes),
+                prior: if is_exact {
+                    Prior::Given(estimate.expected_bytes)
+                } else {
+                    Prior::Similar(estimate)
+                },
                 priority,
                 may_pause,
                 ..account.request

@@ -38,6 +38,13 @@ impl AuthorizedCall {
         self.head.uri.query().unwrap_or_default()
     }
 
+    /// An optional number in the query of a route that has always ignored its query, and so ignores an invalid one.
+    pub(crate) fn number_in_query(&self, name: &str) -> Option<u64> {
+        self.query()
+            .split('&')
+            .find_map(|pair| pair.strip_prefix(name)?.strip_prefix('=')?.parse().ok())
+    }
+
     /// The `{id}` in the path.
     pub(crate) fn task_id(&self) -> Result<TaskId, Problem> {
         let text = &self.path_parameter;

@@ -14,6 +14,7 @@ use crate::access::tokens::Role;
 use crate::http::answer::LIST_BYTES_MAX;
 use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::input::ClientInput;
+use crate::http::openapi::whole_number;
 use crate::http::route::Route;
 use crate::memory::busy;
 use crate::problems::{invalid, unavailable};
@@ -27,6 +28,7 @@ pub(crate) fn routes() -> Vec<Route> {
     let all = [
         Route::post("/v1/leases", Role::Work, lease)
             .about("Lease tasks; if there are none, wait up to `wait_ms` for one.")
+            .query("memory_bytes", "The most memory that this worker can give to a task.", whole_number())
             .errors(&[ProblemKind::UnknownQueue])
             // If the response is dropped, the queue releases the leases.
             .abortable(),
@@ -99,7 +101,7 @@ async fn wait_for_tasks(call: &AuthorizedCall, request: &LeaseRequest) -> ApiRes
     }
     let queue = &call.server.queue;
     let _waiting = call.server.demands.begin(queue, request);
-    let _asking = call.server.kinds.begin(queue, request);
+    let _asking = call.server.kinds.begin(queue, request, call.number_in_query("memory_bytes"));
     // A task that is ready is granted even if the wait ends first: because it is short, or because the client has closed its
     // direction after the request.
     let mut leases = queue.try_lease(&wanted).await?;

@@ -11,14 +11,22 @@ use tripod::queue::{
     AfterSave, Answers, Claim, DurableQueue, QueueError, Refusal, Table, TaskId, TaskState,
 };
 use tripod_api::work::{Completion, Completions, Failures, Heartbeats, Release, Releases};
-use tripod_api::{Problem, ProblemKind, RawValue, TaskAnswer, TaskAnswers, is_command_queue};
+use tripod_api::{
+    Problem, ProblemKind, RawValue, TaskAnswer, TaskAnswers, hints, is_command_queue,
+};
 
 use super::tasks::combine;
 use crate::access::tokens::Role;
 use crate::http::handler::{ApiResult, AuthorizedCall};
+use crate::http::openapi::whole_number;
 use crate::http::route::Route;
+use crate::kinds::KnownKinds;
 use crate::problems::{self, forbidden, invalid};
 use crate::wire;
+
+/// How long a task that waits for a larger worker stays out of reach. A request of `tripod work` waits for a second, so
+/// that of the small worker will then be the youngest, and any other goes first.
+const OUTGROWN_PAUSE_MS: u64 = 2_100;
 
 /// What the queue says to one claim.
 type Answer = Result<TaskState, QueueError>;
@@ -29,7 +37,12 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::post("/v1/leases/heartbeat", Role::Work, heartbeat)
             .about("Extend leases and save steps; the state `stopping` asks the worker to stop."),
         Route::post("/v1/leases/complete", Role::Work, complete).about("Report tasks as succeeded."),
-        Route::post("/v1/leases/fail", Role::Work, fail).about("Report attempts as failed."),
+        Route::post("/v1/leases/fail", Role::Work, fail).about("Report attempts as failed.").query(
+            "outgrew_bytes",
+            "The memory of this worker, if that was too little. While a larger worker is there, the tasks wait for it and \
+             lose no attempt.",
+            whole_number(),
+        ),
         Route::post("/v1/leases/release", Role::Work, release)
             .about("Return tasks to the queue without using up an attempt, also to sleep or wait for children.")
             .errors(&[UnknownQueue, QueueClosed, QueueFull]),
@@ -67,8 +80,20 @@ async fn fail(call: AuthorizedCall, request: Failures) -> ApiResult<TaskAnswers>
     let queue = &call.server.queue;
     let claims = Claims::new(&call, &request.claims, |held| (held.task, held.token)).await?;
     claims.note_memory(&call, request.claims.iter().map(|held| held.memory_peak_bytes));
+    let outgrown = match call.number_in_query("outgrew_bytes") {
+        Some(bytes) => Some((bytes, Box::pin(KnownKinds::of(&call.server)).await)),
+        None => None,
+    };
     let answers = join_all(claims.own.iter().zip(&request.claims).map(async |(claim, held)| {
         let (error, retry) = (held.error.as_str(), wire::retry(held.retry));
+        if let Some((bytes, known)) = &outgrown
+            && let Some(task) = queue.task(claim.task)
+            && known.largest_bytes(&task.queue, &task.kind) > Some(*bytes)
+        {
+            let note = format!("{}{bytes}", hints::OUTGREW_STEP);
+            let then = AfterSave::Release { delay_ms: OUTGROWN_PAUSE_MS, children: Vec::new() };
+            return queue.save(*claim, &[(&note, b"null")], then).await;
+        }
         if held.steps.is_empty() {
             return queue.fail(*claim, error, retry).await;
         }

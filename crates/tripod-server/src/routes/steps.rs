@@ -35,7 +35,7 @@ fn task_with_steps(call: &AuthorizedCall) -> ApiResult<(TaskInfo, Vec<queue::Ste
 
 async fn steps(call: AuthorizedCall) -> ApiResult<Steps> {
     let (task, steps) = task_with_steps(&call)?;
-    let steps = steps.iter().map(|step| Step {
+    let steps = steps.iter().filter(|step| !step.is_note()).map(|step| Step {
         name: step.name.to_string(),
         saved_at: wire::time(step.saved_at),
         result: step.result().map(wire::json_or_null),

@@ -1,10 +1,11 @@
 //! The routes that explain why a task is not running, how it has failed, and what waits for it.
 
-use tripod::queue::{self, Obstacle, Table, TaskId};
+use tripod::queue::{self, Obstacle, Table, TaskId, TaskInfo};
 use tripod_api::{
-    Dependents, FailedAttempt, FailedAttempts, Reason, ReasonKind, Why, command_queue_of,
+    Dependents, FailedAttempt, FailedAttempts, Reason, ReasonKind, Why, command_queue_of, hints,
     is_command_queue,
 };
+use tripod_text::units::{Size, parse_size};
 
 use super::tasks;
 use crate::access::tokens::Role;
@@ -59,12 +60,13 @@ async fn why(call: AuthorizedCall) -> ApiResult<Why> {
     }
     if state == queue::TaskState::Queued && !is_command_queue(&task.queue) {
         let known = KnownKinds::of(&call.server).await;
-        if known.lacks(&task.queue, &task.kind) {
-            let others = known.describe(&task.queue);
-            let detail = format!("no worker knows the kind {:?}; {others}", task.kind);
-            // Behind the others, since scripts take the first reason for the state of the task.
-            reasons.push(Reason { kind: ReasonKind::Other, detail, until: None });
-        }
+        let detail = call.server.queue.look(|table| what_workers_lack(table, &task, &known));
+        // Behind the others, since scripts take the first reason for the state of the task.
+        reasons.extend(detail.map(|detail| Reason {
+            kind: ReasonKind::Other,
+            detail,
+            until: None,
+        }));
     }
     let members = call.server.cluster().map(|cluster| cluster.status().members);
     for status in members.unwrap_or_default() {
@@ -77,6 +79,35 @@ async fn why(call: AuthorizedCall) -> ApiResult<Why> {
         }
     }
     Ok(Why { task: task.id.get(), state: wire::state(state), reasons })
+}
+
+/// Says whether the workers that are there lack the kind of a task, or the memory for it.
+fn what_workers_lack(table: &Table, task: &TaskInfo, known: &KnownKinds) -> Option<String> {
+    if known.lacks(&task.queue, &task.kind) {
+        return Some(format!(
+            "no worker knows the kind {:?}; {}",
+            task.kind,
+            known.describe(&task.queue)
+        ));
+    }
+    let largest_bytes = known.largest_bytes(&task.queue, &task.kind)?;
+    let labels =
+        task.labels.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
+    let given_bytes = hints::memory(&labels, &task.kind).and_then(|size| parse_size(size).ok());
+    let outgrown_bytes =
+        hints::outgrown_bytes(table.steps(task.id)?.iter().map(|step| &*step.name));
+    let needs = match (given_bytes, outgrown_bytes) {
+        (Some(bytes), _) if bytes > largest_bytes => Size(bytes).to_string(),
+        (_, Some(bytes)) if bytes >= largest_bytes => format!("more than {}", Size(bytes)),
+        (_, Some(bytes)) => {
+            return Some(format!("waits for a worker with more than {} of memory", Size(bytes)));
+        }
+        _ => return None,
+    };
+    Some(format!(
+        "no worker can hold it: it needs {needs} of memory, and the largest has {} (--mem)",
+        Size(largest_bytes)
+    ))
 }
 
 fn reason(reason: &queue::Reason) -> Reason {

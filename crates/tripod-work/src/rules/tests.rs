@@ -25,7 +25,7 @@ fn pool<'a>(jobs: usize, kept: &'a Kept, processes: &[(Phase, u64)]) -> Pool<'a>
 }
 
 fn need(kind: &str, mib: u64) -> Need<'_> {
-    Need { kind, bytes: Some(mib * MIB), is_rerun: false }
+    Need { kind, load: kind, bytes: Some(mib * MIB), spread_bytes: 0, is_rerun: false }
 }
 
 #[test]

@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use tripod::Priority;
+use tripod::queue::{QueueError, Requests};
 use tripod_api::work::{Lease, LeaseRequest};
-use tripod_client::ClientError;
 
-use super::Worker;
+use super::{Waiting, Worker};
 use crate::WorkError;
+use crate::estimates::Traits;
 use crate::rules::{Need, Phase};
-use crate::server::is_passing;
 
 /// How long a request waits for a task. It is never dropped, so a worker takes that long to stop.
 const WAIT_MS: u64 = 1_000;
@@ -50,8 +50,7 @@ struct Asked {
 
 #[derive(Debug)]
 struct Awaited {
-    kind: String,
-    task: u64,
+    traits: Traits,
     priority: Priority,
     /// How many tasks had started, and how many requests were sent, when it went back.
     turn: u64,
@@ -76,12 +75,17 @@ impl Leasing {
         self.awaited.iter().map(|awaited| awaited.priority).max()
     }
 
-    pub(super) fn keep_room_for(&mut self, kind: &str, task: u64, priority: Priority, turn: u64) {
-        if self.awaited.iter().all(|awaited| awaited.kind != kind) {
-            tracing::debug!(task, kind, "no room yet");
+    pub(super) fn keep_room_for(
+        &mut self,
+        traits: &Traits,
+        task: u64,
+        priority: Priority,
+        turn: u64,
+    ) {
+        if self.awaited.iter().all(|awaited| awaited.traits.kind != traits.kind) {
+            tracing::debug!(task, kind = traits.kind, "no room yet");
             self.awaited.push(Awaited {
-                kind: kind.to_owned(),
-                task,
+                traits: traits.clone(),
                 priority,
                 turn,
                 requests: self.requests,
@@ -93,18 +97,16 @@ impl Leasing {
 impl Worker {
     /// The need of the next task of each kind.
     pub(super) fn needs(&self) -> impl Iterator<Item = Need<'_>> {
-        self.abilities.kinds.iter().map(|kind| {
-            let awaited = self.leasing.awaited.iter().find(|awaited| awaited.kind == *kind);
-            self.estimates.need(kind, awaited.map(|awaited| awaited.task))
+        self.abilities.kinds.iter().filter_map(|kind| {
+            let awaited = self.leasing.awaited.iter().find(|awaited| awaited.traits.kind == *kind);
+            let traits = awaited.map(|awaited| &awaited.traits).or(self.estimates.usual(kind))?;
+            Some(self.estimates.need(traits))
         })
     }
 
     /// The task for which room is kept, and since which turn.
     pub(super) fn first_awaited(&self) -> Option<(Need<'_>, u64)> {
-        self.leasing
-            .awaited
-            .first()
-            .map(|it| (self.estimates.need(&it.kind, Some(it.task)), it.turn))
+        self.leasing.awaited.first().map(|it| (self.estimates.need(&it.traits), it.turn))
     }
 
     pub(super) fn keeps_order(&self) -> bool {
@@ -112,7 +114,7 @@ impl Worker {
     }
 
     pub(super) fn ask_for_tasks(&mut self, now: Instant) {
-        self.leasing.awaited.retain(|awaited| self.abilities.kinds.contains(&awaited.kind));
+        self.leasing.awaited.retain(|awaited| self.abilities.kinds.contains(&awaited.traits.kind));
         if self.leasing.queues_due.is_none_or(|due| now >= due) {
             self.leasing.queues_due = Some(now + READ_QUEUES_EVERY);
             self.server.read_queues();
@@ -120,7 +122,7 @@ impl Worker {
         let Some((kinds, tasks)) = self.wanted(now) else { return };
         let leasing = &mut self.leasing;
         // If another worker has taken an awaited task, its room should not stay empty.
-        let is_urgent = leasing.awaited.iter().any(|awaited| kinds.contains(&awaited.kind));
+        let is_urgent = leasing.awaited.iter().any(|awaited| kinds.contains(&awaited.traits.kind));
         let request = LeaseRequest {
             queues: self.abilities.queues.iter().cloned().collect(),
             worker: format!("{}:{}", tripod_os::host::name(), std::process::id()),
@@ -132,7 +134,7 @@ impl Worker {
         leasing.requests += 1;
         let is_complete = kinds.len() == self.abilities.kinds.len();
         leasing.asked.insert(leasing.requests, Asked { kinds, is_complete });
-        self.server.lease(leasing.requests, request);
+        self.server.lease(leasing.requests, request, self.options.limits.strict_bytes());
     }
 
     fn wanted(&self, now: Instant) -> Option<(BTreeSet<String>, usize)> {
@@ -164,13 +166,13 @@ impl Worker {
         (tasks > 0).then(|| (fitting.iter().map(|need| need.kind.to_owned()).collect(), tasks))
     }
 
-    pub(super) fn on_leased(&mut self, number: u64, answer: Result<Vec<Lease>, ClientError>) {
+    pub(super) fn on_leased(&mut self, number: u64, answer: Result<Vec<Lease>, QueueError>) {
         let (leasing, now) = (&mut self.leasing, Instant::now());
         let Some(asked) = leasing.asked.remove(&number) else { return };
-        let is_busy = |error: &ClientError| matches!(error, ClientError::Refused(problem) if problem.status == 429);
+        let is_busy = |error: &QueueError| matches!(error, QueueError::Server { status: 429, .. });
         let leases = match answer {
             Ok(leases) => leases,
-            Err(error) if is_passing(&error) || is_busy(&error) => {
+            Err(error) if Requests::is_outage(&error) || is_busy(&error) => {
                 if leasing.retry_due.replace(now + RETRY_AFTER).is_none() {
                     tracing::warn!("{error}; trying again");
                 }
@@ -181,15 +183,20 @@ impl Worker {
         if leasing.retry_due.take().is_some() {
             tracing::info!("the server answers again");
         }
-        leasing
-            .awaited
-            .retain(|awaited| number <= awaited.requests || !asked.kinds.contains(&awaited.kind));
+        leasing.awaited.retain(|awaited| {
+            number <= awaited.requests || !asked.kinds.contains(&awaited.traits.kind)
+        });
         if asked.is_complete {
             leasing.overtaken_since = None;
         } else if !leases.is_empty() {
             leasing.overtaken_since.get_or_insert(now);
         }
-        self.waiting.extend(leases.into_iter().map(|lease| (lease, now)));
-        self.waiting.make_contiguous().sort_by_key(|(lease, _)| std::cmp::Reverse(lease.priority));
+        for lease in leases {
+            let traits = self.estimates.traits_of(&lease);
+            if !self.leaves_to_larger(&lease, &traits) {
+                self.waiting.push_back(Waiting { lease, leased: now, traits });
+            }
+        }
+        self.waiting.make_contiguous().sort_by_key(|it| std::cmp::Reverse(it.lease.priority));
     }
 }

@@ -12,8 +12,9 @@ use tripod_text::units::{Elapsed, Size};
 use super::Worker;
 use super::tasks::Task;
 use crate::WorkError;
+use crate::code::Code;
 use crate::process::{Channel, Inherited, ProcessEvent};
-use crate::protocol::{Abilities, Failure};
+use crate::protocol::{Abilities, Failure, Ready};
 use crate::rules::{Kept, Phase, Pool, Seen};
 use crate::server::Report;
 use crate::time_slice::{TimeSlice, UNUSED_AFTER};
@@ -26,6 +27,7 @@ const READY_WITHIN: Duration = Duration::from_secs(600);
 /// After so many failed starts in a row, a worker without processes gives up.
 const FAILURES_MAX: u32 = 5;
 const RESTART_AFTER: Duration = Duration::from_millis(100);
+const LAST_WORDS_BYTES_MAX: usize = 32 << 10;
 
 #[derive(Debug)]
 pub(super) struct Process {
@@ -37,6 +39,9 @@ pub(super) struct Process {
     /// See [`Seen::turn`].
     pub(super) turn: u64,
     pub(super) kept: Kept,
+    code: Code,
+    /// What it has written while it crashed.
+    last_words: String,
     /// Whether it was started beside others, and so at the lowest priority.
     is_extra: bool,
     /// Its reservation at the start.
@@ -79,13 +84,14 @@ impl Process {
         self.awaits_task() && bytes < self.start_bytes + SMALL_BYTES
     }
 
-    /// Whether tasks of this kind need what makes the process large: their model, or else its imports.
-    pub(super) fn is_loaded_for(&self, kind: &str) -> bool {
-        self.kept.of(kind) >= SMALL_BYTES || !self.kept.has_model()
+    /// Whether tasks with this load need what makes the process large: their model, or else its imports.
+    pub(super) fn is_loaded_for(&self, load: &str) -> bool {
+        self.kept.of(load) >= SMALL_BYTES || !self.kept.has_model()
     }
 
     pub(super) fn lasting_slice(&self, now: Instant) -> Option<TimeSlice> {
-        let is_in_use = self.task.as_ref().is_some_and(|task| self.is_loaded_for(&task.kind));
+        let is_in_use =
+            self.task.as_ref().is_some_and(|task| self.is_loaded_for(&task.traits.load));
         self.slice.filter(|slice| self.phase != Phase::Ending && slice.lasts(is_in_use, now))
     }
 }
@@ -179,6 +185,8 @@ impl Worker {
                 task: None,
                 turn: 0,
                 kept: Kept::default(),
+                code: Code::of_words(&self.options.words),
+                last_words: String::new(),
                 is_extra: !self.processes.is_empty(),
                 start_bytes: bytes,
                 is_warm: false,
@@ -196,18 +204,26 @@ impl Worker {
         match event {
             ProcessEvent::Line(Ok(message)) => self.on_message(number, message),
             ProcessEvent::Line(Err(failure)) => self.stop(number, Some(failure)),
+            ProcessEvent::LastWords(line) => {
+                let words = self.processes.get_mut(&number).map(|process| &mut process.last_words);
+                if let Some(words) = words.filter(|words| words.len() < LAST_WORDS_BYTES_MAX) {
+                    words.push_str(&line);
+                }
+            }
             ProcessEvent::Ended { result, has_read_all } => {
                 self.on_ended(number, result, has_read_all)
             }
         }
     }
 
-    pub(super) fn on_ready(&mut self, number: u64, abilities: Abilities) {
+    pub(super) fn on_ready(&mut self, number: u64, ready: Ready) {
+        let abilities = Abilities { queues: ready.queues, kinds: ready.kinds };
         let usage = self.runner.rest(number, None);
         (self.starts.fresh_bytes, self.starts.peak_bytes) = (usage.used_bytes, usage.peak_bytes);
         let Some(process) = self.processes.get_mut(&number) else { return };
         self.starts.took = std::mem::replace(&mut process.since, Instant::now()).elapsed();
         (process.phase, process.used_bytes) = (Phase::Idle, usage.used_bytes);
+        process.code.replace_by(ready.code);
         process.keeps_share = std::mem::take(&mut self.starts.is_on_demand) && !process.is_extra;
         if !process.keeps_share {
             self.runner.return_share(number, usage.used_bytes);
@@ -222,6 +238,23 @@ impl Worker {
             }
             kinds.iter().for_each(|kind| self.estimates.recall(kind, self.runner.learning()));
             self.abilities = abilities;
+        }
+        self.retire_older_code(number);
+    }
+
+    /// Where a process that has become ready and another have different code, the one that started first gets no more tasks.
+    fn retire_older_code(&mut self, number: u64) {
+        let code = &self.processes[&number].code;
+        let others =
+            self.processes.iter().filter(|(_, it)| it.phase != Phase::Starting && !it.is_outdated);
+        let differing = others.filter_map(|(other, it)| Some((*other, code.difference(&it.code)?)));
+        let (older, parts): (Vec<_>, Vec<_>) =
+            differing.map(|(other, part)| (other.min(number), part)).unzip();
+        if let Some(part) = parts.first() {
+            tracing::info!("{part} has changed; replacing the processes that have the old code");
+        }
+        for (number, process) in &mut self.processes {
+            process.is_outdated |= older.contains(number);
         }
     }
 
@@ -334,6 +367,9 @@ impl Worker {
         let is_evicted = evicted_at_bytes.is_some();
         let Some(process) = self.processes.remove(&number) else { return };
         let budget_bytes = self.options.limits.budget_bytes;
+        if !process.last_words.is_empty() {
+            tracing::error!("a process has crashed:\n{}", process.last_words.trim_end());
+        }
         let reason = match &result {
             Ok(finished) if finished.outcome == Outcome::OutOfMemory => {
                 finished.reason(budget_bytes) + "; raise --mem"
@@ -363,7 +399,8 @@ impl Worker {
                 self.on_outgrown(&task, killed, is_evicted, reason)
             }
             (Some(task), None) if !was_stopped && (has_read_all || task.has_begun) => {
-                let failure = Failure::new(format!("its process has ended: {reason}"));
+                let error = format!("its process has ended: {reason}\n{}", process.last_words);
+                let failure = Failure::new(error.trim_end().to_owned());
                 self.server.report(task.claim, Report::Fail(failure), None);
             }
             (task, _) => {
@@ -388,22 +425,20 @@ impl Worker {
         let (claim, budget_bytes) = (task.claim, self.options.limits.budget_bytes);
         let peak_bytes = killed.memory_peak_bytes.unwrap_or(0);
         if task.memory.reservation_bytes >= budget_bytes && task.is_rerun && !is_evicted {
-            return self.server.report(claim, Report::Fail(Failure::new(reason)), Some(peak_bytes));
+            let outgrew_bytes = self.options.limits.strict_bytes();
+            let failure = Failure { outgrew_bytes, ..Failure::new(reason) };
+            return self.server.report(claim, Report::Fail(failure), Some(peak_bytes));
         }
         tracing::info!(
             task = claim.task,
-            kind = task.kind,
+            kind = task.traits.kind,
             "killed for memory at {}; it runs again with more",
             Size(peak_bytes)
         );
         let had_bytes =
             if is_evicted { peak_bytes } else { peak_bytes.max(task.memory.reservation_bytes) };
-        self.estimates.outgrew(
-            claim.task,
-            had_bytes.saturating_sub(self.starts.fresh_bytes),
-            budget_bytes,
-        );
-        self.leasing.keep_room_for(&task.kind, claim.task, task.memory.priority, self.turn);
+        self.estimates.outgrew(claim.task, had_bytes.saturating_sub(self.starts.fresh_bytes));
+        self.leasing.keep_room_for(&task.traits, claim.task, task.memory.priority, self.turn);
         self.server.give_back(vec![claim]);
     }
 

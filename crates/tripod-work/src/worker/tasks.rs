@@ -3,28 +3,32 @@
 use std::time::{Duration, Instant};
 
 use tripod::Priority;
-use tripod_api::Claim;
+use tripod::queue::QueueError;
 use tripod_api::work::{Heartbeat, Lease};
-use tripod_client::ClientError;
+use tripod_api::{Claim, hints};
 use tripod_runner::SMALL_BYTES;
 use tripod_runner::warm::Assignment;
-use tripod_text::units::Size;
+use tripod_text::units::{Size, whole_ms};
 
-use super::Worker;
 use super::leasing::AHEAD_TIME;
 use super::processes::Process;
-use crate::protocol::{Answer, Failure, Message};
+use super::{Waiting, Worker};
+use crate::estimates::Traits;
+use crate::protocol::{Answer, Failure, Message, Wait};
 use crate::rules::{Phase, Placement};
 use crate::server::{Reply, Report};
-use crate::time_slice::TimeSlice;
+use crate::time_slice::{TimeSlice, UNUSED_AFTER};
 
 /// A task that has not started by then goes back, since another worker may be free.
 const START_WITHIN: Duration = Duration::from_millis(250);
+/// How long a task that is too large stays out of reach. A request waits for a second, so this worker's will then be the
+/// youngest, and the server prefers any other.
+const TOO_LARGE_PAUSE: Duration = Duration::from_millis(2_100);
 
 #[derive(Debug)]
 pub(super) struct Task {
     pub(super) claim: Claim,
-    pub(super) kind: String,
+    pub(super) traits: Traits,
     pub(super) memory: Assignment,
     /// When it was leased, and its time limit.
     pub(super) timeout: Option<(Instant, Duration)>,
@@ -42,8 +46,9 @@ pub(super) struct Task {
 
 impl Worker {
     pub(super) fn start_tasks(&mut self, now: Instant) {
-        while let Some((lease, leased)) = self.waiting.pop_front() {
-            let need = self.estimates.need(&lease.kind, Some(lease.task));
+        while let Some(next) = self.waiting.pop_front() {
+            let Waiting { lease, leased, traits } = &next;
+            let need = self.estimates.need(traits);
             let is_known = self.abilities.kinds.contains(&lease.kind)
                 && self.abilities.queues.contains(&lease.queue);
             let mut placement =
@@ -53,54 +58,99 @@ impl Worker {
                 slices.for_each(|slice| slice.yield_to(priority(lease.priority)));
                 placement = self.pool().place(need);
             }
-            let is_late = now > leased + START_WITHIN;
+            let is_late = now > *leased + START_WITHIN;
             if let Placement::Start { number, used_bytes, reservation_bytes } = placement {
                 let memory = Assignment {
                     used_bytes,
                     reservation_bytes,
+                    spread_bytes: need.spread_bytes,
                     is_guess: need.bytes.is_none(),
                     has_asked: self.processes[&number].has_asked_for(reservation_bytes),
                     priority: priority(lease.priority),
                     has_timeout: lease.timeout_ms.is_some(),
                 };
                 if self.runner.assign(number, memory) {
-                    self.start(number, lease, leased, memory);
+                    self.start(number, next, memory);
                     continue;
                 }
+            }
+            if placement == Placement::NoMemory && self.is_turn_of_another_model(traits, now) {
+                self.put_off(lease.claim(), UNUSED_AFTER);
+                continue;
             }
             let is_hopeless = self.is_dormant()
                 || (placement == Placement::NoMemory && self.leasing.ahead(now) == 0);
             if is_hopeless || (is_late && placement != Placement::NoProcess) {
-                self.leasing.keep_room_for(
-                    &lease.kind,
-                    lease.task,
-                    priority(lease.priority),
-                    self.turn,
-                );
+                self.leasing.keep_room_for(traits, lease.task, priority(lease.priority), self.turn);
                 self.server.decline(vec![lease.claim()]);
-                self.give_back(|other, leased| {
-                    other.kind == lease.kind || now > leased + START_WITHIN
+                self.give_back(|other| {
+                    other.lease.kind == lease.kind || now > other.leased + START_WITHIN
                 });
                 continue;
             }
-            self.waiting.push_front((lease, leased));
+            self.waiting.push_front(next);
             match placement {
                 Placement::Stop(number) => self.stop(number, None),
-                _ if is_late => self.give_back(|_, _| true),
+                _ if is_late => self.give_back(|_| true),
                 _ => break,
             }
         }
     }
 
-    /// Returns the waiting tasks that are `unwanted`.
-    pub(super) fn give_back(&mut self, unwanted: impl Fn(&Lease, Instant) -> bool) {
-        let returned: std::collections::VecDeque<_>;
-        (returned, self.waiting) =
-            self.waiting.drain(..).partition(|(lease, leased)| unwanted(lease, *leased));
-        self.server.decline(returned.iter().map(|(lease, _)| lease.claim()).collect());
+    /// Whether the task names a model that is not loaded, while another one has its time slice. A request names only
+    /// kinds, so the tasks for the loaded model can be reached only if this one steps aside.
+    fn is_turn_of_another_model(&self, traits: &Traits, now: Instant) -> bool {
+        let has_own = |process: &Process| process.kept.of(&traits.load) >= SMALL_BYTES;
+        let has_slice =
+            |process: &Process| process.kept.has_model() && process.lasting_slice(now).is_some();
+        traits.names_model
+            && !self.keeps_order()
+            && !self.processes.values().any(has_own)
+            && self.processes.values().any(has_slice)
     }
 
-    fn start(&mut self, number: u64, lease: Lease, leased: Instant, memory: Assignment) {
+    /// Returns a task that is known to exceed `--mem`, and says whether it was one.
+    pub(super) fn leaves_to_larger(&mut self, lease: &Lease, traits: &Traits) -> bool {
+        let Some(budget_bytes) = self.options.limits.strict_bytes() else { return false };
+        if let Some(bytes) = traits.given_bytes.filter(|bytes| *bytes > budget_bytes) {
+            tracing::warn!(
+                kind = lease.kind,
+                "leaving a task of {} to a worker with more than {}",
+                Size(bytes),
+                Size(budget_bytes)
+            );
+            self.put_off(lease.claim(), TOO_LARGE_PAUSE);
+            return true;
+        }
+        let outgrown_bytes = hints::outgrown_bytes(lease.steps.keys().map(String::as_str));
+        let Some(bytes) = outgrown_bytes.filter(|bytes| *bytes >= budget_bytes) else {
+            return false;
+        };
+        let error = format!("it needs more than {}; raise --mem", Size(bytes));
+        let failure = Failure { outgrew_bytes: Some(bytes), ..Failure::new(error) };
+        self.server.report(lease.claim(), Report::Fail(failure), None);
+        true
+    }
+
+    /// Returns a task to the end of its queue, without using an attempt.
+    fn put_off(&mut self, claim: Claim, time: Duration) {
+        let wait = Wait { delay_ms: Some(whole_ms(time)), ..Wait::default() };
+        self.server.report(claim, Report::Release(wait), None);
+    }
+
+    /// Returns the waiting tasks that are `unwanted`.
+    pub(super) fn give_back(&mut self, unwanted: impl Fn(&Waiting) -> bool) {
+        let returned: std::collections::VecDeque<_>;
+        (returned, self.waiting) = self.waiting.drain(..).partition(unwanted);
+        self.server.decline(returned.iter().map(|it| it.lease.claim()).collect());
+    }
+
+    fn start(
+        &mut self,
+        number: u64,
+        Waiting { lease, leased, traits }: Waiting,
+        memory: Assignment,
+    ) {
         let Some(process) = self.processes.get_mut(&number) else { return };
         let timeout = lease.timeout_ms.map(Duration::from_millis);
         tracing::debug!(task = lease.task, kind = lease.kind, process = number, reserved = %Size(memory.reservation_bytes), "started");
@@ -108,11 +158,11 @@ impl Worker {
         (process.phase, process.since, process.turn) = (Phase::Busy, Instant::now(), self.turn);
         process.task = Some(Task {
             claim: lease.claim(),
-            kind: lease.kind.clone(),
             memory,
             timeout: timeout.map(|timeout| (leased, timeout)),
             failure: None,
-            is_rerun: self.estimates.need(&lease.kind, Some(lease.task)).is_rerun,
+            is_rerun: self.estimates.need(&traits).is_rerun,
+            traits,
             has_begun: false,
             later: None,
             may_wait: lease.attempts_max > 1
@@ -131,7 +181,7 @@ impl Worker {
         })
     }
 
-    pub(super) fn on_fetched(&mut self, claim: Claim, lease: Result<Box<Lease>, ClientError>) {
+    pub(super) fn on_fetched(&mut self, claim: Claim, lease: Result<Box<Lease>, QueueError>) {
         let Some(number) = self.number_of(claim) else { return };
         match lease {
             Ok(lease) => self.processes[&number].channel.send(&lease),
@@ -162,7 +212,7 @@ impl Worker {
 
     /// Stops a task that was cancelled, or has lost its lease.
     pub(super) fn cancel(&mut self, claim: Claim) {
-        self.give_back(|lease, _| lease.claim() == claim);
+        self.give_back(|waiting| waiting.lease.claim() == claim);
         if let Some(number) =
             self.number_of(claim).filter(|it| self.processes[it].phase == Phase::Busy)
         {
@@ -177,8 +227,8 @@ impl Worker {
     pub(super) fn on_message(&mut self, number: u64, message: Message) {
         let Some(process) = self.processes.get_mut(&number) else { return };
         let report = match (message, &mut process.task) {
-            (Message::Ready(abilities), _) if process.phase == Phase::Starting => {
-                return self.on_ready(number, abilities);
+            (Message::Ready(ready), _) if process.phase == Phase::Starting => {
+                return self.on_ready(number, ready);
             }
             (message, Some(Task { later: Some(later), .. })) => return later.push(message),
             (Message::Heartbeat { steps, progress }, Some(running)) => {
@@ -219,9 +269,11 @@ impl Worker {
             .map(|it| it.saturating_sub(task.memory.used_bytes));
         // A fresh process would also have to allocate what this one has kept.
         let held_bytes = task.memory.used_bytes.saturating_sub(self.starts.fresh_bytes);
-        let needed_bytes = grown_bytes + process.kept.of(&task.kind).min(held_bytes);
-        let has_loaded = process.kept.of(&task.kind) < SMALL_BYTES && kept_bytes >= SMALL_BYTES;
-        process.kept.note(&task.kind, kept_bytes);
+        let needed_bytes =
+            grown_bytes + process.kept.loaded_by_first(&task.traits.load).min(held_bytes);
+        let has_loaded =
+            process.kept.of(&task.traits.load) < SMALL_BYTES && kept_bytes >= SMALL_BYTES;
+        process.kept.note(&task.traits.load, kept_bytes);
         // A process that has become large without ever queueing in the ledger gets no slice.
         let more_bytes = task.memory.reservation_bytes.saturating_sub(task.memory.used_bytes);
         let has_queued = self.starts.fresh_bytes.max(more_bytes) >= SMALL_BYTES;
@@ -229,7 +281,7 @@ impl Worker {
         {
             let loading = self.starts.took + if has_loaded { ran } else { Duration::ZERO };
             process.slice = Some(TimeSlice::new(process.turn, task.memory.priority, loading, now));
-        } else if process.is_loaded_for(&task.kind)
+        } else if process.is_loaded_for(&task.traits.load)
             && let Some(slice) = &mut process.slice
         {
             slice.note_use(task.memory.priority, now);
@@ -250,25 +302,18 @@ impl Worker {
         if task.may_wait && ran < AHEAD_TIME {
             self.leasing.note_short_end(now);
         }
-        if let Some(measurement) =
-            self.estimates.learn(&task.kind, task.claim.task, needed_bytes, ran)
-        {
+        if let Some(measurement) = self.estimates.learn(&task.traits, needed_bytes, ran) {
             if needed_bytes >= crate::rules::equal_share_bytes(self.options.limits) {
-                let (task, kind) = (task.claim.task, task.kind);
+                let (task, kind) = (task.claim.task, task.traits.kind);
                 tracing::info!(
                     task,
                     kind,
-                    "needed {}, so fewer of its kind run at once",
+                    "needed {}, the most of its kind so far",
                     Size(needed_bytes)
                 );
             }
             self.runner.learning().add(measurement);
-            let unsaved = self.runner.learning().take_unsaved(Vec::new());
-            self.saves.spawn_blocking(|| {
-                unsaved.save().unwrap_or_else(
-                    |error| tracing::warn!(%error, "cannot save the learned estimates"),
-                );
-            });
+            self.save_estimates();
         }
     }
 }

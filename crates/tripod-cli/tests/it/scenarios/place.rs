@@ -45,6 +45,7 @@ impl Place {
             Self::Local(queue) => {
                 let steps = queue.look(|table| table.steps(id).unwrap().to_vec()).into_iter();
                 steps
+                    .filter(|step| !step.is_note())
                     .map(|step| (step.name.to_string(), step.children().last().map(TaskId::get)))
                     .collect()
             }

@@ -136,12 +136,10 @@ pub(super) fn suspension(ended: Ended, wait: Wait) -> Result<work::Release, Queu
         let tasks: Result<_, _> = tasks.into_iter().map(|task| child(now, task)).collect();
         tasks.map(|tasks| (name.to_string(), tasks))
     });
+    let sleeps = wait.sleeps.iter().map(|name| Ok((name.to_string(), RawValue::NULL.to_owned())));
+    let notes = wait.notes.iter().map(|(name, json)| Ok((name.to_string(), raw("a note", json)?)));
     Ok(work::Release {
-        steps: wait
-            .sleeps
-            .iter()
-            .map(|name| (name.to_string(), RawValue::NULL.to_owned()))
-            .collect(),
+        steps: sleeps.chain(notes).collect::<Result<_, QueueError>>()?,
         delay_ms: Some(wait.delay_ms),
         children: children.collect::<Result<_, _>>()?,
         memory_peak_bytes: ended.heap_peak_bytes,
@@ -150,8 +148,7 @@ pub(super) fn suspension(ended: Ended, wait: Wait) -> Result<work::Release, Queu
 }
 
 pub(super) fn leased(lease: work::Lease) -> Leased {
-    let mut outcomes = Outcomes::default();
-    add_outcomes(&mut outcomes, lease.inputs, lease.children);
+    let outcomes = outcomes(lease.inputs, lease.children);
     let task = TaskInfo {
         id: TaskId::new(lease.task),
         queue: lease.queue.into(),
@@ -178,14 +175,16 @@ pub(super) fn leased(lease: work::Lease) -> Leased {
     Leased { claim, task, steps: steps.collect(), outcomes, omits_outcomes: lease.omits_outcomes }
 }
 
-pub(super) fn add_outcomes(
-    all: &mut Outcomes,
+pub(super) fn outcomes(
     inputs: Vec<api::Outcome>,
     children: BTreeMap<String, Vec<api::Outcome>>,
-) {
-    all.inputs.extend(inputs.into_iter().map(outcome));
-    for (step, children) in children {
-        all.children.entry(step.into()).or_default().extend(children.into_iter().map(outcome));
+) -> Outcomes {
+    let group = |(step, children): (String, Vec<_>)| {
+        (step.into(), children.into_iter().map(outcome).collect())
+    };
+    Outcomes {
+        inputs: inputs.into_iter().map(outcome).collect(),
+        children: children.into_iter().map(group).collect(),
     }
 }
 

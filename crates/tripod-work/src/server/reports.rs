@@ -1,0 +1,173 @@
+//! Delivers the reports of a worker. If the server refuses a result or a step, the attempt fails with that reason.
+
+use std::time::Duration;
+
+use serde::Serialize;
+use tripod::queue::{QueueError, Requests, Step};
+use tripod_api::work::{self, Completion, Heartbeat, Release};
+use tripod_api::{Claim, ProblemKind, Retry, TaskAnswer, TaskState};
+
+use crate::protocol::{Failure, Steps};
+
+/// The server keeps less of an error.
+const ERROR_BYTES_MAX: usize = 128 << 10;
+
+/// What the server says to a claim.
+#[derive(Debug, Clone)]
+pub(crate) enum Reply {
+    Accepted,
+    /// The task was cancelled, or its lease has ended.
+    Stop,
+    Refused(Failure),
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Reports {
+    pub(super) requests: Requests,
+    pub(super) lease: Duration,
+}
+
+fn first_step(steps: &Steps) -> Option<&String> {
+    steps.keys().find(|name| !name.starts_with(Step::NOTE_PREFIX))
+}
+
+impl Reports {
+    /// Returns the tasks that have to stop. Without an answer all go on, since a cluster extends leases over an outage.
+    pub(super) async fn renew(&self, claims: Vec<Claim>) -> Vec<Claim> {
+        if claims.is_empty() {
+            return claims;
+        }
+        let go_on = self.requests.renew(&claims, self.lease).await.unwrap_or_default();
+        claims
+            .into_iter()
+            .zip(go_on)
+            .filter(|(_, goes_on)| !goes_on)
+            .map(|(claim, _)| claim)
+            .collect()
+    }
+
+    pub(super) async fn save(&self, heartbeat: Heartbeat) -> Reply {
+        let sent =
+            self.requests.report("heartbeat", std::slice::from_ref(&heartbeat), Some(self.lease));
+        only_reply(sent.await).naming(first_step(&heartbeat.steps), "the progress")
+    }
+
+    pub(super) async fn give_back(&self, claims: &[Claim], unstarted: bool) {
+        let release =
+            |&Claim { task, token }| Release { task, token, unstarted, ..Release::default() };
+        let claims = Vec::from_iter(claims.iter().map(release));
+        // After a refusal, the leases expire.
+        let _ = self.requests.report("release", &claims, None).await;
+    }
+
+    pub(super) async fn complete(&self, batch: Vec<Completion>) -> Vec<Claim> {
+        let claim = |it: &Completion| Claim { task: it.task, token: it.token };
+        let sent = self.requests.report("complete", &batch, None).await;
+        for (completion, mut reply) in batch.iter().zip(replies(sent, batch.len())) {
+            // One result can have spoilt the whole request.
+            if batch.len() > 1 && matches!(reply, Reply::Refused(_)) {
+                reply = self.tell("complete", completion).await;
+            }
+            match reply.naming(None, "the result") {
+                Reply::Refused(failure) => {
+                    self.fail(claim(completion), failure, completion.memory_peak_bytes).await
+                }
+                Reply::Stop => tracing::warn!(
+                    task = completion.task,
+                    "the result came after the end of its lease"
+                ),
+                Reply::Accepted => {}
+            }
+        }
+        batch.iter().map(claim).collect()
+    }
+
+    pub(super) async fn release(&self, release: Release) {
+        let step = release.children.keys().next().or(first_step(&release.steps));
+        // A 404 or 409 can be about the queue of a child. If it is about the lease, the failure has no effect.
+        let sent = self.requests.report("release", std::slice::from_ref(&release), None).await;
+        let reply = sent.map_or_else(Reply::refused, |_| Reply::Accepted);
+        if let Reply::Refused(failure) = reply.naming(step, "the wait") {
+            self.fail(
+                Claim { task: release.task, token: release.token },
+                failure,
+                release.memory_peak_bytes,
+            )
+            .await;
+        }
+    }
+
+    pub(super) async fn fail(
+        &self,
+        claim: Claim,
+        failure: Failure,
+        memory_peak_bytes: Option<u64>,
+    ) {
+        let (Claim { task, token }, Failure { mut error, retry, outgrew_bytes }) = (claim, failure);
+        if error.len() > ERROR_BYTES_MAX {
+            let [start, end] = [ERROR_BYTES_MAX / 2, error.len() - ERROR_BYTES_MAX / 2]
+                .map(|at| error.floor_char_boundary(at));
+            error.replace_range(start..end, "");
+        }
+        // Python ends a traceback with the exception, and other languages indent what follows it.
+        let summary = error.lines().rfind(|line| line.starts_with(|c: char| !c.is_whitespace()));
+        let what = if outgrew_bytes.is_some() { "too large for this worker" } else { "failed" };
+        tracing::warn!(task, error = format!("{:.300}", summary.unwrap_or_default()), "{what}");
+        let route =
+            outgrew_bytes.map_or("fail".to_owned(), |bytes| format!("fail?outgrew_bytes={bytes}"));
+        let claim =
+            work::Failure { task, token, error, retry, memory_peak_bytes, ..Default::default() };
+        self.tell(&route, &claim).await;
+    }
+
+    async fn tell(&self, route: &str, claim: &(impl Serialize + Sync)) -> Reply {
+        only_reply(self.requests.report(route, std::slice::from_ref(claim), None).await)
+    }
+}
+
+fn only_reply(sent: Result<Vec<TaskAnswer>, QueueError>) -> Reply {
+    replies(sent, 1).pop().unwrap_or(Reply::Stop)
+}
+
+fn replies(sent: Result<Vec<TaskAnswer>, QueueError>, count: usize) -> Vec<Reply> {
+    let of_answer = |answer: TaskAnswer| match answer.problem {
+        Some(problem)
+            if matches!(problem.kind, ProblemKind::LeaseLost | ProblemKind::UnknownTask) =>
+        {
+            Reply::Stop
+        }
+        Some(problem) => {
+            Reply::refused(QueueError::Server { status: problem.status, detail: problem.detail })
+        }
+        None if answer.state == Some(TaskState::Stopping) => Reply::Stop,
+        None => Reply::Accepted,
+    };
+    match sent {
+        Ok(answers) => answers.into_iter().map(of_answer).collect(),
+        Err(error) if Requests::is_lost(&error) => vec![Reply::Stop; count],
+        Err(error) => vec![Reply::refused(error); count],
+    }
+}
+
+impl Reply {
+    fn refused(error: QueueError) -> Self {
+        let retry = match error {
+            QueueError::TooLarge { .. } | QueueError::Server { status: 400 | 413 | 422, .. } => {
+                Retry::Never
+            }
+            _ => Retry::Backoff,
+        };
+        Self::Refused(Failure { retry, ..Failure::new(error.to_string()) })
+    }
+
+    /// Makes a refusal say what was refused.
+    fn naming(mut self, step: Option<&String>, otherwise: &str) -> Self {
+        if let Self::Refused(Failure { error, .. }) = &mut self
+            && !error.starts_with("cannot save")
+        {
+            let what = step.map_or(otherwise.to_owned(), |step| format!("step {step:?}"));
+            *error = format!("cannot save {what}: {error}");
+        }
+        self
+    }
+}
