@@ -108,7 +108,7 @@ class Memory(ServerCase):
 
     def test_only_what_fits_is_leased_also_by_the_next_worker(self):
         worker = self.work("--jobs", "4", "--mem", "360M")
-        self.assertEqual((self.result("len(fill(120))", "large"), self.result("0")), (120, 0))
+        self.assertEqual((self.result("len(fill(190))", "large"), self.result("0")), (190, 0))
         worker.terminate()
         self.assert_ends(worker)
         _, second = self.add("meet()", "large"), self.add("2", "large")
@@ -220,10 +220,73 @@ class Memory(ServerCase):
     def test_the_tasks_of_a_key_that_run_one_by_one_keep_their_order(self):
         self.assert_ends(self.start(TRIPOD, "queues", "--set", "default", "--key-concurrency", "1"))
         worker = self.work("--jobs", "3", "--mem", "360M", TRIPOD_LOG="tripod_work=debug")
-        self.assertEqual((self.result("len(fill(120))", "large"), self.result("0")), (120, 0))
+        self.assertEqual((self.result("len(fill(190))", "large"), self.result("0")), (190, 0))
         _, task = self.add("meet()", "large"), self.meet()
         self.add("os.mkdir('first')", "large", key="acme")
         second = self.add("os.path.exists('first')", key="acme")
         until_logged(worker, "no room.*task=4")
         task.close()
         self.assertTrue(second.result(DEADLINE))
+
+
+class Needs(ServerCase):
+    def test_small_tasks_run_side_by_side_after_a_large_one_of_their_kind(self):
+        self.work("--jobs", "3", "--mem", "260M")
+        for number in range(7):
+            self.result(str(number))
+        self.assertEqual(self.result("len(fill(140))"), 140)
+        handles = [self.add(f"meet() or {number}") for number in range(3)]
+        for task in [self.meet() for _ in handles]:
+            task.close()
+        self.assertEqual([handle.result(DEADLINE) for handle in handles], [0, 1, 2])
+
+    def test_models_that_an_argument_chooses_take_turns_without_a_kill(self):
+        load = "{0!r} in kept or kept.extend([{0!r}, fill(80), os.mkdir('load %d' % os.getpid())]), {0!r}"
+        handles = [self.add(load.format(name), model=lambda code: code[-3:-1]) for name in ["de", "fr"] * 4]
+        worker = self.work("--jobs", "1", "--mem", "150M")
+        self.assertEqual([handle.result(DEADLINE)[1] for handle in handles], ["de", "fr"] * 4)
+        worker.terminate()
+        self.assertNotIn("killed for memory", self.assert_ends(worker))
+        self.assertIn(len(list(self.folder.glob("load *"))), (2, 3, 4))
+
+    def test_a_task_that_outgrows_a_worker_waits_for_a_larger_one_and_keeps_its_attempt(self):
+        self.work("--jobs", "1", "--mem", "400M")
+        _, occupier = self.add("meet()"), self.meet()
+        small = self.work("--jobs", "1", "--mem", "60M")
+        task = self.add("(fill(100), meet(), 7)[2]", "large")
+        until_logged(small, "too large for this worker")
+        until(lambda: "more than 60 MiB" in str(self.ask(f"/tasks/{task.id}/why")))
+        occupier.close()
+        self.meet().close()
+        self.assertEqual(task.result(DEADLINE), 7)
+
+    def test_why_says_that_no_worker_can_hold_a_task(self):
+        task = self.add("7", memory=lambda code: f"{int(code) * 10}M")
+        self.work("--jobs", "1", "--mem", "60M")
+        until(lambda: "no worker can hold it: it needs 70 MiB" in str(self.ask(f"/tasks/{task.id}/why")))
+        self.work("--jobs", "1", "--mem", "200M")
+        self.assertEqual(task.result(DEADLINE), 7)
+
+    def test_old_code_gets_no_task_once_a_process_has_the_new(self):
+        source = "import tasks\ntasks.VERSION = %r\napp = tasks.app\n"
+        (self.folder / "deployed.py").write_text(source % "old")
+        self.work("--jobs", "2", program=[sys.executable, "-B", "-m", "tripod", "deployed"])
+        until(lambda: self.ask("/workers")["queues"])
+        (self.folder / "deployed.py").write_text(source % "new")
+        busy, task = self.add("meet() or VERSION"), self.meet()
+        self.assertEqual(self.result("VERSION"), "new")
+        task.close()
+        self.assertEqual(busy.result(DEADLINE), "old")
+        self.assertEqual({self.result("VERSION") for _ in range(5)}, {"new"})
+
+    def test_a_crash_has_its_stack_and_what_was_printed_survives(self):
+        worker = self.work("--jobs", "1")
+        error = self.error(self.add("print('last words'), ctypes.string_at(0)"))
+        self.assertRegex(error, r"(?s)its process has ended.*Segmentation fault.*in string_at.*in run")
+        self.assertEqual(worker.stdout.readline(), b"last words\n")
+
+    def test_a_timeout_logs_where_the_task_was(self):
+        worker = self.work("--jobs", "1")
+        self.result("1")
+        self.add("meet()", timeout=1)
+        until_logged(worker, r"(?s)was stopped here, by its timeout.*in meet")

@@ -48,6 +48,13 @@ class Rules:
             self.assertEqual(self.task(handle)["attempts"], 1)
             self.assertEqual(self.ask(f"/tasks/{handle.id}/steps")["steps"][0]["name"], "first")
 
+    def test_progress_reaches_the_server_and_an_exception_the_log(self):
+        worker = self.worker()
+        handle, task = self.add("tripod.progress({'page': 7}), meet(), {}['customer']"), self.meet()
+        self.assertEqual(self.task(handle)["lease"]["progress"], {"page": 7})
+        task.close()
+        until_logged(worker, r"(?s)task 1 \(run\) has failed.*Traceback.*KeyError: 'customer'")
+
     def test_it_outlives_what_tasks_do(self):
         self.worker()
         for code, error in [("{}['x' * 20_000_000]", "KeyError"), ("__import__('sys').exit(3)", "SystemExit: 3")]:

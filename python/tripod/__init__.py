@@ -1,9 +1,10 @@
 """Durable tasks on a Tripod server, with steps, children and sleep."""
 
 from . import aio
-from ._app import App, Handle, Task
-from ._attempt import Context, current
-from ._errors import Cancelled, ChildFailed, Error, Fatal, Refused, TaskFailed, Unreachable
+from ._app import App, Task
+from ._attempt import Context, current, progress
+from ._errors import Cancelled, ChildFailed, Error, Fatal, Mismatch, Refused, TaskFailed, Unreachable
+from ._handle import Handle
 from ._options import Options
 from ._steps import map, sleep, step
 from ._work import work
@@ -16,6 +17,7 @@ __all__ = [
     "Error",
     "Fatal",
     "Handle",
+    "Mismatch",
     "Options",
     "Refused",
     "Task",
@@ -24,6 +26,7 @@ __all__ = [
     "aio",
     "current",
     "map",
+    "progress",
     "sleep",
     "step",
     "work",

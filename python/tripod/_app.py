@@ -2,37 +2,54 @@
 
 from __future__ import annotations
 
-import asyncio
+import contextlib
 import copy
 import functools
 import inspect
-import math
-import time
+import sys
 from collections.abc import Callable, Coroutine, Iterable, Sequence
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, cast, overload
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, SupportsIndex, TypeVar, overload
 
+from . import _annotations, _definitions
 from ._client import Client
-from ._errors import TaskFailed
+from ._errors import Error
+from ._handle import Backend, Handle
 from ._json import Object
-from ._options import Duration, Options, fields_of, milliseconds
+from ._options import Duration, Options, fields_of, hint_labels, milliseconds
+from ._receiving import load
+from ._sending import dump
 from ._threads import in_thread
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
+    from ._attempt import Context
+
 P = ParamSpec("P")
 R = TypeVar("R")
+A = TypeVar("A")
+A_contra = TypeVar("A_contra", contravariant=True)
+B_contra = TypeVar("B_contra", contravariant=True)
+C_contra = TypeVar("C_contra", contravariant=True)
 
-_WAIT_SECONDS = 10.0
+Hook = Callable[["Context"], contextlib.AbstractContextManager[object]]
+
+_HINTS = ("memory", "model")
 
 
-class Backend(Protocol):
-    """A server, or what stands in for it in tests."""
+class TakesOne(Protocol[A_contra, R]):
+    """A task that can be added with one argument."""
 
-    def add(self, tasks: list[Object]) -> list[Object]: ...
-    def wait(self, task: int, seconds: float) -> Object: ...
-    def cancel(self, task: int) -> None: ...
+    def add(self, first: A_contra, /) -> Handle[R]: ...
+
+
+class TakesTwo(Protocol[A_contra, B_contra, R]):
+    def add(self, first: A_contra, second: B_contra, /) -> Handle[R]: ...
+
+
+class TakesThree(Protocol[A_contra, B_contra, C_contra, R]):
+    def add(self, first: A_contra, second: B_contra, third: C_contra, /) -> Handle[R]: ...
 
 
 class _Decorator(Protocol):
@@ -61,14 +78,15 @@ class App:
         self.tasks: dict[str, Task[..., Any]] = {}
         self._settings = url, token, milliseconds(retry_for) / 1000
         self._stand_in: Backend | None = None
+        self._hooks: list[Hook] = []
 
     @functools.cached_property
     def _client(self) -> Client:
         return Client(*self._settings)
 
     @property
-    def _backend(self) -> Backend:
-        return self._stand_in or self._client
+    def _source(self) -> _Source:
+        return _Source(self, self._stand_in)
 
     @overload
     def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R]: ...
@@ -81,22 +99,78 @@ class App:
 
         def register(function: Callable[..., Any]) -> Task[..., Any]:
             task: Task[..., Any] = Task(self, kind or function.__name__, function, options)
-            earlier = self.tasks.get(task.kind, task).function
-            # A notebook defines the same function again.
-            if earlier is not function and _name(earlier) != _name(function):
-                raise ValueError(f"{_name(earlier)} already has the kind {task.kind!r}; choose another with kind=")
+            if earlier := self.tasks.get(task.kind):
+                earlier._definition.make_way_for(task._definition, task.kind)
             self.tasks[task.kind] = task
             return task
 
         return register if function is None else register(function)
 
+    def around(self, hook: Hook) -> Hook:
+        """Runs each attempt within `with hook(tripod.current())`, as for tracing. The hook sees a failure, and no wait."""
+        self._hooks.append(hook)
+        return hook
+
     def handle(self, task: int) -> Handle[Any]:
         """The handle of the task with this ID."""
-        return Handle(int(task), False, self._backend)
+        source = self._source
+        # An invalid address is named here, and not at the first question.
+        _ = source.backend
+        return Handle(int(task), False, source)
 
 
-def _name(function: Callable[..., Any]) -> str:
-    return f"{function.__module__}.{getattr(function, '__qualname__', function)}"
+@dataclass(frozen=True)
+class _Source:
+    app: App
+    stand_in: Backend | None
+
+    @property
+    def backend(self) -> Backend:
+        return self.stand_in or self.app._client
+
+    def result_of(self, task: Object, annotation: Any) -> Any:
+        known = self.app.tasks.get(task["kind"]) if task["queue"] == self.app.queue else None
+        annotation = known._definition.result_type if known else annotation
+        return load(task.get("end", {}).get("result"), annotation, "the result", self)
+
+
+class _Definition:
+    """What all copies of a task share."""
+
+    def __init__(self, function: Callable[..., Any]) -> None:
+        self.function = function
+        self.signature = inspect.signature(function)
+        self.is_used = False
+        self.is_replaced = False
+        self._module = _definitions.running_module()
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _Definition, (self.function,)
+
+    @functools.cached_property
+    def _annotations(self) -> dict[str, Any]:
+        """They are resolved late, since they may name classes that follow the function."""
+        return _annotations.of_function(self.function)
+
+    @property
+    def result_type(self) -> Any:
+        return self._annotations.get("return", Any)
+
+    def type_of(self, argument: str) -> Any:
+        parameters = self.signature.parameters
+        if argument not in parameters:
+            argument = next((it.name for it in parameters.values() if it.kind is it.VAR_KEYWORD), "")
+        return self._annotations.get(argument, Any)
+
+    def make_way_for(self, later: _Definition, kind: str) -> None:
+        """Refuses another function for this kind. A notebook or a fixture may define the same one again."""
+        if _definitions.is_same(self.function, later.function):
+            return
+        name = _definitions.name_of(self.function)
+        is_new_run = self._module is not later._module
+        if name != _definitions.name_of(later.function) or not (is_new_run or self.is_used):
+            raise ValueError(f"{name} already has the kind {kind!r}; choose another with kind=")
+        self.is_replaced = not is_new_run or _definitions.is_made_by_a_call(self.function)
 
 
 class Task(Generic[P, R]):
@@ -105,14 +179,32 @@ class Task(Generic[P, R]):
     def __init__(self, app: App, kind: str, function: Callable[P, Any], options: Options) -> None:
         functools.update_wrapper(self, function, updated=())
         self.app, self.kind, self.function = app, kind, function
-        self._fields, self._signature = fields_of(options), inspect.signature(function)
-        for parameter in self._signature.parameters.values():
+        self._fields = fields_of(options)
+        self._definition = _Definition(function)
+        for parameter in self._definition.signature.parameters.values():
             if parameter.kind in (parameter.POSITIONAL_ONLY, parameter.VAR_POSITIONAL):
                 raise TypeError(f"the task {kind!r} gets its arguments by name, so it cannot have `{parameter}`")
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Any:
         """Calls the function here and now."""
+        self._definition.is_used = True
         return self.function(*args, **kwargs)
+
+    def __copy__(self) -> Task[P, R]:
+        task: Task[P, R] = object.__new__(type(self))
+        task.__dict__.update(self.__dict__)
+        return task
+
+    def __reduce_ex__(self, protocol: SupportsIndex) -> str | tuple[Any, ...]:
+        """A task is pickled by its name, like the function whose place it has taken."""
+        module = sys.modules.get(self.__module__)
+        name = getattr(self, "__qualname__", "")
+        original = getattr(module, name, None) if hasattr(module, "__file__") else None
+        if original is self:
+            return name
+        if isinstance(original, Task) and original._definition is self._definition:
+            return copy.copy, (original,), {"_fields": self._fields}
+        return super().__reduce_ex__(protocol)
 
     def options(self, **options: Unpack[Options]) -> Task[P, R]:
         """Returns a copy with more options, for `add` or `map`."""
@@ -127,75 +219,44 @@ class Task(Generic[P, R]):
     async def add_async(self, /, *args: P.args, **kwargs: P.kwargs) -> Handle[R]:
         return await in_thread(lambda: self.add(*args, **kwargs))
 
-    def add_all(self, items: Iterable[object]) -> list[Handle[R]]:
+    def add_all(self: TakesOne[A, R], items: Iterable[A]) -> list[Handle[R]]:
         """Adds a task for each of up to 10,000 items, with the item as its argument: either all or none."""
+        assert isinstance(self, Task)
         if "unique" in self._fields:
             raise TypeError("several tasks cannot share one `unique` or `idempotency_key`")
         tasks = [self._request([item], {}) for item in items]
         return self._add(tasks) if tasks else []
 
     def _add(self, tasks: list[Object]) -> list[Handle[R]]:
-        backend = self.app._backend
-        return [Handle(added["id"], added["is_new"], backend) for added in backend.add(tasks)]
+        source = self.app._source
+        return [Handle(added["id"], added["is_new"], source) for added in source.backend.add(tasks)]
 
     def _request(self, args: Sequence[object], kwargs: Object) -> Object:
+        definition = self._definition
+        if definition.is_replaced:
+            raise Error(f"another function has taken the kind {self.kind!r} since; give each its own with kind=")
+        definition.is_used = True
+        parameters = definition.signature.parameters
         try:
-            self._signature.bind(*args, **kwargs)
+            definition.signature.bind(*args, **kwargs)
         except TypeError as error:
-            options = (kwargs.keys() & Options.__annotations__.keys()) - self._signature.parameters.keys()
+            options = (kwargs.keys() & Options.__annotations__.keys()) - parameters.keys()
             hint = f"; write .options({min(options)}=...).add(...)" if options else ""
             raise TypeError(f"{self.kind}: {error}{hint}") from None
-        payload = dict(zip(self._signature.parameters, args, strict=False)) | kwargs
-        return {"queue": self.app.queue, "kind": self.kind, "payload": payload} | self._fields
+        arguments = dict(zip(parameters, args, strict=False)) | kwargs
+        payload = {name: dump(value, definition.type_of(name), name) for name, value in arguments.items()}
+        request: Object = {"queue": self.app.queue, "kind": self.kind, "payload": payload} | self._fields
+        if hints := {name: request.pop(name) for name in _HINTS if name in request}:
+            defaults = {name: it.default for name, it in parameters.items() if it.default is not it.empty}
+            request["labels"] = request.get("labels", {}) | hint_labels(self.kind, hints, defaults | arguments)
+        return request
 
     def _call(self, payload: object) -> Any:
         function: Callable[..., Any] = self.function
+        type_of, source = self._definition.type_of, self.app._source
         if isinstance(payload, dict):
-            return function(**payload)
-        return function() if payload is None else function(payload)
-
-
-@dataclass(frozen=True)
-class Handle(Generic[R]):
-    """A task on the server. It is not new if its `unique` or `idempotency_key` was in use, or its request was resent."""
-
-    id: int
-    is_new: bool
-    _backend: Backend = field(repr=False)
-
-    def state(self) -> str:
-        return str(self._backend.wait(self.id, 0)["state"])
-
-    def cancel(self) -> None:
-        """Cancels the task and its descendants, unless it has ended."""
-        self._backend.cancel(self.id)
-
-    def result(self, timeout: Duration | None = None) -> R:
-        """Waits for the task. Raises `TaskFailed` if it is dead or cancelled, or `TimeoutError`."""
-        deadline = _deadline(timeout)
-        while not (found := self._poll(deadline, _WAIT_SECONDS)):
-            pass
-        return found[0]
-
-    async def result_async(self, timeout: Duration | None = None) -> R:
-        deadline, pause = _deadline(timeout), 0.005
-        # A long request would hold one of the few threads.
-        while not (found := await in_thread(self._poll, deadline, 0.001)):
-            await asyncio.sleep(min(pause, deadline - time.monotonic()))
-            pause = min(1.3 * pause, 1)
-        return found[0]
-
-    def _poll(self, deadline: float, seconds: float) -> tuple[R] | None:
-        task = self._backend.wait(self.id, max(0, min(seconds, deadline - time.monotonic())))
-        state, end = task["state"], task.get("end", {})
-        if state == "succeeded":
-            return (cast(R, end.get("result")),)
-        if state in ("dead", "cancelled"):
-            raise TaskFailed(self.id, state, end.get("error", ""))
-        if time.monotonic() >= deadline:
-            raise TimeoutError("; ".join([f"task {self.id} is still {state}", *task.get("why", [])]))
-        return None
-
-
-def _deadline(timeout: Duration | None) -> float:
-    return math.inf if timeout is None else time.monotonic() + milliseconds(timeout) / 1000
+            return function(**{name: load(data, type_of(name), name, source) for name, data in payload.items()})
+        if payload is None:
+            return function()
+        first = next(iter(self._definition.signature.parameters), "")
+        return function(load(payload, type_of(first), first, source))

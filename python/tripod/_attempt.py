@@ -6,8 +6,10 @@ import asyncio
 import contextlib
 import inspect
 import logging
+import math
 import os
 import threading
+import time
 import traceback
 import warnings
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator
@@ -15,22 +17,26 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any, NoReturn
 
-from ._app import App
+from ._app import App, Task
 from ._django import open_transactions
-from ._errors import Cancelled, Error, Fatal, Suspended
+from ._errors import Cancelled, Error, Fatal, Mismatch, Suspended
+from ._handle import Source
 from ._json import Object, stored
+from ._sending import dump
 
 Report = tuple[str, Object]
 """`complete`, `fail` or `release`, and the fields of its claim."""
 Save = Callable[[Object], Object]
-"""Saves steps. Returns no fields, or those with which the attempt has to fail."""
+"""Sends the fields of a heartbeat: `steps` or `progress`. Returns no fields, or those with which the attempt has to fail."""
 RunAsync = Callable[[Coroutine[Any, Any, Report]], Report]
 
 _LOG = logging.getLogger("tripod")
 _ERROR_CHARS_MAX = 60_000
+_LOGGED_CHARS_MAX = 4000
 # How long async steps may go on beside a wait, and after the end of their task. They may wait for a step that has failed.
 _BESIDE_WAIT_SECONDS, _AFTER_END_SECONDS = 30, 3
 _POLL_SECONDS = 0.02
+_START_SECONDS = 0.25
 _ATTEMPT: ContextVar[Attempt] = ContextVar("attempt")
 # The names of the steps that are running, the outermost first.
 _STEPS: ContextVar[tuple[str, ...]] = ContextVar("steps", default=())
@@ -49,6 +55,8 @@ class Context:
     """The results of the tasks in its option `after`."""
     idempotency_key: str
     """For other services: its ID and the name of the step that is running, the same in every attempt."""
+    kind: str = ""
+    queue: str = ""
 
 
 def current() -> Context:
@@ -61,7 +69,14 @@ def current() -> Context:
         labels=lease.get("labels", {}),
         inputs=[outcome.get("result") for outcome in lease.get("inputs", [])],
         idempotency_key=":".join([str(lease["task"]), *_STEPS.get()[-1:]]),
+        kind=lease["kind"],
+        queue=lease["queue"],
     )
+
+
+def progress(value: object) -> None:
+    """Tells the server how far the task is, as any JSON, such as `0.4` or `{"page": 7}`. Each call is a write to its disk."""
+    running().report_progress(stored(dump(value, Any, "the progress"), "the progress"))
 
 
 def running() -> Attempt:
@@ -78,11 +93,14 @@ class Attempt:
         self.lease, self.pid = lease, os.getpid()
         self.saved: Object = lease.get("steps", {})
         self.error: BaseException | None = None
+        self.source: Source | None = None
+        self._result_type: Any = Any
         self._async_steps: dict[str, tuple[asyncio.Task[Any] | None, asyncio.Event]] = {}
         # Those that are running; in an async task, they are in other threads.
         self.sync_steps: set[str] = set()
         self._main: asyncio.Task[Any] | None = None
         self._save = save
+        self._began = time.monotonic()
         self._names: set[str] = set()
         # The steps that `Suspended` has cut short. If they catch it, their results are incomplete.
         self._left: set[str] = set()
@@ -97,17 +115,54 @@ class Attempt:
         self._report: Report | None = None
 
     def run(self, apps: Iterable[App], run_async: RunAsync) -> Report:
+        queue, kind = self.lease["queue"], self.lease["kind"]
+        task = next((app.tasks[kind] for app in apps if app.queue == queue and kind in app.tasks), None)
+        if task is None:
+            # A worker asks for all its kinds in all its queues.
+            warnings.warn(f"leaving the tasks {kind!r} of the queue {queue!r} to other workers", stacklevel=1)
+            return "release", {"delay_ms": 1000}
+        self.source, self._result_type = task.app._source, task._definition.result_type
         before = _ATTEMPT.set(self), _STEPS.set(())
         try:
-            result = self._call(apps)
-            report = run_async(self._await(result)) if inspect.isawaitable(result) else _completion(result)
+            return self._run_in_hooks(task, run_async)
+        finally:
+            _ATTEMPT.reset(before[0])
+            _STEPS.reset(before[1])
+
+    def _run_in_hooks(self, task: Task[..., Any], run_async: RunAsync) -> Report:
+        report: Report | None = None
+        failure: BaseException | None = None
+        try:
+            with contextlib.ExitStack() as hooks:
+                for hook in task.app._hooks:
+                    hooks.enter_context(hook(current()))
+                report = self._run(task, run_async)
+                if report[0] == "fail" and not isinstance(self.error, asyncio.CancelledError):
+                    is_raised = self.error is not None and not isinstance(self.error, Suspended)
+                    failure = self.error if self.error and is_raised else Fatal(report[1]["error"])
+                    self.log(logging.ERROR, "has failed", failure)
+                    raise failure
         except (Cancelled, KeyboardInterrupt):
+            raise
+        except BaseException as error:  # noqa: BLE001
+            # A hook that fails after the task has run does not change how the task ends.
+            if error is not failure:
+                self.log(logging.ERROR, "has a hook that has failed", error)
+            report = report or _failure(error)
+        return report or ("fail", {"error": "a hook has swallowed the error of another hook", "retry": "backoff"})
+
+    def _run(self, task: Task[..., Any], run_async: RunAsync) -> Report:
+        try:
+            result = task._call(self.lease["payload"])
+            report = run_async(self._await(result)) if inspect.isawaitable(result) else self._completion(result)
+        except Cancelled as stop:
+            self._log_stop(stop)
+            raise
+        except KeyboardInterrupt:
             raise
         except BaseException as error:  # noqa: BLE001
             self.error, report = error, self._report or _failure(error)
         finally:
-            _ATTEMPT.reset(before[0])
-            _STEPS.reset(before[1])
             # A thread that the task has left behind must not save into the next task.
             with self._lock:
                 self._is_over = True
@@ -115,22 +170,38 @@ class Attempt:
             os._exit(int(report[0] == "fail"))
         return self._report or report
 
-    def _call(self, apps: Iterable[App]) -> Any:
-        queue, kind = self.lease["queue"], self.lease["kind"]
-        for app in apps:
-            if app.queue == queue and kind in app.tasks:
-                return app.tasks[kind]._call(self.lease["payload"])
-        # A worker asks for all its kinds in all its queues.
-        warnings.warn(f"leaving the tasks {kind!r} of the queue {queue!r} to other workers", stacklevel=1)
-        self.end("release", {"delay_ms": 1000})
+    def log(self, level: int, what: str, error: BaseException | None = None) -> None:
+        task, kind = self.lease["task"], self.lease["kind"]
+        facts = {"task_id": task, "task_kind": kind, "task_attempt": self.lease["attempt"]}
+        if error and len(text := "".join(traceback.format_exception_only(type(error), error))) > _LOGGED_CHARS_MAX:
+            error = Error(f"{text[:_LOGGED_CHARS_MAX]} [...]").with_traceback(error.__traceback__)
+        _LOG.log(level, "task %d (%s) %s", task, kind, what, exc_info=error, extra=facts)
+
+    def _log_stop(self, stop: BaseException) -> None:
+        # The lease has begun a moment before the attempt.
+        is_late = time.monotonic() - self._began >= 0.9 * self.lease.get("timeout_ms", math.inf) / 1000 - _START_SECONDS
+        if is_late:
+            self.log(logging.ERROR, "was stopped here, by its timeout", stop)
+        else:
+            self.log(logging.INFO, "was stopped here", stop)
+
+    def _completion(self, result: object) -> Report:
+        try:
+            return "complete", {"result": stored(dump(result, self._result_type, "the result"), "the result")}
+        except Mismatch as error:
+            return "fail", {"error": f"cannot save the result: {error}", "retry": "never"}
+        except Fatal as error:
+            return "fail", {"error": str(error), "retry": "never"}
 
     async def _await(self, result: Awaitable[Any]) -> Report:
         self._main = asyncio.current_task()
         try:
-            report = _completion(await result)
+            report = self._completion(await result)
         except (Cancelled, KeyboardInterrupt):
             raise
         except BaseException as error:  # noqa: BLE001
+            if isinstance(error, asyncio.CancelledError) and not self._report:
+                self._log_stop(error)
             self.error = error
             report = self._report = self._report or _failure(error)
         self._main = None
@@ -210,18 +281,23 @@ class Attempt:
         except Fatal as error:
             self.refuse(str(error))
 
-    def save(self, name: str, value: object) -> Any:
+    def save(self, name: str, steps: Object) -> None:
+        """Saves the step `name`, which is among `steps` with its note."""
         if name in self._left:
             raise Suspended
-        value = self.storable(name, value)
+        self._send({"steps": steps})
+        self._has_gone_on = self._raised is not None
+
+    def report_progress(self, value: object) -> None:
+        self._send({"progress": value})
+
+    def _send(self, fields: Object) -> None:
         with self._lock:
             if self._is_over:
                 raise Cancelled
-            failure = self._save({name: value})
+            failure = self._save(fields)
         if failure:
             self.end("fail", failure)
-        self._has_gone_on = self._raised is not None
-        return value
 
     def wait(self, name: str, fields: Object) -> NoReturn:
         # A sleep right after the error is a way to try the step again.
@@ -246,13 +322,6 @@ class Attempt:
 
     def refuse(self, error: str) -> NoReturn:
         self.end("fail", {"error": error, "retry": "never"})
-
-
-def _completion(result: object) -> Report:
-    try:
-        return "complete", {"result": stored(result, "the result")}
-    except Fatal as error:
-        return "fail", {"error": str(error), "retry": "never"}
 
 
 def _failure(error: BaseException) -> Report:

@@ -21,6 +21,10 @@ class Fatal(Error):
     """Raise this in a task that should not be tried again."""
 
 
+class Mismatch(Fatal, TypeError, ValueError):
+    """A value would not arrive whole, or is not what its annotation says. The text has its path."""
+
+
 class TaskFailed(Error):
     """A task has ended without a result. Its `state` is `dead` or `cancelled`, or `gone` if it is no longer kept."""
 

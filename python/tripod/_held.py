@@ -11,13 +11,13 @@ from typing import Any
 from ._app import App
 from ._attempt import Attempt, Report
 from ._client import Client
-from ._errors import Cancelled, Refused, Unreachable
+from ._errors import Cancelled, Fatal, Refused, Unreachable
+from ._items import NOTE
 from ._json import Object
 
 # Stops a task in the main thread, also within a system call. Windows has no such signal.
 INTERRUPT: int | None = getattr(signal, "SIGUSR1", None)
 
-_LOGGED_CHARS_MAX = 4000
 _LOG = logging.getLogger("tripod")
 
 
@@ -46,10 +46,9 @@ class Held:
         return ("release", {}) if self._is_stopped else ("fail", {"error": "the task has raised tripod.Cancelled"})
 
     def report(self, verb: str, fields: Object) -> None:
-        if verb == "fail":
-            _LOG.warning("task %d (%s) has failed: %s", self.claim["task"], self._lease["kind"], fields["error"][-_LOGGED_CHARS_MAX:])
         with contextlib.suppress(Cancelled):
             if (failure := self._tell(verb, fields)) and verb != "fail":
+                self._attempt.log(logging.ERROR, "has failed", Fatal(failure["error"]))
                 self.report("fail", failure)
 
     def stop(self) -> None:
@@ -84,8 +83,8 @@ class Held:
                 self._lease.setdefault("children", {}).setdefault(name, []).extend(outcomes)
             cursor = page.get("next")
 
-    def _save(self, steps: Object) -> Object:
-        return self._tell("heartbeat", {"steps": steps}, duration_ms=self._lease_ms)
+    def _save(self, fields: Object) -> Object:
+        return self._tell("heartbeat", fields, duration_ms=self._lease_ms)
 
     def _persist(self, path: str, body: Object) -> Any:
         """A lease can outlast an outage, so only a worker that is leaving gives up."""
@@ -105,8 +104,8 @@ class Held:
             _LOG.warning("task %d was not reported: %s", self.claim["task"], error)
         except Refused as refusal:
             if refusal.kind not in ("lease-lost", "unknown-task"):
-                names = [*fields.get("children", {}), *fields.get("steps", {})]
-                what = f'step "{names[0]}"' if names else "the result"
+                names = [*fields.get("children", {}), *(it for it in fields.get("steps", {}) if not it.startswith(NOTE))]
+                what = f'step "{names[0]}"' if names else "the progress" if "progress" in fields else "the result"
                 text = str(refusal) if what in str(refusal) else f"cannot save {what}: {refusal}"
                 return {"error": text, "retry": "never" if refusal.status in (400, 413, 422) else "backoff"}
         self._is_stopped = True

@@ -2,15 +2,16 @@
 
 import math
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime, timedelta, timezone
-from typing import Literal, TypedDict
+from typing import Any, Literal, TypedDict
 
 from ._json import Object
 
 Duration = float | str | timedelta
 
 _UNIT_SECONDS = {"ms": 0.001, "s": 1, "m": 60, "min": 60, "h": 3600, "d": 86400}
+_SIZE = re.compile(r"\d+(\.\d+)?\s*([kmgt]i?)?b?", re.IGNORECASE)
 _PART = re.compile(r"(\d+(?:\.\d+)?)\s*(ms|min|[smhd])\s*")
 
 
@@ -35,6 +36,10 @@ class Options(TypedDict, total=False):
     """While an unfinished task of the queue has this text, `add` returns that task."""
     idempotency_key: str
     """For a day, `add` returns the task that was first added with this text."""
+    memory: int | str | Callable[..., int | str | None]
+    """What it adds to its process, in bytes or as a text such as `"2G"`. A function gets the task's arguments."""
+    model: str | Callable[..., str | None]
+    """The name of what it loads and leaves in its process. A function gets the task's arguments."""
 
 
 def milliseconds(duration: Duration) -> int:
@@ -47,6 +52,16 @@ def milliseconds(duration: Duration) -> int:
             raise ValueError(f"invalid duration {duration!r}; write 500ms, 30s, 10min, 2h or 1d")
         duration = sum(float(number) * _UNIT_SECONDS[unit] for number, unit in parts)
     return max(0, math.ceil(round(duration * 1000, 3)))
+
+
+def hint_labels(kind: str, hints: Object, arguments: Object) -> dict[str, str]:
+    """The labels for the options `memory` and `model`. They name the kind, since children inherit labels."""
+    values: dict[str, Any] = {name: hint(**arguments) if callable(hint) else hint for name, hint in hints.items()}
+    if (memory := values.get("memory")) is not None:
+        values["memory"] = memory.strip() if isinstance(memory, str) else math.ceil(memory)
+        if not _SIZE.fullmatch(str(values["memory"])):
+            raise ValueError(f"invalid size {memory!r}; write a number of bytes, or 500M or 2G")
+    return {f"tripod.{name}.{kind}": str(value) for name, value in values.items() if value is not None}
 
 
 def fields_of(options: Options) -> Object:
@@ -63,6 +78,8 @@ def fields_of(options: Options) -> Object:
         if fields["run_at"].utcoffset() is None:
             raise ValueError("run_at needs a time zone")
         fields["run_at"] = fields["run_at"].astimezone(timezone.utc).isoformat(timespec="milliseconds")
+    if not callable(memory := fields.get("memory")):
+        hint_labels("", {"memory": memory}, {})
     if "labels" in fields:
         fields["labels"] = dict(fields["labels"])
     if "unique" in fields:

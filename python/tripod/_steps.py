@@ -2,23 +2,28 @@
 
 import inspect
 from collections.abc import Callable, Iterable
-from typing import Any, Literal, cast, overload
+from typing import Any, Literal, TypeVar, cast, overload
 
-from ._app import P, R, Task
-from ._attempt import running
-from ._errors import ChildFailed, Fatal
+from . import _items, _saved
+from ._app import A, P, R, TakesOne, TakesThree, TakesTwo, Task
+from ._attempt import Attempt, running
+from ._errors import ChildFailed, Fatal, Mismatch
 from ._json import CHILDREN_BYTES_MAX, Object
 from ._options import Duration, milliseconds
+from ._receiving import load
+
+B = TypeVar("B")
+C = TypeVar("C")
 
 _CHILDREN_MAX = 10_000
 
 
 def step(name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
-    """Calls the function and saves its result, unless an earlier attempt has. Returns the result as read from JSON."""
+    """Calls the function and saves its result, unless an earlier attempt has. Returns the result as read back."""
     attempt = running()
     attempt.begin(name)
     if name in attempt.saved:
-        return cast(R, attempt.saved[name])
+        return cast(R, _saved.read(attempt, name, function))
     attempt.sync_steps.add(name)
     try:
         with attempt.within(name):
@@ -26,46 +31,99 @@ def step(name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwar
         if inspect.iscoroutine(result):
             result.close()
             raise Fatal(f'step "{name}" is async; write `await tripod.aio.step(...)`')
-        return cast(R, attempt.save(name, result))
+        return cast(R, _saved.save(attempt, name, function, result))
     finally:
         attempt.sync_steps.discard(name)
 
 
 @overload
 def map(
-    name: str, task: Task[..., R], items: Iterable[object], *, return_errors: Literal[False] = False
+    name: str, task: TakesOne[A, R], items: Iterable[A], *, return_errors: Literal[False] = False
 ) -> list[R]: ...
 @overload
-def map(name: str, task: Task[..., R], items: Iterable[object], *, return_errors: bool) -> list[R | ChildFailed]: ...
-def map(name: str, task: Task[..., R], items: Iterable[object], *, return_errors: bool = False) -> list[Any]:
+def map(
+    name: str, task: TakesOne[A, R], items: Iterable[A], *, return_errors: bool
+) -> list[R | ChildFailed]: ...
+@overload
+def map(
+    name: str, task: TakesTwo[A, B, R], items: Iterable[A], second: Iterable[B], /,
+    *, return_errors: Literal[False] = False,
+) -> list[R]: ...
+@overload
+def map(
+    name: str, task: TakesTwo[A, B, R], items: Iterable[A], second: Iterable[B], /, *, return_errors: bool
+) -> list[R | ChildFailed]: ...
+@overload
+def map(
+    name: str, task: TakesThree[A, B, C, R], items: Iterable[A], second: Iterable[B], third: Iterable[C], /,
+    *, return_errors: Literal[False] = False,
+) -> list[R]: ...
+@overload
+def map(
+    name: str, task: TakesThree[A, B, C, R], items: Iterable[A], second: Iterable[B], third: Iterable[C], /,
+    *, return_errors: bool,
+) -> list[R | ChildFailed]: ...
+@overload
+def map(
+    name: str, task: Task[..., R], items: Iterable[Any], b: Iterable[Any], c: Iterable[Any], d: Iterable[Any], /,
+    *more: Iterable[Any], return_errors: Literal[False] = False,
+) -> list[R]: ...
+@overload
+def map(
+    name: str, task: Task[..., R], items: Iterable[Any], b: Iterable[Any], c: Iterable[Any], d: Iterable[Any], /,
+    *more: Iterable[Any], return_errors: bool,
+) -> list[R | ChildFailed]: ...
+def map(name: str, task: Any, items: Iterable[Any], *more: Iterable[Any], return_errors: bool = False) -> list[Any]:
     """Adds a child for each item, and returns their results in order. Meanwhile the task holds no worker.
 
-    When all have ended, the task runs again from the top. If one has no result, this raises `ChildFailed`, or puts that
-    into the list with `return_errors`.
+    With several iterables, a child gets an item of each, as in the built-in `map`. When all have ended, the task runs
+    again from the top, and must come here with the same items, in any order. If a child has no result, this raises
+    `ChildFailed`, or puts that into the list with `return_errors`.
     """
+    return map_rows(name, task, [items, *more], return_errors)
+
+
+def map_rows(name: str, task: Any, columns: list[Iterable[Any]], return_errors: bool) -> list[Any]:
     attempt = running()
     attempt.begin(name)
     if not isinstance(task, Task):
         raise Fatal(f'step "{name}" needs a function with @app.task, not {task!r}')
+    try:
+        children = [task._request(row, {}) for row in zip(*columns, strict=False)]
+    except Mismatch as error:
+        attempt.refuse(f'cannot save step "{name}": {error}')
     outcomes = attempt.lease.get("children", {}).get(name)
     if outcomes is None:
-        if task._fields.keys() & {"unique", "after", "run_at"}:
-            raise Fatal(f'the children of step "{name}" cannot have unique, idempotency_key, after or run_at')
-        if not (children := [task._request([item], {}) for item in items]):
-            return []
-        if len(children) > _CHILDREN_MAX:
-            attempt.refuse(f'cannot save step "{name}": it has {len(children)} children, and the limit is {_CHILDREN_MAX}')
-        attempt.wait(name, {"children": {name: attempt.storable(name, children, CHILDREN_BYTES_MAX)}})
-    results = [_result(outcome) for outcome in outcomes]
+        return _add_children(attempt, name, task, children)
+    places = _items.places(attempt.saved.get(_items.note_name(name)), children, len(outcomes))
+    if places is None:
+        attempt.refuse(
+            f'step "{name}" has other items than when it added its children ({len(children)} now, {len(outcomes)} then);'
+            " get the items from a step of their own"
+        )
+    results = [_result(task, outcomes[place]) for place in places]
     for result in results:
         if isinstance(result, ChildFailed) and not return_errors:
             raise result
     return results
 
 
-def _result(outcome: Object) -> Any:
+def _add_children(attempt: Attempt, name: str, task: Task[..., Any], children: list[Object]) -> list[Any]:
+    """Returns only if there are none."""
+    if task._fields.keys() & {"unique", "after", "run_at"}:
+        raise Fatal(f'the children of step "{name}" cannot have unique, idempotency_key, after or run_at')
+    if not children:
+        return []
+    if len(children) > _CHILDREN_MAX:
+        attempt.refuse(f'cannot save step "{name}": it has {len(children)} children, and the limit is {_CHILDREN_MAX}')
+    saved = attempt.storable(name, children, CHILDREN_BYTES_MAX)
+    attempt.wait(name, {"children": {name: saved}, "steps": {_items.note_name(name): _items.note(children)}})
+
+
+def _result(task: Task[..., Any], outcome: Object) -> Any:
     if outcome.get("state") == "succeeded":
-        return outcome.get("result")
+        path = f"the result of task {outcome['task']}"
+        return load(outcome.get("result"), task._definition.result_type, path, task.app._source)
     return ChildFailed(outcome["task"], outcome.get("state", "gone"), outcome.get("error", ""))
 
 

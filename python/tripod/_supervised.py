@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import faulthandler
 import json
 import os
 import signal
@@ -9,13 +10,17 @@ import socket
 import sys
 from collections.abc import Sequence
 
+from . import _code
 from ._app import App
-from ._attempt import Attempt
+from ._attempt import Attempt, Report
 from ._django import close_old_connections
 from ._errors import Cancelled
 from ._json import Object, encode
 from ._signals import handling
 from ._threads import in_thread
+
+_STDERR = 2
+_UNINTERRUPTED_SECONDS = 1.0
 
 
 class SupervisedWorker:
@@ -35,7 +40,7 @@ class SupervisedWorker:
         asyncio.set_event_loop(loop)
         with handling(signal.SIGTERM, self._terminate), self._socket, self._lines, contextlib.closing(loop):
             with contextlib.suppress(Cancelled):
-                report = "ready", wanted
+                report = "ready", self._ready(wanted)
                 while True:
                     # What a task has left running in the background goes on between tasks.
                     if asyncio.all_tasks(loop):
@@ -44,19 +49,39 @@ class SupervisedWorker:
                         lease = self._exchange(*report)
                     close_old_connections()
                     self._is_busy = True
-                    report = Attempt(lease, self._save).run(self._apps, loop.run_until_complete)
+                    report = self._run(lease, loop)
                     self._is_busy = False
                     close_old_connections()
                     with contextlib.suppress(OSError, ValueError):
                         sys.stdout.flush()
             self._is_busy = False
+            faulthandler.enable(_STDERR)
             for task in (tasks := asyncio.all_tasks(loop)):
                 task.cancel()
             if tasks:
                 loop.run_until_complete(asyncio.wait(tasks))
 
-    def _save(self, steps: Object) -> Object:
-        return self._exchange("heartbeat", {"steps": steps})
+    def _ready(self, wanted: Object) -> Object:
+        """Adds the fields that this version of `tripod work` knows."""
+        known = os.environ.pop("TRIPOD_WORK_FIELDS", "").split(",")
+        fields = {"code": _code.stamps()} if "code" in known else {}
+        if not faulthandler.is_enabled():
+            # After a crash, `tripod work` puts the stack into the error of the task.
+            faulthandler.enable(self._socket.fileno() if "last_words" in known else _STDERR)
+        return wanted | fields | ({"last_words": True} if "last_words" in known else {})
+
+    def _run(self, lease: Object, loop: asyncio.AbstractEventLoop) -> Report:
+        if timeout_ms := lease.get("timeout_ms"):
+            # A call into a C library cannot be interrupted, so it would be killed without a trace.
+            faulthandler.dump_traceback_later(timeout_ms / 1000 + _UNINTERRUPTED_SECONDS, file=_STDERR)
+        try:
+            return Attempt(lease, self._save).run(self._apps, loop.run_until_complete)
+        finally:
+            if timeout_ms:
+                faulthandler.cancel_dump_traceback_later()
+
+    def _save(self, fields: Object) -> Object:
+        return self._exchange("heartbeat", fields)
 
     def _exchange(self, verb: str, fields: Object) -> Object:
         with contextlib.suppress(ConnectionError):

@@ -1,6 +1,8 @@
 """Starts a worker."""
 
+import io
 import os
+import sys
 
 from ._app import App
 from ._errors import Error
@@ -29,6 +31,9 @@ def work(*apps: App, jobs: int = 1, lease: Duration = 30) -> None:
     if jobs < 1 or milliseconds(lease) < 1000:
         raise Error("a worker needs at least one job, and a lease of at least 1s")
     wanted = {"queues": sorted({app.queue for app in apps}), "kinds": kinds}
+    # So that what a task has printed survives its kill.
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(line_buffering=True)
     # The programs that a task starts must not take themselves for workers.
     if not os.environ.pop("TRIPOD_WORK", None):
         PlainWorker(apps, wanted, milliseconds(lease)).run(jobs)

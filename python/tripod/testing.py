@@ -9,9 +9,11 @@ from collections.abc import Coroutine
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from ._app import App, Backend
+from ._app import App
 from ._attempt import Attempt, Report
 from ._errors import Error, Refused, Suspended
+from ._handle import Backend
+from ._items import NOTE
 from ._json import VALUE_BYTES_MAX, Object, encode
 from ._threads import CALLING_LOOP
 
@@ -39,6 +41,8 @@ class Record:
     slept_seconds: float = 0
     result: Any = None
     error: str = ""
+    progress: Any = None
+    _notes: Object = field(default_factory=dict, repr=False, compare=False)
 
 
 class Queue:
@@ -88,7 +92,7 @@ class Queue:
             self.run()
             if record.state not in _ENDS:
                 raise Error(f"task {task} would wait for ever")
-        return {"state": record.state, "end": _copy(_outcome(record))}
+        return record.request | {"state": record.state, "end": _copy(_outcome(record))}
 
     def cancel(self, task: int) -> None:
         record = self.tasks[task - 1]
@@ -128,7 +132,12 @@ class Queue:
         return self._loop.run_until_complete(coroutine)
 
     def _attempt(self, task: Record) -> None:
-        def save(steps: Object) -> Object:
+        def save(fields: Object) -> Object:
+            task.progress = fields.get("progress", task.progress)
+            steps = dict(fields.get("steps", {}))
+            task._notes |= {name: steps.pop(name) for name in list(steps) if name.startswith(NOTE)}
+            if not steps:
+                return {}
             if len(task.steps) >= _STEPS_MAX or len(encode(task.steps | steps)) > _STEPS_BYTES_MAX:
                 limits = f"a task has up to {_STEPS_MAX} steps with {_STEPS_BYTES_MAX} bytes"
                 return {"error": f'cannot save step "{min(steps)}": {limits}', "retry": "never"}
@@ -141,7 +150,7 @@ class Queue:
             "task": task.id,
             "attempt": task.attempts,
             "attempts_max": task.request.get("attempts", 10),
-            "steps": task.steps,
+            "steps": task.steps | task._notes,
             "children": {name: [_outcome(child) for child in group] for name, group in task.children.items()},
             "inputs": [_outcome(earlier) for earlier in self._inputs(task)],
         }
@@ -150,7 +159,7 @@ class Queue:
         # pytest fails and skips tests with exceptions that others should not catch.
         if verb == "fail" and not isinstance(attempt.error, Exception | SystemExit | Suspended | asyncio.CancelledError | None):
             raise attempt.error
-        if "steps" in fields and (failure := save(fields["steps"])):
+        if failure := save(fields):
             verb, fields = "fail", failure
         if verb == "complete":
             task.state, task.result, task.error = "succeeded", fields["result"], ""

@@ -1,0 +1,49 @@
+"""Saves the result of a step, and reads it back as the type that the step's function returns."""
+
+from collections.abc import Callable
+from typing import Any
+
+from . import _annotations
+from ._app import Task
+from ._attempt import Attempt
+from ._errors import Mismatch
+from ._handle import Handle
+from ._items import NOTE
+from ._receiving import load
+from ._scalars import SCALARS
+from ._sending import dump
+
+# Functions such as `uuid.uuid4` have no annotation. If they return one of these, a note beside the step names the type.
+_NOTED: dict[str, type] = {kind.__name__: kind for kind in (*SCALARS, Handle)}
+
+
+def save(attempt: Attempt, name: str, function: Callable[..., Any], result: object) -> Any:
+    steps = {}
+    annotation = _result_type(function)
+    if annotation is Any and (noted := next((it for it in _NOTED if isinstance(result, _NOTED[it])), None)):
+        steps[f"{NOTE}type of {name}"] = noted
+        annotation = _NOTED[noted]
+    try:
+        steps[name] = attempt.storable(name, dump(result, annotation, "its result"))
+    except Mismatch as error:
+        attempt.refuse(f'cannot save step "{name}": {error}')
+    attempt.save(name, steps)
+    return _read(attempt, name, function, steps)
+
+
+def read(attempt: Attempt, name: str, function: Callable[..., Any]) -> Any:
+    return _read(attempt, name, function, attempt.saved)
+
+
+def _read(attempt: Attempt, name: str, function: Callable[..., Any], steps: dict[str, Any]) -> Any:
+    annotation = _NOTED.get(steps.get(f"{NOTE}type of {name}", "")) or _result_type(function)
+    owner = getattr(function, "__self__", None)
+    source = owner.app._source if isinstance(owner, Task) else attempt.source
+    try:
+        return load(steps[name], annotation, "its result", source)
+    except Mismatch as error:
+        attempt.refuse(f'cannot read step "{name}": {error}')
+
+
+def _result_type(function: Callable[..., Any]) -> Any:
+    return _annotations.unwrap(_annotations.of_function(function).get("return", Any))

@@ -1,0 +1,132 @@
+"""Turns values into plain JSON, and refuses those that would not arrive whole.
+
+The JSON follows from the value alone. It is then read back by its annotation, as the receiver will, and compared.
+"""
+
+import dataclasses
+import enum
+import math
+from collections import deque
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Any
+
+from ._errors import Mismatch
+from ._handle import Handle
+from ._json import encode
+from ._receiving import is_model, is_numpy_scalar, load
+from ._scalars import scalar_of
+
+_PLAIN = (str, int, bool, type(None))
+
+
+def dump(value: object, annotation: Any, path: str) -> Any:
+    """`path` names the value in a `Mismatch`, such as `order`."""
+    try:
+        data = _dump(value, path)
+        _compare(value, load(data, annotation, path), path)
+    except RecursionError:
+        raise Mismatch(f"{path} contains itself, or is nested too deeply") from None
+    return data
+
+
+def _dump(value: Any, path: str) -> Any:
+    kind = type(value)
+    if kind in _PLAIN:
+        return value
+    if isinstance(value, enum.Enum):
+        return _dump(value.value, path)
+    if isinstance(value, float):
+        if not math.isfinite(value):
+            raise Mismatch(f"Out of range float values are not JSON compliant: {path} is {value}")
+        return float(value)
+    if isinstance(value, str):
+        return str.__str__(value)
+    if isinstance(value, int):
+        return int(value)
+    if isinstance(value, list | tuple | deque):
+        return [item if type(item) in _PLAIN else _dump(item, f"{path}[{index}]") for index, item in enumerate(value)]
+    if isinstance(value, Mapping):
+        return _dump_mapping(value, path)
+    if isinstance(value, set | frozenset):
+        # Sorted, since its order differs between processes.
+        return sorted((_dump(item, f"an item of {path}") for item in value), key=encode)
+    if scalar := scalar_of(kind):
+        return scalar.dump(value)
+    if isinstance(value, Handle):
+        return {"task": value.id, "is_new": value.is_new}
+    if dataclasses.is_dataclass(kind):
+        return {name: _dump(item, f"{path}.{name}") for name, item in _fields(value).items()}
+    if is_model(kind):
+        try:
+            return value.model_dump(mode="json", by_alias=True, round_trip=True)
+        except ValueError as error:
+            raise Mismatch(f"{path} is not JSON serializable: {error}") from None
+    if is_numpy_scalar(kind):
+        return _dump(value.item(), path)
+    advice = "send its `.tolist()`, or the name of a file" if hasattr(value, "tolist") else "send its ID, or a dataclass"
+    raise Mismatch(f"Object of type {kind.__name__} is not JSON serializable, at {path}; {advice}")
+
+
+def _dump_mapping(value: Mapping[Any, Any], path: str) -> dict[str, Any]:
+    data = {}
+    for key, item in value.items():
+        text = key if type(key) is str else _dump(key, f"a key of {path}")
+        if not isinstance(text, str):
+            text = encode(text).decode()
+        if text in data:
+            raise Mismatch(f"{path} has two keys that both become {text!r} in JSON")
+        data[text] = item if type(item) in _PLAIN else _dump(item, f"{path}[{key!r}]")
+    return data
+
+
+def _fields(value: Any) -> dict[str, Any]:
+    if is_model(type(value)):
+        return dict(value)
+    return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+
+
+def _compare(sent: Any, arrived: Any, path: str) -> None:
+    """Raises unless `arrived` is `sent`. What JSON has always done is allowed: tuples become lists, and keys text."""
+    kind = type(sent)
+    if sent is arrived or kind in _PLAIN or kind is float:
+        # If these have changed, then into what their annotation asks for.
+        return
+    is_array = isinstance(sent, list | tuple)
+    if is_array and isinstance(arrived, set | frozenset):
+        return
+    if (is_array and isinstance(arrived, list | tuple | deque)) or (isinstance(sent, deque) and type(arrived) is kind):
+        for index, (item, other) in enumerate(zip(sent, arrived, strict=True)):
+            if item is not other:
+                _compare(item, other, f"{path}[{index}]")
+    elif isinstance(sent, Mapping) and isinstance(arrived, Mapping) and len(sent) == len(arrived):
+        for (key, item), (other_key, other) in zip(sent.items(), arrived.items(), strict=True):
+            if not (isinstance(key, int | float) and isinstance(other_key, str)):
+                _compare(key, other_key, f"the key {key!r} of {path}")
+            if item is not other:
+                _compare(item, other, f"{path}[{key!r}]")
+    elif kind is dict:
+        # Its annotation has made a dataclass or a model of it.
+        return
+    elif isinstance(sent, Handle) and isinstance(arrived, Handle):
+        return
+    elif type(arrived) is kind and (dataclasses.is_dataclass(kind) or is_model(kind)):
+        others = _fields(arrived)
+        for name, item in _fields(sent).items():
+            if is_model(kind) and type(item) in _PLAIN and item != others.get(name):
+                raise Mismatch(f"{path}.{name} would arrive as another value")
+            _compare(item, others.get(name), f"{path}.{name}")
+    elif not _is_same(sent, arrived):
+        name = kind.__name__
+        if type(arrived) is kind:
+            raise Mismatch(f"{path} would arrive as another {name}: {arrived!r:.80}")
+        raise Mismatch(f"Object of type {name} would arrive as {type(arrived).__name__}; annotate {path} as {name}")
+
+
+def _is_same(sent: Any, arrived: Any) -> bool:
+    if isinstance(sent, datetime):
+        return type(arrived) is type(sent) and arrived.isoformat() == sent.isoformat()
+    may_lose_type = isinstance(sent, str | int | float) or is_numpy_scalar(type(sent))
+    is_alike = type(arrived) is type(sent) or may_lose_type or isinstance(sent, set | frozenset)
+    # A Decimal may be NaN.
+    return is_alike and (bool(arrived == sent) or (type(arrived) is type(sent) and str(arrived) == str(sent) == "NaN"))
