@@ -84,6 +84,7 @@ pub(crate) struct Room {
 }
 
 impl Room {
+    #[cfg(any(test, feature = "cluster"))]
     pub(crate) const PLENTY: Self = Self {
         tasks_bytes_max: u64::MAX,
         forgets_above_bytes: u64::MAX,
@@ -134,6 +135,7 @@ impl Room {
     }
 
     /// Whether new tasks are refused, beside tasks that have `tasks_bytes`.
+    #[cfg(any(test, feature = "cluster"))]
     pub(crate) fn is_full(self, tasks_bytes: u64) -> bool {
         tasks_bytes + LARGE_TASK_BYTES > self.tasks_bytes_max
     }
