@@ -9,6 +9,7 @@ import subprocess
 import sys
 import tempfile
 import unittest
+import unittest.mock
 
 import tripod
 import tripod.testing
@@ -104,6 +105,19 @@ class Maps(unittest.TestCase):
 
 
 class Hooks(unittest.TestCase):
+    def test_a_program_that_has_loaded_sentry_reports_the_exception_to_it(self):
+        own, sentry = tripod.App(), unittest.mock.Mock()
+
+        @own.task(attempts=1)
+        def invoice():
+            return {}["customer"]
+
+        with tripod.testing.Queue(own) as queue, self.assertLogs("tripod"), unittest.mock.patch.dict("sys.modules", sentry_sdk=sentry):
+            invoice.add()
+            queue.run()
+        (call,) = sentry.capture_exception.call_args_list
+        self.assertEqual((type(call.args[0]), call.kwargs["extras"]["task_kind"]), (KeyError, "invoice"))
+
     def test_a_hook_sees_each_attempt_and_its_exception_but_no_wait(self):
         own, seen = tripod.App(), []
 

@@ -8,6 +8,7 @@ import inspect
 import logging
 import math
 import os
+import sys
 import threading
 import time
 import traceback
@@ -176,6 +177,9 @@ class Attempt:
         if error and len(text := "".join(traceback.format_exception_only(type(error), error))) > _LOGGED_CHARS_MAX:
             error = Error(f"{text[:_LOGGED_CHARS_MAX]} [...]").with_traceback(error.__traceback__)
         _LOG.log(level, "task %d (%s) %s", task, kind, what, exc_info=error, extra=facts)
+        # From version 3 on, Sentry's SDK makes no event of a log record. Version 2 does, and drops this second copy.
+        if error and level >= logging.ERROR and (sentry := sys.modules.get("sentry_sdk")):
+            sentry.capture_exception(error, extras=facts)
 
     def _log_stop(self, stop: BaseException) -> None:
         # The lease has begun a moment before the attempt.
