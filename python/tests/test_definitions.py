@@ -1,6 +1,7 @@
 """Each kind has one function, each item of a `map` gets its own result, and hooks see each attempt."""
 
 import contextlib
+import dataclasses
 import functools
 import importlib.util
 import multiprocessing
@@ -100,13 +101,23 @@ class Maps(unittest.TestCase):
             with self.assertLogs("tripod"), self.assertRaisesRegex(tripod.TaskFailed, 'step "squares" has other items'):
                 self.run_with([1, 2], later)
 
+    def test_a_new_field_with_a_default_does_not_change_an_item(self):
+        def digests(kind, **fields):
+            row = ([kind(text="a", **fields)],)
+            return tripod._items.digests([row], [{"payload": {"items": tripod._sending.dump(row[0], list[kind], "items")}}])
+
+        old = dataclasses.make_dataclass("Item", [("text", str)])
+        new = dataclasses.make_dataclass("Item", [("text", str), ("language", str, "en")])
+        self.assertEqual(digests(old), digests(new))
+        self.assertNotEqual(digests(old), digests(new, language="de"))
+
     def test_children_that_an_earlier_release_has_added_count_in_their_order(self):
         self.assertEqual(tripod._items.places(None, [], 2), [0, 1])
 
 
 class Hooks(unittest.TestCase):
     def test_a_program_that_has_loaded_sentry_reports_the_exception_to_it(self):
-        own, sentry = tripod.App(), unittest.mock.Mock()
+        own, sentry = tripod.App(), unittest.mock.MagicMock()
 
         @own.task(attempts=1)
         def invoice():
@@ -117,6 +128,7 @@ class Hooks(unittest.TestCase):
             queue.run()
         (call,) = sentry.capture_exception.call_args_list
         self.assertEqual((type(call.args[0]), call.kwargs["extras"]["task_kind"]), (KeyError, "invoice"))
+        sentry.isolation_scope.return_value.__exit__.assert_called_once()
 
     def test_a_hook_sees_each_attempt_and_its_exception_but_no_wait(self):
         own, seen = tripod.App(), []

@@ -242,3 +242,33 @@ class InTasks(unittest.TestCase):
             queue.run()
         self.assertEqual((queue.tasks[0].state, queue.tasks[0].attempts), ("dead", 1))
         self.assertIn("due is no date: 7", queue.tasks[0].error)
+
+
+class SecondValidation(unittest.TestCase):
+    def test_a_field_that_post_init_would_change_again_is_refused(self):
+        @dataclasses.dataclass
+        class Price:
+            cents: int
+
+            def __post_init__(self):
+                self.cents *= 100
+
+        with self.assertRaisesRegex(tripod.Mismatch, "price.cents would arrive as another value: 50000"):
+            dump(Price(5), Price, "price")
+
+    @unittest.skipUnless(importlib.util.find_spec("pydantic"), "needs pydantic")
+    def test_unset_fields_of_a_model_stay_unset_and_made_ones_keep_their_value(self):
+        import pydantic
+
+        class Patch(pydantic.BaseModel):
+            name: str | None = None
+            email: str | None = None
+
+        class Batch(pydantic.BaseModel):
+            id: uuid.UUID = pydantic.Field(default_factory=uuid.uuid4)
+            patches: list[Patch]
+
+        sent = Batch(patches=[Patch(name="Ann"), Patch(email=None)])
+        arrived = load(dump(sent, Batch, "batch"), Batch, "batch")
+        self.assertEqual([it.model_dump(exclude_unset=True) for it in arrived.patches], [{"name": "Ann"}, {"email": None}])
+        self.assertEqual(arrived.id, sent.id)

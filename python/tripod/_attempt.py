@@ -8,7 +8,6 @@ import inspect
 import logging
 import math
 import os
-import sys
 import threading
 import time
 import traceback
@@ -18,6 +17,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any, NoReturn
 
+from . import _sentry
 from ._app import App, Task
 from ._django import open_transactions
 from ._errors import Cancelled, Error, Fatal, Mismatch, Suspended
@@ -125,7 +125,8 @@ class Attempt:
         self.source, self._result_type = task.app._source, task._definition.result_type
         before = _ATTEMPT.set(self), _STEPS.set(())
         try:
-            return self._run_in_hooks(task, run_async)
+            with _sentry.own_scope():
+                return self._run_in_hooks(task, run_async)
         finally:
             _ATTEMPT.reset(before[0])
             _STEPS.reset(before[1])
@@ -177,9 +178,8 @@ class Attempt:
         if error and len(text := "".join(traceback.format_exception_only(type(error), error))) > _LOGGED_CHARS_MAX:
             error = Error(f"{text[:_LOGGED_CHARS_MAX]} [...]").with_traceback(error.__traceback__)
         _LOG.log(level, "task %d (%s) %s", task, kind, what, exc_info=error, extra=facts)
-        # From version 3 on, Sentry's SDK makes no event of a log record. Version 2 does, and drops this second copy.
-        if error and level >= logging.ERROR and (sentry := sys.modules.get("sentry_sdk")):
-            sentry.capture_exception(error, extras=facts)
+        if error and level >= logging.ERROR:
+            _sentry.capture(error, facts)
 
     def _log_stop(self, stop: BaseException) -> None:
         # The lease has begun a moment before the attempt.
@@ -309,6 +309,11 @@ class Attempt:
             _LOG.warning(
                 'task %s: step "%s" has raised, so it runs again after "%s"; catch its error within the step',
                 self.lease["task"], self._raised, name,
+            )
+        if open_transactions() - self._outer_transactions:
+            _LOG.warning(
+                'task %s: "%s" leaves the function, which rolls back the transaction around it; end the transaction first',
+                self.lease["task"], name,
             )
         self.end("release", fields)
 

@@ -1,5 +1,6 @@
 """The options of a task, and their fields in requests."""
 
+import inspect
 import math
 import re
 from collections.abc import Callable, Mapping, Sequence
@@ -37,9 +38,9 @@ class Options(TypedDict, total=False):
     idempotency_key: str
     """For a day, `add` returns the task that was first added with this text."""
     memory: int | str | Callable[..., int | str | None]
-    """What it adds to its process, in bytes or as a text such as `"2G"`. A function gets the task's arguments."""
+    """What it adds to its process, in bytes or as a text such as `"2G"`. A function gets the arguments that it names."""
     model: str | Callable[..., str | None]
-    """The name of what it loads and leaves in its process. A function gets the task's arguments."""
+    """The name of what it loads and leaves in its process. A function gets the arguments that it names."""
 
 
 def milliseconds(duration: Duration) -> int:
@@ -56,12 +57,19 @@ def milliseconds(duration: Duration) -> int:
 
 def hint_labels(kind: str, hints: Object, arguments: Object) -> dict[str, str]:
     """The labels for the options `memory` and `model`. They name the kind, since children inherit labels."""
-    values: dict[str, Any] = {name: hint(**arguments) if callable(hint) else hint for name, hint in hints.items()}
+    values: dict[str, Any] = {name: _call(hint, arguments) if callable(hint) else hint for name, hint in hints.items()}
     if (memory := values.get("memory")) is not None:
         values["memory"] = memory.strip() if isinstance(memory, str) else math.ceil(memory)
         if not _SIZE.fullmatch(str(values["memory"])):
             raise ValueError(f"invalid size {memory!r}; write a number of bytes, or 500M or 2G")
     return {f"tripod.{name}.{kind}": str(value) for name, value in values.items() if value is not None}
+
+
+def _call(hint: Callable[..., Any], arguments: Object) -> Any:
+    """Passes only the arguments that the function names."""
+    parameters = inspect.signature(hint).parameters
+    takes_all = any(parameter.kind is parameter.VAR_KEYWORD for parameter in parameters.values())
+    return hint(**{name: value for name, value in arguments.items() if takes_all or name in parameters})
 
 
 def fields_of(options: Options) -> Object:

@@ -26,7 +26,8 @@ def save(attempt: Attempt, name: str, function: Callable[..., Any], result: obje
     try:
         steps[name] = attempt.storable(name, dump(result, annotation, "its result"))
     except Mismatch as error:
-        attempt.refuse(f'cannot save step "{name}": {error}')
+        is_lambda = getattr(function, "__name__", "") == "<lambda>" and "annotate" in str(error)
+        attempt.refuse(f'cannot save step "{name}": {error}' + (", in a `def` instead of the lambda" if is_lambda else ""))
     attempt.save(name, steps)
     return _read(attempt, name, function, steps)
 

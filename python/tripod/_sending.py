@@ -7,9 +7,9 @@ import dataclasses
 import enum
 import math
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from datetime import datetime
-from typing import Any
+from typing import Any, Literal, get_origin
 
 from ._errors import Mismatch
 from ._handle import Handle
@@ -59,7 +59,7 @@ def _dump(value: Any, path: str) -> Any:
         return {name: _dump(item, f"{path}.{name}") for name, item in _fields(value).items()}
     if is_model(kind):
         try:
-            return value.model_dump(mode="json", by_alias=True, round_trip=True)
+            return value.model_dump(mode="json", by_alias=True, round_trip=True, exclude=_unset_fields(value))
         except ValueError as error:
             raise Mismatch(f"{path} is not JSON serializable: {error}") from None
     if is_numpy_scalar(kind):
@@ -78,6 +78,24 @@ def _dump_mapping(value: Mapping[Any, Any], path: str) -> dict[str, Any]:
             raise Mismatch(f"{path} has two keys that both become {text!r} in JSON")
         data[text] = item if type(item) in _PLAIN else _dump(item, f"{path}[{key!r}]")
     return data
+
+
+def _unset_fields(value: Any) -> dict[Any, Any]:
+    """The fields to leave out of a pydantic model, so that `exclude_unset` gives the same result in the task."""
+    parts: Iterable[tuple[Any, Any]] = ()
+    unset: dict[Any, Any] = {}
+    if is_model(kind := type(value)):
+        parts = dict(value).items()
+        for name, field in kind.model_fields.items():
+            # A factory would make another value, and a union needs its `Literal` to choose a member.
+            is_fixed = field.default_factory is None and get_origin(field.annotation) is not Literal
+            if name not in value.model_fields_set and is_fixed and getattr(value, name) == field.default:
+                unset[name] = True
+    elif isinstance(value, list | tuple):
+        parts = enumerate(value)
+    elif isinstance(value, dict):
+        parts = value.items()
+    return {key: inner for key, part in parts if (inner := _unset_fields(part))} | unset
 
 
 def _fields(value: Any) -> dict[str, Any]:
@@ -113,8 +131,10 @@ def _compare(sent: Any, arrived: Any, path: str) -> None:
     elif type(arrived) is kind and (dataclasses.is_dataclass(kind) or is_model(kind)):
         others = _fields(arrived)
         for name, item in _fields(sent).items():
-            if is_model(kind) and type(item) in _PLAIN and item != others.get(name):
-                raise Mismatch(f"{path}.{name} would arrive as another value")
+            # A validator or `__post_init__` runs again for the receiver. In a dataclass, a text may become its annotated type.
+            is_comparable = is_model(kind) or type(item) is type(others.get(name))
+            if is_comparable and type(item) in (*_PLAIN, float) and item != others.get(name):
+                raise Mismatch(f"{path}.{name} would arrive as another value: {others.get(name)!r:.80}")
             _compare(item, others.get(name), f"{path}.{name}")
     elif not _is_same(sent, arrived):
         name = kind.__name__

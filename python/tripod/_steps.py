@@ -88,18 +88,20 @@ def map_rows(name: str, task: Any, columns: list[Iterable[Any]], return_errors: 
     attempt.begin(name)
     if not isinstance(task, Task):
         raise Fatal(f'step "{name}" needs a function with @app.task, not {task!r}')
+    rows = list(zip(*columns, strict=False))
     try:
-        children = [task._request(row, {}) for row in zip(*columns, strict=False)]
+        children = [task._request(row, {}) for row in rows]
     except Mismatch as error:
         attempt.refuse(f'cannot save step "{name}": {error}')
+    items = _items.digests(rows, children)
     outcomes = attempt.lease.get("children", {}).get(name)
     if outcomes is None:
-        return _add_children(attempt, name, task, children)
-    places = _items.places(attempt.saved.get(_items.note_name(name)), children, len(outcomes))
+        return _add_children(attempt, name, task, children, items)
+    places = _items.places(attempt.saved.get(_items.note_name(name)), items, len(outcomes))
     if places is None:
         attempt.refuse(
             f'step "{name}" has other items than when it added its children ({len(children)} now, {len(outcomes)} then);'
-            " get the items from a step of their own"
+            " get the items from a step of their own, and keep the fields of their class until the task has ended"
         )
     results = [_result(task, outcomes[place]) for place in places]
     for result in results:
@@ -108,7 +110,7 @@ def map_rows(name: str, task: Any, columns: list[Iterable[Any]], return_errors: 
     return results
 
 
-def _add_children(attempt: Attempt, name: str, task: Task[..., Any], children: list[Object]) -> list[Any]:
+def _add_children(attempt: Attempt, name: str, task: Task[..., Any], children: list[Object], items: list[str]) -> list[Any]:
     """Returns only if there are none."""
     if task._fields.keys() & {"unique", "after", "run_at"}:
         raise Fatal(f'the children of step "{name}" cannot have unique, idempotency_key, after or run_at')
@@ -117,7 +119,7 @@ def _add_children(attempt: Attempt, name: str, task: Task[..., Any], children: l
     if len(children) > _CHILDREN_MAX:
         attempt.refuse(f'cannot save step "{name}": it has {len(children)} children, and the limit is {_CHILDREN_MAX}')
     saved = attempt.storable(name, children, CHILDREN_BYTES_MAX)
-    attempt.wait(name, {"children": {name: saved}, "steps": {_items.note_name(name): _items.note(children)}})
+    attempt.wait(name, {"children": {name: saved}, "steps": {_items.note_name(name): _items.note(items)}})
 
 
 def _result(task: Task[..., Any], outcome: Object) -> Any:
