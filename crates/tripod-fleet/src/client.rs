@@ -1,7 +1,7 @@
 //! The client's side: it sends commands to workers as the [rules](crate::rules) decide, and asks engines for workers.
 //!
 //! All of it runs on one thread, in a [`LocalSet`](tokio::task::LocalSet). A task for each worker reads its frames
-//! ([`link`]), and one lets time pass. They share a [`Client`], which has the [`attempts`] and the [`sources`] of workers.
+//! ([`session`], [`link`]), and one lets time pass. They share a [`Client`], which has the [`attempts`] and the [`sources`] of workers.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -26,6 +26,7 @@ use crate::frame::{Bytes, Command, FilePlace, FromClient, Setup};
 use crate::rules::{Action, Rules, WorkerId};
 use attempts::Attempt;
 pub use directory::SharedDirectory;
+use host_files::HostFiles;
 use link::Link;
 pub use record::{EarlierWorkers, WorkerRecord, WorkerState};
 use sources::Source;
@@ -34,8 +35,10 @@ pub use view::{Machine, Running, Totals};
 mod attempts;
 mod carrier;
 mod directory;
+mod host_files;
 mod link;
 mod record;
+mod session;
 mod sources;
 mod view;
 
@@ -67,6 +70,8 @@ pub struct Config {
     pub delay: Duration,
     /// Whether a failure may end the run.
     pub halts: bool,
+    /// The files that a failed command has left go to a directory in here, which has the command's number.
+    pub failed_root: PathBuf,
 }
 
 /// What the client gets from the run around it.
@@ -131,6 +136,7 @@ struct Client<O> {
     setup: Setup,
     common_files: Vec<PathBuf>,
     common_root: Option<Bytes>,
+    failed_root: PathBuf,
     delay: Duration,
     tag: String,
     program: Rc<OwnProgram>,
@@ -139,6 +145,7 @@ struct Client<O> {
     window_bytes: u64,
     surroundings: Surroundings,
     sources: Vec<Source>,
+    host_files: Option<HostFiles>,
     links: BTreeMap<WorkerId, Link>,
     /// How many workers were asked for.
     orders: u64,
@@ -149,6 +156,8 @@ struct Client<O> {
     /// When workers were last asked about lost ones.
     asked: Duration,
     is_closed: bool,
+    /// Whether the user knows that commands are expected to outlast a worker.
+    is_short_lifetime_told: bool,
     janitors: Vec<Janitor>,
     events: Vec<Event>,
     /// Notified when there is an event, or room for a command.
@@ -173,9 +182,8 @@ opaque_debug!(Surroundings, Job, Fleet<O>);
 impl<O: Output> Fleet<O> {
     /// Begins to ask for workers.
     pub async fn start(config: Config, surroundings: Surroundings) -> io::Result<Self> {
-        let Config { plan, setup, common_files, common_root, delay, halts } = config;
-        // Each carrier has three pipes.
-        tripod_os::files::raise_open_limit(4 * plan.workers() as u64 + 1024);
+        let Config { plan, setup, common_files, common_root, delay, halts, failed_root } = config;
+        tripod_os::files::raise_open_limit(descriptors_for(plan.workers()));
         let (mut janitors, reaper) = (Vec::new(), &surroundings.reaper);
         for engine in &plan.engines {
             for words in surroundings.earlier.tags().filter_map(|tag| engine.cleanup(tag)) {
@@ -195,6 +203,7 @@ impl<O: Output> Fleet<O> {
                 setup,
                 common_files,
                 common_root,
+                failed_root,
                 delay,
                 window_bytes: ((256 << 20) / plan.workers() as u64).clamp(128 << 10, 4 << 20),
                 tag: plan.tag,
@@ -202,6 +211,7 @@ impl<O: Output> Fleet<O> {
                 logins: Rc::new(Semaphore::new(LOGINS_MAX)),
                 surroundings,
                 sources: plan.engines.into_iter().map(Source::new).collect(),
+                host_files: plan.host_list.map(HostFiles::new),
                 links: BTreeMap::new(),
                 orders: 0,
                 attempts: HashMap::new(),
@@ -209,6 +219,7 @@ impl<O: Output> Fleet<O> {
                 next_start: Duration::ZERO,
                 asked: Duration::ZERO,
                 is_closed: false,
+                is_short_lifetime_told: false,
                 janitors,
                 events: Vec::new(),
                 changed: Rc::clone(&changed),
@@ -309,6 +320,11 @@ impl<O: Output> Fleet<O> {
     }
 }
 
+/// Each carrier has four pipes, and a worker has two carriers while its connection is replaced.
+fn descriptors_for(workers: usize) -> u64 {
+    10 * workers as u64 + 1024
+}
+
 async fn keep_time<O: Output>(client: Weak<RefCell<Client<O>>>) {
     loop {
         let slept = Instant::now();
@@ -342,6 +358,7 @@ impl<O: Output> Client<O> {
         self.rules.review(now);
         self.review_links(now);
         self.settle();
+        self.review_host_files(now);
         self.review_sources(now);
         self.publish_totals();
     }

@@ -2,6 +2,7 @@
 //!
 //! Users' text is always a word of its own or a JSON string. Only what the user has written as a command goes to a shell.
 
+use std::cell::Cell;
 use std::ffi::OsString;
 use std::io;
 use std::num::NonZeroUsize;
@@ -11,21 +12,18 @@ use std::time::Duration;
 
 use tripod_os::process::reaper::Reaper;
 
-pub use hosts::Login;
+pub use hosts::{HostList, Login};
 use kubernetes::Kubernetes;
+use pool::{Grant, Obstacle, Pool, Shape, Status};
 use slurm::Slurm;
+use start::NoWorker;
 
 mod hosts;
 mod kubernetes;
-mod slurm;
+pub(crate) mod pool;
+pub(crate) mod slurm;
 pub(crate) mod start;
 pub(crate) mod tool;
-
-const WORKERS_DEFAULT: usize = 4;
-/// The default memory of a worker for each processor.
-const PROCESSOR_BYTES: u64 = 2 << 30;
-/// A command that outgrows the workers gets one that is up to so many times as large.
-const GROWTH_MAX: u64 = 4;
 
 /// A value of `--on`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,6 +58,8 @@ pub enum PlanError {
     Target,
     #[error("{0:?} is not a host; write for example ssh://a,me@b,4/c:2222")]
     Login(String),
+    #[error("cannot read {0}")]
+    HostFile(String),
     #[error("cannot start {program}: {error}")]
     Start { program: &'static str, error: io::Error },
     #[error("{program} says: {words}")]
@@ -81,6 +81,8 @@ pub struct Plan {
     /// Marks the jobs of this run.
     pub(crate) tag: String,
     pub(crate) program: start::OwnProgram,
+    /// The hosts, if their list can change during the run.
+    pub(crate) host_list: Option<HostList>,
 }
 
 #[derive(Debug)]
@@ -99,26 +101,18 @@ pub(crate) struct Carrier {
     words: Vec<OsString>,
     processors: Option<usize>,
     kind: CarrierKind,
+    login: Option<Login>,
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CarrierKind {
     Login,
     Local,
+    /// A command of the user.
+    Command,
+    /// `srun` or `kubectl`.
     #[default]
     Other,
-}
-
-/// The workers that an engine starts on request.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Pool {
-    pub(crate) workers: usize,
-    pub(crate) processors: usize,
-    /// The memory of a worker while nothing is known of the commands, and the most.
-    pub(crate) memory_bytes: u64,
-    pub(crate) largest_bytes: u64,
-    pub(crate) is_memory_given: bool,
-    pub(crate) lifetime: Option<Duration>,
 }
 
 /// One request for a worker.
@@ -126,7 +120,8 @@ pub(crate) struct Pool {
 pub(crate) struct Order {
     pub(crate) tag: String,
     pub(crate) number: u64,
-    pub(crate) memory_bytes: Option<u64>,
+    /// Only a pool has a choice of sizes.
+    pub(crate) shape: Shape,
 }
 
 impl std::str::FromStr for Target {
@@ -149,6 +144,17 @@ impl std::str::FromStr for Target {
     }
 }
 
+impl Options {
+    /// Whether the user wants new jobs of Slurm, even within an allocation.
+    fn asks_for_jobs(&self) -> bool {
+        let describes_workers = self.workers.is_some()
+            || self.processors.is_some()
+            || self.memory_bytes.is_some()
+            || self.time.is_some();
+        describes_workers && !self.targets.contains(&Target::Kubernetes)
+    }
+}
+
 impl Plan {
     /// Asks the engines whether they would accept the `options`.
     pub fn new(options: &Options) -> Result<Self, PlanError> {
@@ -161,8 +167,12 @@ impl Plan {
                 Target::Exec(command) => {
                     engines.push(Engine::Fixed(Carrier {
                         words: by_shell(command),
+                        kind: CarrierKind::Command,
                         ..Carrier::default()
                     }));
+                }
+                Target::Slurm if options.asks_for_jobs() => {
+                    engines.push(Engine::Slurm(Slurm::check(options, &tag)?))
                 }
                 Target::Slurm => match slurm::nodes_of_allocation(options)? {
                     Some(nodes) => engines.extend(nodes.into_iter().map(Engine::Fixed)),
@@ -185,8 +195,13 @@ impl Plan {
         ];
         match unused.into_iter().find(|(_, is_unused)| *is_unused) {
             Some((option, _)) => Err(PlanError::Unused(option)),
-            None => Ok(Self { engines, tag, program: start::OwnProgram::find()? }),
+            None => Ok(Self { engines, tag, program: start::OwnProgram::find()?, host_list: None }),
         }
+    }
+
+    /// Lets the run follow the changes of a list of hosts.
+    pub fn follow(&mut self, host_list: HostList) {
+        self.host_list = Some(host_list);
     }
 
     /// The most workers at a time.
@@ -202,44 +217,22 @@ impl Plan {
         self.engines.iter().flat_map(each)
     }
 
-    /// Advice for a login node, which limits the processes of a user.
+    /// What the user should know about the requests.
     pub fn advice(&self) -> Option<&'static str> {
-        let is_many =
-            |engine: &Engine| matches!(engine, Engine::Slurm(slurm) if slurm.pool.workers > 8);
-        let advice = "each worker keeps an srun on this machine; for so many, start this line with `sbatch -N NODES --wrap`";
-        self.engines.iter().any(is_many).then_some(advice)
+        self.engines.iter().find_map(|engine| match engine {
+            // A login node limits the processes of a user.
+            Engine::Slurm(slurm) if slurm.pool.get().workers > 8 => {
+                Some("each worker keeps an srun on this machine; for so many, start this line with `sbatch -N NODES --wrap`")
+            }
+            Engine::Kubernetes(kubernetes) => kubernetes.advice,
+            _ => None,
+        })
     }
 }
 
 /// The words that run `command` with those that follow.
 fn by_shell(command: &str) -> Vec<OsString> {
     ["sh", "-c", &format!("{} \"$@\"", command.trim_end()), "sh"].map(OsString::from).into()
-}
-
-impl Pool {
-    /// `node` has the processors and the memory of the largest machine, if that is known.
-    fn new(options: &Options, processors: usize, node: Option<(usize, u64)>) -> Self {
-        let (node_processors, node_bytes) = node.unwrap_or((usize::MAX, u64::MAX));
-        let processors =
-            options.processors.map_or(processors.min(node_processors), NonZeroUsize::get);
-        let usual_bytes = PROCESSOR_BYTES.saturating_mul(processors as u64);
-        let usual_bytes = usual_bytes.max(Self::bytes_for(options.command_bytes.unwrap_or(0)));
-        Self {
-            workers: options.workers.map_or(WORKERS_DEFAULT, NonZeroUsize::get),
-            processors,
-            memory_bytes: options.memory_bytes.unwrap_or(usual_bytes.min(node_bytes)),
-            largest_bytes: options
-                .memory_bytes
-                .unwrap_or(usual_bytes.saturating_mul(GROWTH_MAX).min(node_bytes)),
-            is_memory_given: options.memory_bytes.is_some(),
-            lifetime: options.time,
-        }
-    }
-
-    /// The memory of a worker whose budget has room for so much.
-    pub(crate) fn bytes_for(budget_bytes: u64) -> u64 {
-        budget_bytes.saturating_add(budget_bytes / 4).saturating_add(128 << 20)
-    }
 }
 
 impl Engine {
@@ -264,18 +257,26 @@ impl Engine {
     }
 
     pub(crate) fn pool(&self) -> Option<Pool> {
+        self.pool_cell().map(Cell::get)
+    }
+
+    fn pool_cell(&self) -> Option<&Cell<Pool>> {
         match self {
             Self::Fixed(_) => None,
-            Self::Slurm(slurm) => Some(slurm.pool),
-            Self::Kubernetes(kubernetes) => Some(kubernetes.pool),
+            Self::Slurm(slurm) => Some(&slurm.pool),
+            Self::Kubernetes(kubernetes) => Some(&kubernetes.pool),
         }
     }
 
-    pub(crate) fn processors(&self) -> Option<usize> {
+    pub(crate) fn login(&self) -> Option<&Login> {
+        if let Self::Fixed(carrier) = self { carrier.login.as_ref() } else { None }
+    }
+
+    fn processors(&self) -> Option<usize> {
         if let Self::Fixed(carrier) = self {
             carrier.processors
         } else {
-            Some(self.pool()?.processors)
+            Some(self.pool()?.usual.processors)
         }
     }
 
@@ -292,19 +293,68 @@ impl Engine {
         }
     }
 
-    /// Waits for that place, and says why. Returns a carrier that runs `sh` there, and the first line for that.
-    pub(crate) async fn carrier(
+    /// The state of a request. `carrier_words` are the messages of its carrier so far.
+    pub(crate) async fn status(
         &self,
         reaper: &Reaper,
         order: &Order,
-        patience: Duration,
-        explain: impl Fn(String),
-    ) -> Result<(Command, String), String> {
-        let (words, prelude) = match self {
-            Self::Fixed(carrier) => (carrier.words.clone(), String::new()),
-            Self::Slurm(slurm) => (slurm.words(order), String::new()),
+        carrier_words: &str,
+    ) -> Status {
+        match self {
+            Self::Fixed(_) => Status::Running(self.expected_grant(order)),
+            Self::Slurm(slurm) => slurm.status(reaper, order, carrier_words).await,
+            Self::Kubernetes(kubernetes) => kubernetes.status(reaper, order).await,
+        }
+    }
+
+    /// Ends a request that does not get past an `obstacle`. If a default of Tripod is too large, later requests are smaller.
+    pub(crate) fn give_up(&self, order: &Order, obstacle: Obstacle, is_final: bool) -> NoWorker {
+        let reason = tool::in_one_line(obstacle.reason.lines());
+        if let Some((pool, excess)) = self.pool_cell().zip(obstacle.excess)
+            && let Some(lower) = pool.get().lowered(order.shape, excess)
+        {
+            pool.set(lower);
+            return NoWorker::TooLarge(format!(
+                "{reason}, so workers get at most {}",
+                lower.amount_of(excess)
+            ));
+        }
+        let advice = match (obstacle.excess, self) {
+            (Some(excess), _) => format!("ask for less with {}", excess.option()),
+            (None, Self::Kubernetes(_)) => {
+                "--image, --pod-template and --engine-arg change the pod".to_owned()
+            }
+            (None, _) => "choose another partition, QOS or account with --engine-arg".to_owned(),
+        };
+        let reason = format!("{reason}; {advice}");
+        if is_final {
+            NoWorker::Unfit { reason, lacks_directory: false }
+        } else {
+            NoWorker::Failed(reason)
+        }
+    }
+
+    /// What a worker gets, unless the engine reports something else.
+    pub(crate) fn expected_grant(&self, order: &Order) -> Grant {
+        match self {
+            Self::Fixed(carrier) => Grant { processors: carrier.processors, ..Grant::default() },
+            Self::Slurm(slurm) => slurm.expected_grant(order.shape),
+            Self::Kubernetes(_) => Grant {
+                place: None,
+                processors: Some(order.shape.processors),
+                memory_bytes: Some(order.shape.memory_bytes),
+                lifetime: order.shape.lifetime,
+            },
+        }
+    }
+
+    /// A carrier that runs `sh` in the place of the `grant`.
+    pub(crate) fn carrier(&self, order: &Order, grant: &Grant) -> Command {
+        let words = match self {
+            Self::Fixed(carrier) => carrier.words.clone(),
+            Self::Slurm(slurm) => slurm.words(order),
             Self::Kubernetes(kubernetes) => {
-                kubernetes.until_running(reaper, order, patience, explain).await?
+                kubernetes.exec(grant.place.as_deref().unwrap_or_default())
             }
         };
         let mut command = tool::command(words.into_iter().chain(["sh".into()]));
@@ -312,7 +362,36 @@ impl Engine {
             // Slurm passes variables on, and this one would make the worker a part of a command of this machine.
             command.env_remove("TRIPOD_SHARED");
         }
-        Ok((command, prelude))
+        command
+    }
+
+    /// The first line for the shell that starts a worker.
+    pub(crate) fn prelude(&self, order: &Order) -> String {
+        match self {
+            Self::Fixed(_) => String::new(),
+            Self::Slurm(_) => slurm::PRELUDE.to_owned(),
+            Self::Kubernetes(_) => kubernetes::prelude(order),
+        }
+    }
+
+    /// Whether a worker can outlive its carrier. Slurm ends a step together with its `srun`.
+    pub(crate) fn can_attach_again(&self) -> bool {
+        match self {
+            Self::Fixed(carrier) => {
+                matches!(carrier.kind, CarrierKind::Login | CarrierKind::Command)
+            }
+            Self::Slurm(_) => false,
+            Self::Kubernetes(_) => true,
+        }
+    }
+
+    /// Why the job or pod with the name `place` has ended, if the engine knows of an end.
+    pub(crate) async fn cause_of_end(&self, reaper: &Reaper, place: &str) -> Option<String> {
+        match self {
+            Self::Fixed(_) => None,
+            Self::Slurm(slurm) => slurm.cause_of_end(reaper, place).await,
+            Self::Kubernetes(kubernetes) => kubernetes.cause_of_end(reaper, place).await,
+        }
     }
 
     pub(crate) async fn release(&self, reaper: &Reaper, order: &Order, is_silent: bool) {

@@ -16,6 +16,8 @@ use tripod_text::printable::one_line;
 
 use crate::frame::{Outbox, PAYLOAD_BYTES_MAX, Piece};
 
+pub(crate) mod wildcards;
+
 /// The most files and directories of one command. Links are followed, and may form a circle.
 const ENTRIES_MAX: usize = 100_000;
 const TEMPORARY: &str = ".tripod-";

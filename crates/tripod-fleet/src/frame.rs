@@ -17,15 +17,21 @@ use tripod_runner::Demand;
 use tripod_runner::command::Paused;
 use tripod_runner::command::Program;
 
+pub(crate) use backlog::Backlog;
 pub use decoder::{Decoder, FrameError, Limits};
 pub(crate) use outbox::Outbox;
 
+mod backlog;
 mod decoder;
 mod outbox;
 
-/// Rises with every change of the frames.
+/// Rises when one side could no longer work with an older other side. A new frame is sent only to a side that has announced it.
 pub const PROTOCOL: u32 = 1;
 pub(crate) const PAYLOAD_BYTES_MAX: usize = 64 << 10;
+/// A side confirms the frames that it has read with each ping, and whenever they have this size.
+pub(crate) const CONFIRM_EVERY_BYTES: u64 = 1 << 20;
+/// The last bytes to a worker whose client has ended or was killed. Without them, the worker waits for a new connection.
+pub(crate) const FAREWELL: &str = "\n@tripod farewell\n";
 /// The variables that commands get from the client, and never from the worker.
 pub const LOCALE: [&str; 10] = [
     "LANG",
@@ -55,6 +61,17 @@ pub enum FromWorker {
         jobs: usize,
         budget_bytes: u64,
         round_trip: Duration,
+        /// Whether the worker outlives its connection, and takes [`Attach`](FromClient::Attach).
+        #[serde(default)]
+        is_attachable: bool,
+    },
+    /// Answers [`Attach`](FromClient::Attach). The worker has read the client's frames up to this position.
+    Attached {
+        position: u64,
+    },
+    /// The client need not keep its frames before this position.
+    Received {
+        position: u64,
     },
     /// The worker cannot follow the setup.
     Unfit {
@@ -81,6 +98,9 @@ pub enum FromWorker {
     File {
         ticket: Ticket,
         piece: Piece,
+        /// Whether the command has failed, so that the file is no result.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_left_over: bool,
     },
     Ended(Ended),
     /// The command has not started, and never will.
@@ -101,6 +121,16 @@ pub enum FromWorker {
 #[serde(rename_all = "snake_case")]
 pub enum FromClient {
     Setup(Box<Setup>),
+    /// Replaces the setup: the new process connects the client with another `worker` of its machine. The client has read
+    /// that worker's frames up to `position`, which counts their bytes.
+    Attach {
+        worker: Identity,
+        position: u64,
+    },
+    /// The worker need not keep its frames before this position.
+    Received {
+        position: u64,
+    },
     Pong {
         sent: Duration,
     },
@@ -173,6 +203,15 @@ pub struct Setup {
     pub starts_in_order: bool,
     /// That of the client, if commands create files in its directory.
     pub umask: Option<u32>,
+    /// Whether the client tries to attach again when the connection is lost.
+    #[serde(default)]
+    pub attaches_again: bool,
+    /// Whether the client takes the files that a failed command has left in its private directory.
+    #[serde(default)]
+    pub takes_left_over_files: bool,
+    /// The value of `--worker-tmp`.
+    #[serde(default)]
+    pub temporary_directory: Option<Bytes>,
 }
 
 /// The directory in which a worker runs commands, if not its own.
@@ -193,7 +232,7 @@ pub enum Directory {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FilePlace {
-    /// Each attempt runs in an empty directory. Files return only after a success, and must all be there.
+    /// Each attempt runs in an empty directory. After a success, all files to return must be there.
     Private,
     /// In the working directory, as for GNU parallel. Those that exist return, whatever the exit code.
     InPlace { cleans_up: bool },
@@ -241,7 +280,7 @@ pub struct Command {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Call {
-    /// If the machine lacks the shell, `sh` may run the text from `for_sh` on.
+    /// `for_sh` is set if Tripod has chosen the shell, and `sh` could run the text from that index on.
     Script {
         shell: Bytes,
         text: Bytes,
@@ -365,6 +404,13 @@ impl Call {
             }
         }
     }
+}
+
+/// A frame without a payload.
+pub(crate) fn encoded(frame: &impl Serialize) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    encode(&mut bytes, frame, &[]);
+    bytes
 }
 
 /// Appends a frame to `out`.

@@ -133,6 +133,8 @@ pub(crate) struct Rules {
 pub(crate) struct Worker {
     pub(crate) offer: Offer,
     pub(crate) phase: Phase,
+    /// Whether its connection has closed and may be replaced. It keeps its commands meanwhile, and gets no new ones.
+    pub(crate) is_detached: bool,
     arrived: Duration,
     heard: Duration,
     answered: Duration,
@@ -251,6 +253,15 @@ impl Rules {
         }
     }
 
+    /// Notes that a worker's connection has closed, or has been replaced. Its silence and its lease go on as before.
+    pub(crate) fn set_detached(&mut self, id: WorkerId, is_detached: bool) {
+        self.change(id, |worker| worker.is_detached = is_detached);
+    }
+
+    pub(crate) fn silent_for(&self, now: Duration, id: WorkerId) -> Duration {
+        self.workers.get(&id).map_or(Duration::ZERO, |worker| now.saturating_sub(worker.heard))
+    }
+
     fn set_phase(&mut self, id: WorkerId, phase: Phase) {
         self.change(id, |worker| worker.phase = phase);
         let usable = self.workers.values().filter(|worker| worker.phase != Phase::Lost);
@@ -261,7 +272,8 @@ impl Rules {
         let worker = self.workers.get_mut(&id)?;
         self.by_load.remove(&(worker.load(), id));
         let result = change(worker);
-        self.by_load.extend((worker.phase == Phase::Open).then(|| (worker.load(), id)));
+        let takes_commands = worker.phase == Phase::Open && !worker.is_detached;
+        self.by_load.extend(takes_commands.then(|| (worker.load(), id)));
         Some(result)
     }
 

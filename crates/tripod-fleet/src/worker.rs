@@ -1,12 +1,12 @@
 //! `tripod worker`: runs the commands that a client sends on standard input, and answers on standard output.
 //!
 //! Like `tripod map` it is a supervisor and a runner process, and a member of its machine's ledger. It ends with all its
-//! commands when the client says so or is gone, when its [lease](crate::lease) ends, or at a signal.
+//! commands when the client says so or has ended, when its [lease](crate::lease) ends, or at a signal. It outlives a lost
+//! [`connection`].
 
 use std::ffi::OsString;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::path::Path;
 use std::process::ExitCode;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -22,10 +22,14 @@ use tripod_text::failure::VerbResult;
 
 use crate::engine::start::{self, GREETING};
 use crate::frame::{Decoder, FromClient, FromWorker, Identity, Limits, Outbox, PROTOCOL};
+use connection::Connection;
+use scratch::Scratch;
 use session::Session;
 
 mod attempt;
+mod connection;
 mod machine;
+mod scratch;
 mod session;
 mod watchdog;
 
@@ -48,22 +52,22 @@ pub fn main(words: Vec<OsString>) -> VerbResult {
     if words.iter().any(|word| word == SPARES_LEFTOVERS) {
         process::spare_leftovers();
     }
-    // It is created when a command has files, and removed by whichever process lives longer.
-    let scratch = std::path::absolute(std::env::temp_dir())?
-        .join(format!("tripod-worker-{}", start::random_tag()?));
     let supervisor = process::own_id();
-    let ended = match supervisor::split()? {
-        Role::Supervisor(code) => Ok(code),
+    match supervisor::split()? {
+        Role::Supervisor(code) => {
+            if code != ExitCode::SUCCESS {
+                Scratch::new(None).remove_abandoned();
+            }
+            Ok(code)
+        }
         Role::Runner(signals) => {
             let runtime = tripod_runner::runtime::current_thread()?;
-            let work = work(signals, supervisor, &scratch);
-            let ended = tokio::task::LocalSet::new().block_on(&runtime, work);
+            let ended = tokio::task::LocalSet::new().block_on(&runtime, work(signals, supervisor));
             runtime.shutdown_background();
-            ended.map(|()| ExitCode::SUCCESS)
+            ended?;
+            Ok(ExitCode::SUCCESS)
         }
-    };
-    attempt::remove_tree(&scratch);
-    Ok(ended?)
+    }
 }
 
 /// A pipe or a socket of the carrier.
@@ -73,7 +77,7 @@ fn stream(standard: impl AsFd) -> io::Result<OwnedFd> {
     Ok(stream)
 }
 
-async fn work(signals: OwnedFd, supervisor: i32, scratch: &Path) -> io::Result<()> {
+async fn work(signals: OwnedFd, supervisor: i32) -> io::Result<()> {
     tripod_os::process::pipes::enlarge(io::stdout());
     let input = pipe::Receiver::from_owned_fd_unchecked(stream(io::stdin())?)?;
     let outbox =
@@ -84,25 +88,48 @@ async fn work(signals: OwnedFd, supervisor: i32, scratch: &Path) -> io::Result<(
     let greeted = clock::with_sleep();
     outbox.send_raw(format!("\n{GREETING}\n").as_bytes());
     let identity = Identity { space: own_space(), pids: [supervisor, process::own_id()] };
-    outbox.send(&FromWorker::Hello { protocol: PROTOCOL, name: host::name(), identity });
-    let setup = async {
-        while decoder.read(&input).await {
-            if let Some((frame, _)) = decoder.frame().ok()? {
-                return if let FromClient::Setup(setup) = frame { Some(setup) } else { None };
-            }
-        }
-        None
-    };
-    let setup = tokio::select! {
-        setup = timeout(SETUP_TIMEOUT, setup) => setup.ok().flatten(),
+    outbox.send(&FromWorker::Hello {
+        protocol: PROTOCOL,
+        name: host::name(),
+        identity: identity.clone(),
+    });
+    let request = tokio::select! {
+        request = timeout(SETUP_TIMEOUT, decoder.next_frame(&input)) => request.ok().flatten(),
         _ = signals.next() => None,
     };
-    let Some(setup) = setup else { return Ok(()) };
-    match Session::start(*setup, greeted, scratch, Arc::clone(&outbox)).await {
-        Ok(session) => session.run(decoder, input, signals).await,
-        Err(machine::Unfit { reason, lacks_directory }) => {
-            outbox.send(&FromWorker::Unfit { reason, lacks_directory });
+    let result = match request {
+        Some(FromClient::Setup(setup)) => {
+            let mut connection = Connection::new(input, decoder, Arc::clone(&outbox));
+            if setup.attaches_again {
+                connection.listen(&identity);
+            }
+            match Session::start(*setup, greeted, connection.is_replaceable(), Arc::clone(&outbox))
+                .await
+            {
+                Ok(session) => {
+                    session.run(connection, signals).await;
+                    Ok(())
+                }
+                Err(unfit) => Err(unfit),
+            }
         }
+        Some(ref request @ FromClient::Attach { ref worker, .. }) => {
+            match connection::call(worker, request).await {
+                Ok(worker) => {
+                    let output = pipe::Sender::from_owned_fd_unchecked(stream(io::stdout())?)?;
+                    tokio::select! {
+                        () = connection::relay(input, output, worker) => {}
+                        _ = signals.next() => {}
+                    }
+                    Ok(())
+                }
+                Err(error) => Err(error.into()),
+            }
+        }
+        _ => return Ok(()),
+    };
+    if let Err(machine::Unfit { reason, lacks_directory }) = result {
+        outbox.send(&FromWorker::Unfit { reason, lacks_directory });
     }
     let _ = timeout(FLUSH_TIMEOUT, outbox.flushed()).await;
     Ok(())

@@ -76,6 +76,13 @@ pub fn free_bytes(file: &File) -> Option<u64> {
     Some(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
+/// Whether programs can run from `folder`, which a mount with `noexec` forbids. The folder must be writable.
+pub fn allows_programs(folder: &std::path::Path) -> io::Result<bool> {
+    let probe = tempfile::NamedTempFile::new_in(folder)?;
+    rustix::fs::fchmod(probe.as_file(), Mode::RWXU)?;
+    Ok(rustix::fs::access(probe.path(), rustix::fs::Access::EXEC_OK).is_ok())
+}
+
 /// Whether `error` comes from symbolic links that lead to each other.
 pub fn is_link_loop(error: &io::Error) -> bool {
     error.raw_os_error() == Some(libc::ELOOP)

@@ -8,7 +8,7 @@
 //! | for the libraries too | [`memory`], [`cgroup`], [`own_process`], [`disk`], [`replace`], [`fast_clock`], [`host`], [`portable`] |
 //! | processes | [`process`], with the [`Tree`](process::tree::Tree) of a command; [`exec`], [`signal`] |
 //! | the machine | [`capacity`], [`load`], [`clock`], [`random`], [`network`], [`systemd`] |
-//! | files that others must not reach | [`private`], [`secret`], [`socket`], [`user_dirs`] |
+//! | files that others must not reach | [`private`], [`secret`], [`socket`], [`rendezvous`], [`user_dirs`] |
 //! | other files | [`files`], [`output_file`], [`descriptor`], [`byte_lock`], [`fifo`], [`hidden_input`], [`write_watch`] |
 #![allow(
     missing_docs,
@@ -71,6 +71,8 @@ pub mod private;
 pub mod process;
 #[cfg(feature = "program")]
 pub mod random;
+#[cfg(feature = "program")]
+pub mod rendezvous;
 #[cfg(feature = "program")]
 pub mod secret;
 #[cfg(feature = "program")]

@@ -545,9 +545,9 @@ fn kubernetes() -> Check {
 fn fleet() -> Check {
     Check {
         tool: Some(Tool {
-            probe: [words("sh -c"), vec!["slurmctld -V && kube-apiserver --version".to_owned()]]
+            probe: [words("sh -c"), vec!["slurmdbd -V && kube-apiserver --version".to_owned()]]
                 .concat(),
-            remedy: "see the heads of xtask/engines/with-slurm and with-kubernetes",
+            remedy: "see the heads of xtask/engines/with-slurm, with-slurm-accounting and with-kubernetes",
         }),
         variables: vec![("TRIPOD_CHAOS_SECONDS", "300"), ("RUST_TEST_THREADS", "1")],
         ..Check::new("fleet", Load::Machine, ignored_test("fleet::"))

@@ -15,11 +15,11 @@ use tripod_os::process::reaper::ExitStatus;
 use tripod_runner::command::{Finished, Outcome, Output, Paused, Remote, Stream};
 use tripod_runner::{CommandError, Need, NoResult};
 use tripod_text::printable::one_line;
-use tripod_text::units::Size;
+use tripod_text::units::{Elapsed, Size, plural};
 
 use super::{Client, Job, OnStart, OpenInput};
 use crate::engine::tool::in_one_line;
-use crate::files::{self, Arrival};
+use crate::files::{self, Arrival, wildcards};
 use crate::frame::{Bytes, Command, End, Ended, FilePlace, FromClient, Outbox, Piece, Ticket};
 use crate::rules::{Ending, Fate, Want, WorkerId};
 
@@ -45,6 +45,8 @@ pub(super) struct Attempt<O> {
     pub(super) used_bytes: u64,
     pub(super) paused_for: Option<Bound>,
     returned: Arrival,
+    /// Where the returned files go if the command has failed.
+    failed_directory: Option<PathBuf>,
     output_error: Option<io::Error>,
 }
 
@@ -98,6 +100,7 @@ impl<O: Output> Client<O> {
             used_bytes: 0,
             paused_for: None,
             returned: Arrival::default(),
+            failed_directory: None,
             output_error: None,
         };
         self.attempts.insert(number, Box::new(attempt));
@@ -117,6 +120,7 @@ impl<O: Output> Client<O> {
         number: u64,
         reservation_bytes: u64,
     ) {
+        self.warn_of_short_lifetime(worker, number);
         let (now, link) = (self.now(), &self.links[&worker]);
         let (Some(attempt), Some(outbox)) = (self.attempts.get_mut(&number), link.outbox()) else {
             return;
@@ -220,20 +224,31 @@ impl<O: Output> Client<O> {
         ticket: Ticket,
         piece: &Piece,
         payload: &[u8],
+        is_left_over: bool,
     ) {
+        let failed_root = is_left_over.then(|| self.failed_root.clone());
         let Some(attempt) = self.attempt(worker, ticket).filter(|it| it.started.is_some()) else {
             return;
         };
         if let Piece::Directory { name, .. } | Piece::Begin { name, .. } = piece {
-            let has_name = |asked: &Bytes| {
-                name.path().strip_prefix(files::name_of(asked.path())).is_ok_and(files::is_below)
-            };
+            let has_name =
+                |asked: &Bytes| wildcards::covers(files::name_of(asked.path()), name.path());
             if !attempt.command.returns.iter().any(has_name) {
                 let error = format!("{:.200}: it was not asked for", one_line(name.path()));
                 return attempt.returned.fail(io::Error::other(error));
             }
         }
-        attempt.returned.take(Path::new("."), piece, payload);
+        if let Some(root) = failed_root.filter(|_| attempt.failed_directory.is_none()) {
+            // It may have the files of an earlier attempt or run.
+            let directory = root.join(attempt.command.number.to_string());
+            let _ = std::fs::remove_dir_all(&directory);
+            attempt.failed_directory = Some(directory);
+            attempt.returned = Arrival::default();
+        }
+        match &attempt.failed_directory {
+            Some(directory) => attempt.returned.take(directory, piece, payload),
+            None => attempt.returned.take(Path::new("."), piece, payload),
+        }
     }
 
     pub(super) fn on_ended(&mut self, worker: WorkerId, ended: Ended) {
@@ -293,7 +308,17 @@ impl<O: Output> Client<O> {
 
     pub(super) fn conclude(&mut self, number: u64, fate: Fate) {
         let Some(attempt) = self.attempts.remove(&number) else { return };
-        let Attempt { mut finished, done, upload, started, returned, output_error, .. } = *attempt;
+        let Attempt {
+            mut finished,
+            done,
+            upload,
+            started,
+            returned,
+            failed_directory,
+            output_error,
+            command,
+            ..
+        } = *attempt;
         upload.inspect(AbortHandle::abort);
         if !matches!(fate, Fate::Counts | Fate::Doubted) {
             finished.wall_time = started.map(|started| started.elapsed()).unwrap_or_default();
@@ -306,6 +331,10 @@ impl<O: Output> Client<O> {
                     if code == 0 || self.setup.files != FilePlace::Private);
                 match output_error {
                     Some(error) => Outcome::Error(CommandError::Output(error.to_string())),
+                    None if let Some(directory) = failed_directory => {
+                        self.keep_left_over_files(command.number, returned, &directory);
+                        finished.outcome
+                    }
                     None if has_files => match returned.commit() {
                         Ok(paths) => {
                             self.note_returned(&paths);
@@ -332,6 +361,37 @@ impl<O: Output> Client<O> {
         };
         finished.output.ended(&finished.outcome);
         let _ = done.send(Ok(finished));
+    }
+
+    /// The files of a failed command may be incomplete, so they do not get the names of results.
+    fn keep_left_over_files(&mut self, number: u64, files: Arrival, directory: &Path) {
+        match files.commit() {
+            Ok(paths) if paths.is_empty() => {}
+            Ok(paths) => self.say(format!(
+                "#{number} has left {}, now in {}",
+                plural(paths.len(), "file"),
+                one_line(directory)
+            )),
+            Err(error) => {
+                self.say(format!("cannot keep the files that #{number} has left: {error}"))
+            }
+        }
+    }
+
+    /// Says once that a command will probably be cut off. The estimate may be wrong, so the command still gets its try.
+    fn warn_of_short_lifetime(&mut self, worker: WorkerId, number: u64) {
+        let expected =
+            self.attempts.get(&number).and_then(|attempt| Some(attempt.expected?.duration));
+        if let Some((expected, lifetime)) = expected.zip(self.links[&worker].grant.lifetime)
+            && expected > lifetime
+            && !std::mem::replace(&mut self.is_short_lifetime_told, true)
+        {
+            self.say(format!(
+                "commands are expected to take {}, but a worker lasts only {}; raise --worker-time",
+                Elapsed(expected),
+                Elapsed(lifetime)
+            ));
+        }
     }
 
     /// Says once that commands return the same file. Each had a copy of its own, so the changes of the others are lost.

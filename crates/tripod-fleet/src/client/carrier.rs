@@ -1,163 +1,106 @@
-//! The task that attends to one worker: from the request to its engine until its carrier has ended.
+//! The process of a carrier, such as `ssh`, with its pipes.
 
-use std::cell::{Cell, RefCell};
-use std::io;
+use std::io::{self, PipeWriter, Write};
 use std::os::fd::OwnedFd;
-use std::process::Command;
-use std::rc::Rc;
-use std::sync::Arc;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use tokio::net::unix::pipe;
-use tokio::sync::Notify;
+use tokio::sync::oneshot::error::TryRecvError;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::timeout;
 use tripod_os::process::reaper::{ExitStatus, Reaper};
 use tripod_os::signal::{self, SIGKILL, SIGTERM};
 use tripod_runner::child::Child;
-use tripod_runner::command::Output;
 
-use super::Client;
-use crate::engine::start::NoWorker;
-use crate::engine::{CarrierKind, Engine, Order, tool};
-use crate::frame::{Decoder, Limits, Outbox};
+use crate::engine::tool;
+use crate::frame::{Decoder, FAREWELL, Limits};
 
-/// A login that takes longer lets the next one begin.
-const LOGIN_TURN: Duration = Duration::from_secs(3);
-/// How long a carrier has to end by itself, and then after SIGTERM. A waiting `srun` withdraws its job at that signal.
-const END_TIMEOUTS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
-/// How long a pod may have a fault, at most.
-const FAULT_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a carrier has to end by itself.
+const OWN_END_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long it has after SIGTERM. A waiting `srun` withdraws its job at that signal.
+const TERMINATION_TIMEOUT: Duration = Duration::from_secs(5);
+/// Prints its argument if its input ends without a line. The pipe to the carrier does not block, so it may be full.
+const FAREWELL_SCRIPT: &str =
+    "trap '' HUP INT TERM; read -r line || until printf %s \"$0\"; do sleep 1; done";
 
-type Shared<O> = Rc<RefCell<Client<O>>>;
-
-struct Process {
+/// Dropping it terminates the process, and lets the worker behind it wait for a new connection.
+pub(super) struct Carrier {
     child: Child,
-    /// It holds the standard input open.
-    writer: JoinHandle<()>,
+    /// Reads the standard error.
     listener: JoinHandle<()>,
+    /// When this pipe closes, even by `kill -9`, a small shell says [farewell](FAREWELL) to the worker.
+    farewell: Option<PipeWriter>,
 }
 
-pub(super) async fn attend<O: Output>(
-    client: Shared<O>,
-    engine: Rc<Engine>,
-    order: Order,
-    hangup: Rc<Notify>,
-) {
-    let (reaper, id, mut process) =
-        (client.borrow().surroundings.reaper.clone(), order.number, None);
-    let result = match engine.request(&reaper, &order).await {
-        Err(reason) => Some(Err(NoWorker::Failed(reason))),
-        Ok(()) => tokio::select! {
-            biased;
-            () = hangup.notified() => None,
-            result = connect(&client, &engine, &order, &mut process) => Some(result),
-        },
-    };
-    client.borrow_mut().on_closed(id);
-    let status = match process {
-        Some(process) => process.end(result.is_some()).await,
-        None => None,
-    };
-    client.borrow_mut().on_carrier_ended(id, result.and_then(Result::err), status);
-    if !client.borrow().is_closed {
-        let is_silent = client.borrow().links[&id].is_silent;
-        engine.release(&reaper, &order, is_silent).await;
-    }
-    client.borrow_mut().on_released(id);
-}
-
-async fn connect<O: Output>(
-    client: &Shared<O>,
-    engine: &Engine,
-    order: &Order,
-    process: &mut Option<Process>,
-) -> Result<(), NoWorker> {
-    let (id, reaper) = (order.number, client.borrow().surroundings.reaper.clone());
-    let (program, logins) =
-        (Rc::clone(&client.borrow().program), Rc::clone(&client.borrow().logins));
-    let patience = (client.borrow().setup.silence / 4).min(FAULT_TIMEOUT);
-    let explain = |reason: String| client.borrow_mut().on_waiting(id, &reason);
-    let (command, prelude) =
-        engine.carrier(&reaper, order, patience, explain).await.map_err(NoWorker::Failed)?;
-    let turn = Cell::new(if engine.kind() == CarrierKind::Login {
-        logins.acquire().await.ok()
-    } else {
-        None
-    });
-    let (started, input, outbox) =
-        Process::start(client, id, &reaper, command).await.map_err(NoWorker::Failed)?;
-    *process = Some(started);
-    // A job of Slurm waits in its carrier, for however long.
-    client.borrow_mut().on_progress(id, !matches!(engine, Engine::Slurm(_)));
-    let progress = || {
-        turn.take();
-        client.borrow_mut().on_progress(id, true);
-    };
-    let mut decoder = Decoder::new(Limits::OF_WORKER);
-    tokio::select! {
-        started = program.start(&prelude, (&input, &mut decoder, &outbox), progress) => started?,
-        () = async {
-            tokio::time::sleep(LOGIN_TURN).await;
-            turn.take();
-            std::future::pending().await
-        } => {}
-    }
-    turn.take();
-    while client.borrow_mut().on_frames(id, &mut decoder, &outbox)? {
-        decoder.read(&input).await.then_some(()).ok_or(NoWorker::Closed)?;
-    }
-    Ok(())
-}
-
-impl Process {
-    async fn start<O: Output>(
-        client: &Shared<O>,
-        id: u64,
+impl Carrier {
+    /// Returns the carrier, its output and its input. `on_line` gets each line of its standard error.
+    pub(super) async fn start(
         reaper: &Reaper,
         mut command: Command,
-    ) -> Result<(Self, pipe::Receiver, Arc<Outbox>), String> {
-        let mut connect = || {
-            let [(stdin, to), (from, stdout), (errors, stderr)] =
-                [io::pipe()?, io::pipe()?, io::pipe()?];
-            command.stdin(stdin).stdout(stdout).stderr(stderr);
-            let [from, errors] =
-                [from, errors].map(|end| pipe::Receiver::from_owned_fd(OwnedFd::from(end)));
-            io::Result::Ok((pipe::Sender::from_owned_fd(to.into())?, from?, errors?))
-        };
-        let (to, from, errors) =
-            connect().map_err(|error| format!("cannot make a pipe: {error}"))?;
+        says_farewell: bool,
+        on_line: impl Fn(&str) + 'static,
+    ) -> Result<(Self, pipe::Receiver, pipe::Sender), String> {
+        let no_pipe = |error| format!("cannot make a pipe: {error}");
+        let (stdin, input) = io::pipe().map_err(no_pipe)?;
+        let (output, stdout) = io::pipe().map_err(no_pipe)?;
+        let (errors, stderr) = io::pipe().map_err(no_pipe)?;
+        let [output, errors] =
+            [output, errors].map(|end| pipe::Receiver::from_owned_fd(OwnedFd::from(end)));
+        let errors = errors.map_err(no_pipe)?;
+        command.stdin(stdin).stdout(stdout).stderr(stderr);
         let child = tool::start(reaper, command).await?;
-        let outbox = Arc::new(Outbox::new(to, i64::MAX));
-        let (written, client) = (Arc::clone(&outbox), Rc::clone(client));
-        let writer = spawn_local(async move { written.write_all().await });
         let listener = spawn_local(async move {
             let mut lines = Decoder::new(Limits::OF_WORKER);
             while lines.read(&errors).await {
                 while let Some(line) = lines.line() {
-                    client.borrow_mut().on_carrier_line(id, &String::from_utf8_lossy(line));
+                    on_line(&String::from_utf8_lossy(line));
                 }
             }
         });
-        Ok((Self { child, writer, listener }, from, outbox))
+        let mut carrier = Self { child, listener, farewell: None };
+        if says_farewell {
+            let (waits, trigger) = io::pipe().map_err(no_pipe)?;
+            let mut shell = tool::command(["sh", "-c", FAREWELL_SCRIPT, FAREWELL].map(Into::into));
+            shell.stdin(waits).stdout(input.try_clone().map_err(no_pipe)?).stderr(Stdio::null());
+            carrier.farewell = Some(trigger);
+            tool::start(reaper, shell).await?;
+        }
+        let input = pipe::Sender::from_owned_fd(input.into()).map_err(no_pipe)?;
+        Ok((carrier, output.map_err(no_pipe)?, input))
     }
 
-    /// Returns how the carrier has ended, if it `may_end` by itself and does.
-    async fn end(mut self, may_end: bool) -> Option<ExitStatus> {
-        self.writer.abort();
-        let own =
-            timeout(if may_end { END_TIMEOUTS[0] } else { Duration::ZERO }, &mut self.child.exit)
-                .await;
+    /// From now on, the end of this carrier says nothing to the worker.
+    pub(super) fn retire(&mut self) {
+        if let Some(mut trigger) = self.farewell.take() {
+            let _ = trigger.write_all(b"\n");
+        }
+    }
+
+    /// Says farewell, and ends the process. Returns its status if it `may_end` by itself and does.
+    pub(super) async fn end(mut self, may_end: bool) -> Option<ExitStatus> {
+        self.farewell = None;
+        let patience = if may_end { OWN_END_TIMEOUT } else { Duration::ZERO };
+        let own = timeout(patience, &mut self.child.exit).await;
         if own.is_err() {
             signal::send(-self.child.pid, SIGTERM);
-            if timeout(END_TIMEOUTS[1], self.child.exit).await.is_err() {
+            if timeout(TERMINATION_TIMEOUT, &mut self.child.exit).await.is_err() {
                 signal::send(-self.child.pid, SIGKILL);
             }
         } else {
             // Its last words may still be in the pipe, which a daemon may hold open.
-            let _ = timeout(END_TIMEOUTS[0] / 10, &mut self.listener).await;
+            let _ = timeout(OWN_END_TIMEOUT / 10, &mut self.listener).await;
         }
-        self.listener.abort();
         Some(own.ok()?.ok()?.status)
+    }
+}
+
+impl Drop for Carrier {
+    fn drop(&mut self) {
+        self.retire();
+        self.listener.abort();
+        if matches!(self.child.exit.try_recv(), Err(TryRecvError::Empty)) {
+            signal::send(-self.child.pid, SIGTERM);
+        }
     }
 }

@@ -17,10 +17,13 @@ use tripod_text::units::{Elapsed, Size, plural, whole_ms};
 
 use super::attempts::{FIGURE_MAX, send_files};
 use super::{Client, Event, WorkerRecord, WorkerState};
-use crate::engine::start::{NoWorker, unfit};
+use crate::engine::pool::Grant;
+use crate::engine::start::{NoWorker, Sign, unfit};
 use crate::engine::tool::in_one_line;
-use crate::engine::{CarrierKind, Order};
-use crate::frame::{Decoder, FromClient, FromWorker, Identity, Outbox, PROTOCOL, Setup};
+use crate::engine::{CarrierKind, Engine, Order, slurm};
+use crate::frame::{
+    CONFIRM_EVERY_BYTES, Decoder, FromClient, FromWorker, Identity, Outbox, PROTOCOL, Setup,
+};
 use crate::rules::{Finding, Offer, Phase, WorkerId};
 
 const JOBS_MAX: usize = 4096;
@@ -42,7 +45,9 @@ pub(super) struct Link {
     pub(super) name: Arc<str>,
     /// Whether the worker's own name is to replace that.
     lacks_name: bool,
+    /// The memory that it was ordered with, if it belongs to a pool.
     pub(super) memory_bytes: Option<u64>,
+    pub(super) grant: Grant,
     /// The largest command that waited when it was asked for.
     pub(super) wanted_bytes: u64,
     pub(super) ordered: Duration,
@@ -53,8 +58,14 @@ pub(super) struct Link {
     outbox: Option<Arc<Outbox>>,
     identity: Option<Identity>,
     pub(super) stage: Stage,
-    /// The last lines of the carrier, or why the engine lets it wait.
+    /// The last lines of the carrier.
     pub(super) words: VecDeque<String>,
+    /// Why the engine lets it wait.
+    pub(super) waits_for: Option<String>,
+    /// Whether the worker outlives its connection.
+    is_attachable: bool,
+    /// Whether the user knows that its connection is lost.
+    is_outage_told: bool,
     pub(super) budget_bytes: u64,
     pub(super) used_bytes: u64,
     /// The output for which it has got no new credit yet.
@@ -64,6 +75,8 @@ pub(super) struct Link {
     /// Whether the client has given up on it because it did not answer.
     pub(super) is_silent: bool,
     is_loss_told: bool,
+    /// Whether its host was taken off the list, so that it ends after its commands.
+    pub(super) is_leaving: bool,
     /// Why its last unsuccessful command has failed.
     pub(super) problem: String,
     notes: usize,
@@ -85,17 +98,18 @@ pub(super) enum Stage {
 impl Link {
     pub(super) fn new(
         source: usize,
-        name: Result<String, String>,
+        engine: &Engine,
         order: &Order,
         ordered: Duration,
         hangup: Rc<Notify>,
     ) -> Self {
+        let name = engine.worker_name(order);
         Self {
             source,
-            lacks_name: name.is_err(),
-            name: printable::label(name.unwrap_or_else(|of_engine| of_engine), NAME_WIDTH_MAX)
-                .into(),
-            memory_bytes: order.memory_bytes,
+            lacks_name: name.is_none(),
+            name: printable::label(name.unwrap_or_else(|| engine.name()), NAME_WIDTH_MAX).into(),
+            memory_bytes: engine.pool().map(|_| order.shape.memory_bytes),
+            grant: engine.expected_grant(order),
             wanted_bytes: 0,
             ordered,
             progress: None,
@@ -104,6 +118,9 @@ impl Link {
             identity: None,
             stage: Stage::Coming,
             words: VecDeque::new(),
+            waits_for: None,
+            is_attachable: false,
+            is_outage_told: false,
             budget_bytes: 0,
             used_bytes: 0,
             owed_bytes: 0,
@@ -111,6 +128,7 @@ impl Link {
             has_worked: false,
             is_silent: false,
             is_loss_told: false,
+            is_leaving: false,
             problem: String::new(),
             notes: 0,
             slots_after: 0,
@@ -119,6 +137,11 @@ impl Link {
 
     pub(super) fn outbox(&self) -> Option<&Arc<Outbox>> {
         self.outbox.as_ref().filter(|_| self.stage == Stage::Working)
+    }
+
+    /// The worker, if the client could attach to it again.
+    pub(super) fn attachable(&self) -> Option<&Identity> {
+        self.identity.as_ref().filter(|_| self.is_attachable && self.stage == Stage::Working)
     }
 
     pub(super) fn is_attended(&self) -> bool {
@@ -144,7 +167,72 @@ impl<O: Output> Client<O> {
     }
 
     pub(super) fn on_waiting(&mut self, id: WorkerId, reason: &str) {
-        self.link(id).words = [in_one_line(reason.lines())].into();
+        // An engine may have no reason for a moment, while it looks at its queue again.
+        if !reason.is_empty() {
+            self.link(id).waits_for = Some(in_one_line(reason.lines()));
+        }
+    }
+
+    /// The pod runs, perhaps with other limits than those that were asked for.
+    pub(super) fn on_placed(&mut self, id: WorkerId, actual: Grant) {
+        let link = self.link(id);
+        link.waits_for = None;
+        link.grant = Grant {
+            processors: actual.processors.or(link.grant.processors),
+            memory_bytes: link.grant.memory_bytes,
+            ..actual
+        };
+    }
+
+    pub(super) fn on_sign(&mut self, id: WorkerId, sign: Sign<'_>) {
+        let link = self.link(id);
+        link.waits_for = None;
+        if let (Sign::Job(line), Some(_)) = (sign, link.memory_bytes) {
+            slurm::note_job(&mut link.grant, line);
+        }
+        self.on_progress(id, true);
+    }
+
+    /// The connection has closed. Returns whether the worker waits for a new one.
+    pub(super) fn on_detached(&mut self, id: WorkerId) -> bool {
+        let waits = self.links[&id].attachable().is_some();
+        self.rules.set_detached(id, waits);
+        waits
+    }
+
+    pub(super) fn on_attach_failed(&mut self, id: WorkerId) {
+        let left =
+            Elapsed(self.setup.silence.saturating_sub(self.rules.silent_for(self.now(), id)));
+        let is_detached = self.rules.worker(id).is_some_and(|worker| worker.is_detached);
+        let link = self.link(id);
+        let reason = link.words.back().map_or(SILENT, String::as_str);
+        let message = format!(
+            "cannot reach {} ({reason}); its commands go on, and Tripod tries again for {left}",
+            link.name
+        );
+        if (is_detached || !link.words.is_empty())
+            && !std::mem::replace(&mut link.is_outage_told, true)
+            && !self.is_closed
+        {
+            self.say(message);
+        }
+    }
+
+    pub(super) fn on_attached(&mut self, id: WorkerId) {
+        self.rules.set_detached(id, false);
+        let link = self.link(id);
+        link.words.clear();
+        if std::mem::take(&mut link.is_outage_told) {
+            let message = format!("{} is connected again", link.name);
+            self.say(message);
+        }
+    }
+
+    /// The job or pod of a worker that has ended unasked, so that its engine can tell why.
+    pub(super) fn place_of_unexplained_end(&self, id: WorkerId) -> Option<String> {
+        let link = &self.links[&id];
+        let is_asked_for = matches!(&link.stage, Stage::Gone(Some(reason)) if reason.is_empty());
+        link.grant.place.clone().filter(|_| !is_asked_for && !self.is_closed)
     }
 
     pub(super) fn on_carrier_line(&mut self, id: WorkerId, line: &str) {
@@ -167,6 +255,7 @@ impl<O: Output> Client<O> {
     ) -> Result<bool, NoWorker> {
         let now = self.now();
         self.rules.hear(now, id);
+        let mut unconfirmed_bytes_min = CONFIRM_EVERY_BYTES;
         let result = loop {
             let frame = decoder
                 .frame()
@@ -176,6 +265,9 @@ impl<O: Output> Client<O> {
                 (Ok(None), _) => break Ok(true),
                 (Ok(Some((frame, _))), Stage::Coming) => self.on_greeting(id, frame, outbox),
                 (Ok(Some((frame, payload))), Stage::Working) => {
+                    if matches!(frame, FromWorker::Ping { .. }) {
+                        unconfirmed_bytes_min = 0;
+                    }
                     self.on_frame(now, id, frame, payload)
                 }
                 _ => break Ok(false),
@@ -184,6 +276,12 @@ impl<O: Output> Client<O> {
                 break Err(error);
             }
         };
+        if self.links[&id].is_attachable
+            && !outbox.is_clogged()
+            && let Some(position) = decoder.position_to_confirm(unconfirmed_bytes_min)
+        {
+            self.send(id, &FromClient::Received { position });
+        }
         self.give_credit(id);
         self.settle();
         result.map(|is_open| is_open && !matches!(self.links[&id].stage, Stage::Gone(_)))
@@ -206,12 +304,13 @@ impl<O: Output> Client<O> {
                 }
                 (link.identity, link.progress) = (Some(identity), Some(now));
                 let mut setup = Setup {
-                    processors: engine.processors(),
-                    memory_bytes: link.memory_bytes,
+                    processors: link.grant.processors,
+                    memory_bytes: link.grant.memory_bytes,
+                    attaches_again: engine.can_attach_again(),
                     ..self.setup.clone()
                 };
                 setup.directory.take_if(|_| engine.kind() == CarrierKind::Local);
-                if engine.kind() != CarrierKind::Other {
+                if engine.login().is_some() {
                     let host = link.name.rsplit('@').next().unwrap_or_default();
                     let names = [("PARALLEL_SSHLOGIN", &*link.name), ("PARALLEL_SSHHOST", host)];
                     setup.variables.extend(names.map(|(name, value)| (name.into(), value.into())));
@@ -225,12 +324,18 @@ impl<O: Output> Client<O> {
                 });
             }
             FromWorker::Note(text) => self.on_note(id, &text),
-            FromWorker::Ready { jobs, budget_bytes, round_trip } if link.identity.is_some() => {
+            FromWorker::Ready { jobs, budget_bytes, round_trip, is_attachable }
+                if link.identity.is_some() =>
+            {
+                link.is_attachable = is_attachable && engine.can_attach_again();
+                if link.is_attachable {
+                    outbox.keep_until_confirmed();
+                }
                 let offer = Offer {
                     jobs: jobs.clamp(1, JOBS_MAX),
                     budget_bytes: budget_bytes.clamp(RESERVATION_BYTES_MIN, FIGURE_MAX),
                     round_trip: round_trip.min(ROUND_TRIP_MAX),
-                    lifetime: engine.pool().and_then(|pool| pool.lifetime),
+                    lifetime: link.grant.lifetime,
                 };
                 (link.stage, link.outbox, link.budget_bytes) =
                     (Stage::Working, Some(Arc::clone(outbox)), offer.budget_bytes);
@@ -320,13 +425,22 @@ impl<O: Output> Client<O> {
                 }
             }
             FromWorker::Started { ticket, reserved_bytes, waited } => {
-                self.link(id).has_worked = true;
+                let link = self.link(id);
+                if !std::mem::replace(&mut link.has_worked, true) {
+                    let source = link.source;
+                    self.sources[source].note_success();
+                }
                 self.on_started(id, ticket, reserved_bytes, waited);
             }
             FromWorker::Output { ticket, is_error } => {
                 self.on_output(id, ticket, is_error, payload)
             }
-            FromWorker::File { ticket, piece } => self.on_file(id, ticket, &piece, payload),
+            FromWorker::File { ticket, piece, is_left_over } => {
+                self.on_file(id, ticket, &piece, payload, is_left_over)
+            }
+            FromWorker::Received { position } => {
+                self.links[&id].outbox().inspect(|outbox| outbox.confirm(position));
+            }
             FromWorker::Ended(ended) => self.on_ended(id, ended),
             FromWorker::Returned { ticket } => self.rules.returned(now, id, ticket),
             FromWorker::Note(text) => self.on_note(id, &text),
@@ -335,7 +449,10 @@ impl<O: Output> Client<O> {
                 self.link(id).stage = Stage::Gone(Some(in_one_line(reason.lines())));
                 self.rules.remove_worker(now, id, true);
             }
-            FromWorker::Hello { .. } | FromWorker::Ready { .. } | FromWorker::Unfit { .. } => {
+            FromWorker::Hello { .. }
+            | FromWorker::Ready { .. }
+            | FromWorker::Attached { .. }
+            | FromWorker::Unfit { .. } => {
                 return Err(NoWorker::Failed("it has greeted twice".to_owned()));
             }
         }
@@ -470,9 +587,14 @@ impl<O: Output> Client<O> {
             (_, Stage::Gone(Some(reason))) if reason.is_empty() => None,
             (_, Stage::Gone(Some(reason))) => Some(words.clone().unwrap_or_else(|| reason.clone())),
             (_, Stage::Abandoned(Some(reason))) => Some(reason.clone()),
-            (Some(NoWorker::Failed(reason) | NoWorker::Unfit { reason, .. }), _) => {
-                Some(reason.clone())
-            }
+            (
+                Some(
+                    NoWorker::Failed(reason)
+                    | NoWorker::TooLarge(reason)
+                    | NoWorker::Unfit { reason, .. },
+                ),
+                _,
+            ) => Some(reason.clone()),
             (None, Stage::Abandoned(None)) => None,
             _ => Some(said()),
         };
@@ -480,7 +602,8 @@ impl<O: Output> Client<O> {
         match (&stage, &reason) {
             (Stage::Lost, Some(reason)) => {
                 let text = reason.to_lowercase();
-                let signs = ["out of memory", "oom", "memory limit", "exit code 137"];
+                let signs =
+                    ["out of memory", "out_of_memory", "oom", "memory limit", "exit code 137"];
                 if link.memory_bytes.is_some() && signs.iter().any(|sign| text.contains(sign)) {
                     self.blame_largest(id);
                 }

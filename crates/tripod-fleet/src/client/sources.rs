@@ -1,7 +1,8 @@
 //! When to ask an engine for a worker, when to release one, and when to give up.
 //!
-//! A fixed machine is tried again for as long as the run lasts, with growing pauses. A pool has no more workers than the
-//! waiting commands fill, and is given up after three in a row that did not come.
+//! A *source* is a fixed machine, or the pool of Slurm or Kubernetes. A source that fails is tried again for as long as
+//! the run lasts, with growing pauses. The run ends if it has no worker and no source has hope of one. A pool has no more
+//! workers than the waiting commands fill.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -9,16 +10,18 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tripod_os::capacity::default_budget_of;
 use tripod_runner::command::Output;
-use tripod_text::units::Elapsed;
+use tripod_text::units::{Elapsed, jobs_for_processors};
 
 use super::link::{Link, Stage};
-use super::{Client, Event, WorkerState, carrier};
+use super::{Client, Event, WorkerState, session};
+use crate::engine::pool::{Pool, Shape};
 use crate::engine::start::NoWorker;
-use crate::engine::{Engine, Order, Pool};
+use crate::engine::{Engine, Order};
 use crate::frame::FromClient;
 use crate::rules::{Offer, Phase, Prospect, WorkerId};
 
-const FAILURES_MAX: u32 = 3;
+/// A source is not hopeless before this many workers in a row have not come.
+const FAILURES_MIN: u32 = 3;
 /// The pause after a failure doubles from the first to the second.
 const PAUSES: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(60)];
 /// A worker that ends sooner without starting a command counts as one that did not come.
@@ -41,39 +44,53 @@ pub(super) struct Source {
     /// Set if another try would not help: whether that is for lack of the directory.
     unfit: Option<bool>,
     next_try: Duration,
-    /// When its last worker that came has ended.
-    left: Option<Duration>,
+    /// When the first of the `failures` happened.
+    failing_since: Duration,
+    /// Whether a worker has come. A pool has also shown that it works when it accepted the trial request.
+    has_worked: bool,
+    /// Whether the user has taken it off the list of hosts.
+    pub(super) is_removed: bool,
     /// The budget of its workers; for a pool, only if they have turned out to have less than was asked for.
     budget_bytes: Option<u64>,
     /// The reasons for a wait that the user was told, without their numbers.
     told: Vec<String>,
+    /// The last smaller size of its workers that the user was told.
+    lowered_to: Option<String>,
 }
 
 impl Source {
     pub(super) fn new(engine: Engine) -> Self {
-        let (engine, next_try) = (Rc::new(engine), Duration::ZERO);
         Self {
-            engine,
+            has_worked: engine.pool().is_some(),
+            engine: Rc::new(engine),
             attended: 0,
             failures: 0,
             problem: None,
             unfit: None,
-            next_try,
-            left: None,
+            next_try: Duration::ZERO,
+            failing_since: Duration::ZERO,
+            is_removed: false,
             budget_bytes: None,
             told: Vec::new(),
+            lowered_to: None,
         }
     }
 
-    fn is_given_up(&self) -> bool {
-        self.unfit.is_some() || (self.engine.pool().is_some() && self.failures >= FAILURES_MAX)
+    /// One of its workers has started a command, or has lasted.
+    pub(super) fn note_success(&mut self) {
+        self.failures = 0;
+        self.has_worked = true;
     }
 
-    /// A machine that has worked before may be back within two leases.
+    fn is_given_up(&self) -> bool {
+        self.unfit.is_some() || self.is_removed
+    }
+
+    /// A source that has worked gets two leases to recover. One that never has, such as a mistyped host, gets no time.
     fn is_hopeless(&self, now: Duration, silence: Duration) -> bool {
-        let is_overdue =
-            self.left.is_none_or(|left| now >= left.saturating_add(silence.saturating_mul(2)));
-        self.is_given_up() || (self.failures >= FAILURES_MAX && is_overdue)
+        let patience = if self.has_worked { silence.saturating_mul(2) } else { Duration::ZERO };
+        self.is_given_up()
+            || (self.failures >= FAILURES_MIN && now >= self.failing_since.saturating_add(patience))
     }
 }
 
@@ -83,6 +100,7 @@ impl<O: Output> Client<O> {
             return;
         }
         self.release_idle(now);
+        self.release_removed();
         for index in 0..self.sources.len() {
             while self.wants_worker(now, index) {
                 self.order(now, index);
@@ -126,22 +144,45 @@ impl<O: Output> Client<O> {
             .values()
             .filter(|link| link.stage == Stage::Coming && link.memory_bytes.is_some());
         let is_unready = |(_, it): &(WorkerId, &crate::rules::Worker)| it.phase == Phase::Closed;
+        // One request at a time is enough to see whether a failing engine is back.
+        if source.failures > 0 && coming.clone().any(|link| link.source == index) {
+            return false;
+        }
         let expected = coming.count() + self.rules.workers().filter(is_unready).count();
         let is_held = self.surroundings.earlier.may_run() && source.attended > 0;
         source.attended < pool.workers
             && is_lacking
             && !is_held
-            && waiting + self.backlog > expected * pool.processors
+            && waiting + self.backlog > expected * self.commands_for_each_worker(pool)
     }
 
-    /// The memory of a new worker of `pool`: for all its processors if that is known, and for the largest command.
+    /// How many commands a worker of `pool` may run at once by `--jobs`.
+    fn jobs_of(&self, pool: Pool) -> usize {
+        let jobs = self
+            .setup
+            .jobs
+            .as_deref()
+            .and_then(|text| jobs_for_processors(text, pool.usual.processors));
+        jobs.map_or(pool.usual.processors, Into::into)
+    }
+
+    /// How many of the waiting commands a worker of `pool` will run at once, by its jobs and its memory.
+    fn commands_for_each_worker(&self, pool: Pool) -> usize {
+        let least_bytes = self.rules.waiting().map(|want| want.bytes).min().flatten().unwrap_or(0);
+        let fitting = default_budget_of(pool.largest_bytes) / least_bytes.max(1);
+        self.jobs_of(pool)
+            .min(fitting.try_into().unwrap_or(usize::MAX))
+            .clamp(1, usize::from(u16::MAX))
+    }
+
+    /// The memory of a new worker of `pool`: for all its jobs if that is known, and for the largest command.
     fn memory_bytes(&self, pool: Pool, wanted_bytes: u64) -> u64 {
-        let count = pool.processors.min(self.rules.waiting().len() + self.backlog) as u64;
+        let count = self.jobs_of(pool).min(self.rules.waiting().len() + self.backlog) as u64;
         let typical = self.rules.waiting().map(|want| want.bytes).min().flatten();
-        let usual_bytes =
-            typical.map_or(pool.memory_bytes, |bytes| Pool::bytes_for(bytes.saturating_mul(count)));
+        let usual_bytes = typical
+            .map_or(pool.usual.memory_bytes, |bytes| Pool::bytes_for(bytes.saturating_mul(count)));
         let bytes = usual_bytes.max(Pool::bytes_for(wanted_bytes)).min(pool.largest_bytes);
-        if pool.is_memory_given { pool.memory_bytes } else { bytes }
+        if pool.is_memory_given { pool.usual.memory_bytes } else { bytes }
     }
 
     fn order(&mut self, now: Duration, index: usize) {
@@ -151,14 +192,17 @@ impl<O: Output> Client<O> {
         let (engine, hangup) = (Rc::clone(&self.sources[index].engine), Rc::new(Notify::new()));
         let wanted_bytes = self.rules.waiting().filter_map(|want| want.bytes).max().unwrap_or(0);
         let wanted_bytes = wanted_bytes.min(self.budget_bytes_of(&self.sources[index]));
-        let memory_bytes = engine.pool().map(|pool| self.memory_bytes(pool, wanted_bytes));
-        let order = Order { tag: self.tag.clone(), number: self.orders, memory_bytes };
-        let name = engine.worker_name(&order).ok_or_else(|| engine.name());
-        let mut link = Link::new(index, name, &order, now, Rc::clone(&hangup));
+        let shape = engine.pool().map(|pool| Shape {
+            memory_bytes: self.memory_bytes(pool, wanted_bytes),
+            ..pool.usual
+        });
+        let order =
+            Order { tag: self.tag.clone(), number: self.orders, shape: shape.unwrap_or_default() };
+        let mut link = Link::new(index, &engine, &order, now, Rc::clone(&hangup));
         link.wanted_bytes = wanted_bytes;
         self.links.insert(order.number, link);
         self.record(order.number, WorkerState::Requested, None);
-        tokio::task::spawn_local(carrier::attend(client, engine, order, hangup));
+        tokio::task::spawn_local(session::attend(client, engine, order, hangup));
     }
 
     /// The largest budget that a worker of `source` may have.
@@ -203,15 +247,34 @@ impl<O: Output> Client<O> {
         self.links.values().filter(|_| is_quiet).filter(is_late).for_each(Link::hang_up);
     }
 
+    /// Lets the workers of removed hosts finish their commands, and then end.
+    fn release_removed(&mut self) {
+        for (id, link) in &mut self.links {
+            link.is_leaving |= self.sources[link.source].is_removed;
+            match self.rules.worker(*id).map(|worker| worker.commands()) {
+                _ if !link.is_leaving => {}
+                None => link.hang_up(),
+                Some(commands) => {
+                    self.rules.set_open(*id, false);
+                    link.outbox()
+                        .filter(|_| commands == 0)
+                        .inspect(|outbox| outbox.send(&FromClient::Stop));
+                }
+            }
+        }
+    }
+
     fn explain_waits(&mut self, now: Duration) {
         let mut messages = Vec::new();
         for link in self.links.values().filter(|link| link.stage == Stage::Coming) {
             let (source, waited) =
                 (&mut self.sources[link.source], now.saturating_sub(link.ordered));
-            let reason = link
+            // The message of a carrier says less than its engine will in a moment.
+            let of_carrier = link
                 .words
                 .back()
-                .filter(|reason| !reason.is_empty() && link.memory_bytes.is_some());
+                .filter(|_| link.memory_bytes.is_some() && waited >= EXPECTED_WITHIN[0]);
+            let reason = link.waits_for.as_ref().or(of_carrier);
             let kind = reason.map(|reason| {
                 reason.replace(|c: char| !c.is_alphabetic(), "").chars().take(30).collect()
             });
@@ -260,10 +323,23 @@ impl<O: Output> Client<O> {
         let has_served =
             link.has_worked || (has_come && now >= link.ordered + SHORT_LIFE) || is_preempted;
         if has_served {
-            (source.failures, source.left) = (0, Some(now));
+            source.note_success();
         }
         let Some(reason) = reason.filter(|_| !has_served) else { return };
-        source.next_try = now + (PAUSES[0] * 2_u32.pow(source.failures.min(10))).min(PAUSES[1]);
+        if let Some(NoWorker::TooLarge(_)) = error {
+            // Several requests of the same size are refused together.
+            let message = format!("{}: {reason}", source.engine.name());
+            let amount = reason.rsplit(',').next().unwrap_or_default();
+            if source.lowered_to.replace(amount.to_owned()).as_deref() != Some(amount) {
+                self.say(message);
+            }
+            return;
+        }
+        if source.failures == 0 {
+            source.failing_since = now;
+        }
+        let pause_max = PAUSES[1].min(self.setup.silence / 2).max(PAUSES[0]);
+        source.next_try = now + (PAUSES[0] * 2_u32.pow(source.failures.min(10))).min(pause_max);
         source.failures = source.failures.saturating_add(1);
         if let Some(NoWorker::Unfit { lacks_directory, .. }) = error {
             source.unfit = Some(*lacks_directory);
@@ -284,7 +360,7 @@ impl<O: Output> Client<O> {
             link.stage == Stage::Coming
                 && link.memory_bytes.is_none()
                 && source.problem.is_none()
-                && source.left.is_none()
+                && !source.has_worked
                 && source.told.is_empty()
                 && self.now() >= link.ordered + EXPECTED_WITHIN[1]
         };

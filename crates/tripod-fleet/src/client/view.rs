@@ -130,7 +130,12 @@ impl<O: Output> Fleet<O> {
         let client = self.client.borrow();
         let linked = client.links.iter().filter_map(|(id, link)| {
             let (state, reason) = match link.stage {
-                Stage::Coming => ("starting", link.last_words()),
+                Stage::Coming => {
+                    ("starting", link.waits_for.clone().unwrap_or_else(|| link.last_words()))
+                }
+                Stage::Working if client.rules.worker(*id)?.is_detached => {
+                    ("starting", format!("connecting again; {}", link.last_words()))
+                }
                 Stage::Working if client.rules.worker(*id)?.is_set_aside() => {
                     ("avoided", link.problem.clone())
                 }
@@ -142,8 +147,11 @@ impl<O: Output> Fleet<O> {
                 (Arc::clone(&link.name), client.totals_of(*id).unwrap_or_default());
             Some(Machine { name, state, reason, totals, done: link.done })
         });
-        let absent =
-            client.sources.iter().filter(|source| source.attended == 0).filter_map(|source| {
+        let absent = client
+            .sources
+            .iter()
+            .filter(|source| source.attended == 0 && !source.is_removed)
+            .filter_map(|source| {
                 let (name, reason) = (source.engine.name().into(), source.problem.clone()?);
                 Some(Machine {
                     name,

@@ -1,9 +1,14 @@
 //! Machines that the user's own `ssh` reaches, written as for GNU parallel.
 
+use std::collections::HashSet;
 use std::ffi::OsString;
 use std::num::NonZeroUsize;
+use std::path::PathBuf;
 
-use super::{Carrier, CarrierKind, Options, PlanError, by_shell};
+use tripod_text::printable::one_line;
+use tripod_text::text_file;
+
+use super::{Carrier, CarrierKind, Engine, Options, PlanError, by_shell};
 
 /// `[PROCESSORS/][COMMAND ][USER@]HOST[:PORT]`, or `:` for this machine.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -14,7 +19,53 @@ pub struct Login {
     destination: String,
 }
 
+/// The hosts of `--sshlogin` and `--sshloginfile`.
+#[derive(Debug, Default, Clone)]
+pub struct HostList {
+    /// The hosts that stay for the whole run.
+    pub fixed: Vec<Login>,
+    /// Files that can be read again and again.
+    pub files: Vec<PathBuf>,
+    /// A command for the shell that replaces `ssh`.
+    pub ssh: Option<String>,
+}
+
+impl HostList {
+    pub const FILE_BYTES_MAX: u64 = 1 << 20;
+
+    /// The hosts as the files have them now. As in GNU parallel, a login counts once however often it is named.
+    pub fn read(&self) -> Result<Vec<Login>, PlanError> {
+        let mut logins = self.fixed.clone();
+        for path in &self.files {
+            let text = text_file::read(path, Self::FILE_BYTES_MAX).map_err(|error| {
+                PlanError::HostFile(format!(
+                    "{}: {}",
+                    one_line(path),
+                    error.with_remedy("name a readable file")
+                ))
+            })?;
+            logins.extend(Login::parse_file(&text)?);
+        }
+        let mut seen = HashSet::new();
+        logins.retain(|login| seen.insert(login.clone()));
+        Ok(logins)
+    }
+
+    pub(crate) fn engine(&self, login: &Login) -> Engine {
+        Engine::Fixed(login.carrier(&Options { ssh: self.ssh.clone(), ..Options::default() }))
+    }
+}
+
 impl Login {
+    /// Parses a file of `--sshloginfile`, which may have comments and blank lines.
+    pub fn parse_file(text: &str) -> Result<Vec<Self>, PlanError> {
+        let lines = text
+            .split(['\n', '\r'])
+            .map(str::trim)
+            .filter(|line| !line.is_empty() && !line.starts_with('#'));
+        Ok(lines.map(Self::parse_list).collect::<Result<Vec<_>, _>>()?.concat())
+    }
+
     /// Parses logins that commas or line ends separate. Two commas are one that belongs to a login.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, PlanError> {
         let escaped = text.replace(",,", "\0").replace("\\,", "\0");
@@ -48,7 +99,13 @@ impl Login {
         let (name, processors) =
             (Some(self.destination.clone()), self.processors.map(NonZeroUsize::get));
         if self.destination == ":" {
-            return Carrier { name, processors, words: Vec::new(), kind: CarrierKind::Local };
+            return Carrier {
+                name,
+                processors,
+                words: Vec::new(),
+                kind: CarrierKind::Local,
+                login: Some(self.clone()),
+            };
         }
         let command = self.command.as_ref().or(options.ssh.as_ref());
         let mut words = command.map_or_else(|| vec!["ssh".into()], |command| by_shell(command));
@@ -72,7 +129,7 @@ impl Login {
         let (host, port) = self.destination.rsplit_once(':').filter(has_port).unzip();
         words.extend(port.into_iter().flat_map(|port| ["-p", port]).map(OsString::from));
         words.push(host.unwrap_or(&self.destination).replace(['[', ']'], "").into());
-        Carrier { name, processors, words, kind: CarrierKind::Login }
+        Carrier { name, processors, words, kind: CarrierKind::Login, login: Some(self.clone()) }
     }
 }
 

@@ -3,29 +3,25 @@
 //! The worker starts by `kubectl exec`, because `attach` would put all output into the logs of the cluster. The pod's own
 //! process only waits for it, so an abandoned Job ends and then removes itself.
 
+use std::cell::Cell;
 use std::ffi::OsString;
-use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use tripod_os::process::reaper::Reaper;
 
+use super::pool::{Obstacle, Pool, Shape, Status};
 use super::tool::{self, ask};
-use super::{Options, Order, PlanError, Pool};
+use super::{Options, Order, PlanError};
+
+mod status;
 
 /// Small pods find room in most clusters.
-const PROCESSORS_DEFAULT: usize = 2;
+const DEFAULT: Shape = Shape { processors: 2, memory_bytes: 0, lifetime: None };
 const LABEL: &str = "tripod-run";
-/// The time between two looks at a pod grows from the first to the second.
-const POLL_EVERY: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(5)];
-/// A pod that waits for one of these reasons will hardly start.
-const FAULTS: [&str; 6] = [
-    "ErrImagePull",
-    "ImagePullBackOff",
-    "InvalidImageName",
-    "ErrImageNeverPull",
-    "CreateContainerConfigError",
-    "CreateContainerError",
-];
+/// The label by which a Job and its pod are found together.
+const JOB_LABEL: &str = "tripod-job";
+/// The user and group `nobody`.
+const NOBODY: u32 = 65_534;
 
 /// The process of a pod. It waits five minutes for a worker, then for its end, and passes SIGTERM on to it.
 const KEEPER: &str = r#"file=/dev/shm/$0; left=300
@@ -36,7 +32,9 @@ rm -f "$file""#;
 
 #[derive(Debug)]
 pub(crate) struct Kubernetes {
-    pub(super) pool: Pool,
+    pub(super) pool: Cell<Pool>,
+    /// What the user should know about the pods.
+    pub(super) advice: Option<&'static str>,
     arguments: Vec<OsString>,
     /// A Pod, whose first container has an image.
     template: Value,
@@ -46,12 +44,22 @@ pub(super) fn job_name(order: &Order) -> String {
     format!("tripod-{}-{}", order.tag, order.number)
 }
 
+/// Tells the [`KEEPER`] which process the worker is.
+pub(super) fn prelude(order: &Order) -> String {
+    format!("echo $$ >/dev/shm/{}", job_name(order))
+}
+
 impl Kubernetes {
     /// Lets the server check a Job.
     pub(super) fn check(options: &Options, tag: &str) -> Result<Self, PlanError> {
         let template = json!({ "spec": { "automountServiceAccountToken": false, "containers": [{ "name": "worker" }] } });
-        let pool = Pool::new(options, PROCESSORS_DEFAULT, None);
-        let mut kubernetes = Self { pool, arguments: options.engine_args.clone(), template };
+        let pool = Pool::new(options, DEFAULT, None);
+        let mut kubernetes = Self {
+            pool: Cell::new(pool),
+            advice: None,
+            arguments: options.engine_args.clone(),
+            template,
+        };
         kubernetes.pin_context();
         if let Some(path) = &options.pod_template {
             let words =
@@ -64,13 +72,51 @@ impl Kubernetes {
         }
         let image = &mut kubernetes.template["spec"]["containers"][0]["image"];
         *image = options.image.as_deref().or(image.as_str()).ok_or(PlanError::NoImage)?.into();
-        let job = kubernetes.job(&Order { tag: tag.to_owned(), number: 0, memory_bytes: None });
-        ask(
-            "kubectl",
-            kubernetes.kubectl(["create", "--dry-run=server", "--filename=-"]),
-            job.as_bytes(),
-        )?;
+        let order = Order { tag: tag.to_owned(), number: 0, shape: pool.usual };
+        kubernetes.try_out(&kubernetes.job(&order))?;
+        if kubernetes.security_refusal(&order).is_some() {
+            kubernetes.restrict();
+            kubernetes.security_refusal(&order).map_or(Ok(()), Err)?;
+        }
         Ok(kubernetes)
+    }
+
+    /// Lets the server check an `object` without creating it.
+    fn try_out(&self, object: &Value) -> Result<(), PlanError> {
+        let words = self.kubectl(["create", "--dry-run=server", "--filename=-"]);
+        ask("kubectl", words, object.to_string().as_bytes()).map(drop)
+    }
+
+    /// The server checks the security standard of a namespace only for pods. It accepts a Job whose pod it will refuse.
+    fn security_refusal(&self, order: &Order) -> Option<PlanError> {
+        let mut pod = self.job(order)["spec"]["template"].take();
+        pod["apiVersion"] = "v1".into();
+        pod["kind"] = "Pod".into();
+        pod["metadata"]["name"] = job_name(order).into();
+        self.try_out(&pod).err().filter(|error| error.to_string().contains("violates PodSecurity"))
+    }
+
+    /// Adds what the standard `restricted` demands, where the template says nothing else.
+    fn restrict(&mut self) {
+        let set_default = |field: &mut Value, value: Value| {
+            if field.is_null() {
+                *field = value;
+            }
+        };
+        let spec = &mut self.template["spec"];
+        let context = &mut spec["securityContext"];
+        set_default(&mut context["runAsNonRoot"], true.into());
+        set_default(&mut context["seccompProfile"], json!({ "type": "RuntimeDefault" }));
+        let lacks_user = context["runAsUser"].is_null();
+        if lacks_user && spec["containers"][0]["securityContext"]["runAsUser"].is_null() {
+            spec["securityContext"]["runAsUser"] = NOBODY.into();
+            self.advice = Some(
+                "the namespace forbids root, so commands run as user 65534; choose another user with --pod-template",
+            );
+        }
+        let context = &mut spec["containers"][0]["securityContext"];
+        set_default(&mut context["allowPrivilegeEscalation"], false.into());
+        set_default(&mut context["capabilities"]["drop"], json!(["ALL"]));
     }
 
     /// Keeps the run in its cluster and namespace if the user switches to others. The user's own options come later, and win.
@@ -100,101 +146,86 @@ impl Kubernetes {
             .collect()
     }
 
-    fn job(&self, order: &Order) -> String {
+    fn job(&self, order: &Order) -> Value {
         let (name, mut spec) = (job_name(order), self.template["spec"].clone());
         let container = &mut spec["containers"][0];
         container["command"] = json!(["sh", "-c", KEEPER, name]);
         container["args"] = Value::Null;
-        let mebibytes = order.memory_bytes.unwrap_or(self.pool.memory_bytes).div_ceil(1 << 20);
+        let mebibytes = order.shape.memory_bytes.div_ceil(1 << 20);
         for kind in ["requests", "limits"] {
-            container["resources"][kind]["cpu"] = self.pool.processors.to_string().into();
+            container["resources"][kind]["cpu"] = order.shape.processors.to_string().into();
             container["resources"][kind]["memory"] = format!("{mebibytes}Mi").into();
         }
         spec["restartPolicy"] = "Never".into();
-        if let Some(lifetime) = self.pool.lifetime {
+        if let Some(lifetime) = order.shape.lifetime {
             spec["activeDeadlineSeconds"] = lifetime.as_secs().max(1).into();
         }
         let own = &self.template["metadata"];
         let mut metadata = json!({ "labels": own["labels"], "annotations": own["annotations"] });
         metadata["labels"][LABEL] = order.tag.as_str().into();
-        let job = json!({
+        metadata["labels"][JOB_LABEL] = name.as_str().into();
+        json!({
             "apiVersion": "batch/v1",
             "kind": "Job",
             "metadata": { "name": name, "labels": metadata["labels"] },
             "spec": { "backoffLimit": 0, "ttlSecondsAfterFinished": 60, "template": { "metadata": metadata, "spec": spec } },
-        });
-        job.to_string()
+        })
     }
 
     pub(super) async fn create(&self, reaper: &Reaper, order: &Order) -> Result<(), String> {
         let words = self.kubectl(["create", "--validate=false", "--filename=-"]);
-        tool::run(reaper, words, self.job(order).as_bytes()).await.map(drop)
+        tool::run(reaper, words, self.job(order).to_string().as_bytes()).await.map(drop)
     }
 
-    /// Waits until the pod runs, but only with `patience` for a fault. Returns the carrier, and a line for its shell.
-    pub(super) async fn until_running(
+    pub(super) async fn status(&self, reaper: &Reaper, order: &Order) -> Status {
+        // The API server may be back in a moment.
+        self.read_status(reaper, order)
+            .await
+            .unwrap_or_else(|error| Status::Doubtful(Obstacle::new(error)))
+    }
+
+    async fn read_status(&self, reaper: &Reaper, order: &Order) -> Result<Status, String> {
+        let name = job_name(order);
+        let objects =
+            self.get(reaper, "jobs,pods", &format!("--selector={JOB_LABEL}={name}")).await?;
+        let [job, pod] =
+            ["Job", "Pod"].map(|kind| objects.iter().find(|object| object["kind"] == kind));
+        if let Some(status) = status::of_objects(job, pod) {
+            return Ok(status);
+        }
+        let subject = pod.and_then(|pod| pod["metadata"]["name"].as_str()).unwrap_or(&name);
+        // A role may lack the right to read events.
+        let events = self
+            .get(reaper, "events", &format!("--field-selector=involvedObject.name={subject}"))
+            .await;
+        Ok(events.map_or_else(Status::Waiting, |events| status::of_events(&events, pod)))
+    }
+
+    pub(super) async fn cause_of_end(&self, reaper: &Reaper, pod: &str) -> Option<String> {
+        let pods = self
+            .get(reaper, "pods", &format!("--field-selector=metadata.name={pod}"))
+            .await
+            .ok()?;
+        pods.first().map_or_else(|| Some("the pod was deleted".to_owned()), status::cause_of_end)
+    }
+
+    async fn get(
         &self,
         reaper: &Reaper,
-        order: &Order,
-        patience: Duration,
-        explain: impl Fn(String),
-    ) -> Result<(Vec<OsString>, String), String> {
-        let (job, begun, mut faulty) = (job_name(order), Instant::now(), None);
-        let get = async |kind: &str, selector: &str| {
-            let list =
-                tool::run(reaper, self.kubectl(["get", kind, selector, "--output=json"]), &[])
-                    .await?;
-            let mut list: Value =
-                serde_json::from_str(&list).map_err(|error| format!("kubectl get: {error}"))?;
-            Ok::<_, String>(list["items"].as_array_mut().and_then(Vec::pop))
-        };
-        loop {
-            tokio::time::sleep((begun.elapsed() / 4).clamp(POLL_EVERY[0], POLL_EVERY[1])).await;
-            let (reason, is_fault) = match get("pods", &format!("--selector=job-name={job}")).await
-            {
-                Ok(Some(pod)) if pod["status"]["phase"] == "Running" => {
-                    let name = pod["metadata"]["name"].as_str().unwrap_or_default();
-                    let container =
-                        self.template["spec"]["containers"][0]["name"].as_str().unwrap_or_default();
-                    let words = self.kubectl([
-                        "exec",
-                        "--stdin",
-                        name,
-                        &format!("--container={container}"),
-                        "--",
-                    ]);
-                    return Ok((words, format!("echo $$ >/dev/shm/{job}")));
-                }
-                Ok(Some(pod))
-                    if matches!(pod["status"]["phase"].as_str(), Some("Failed" | "Succeeded")) =>
-                {
-                    return Err(format!("the pod has ended: {}", reason_of(&pod)));
-                }
-                Ok(Some(pod)) => {
-                    let reason = reason_of(&pod);
-                    let is_fault = FAULTS.iter().any(|fault| reason.starts_with(fault));
-                    (reason, is_fault)
-                }
-                // A quota accepts the Job, and refuses its pod.
-                Ok(None) if begun.elapsed() > POLL_EVERY[1] / 5 => {
-                    let event =
-                        get("events", &format!("--field-selector=involvedObject.name={job}")).await;
-                    let event = event.ok().flatten().unwrap_or_default();
-                    // Somebody has removed the pod before it ran, or the Job has failed.
-                    let is_over = ["SuccessfulCreate", "BackoffLimitExceeded"]
-                        .iter()
-                        .any(|it| event["reason"] == *it);
-                    (in_words(&event), is_over)
-                }
-                Ok(None) => continue,
-                Err(reason) => (reason, true),
-            };
-            faulty = is_fault.then(|| faulty.unwrap_or_else(Instant::now));
-            if faulty.is_some_and(|since| since.elapsed() >= patience) {
-                return Err(reason);
-            }
-            explain(reason);
-        }
+        kinds: &str,
+        selector: &str,
+    ) -> Result<Vec<Value>, String> {
+        let list =
+            tool::run(reaper, self.kubectl(["get", kinds, selector, "--output=json"]), &[]).await?;
+        let mut list: Value =
+            serde_json::from_str(&list).map_err(|error| format!("kubectl get: {error}"))?;
+        Ok(list["items"].as_array_mut().map(std::mem::take).unwrap_or_default())
+    }
+
+    /// The words that run a program in the worker's container of the `pod`.
+    pub(super) fn exec(&self, pod: &str) -> Vec<OsString> {
+        let container = self.template["spec"]["containers"][0]["name"].as_str().unwrap_or_default();
+        self.kubectl(["exec", "--stdin", pod, &format!("--container={container}"), "--"])
     }
 
     pub(super) async fn delete(&self, reaper: &Reaper, order: &Order) {
@@ -216,28 +247,4 @@ impl Kubernetes {
             "--ignore-not-found",
         ])
     }
-}
-
-/// Why a pod does not run.
-fn reason_of(pod: &Value) -> String {
-    let status = &pod["status"];
-    let lists = ["initContainerStatuses", "containerStatuses"].map(|list| status[list].as_array());
-    let states = lists.into_iter().flatten().flatten().map(|container| &container["state"]);
-    let states = states
-        .flat_map(|state| [&state["waiting"], &state["terminated"]])
-        .filter(|it| it["reason"] != "Completed");
-    let conditions =
-        status["conditions"].as_array().into_iter().flatten().filter(|it| it["status"] == "False");
-    [status]
-        .into_iter()
-        .chain(states)
-        .chain(conditions)
-        .map(in_words)
-        .find(|it| !it.is_empty())
-        .unwrap_or_default()
-}
-
-fn in_words(state: &Value) -> String {
-    Vec::from_iter(["reason", "message"].into_iter().filter_map(|field| state[field].as_str()))
-        .join(": ")
 }

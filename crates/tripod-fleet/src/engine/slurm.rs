@@ -1,27 +1,27 @@
-//! Slurm: a step on each node of the allocation, or from a login node a job for each worker.
+//! Slurm: a step on each node of the allocation, or a job for each worker.
 //!
-//! Each worker has an `srun` of its own, because one for many nodes copies its input to all and mixes their output. A job
-//! waits in its `srun`, so nothing polls.
+//! Each worker has an `srun` of its own, because one `srun` for many nodes copies its input to all and mixes their output.
+//! While a job waits, `squeue` tells why.
 
+use std::cell::Cell;
 use std::env;
 use std::ffi::OsString;
 use std::time::Duration;
 
-use super::tool::ask;
-use super::{Carrier, Options, Order, PlanError, Pool};
+use tripod_os::process::reaper::Reaper;
 
-const PROCESSORS_DEFAULT: usize = 8;
-const TIME_DEFAULT: Duration = Duration::from_secs(3600);
-/// What every `srun` gets. The variables that it would follow are meant for the user's own steps.
-const SRUN: [&str; 15] = [
-    "env",
-    "-uSLURM_LABELIO",
-    "-uSLURM_UNBUFFEREDIO",
-    "-uSRUN_CPUS_PER_TASK",
-    "-uSLURM_TRES_PER_TASK",
-    "-uSLURM_NTASKS_PER_NODE",
-    "-uSLURM_STDOUTMODE",
-    "-uSLURM_STDINMODE",
+use super::pool::{Grant, Pool, Resource, Shape, Status};
+use super::tool::{self, ask};
+use super::{Carrier, Options, Order, PlanError};
+use arguments::{Arguments, parse_time};
+
+mod arguments;
+mod reasons;
+
+const DEFAULT: Shape =
+    Shape { processors: 8, memory_bytes: 0, lifetime: Some(Duration::from_secs(3600)) };
+/// What every `srun` gets.
+const SRUN: [&str; 7] = [
     "srun",
     "--nodes=1",
     "--ntasks=1",
@@ -31,112 +31,237 @@ const SRUN: [&str; 15] = [
     "--overlap",
     "--export=ALL",
 ];
+/// `srun` would follow these variables, but they are meant for the user's own steps.
+const STEP_VARIABLES: [&str; 7] = [
+    "SLURM_LABELIO",
+    "SLURM_UNBUFFEREDIO",
+    "SRUN_CPUS_PER_TASK",
+    "SLURM_TRES_PER_TASK",
+    "SLURM_NTASKS_PER_NODE",
+    "SLURM_STDOUTMODE",
+    "SLURM_STDINMODE",
+];
+/// Makes a new job tell its ID, and the time that Slurm has really given to it.
+pub(super) const PRELUDE: &str = r#"printf '\n@tripod job %s %s\n' "$SLURM_JOB_ID" "$(squeue -h -j "$SLURM_JOB_ID" -o %L 2>/dev/null </dev/null)""#;
 
 #[derive(Debug)]
 pub(crate) struct Slurm {
-    pub(super) pool: Pool,
-    arguments: Vec<OsString>,
+    pub(super) pool: Cell<Pool>,
+    arguments: Arguments,
+    /// The value of `--worker-cpus`, unless an argument of `srun` overrides it.
+    processors: Option<usize>,
+    /// False where the cluster does not allot memory.
+    asks_for_memory: bool,
+}
+
+fn is_inside_job() -> bool {
+    env::var_os("SLURM_JOB_ID").is_some()
+}
+
+/// The words that run a program without the variables that are `unwanted`.
+fn without_variables(unwanted: impl Fn(&str) -> bool) -> Vec<OsString> {
+    let names = env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    let options = names.filter(|name| unwanted(name)).map(|name| format!("-u{name}").into());
+    ["env".into()].into_iter().chain(options).collect()
 }
 
 /// The carriers to the nodes of the job around this process; `None` if there is no such job.
 pub(super) fn nodes_of_allocation(options: &Options) -> Result<Option<Vec<Carrier>>, PlanError> {
-    let Some(list) = env::var_os("SLURM_JOB_ID").and(env::var_os("SLURM_JOB_NODELIST")) else {
+    // A heterogeneous job has a list for each of its components.
+    let of_component = |index: u32| {
+        let list = env::var_os(format!("SLURM_JOB_NODELIST_HET_GROUP_{index}"))?;
+        Some((list, Some(format!("--het-group={index}"))))
+    };
+    let mut lists = Vec::from_iter((0..).map_while(of_component));
+    if lists.is_empty() {
+        lists.extend(env::var_os("SLURM_JOB_NODELIST").map(|list| (list, None)));
+    }
+    if lists.is_empty() || !is_inside_job() {
         return Ok(None);
-    };
-    let names = ask("scontrol", ["scontrol".into(), "show".into(), "hostnames".into(), list], &[])?;
-    let carrier = |name: &str| {
-        let own =
-            ["--whole", "--job-name=tripod", &format!("--nodelist={name}")].map(OsString::from);
-        let words =
-            SRUN.map(OsString::from).into_iter().chain(own).chain(options.engine_args.clone());
-        Carrier { name: Some(name.to_owned()), words: words.collect(), ..Carrier::default() }
-    };
-    Ok(Some(names.lines().map(carrier).collect()))
+    }
+    let mut carriers = Vec::new();
+    for (list, component) in lists {
+        let names =
+            ask("scontrol", ["scontrol".into(), "show".into(), "hostnames".into(), list], &[])?;
+        for name in names.lines() {
+            let mut words = without_variables(|name| STEP_VARIABLES.contains(&name));
+            words.extend(SRUN.map(OsString::from));
+            words.extend(
+                ["--whole", "--job-name=tripod", &format!("--nodelist={name}")].map(OsString::from),
+            );
+            words.extend(component.iter().map(OsString::from));
+            words.extend(options.engine_args.iter().cloned());
+            carriers.push(Carrier { name: Some(name.to_owned()), words, ..Carrier::default() });
+        }
+    }
+    Ok(Some(carriers))
 }
 
 impl Slurm {
-    /// Lets Slurm refuse a request that can never be met.
+    /// Finds a request that Slurm accepts. Only values that the user has not chosen are changed for that.
     pub(super) fn check(options: &Options, tag: &str) -> Result<Self, PlanError> {
-        let mut pool = Pool::new(options, PROCESSORS_DEFAULT, largest_node(&options.engine_args));
-        pool.lifetime.get_or_insert(TIME_DEFAULT);
-        let slurm = Self { pool, arguments: options.engine_args.clone() };
-        let order = Order { tag: tag.to_owned(), number: 0, memory_bytes: None };
-        ask(
-            "srun",
-            slurm.words(&order).into_iter().chain(["--test-only".into(), "true".into()]),
-            &[],
-        )?;
-        Ok(slurm)
+        let arguments = Arguments::new(options, |name| env::var(name).ok());
+        let node = largest_node(&arguments);
+        let pool = Pool::new(&arguments.applied_to(options), DEFAULT, node);
+        let mut slurm = Self {
+            pool: Cell::new(pool),
+            processors: options.processors.filter(|_| !arguments.has_processors()).map(Into::into),
+            asks_for_memory: node.is_none_or(|node| node.memory_bytes < u64::MAX),
+            arguments,
+        };
+        let refusal = slurm.lower_until_accepted(tag).err();
+        if refusal.is_some() && slurm.asks_for_memory && !pool.is_memory_given {
+            // Some sites refuse every request for memory.
+            slurm.pool.set(pool);
+            slurm.asks_for_memory = false;
+            if slurm.lower_until_accepted(tag).is_ok() {
+                return Ok(slurm);
+            }
+        }
+        refusal.map_or(Ok(slurm), Err)
+    }
+
+    fn lower_until_accepted(&self, tag: &str) -> Result<(), PlanError> {
+        loop {
+            let pool = self.pool.get();
+            let order = Order { tag: tag.to_owned(), number: 0, shape: pool.usual };
+            let trial = self.words(&order).into_iter().chain(["--test-only".into(), "true".into()]);
+            let Err(error) = ask("srun", trial, &[]) else { return Ok(()) };
+            let excess = Resource::named_in(&error.to_string());
+            self.pool.set(excess.and_then(|excess| pool.lowered(pool.usual, excess)).ok_or(error)?);
+        }
     }
 
     pub(super) fn words(&self, order: &Order) -> Vec<OsString> {
-        let own = [
-            format!("--job-name=tripod-{}", order.tag),
-            format!("--cpus-per-task={}", self.pool.processors),
-            format!(
-                "--mem={}M",
-                order.memory_bytes.unwrap_or(self.pool.memory_bytes).div_ceil(1 << 20)
-            ),
-            format!(
-                "--time={}",
-                self.pool.lifetime.unwrap_or(TIME_DEFAULT).as_secs().div_ceil(60).max(1)
-            ),
-        ];
-        // Some sites require `--mem-per-cpu` or `--mem-per-gpu`, which exclude `--mem`.
-        let has_memory =
-            self.arguments.iter().any(|word| word.as_encoded_bytes().starts_with(b"--mem-per-"));
-        let own = own.into_iter().filter(|word| !(has_memory && word.starts_with("--mem=")));
-        SRUN.map(OsString::from)
-            .into_iter()
-            .chain(own.map(OsString::from))
-            .chain(self.arguments.clone())
-            .collect()
+        // With the variables of a job around this process, `srun` would start a step of that job.
+        let is_of_job = |name: &str| {
+            (name.starts_with("SLURM") || name.starts_with("SRUN_"))
+                && !["SLURM_CONF", "SLURM_CONF_SERVER", "SLURM_JWT"].contains(&name)
+        };
+        let mut words = without_variables(|name| {
+            STEP_VARIABLES.contains(&name) || (is_inside_job() && is_of_job(name))
+        });
+        words.extend(SRUN.map(OsString::from));
+        words.push(format!("--job-name=tripod-{}", order.tag).into());
+        let Shape { processors, memory_bytes, lifetime } = order.shape;
+        if !self.arguments.has_processors() {
+            words.push(format!("--cpus-per-task={processors}").into());
+        }
+        if self.asks_for_memory && !self.arguments.has_memory() {
+            words.push(format!("--mem={}M", memory_bytes.div_ceil(1 << 20)).into());
+        }
+        words.extend(
+            lifetime.map(|time| format!("--time={}", time.as_secs().div_ceil(60).max(1)).into()),
+        );
+        words.extend(self.arguments.words().iter().cloned());
+        words
+    }
+
+    /// The worker reads its processors, and memory that the user has asked for, from its job.
+    pub(super) fn expected_grant(&self, shape: Shape) -> Grant {
+        Grant {
+            place: None,
+            processors: self.processors,
+            memory_bytes: Some(shape.memory_bytes).filter(|_| !self.arguments.has_memory()),
+            lifetime: shape.lifetime,
+        }
+    }
+
+    /// The state of the job for `order`. `srun_words` are the messages of its `srun`.
+    pub(super) async fn status(&self, reaper: &Reaper, order: &Order, srun_words: &str) -> Status {
+        // `srun --quiet` does not name its job. The other jobs of this run then wait for the same reasons.
+        let selection = match queued_job(srun_words) {
+            Some(id) => [format!("--jobs={id}"), "--states=all".to_owned()],
+            None => [format!("--name=tripod-{}", order.tag), "--states=PENDING".to_owned()],
+        };
+        let jobs = match self.squeue(reaper, &selection, "%i|%T|%r").await {
+            Ok(jobs) => jobs,
+            // `srun` outlasts an outage of the controller, and the job keeps its place in the queue.
+            Err(error) => return Status::Waiting(error),
+        };
+        let Some([id, state, reason]) = jobs.lines().find_map(fields) else {
+            return Status::Waiting(String::new());
+        };
+        let mut is_alone = false;
+        if reasons::is_limit_of_user(reason) {
+            let own =
+                [user_option(), "--states=RUNNING,COMPLETING,CONFIGURING,SUSPENDED".to_owned()];
+            is_alone = self.squeue(reaper, &own, "%i|").await.is_ok_and(|jobs| !jobs.contains('|'));
+        }
+        reasons::status_of(id, state, reason, is_alone)
+    }
+
+    /// How the job with this `id` has ended, if Slurm has ended it.
+    pub(super) async fn cause_of_end(&self, reaper: &Reaper, id: &str) -> Option<String> {
+        let selection = [format!("--jobs={id}"), "--states=all".to_owned()];
+        let jobs = self.squeue(reaper, &selection, "%i|%T|%r").await.ok()?;
+        let [id, state, _] = jobs.lines().find_map(fields)?;
+        let causes =
+            ["OUT_OF_MEMORY", "TIMEOUT", "PREEMPTED", "NODE_FAIL", "BOOT_FAIL", "DEADLINE"];
+        causes.contains(&state).then(|| format!("job {id} has the state {state}"))
+    }
+
+    async fn squeue(
+        &self,
+        reaper: &Reaper,
+        selection: &[String],
+        format: &str,
+    ) -> Result<String, String> {
+        let mut words = without_variables(|name| name.starts_with("SQUEUE_"));
+        words.extend(
+            ["squeue", "--noheader", "--all", &format!("--format={format}")].map(OsString::from),
+        );
+        words
+            .extend(selection.iter().cloned().chain(self.arguments.clusters()).map(OsString::from));
+        tool::run(reaper, words, &[]).await
     }
 
     pub(super) fn cleanup(&self, tag: &str) -> Vec<OsString> {
-        let own = [
-            "scancel".to_owned(),
-            format!("--name=tripod-{tag}"),
-            format!("--user={}", tripod_os::process::own_user()),
-        ];
-        let clusters = value_of(&self.arguments, ["-M", "--clusters"])
-            .map(|name| format!("--clusters={name}"));
-        own.into_iter().chain(clusters).map(OsString::from).collect()
+        let own = ["scancel".to_owned(), format!("--name=tripod-{tag}"), user_option()];
+        own.into_iter().chain(self.arguments.clusters()).map(OsString::from).collect()
     }
 }
 
-/// The last value of an option with a short and a long name.
-fn value_of<'a>(arguments: &'a [OsString], [short, long]: [&str; 2]) -> Option<&'a str> {
-    arguments.iter().enumerate().rev().find_map(|(at, word)| match word.to_str()? {
-        word if word == short || word == long => arguments.get(at + 1)?.to_str(),
-        word => word
-            .strip_prefix(long)
-            .and_then(|rest| rest.strip_prefix('='))
-            .or(word.strip_prefix(short)),
-    })
+fn user_option() -> String {
+    format!("--user={}", tripod_os::process::own_user())
 }
 
-/// The processors and the memory of the largest node in the partition.
-fn largest_node(arguments: &[OsString]) -> Option<(usize, u64)> {
-    let partitions = value_of(arguments, ["-p", "--partition"])
-        .map(String::from)
-        .or(env::var("SLURM_PARTITION").ok());
-    let table = ask(
-        "sinfo",
-        ["sinfo", "--noheader", "--exact", "--format=%P %c %m"].map(OsString::from),
-        &[],
-    )
-    .ok()?;
+fn fields<const N: usize>(line: &str) -> Option<[&str; N]> {
+    Vec::from_iter(line.splitn(N, '|')).try_into().ok()
+}
+
+/// The ID in `srun: job 12 queued and waiting for resources`.
+fn queued_job(srun_words: &str) -> Option<u64> {
+    srun_words.split_once(" queued and waiting")?.0.rsplit(' ').next()?.parse().ok()
+}
+
+/// Adds what the line of the [`PRELUDE`] says after `job`.
+pub(crate) fn note_job(grant: &mut Grant, line: &str) {
+    let (id, time_left) = line.split_once(' ').unwrap_or((line, ""));
+    grant.place = id.parse::<u64>().ok().map(|id| id.to_string());
+    grant.lifetime = parse_time(time_left).unwrap_or(grant.lifetime);
+}
+
+/// The largest node of the partition, with the partition's time limit. Memory that Slurm does not allot is unlimited.
+fn largest_node(arguments: &Arguments) -> Option<Shape> {
+    let mut words = without_variables(|name| name.starts_with("SINFO_"));
+    words.extend(
+        ["sinfo", "--noheader", "--all", "--exact", "--format=%P|%c|%m|%l"].map(OsString::from),
+    );
+    words.extend(arguments.clusters().map(OsString::from));
+    let table = ask("sinfo", words, &[]).ok()?;
     let node = |line: &str| {
-        let [partition, processors, mebibytes] = Vec::from_iter(line.split(' ')).try_into().ok()?;
+        let [partition, processors, mebibytes, time] = fields(line)?;
         let is_named =
-            |names: &String| names.split(',').any(|name| name == partition.trim_end_matches('*'));
+            |names: &str| names.split(',').any(|name| name == partition.trim_end_matches('*'));
+        arguments.partitions().map_or(partition.ends_with('*'), is_named).then_some(())?;
         // Where memory is not configured, a node has 1 MiB.
-        let bytes = mebibytes.parse::<u64>().ok().filter(|it| *it > 1)?.saturating_mul(1 << 20);
-        partitions
-            .as_ref()
-            .map_or(partition.ends_with('*'), is_named)
-            .then_some((processors.parse().ok()?, bytes))
+        let mebibytes = Some(mebibytes.parse::<u64>().ok()?).filter(|mebibytes| *mebibytes > 1);
+        Some(Shape {
+            processors: processors.parse().ok()?,
+            memory_bytes: mebibytes.map_or(u64::MAX, |mebibytes| mebibytes.saturating_mul(1 << 20)),
+            lifetime: parse_time(time).flatten(),
+        })
     };
-    table.lines().filter_map(node).max_by_key(|(_, bytes)| *bytes)
+    table.lines().filter_map(node).max_by_key(|node| (node.memory_bytes, node.processors))
 }

@@ -38,11 +38,21 @@ pub(crate) enum NoWorker {
     /// The carrier has ended, and its last words say why.
     Closed,
     Failed(String),
+    /// The engine has refused a default of Tripod, and the next request is smaller.
+    TooLarge(String),
     /// Another try would not help.
     Unfit {
         reason: String,
         lacks_directory: bool,
     },
+}
+
+/// A sign of life of a worker that is starting.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Sign<'a> {
+    Progress,
+    /// What the prelude for Slurm has printed about its job.
+    Job(&'a str),
 }
 
 /// A name for this build. Reading all of it for a hash would take longer than a short run.
@@ -79,12 +89,12 @@ impl OwnProgram {
         [values.as_bytes(), &own, b"'\n", SCRIPT.as_bytes(), b"}\n"].concat()
     }
 
-    /// Talks to the shell until a worker greets. Calls `progress` with each sign of life.
+    /// Talks to the shell until a worker greets. Calls `on_sign` with each sign of life.
     pub(crate) async fn start(
         &self,
         prelude: &str,
         (input, decoder, outbox): (&pipe::Receiver, &mut Decoder, &Outbox),
-        mut progress: impl FnMut(),
+        on_sign: impl Fn(Sign<'_>),
     ) -> Result<(), NoWorker> {
         outbox.send_raw(&self.script(prelude));
         let (mut noise_bytes, mut copies) = (0, 0);
@@ -96,7 +106,10 @@ impl OwnProgram {
             noise_bytes += line.len() + 1;
             match &*String::from_utf8_lossy(line) {
                 GREETING => return Ok(()),
-                "@tripod shell" => progress(),
+                "@tripod shell" => on_sign(Sign::Progress),
+                line if let Some(job) = line.strip_prefix("@tripod job ") => {
+                    on_sign(Sign::Job(job))
+                }
                 "@tripod shell\r" => {
                     return Err(unfit(
                         "the carrier is a terminal, which changes data; leave out -t",
@@ -104,9 +117,10 @@ impl OwnProgram {
                 }
                 "@tripod send" if copies < COPIES_MAX => {
                     copies += 1;
-                    let sent =
-                        async { send(exec::open_own_program()?, outbox, &mut progress).await }
-                            .await;
+                    let sent = async {
+                        send(exec::open_own_program()?, outbox, || on_sign(Sign::Progress)).await
+                    }
+                    .await;
                     sent.map_err(|error| {
                         NoWorker::Failed(format!("cannot read this program: {error}"))
                     })?;

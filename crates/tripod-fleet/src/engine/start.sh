@@ -2,7 +2,17 @@
 # The shell reads this from the client, so no other program may read the standard input unasked.
 say() { printf '\n@tripod %s\n' "$1"; }
 id_of() { "$1" worker --id 2>/dev/null </dev/null; }
-become() { exec "$1" worker $options; }
+# dash drops the functions that the login has exported, such as `module`. Linux still has them; here each is one line.
+functions=$(tr '\n\0' '\1\n' 2>/dev/null </proc/$$/environ | grep '^BASH_FUNC_' 2>/dev/null)
+become() {
+    set -- "$1" worker $options
+    [ -z "$functions" ] && exec "$@"
+    set -f
+    IFS='
+'
+    for definition in $functions; do set -- "$(printf %s "$definition" | tr '\1' '\n')" "$@"; done
+    exec env "$@"
+}
 is_private() { [ -d "$1" ] && [ -O "$1" ] && [ ! -L "$1" ]; }
 # Below this level, a bash that sees the variables of ssh reads .bashrc before each command.
 export SHLVL=2

@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const MESSAGE_WIDTH_MAX: usize = 600;
 
 /// A command in a process group of its own, out of reach of Ctrl-C.
-pub(super) fn command(words: impl IntoIterator<Item = OsString>) -> Command {
+pub(crate) fn command(words: impl IntoIterator<Item = OsString>) -> Command {
     let mut words = words.into_iter();
     let mut command = Command::new(words.next().unwrap_or_default());
     command.args(words).process_group(0);

@@ -46,11 +46,59 @@ pub struct Decoder {
     start: usize,
     end: usize,
     is_busy: bool,
+    /// The total length of the frames that were taken.
+    position: u64,
+    /// The position that the other side was told last.
+    confirmed: u64,
 }
 
 impl Decoder {
     pub fn new(limits: Limits) -> Self {
-        Self { limits, bytes: vec![0; READ_BYTES[0]], start: 0, end: 0, is_busy: false }
+        Self {
+            limits,
+            bytes: vec![0; READ_BYTES[0]],
+            start: 0,
+            end: 0,
+            is_busy: false,
+            position: 0,
+            confirmed: 0,
+        }
+    }
+
+    pub(crate) fn position(&self) -> u64 {
+        self.position
+    }
+
+    /// Notes that the next frame continues the stream of an earlier connection at `position`.
+    pub(crate) fn continue_at(&mut self, position: u64) {
+        self.position = position;
+        self.confirmed = position;
+    }
+
+    /// The position to tell the other side, if it has advanced by more than `bytes_min` since the last time.
+    pub(crate) fn position_to_confirm(&mut self, bytes_min: u64) -> Option<u64> {
+        (self.position - self.confirmed > bytes_min).then(|| {
+            self.confirmed = self.position;
+            self.position
+        })
+    }
+
+    /// Whether the bytes that are no complete frame end with `text`.
+    pub(crate) fn ends_with(&self, text: &str) -> bool {
+        self.bytes[self.start..self.end].ends_with(text.as_bytes())
+    }
+
+    /// Waits for one frame. `None` if the stream ends or is invalid.
+    pub(crate) async fn next_frame<T: DeserializeOwned>(
+        &mut self,
+        pipe: &pipe::Receiver,
+    ) -> Option<T> {
+        loop {
+            if let Some((frame, _)) = self.frame().ok()? {
+                return Some(frame);
+            }
+            self.read(pipe).await.then_some(())?;
+        }
     }
 
     /// Lets `read` add bytes, and returns their number.
@@ -116,6 +164,7 @@ impl Decoder {
             None => Ok(None),
             Some(b'\n') => {
                 self.start += len + payload_bytes + 2;
+                self.position += (len + payload_bytes + 2) as u64;
                 Ok(Some((serde_json::from_slice(json)?, &rest[..payload_bytes])))
             }
             Some(_) => Err(FrameError::Framing),

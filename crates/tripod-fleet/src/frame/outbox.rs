@@ -1,43 +1,63 @@
-//! The frames that wait to be written.
+//! The frames that wait to be written. An outbox can outlive its connection, and continue on a new one.
 
 use std::io::ErrorKind;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::os::fd::AsFd;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde::Serialize;
 use tokio::net::unix::pipe;
 use tokio::sync::Notify;
 
+use super::Backlog;
+
 /// Output and files wait while this much is unwritten, so that a ping is never far from the front.
 const UNWRITTEN_BYTES_MAX: usize = 256 << 10;
-/// An outbox that gathers frames writes them after this time, or once they have this size.
-const GATHERED_MAX: (Duration, usize) = (Duration::from_millis(8), 16 << 10);
+/// Output and files also wait while this much is unconfirmed. It is far more than ssh has under way.
+const UNCONFIRMED_BYTES_MAX: usize = 16 << 20;
+/// An outbox that gathers frames writes them after this time.
+const GATHERING_TIME: Duration = Duration::from_millis(8);
+/// It writes them sooner once they have this size.
+const GATHERED_BYTES_MAX: usize = 16 << 10;
 
 #[derive(Debug)]
 pub(crate) struct Outbox {
-    pipe: pipe::Sender,
     state: Mutex<State>,
     filled: Notify,
     eased: Notify,
     gathered: Notify,
+    /// Notified when the pipe is replaced or removed.
+    switched: Notify,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct State {
-    bytes: Vec<u8>,
-    written: usize,
+    /// `None` while there is no connection.
+    pipe: Option<Arc<pipe::Sender>>,
+    backlog: Backlog<u8>,
     /// How much more payload the other side takes.
     credit_bytes: i64,
     /// Whether nothing waits for room any more.
     is_hurried: bool,
-    is_broken: bool,
     gathers: bool,
 }
 
 impl Outbox {
     pub(crate) fn new(pipe: pipe::Sender, credit_bytes: i64) -> Self {
-        let state = Mutex::new(State { credit_bytes, ..State::default() });
-        Self { pipe, state, filled: Notify::new(), eased: Notify::new(), gathered: Notify::new() }
+        let state = State {
+            pipe: Some(Arc::new(pipe)),
+            backlog: Backlog::new(),
+            credit_bytes,
+            is_hurried: false,
+            gathers: false,
+        };
+        Self {
+            state: Mutex::new(state),
+            filled: Notify::new(),
+            eased: Notify::new(),
+            gathered: Notify::new(),
+            switched: Notify::new(),
+        }
     }
 
     pub(crate) fn send(&self, frame: &impl Serialize) {
@@ -46,18 +66,18 @@ impl Outbox {
 
     pub(crate) fn send_with(&self, frame: &impl Serialize, payload: &[u8]) {
         self.add(|state| {
-            super::encode(&mut state.bytes, frame, payload);
+            state.backlog.append(|bytes| super::encode(bytes, frame, payload));
             state.credit_bytes -= payload.len() as i64;
         });
     }
 
-    /// Sends bytes that are no frame.
+    /// Sends bytes that come before the first frame.
     pub(crate) fn send_raw(&self, bytes: &[u8]) {
-        self.add(|state| state.bytes.extend_from_slice(bytes));
+        self.add(|state| state.backlog.append_preamble(bytes));
     }
 
     fn add(&self, add: impl FnOnce(&mut State)) {
-        if let Some(mut state) = Some(self.lock()).filter(|state| !state.is_broken) {
+        if let Some(mut state) = Some(self.lock()).filter(|state| !state.is_broken()) {
             add(&mut state);
             if !state.may_wait() {
                 drop(state);
@@ -65,6 +85,49 @@ impl Outbox {
             }
         }
         self.filled.notify_one();
+    }
+
+    /// From now on, keeps frames until the other side [confirms](Self::confirm) them.
+    pub(crate) fn keep_until_confirmed(&self) {
+        self.lock().backlog.keep_until_confirmed();
+    }
+
+    /// Notes that the other side has read the frames up to `position`.
+    pub(crate) fn confirm(&self, position: u64) {
+        self.lock().backlog.confirm(position);
+        self.eased.notify_waiters();
+    }
+
+    /// Closes the pipe. Frames that are kept wait for [`attach`](Self::attach).
+    pub(crate) fn detach(&self) {
+        self.lock().pipe = None;
+        self.switched.notify_waiters();
+        self.eased.notify_waiters();
+    }
+
+    /// Continues on `pipe` with the frames from `position` on. Returns false if those frames are not kept.
+    pub(crate) fn attach(&self, pipe: pipe::Sender, position: u64) -> bool {
+        let mut state = self.lock();
+        let is_kept = state.backlog.rewind(position);
+        if is_kept {
+            state.pipe = Some(Arc::new(pipe));
+        }
+        drop(state);
+        self.switched.notify_waiters();
+        self.filled.notify_one();
+        is_kept
+    }
+
+    /// Another handle of the pipe, for another outbox.
+    pub(crate) fn copy_of_pipe(&self) -> Option<pipe::Sender> {
+        let descriptor = self.lock().pipe.as_ref()?.as_fd().try_clone_to_owned().ok()?;
+        pipe::Sender::from_owned_fd_unchecked(descriptor).ok()
+    }
+
+    /// Closes the pipe for good, and drops all frames.
+    pub(crate) fn close(&self) {
+        self.lock().backlog = Backlog::new();
+        self.detach();
     }
 
     /// Lets frames wait a moment for others, since each write wakes ssh and sshd. It holds from the next frame on.
@@ -89,9 +152,9 @@ impl Outbox {
         self.lock().is_full()
     }
 
-    /// Whether far more is unwritten than any sender adds to a full outbox.
+    /// Whether the outbox holds far more than any sender adds to a full one.
     pub(crate) fn is_clogged(&self) -> bool {
-        self.lock().bytes.len() > 1024 * UNWRITTEN_BYTES_MAX
+        self.lock().backlog.len() > 1024 * UNWRITTEN_BYTES_MAX
     }
 
     /// Waits until another payload may be sent.
@@ -100,54 +163,67 @@ impl Outbox {
         self.until(|state| state.is_hurried || (!state.is_full() && state.credit_bytes > 0)).await;
     }
 
-    /// Waits until all is written.
+    /// Waits until all is written, or there is no connection.
     pub(crate) async fn flushed(&self) {
-        self.until(|state| state.bytes.is_empty()).await;
+        self.until(|state| state.pipe.is_none() || state.backlog.unwritten().is_empty()).await;
     }
 
     async fn until(&self, is_done: impl Fn(&State) -> bool) {
         loop {
             let eased = self.eased.notified();
-            if Some(self.lock()).is_some_and(|state| state.is_broken || is_done(&state)) {
+            if Some(self.lock()).is_some_and(|state| state.is_broken() || is_done(&state)) {
                 return;
             }
             eased.await;
         }
     }
 
-    /// Writes until the reader is gone.
+    /// Writes until the reader is gone for good.
     pub(crate) async fn write_all(&self) {
-        while !self.lock().is_broken {
-            if self.write_now() {
-                self.filled.notified().await;
-                let gathered = self.gathered.notified();
-                if self.lock().may_wait() {
-                    let _ = tokio::time::timeout(GATHERED_MAX.0, gathered).await;
-                }
-            } else {
-                let _ = self.pipe.writable().await;
+        loop {
+            let switched = self.switched.notified();
+            let is_written = self.write_now();
+            if self.lock().is_broken() {
+                return;
             }
+            let pipe = self.lock().pipe.clone();
+            tokio::select! {
+                biased;
+                () = switched => {}
+                () = async {
+                    match pipe {
+                        Some(pipe) if !is_written => drop(pipe.writable().await),
+                        _ => self.until_filled().await,
+                    }
+                } => {}
+            }
+        }
+    }
+
+    async fn until_filled(&self) {
+        self.filled.notified().await;
+        let gathered = self.gathered.notified();
+        if self.lock().may_wait() {
+            let _ = tokio::time::timeout(GATHERING_TIME, gathered).await;
         }
     }
 
     /// Writes what the pipe takes, and returns whether that was all.
     pub(crate) fn write_now(&self) -> bool {
-        let mut state = self.lock();
-        while state.written < state.bytes.len() {
-            match self.pipe.try_write(&state.bytes[state.written..]) {
-                Ok(len) => state.written += len,
+        let mut guard = self.lock();
+        let state = &mut *guard;
+        while let Some(pipe) = state.pipe.as_ref().filter(|_| !state.backlog.unwritten().is_empty())
+        {
+            match pipe.try_write(state.backlog.unwritten()) {
+                Ok(len) => state.backlog.mark_written(len),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
-                Err(_) => *state = State { is_broken: true, ..State::default() },
+                Err(_) => state.pipe = None,
             }
         }
-        if 2 * state.written >= state.bytes.len() {
-            let written = std::mem::take(&mut state.written);
-            state.bytes.drain(..written);
-        }
-        let is_done = state.bytes.is_empty() && !state.is_broken;
-        drop(state);
+        let is_written = state.backlog.unwritten().is_empty();
+        drop(guard);
         self.eased.notify_waiters();
-        is_done
+        is_written
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -156,11 +232,17 @@ impl Outbox {
 }
 
 impl State {
+    /// Whether no frame will ever be written again.
+    fn is_broken(&self) -> bool {
+        self.pipe.is_none() && !self.backlog.keeps_items()
+    }
+
     fn may_wait(&self) -> bool {
-        self.gathers && (1..GATHERED_MAX.1).contains(&self.bytes.len())
+        self.gathers && (1..GATHERED_BYTES_MAX).contains(&self.backlog.unwritten().len())
     }
 
     fn is_full(&self) -> bool {
-        self.bytes.len() - self.written >= UNWRITTEN_BYTES_MAX
+        self.backlog.unwritten().len() >= UNWRITTEN_BYTES_MAX
+            || self.backlog.len() >= UNCONFIRMED_BYTES_MAX
     }
 }

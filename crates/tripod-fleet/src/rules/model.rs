@@ -1,10 +1,12 @@
 //! Tries every order of frames, losses and seconds for one command, a worker behind a bad network, and a good one.
+//!
+//! The connection to the far worker can break with frames under way, and can then be replaced or stay broken.
 
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
 use super::{Action, Ending, Fate, Offer, Rules, Want, WorkerId};
-use crate::frame::Ticket;
+use crate::frame::{Backlog, Ticket};
 use crate::lease::Lease;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -25,6 +27,56 @@ enum Frame {
     Bye,
 }
 
+/// The frames in one direction.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct Stream {
+    backlog: Backlog<Frame>,
+    /// The frames that the present connection has under way. `None` while it is broken.
+    wire: Option<VecDeque<Frame>>,
+    position: u64,
+    /// The frames that the reader has still to get, as a perfect connection would have them.
+    expected: VecDeque<Frame>,
+}
+
+impl Stream {
+    fn new() -> Self {
+        let mut backlog = Backlog::new();
+        backlog.keep_until_confirmed();
+        Self { backlog, wire: Some(VecDeque::new()), position: 0, expected: VecDeque::new() }
+    }
+
+    fn send(&mut self, frame: Frame) {
+        self.backlog.append(|frames| frames.push(frame));
+        self.expected.push_back(frame);
+        self.write();
+    }
+
+    fn write(&mut self) {
+        if let Some(wire) = &mut self.wire {
+            wire.extend(self.backlog.unwritten());
+            self.backlog.mark_written(self.backlog.unwritten().len());
+        }
+    }
+
+    fn read(&mut self) -> Option<Frame> {
+        let frame = self.wire.as_mut()?.pop_front()?;
+        assert_eq!(Some(frame), self.expected.pop_front(), "a frame is lost or doubled");
+        self.position += 1;
+        // The sender hears only of some positions, so it keeps frames that have arrived.
+        if matches!(frame, Frame::Ping(_) | Frame::Pong(_)) {
+            self.backlog.confirm(self.position);
+        }
+        Some(frame)
+    }
+
+    fn attach(&mut self) {
+        assert!(self.backlog.rewind(self.position), "frames were dropped too early");
+        self.wire = Some(VecDeque::new());
+        self.write();
+        assert_eq!(self.wire.as_ref(), Some(&self.expected), "a frame is lost or doubled");
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct World {
     now: Duration,
@@ -33,8 +85,8 @@ struct World {
     has_ended: bool,
     has_pinged: bool,
     /// The frames to the far worker, and from it. They may arrive after the client has given up.
-    down: VecDeque<Frame>,
-    up: VecDeque<Frame>,
+    down: Stream,
+    up: Stream,
     /// What runs on the far worker, and on the near one.
     running: [Option<Ticket>; 2],
     results: u8,
@@ -52,7 +104,7 @@ impl World {
             rules.set_open(id, true);
         }
         rules.submit(1, Want::default());
-        let (now, (down, up)) = (Duration::ZERO, Default::default());
+        let now = Duration::ZERO;
         let lease = Lease::new(SILENCE, now);
         Self {
             now,
@@ -60,8 +112,8 @@ impl World {
             lease,
             has_ended: false,
             has_pinged: false,
-            down,
-            up,
+            down: Stream::new(),
+            up: Stream::new(),
             running: [None; 2],
             results: 0,
         }
@@ -75,13 +127,13 @@ impl World {
             match action {
                 Action::Run { worker: FAR, ticket, .. } => {
                     self.rules.delivered(self.now, FAR, ticket);
-                    self.down.push_back(Frame::Run(ticket));
+                    self.down.send(Frame::Run(ticket));
                 }
                 Action::Run { ticket, .. } => {
                     self.rules.started(self.now, NEAR, ticket);
                     self.running[1] = Some(ticket);
                 }
-                Action::Withdraw { ticket, .. } => self.down.push_back(Frame::Withdraw(ticket)),
+                Action::Withdraw { ticket, .. } => self.down.send(Frame::Withdraw(ticket)),
                 Action::Conclude(_, Fate::Counts) => self.results += 1,
                 Action::Conclude(number, fate) => {
                     assert_eq!(fate, Fate::Displaced, "a lost machine is no failure");
@@ -111,20 +163,20 @@ impl World {
     fn end_worker(&mut self) -> Option<()> {
         (!std::mem::replace(&mut self.has_ended, true)).then_some(())?;
         self.running[0] = None;
-        self.up.push_back(Frame::Bye);
+        self.up.send(Frame::Bye);
         Some(())
     }
 
     fn ping(&mut self) -> Option<()> {
         (!self.has_ended && !std::mem::replace(&mut self.has_pinged, true))
-            .then(|| self.up.push_back(Frame::Ping(self.now)))
+            .then(|| self.up.send(Frame::Ping(self.now)))
     }
 
     fn read_on_worker(&mut self) -> Option<()> {
-        match self.down.pop_front().filter(|_| !self.has_ended)? {
+        match (!self.has_ended).then(|| self.down.read())?? {
             Frame::Run(ticket) => {
                 self.running[0] = Some(ticket);
-                self.up.push_back(Frame::Started(ticket));
+                self.up.send(Frame::Started(ticket));
             }
             Frame::Pong(sent) => _ = self.lease.renew(self.now, sent),
             _ => {}
@@ -133,11 +185,13 @@ impl World {
     }
 
     fn read_on_client(&mut self) -> Option<()> {
-        let (frame, now) = (self.up.pop_front()?, self.now);
+        let (frame, now) = (self.up.read()?, self.now);
         self.rules.hear(now, FAR);
         match frame {
             Frame::Ping(sent) => {
-                self.down.extend(self.rules.answer(now, FAR).then_some(Frame::Pong(sent)))
+                if self.rules.answer(now, FAR) {
+                    self.down.send(Frame::Pong(sent));
+                }
             }
             Frame::Started(ticket) => self.rules.started(now, FAR, ticket),
             Frame::Ended(ticket) => self.rules.ended(now, FAR, ticket, Ending::Success),
@@ -150,8 +204,24 @@ impl World {
         self.rules.is_connected(FAR).then(|| self.rules.lose(FAR))
     }
 
+    fn break_connection(&mut self) -> Option<()> {
+        self.down.wire.take()?;
+        self.up.wire = None;
+        self.rules.set_detached(FAR, true);
+        Some(())
+    }
+
+    fn attach_again(&mut self) -> Option<()> {
+        (self.down.wire.is_none() && !self.has_ended && self.rules.is_connected(FAR))
+            .then_some(())?;
+        self.down.attach();
+        self.up.attach();
+        self.rules.set_detached(FAR, false);
+        Some(())
+    }
+
     fn end_far_command(&mut self) -> Option<()> {
-        self.running[0].take().map(|ticket| self.up.push_back(Frame::Ended(ticket)))
+        self.running[0].take().map(|ticket| self.up.send(Frame::Ended(ticket)))
     }
 
     fn end_near_command(&mut self) -> Option<()> {
@@ -173,12 +243,14 @@ impl World {
 
 #[test]
 fn a_command_never_runs_twice_at_once_counts_once_and_ends() {
-    let steps: [fn(&mut World) -> Option<()>; 8] = [
+    let steps: [fn(&mut World) -> Option<()>; 10] = [
         |world| (world.now < HORIZON).then(|| world.tick())?,
         World::ping,
         World::read_on_worker,
         World::read_on_client,
         World::lose_carrier,
+        World::break_connection,
+        World::attach_again,
         World::end_worker,
         World::end_far_command,
         World::end_near_command,
@@ -193,4 +265,20 @@ fn a_command_never_runs_twice_at_once_counts_once_and_ends() {
         }
     }
     assert!(seen.len() > 5000, "{}", seen.len());
+}
+
+#[test]
+fn a_command_outlasts_any_number_of_short_losses_of_its_connection() {
+    let mut world = World::new();
+    world.read_on_worker();
+    for _ in 0..10 {
+        world.break_connection();
+        world.tick();
+        world = world.settled();
+        world.attach_again();
+        world.has_pinged = false;
+        world.ping();
+        while world.read_on_client().or_else(|| world.read_on_worker()).is_some() {}
+    }
+    assert_eq!(world.running, [Some(1), None]);
 }

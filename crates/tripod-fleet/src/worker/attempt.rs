@@ -1,9 +1,8 @@
 //! The input, the files and the output of one command on a worker.
 
-use std::collections::HashMap;
-use std::fs::{self, File, Permissions};
+use std::collections::{HashMap, HashSet};
+use std::fs::{self, File};
 use std::io::{self, Seek, Write};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -12,7 +11,8 @@ use tripod_os::process::reaper::ExitStatus;
 use tripod_runner::CommandError;
 use tripod_runner::command::{Finished, Outcome, Output, Stream};
 
-use crate::files::{self, Arrival, Stamp};
+use super::scratch::Folder;
+use crate::files::{self, Arrival, Entry, Stamp, wildcards};
 use crate::frame::{
     Bytes, Command, End, Ended, FilePlace, FromWorker, Outbox, PAYLOAD_BYTES_MAX, Piece, Ticket,
 };
@@ -40,53 +40,30 @@ impl Output for Forwarder {
 #[derive(Debug)]
 pub(super) struct Luggage {
     /// Where the files wait until the command has told its directory.
-    folder: Folder,
+    folder: io::Result<Folder>,
     pieces: Arrival,
     input: Option<File>,
 }
 
-/// A directory that is removed with its content.
-#[derive(Debug)]
-struct Folder(PathBuf);
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        remove_tree(&self.0);
-    }
-}
-
-/// Commands may leave directories that they cannot write.
-pub(super) fn remove_tree(path: &Path) {
-    fn open(folder: &Path) {
-        let _ = fs::set_permissions(folder, Permissions::from_mode(private::FOLDER_MODE));
-        let entries = folder.read_dir().into_iter().flatten().flatten();
-        entries
-            .filter(|it| it.file_type().is_ok_and(|kind| kind.is_dir()))
-            .for_each(|it| open(&it.path()));
-    }
-    if fs::remove_dir_all(path).is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
-    {
-        open(path);
-        let _ = fs::remove_dir_all(path);
-    }
-}
-
 impl Luggage {
-    pub(super) fn new(folder: PathBuf) -> Self {
-        let mut pieces = Arrival::of_copies();
-        if let Err(error) = private::create_folders(&folder) {
-            pieces.fail(io::Error::other(format!("{}: {error}", folder.display())));
-        }
-        Self { folder: Folder(folder), pieces, input: None }
+    pub(super) fn new(folder: io::Result<PathBuf>) -> Self {
+        let create = |path: PathBuf| match private::create_folders(&path) {
+            Ok(()) => Ok(Folder(path)),
+            Err(error) => Err(io::Error::other(format!("{}: {error}", path.display()))),
+        };
+        Self { folder: folder.and_then(create), pieces: Arrival::of_copies(), input: None }
     }
 
     /// Takes a piece of a file, whose name is relative to `root` if there is one.
     pub(super) fn add_file(&mut self, root: Option<&Path>, piece: &Piece, payload: &[u8]) {
-        self.pieces.take(root.unwrap_or(&self.folder.0), piece, payload);
+        if let Ok(Folder(folder)) = &self.folder {
+            self.pieces.take(root.unwrap_or(folder), piece, payload);
+        }
     }
 
     pub(super) fn add_input(&mut self, payload: &[u8]) {
-        let file = self.input.take().map_or_else(|| tempfile::tempfile_in(&self.folder.0), Ok);
+        let Ok(Folder(folder)) = &self.folder else { return };
+        let file = self.input.take().map_or_else(|| tempfile::tempfile_in(folder), Ok);
         match file.and_then(|mut file| file.write_all(payload).map(|()| file)) {
             Ok(file) => self.input = Some(file),
             Err(error) => self.pieces.fail(error),
@@ -96,6 +73,7 @@ impl Luggage {
     /// Gives the files their names.
     pub(super) fn unpack(self, place: FilePlace) -> io::Result<Workspace> {
         let Self { folder, pieces, mut input } = self;
+        let folder = folder?;
         let directories = pieces.directories();
         let mut created = pieces.commit()?;
         // Other commands may use a directory too, so the cleanup leaves its content, as that of GNU parallel does.
@@ -109,7 +87,7 @@ impl Luggage {
             directory: None,
             returns: Vec::new(),
             removed,
-            new: Vec::new(),
+            found: HashSet::new(),
             sent: HashMap::new(),
         })
     }
@@ -125,8 +103,8 @@ pub(super) struct Workspace {
     returns: Vec<Bytes>,
     /// The files that the transfer or the command has created, for `--cleanup`.
     removed: Vec<PathBuf>,
-    /// Those of `returns` that were not there before. Files within a directory do not count: other commands may write them.
-    new: Vec<PathBuf>,
+    /// The files of `returns` that were there before the command began.
+    found: HashSet<PathBuf>,
     /// The files below `returns` as the command found them in its private directory.
     sent: HashMap<PathBuf, Stamp>,
 }
@@ -157,19 +135,21 @@ impl Workspace {
                 .filter(|_| command.creates_directory)
                 .try_for_each(fs::create_dir_all)?;
             let root = self.directory.as_deref().unwrap_or("".as_ref());
-            let paths = self.returns.iter().map(|name| root.join(name.path()));
-            self.new = paths.filter(|path| !path.exists()).collect();
+            let paths = self.names_to_return(root).into_iter().map(|name| root.join(name));
+            self.found = paths.filter(|path| path.exists()).collect();
             return Ok(());
         };
         if let Some(Folder(common)) = common.and_then(|common| common.folder.as_ref()) {
             link_tree(common, folder)?;
         }
         let mut sent = Vec::new();
-        for name in self.returns.iter().filter(|name| folder.join(name.path()).exists()) {
-            files::list(folder, name.path(), &mut sent)?;
+        for name in self.names_to_return(folder).iter().filter(|name| folder.join(name).exists()) {
+            files::list(folder, name, &mut sent)?;
         }
         self.sent.extend(sent.into_iter().map(|entry| (entry.path, entry.stamp)));
         let parents = self.returns.iter().filter_map(|name| name.path().parent());
+        let parents =
+            parents.filter(|parent| !parent.as_os_str().as_encoded_bytes().contains(&b'*'));
         parents.map(|parent| folder.join(parent)).try_for_each(fs::create_dir_all)?;
         self.directory = Some(folder.clone());
         Ok(())
@@ -180,40 +160,69 @@ impl Workspace {
         &mut self,
         end: End,
         place: FilePlace,
+        sends_left_over_files: bool,
         to: &mut Forwarder,
     ) -> End {
         let is_strict = place == FilePlace::Private;
-        if self.returns.is_empty() || !matches!(end, End::Code(code) if code == 0 || !is_strict) {
+        let has_results = matches!(end, End::Code(code) if code == 0 || !is_strict);
+        let has_failed = matches!(end, End::Code(1..) | End::Signal(_) | End::TimedOut);
+        let may_leave_files = is_strict && sends_left_over_files;
+        if self.returns.is_empty() || !(has_results || (has_failed && may_leave_files)) {
             return end;
         }
-        let (root, mut entries) = (self.directory.clone().unwrap_or_default(), Vec::new());
-        for name in &self.returns {
-            match files::list(&root, name.path(), &mut entries) {
-                Err(error) if is_strict => {
-                    return End::Error(brief(&format!("cannot return {error}")));
-                }
-                Err(error) => drop(
-                    to.append(Stream::Err, format!("tripod: cannot return {error}\n").as_bytes()),
-                ),
-                Ok(()) => {}
+        let (mut entries, errors) = self.list_returns(place);
+        let end = match errors.first() {
+            Some(error) if is_strict && has_results => {
+                End::Error(brief(&format!("cannot return {error}")))
             }
+            _ => end,
+        };
+        for error in errors.iter().filter(|_| !is_strict) {
+            let _ = to.append(Stream::Err, format!("tripod: cannot return {error}\n").as_bytes());
         }
-        let cleans_up = place == FilePlace::InPlace { cleans_up: true };
-        for entry in &mut entries {
-            let is_removed =
-                cleans_up && (self.new.contains(&entry.path) || self.removed.contains(&entry.path));
-            entry.stays = !place.is_private() && !is_removed;
-            entry.is_unchanged = self.sent.get(&entry.path) == Some(&entry.stamp);
+        let is_left_over = is_strict && end != End::Code(0);
+        if is_left_over {
+            entries.retain(|entry| may_leave_files && !entry.is_unchanged && !entry.is_directory);
         }
         let ticket = to.ticket;
-        if let Err(error) =
-            files::send(&to.outbox, &entries, |piece| FromWorker::File { ticket, piece }).await
-        {
+        let sent = files::send(&to.outbox, &entries, |piece| FromWorker::File {
+            ticket,
+            piece,
+            is_left_over,
+        })
+        .await;
+        if let Some(error) = sent.err().filter(|_| !is_left_over) {
             return End::Error(brief(&format!("cannot return {error}")));
         }
+        let cleans_up = place == FilePlace::InPlace { cleans_up: true };
         let removed = entries.into_iter().filter(|it| cleans_up && !it.is_directory && !it.stays);
         self.removed.extend(removed.map(|it| it.path));
         end
+    }
+
+    /// The names that the wildcards of `returns` stand for at the moment.
+    fn names_to_return(&self, root: &Path) -> Vec<PathBuf> {
+        self.returns.iter().flat_map(|name| wildcards::expand(root, name.path())).collect()
+    }
+
+    /// The files to return, and why others cannot be returned.
+    fn list_returns(&self, place: FilePlace) -> (Vec<Entry>, Vec<io::Error>) {
+        let root = self.directory.clone().unwrap_or_default();
+        let names = self.names_to_return(&root);
+        let mut entries = Vec::new();
+        let errors =
+            names.iter().filter_map(|name| files::list(&root, name, &mut entries).err()).collect();
+        // Files within a directory do not count as new, since other commands may write them.
+        let paths = names.iter().map(|name| root.join(name));
+        let new = HashSet::<_>::from_iter(paths.filter(|path| !self.found.contains(path)));
+        let cleans_up = place == FilePlace::InPlace { cleans_up: true };
+        for entry in &mut entries {
+            let is_removed =
+                cleans_up && (new.contains(&entry.path) || self.removed.contains(&entry.path));
+            entry.stays = !place.is_private() && !is_removed;
+            entry.is_unchanged = self.sent.get(&entry.path) == Some(&entry.stamp);
+        }
+        (entries, errors)
     }
 }
 

@@ -1,10 +1,11 @@
 //! What a setup means on this machine: the directory, the limits, and the programs.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::num::NonZeroUsize;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 use std::{env, fmt};
 
@@ -21,6 +22,12 @@ use crate::frame::{Bytes, Call, Directory, Setup};
 /// How long a network file system may take to show a new file.
 const MARKER_TIMEOUT: Duration = Duration::from_secs(5);
 const MARKER_POLL_EVERY: Duration = Duration::from_millis(100);
+
+/// Where bash is, if the login has exported functions for it, such as `module`. Other shells would drop them.
+static BASH_FOR_FUNCTIONS: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
+    let has_functions = env::vars_os().any(|(name, _)| name.as_bytes().starts_with(b"BASH_FUNC_"));
+    find_in_path("bash".as_ref()).filter(|path| has_functions && path.is_absolute())
+});
 
 /// Why this machine cannot work for the client.
 #[derive(Debug)]
@@ -92,10 +99,32 @@ pub(super) fn uses(setup: &Setup, settings: &ledger::Settings) -> Result<Uses, U
     Ok(settings.uses(&requests)?)
 }
 
+fn find_in_path(name: &OsStr) -> Option<PathBuf> {
+    let folders = env::var_os("PATH").unwrap_or_default();
+    env::split_paths(&folders).map(|folder| folder.join(name)).find(|path| path.is_file())
+}
+
+/// Whether the login has exported a function with this `name`. The bash of Red Hat 7 ends its variable with `()`.
+fn is_function(name: &OsStr) -> bool {
+    ["%%", "()"]
+        .iter()
+        .any(|end| env::var_os(format!("BASH_FUNC_{}{end}", name.display())).is_some())
+}
+
 /// The program for a call. Its shell may be elsewhere than on the client.
 pub(super) fn program(call: Call) -> Program {
-    let all = |texts: Vec<Bytes>| texts.into_iter().map(|text| text.0).collect();
+    let all = |texts: Vec<Bytes>| -> Vec<_> { texts.into_iter().map(|text| text.0).collect() };
     let (shell, text, parameters, for_sh) = match call {
+        Call::Words { name, arguments }
+            if let Some(bash) = BASH_FOR_FUNCTIONS.as_ref().filter(|_| is_function(&name.0)) =>
+        {
+            let parameters = [name.0].into_iter().chain(all(arguments)).collect();
+            return Program::Script {
+                shell: bash.as_os_str().into(),
+                text: "\"$@\"".into(),
+                parameters,
+            };
+        }
         Call::Words { name, arguments } => {
             return Program::Words { name: name.0, found: None, arguments: all(arguments) };
         }
@@ -103,16 +132,15 @@ pub(super) fn program(call: Call) -> Program {
             (shell, text.0, all(parameters), for_sh)
         }
     };
+    if let Some(bash) = BASH_FOR_FUNCTIONS.as_ref().filter(|_| for_sh.is_some()) {
+        return Program::Script { shell: bash.as_os_str().into(), text, parameters };
+    }
     let name = if shell.path().is_absolute() && shell.path().exists() {
         &shell.0
     } else {
         shell.path().file_name().unwrap_or(&shell.0)
     };
-    let is_installed = || {
-        Path::new(name).is_absolute()
-            || env::split_paths(&env::var_os("PATH").unwrap_or_default())
-                .any(|it| it.join(name).is_file())
-    };
+    let is_installed = || Path::new(name).is_absolute() || find_in_path(name).is_some();
     match for_sh.and_then(|start| text.as_bytes().get(start..)).filter(|_| !is_installed()) {
         Some(rest) => Program::Script {
             shell: OsString::from("sh").into(),

@@ -4,12 +4,10 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::ffi::OsString;
 use std::io;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tokio::net::unix::pipe;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tripod::{Drain, MetricsCollector, Priority};
@@ -23,10 +21,13 @@ use tripod_runner::signals::Signals;
 use tripod_runner::{Need, NoResult, Runner, Start};
 
 use super::attempt::{self, Forwarder, Luggage, Workspace, brief};
+use super::connection::{self, Change, Connection};
 use super::machine::{self, Unfit};
+use super::scratch::Scratch;
 use super::watchdog::Watchdog;
 use crate::frame::{
-    Command, Decoder, End, Ended, FilePlace, FromClient, FromWorker, LOCALE, Outbox, Setup, Ticket,
+    Bytes, CONFIRM_EVERY_BYTES, Command, End, Ended, FilePlace, FromClient, FromWorker, LOCALE,
+    Outbox, Piece, Setup, Ticket,
 };
 use crate::lease::{self, Lease};
 
@@ -48,7 +49,11 @@ pub(super) struct Session {
     variables: Vec<(OsString, OsString)>,
     uses: Uses,
     place: FilePlace,
-    scratch: PathBuf,
+    scratch: Scratch,
+    /// Whether the client takes the files that a failed command has left.
+    sends_left_over_files: bool,
+    /// Whether the client has sent a command. Until then, the worker does not wait for a lost client.
+    has_worked: bool,
     /// Whether the worker has changed its directory, so that its `PWD` is wrong for commands.
     has_moved: bool,
     /// By the ticket of the command that it is for.
@@ -79,11 +84,16 @@ impl Session {
     pub(super) async fn start(
         setup: Setup,
         greeted: Duration,
-        scratch: &Path,
+        is_attachable: bool,
         outbox: Arc<Outbox>,
     ) -> Result<Self, Unfit> {
         let round_trip = clock::with_sleep().saturating_sub(greeted);
         let first_directory = std::env::current_dir().ok();
+        let mut scratch = Scratch::new(setup.temporary_directory.as_ref().map(Bytes::path));
+        scratch.remove_abandoned();
+        if setup.temporary_directory.is_some() {
+            scratch.with_room_for(0)?;
+        }
         if let Some(directory) = &setup.directory {
             machine::enter(directory).await?;
         }
@@ -108,7 +118,7 @@ impl Session {
         let runner = Runner::start(runner, |text| outbox.send(&FromWorker::Note(text)))?;
         let gate = Arc::clone(&runner.environment().gate);
         let watchdog = Watchdog::start(Lease::new(setup.silence, clock::with_sleep()), gate)?;
-        outbox.send(&FromWorker::Ready { jobs, budget_bytes, round_trip });
+        outbox.send(&FromWorker::Ready { jobs, budget_bytes, round_trip, is_attachable });
         Ok(Self {
             runner,
             outbox,
@@ -119,7 +129,9 @@ impl Session {
             variables: setup.variables.into_iter().map(|(name, value)| (name.0, value.0)).collect(),
             uses,
             place: setup.files,
-            scratch: scratch.to_owned(),
+            scratch,
+            sends_left_over_files: setup.takes_left_over_files,
+            has_worked: false,
             has_moved: std::env::current_dir().ok() != first_directory,
             luggage: HashMap::new(),
             common: None,
@@ -132,19 +144,14 @@ impl Session {
         })
     }
 
-    pub(super) async fn run(
-        mut self,
-        mut decoder: Decoder,
-        input: pipe::Receiver,
-        mut signals: Signals,
-    ) {
+    pub(super) async fn run(mut self, mut connection: Connection, mut signals: Signals) {
         let mut pings = tokio::time::interval(lease::ping_interval(self.silence));
         pings.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let reason = loop {
             if self.watchdog.is_over() {
                 break "the client has not answered in time".to_owned();
             }
-            match decoder.frame() {
+            match connection.decoder.frame() {
                 Ok(Some((FromClient::Stop, _))) => break String::new(),
                 Ok(Some((frame, payload))) => {
                     self.on_frame(frame, payload);
@@ -153,6 +160,7 @@ impl Session {
                 Ok(None) => {}
                 Err(error) => break error.to_string(),
             }
+            connection.confirm(CONFIRM_EVERY_BYTES);
             if let Some(shortage) = self.runner.sample_machine() {
                 self.outbox.send(&FromWorker::Note(format!(
                     "system memory is low; no new commands start {shortage}"
@@ -165,12 +173,19 @@ impl Session {
                     Some(signal) => break format!("it has received signal {signal}"),
                     None => break "its supervisor was killed".to_owned(),
                 },
-                _ = pings.tick() => self.ping(),
+                _ = pings.tick() => if connection.is_attached() {
+                    connection.confirm(0);
+                    self.ping();
+                },
                 Some((ticket, result)) = self.ends.1.recv() => self.on_end(ticket, result),
                 Some(Ok(ticket)) = self.reports.join_next() => drop(self.transfers.remove(&ticket)),
                 () = self.runner.until_sample_due() => {}
-                is_open = decoder.read(&input) => if !is_open {
-                    break "the client has gone".to_owned();
+                change = connection.next_change() => match change {
+                    Change::Read => {}
+                    Change::Attached => self.ping(),
+                    // A pause must not keep the commands for ever, now that the client may be gone.
+                    Change::Detached if self.has_worked => self.watchdog.with(Lease::resume),
+                    Change::Detached | Change::Closed => break "the client has gone".to_owned(),
                 },
             }
         };
@@ -212,8 +227,8 @@ impl Session {
             table::kill_all_descendants();
         }
         self.pass_on_messages();
-        self.common = None;
-        self.luggage.clear();
+        // The files go first, since the client may end the carrier as soon as it has the last frame.
+        drop((self.submitted, self.common, self.luggage, self.scratch));
         if is_sure {
             self.outbox.send(&FromWorker::Bye { reason: brief(&reason) });
         }
@@ -250,7 +265,9 @@ impl Session {
     }
 
     fn on_frame(&mut self, frame: FromClient, payload: &[u8]) {
+        self.has_worked |= matches!(frame, FromClient::Run { .. });
         match frame {
+            FromClient::Received { position } => self.outbox.confirm(position),
             FromClient::Pong { sent } => {
                 if self.watchdog.with(|lease, now| lease.renew(now, sent)) {
                     self.runner.monitor().set_suspended(false);
@@ -259,13 +276,14 @@ impl Session {
             FromClient::Credit { bytes } => self.outbox.add_credit(bytes),
             FromClient::File { ticket, root, piece } => {
                 let root = (!self.place.is_private()).then(|| root.unwrap_or_default());
-                self.luggage(ticket).add_file(
+                let bytes = if let Piece::Begin { bytes, .. } = piece { bytes } else { 0 };
+                self.luggage(ticket, bytes).add_file(
                     root.as_ref().map(|root| root.path()),
                     &piece,
                     payload,
                 );
             }
-            FromClient::Input { ticket } => self.luggage(Some(ticket)).add_input(payload),
+            FromClient::Input { ticket } => self.luggage(Some(ticket), 0).add_input(payload),
             FromClient::Run { ticket, reservation_bytes, command } => {
                 if let Err(error) =
                     self.submit(ticket, reservation_bytes, Arc::unwrap_or_clone(command))
@@ -291,6 +309,11 @@ impl Session {
             FromClient::Discard { ticket } => drop(self.luggage.remove(&Some(ticket))),
             FromClient::Ask(other) => {
                 let outbox = Arc::clone(&self.outbox);
+                let abandoned = other.clone();
+                // That worker may still wait for a client that has ended, or has given it up.
+                tokio::task::spawn_local(async move {
+                    connection::call(&abandoned, &FromClient::Stop).await.is_ok()
+                });
                 tokio::task::spawn_blocking(move || {
                     if super::is_gone(&other) {
                         outbox.send(&FromWorker::Gone(other));
@@ -310,13 +333,16 @@ impl Session {
                 self.is_suspended = false;
                 self.ping();
             }
-            FromClient::Setup(_) | FromClient::Stop => {}
+            FromClient::Setup(_) | FromClient::Attach { .. } | FromClient::Stop => {}
         }
     }
 
-    fn luggage(&mut self, ticket: Option<Ticket>) -> &mut Luggage {
-        let name = ticket.map_or_else(|| "all".to_owned(), |ticket| ticket.to_string());
-        self.luggage.entry(ticket).or_insert_with(|| Luggage::new(self.scratch.join(name)))
+    /// The files that have arrived for a `ticket`. If there are none yet, the first one has `bytes`.
+    fn luggage(&mut self, ticket: Option<Ticket>, bytes: u64) -> &mut Luggage {
+        let name = || ticket.map_or_else(|| "all".to_owned(), |ticket| ticket.to_string());
+        let new =
+            || Luggage::new(self.scratch.with_room_for(bytes).map(|parent| parent.join(name())));
+        self.luggage.entry(ticket).or_insert_with(new)
     }
 
     fn withdraw(&self, ticket: Ticket) {
@@ -335,7 +361,7 @@ impl Session {
             self.common = Some(common.unpack(self.place));
         }
         if self.place.is_private() {
-            self.luggage(Some(ticket));
+            self.luggage(Some(ticket), 0);
         }
         let luggage = self.luggage.remove(&Some(ticket));
         let mut workspace =
@@ -412,7 +438,14 @@ impl Session {
             Some(_) if self.shares_signals => SIGNAL_PATIENCE / 5,
             _ => Duration::ZERO,
         };
+        if ended.end == End::Code(126)
+            && workspace.directory.as_ref().is_some_and(|path| self.scratch.forbids_programs(path))
+        {
+            let note = "its temporary directory is mounted with noexec, so a program that was sent cannot run; choose another with --worker-tmp";
+            self.outbox.send(&FromWorker::Note(note.to_owned()));
+        }
         let place = self.place;
+        let sends_left_over_files = self.sends_left_over_files;
         if patience.is_zero() && !workspace.has_returns() {
             drop(workspace);
             return self.outbox.send(&FromWorker::Ended(ended));
@@ -427,7 +460,7 @@ impl Session {
             }
             ended.end = tokio::select! {
                 biased;
-                end = workspace.send_back(ended.end, place, &mut finished.output) => end,
+                end = workspace.send_back(ended.end, place, sends_left_over_files, &mut finished.output) => end,
                 _ = cancelled => End::Killed,
             };
             // On a shared file system, the cleanup must come before the client names its copies.

@@ -92,8 +92,8 @@ impl Shell {
     pub(super) fn start_for_sh(&self, program: &Program) -> Option<usize> {
         let Program::Script { shell, text, .. } = program else { return None };
         let rest = dialect::without_options(text.as_bytes());
-        (!self.is_fixed && **shell != *DEFAULT && !dialect::is_for_bash(rest))
-            .then(|| text.len() - rest.len())
+        let start = if **shell == *DEFAULT { 0 } else { text.len() - rest.len() };
+        (!self.is_fixed && !dialect::is_for_bash(rest)).then_some(start)
     }
 
     /// Whether `text` is written for bash, and would run in `sh` because there is none.

@@ -44,7 +44,9 @@ pub(crate) struct FleetArgs {
     #[arg(long, value_name = "FILE", aliases = ["basefile", "bf"], requires = "on", conflicts_with = "wd", hide_short_help = true)]
     pub(crate) send_all: Vec<PathBuf>,
 
-    /// Fetch FILE, such as {.}.out, when the command has succeeded; can be repeated
+    /// Fetch FILE, such as {.}.out or '{.}-*.png'; can be repeated
+    ///
+    /// The files of a command that has failed go to .tripod/failed instead.
     #[arg(
         long = "return",
         value_name = "FILE",
@@ -70,9 +72,13 @@ pub(crate) struct FleetArgs {
     #[arg(long, value_name = "SIZE", value_parser = parse_worker_memory, requires = "on", hide_short_help = true)]
     worker_mem: Option<u64>,
 
-    /// The time limit of each of them [default: 1h for slurm]
+    /// The time limit of each of them [default: 1h for slurm, or the limit of the partition]
     #[arg(long, value_name = "TIME", value_parser = parse_duration, requires = "on", hide_short_help = true)]
     worker_time: Option<Duration>,
+
+    /// Keep the files of commands in DIR on each worker [default: its TMPDIR, or another that allows programs and has room]
+    #[arg(long, value_name = "DIR", requires = "on", hide_short_help = true)]
+    worker_tmp: Option<PathBuf>,
 
     /// The image of the pods; it needs sh
     #[arg(long, value_name = "IMAGE", requires = "on", hide_short_help = true)]
@@ -129,8 +135,9 @@ pub(crate) enum WorkDirectory {
 /// The other machines of a run, whose engines have accepted its requests.
 #[derive(Debug)]
 pub(crate) struct FleetRequest {
-    plan: Plan,
+    pub(crate) plan: Plan,
     silence: Duration,
+    temporary_directory: Option<Bytes>,
     variables: Vec<(Bytes, Bytes)>,
     common_files: Vec<PathBuf>,
     pub(crate) common_root: Option<Bytes>,
@@ -159,6 +166,7 @@ impl FleetArgs {
             worker_cpus: _,
             worker_mem: _,
             worker_time: _,
+            worker_tmp: _,
             engine_arg: _,
             ssh: _,
             silence: _,
@@ -213,6 +221,7 @@ impl FleetArgs {
         Ok(Some(FleetRequest {
             worker_file: None,
             plan: Plan::new(&options).map_err(plan_failure)?,
+            temporary_directory: self.worker_tmp.as_ref().map(Bytes::from),
             silence: self.silence.unwrap_or(SILENCE_DEFAULT),
             variables: env::vars_os()
                 .filter(|(name, _)| is_passed(name))
@@ -261,6 +270,7 @@ impl FleetRequest {
         let Self {
             plan,
             silence,
+            temporary_directory,
             variables,
             common_files,
             common_root,
@@ -287,11 +297,22 @@ impl FleetRequest {
             files,
             starts_in_order: args.output_timing().is_live(),
             umask: marked.as_ref().and_then(|_| tripod_os::files::umask()),
+            attaches_again: false,
+            takes_left_over_files: true,
+            temporary_directory,
         };
         let delay = args.delay.unwrap_or_default();
         Ok(FleetPlan {
             worker_file,
-            config: Config { plan, setup, common_files, common_root, delay, halts },
+            config: Config {
+                plan,
+                setup,
+                common_files,
+                common_root,
+                delay,
+                halts,
+                failed_root: Path::new(PROJECT_DIR).join("failed"),
+            },
             directory: marked,
         })
     }

@@ -5,8 +5,9 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use tripod_fleet::engine::{Login, Target};
+use tripod_fleet::engine::{HostList, Login, Target};
 use tripod_fleet::frame::FilePlace;
+use tripod_os::descriptor::Descriptor;
 use tripod_text::failure::Failure;
 use tripod_text::printable::one_line;
 use tripod_text::text_file;
@@ -16,7 +17,6 @@ use crate::verbs::front_end::getopt::GivenOptions;
 use crate::verbs::launch::BatchArgs;
 use crate::verbs::launch::fleet::{FleetArgs, FleetRequest, WorkDirectory};
 
-const FILE_BYTES_MAX: u64 = 1 << 20;
 /// What cannot work on another machine.
 const LOCAL_ONLY: [&str; 8] =
     ["tty", "open-tty", "cat", "fifo", "round-robin", "load", "memfree", "noswap"];
@@ -53,8 +53,15 @@ pub(super) fn request(
         here
     });
     let mut fleet = FleetArgs::default();
-    fleet.on = vec![Target::Logins(logins(given)?)];
     fleet.ssh = given.value("ssh").map(text).or_else(|| std::env::var("PARALLEL_SSH").ok());
+    let hosts = host_list(given, fleet.ssh.clone())?;
+    let logins = hosts.read().map_err(Failure::usage)?;
+    if logins.is_empty() {
+        return Err(Failure::usage(io::Error::other(
+            "the file of --sshloginfile names no machine",
+        )));
+    }
+    fleet.on = vec![Target::Logins(logins)];
     fleet.send_all = given.all("basefile").map(|name| OsStr::from_bytes(name).into()).collect();
     let names = given.all("env").flat_map(|names| names.split(|byte| *byte == b','));
     fleet.env = names.map(|name| OsStr::from_bytes(name).to_owned()).collect();
@@ -66,6 +73,9 @@ pub(super) fn request(
         _ => FilePlace::InPlace { cleans_up: given.has("cleanup") || given.has("trc") },
     };
     let mut request = fleet.request(args, files)?;
+    if let Some(request) = request.as_mut().filter(|_| !hosts.files.is_empty()) {
+        request.plan.follow(hosts);
+    }
     match (&mut request, given.value("workdir")) {
         (Some(request), Some(b".")) => {
             let (here, home) = (std::env::current_dir()?, std::env::home_dir().unwrap_or_default());
@@ -88,9 +98,9 @@ fn own_file(name: &OsStr) -> PathBuf {
 
 fn read(path: &Path) -> Result<String, Failure> {
     let text = if path == "-" {
-        text_file::read_from(io::stdin(), FILE_BYTES_MAX)
+        text_file::read_from(io::stdin(), HostList::FILE_BYTES_MAX)
     } else {
-        text_file::read(path, FILE_BYTES_MAX)
+        text_file::read(path, HostList::FILE_BYTES_MAX)
     };
     let unreadable = |error: text_file::TextFileError| {
         format!("cannot read {}: {}", one_line(path), error.with_remedy("name a readable file"))
@@ -124,27 +134,19 @@ pub(super) fn files(given: &GivenOptions) -> impl Iterator<Item = PathBuf> {
     })
 }
 
-fn logins(given: &GivenOptions) -> Result<Vec<Login>, Failure> {
-    let mut logins = Vec::new();
-    for list in given.all("sshlogin").filter(|it| !is_file(it)) {
-        logins.extend(Login::parse_list(&String::from_utf8_lossy(list)).map_err(Failure::usage)?);
+/// Standard input and pipes are read now, since they can be read only once.
+fn host_list(given: &GivenOptions, ssh: Option<String>) -> Result<HostList, Failure> {
+    let mut list = HostList { ssh, ..HostList::default() };
+    for logins in given.all("sshlogin").filter(|it| !is_file(it)) {
+        list.fixed
+            .extend(Login::parse_list(&String::from_utf8_lossy(logins)).map_err(Failure::usage)?);
     }
     for path in files(given) {
-        for line in read(&path)?
-            .split(['\n', '\r'])
-            .map(str::trim)
-            .filter(|line| !line.is_empty() && !line.starts_with('#'))
-        {
-            logins.extend(Login::parse_list(line).map_err(Failure::usage)?);
+        if path != Path::new("-") && path.is_file() && Descriptor::at(&path).is_none() {
+            list.files.push(path);
+        } else {
+            list.fixed.extend(Login::parse_file(&read(&path)?).map_err(Failure::usage)?);
         }
     }
-    // GNU parallel uses a login once, however often it is named.
-    let mut seen = std::collections::HashSet::new();
-    logins.retain(|login| seen.insert(login.clone()));
-    if logins.is_empty() {
-        return Err(Failure::usage(io::Error::other(
-            "the file of --sshloginfile names no machine",
-        )));
-    }
-    Ok(logins)
+    Ok(list)
 }

@@ -60,7 +60,7 @@ fn jobs_memory_and_resources_hold_for_each_worker_and_needs_are_learned() {
 }
 
 #[test]
-fn files_travel_and_return_only_after_a_success() {
+fn files_travel_and_get_their_names_only_after_a_success() {
     let script = r#"
         mkdir -p in/tree/empty scratch; export TMPDIR=$PWD/scratch; head -c 3000000 /dev/urandom > in/a.wav; : > 'in/b c.wav'
         printf '#!/bin/sh\ncp "$1" "$2"' > tool; chmod +x tool; echo leaf > in/tree/leaf
@@ -290,4 +290,46 @@ fn no_file_is_replaced_if_a_directory_is_in_the_way_of_another() {
     let script = r#"echo old > file; mkdir taken
         tripod map -q --on exec:env --return file --return taken 'echo new | tee {} > taken' ::: file; echo $? $(cat file)"#;
     check(script, "1 old\n");
+}
+
+#[test]
+fn wildcards_return_what_they_match_and_a_failed_command_leaves_its_files_apart() {
+    let script = r#"
+        echo sent > p-0.png; echo good > b.log
+        tripod map -q --on exec:env --send p-0.png --return '{}-*.png' --return 'd*/?' 'mkdir d1; touch {}-1.png {}-2.png d1/x d1/xy' ::: p 'q[1]' 2> /dev/null
+        LC_ALL=C ls -d *.png d*/* | xargs
+        tripod map -q --on exec:env --return '*.none' true ::: 1 2>&1 | grep -o 'cannot return \*.none'
+        tripod map -qk --on exec:env --timeout 2s --return {}.log --return {}.out 'echo part > {}.log; case {} in b) exit 3;; c) sleep 1000;; esac' ::: a b c 2> said
+        grep -o '#2 has left.*' said; grep -r '' .tripod/failed *.log | sort"#;
+    let expected = "d1/x p-0.png p-1.png p-2.png q[1]-1.png q[1]-2.png\ncannot return *.none\n#2 has left 1 file, now in .tripod/failed/2\n\
+        .tripod/failed/1/a.log:part\n.tripod/failed/2/b.log:part\n.tripod/failed/3/c.log:part\nb.log:good\n";
+    check(&format!("export LC_ALL=C{script}"), expected);
+}
+
+#[test]
+fn the_files_of_a_killed_worker_are_removed_by_the_next_and_those_of_a_living_one_stay() {
+    let script = r#"
+        mkdir scratch; run="tripod map -q --on exec:env --worker-tmp scratch --return out"; mkfifo go
+        start $run "echo \$\$ > $PWD/began; exec sleep 1000; : {}" ::: 1 2> /dev/null; await '[ -s began ]'
+        all="$(workers) $client $(pgrep -P $client) $(< began)"; kill -STOP $all; kill -9 $all; wait $client 2> /dev/null; await '[ -z "$(workers)" ]'; killed=$(ls scratch)
+        start $run ": > out; cat $PWD/go; : {}" ::: 1; await '[ "$(find scratch -name out)" ]'; ls scratch | grep -cF "${killed:-none}"
+        $run ': > out; : {}' ::: 1; count scratch; : > go; wait $client; echo $? $(count scratch)
+        tripod map --on exec:env --worker-tmp /dev/null/x true ::: 1 2>&1 | grep -m 1 -o 'choose a directory with --worker-tmp'"#;
+    check(script, "0\n1\n0 0\nchoose a directory with --worker-tmp\n");
+}
+
+#[test]
+fn a_killed_client_ends_the_commands_at_once_although_a_worker_outlives_a_lost_connection() {
+    let script = r#"
+        start tripod map -q --on exec:env --silence 1h ': > began; sleep 1000; : {}' ::: 1; await '[ -e began ]'
+        both="$client $(pgrep -P $client)"; kill -STOP $both; kill -9 $both; wait $client 2> /dev/null"#;
+    check(script, "");
+}
+
+#[test]
+fn a_worker_that_cannot_attach_again_is_used_as_before() {
+    let script = r#"
+        machine old "sed -u 's/\"attaches_again\":true/\"attaches_later\":true/' | \"\$@\"; exit"
+        tripod map -q --on exec:./old '[ -e began ] || { : > began; pkill -g $(ps -o pgid= -p $PPID) -x sed; sleep 1000; }; echo {}' ::: again 2> /dev/null"#;
+    check(script, "again\n");
 }

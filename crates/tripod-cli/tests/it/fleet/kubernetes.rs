@@ -35,8 +35,7 @@ fn an_eviction_a_quota_a_missing_image_and_a_killed_client_are_survived_or_expla
 
         rm began; start tripod map $ON --worker-cpus 2 --workers 4 ': > began; sleep 1000; : {}' ::: $(seq 20) 2> said
         await '[ -e began ] && grep -q "Insufficient cpu" said'; kill -9 $client $(pgrep -P $client)"#;
-    let missing =
-        "tripod: stopped: there is no worker, and none can come (k8s: ImagePullBackOff)\n1\n";
+    let missing = "tripod: stopped: there is no worker, and none can come (k8s: ImagePullBackOff; --image, --pod-template and --engine-arg change the pod)\n1\n";
     check(script, &format!("again\n0\nadmitted\n{missing}"));
 }
 
@@ -48,4 +47,35 @@ fn a_run_stays_in_its_namespace_when_the_user_switches_to_another() {
         start tripod map -q --on k8s --image tools --worker-mem 900G true ::: 1; await '[ "$(jobs_left)" ]'
         switch other; kill $client; wait $client; switch default; kubectl get jobs -o name | wc -l"#;
     check(script, "0\n");
+}
+
+#[test]
+#[ignore = "needs Kubernetes"]
+fn the_default_pod_fits_a_strict_namespace_and_an_early_eviction_is_survived() {
+    let script = r#"
+        admin() { kubectl --kubeconfig $FLEET_DIR/admin "$@" > /dev/null 2>&1; }
+        admin cordon n1 n2 n3; start tripod map -q $ON echo ::: evicted 2> said; await 'grep -q unschedulable said'
+        admin delete pods --all; admin uncordon n1 n2 n3; wait $client; await '[ -z "$(jobs_left)" ]'
+
+        admin label namespace default pod-security.kubernetes.io/enforce=restricted
+        echo '{"apiVersion":"v1","kind":"LimitRange","metadata":{"name":"small"},"spec":{"limits":[{"type":"Container","max":{"cpu":"1"}}]}}' | admin create -f -
+        tripod map --json $ON true ::: 1 2> said | jq '.jobs // empty'; grep -oE 'run as user 65534|at most 1 processor' said
+        tripod map -q $ON --worker-cpus 2 true ::: 1 2>&1 | tail -n 1 | grep -o 'ask for less with --worker-cpus'
+        printf 'apiVersion: v1\nkind: Pod\nmetadata: {name: any}\nspec: {hostPID: true, containers: [{name: own}]}\n' > pod.yaml
+        tripod map -q $ON --pod-template pod.yaml true ::: 1 2>&1 | grep -o 'hostPID=true'"#;
+    check(
+        script,
+        "evicted\n1\nrun as user 65534\nat most 1 processor\nask for less with --worker-cpus\nhostPID=true\n",
+    );
+}
+
+#[test]
+#[ignore = "needs Kubernetes"]
+fn commands_outlast_an_outage_of_the_api_server() {
+    let script = r#"
+        mkdir bin; printf '#!/bin/sh\n[ -e %s/down ] && { echo refused >&2; exit 1; }; exec %s "$@"\n' $PWD $(command -v kubectl) > bin/kubectl; chmod +x bin/kubectl
+        PATH=$PWD/bin:$PATH start tripod map -qk $ON -j 1 --workers 1 'echo >> began; until [ -e go ]; do sleep 0.1; done; echo {}' ::: 1 2 2> said
+        await '[ -e began ]'; : > down; pkill -9 -x kubectl; await 'grep -q "cannot reach" said'; sleep 8; rm down; : > go
+        wait $client; echo $? $(wc -l < began)"#;
+    check(script, "1\n2\n0 2\n");
 }

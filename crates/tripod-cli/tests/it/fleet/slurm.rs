@@ -98,3 +98,54 @@ fn a_command_can_start_a_step_and_memory_can_be_given_by_processor() {
         tripod map --json --on slurm --engine-arg=--mem-per-cpu=200 true ::: 1 | jq '.memory_budget_bytes // empty | . / 1048576'"#;
     check(script, "step\n320\n");
 }
+
+#[test]
+#[ignore = "needs Slurm"]
+fn the_default_time_fits_the_partition_and_a_wait_has_a_reason_or_an_end() {
+    let script = r#"
+        scontrol create PartitionName=debug Nodes=ALL MaxTime=30 State=UP; limit='squeue -h -j $SLURM_JOB_ID -o "%P %l"; : {}'
+        SBATCH_PARTITION=debug tripod map -q $ON "$limit" ::: 1
+        SBATCH_PARTITION=debug tripod map -q $ON --worker-time 2h true ::: 1 2>&1 | grep -m 1 -oE 'time limit is invalid|PartitionTimeLimit' | wc -l
+        scontrol create reservation ReservationName=service StartTime=now+20minutes Duration=1440 Flags=maint Users=nobody Nodes=ALL > /dev/null
+        start tripod map -q $ON echo ::: waited 2> said; await 'grep -q "Reserved for maintenance" said'
+        scontrol delete ReservationName=service; wait $client"#;
+    check(script, "debug 30:00\n1\nwaited\n");
+}
+
+#[test]
+#[ignore = "needs Slurm with slurmdbd and MariaDB"]
+fn the_defaults_shrink_to_the_limits_of_a_qos_and_values_of_the_user_are_refused_with_advice() {
+    let script = r#"
+        limit() { sacctmgr -iQ modify qos normal set MaxWall=-1 MaxTRESPerJob=cpu=-1,mem=-1 MaxTRESPerUser=cpu=-1 MaxJobsPerUser=-1; sacctmgr -iQ modify qos normal set "$@"; sleep 2; }
+        got() { tripod map -q $ON --silence 8s 'squeue -h -j $SLURM_JOB_ID -o "%C %m %l"; : {}' ::: 1; }
+        limit MaxWall=20 MaxTRESPerJob=cpu=1,mem=1200; got
+        tripod map -q $ON --worker-time 1h true ::: 1 2>&1 | grep -m 1 -o -e --worker-time
+        limit MaxTRESPerUser=cpu=1; got
+        limit MaxJobsPerUser=1; id=$(sbatch --parsable -o /dev/null --wrap 'sleep 1000'); await 'squeue -h -t R | grep -q .'
+        start tripod map -q $ON --silence 4s echo ::: waited 2> said; await 'grep -q QOSMaxJobsPerUserLimit said'; scancel $id; wait $client
+        limit Flags=DenyOnLimit MaxWall=20; got"#;
+    let script = format!("ON='--on slurm'; jobs_left() {{ squeue -h; }}\n{script}");
+    let expected = "1 1000M 15:00\n--worker-time\n1 2000M 1:00:00\nwaited\n2 2000M 15:00\n";
+    super::check(Some("with-slurm-accounting"), &script, expected);
+}
+
+#[test]
+#[ignore = "needs Slurm"]
+fn a_worker_keeps_to_the_processors_and_the_time_that_it_was_given() {
+    let script = r#"
+        tripod map --json $ON --workers 1 --engine-arg=-c1 true ::: 1 2 | jq '.jobs // empty'
+        tripod map -q $ON --engine-arg=--time=1 'echo >> began; sleep 1000; : {}' ::: 1 2>&1 | grep -o 'longer than a worker lasts'; wc -l < began"#;
+    check(script, "1\nlonger than a worker lasts\n1\n");
+}
+
+#[test]
+#[ignore = "needs Slurm"]
+fn workers_come_for_each_job_slot_from_inside_a_job_and_from_each_part_of_a_heterogeneous_one() {
+    let script = r#"
+        meet() { echo ": > $1{}; until [ \$(ls $1? | wc -l) = $2 ]; do sleep 0.1; done; echo \$SLURM_JOB_ID \$(hostname)"; }
+        timeout 100 tripod map -q $ON --workers 3 -j 1 "$(meet a 3)" ::: 1 2 3 | sort -u | wc -l
+        timeout 100 srun -Q -c 1 --mem 300 tripod map -q $ON --workers 2 --worker-cpus 2 -j 1 "$(meet b 2)" ::: 1 2 | sort -u | wc -l
+        printf '#!/bin/bash\ntimeout 100 tripod map -q --on slurm -j 1 "$COMMAND" ::: 1 2\n' > job
+        COMMAND=$(meet c 2) sbatch -Q -W -o out -w n1 : -w n2 job; grep -o 'n[0-9]$' out | sort | xargs"#;
+    check(script, "3\n2\nn1 n2\n");
+}

@@ -93,3 +93,78 @@ fn a_returned_directory_loses_no_file_to_the_cleanup_or_to_a_broken_link() {
         echo d/*"#;
     check(script, "first\nsecond\n1\nd/1 d/2 d/3 d/4\n");
 }
+
+#[test]
+fn commands_outlast_lost_connections_and_no_byte_is_lost_or_doubled() {
+    let script = r#"
+        head -c 30000000 /dev/urandom > data; seq 1500000 > expected; carriers() { pgrep -x ssh; }
+        start tripod map -q -u --on ssh://a --send data --return copy "echo >> $PWD/began; seq {}; cp data copy; until [ -e $PWD/go ]; do sleep 0.05; done" ::: 1500000 > out
+        # The connection breaks while the file arrives, while output flows, while nothing happens, and while the file returns.
+        for moment in '[ "$(find /tmp/tripod-worker-a@* -size +500k 2> /dev/null)" ]' '[ -s out ]' 'cmp -s out expected' ': > go; [ "$(find . -name ".tripod-*" -size +500k)" ] || [ -e copy ]'; do
+            await "$moment"; old=$(carriers); kill -9 $old 2> /dev/null; await '[ -e copy ] || { [ "$(carriers)" ] && [ "$(carriers)" != "$old" ]; }'
+        done
+        wait $client; echo $? $(wc -l < began); cmp out expected; cmp data copy"#;
+    check(script, "0 1\n");
+}
+
+#[test]
+fn a_connection_that_falls_silent_is_replaced_and_an_outage_is_named() {
+    let script = r#"
+        printf '#!/bin/sh\n[ -e down ] && { echo no route >&2; exit 255; }; exec ssh "$@"\n' > flaky; chmod +x flaky
+        start tripod map -q --on ssh://a --ssh ./flaky --silence 20s 'echo >> began; until [ -e go ]; do sleep 0.05; done; echo {}' ::: once 2> said
+        await '[ -e began ]'; : > down; old=$(pgrep -x ssh); kill -STOP $old
+        await 'grep -q "cannot reach a (no route); its commands go on" said'; rm down; await 'grep -q "a is connected again" said'
+        kill -9 $old; : > go; wait $client; echo $? $(wc -l < began)"#;
+    check(script, "once\n0 1\n");
+}
+
+#[test]
+fn a_resumed_run_ends_a_worker_that_still_waits_for_the_killed_client() {
+    let script = r#"
+        run=(tripod map -q --resume --on ssh://a --silence 1h 'flock -n lock sh -c "[ -e began ] || { : > began; sleep 1000; }"; echo $? {}' ::: 1)
+        start "${run[@]}"; await '[ -e began ]'
+        both="$client $(pgrep -P $client)"; kill -STOP $both; pkill -9 -x ssh; kill -9 $both; wait $client 2> /dev/null
+        timeout 100 "${run[@]}" 2> /dev/null"#;
+    check(script, "0 1\n");
+}
+
+#[test]
+#[ignore = "ten minutes"]
+fn every_command_runs_once_while_the_connection_drops_every_30_seconds() {
+    let script = r#"
+        start tripod map -qk -j 2 $ON 'echo {} >> began; for line in 1 2 3 4 5 6 7 8 9; do echo {} $line; sleep 5; done' ::: $(seq 84) > out
+        drops=0; while sleep 30; kill -0 $client 2> /dev/null; do pkill -9 -x ssh && ((++drops)); done
+        wait $client; echo $? $(wc -l < began) $((drops >= 20)); for n in $(seq 84); do seq -f "$n %g" 9; done | cmp - out"#;
+    check(script, "0 84 1\n");
+}
+
+#[test]
+fn commands_have_the_functions_of_the_login() {
+    let script = r#"
+        ssh a 'cat > .bashrc' <<< $'module() {\n export LOADED="$2 *"\n}; cat() { echo own "$@"; }; export -f module cat'
+        printf '#!/bin/bash\nmodule load $1; echo "$LOADED"\n' > script; chmod +x script
+        tripod map -q --on ssh://a 'module load {}; echo "$LOADED"' ::: one; tripod map -q --on ssh://a './script {} | tee' ::: two
+        tripod map -q --on ssh://a cat ::: three; tripod parallel -S a 'module load {}; echo "$LOADED"' ::: four"#;
+    check(script, "one *\ntwo *\nown three\nfour *\n");
+}
+
+#[test]
+fn a_host_works_with_a_read_only_home_and_a_temporary_directory_that_is_noexec_or_full() {
+    let script = r#"
+        mkdir hardened tiny; printf '#!/bin/sh\nwc -c < "$1"\n' > analyse; chmod +x analyse; head -c 3000000 /dev/zero > raw
+        ssh a "mount -t tmpfs -o noexec none $PWD/hardened; echo export TMPDIR=$PWD/hardened > .bashrc; mount -o remount,ro ~"
+        ssh b "mount -t tmpfs -o size=1m none $PWD/tiny; echo export TMPDIR=$PWD/tiny > .bashrc"
+        for host in a b; do tripod map -q --on ssh://$host --send-all analyse --send {} './analyse {}' ::: raw; done
+        tripod map -q --on ssh://a --worker-tmp $PWD/hardened --send-all analyse './analyse {}' ::: raw 2>&1 | grep -o 'mounted with noexec'"#;
+    check(script, "3000000\n3000000\nmounted with noexec\n");
+}
+
+#[test]
+fn a_changed_file_of_hosts_adds_and_removes_workers() {
+    let script = r#"
+        echo 1/a > hosts
+        start tripod parallel -k --slf hosts --wd $PWD 'hostname; : > $(hostname).began; until [ -e go ]; do sleep 0.05; done; sleep 0.2; : {}' ::: $(seq 6) > out 2> said
+        await '[ -e a.began ]'; echo 'a;b' > hosts; await 'grep -q "the hosts stay as they are" said'
+        printf '# now\r\n1/b\r\n' > hosts; await '[ -e b.began ]'; : > go; wait $client; echo $? $(< out)"#;
+    check(script, "0 a b b b b b\n");
+}

@@ -1,0 +1,363 @@
+//! The task that attends to one worker: from the request to its engine until its last carrier has ended.
+//!
+//! If the connection closes or falls silent, the task starts another carrier and attaches to the same worker again. The
+//! [rules](crate::rules) end these tries when the worker has been silent for too long.
+
+use std::cell::{Cell, RefCell};
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::net::unix::pipe;
+use tokio::sync::Notify;
+use tokio::task::spawn_local;
+use tokio::time::{sleep, timeout};
+use tripod_os::process::reaper::Reaper;
+use tripod_runner::command::Output;
+
+use super::Client;
+use super::carrier::Carrier;
+use crate::engine::pool::{Grant, Status};
+use crate::engine::start::{NoWorker, Sign};
+use crate::engine::tool::in_one_line;
+use crate::engine::{CarrierKind, Engine, Order};
+use crate::frame::{Decoder, FromClient, FromWorker, Identity, Limits, Outbox};
+use crate::lease;
+
+/// A login that takes longer lets the next one begin.
+const LOGIN_TURN: Duration = Duration::from_secs(3);
+/// How long a request may be [doubtful](Status::Doubtful), at most.
+const DOUBT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time between two questions to an engine grows with the wait, from the first value to the second.
+const POLL_EVERY: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(15)];
+/// The pause between two tries to attach doubles from the first value to the second.
+const ATTACH_PAUSES: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(4)];
+/// One try to attach has a quarter of `--silence`, but at least this time.
+const ATTACH_TIMEOUT_MIN: Duration = Duration::from_secs(10);
+
+struct Session<O> {
+    client: Rc<RefCell<Client<O>>>,
+    engine: Rc<Engine>,
+    order: Order,
+    reaper: Reaper,
+    silence: Duration,
+    /// The carriers that have reached the worker, the present one last. The worker may be a child of the first.
+    carriers: RefCell<Vec<Carrier>>,
+    /// How far the worker's frames have been read.
+    position: Cell<u64>,
+    /// Whether the present connection has closed.
+    is_detached: Cell<bool>,
+    detached: Notify,
+}
+
+/// The frames from a carrier.
+struct Inbox {
+    pipe: pipe::Receiver,
+    decoder: Decoder,
+}
+
+/// Writes the frames of an outbox until this is dropped.
+struct Writer(Arc<Outbox>);
+
+/// A new connection to a worker.
+struct Attachment {
+    carrier: Carrier,
+    inbox: Inbox,
+    pipe: pipe::Sender,
+    /// How far the worker has read the client's frames.
+    position: u64,
+}
+
+pub(super) async fn attend<O: Output>(
+    client: Rc<RefCell<Client<O>>>,
+    engine: Rc<Engine>,
+    order: Order,
+    hangup: Rc<Notify>,
+) {
+    let reaper = client.borrow().surroundings.reaper.clone();
+    let silence = client.borrow().setup.silence;
+    let session = Session {
+        client,
+        engine,
+        order,
+        reaper,
+        silence,
+        carriers: RefCell::default(),
+        position: Cell::new(0),
+        is_detached: Cell::new(false),
+        detached: Notify::new(),
+    };
+    let result = match session.engine.request(&session.reaper, &session.order).await {
+        Err(reason) => Some(Err(NoWorker::Failed(reason))),
+        Ok(()) => tokio::select! {
+            biased;
+            () = hangup.notified() => None,
+            result = session.run() => Some(result),
+        },
+    };
+    session.finish(result).await;
+}
+
+impl Writer {
+    fn start(pipe: pipe::Sender) -> Self {
+        let outbox = Arc::new(Outbox::new(pipe, i64::MAX));
+        let written = Arc::clone(&outbox);
+        spawn_local(async move { written.write_all().await });
+        Self(outbox)
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}
+
+impl<O: Output> Session<O> {
+    fn id(&self) -> u64 {
+        self.order.number
+    }
+
+    async fn run(&self) -> Result<(), NoWorker> {
+        let (mut inbox, writer) = self.start_worker().await?;
+        loop {
+            let read = self.read_frames(&mut inbox, &writer.0);
+            let Some(attachment) = self.until_replaced(read, &writer.0).await? else {
+                return Ok(());
+            };
+            if !writer.0.attach(attachment.pipe, attachment.position) {
+                return Err(NoWorker::Failed(
+                    "it asks for frames that it cannot have missed".to_owned(),
+                ));
+            }
+            let mut carriers = self.carriers.borrow_mut();
+            carriers.iter_mut().for_each(Carrier::retire);
+            carriers.truncate(1);
+            carriers.push(attachment.carrier);
+            inbox = attachment.inbox;
+            self.is_detached.set(false);
+            self.client.borrow_mut().on_attached(self.id());
+        }
+    }
+
+    /// `result` is `None` if the client has hung up.
+    async fn finish(self, result: Option<Result<(), NoWorker>>) {
+        let Self { client, engine, order, reaper, carriers, .. } = self;
+        let id = order.number;
+        client.borrow_mut().on_closed(id);
+        let mut status = None;
+        for (age, carrier) in carriers.into_inner().into_iter().rev().enumerate() {
+            status = status.or(carrier.end(result.is_some() && age == 0).await);
+        }
+        let unexplained = client.borrow().place_of_unexplained_end(id).filter(|_| result.is_some());
+        if let Some(place) = unexplained
+            && let Some(cause) = engine.cause_of_end(&reaper, &place).await
+        {
+            client.borrow_mut().on_carrier_line(id, &cause);
+        }
+        client.borrow_mut().on_carrier_ended(id, result.and_then(Result::err), status);
+        if !client.borrow().is_closed {
+            let is_silent = client.borrow().links[&id].is_silent;
+            engine.release(&reaper, &order, is_silent).await;
+        }
+        client.borrow_mut().on_released(id);
+    }
+
+    async fn start_worker(&self) -> Result<(Inbox, Writer), NoWorker> {
+        // A job of Slurm waits in its carrier, and a pod before it.
+        let waits_in_carrier = matches!(*self.engine, Engine::Slurm(_));
+        if matches!(*self.engine, Engine::Kubernetes(_)) {
+            let grant = self.until_placed().await?;
+            self.client.borrow_mut().on_placed(self.id(), grant);
+        }
+        let logins = Rc::clone(&self.client.borrow().logins);
+        let is_login = self.engine.kind() == CarrierKind::Login;
+        let turn = Cell::new(if is_login { logins.acquire().await.ok() } else { None });
+        let (carrier, mut inbox, pipe) = self.start_carrier().await?;
+        self.carriers.borrow_mut().push(carrier);
+        let writer = Writer::start(pipe);
+        self.client.borrow_mut().on_progress(self.id(), !waits_in_carrier);
+        let answered = Notify::new();
+        let on_sign = |sign: Sign<'_>| {
+            turn.take();
+            answered.notify_one();
+            self.client.borrow_mut().on_sign(self.id(), sign);
+        };
+        let wait = async {
+            if waits_in_carrier {
+                self.until_placed().await?;
+                self.client.borrow_mut().on_progress(self.id(), true);
+            } else {
+                sleep(LOGIN_TURN).await;
+                turn.take();
+            }
+            Ok(())
+        };
+        let wait = async {
+            tokio::select! {
+                waited = wait => waited,
+                () = answered.notified() => Ok(()),
+            }
+        };
+        let program = Rc::clone(&self.client.borrow().program);
+        let prelude = self.engine.prelude(&self.order);
+        tokio::select! {
+            biased;
+            started = program.start(&prelude, (&inbox.pipe, &mut inbox.decoder, &writer.0), on_sign) => started?,
+            Err(error) = wait => return Err(error),
+        }
+        Ok((inbox, writer))
+    }
+
+    async fn start_carrier(&self) -> Result<(Carrier, Inbox, pipe::Sender), NoWorker> {
+        let id = self.id();
+        let client = Rc::clone(&self.client);
+        let command = self.engine.carrier(&self.order, &client.borrow().links[&id].grant);
+        let on_line = move |line: &str| client.borrow_mut().on_carrier_line(id, line);
+        let started =
+            Carrier::start(&self.reaper, command, self.engine.can_attach_again(), on_line).await;
+        let (carrier, pipe, input) = started.map_err(NoWorker::Failed)?;
+        Ok((carrier, Inbox { pipe, decoder: Decoder::new(Limits::OF_WORKER) }, input))
+    }
+
+    /// Asks the engine about the request until it is granted, or until waiting is of no use.
+    async fn until_placed(&self) -> Result<Grant, NoWorker> {
+        let patience = (self.silence / 4).min(DOUBT_TIMEOUT);
+        let begun = Instant::now();
+        let mut doubtful_since = None;
+        loop {
+            sleep((begun.elapsed() / 4).clamp(POLL_EVERY[0], POLL_EVERY[1])).await;
+            let carrier_words = self.client.borrow().links[&self.id()].last_words();
+            let status = self.engine.status(&self.reaper, &self.order, &carrier_words).await;
+            let is_doubtful = matches!(status, Status::Doubtful(_));
+            doubtful_since = is_doubtful.then(|| doubtful_since.unwrap_or_else(Instant::now));
+            let reason = match status {
+                Status::Running(grant) => return Ok(grant),
+                Status::Ended(reason) => return Err(NoWorker::Failed(in_one_line(reason.lines()))),
+                Status::Refused(obstacle) => {
+                    return Err(self.engine.give_up(&self.order, obstacle, true));
+                }
+                Status::Doubtful(obstacle)
+                    if doubtful_since.is_some_and(|since| since.elapsed() >= patience) =>
+                {
+                    return Err(self.engine.give_up(&self.order, obstacle, false));
+                }
+                Status::Doubtful(obstacle) => obstacle.reason,
+                Status::Waiting(reason) => reason,
+            };
+            self.client.borrow_mut().on_waiting(self.id(), &reason);
+        }
+    }
+
+    async fn read_frames(&self, inbox: &mut Inbox, outbox: &Arc<Outbox>) -> Result<(), NoWorker> {
+        while self.client.borrow_mut().on_frames(self.id(), &mut inbox.decoder, outbox)? {
+            self.position.set(inbox.decoder.position());
+            inbox.decoder.read(&inbox.pipe).await.then_some(()).ok_or(NoWorker::Closed)?;
+        }
+        Ok(())
+    }
+
+    /// Lets `read` run until the worker ends, which gives `None`, or until there is a new connection to it.
+    async fn until_replaced(
+        &self,
+        read: impl Future<Output = Result<(), NoWorker>>,
+        outbox: &Outbox,
+    ) -> Result<Option<Attachment>, NoWorker> {
+        let mut replacement = pin!(self.attach_again());
+        let result = tokio::select! {
+            biased;
+            attachment = &mut replacement => return attachment.map(Some).ok_or(NoWorker::Closed),
+            result = read => result,
+        };
+        if !matches!(result, Err(NoWorker::Closed))
+            || !self.client.borrow_mut().on_detached(self.id())
+        {
+            return result.map(|()| None);
+        }
+        outbox.detach();
+        self.is_detached.set(true);
+        self.detached.notify_one();
+        replacement.await.map(Some).ok_or(NoWorker::Closed)
+    }
+
+    /// Waits until the connection needs a replacement, and gets one. `None` if it has closed, and the worker is gone.
+    async fn attach_again(&self) -> Option<Attachment> {
+        let mut pause = ATTACH_PAUSES[0];
+        loop {
+            let worker = self.until_unreachable().await;
+            let tried =
+                timeout((self.silence / 4).max(ATTACH_TIMEOUT_MIN), self.attach(worker)).await;
+            match tried {
+                Ok(Ok(Some(attachment))) => return Some(attachment),
+                Ok(Ok(None)) => {}
+                Ok(Err(NoWorker::Unfit { .. })) => {
+                    // A silent connection may still recover, since the new carrier may have reached another machine.
+                    while !self.is_detached.get() {
+                        self.detached.notified().await;
+                    }
+                    return None;
+                }
+                _ if self.is_detached.get() && self.has_place_ended().await => return None,
+                _ => self.client.borrow_mut().on_attach_failed(self.id()),
+            }
+            sleep(pause).await;
+            pause = (2 * pause).min(ATTACH_PAUSES[1]);
+        }
+    }
+
+    /// Returns the worker once its connection has closed, or has been silent for a quarter of `--silence`.
+    async fn until_unreachable(&self) -> Identity {
+        loop {
+            let patience_left = self.patience_left();
+            let worker = self.client.borrow().links[&self.id()].attachable().cloned();
+            let time = match worker {
+                Some(worker) if patience_left.is_zero() => return worker,
+                Some(_) => patience_left,
+                None => self.silence / 4,
+            };
+            let _ = timeout(time, self.detached.notified()).await;
+        }
+    }
+
+    fn patience_left(&self) -> Duration {
+        let client = self.client.borrow();
+        let silent_for = client.rules.silent_for(client.now(), self.id());
+        let patience = (self.silence / 4).max(2 * lease::ping_interval(self.silence));
+        if self.is_detached.get() { Duration::ZERO } else { patience.saturating_sub(silent_for) }
+    }
+
+    async fn has_place_ended(&self) -> bool {
+        let place = self.client.borrow().links[&self.id()].grant.place.clone();
+        let Some(place) = place else { return false };
+        self.engine.cause_of_end(&self.reaper, &place).await.is_some()
+    }
+
+    /// Reaches the `worker` through a new carrier. `None` if the old connection has recovered meanwhile.
+    async fn attach(&self, worker: Identity) -> Result<Option<Attachment>, NoWorker> {
+        let logins = Rc::clone(&self.client.borrow().logins);
+        let turn = timeout(LOGIN_TURN, logins.acquire()).await;
+        let (carrier, mut inbox, pipe) = self.start_carrier().await?;
+        let writer = Writer::start(pipe);
+        let program = Rc::clone(&self.client.borrow().program);
+        program.start("", (&inbox.pipe, &mut inbox.decoder, &writer.0), |_| {}).await?;
+        drop(turn);
+        let _hello: FromWorker =
+            inbox.decoder.next_frame(&inbox.pipe).await.ok_or(NoWorker::Closed)?;
+        if !self.patience_left().is_zero() {
+            return Ok(None);
+        }
+        let own_position = self.position.get();
+        writer.0.send(&FromClient::Attach { worker, position: own_position });
+        match inbox.decoder.next_frame(&inbox.pipe).await.ok_or(NoWorker::Closed)? {
+            FromWorker::Attached { position } if self.position.get() == own_position => {
+                inbox.decoder.continue_at(own_position);
+                let pipe = writer.0.copy_of_pipe().ok_or(NoWorker::Closed)?;
+                Ok(Some(Attachment { carrier, inbox, pipe, position }))
+            }
+            // The new connection would repeat the frames that the old one has brought meanwhile.
+            FromWorker::Attached { .. } => Ok(None),
+            _ => Err(crate::engine::start::unfit("the worker is not there")),
+        }
+    }
+}

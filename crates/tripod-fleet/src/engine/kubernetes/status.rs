@@ -1,0 +1,258 @@
+//! Reads from a Job, its pod and their events whether the pod runs, and why not.
+
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::engine::pool::{Grant, Obstacle, Resource, Status};
+
+/// A container that waits for one of these reasons is on its way.
+const STARTING: [&str; 2] = ["ContainerCreating", "PodInitializing"];
+/// No retry changes these reasons. The kubelet retries all others, such as `ErrImagePull`.
+const FINAL: [&str; 2] = ["InvalidImageName", "ErrImageNeverPull"];
+
+/// `None` if only an event can tell: about the pod if there is one, and otherwise about the Job.
+pub(super) fn of_objects(job: Option<&Value>, pod: Option<&Value>) -> Option<Status> {
+    if let Some(pod) = pod {
+        return of_pod(pod);
+    }
+    let Some(job) = job else { return Some(Status::Ended("the Job was deleted".to_owned())) };
+    let failure =
+        conditions(job, "True").find(|it| it["type"] == "Failed" || it["type"] == "FailureTarget");
+    if failure.is_some()
+        || ["failed", "succeeded"].iter().any(|count| job["status"][count].as_u64() > Some(0))
+    {
+        let reason =
+            failure.map(|condition| format!(" ({})", in_words(condition))).unwrap_or_default();
+        return Some(Status::Ended(format!("the pod was removed before it ran{reason}")));
+    }
+    (job["spec"]["suspend"] == true)
+        .then(|| Status::Waiting("the Job is suspended, as by a queue of the cluster".to_owned()))
+}
+
+fn of_pod(pod: &Value) -> Option<Status> {
+    if let Some(cause) = cause_of_end(pod) {
+        return Some(Status::Ended(cause));
+    }
+    if pod["status"]["phase"] == "Running" {
+        return Some(Status::Running(grant_of(pod)));
+    }
+    let is_fault =
+        |state: &&Value| state["reason"].as_str().is_some_and(|it| !STARTING.contains(&it));
+    if let Some(fault) = container_states(pod, "waiting").find(is_fault) {
+        let obstacle = Obstacle::new(in_words(fault));
+        let is_final = FINAL.iter().any(|reason| fault["reason"] == *reason);
+        return Some(if is_final { Status::Refused(obstacle) } else { Status::Doubtful(obstacle) });
+    }
+    if pod["status"]["phase"] == "Unknown" {
+        return Some(Status::Doubtful(Obstacle::new(
+            "the node of the pod does not answer".to_owned(),
+        )));
+    }
+    let unscheduled =
+        conditions(pod, "False").find(|condition| condition["type"] == "PodScheduled");
+    unscheduled.map(|condition| of_delay(in_words(condition)))
+}
+
+/// The state by the latest warning among the `events` of a Job or its `pod`.
+pub(super) fn of_events(events: &[Value], pod: Option<&Value>) -> Status {
+    let time = |event: &&Value| {
+        event["lastTimestamp"].as_str().or(event["eventTime"].as_str()).map(str::to_owned)
+    };
+    // Once the pod has a node, the scheduler's warnings are outdated.
+    let warnings = events
+        .iter()
+        .filter(|event| event["type"] == "Warning" && event["reason"] != "FailedScheduling");
+    match warnings.max_by_key(time) {
+        Some(event) if event["reason"] == "FailedCreate" => of_refused_pod(in_words(event)),
+        Some(event) => of_delay(in_words(event)),
+        None => Status::Waiting(
+            pod.into_iter()
+                .flat_map(|pod| container_states(pod, "waiting"))
+                .map(in_words)
+                .next()
+                .unwrap_or_default(),
+        ),
+    }
+}
+
+/// Room on a node or a volume may come, but a missing claim or secret hardly does.
+fn of_delay(reason: String) -> Status {
+    if reason.contains("not found") {
+        Status::Doubtful(Obstacle::new(reason))
+    } else {
+        Status::Waiting(reason)
+    }
+}
+
+/// The API server has accepted the Job, and refuses its pod.
+fn of_refused_pod(reason: String) -> Status {
+    if let Some((_, quota)) = reason.split_once("exceeded quota") {
+        // For example `: q, requested: limits.cpu=2, used: limits.cpu=0, limited: limits.cpu=1`.
+        let used = quota
+            .split_once("used: ")
+            .and_then(|(_, rest)| rest.split(", ").next())
+            .unwrap_or_default();
+        let is_too_large = used
+            .split(',')
+            .filter_map(|amount| amount.strip_suffix("=0"))
+            .find_map(Resource::named_in);
+        return match is_too_large {
+            Some(excess) => Status::Refused(Obstacle { reason, excess: Some(excess) }),
+            None => Status::Waiting(reason),
+        };
+    }
+    let is_final = ["forbidden", "denied", "invalid"].iter().any(|word| reason.contains(word));
+    // The service account and the quota of a new namespace take a moment.
+    if !is_final || reason.contains("not found") || reason.contains("status unknown for quota") {
+        return Status::Doubtful(Obstacle::new(reason));
+    }
+    // A LimitRange says `maximum cpu usage per Container is 1, but limit is 2`.
+    let excess = reason
+        .split_once("maximum ")
+        .and_then(|(_, rest)| Resource::named_in(rest.split(' ').next()?));
+    Status::Refused(Obstacle { reason, excess })
+}
+
+/// Why a pod has ended or is being removed. `None` if it has not.
+pub(super) fn cause_of_end(pod: &Value) -> Option<String> {
+    let status = &pod["status"];
+    let has_ended = status["phase"] == "Failed" || status["phase"] == "Succeeded";
+    let disruption =
+        conditions(pod, "True").filter(|condition| condition["type"] == "DisruptionTarget");
+    let failures =
+        container_states(pod, "terminated").filter(|state| state["reason"] != "Completed");
+    let reason = [status]
+        .into_iter()
+        .chain(disruption)
+        .chain(failures)
+        .map(in_words)
+        .find(|it| !it.is_empty());
+    let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
+    if has_ended {
+        Some(format!("the pod has ended{reason}"))
+    } else {
+        pod["metadata"]["deletionTimestamp"]
+            .is_string()
+            .then(|| format!("the pod was deleted{reason}"))
+    }
+}
+
+/// The limits of the pod as it runs, which the cluster may have changed.
+fn grant_of(pod: &Value) -> Grant {
+    let containers = pod["spec"]["containers"].as_array().into_iter().flatten();
+    let own = containers.into_iter().find(|container| container["command"][2] == super::KEEPER);
+    let cpu = own
+        .and_then(|container| container["resources"]["limits"]["cpu"].as_str())
+        .unwrap_or_default();
+    let thousandths = || Some(cpu.strip_suffix('m')?.parse::<usize>().ok()?.div_ceil(1000));
+    Grant {
+        place: pod["metadata"]["name"].as_str().map(str::to_owned),
+        processors: cpu.parse().ok().or_else(thousandths),
+        memory_bytes: None,
+        lifetime: pod["spec"]["activeDeadlineSeconds"].as_u64().map(Duration::from_secs),
+    }
+}
+
+fn conditions<'a>(object: &'a Value, status: &'a str) -> impl Iterator<Item = &'a Value> {
+    let all = object["status"]["conditions"].as_array().into_iter().flatten();
+    all.filter(move |condition| condition["status"] == status)
+}
+
+fn container_states<'a>(pod: &'a Value, state: &'a str) -> impl Iterator<Item = &'a Value> {
+    let lists =
+        ["initContainerStatuses", "containerStatuses"].map(|list| pod["status"][list].as_array());
+    lists
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(move |container| &container["state"][state])
+        .filter(|it| it.is_object())
+}
+
+fn in_words(state: &Value) -> String {
+    Vec::from_iter(["reason", "message"].into_iter().filter_map(|field| state[field].as_str()))
+        .join(": ")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn kind(status: Option<Status>) -> String {
+        match status {
+            None => "ask events".to_owned(),
+            Some(Status::Waiting(_)) => "waits".to_owned(),
+            Some(Status::Doubtful(_)) => "doubtful".to_owned(),
+            Some(Status::Refused(obstacle)) => format!("refused {:?}", obstacle.excess),
+            Some(Status::Ended(reason)) => reason,
+            Some(Status::Running(grant)) => format!("runs {:?}", grant.processors),
+        }
+    }
+
+    #[test]
+    fn each_state_of_a_pod_has_an_end_or_a_reason() {
+        let waiting = |reason| json!({ "status": { "phase": "Pending", "containerStatuses": [{ "state": { "waiting": { "reason": reason } } }] } });
+        let unscheduled = |message| json!({ "status": { "conditions": [{ "type": "PodScheduled", "status": "False", "message": message }] } });
+        let container = json!({ "command": ["sh", "-c", super::super::KEEPER], "resources": { "limits": { "cpu": "500m" } } });
+        for (pod, expected) in [
+            (waiting("ContainerCreating"), "ask events"),
+            (waiting("ImagePullBackOff"), "doubtful"),
+            (waiting("RunContainerError"), "doubtful"),
+            (waiting("InvalidImageName"), "refused None"),
+            (unscheduled("0/3 nodes are available: 3 Insufficient cpu"), "waits"),
+            (unscheduled("persistentvolumeclaim \"data\" not found"), "doubtful"),
+            (
+                json!({ "status": { "phase": "Failed", "reason": "Evicted" } }),
+                "the pod has ended: Evicted",
+            ),
+            (
+                json!({ "metadata": { "deletionTimestamp": "now" }, "status": { "phase": "Running" } }),
+                "the pod was deleted",
+            ),
+            (
+                json!({ "spec": { "containers": [{ "name": "proxy" }, container] }, "status": { "phase": "Running" } }),
+                "runs Some(1)",
+            ),
+        ] {
+            assert_eq!(kind(of_objects(None, Some(&pod))), expected, "{pod}");
+        }
+    }
+
+    #[test]
+    fn a_job_without_a_pod_tells_whether_one_will_come() {
+        for (job, expected) in [
+            (None, "the Job was deleted"),
+            (Some(json!({ "status": { "failed": 1 } })), "the pod was removed before it ran"),
+            (Some(json!({ "spec": { "suspend": true } })), "waits"),
+            (Some(json!({})), "ask events"),
+        ] {
+            assert_eq!(kind(of_objects(job.as_ref(), None)), expected);
+        }
+        for (message, expected) in [
+            (
+                "forbidden: exceeded quota: q, requested: limits.cpu=2, used: limits.cpu=2, limited: limits.cpu=3",
+                "waits",
+            ),
+            (
+                "forbidden: exceeded quota: q, requested: limits.cpu=2, used: limits.cpu=0, limited: limits.cpu=1",
+                "refused Some(Processors)",
+            ),
+            (
+                "forbidden: maximum memory usage per Container is 1Gi, but limit is 4Gi",
+                "refused Some(Memory)",
+            ),
+            ("admission webhook \"policy\" denied the request: image cpu-tools", "refused None"),
+            (
+                "forbidden: error looking up service account a/b: serviceaccount \"b\" not found",
+                "doubtful",
+            ),
+            ("Internal error occurred: failed calling webhook", "doubtful"),
+        ] {
+            let event = json!({ "type": "Warning", "reason": "FailedCreate", "message": message });
+            assert_eq!(kind(Some(of_events(&[event], None))), expected, "{message}");
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! The workers that Slurm or Kubernetes start on request: their size, and why a request waits.
+
+use std::num::NonZeroUsize;
+use std::time::Duration;
+
+use tripod_text::units::{Elapsed, Size, plural};
+
+use super::Options;
+
+const WORKERS_DEFAULT: usize = 4;
+/// The default memory of a worker for each processor.
+const PROCESSOR_BYTES: u64 = 2 << 30;
+/// A command that outgrows the workers gets a worker that is up to this many times as large.
+const GROWTH_MAX: u64 = 4;
+/// Tripod does not lower its own defaults below these values.
+const SMALLEST: Shape =
+    Shape { processors: 1, memory_bytes: 256 << 20, lifetime: Some(Duration::from_secs(60)) };
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Pool {
+    pub(crate) workers: usize,
+    /// What a worker gets while nothing is known of the commands.
+    pub(crate) usual: Shape,
+    /// The most memory that a worker is asked for.
+    pub(crate) largest_bytes: u64,
+    /// Which values the user has chosen. Tripod may lower the others.
+    are_processors_given: bool,
+    pub(crate) is_memory_given: bool,
+    is_lifetime_given: bool,
+}
+
+/// The size of one worker.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Shape {
+    pub(crate) processors: usize,
+    pub(crate) memory_bytes: u64,
+    pub(crate) lifetime: Option<Duration>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Resource {
+    Processors,
+    Memory,
+    Time,
+}
+
+/// The state of a request, as its engine reports it. Each text has the engine's own words.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Status {
+    /// The wait ends by itself, or when a person lifts a hold. The text may be empty.
+    Waiting(String),
+    /// The obstacle may be gone in a moment, but a longer wait would be in vain.
+    Doubtful(Obstacle),
+    /// The request can never be granted as it is.
+    Refused(Obstacle),
+    /// The job or pod has ended before a worker ran in it. A new request may succeed.
+    Ended(String),
+    /// The place is ready. For Kubernetes this has the name of the pod.
+    Running(Grant),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Obstacle {
+    pub(crate) reason: String,
+    /// The resource of which the request has too much, if that is the obstacle.
+    pub(crate) excess: Option<Resource>,
+}
+
+/// What a worker has got. Where a value is `None`, the worker finds its limit by itself.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub(crate) struct Grant {
+    /// The name of the pod, or the ID of the job.
+    pub(crate) place: Option<String>,
+    pub(crate) processors: Option<usize>,
+    pub(crate) memory_bytes: Option<u64>,
+    pub(crate) lifetime: Option<Duration>,
+}
+
+impl Pool {
+    /// The user's `options` come first, then the `default`, as far as the `largest` place allows.
+    pub(super) fn new(options: &Options, default: Shape, largest: Option<Shape>) -> Self {
+        let largest = largest.unwrap_or(Shape {
+            processors: usize::MAX,
+            memory_bytes: u64::MAX,
+            lifetime: None,
+        });
+        let processors = default.processors.min(largest.processors);
+        let processors = options.processors.map_or(processors, NonZeroUsize::get);
+        let usual_bytes = PROCESSOR_BYTES.saturating_mul(processors as u64);
+        let usual_bytes = usual_bytes.max(Self::bytes_for(options.command_bytes.unwrap_or(0)));
+        let fitted = |bytes: u64| options.memory_bytes.unwrap_or(bytes.min(largest.memory_bytes));
+        let lifetime = default.lifetime.map(|time| time.min(largest.lifetime.unwrap_or(time)));
+        Self {
+            workers: options.workers.map_or(WORKERS_DEFAULT, NonZeroUsize::get),
+            usual: Shape {
+                processors,
+                memory_bytes: fitted(usual_bytes),
+                lifetime: options.time.or(lifetime),
+            },
+            largest_bytes: fitted(usual_bytes.saturating_mul(GROWTH_MAX)),
+            are_processors_given: options.processors.is_some(),
+            is_memory_given: options.memory_bytes.is_some(),
+            is_lifetime_given: options.time.is_some(),
+        }
+    }
+
+    /// The memory of a worker whose budget is at least `budget_bytes`.
+    pub(crate) fn bytes_for(budget_bytes: u64) -> u64 {
+        budget_bytes.saturating_add(budget_bytes / 4).saturating_add(128 << 20)
+    }
+
+    /// This pool with half as much of a resource as a `refused` worker had. `None` if the user has chosen that value, or
+    /// if it cannot be smaller.
+    pub(crate) fn lowered(mut self, refused: Shape, excess: Resource) -> Option<Self> {
+        let usual = &mut self.usual;
+        match excess {
+            Resource::Processors
+                if !self.are_processors_given && refused.processors > SMALLEST.processors =>
+            {
+                usual.processors = usual.processors.min(refused.processors / 2);
+            }
+            Resource::Memory
+                if !self.is_memory_given && refused.memory_bytes > SMALLEST.memory_bytes =>
+            {
+                // If only an enlarged worker was refused, the usual size may still be granted.
+                let floor = if refused.memory_bytes > usual.memory_bytes {
+                    usual.memory_bytes
+                } else {
+                    SMALLEST.memory_bytes
+                };
+                self.largest_bytes = self.largest_bytes.min((refused.memory_bytes / 2).max(floor));
+                usual.memory_bytes = usual.memory_bytes.min(self.largest_bytes);
+            }
+            Resource::Time if !self.is_lifetime_given && refused.lifetime > SMALLEST.lifetime => {
+                let half =
+                    refused.lifetime.map(|time| Duration::from_secs(time.as_secs() / 120 * 60));
+                usual.lifetime = usual.lifetime.min(half.max(SMALLEST.lifetime));
+            }
+            _ => return None,
+        }
+        Some(self)
+    }
+
+    /// How much of a `resource` a worker is asked for at most, in words.
+    pub(crate) fn amount_of(&self, resource: Resource) -> String {
+        match resource {
+            Resource::Processors => plural(self.usual.processors, "processor").to_string(),
+            Resource::Memory => Size(self.largest_bytes).to_string(),
+            Resource::Time => Elapsed(self.usual.lifetime.unwrap_or_default()).to_string(),
+        }
+    }
+}
+
+impl Resource {
+    /// The resource that an engine's message about a limit names.
+    pub(super) fn named_in(limit: &str) -> Option<Self> {
+        let limit = limit.to_lowercase();
+        let names = |words: &[&str]| words.iter().any(|word| limit.contains(word));
+        if names(&["qosmin", "minimum"]) {
+            None
+        } else if names(&["cpu", "billing", "processors"]) {
+            Some(Self::Processors)
+        } else if names(&["mem"]) {
+            Some(Self::Memory)
+        } else {
+            names(&["maxwall", "timelimit", "time limit is invalid"]).then_some(Self::Time)
+        }
+    }
+
+    pub(crate) fn option(self) -> &'static str {
+        match self {
+            Self::Processors => "--worker-cpus",
+            Self::Memory => "--worker-mem",
+            Self::Time => "--worker-time",
+        }
+    }
+}
+
+impl Obstacle {
+    pub(super) fn new(reason: String) -> Self {
+        Self { reason, excess: None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DEFAULT: Shape =
+        Shape { processors: 8, memory_bytes: 0, lifetime: Some(Duration::from_secs(3600)) };
+
+    #[test]
+    fn a_default_is_halved_once_for_each_refused_size_and_not_for_ever() {
+        for (resource, expected) in [
+            (Resource::Processors, "4 processors, 2 processors, 1 processor"),
+            (Resource::Time, "30m 00s, 15m 00s, 7m 00s, 3m 00s, 1m 00s"),
+        ] {
+            let mut pool = Pool::new(&Options::default(), DEFAULT, None);
+            let mut amounts = Vec::new();
+            while let Some(lower) = pool.lowered(pool.usual, resource) {
+                assert_eq!(
+                    lower.lowered(pool.usual, resource),
+                    Some(lower),
+                    "a second request of that size"
+                );
+                amounts.push(lower.amount_of(resource));
+                pool = lower;
+            }
+            assert_eq!(amounts.join(", "), expected);
+        }
+    }
+
+    #[test]
+    fn the_refusal_of_an_enlarged_worker_leaves_the_usual_size() {
+        let pool = Pool::new(&Options::default(), DEFAULT, None);
+        let lower =
+            pool.lowered(Shape { memory_bytes: 20 << 30, ..pool.usual }, Resource::Memory).unwrap();
+        assert_eq!([lower.usual.memory_bytes, lower.largest_bytes], [16 << 30; 2]);
+    }
+
+    #[test]
+    fn a_value_of_the_user_is_never_lowered() {
+        let options = Options {
+            processors: NonZeroUsize::new(4),
+            memory_bytes: Some(1 << 30),
+            time: Some(Duration::from_secs(7200)),
+            ..Options::default()
+        };
+        let pool = Pool::new(&options, DEFAULT, Some(SMALLEST));
+        assert_eq!(
+            pool.usual,
+            Shape { processors: 4, memory_bytes: 1 << 30, lifetime: options.time }
+        );
+        for resource in [Resource::Processors, Resource::Memory, Resource::Time] {
+            assert_eq!(pool.lowered(pool.usual, resource), None);
+        }
+    }
+}

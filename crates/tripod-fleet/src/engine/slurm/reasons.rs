@@ -1,0 +1,136 @@
+//! Which of Slurm's reasons for a wait pass by themselves. They are listed in <https://slurm.schedmd.com/job_reason_codes.html>.
+//!
+//! A limit on a *sum* of jobs passes when other jobs end: `AssocGrpCpuLimit`, `QOSMaxJobsPerUserLimit`, `MaxCpuPerAccount`.
+//! So do a turn in the queue, a reservation, a hold and an outage. A limit on *one* job never passes. A reason that is not
+//! known here is shown and waited for, since the job would lose its place otherwise.
+
+use crate::engine::pool::{Grant, Obstacle, Resource, Status};
+
+/// The request is wrong in itself. Slurm prints some of these reasons as sentences.
+const FINAL: [&str; 15] = [
+    "AccountNotAllowed",
+    "BadConstraints",
+    "DeadLine",
+    "DependencyNeverSatisfied",
+    "InvalidAccount",
+    "InvalidQOS",
+    "Job's QOS not permitted",
+    "Job's account not",
+    "MaxMemPerLimit",
+    "PartitionConfig",
+    "PartitionNodeLimit",
+    "PartitionTimeLimit",
+    "QOSMin",
+    "QOSNotAllowed",
+    "ReservationDeleted",
+];
+/// Slurm holds the job after a failure, and a new job may do better.
+const FAILED: [&str; 4] =
+    ["BurstBufferOperation", "JobHoldMaxRequeue", "JobLaunchFailure", "launch failed"];
+
+/// Whether the `reason` is a limit on the sum of this user's jobs.
+pub(super) fn is_limit_of_user(reason: &str) -> bool {
+    reason.contains("PerUser")
+}
+
+/// The fields are those of `squeue`. `is_alone` says that no other job of this user runs.
+pub(super) fn status_of(id: &str, state: &str, reason: &str, is_alone: bool) -> Status {
+    match state {
+        "PENDING" => status_of_pending(id, reason, is_alone),
+        "RUNNING" if reason == "None" => Status::Running(Grant::default()),
+        "RUNNING" => Status::Waiting(format!("job {id} is starting ({reason})")),
+        // If the job has ended, its `srun` ends too.
+        _ => Status::Waiting(format!("job {id} has the state {state}")),
+    }
+}
+
+fn status_of_pending(id: &str, reason: &str, is_alone: bool) -> Status {
+    // A sentence may have the name of a partition, account or node after its first words.
+    let code = reason.split([',', '(', ':']).next().unwrap_or_default();
+    let starts_with_any = |starts: &[&str]| starts.iter().any(|start| code.starts_with(start));
+    let limit = || Obstacle {
+        reason: format!("Slurm does not start the job ({reason})"),
+        excess: match code {
+            "PartitionConfig" => Some(Resource::Processors),
+            _ => Resource::named_in(code),
+        },
+    };
+    // These count past jobs too, so the allowance of the group is used up.
+    let is_used_up = code.contains("Grp")
+        && !code.contains("RunMinutes")
+        && (code.contains("Minutes") || code.contains("Wall"));
+    if code.contains("PerJob") || code.contains("PerNode") || starts_with_any(&FINAL) {
+        Status::Refused(limit())
+    } else if is_used_up {
+        Status::Refused(Obstacle::new(format!(
+            "the account or QOS has too little time left ({reason})"
+        )))
+    } else if is_limit_of_user(code) && is_alone {
+        // The reason may also be left over from a job that has just ended.
+        Status::Doubtful(limit())
+    } else if starts_with_any(&FAILED) {
+        Status::Ended(format!("job {id} could not start ({reason})"))
+    } else if reason == "None" {
+        Status::Waiting(String::new())
+    } else if reason.contains("maintenance") {
+        Status::Waiting(format!(
+            "job {id} is queued ({reason}); a job with a shorter --worker-time may start sooner"
+        ))
+    } else {
+        Status::Waiting(format!("job {id} is queued ({reason})"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[track_caller]
+    fn check(reasons: &str, is_alone: bool, expected: &str) {
+        for reason in reasons.split(';').map(str::trim) {
+            let (kind, text) = match status_of("7", "PENDING", reason, is_alone) {
+                Status::Waiting(text) => ("waits".to_owned(), text),
+                Status::Ended(text) => ("ended".to_owned(), text),
+                Status::Doubtful(it) => (format!("doubtful {:?}", it.excess), it.reason),
+                Status::Refused(it) => (format!("refused {:?}", it.excess), it.reason),
+                Status::Running(_) => unreachable!(),
+            };
+            assert_eq!(kind, expected, "{reason}");
+            assert!(text.contains(reason), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_turn_a_hold_an_outage_and_a_limit_on_many_jobs_pass() {
+        let turns = "Priority; Resources; BeginTime; Dependency; Licenses; Reservation; Cleaning; FedJobLock; Constraints";
+        let outages = "JobHeldAdmin; PartitionDown; NodeDown; ReqNodeNotAvail, Reserved for maintenance; ReqNodeNotAvail, UnavailableNodes:PerJob1";
+        let sums = "AssocGrpCpuLimit; QOSGrpCPURunMinutesLimit; AssocMaxJobsLimit; MaxCpuPerAccount; QOSMaxCpuPerUserLimit; QOSJobLimit";
+        for reasons in [turns, outages, sums, "AReasonOfALaterVersion"] {
+            check(reasons, false, "waits");
+        }
+    }
+
+    #[test]
+    fn a_limit_on_one_job_is_final_and_names_its_resource() {
+        check(
+            "PartitionTimeLimit; QOSMaxWallDurationPerJobLimit; AssocMaxWallDurationPerJobLimit",
+            false,
+            "refused Some(Time)",
+        );
+        check(
+            "QOSMaxCpuPerJobLimit; AssocMaxCpuPerNode; QOSMaxBillingPerJob; PartitionConfig",
+            false,
+            "refused Some(Processors)",
+        );
+        check(
+            "QOSMaxMemoryPerJob; AssocMaxMemPerNode; MaxMemPerLimit",
+            false,
+            "refused Some(Memory)",
+        );
+        let others = "QOSMinCpuNotSatisfied; QOSMaxGRESPerJob; InvalidAccount; DependencyNeverSatisfied; AssocGrpCPUMinutesLimit; \
+            QOSGrpWallLimit; Job's QOS not permitted to use this partition (highmem allows big not normal)";
+        check(others, false, "refused None");
+        check("QOSMaxCpuPerUserLimit", true, "doubtful Some(Processors)");
+        check("JobHoldMaxRequeue; launch failed requeued held", false, "ended");
+    }
+}
