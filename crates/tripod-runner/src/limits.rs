@@ -20,7 +20,7 @@ pub struct Limits {
 /// How firm the budget of a run is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cap {
-    /// The user has given it. A command is killed if pauses cannot keep it.
+    /// The user or Slurm has given it. A command is killed if pauses cannot keep it.
     Strict,
     /// The user has given it, for commands that were not written to run twice. The oldest may exceed it.
     Soft,
@@ -43,7 +43,13 @@ impl Limits {
             Some(given_bytes) if given_bytes == budget_bytes => Cap::Strict,
             given_bytes => Cap::Following { bytes_max: given_bytes.unwrap_or(u64::MAX) },
         };
-        Some(Self { jobs, budget_bytes, cap }.at_most(Allocation::own().budget_bytes()))
+        Some(match Allocation::own().budget_bytes() {
+            // Slurm may kill the whole job for one command that exceeds the allocation, however much the machine has free.
+            Some(allotted_bytes) if allotted_bytes <= budget_bytes => {
+                Self::strict(jobs, allotted_bytes)
+            }
+            allotted_bytes => Self { jobs, budget_bytes, cap }.at_most(allotted_bytes),
+        })
     }
 
     /// The limits for `--jobs` and `--mem`, with their defaults; `None` if the budget is unknown or too small.

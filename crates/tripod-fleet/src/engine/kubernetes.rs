@@ -74,11 +74,33 @@ impl Kubernetes {
         *image = options.image.as_deref().or(image.as_str()).ok_or(PlanError::NoImage)?.into();
         let order = Order { tag: tag.to_owned(), number: 0, shape: pool.usual };
         kubernetes.try_out(&kubernetes.job(&order))?;
-        if kubernetes.security_refusal(&order).is_some() {
-            kubernetes.restrict();
-            kubernetes.security_refusal(&order).map_or(Ok(()), Err)?;
-        }
+        kubernetes.fit_namespace(order)?;
         Ok(kubernetes)
+    }
+
+    /// Changes Tripod's defaults until the server would accept the pod. The server accepts a Job whose pod it will refuse.
+    fn fit_namespace(&mut self, mut order: Order) -> Result<(), PlanError> {
+        let mut is_restricted = false;
+        // The server names only the first rule that a pod breaks.
+        while let Err(error) = self.try_out(&self.pod(&order)) {
+            let reason = error.to_string();
+            if reason.contains("violates PodSecurity") {
+                if std::mem::replace(&mut is_restricted, true) {
+                    return Err(error);
+                }
+                self.restrict();
+            } else if let Status::Refused(Obstacle { excess: Some(excess), .. }) =
+                status::of_refused_pod(reason)
+                && let Some(lower) = self.pool.get().lowered(order.shape, excess)
+            {
+                self.pool.set(lower);
+                order.shape = lower.usual;
+            } else {
+                // The quota may have room later, and a role may allow Jobs but no pods. The Job's events will tell.
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Lets the server check an `object` without creating it.
@@ -87,13 +109,12 @@ impl Kubernetes {
         ask("kubectl", words, object.to_string().as_bytes()).map(drop)
     }
 
-    /// The server checks the security standard of a namespace only for pods. It accepts a Job whose pod it will refuse.
-    fn security_refusal(&self, order: &Order) -> Option<PlanError> {
+    fn pod(&self, order: &Order) -> Value {
         let mut pod = self.job(order)["spec"]["template"].take();
         pod["apiVersion"] = "v1".into();
         pod["kind"] = "Pod".into();
         pod["metadata"]["name"] = job_name(order).into();
-        self.try_out(&pod).err().filter(|error| error.to_string().contains("violates PodSecurity"))
+        pod
     }
 
     /// Adds what the standard `restricted` demands, where the template says nothing else.

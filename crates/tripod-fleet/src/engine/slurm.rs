@@ -52,6 +52,8 @@ pub(crate) struct Slurm {
     processors: Option<usize>,
     /// False where the cluster does not allot memory.
     asks_for_memory: bool,
+    /// The time limit of the partition.
+    lifetime_max: Option<Duration>,
 }
 
 fn is_inside_job() -> bool {
@@ -107,6 +109,7 @@ impl Slurm {
             pool: Cell::new(pool),
             processors: options.processors.filter(|_| !arguments.has_processors()).map(Into::into),
             asks_for_memory: node.is_none_or(|node| node.memory_bytes < u64::MAX),
+            lifetime_max: node.and_then(|node| node.lifetime),
             arguments,
         };
         let refusal = slurm.lower_until_accepted(tag).err();
@@ -127,7 +130,12 @@ impl Slurm {
             let order = Order { tag: tag.to_owned(), number: 0, shape: pool.usual };
             let trial = self.words(&order).into_iter().chain(["--test-only".into(), "true".into()]);
             let Err(error) = ask("srun", trial, &[]) else { return Ok(()) };
-            let excess = Resource::named_in(&error.to_string());
+            // A warning before the error may name another resource.
+            let message = error.to_string();
+            let mut errors = message
+                .split("; ")
+                .filter(|line| line.contains("error: ") || line.contains("failure: "));
+            let excess = errors.find_map(Resource::named_in);
             self.pool.set(excess.and_then(|excess| pool.lowered(pool.usual, excess)).ok_or(error)?);
         }
     }
@@ -188,6 +196,10 @@ impl Slurm {
                 [user_option(), "--states=RUNNING,COMPLETING,CONFIGURING,SUSPENDED".to_owned()];
             is_alone = self.squeue(reaper, &own, "%i|").await.is_ok_and(|jobs| !jobs.contains('|'));
         }
+        // For a job of `srun`, Slurm gives only its general reason, whichever limit of the partition is in the way.
+        let is_too_long = self.lifetime_max.is_some_and(|limit| order.shape.lifetime > Some(limit));
+        let reason =
+            if is_too_long && reason == "PartitionConfig" { "PartitionTimeLimit" } else { reason };
         reasons::status_of(id, state, reason, is_alone)
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::{Action, Ending, Fate, Offer, Rules, Want, WorkerId};
 use crate::frame::{Backlog, Ticket};
-use crate::lease::Lease;
+use crate::lease::{self, Lease};
 
 const SECOND: Duration = Duration::from_secs(1);
 const SILENCE: Duration = Duration::from_secs(4);
@@ -241,30 +241,40 @@ impl World {
     }
 }
 
-#[test]
-fn a_command_never_runs_twice_at_once_counts_once_and_ends() {
-    let steps: [fn(&mut World) -> Option<()>; 10] = [
-        |world| (world.now < HORIZON).then(|| world.tick())?,
+type Step = fn(&mut World) -> Option<()>;
+
+/// Visits every state that the usual steps and `more` can reach within the `horizon`.
+fn explore(horizon: Duration, more: &[Step]) {
+    let usual: [Step; 6] = [
+        World::tick,
         World::ping,
         World::read_on_worker,
         World::read_on_client,
-        World::lose_carrier,
-        World::break_connection,
-        World::attach_again,
-        World::end_worker,
         World::end_far_command,
         World::end_near_command,
     ];
-    let (mut seen, mut unvisited) = (HashSet::new(), vec![World::new()]);
+    let mut seen = HashSet::new();
+    let mut unvisited = vec![World::new()];
     while let Some(world) = unvisited.pop() {
         assert!(world.clone().comes_to_an_end(), "it waits for ever: {world:?}");
-        for step in steps {
+        for step in usual.iter().chain(more) {
             let mut next = world.clone();
-            let next = step(&mut next).map(|()| next.settled());
+            let next = step(&mut next).filter(|()| next.now <= horizon).map(|()| next.settled());
             unvisited.extend(next.filter(|next| seen.insert(next.clone())));
         }
     }
     assert!(seen.len() > 5000, "{}", seen.len());
+}
+
+#[test]
+fn a_command_never_runs_twice_at_once_counts_once_and_ends() {
+    explore(HORIZON, &[World::lose_carrier, World::end_worker]);
+}
+
+/// The horizon lets the worker's lease end, and the client give the command to the other worker.
+#[test]
+fn replaced_connections_lose_no_frame_and_run_no_command_twice() {
+    explore(lease::longest_wait(SILENCE), &[World::break_connection, World::attach_again]);
 }
 
 #[test]

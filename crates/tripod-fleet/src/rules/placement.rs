@@ -29,7 +29,7 @@ struct Request<'a> {
     want: Want,
     history: Option<&'a History>,
     /// Whether there is a worker against which nothing speaks, so that others are out of the question.
-    is_picky: bool,
+    requires_trusted_worker: bool,
 }
 
 impl History {
@@ -125,7 +125,7 @@ impl Rules {
         let ran = history.map(|history| history.ran + history.ran / 4).filter(|ran| !ran.is_zero());
         let bytes = command.want.bytes.map(|bytes| bytes.min(self.ceiling_bytes()));
         let want = Want { bytes, duration: command.want.duration.max(ran), ..command.want };
-        Request { want, history, is_picky: self.has_better_worker(want, history) }
+        Request { want, history, requires_trusted_worker: self.has_better_worker(want, history) }
     }
 
     pub(super) fn has_better_worker(&self, want: Want, history: Option<&History>) -> bool {
@@ -150,7 +150,7 @@ impl Rules {
                     .flatten()
                     .any(History::runs_alone)
             })
-            && (!request.is_picky || is_trusted())
+            && (!request.requires_trusted_worker || is_trusted())
     }
 
     fn choose(

@@ -38,14 +38,14 @@ impl Output for Forwarder {
 
 /// What arrives before a command, or for all commands.
 #[derive(Debug)]
-pub(super) struct Luggage {
+pub(super) struct ReceivedInputs {
     /// Where the files wait until the command has told its directory.
     folder: io::Result<Folder>,
     pieces: Arrival,
     input: Option<File>,
 }
 
-impl Luggage {
+impl ReceivedInputs {
     pub(super) fn new(folder: io::Result<PathBuf>) -> Self {
         let create = |path: PathBuf| match private::create_folders(&path) {
             Ok(()) => Ok(Folder(path)),

@@ -20,7 +20,7 @@ use tripod_runner::command::{Finished, Outcome, Spec};
 use tripod_runner::signals::Signals;
 use tripod_runner::{Need, NoResult, Runner, Start};
 
-use super::attempt::{self, Forwarder, Luggage, Workspace, brief};
+use super::attempt::{self, Forwarder, ReceivedInputs, Workspace, brief};
 use super::connection::{self, Change, Connection};
 use super::machine::{self, Unfit};
 use super::scratch::Scratch;
@@ -57,7 +57,7 @@ pub(super) struct Session {
     /// Whether the worker has changed its directory, so that its `PWD` is wrong for commands.
     has_moved: bool,
     /// By the ticket of the command that it is for.
-    luggage: HashMap<Option<Ticket>, Luggage>,
+    inputs: HashMap<Option<Ticket>, ReceivedInputs>,
     /// The files for all commands, once they have arrived.
     common: Option<io::Result<Workspace>>,
     submitted: HashMap<Ticket, Submitted>,
@@ -133,7 +133,7 @@ impl Session {
             sends_left_over_files: setup.takes_left_over_files,
             has_worked: false,
             has_moved: std::env::current_dir().ok() != first_directory,
-            luggage: HashMap::new(),
+            inputs: HashMap::new(),
             common: None,
             submitted: HashMap::new(),
             ends: mpsc::unbounded_channel(),
@@ -228,7 +228,7 @@ impl Session {
         }
         self.pass_on_messages();
         // The files go first, since the client may end the carrier as soon as it has the last frame.
-        drop((self.submitted, self.common, self.luggage, self.scratch));
+        drop((self.submitted, self.common, self.inputs, self.scratch));
         if is_sure {
             self.outbox.send(&FromWorker::Bye { reason: brief(&reason) });
         }
@@ -277,13 +277,13 @@ impl Session {
             FromClient::File { ticket, root, piece } => {
                 let root = (!self.place.is_private()).then(|| root.unwrap_or_default());
                 let bytes = if let Piece::Begin { bytes, .. } = piece { bytes } else { 0 };
-                self.luggage(ticket, bytes).add_file(
+                self.inputs_of(ticket, bytes).add_file(
                     root.as_ref().map(|root| root.path()),
                     &piece,
                     payload,
                 );
             }
-            FromClient::Input { ticket } => self.luggage(Some(ticket), 0).add_input(payload),
+            FromClient::Input { ticket } => self.inputs_of(Some(ticket), 0).add_input(payload),
             FromClient::Run { ticket, reservation_bytes, command } => {
                 if let Err(error) =
                     self.submit(ticket, reservation_bytes, Arc::unwrap_or_clone(command))
@@ -306,7 +306,7 @@ impl Session {
                 self.transfers.remove(&ticket);
             }
             FromClient::Slots { after } => self.runner.environment().slots.begin_after(after),
-            FromClient::Discard { ticket } => drop(self.luggage.remove(&Some(ticket))),
+            FromClient::Discard { ticket } => drop(self.inputs.remove(&Some(ticket))),
             FromClient::Ask(other) => {
                 let outbox = Arc::clone(&self.outbox);
                 let abandoned = other.clone();
@@ -338,11 +338,12 @@ impl Session {
     }
 
     /// The files that have arrived for a `ticket`. If there are none yet, the first one has `bytes`.
-    fn luggage(&mut self, ticket: Option<Ticket>, bytes: u64) -> &mut Luggage {
+    fn inputs_of(&mut self, ticket: Option<Ticket>, bytes: u64) -> &mut ReceivedInputs {
         let name = || ticket.map_or_else(|| "all".to_owned(), |ticket| ticket.to_string());
-        let new =
-            || Luggage::new(self.scratch.with_room_for(bytes).map(|parent| parent.join(name())));
-        self.luggage.entry(ticket).or_insert_with(new)
+        let new = || {
+            ReceivedInputs::new(self.scratch.with_room_for(bytes).map(|parent| parent.join(name())))
+        };
+        self.inputs.entry(ticket).or_insert_with(new)
     }
 
     fn withdraw(&self, ticket: Ticket) {
@@ -357,15 +358,14 @@ impl Session {
         reservation_bytes: u64,
         mut command: Command,
     ) -> io::Result<()> {
-        if let Some(common) = self.luggage.remove(&None) {
+        if let Some(common) = self.inputs.remove(&None) {
             self.common = Some(common.unpack(self.place));
         }
         if self.place.is_private() {
-            self.luggage(Some(ticket), 0);
+            self.inputs_of(Some(ticket), 0);
         }
-        let luggage = self.luggage.remove(&Some(ticket));
-        let mut workspace =
-            luggage.map(|it| it.unpack(self.place)).transpose()?.unwrap_or_default();
+        let inputs = self.inputs.remove(&Some(ticket));
+        let mut workspace = inputs.map(|it| it.unpack(self.place)).transpose()?.unwrap_or_default();
         let common = self.common.as_ref().map(Result::as_ref).transpose();
         workspace.prepare(
             &mut command,

@@ -399,7 +399,9 @@ impl Worker {
                 self.on_outgrown(&task, killed, is_evicted, reason)
             }
             (Some(task), None) if !was_stopped && (has_read_all || task.has_begun) => {
-                let error = format!("its process has ended: {reason}\n{}", process.last_words);
+                // Indented, since the last line without an indent sums up an error.
+                let stack = process.last_words.replace('\n', "\n  ");
+                let error = format!("its process has ended: {reason}\n  {stack}");
                 let failure = Failure::new(error.trim_end().to_owned());
                 self.server.report(task.claim, Report::Fail(failure), None);
             }

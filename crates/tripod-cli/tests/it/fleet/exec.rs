@@ -333,3 +333,10 @@ fn a_worker_that_cannot_attach_again_is_used_as_before() {
         tripod map -q --on exec:./old '[ -e began ] || { : > began; pkill -g $(ps -o pgid= -p $PPID) -x sed; sleep 1000; }; echo {}' ::: again 2> /dev/null"#;
     check(script, "again\n");
 }
+
+#[test]
+fn no_command_goes_beyond_the_budget_of_an_allocation() {
+    let script = r#"export SLURM_CPUS_ON_NODE=2 SLURM_MEM_PER_NODE=125
+        for on in '' '--on exec:env'; do tripod map -q $on $HOG {} 1 ::: 200 2>&1 | grep -c 'more than the whole budget of 100 MiB'; done"#;
+    check(script, "1\n1\n");
+}

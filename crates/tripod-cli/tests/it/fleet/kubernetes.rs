@@ -59,14 +59,11 @@ fn the_default_pod_fits_a_strict_namespace_and_an_early_eviction_is_survived() {
 
         admin label namespace default pod-security.kubernetes.io/enforce=restricted
         echo '{"apiVersion":"v1","kind":"LimitRange","metadata":{"name":"small"},"spec":{"limits":[{"type":"Container","max":{"cpu":"1"}}]}}' | admin create -f -
-        tripod map --json $ON true ::: 1 2> said | jq '.jobs // empty'; grep -oE 'run as user 65534|at most 1 processor' said
+        tripod map --json $ON true ::: 1 2> said | jq '.jobs // empty'; grep -o 'run as user 65534' said
         tripod map -q $ON --worker-cpus 2 true ::: 1 2>&1 | tail -n 1 | grep -o 'ask for less with --worker-cpus'
         printf 'apiVersion: v1\nkind: Pod\nmetadata: {name: any}\nspec: {hostPID: true, containers: [{name: own}]}\n' > pod.yaml
-        tripod map -q $ON --pod-template pod.yaml true ::: 1 2>&1 | grep -o 'hostPID=true'"#;
-    check(
-        script,
-        "evicted\n1\nrun as user 65534\nat most 1 processor\nask for less with --worker-cpus\nhostPID=true\n",
-    );
+        tripod map -q $ON --pod-template pod.yaml true ::: 1 2>&1 | grep -o 'hostPID=true' | uniq"#;
+    check(script, "evicted\n1\nrun as user 65534\nask for less with --worker-cpus\nhostPID=true\n");
 }
 
 #[test]

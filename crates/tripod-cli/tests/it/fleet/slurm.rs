@@ -105,19 +105,19 @@ fn the_default_time_fits_the_partition_and_a_wait_has_a_reason_or_an_end() {
     let script = r#"
         scontrol create PartitionName=debug Nodes=ALL MaxTime=30 State=UP; limit='squeue -h -j $SLURM_JOB_ID -o "%P %l"; : {}'
         SBATCH_PARTITION=debug tripod map -q $ON "$limit" ::: 1
-        SBATCH_PARTITION=debug tripod map -q $ON --worker-time 2h true ::: 1 2>&1 | grep -m 1 -oE 'time limit is invalid|PartitionTimeLimit' | wc -l
+        SBATCH_PARTITION=debug tripod map -q $ON --worker-time 2h true ::: 1 2>&1 | grep -m 1 -o 'PartitionTimeLimit.*'
         scontrol create reservation ReservationName=service StartTime=now+20minutes Duration=1440 Flags=maint Users=nobody Nodes=ALL > /dev/null
         start tripod map -q $ON echo ::: waited 2> said; await 'grep -q "Reserved for maintenance" said'
         scontrol delete ReservationName=service; wait $client"#;
-    check(script, "debug 30:00\n1\nwaited\n");
+    check(script, "debug 30:00\nPartitionTimeLimit); ask for less with --worker-time\nwaited\n");
 }
 
 #[test]
 #[ignore = "needs Slurm with slurmdbd and MariaDB"]
 fn the_defaults_shrink_to_the_limits_of_a_qos_and_values_of_the_user_are_refused_with_advice() {
     let script = r#"
-        limit() { sacctmgr -iQ modify qos normal set MaxWall=-1 MaxTRESPerJob=cpu=-1,mem=-1 MaxTRESPerUser=cpu=-1 MaxJobsPerUser=-1; sacctmgr -iQ modify qos normal set "$@"; sleep 2; }
-        got() { tripod map -q $ON --silence 8s 'squeue -h -j $SLURM_JOB_ID -o "%C %m %l"; : {}' ::: 1; }
+        limit() { sacctmgr -iQ modify qos normal set MaxWall=-1 MaxTRESPerJob=cpu=-1,mem=-1 MaxTRESPerUser=cpu=-1 MaxJobsPerUser=-1; sacctmgr -iQ modify qos normal set "$@"; sleep 2; } >&2
+        got() { tripod map -q --no-learn $ON --silence 8s 'squeue -h -j $SLURM_JOB_ID -o "%C %m %l"; : {}' ::: 1; }
         limit MaxWall=20 MaxTRESPerJob=cpu=1,mem=1200; got
         tripod map -q $ON --worker-time 1h true ::: 1 2>&1 | grep -m 1 -o -e --worker-time
         limit MaxTRESPerUser=cpu=1; got

@@ -86,7 +86,7 @@ fn of_delay(reason: String) -> Status {
 }
 
 /// The API server has accepted the Job, and refuses its pod.
-fn of_refused_pod(reason: String) -> Status {
+pub(super) fn of_refused_pod(reason: String) -> Status {
     if let Some((_, quota)) = reason.split_once("exceeded quota") {
         // For example `: q, requested: limits.cpu=2, used: limits.cpu=0, limited: limits.cpu=1`.
         let used = quota
