@@ -4,6 +4,9 @@
 #[doc = include_str!("../../../docs/guide/library.md")]
 mod library {}
 
-#[cfg(feature = "tower")]
+#[cfg(feature = "sealed")]
+#[doc = include_str!("../../../docs/reference/library.md")]
+mod reference {}
+
 #[doc = include_str!("../../../README.md")]
 mod readme {}

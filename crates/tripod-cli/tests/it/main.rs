@@ -64,6 +64,7 @@ mod share;
 mod signals;
 mod terminal;
 mod text_files;
+mod tutorials;
 mod typed;
 mod usage;
 mod why;
