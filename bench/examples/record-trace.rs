@@ -114,7 +114,9 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for Recorder<A> {
 
 /// Replaces addresses by allocation numbers. Blocks allocated before the start are omitted.
 fn events(calls: &[Call]) -> Vec<Event> {
-    let (mut live, mut events, mut allocated) = (HashMap::new(), Vec::new(), 0);
+    let mut live = HashMap::new();
+    let mut events = Vec::new();
+    let mut allocated = 0;
     for Call { time_us, address, bytes } in calls.iter().copied() {
         let what = if bytes > 0 {
             live.insert(address, allocated);
@@ -169,7 +171,9 @@ fn monitor() -> Result<Vec<Call>, Box<dyn Error>> {
     for tick in -PAST..0 {
         append(&store, &columns, tick)?;
     }
-    let (mut pages, mut answers, mut stampede) = (VecDeque::new(), VecDeque::new(), Vec::new());
+    let mut pages = VecDeque::new();
+    let mut answers = VecDeque::new();
+    let mut stampede = Vec::new();
     let begin = Instant::now();
     for tick in 0..TICKS {
         let due = begin + PACE * u32::try_from(tick)?;

@@ -120,7 +120,8 @@ fn print(
     comparison: &Comparison,
 ) -> Result<(), BenchError> {
     let Comparison { fifo_response, oracle_response, .. } = comparison;
-    let (fifo_s, oracle_s) = (fifo_response.as_secs_f64(), oracle_response.as_secs_f64());
+    let fifo_s = fifo_response.as_secs_f64();
+    let oracle_s = oracle_response.as_secs_f64();
     let title = format!(
         "{name}: {} tasks, {WORKERS} workers, load {load}\n\
          mean response {fifo_s:.1} s in order of arrival, {oracle_s:.1} s at best",

@@ -53,7 +53,8 @@ pub(crate) fn run(args: &ClusterArgs, out: &mut impl Write) -> Result<Vec<Target
         machine::describe()
     )
     .map_err(BenchError::Output)?;
-    let (runtime, mut failovers) = (&bench.runtime, Vec::new());
+    let runtime = &bench.runtime;
+    let mut failovers = Vec::new();
     let measure = |contender: usize| {
         let sample = if let Some(load) = [Load::ENQUEUE, Load::WHOLE_LIFE].get(contender) {
             let members = bench.start()?;
@@ -179,7 +180,8 @@ impl Bench {
     /// The milliseconds from killing the leader until another member acknowledges a job.
     fn failover(&self, members: &[Server]) -> Result<f64, BenchError> {
         self.verb(members[0].folder(), &["lead", "a"])?;
-        let (callers, begin) = (self.connect(&members[1])?, Instant::now());
+        let callers = self.connect(&members[1])?;
+        let begin = Instant::now();
         members[0].signal(Signal::KILL);
         until("tripod", || self.runtime.block_on(callers.enqueue(0)).ok())?;
         Ok(begin.elapsed().as_secs_f64() * 1e3)
@@ -189,7 +191,8 @@ impl Bench {
     fn catch_up(&self, jobs: u64) -> Result<f64, BenchError> {
         const CALLERS: u64 = 125;
         let members = self.start()?;
-        let (callers, mut all) = (Arc::new(self.connect(&members[0])?), JoinSet::new());
+        let callers = Arc::new(self.connect(&members[0])?);
+        let mut all = JoinSet::new();
         members[2].signal(Signal::STOP);
         for (caller, callers) in std::iter::repeat_n(callers, CALLERS as usize).enumerate() {
             let add = async move {

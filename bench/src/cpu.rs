@@ -28,7 +28,8 @@ fn clock(clock: libc::clockid_t) -> Duration {
 
 /// The same for all threads of another process; `None` if it has ended.
 pub(crate) fn time_of(process: u32) -> Option<Duration> {
-    let (mut clock, mut time) = (0, libc::timespec { tv_sec: 0, tv_nsec: 0 });
+    let mut clock = 0;
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: `clock` is valid for writing during the call.
     let has_clock =
         unsafe { libc::clock_getcpuclockid(process.cast_signed(), &raw mut clock) } == 0;

@@ -99,7 +99,8 @@ fn number(browser: &mut Browser, expression: &str) -> f64 {
 /// How much of a core a clock counts during `span`, in percent, after things have settled.
 fn percent(span: Duration, mut clock: impl FnMut() -> Duration) -> f64 {
     thread::sleep(span / 5);
-    let (before, begin) = (clock(), Instant::now());
+    let before = clock();
+    let begin = Instant::now();
     thread::sleep(span);
     100.0 * clock().saturating_sub(before).div_duration_f64(begin.elapsed())
 }

@@ -60,9 +60,11 @@ pub(crate) fn run(args: &FleetArgs, out: &mut impl Write) -> Result<Vec<Target>,
     let tripod = map::find_tripod(args.tripod.as_deref())?;
     let own = env::current_exe().map_err(BenchError::prepare("find this program"))?;
     writeln!(out, "{}", machine::describe()).map_err(BenchError::Output)?;
-    let (rounds, mut targets) = (args.rounds.get(), Vec::new());
+    let rounds = args.rounds.get();
+    let mut targets = Vec::new();
     for case in if args.only.is_empty() { Case::value_variants() } else { &args.only } {
-        let (plan, name) = (case.plan(), case.to_possible_value().expect("none is hidden"));
+        let plan = case.plan();
+        let name = case.to_possible_value().expect("none is hidden");
         note(plan.title);
         let mut command = Command::new(Path::new(ROOT).join("xtask/engines").join(plan.engine));
         command.arg(&own).args(["alone", "fleet", "case", name.get_name(), &rounds.to_string()]);

@@ -176,7 +176,8 @@ mod tests {
 
     #[test]
     fn a_guideline_is_printed_but_is_no_target() {
-        let (lost, mut out) = (Target::at_most("ratio", 2.0, 1.0), Vec::new());
+        let lost = Target::at_most("ratio", 2.0, 1.0);
+        let mut out = Vec::new();
         let all = vec![lost.clone(), Target::at_most("ms", 2.0, 1.0).guideline()];
         assert_eq!(conclude(all, &mut out).expect("it is written"), [lost]);
         let text = String::from_utf8_lossy(&out);

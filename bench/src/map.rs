@@ -107,7 +107,8 @@ pub(crate) fn run(args: &MapArgs, out: &mut impl Write) -> Result<Vec<Target>, B
         out.write_all(text.as_bytes()).and_then(|()| out.flush()).map_err(BenchError::Output)
     };
     let machine = machine::describe();
-    let (versions, jobs) = (tools.versions(), tools.jobs());
+    let versions = tools.versions();
+    let jobs = tools.jobs();
     let caution = if args.quick { "caution   a quick run, no basis for a claim\n" } else { "" };
     print(out, format!("{machine}tools     {versions}\njobs      {jobs} at once\n{caution}\n"))?;
     let mut targets = Vec::new();
@@ -186,7 +187,8 @@ fn work(tools: &Tools, amount: &Amount) -> Result<(String, Vec<Target>), BenchEr
 
 /// Workload 5: the cost of a run itself.
 fn start(tools: &Tools, rounds: u32) -> Result<(String, Vec<Target>), BenchError> {
-    let (contenders, lines) = (tools.one_command(), ["word".to_owned()]);
+    let contenders = tools.one_command();
+    let lines = ["word".to_owned()];
     let targets = |rows: &[Row]| {
         vec![Target::at_most(
             "one command, tripod / true",
@@ -197,8 +199,10 @@ fn start(tools: &Tools, rounds: u32) -> Result<(String, Vec<Target>), BenchError
     let taken = measure(&contenders, &list(&lines)?, rounds, targets, |contender, run| {
         check_lines(contender, run, if contender.name == "true" { &[] } else { &lines })
     })?;
-    let (rows, rounds) = (rows(&contenders, &taken, |seconds| seconds * 1e3), rounds_of(&taken));
-    let (table, commands) = (report::comparison(&rows, 2), command_lines(&contenders));
+    let rows = rows(&contenders, &taken, |seconds| seconds * 1e3);
+    let rounds = rounds_of(&taken);
+    let table = report::comparison(&rows, 2);
+    let commands = command_lines(&contenders);
     Ok((
         format!("5. One command: ms from start to end, median of {rounds}\n{table}\n{commands}\n"),
         targets(&rows),
@@ -290,8 +294,8 @@ fn command_lines(contenders: &[Contender]) -> String {
 fn overhead_targets(rows: &[Row]) -> Vec<Target> {
     let tripod = named(rows, tools::TRIPOD);
     let against = |name| {
-        let (other, what) =
-            (named(rows, name), |kind| format!("{kind} per command, tripod / {name}"));
+        let other = named(rows, name);
+        let what = |kind| format!("{kind} per command, tripod / {name}");
         [
             Target::at_most(what("wall"), tripod.wall.over(&other.wall), 1.0),
             Target::at_most(what("CPU"), tripod.cpu.over(&other.cpu), 1.0),

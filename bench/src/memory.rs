@@ -104,7 +104,8 @@ const VERSIONS: &str = "mimalloc 3 (crate 0.1.52), jemalloc 5 (tikv-jemallocator
 pub(crate) fn run(args: &MemoryArgs, out: &mut impl Write) -> Result<Vec<Target>, BenchError> {
     let is_whole = !args.quick && args.only.is_none();
     let caution = if is_whole { "" } else { "caution   a part of a run, no basis for a claim\n" };
-    let (machine, precedence) = (machine::describe(), cpu::precedence());
+    let machine = machine::describe();
+    let precedence = cpu::precedence();
     print(out, &format!("{machine}tools     {VERSIONS}\nthreads   {precedence}\n{caution}\n"))?;
     let amounts = Amounts::of(args);
     let mut targets = Vec::new();

@@ -67,7 +67,8 @@ impl Amount {
 pub(crate) fn run(args: &MetricsArgs, out: &mut impl Write) -> Result<Vec<Target>, BenchError> {
     let amount = Amount::of(args);
     let caution = if args.quick { "caution   a quick run, no basis for a claim\n" } else { "" };
-    let (machine, precedence) = (machine::describe(), cpu::precedence());
+    let machine = machine::describe();
+    let precedence = cpu::precedence();
     print(out, &format!("{machine}tools     {VERSIONS}\nthreads   {precedence}\n{caution}\n"))?;
     let mut targets = Vec::new();
     let mut add = |out: &mut _, (text, own): (String, Vec<Target>)| {

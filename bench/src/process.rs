@@ -30,7 +30,8 @@ pub(crate) struct Run {
 /// # Errors
 /// If the output cannot be stored, or the process cannot be started.
 pub(crate) fn measure(command: &mut Command) -> io::Result<Run> {
-    let (mut out, mut err) = (tempfile::tempfile()?, tempfile::tempfile()?);
+    let mut out = tempfile::tempfile()?;
+    let mut err = tempfile::tempfile()?;
     command.stdout(Stdio::from(out.try_clone()?));
     command.stderr(Stdio::from(err.try_clone()?));
     let begin = Instant::now();

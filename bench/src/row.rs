@@ -128,7 +128,8 @@ impl Row {
             for Column { threads, taken, .. } in columns {
                 let drains: Vec<f64> = taken[index].iter().filter_map(|one| one.drain_ns).collect();
                 if !drains.is_empty() {
-                    let (name, drain) = (contender.name, Series::new(drains).median());
+                    let name = contender.name;
+                    let drain = Series::new(drains).median();
                     let threads = report::counted(*threads, "thread");
                     say(format!("{name}, {threads}: {drain:.1} ns more for each when it is read"));
                 }

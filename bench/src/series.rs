@@ -56,7 +56,8 @@ impl Series {
     pub(crate) fn interval(&self) -> [f64; 2] {
         let count = self.sorted.len();
         // The chances that exactly and at most `below` samples are below the median.
-        let (mut log_exactly, mut at_most) = (-(count as f64), 0.0);
+        let mut log_exactly = -(count as f64);
+        let mut at_most = 0.0;
         let is_unlikely = |&below: &usize| {
             at_most += log_exactly.exp2();
             log_exactly += ((count - below) as f64 / (below + 1) as f64).log2();
@@ -70,7 +71,8 @@ impl Series {
 
     /// The middle sample; for an even number, the mean of the two middle ones.
     pub(crate) fn median(&self) -> f64 {
-        let (low, high) = ((self.sorted.len() - 1) / 2, self.sorted.len() / 2);
+        let low = (self.sorted.len() - 1) / 2;
+        let high = self.sorted.len() / 2;
         f64::midpoint(self.sorted[low], self.sorted[high])
     }
 
@@ -114,7 +116,8 @@ pub(crate) fn until_decided<M, E>(
     judge: impl Fn(&[Vec<M>]) -> Vec<Target>,
 ) -> Result<(Vec<Vec<M>>, Vec<Target>), E> {
     let mut taken: Vec<Vec<M>> = (0..competitors).map(|_| Vec::new()).collect();
-    let (mut next, mut active) = (0..rounds as usize, Vec::from_iter(0..competitors));
+    let mut next = 0..rounds as usize;
+    let mut active = Vec::from_iter(0..competitors);
     let rounds_max = if rounds < ROUNDS_MIN { next.end } else { next.end << DOUBLINGS_MAX };
     loop {
         for round in next.clone() {
@@ -140,7 +143,8 @@ pub(crate) fn until_decided<M, E>(
 /// How many rounds the contenders had, as in "6" or "6 to 24".
 pub(crate) fn rounds_of<M>(taken: &[Vec<M>]) -> String {
     let counts = || taken.iter().map(Vec::len);
-    let (least, most) = (counts().min().unwrap_or(0), counts().max().unwrap_or(0));
+    let least = counts().min().unwrap_or(0);
+    let most = counts().max().unwrap_or(0);
     if least == most { most.to_string() } else { format!("{least} to {most}") }
 }
 

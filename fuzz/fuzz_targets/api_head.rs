@@ -13,7 +13,8 @@ mod origin;
 /// The part before the first line feed is the host, the rest is the origin.
 fuzz_target!(|bytes: &[u8]| {
     let end = bytes.iter().position(|byte| *byte == b'\n').unwrap_or(bytes.len());
-    let (host, origin) = (&bytes[..end], &bytes[(end + 1).min(bytes.len())..]);
+    let host = &bytes[..end];
+    let origin = &bytes[(end + 1).min(bytes.len())..];
     if !origin::is_loopback(host) {
         return;
     }

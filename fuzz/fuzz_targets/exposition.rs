@@ -84,9 +84,12 @@ type Counters = BTreeMap<(String, String), (String, u64)>;
 fn family(metrics: &MetricsCollector, input: &mut Input<'_>, expected: &mut Counters) {
     let kind = input.byte() % 6;
     let short = |text: String| text.chars().take(3).collect::<String>();
-    let suffix = ["", "_total", "_seconds", "_sum", "_bucket", "_created"][usize::from(input.byte() % 6)];
+    let suffix =
+        ["", "_total", "_seconds", "_sum", "_bucket", "_created"][usize::from(input.byte() % 6)];
     let name = format!("{}{suffix}", short(input.text()));
-    let (help, label, value) = (input.text(), input.text(), input.number());
+    let help = input.text();
+    let label = input.text();
+    let value = input.number();
     let count = input.bits();
     match kind {
         0 => {
@@ -109,7 +112,8 @@ fn family(metrics: &MetricsCollector, input: &mut Input<'_>, expected: &mut Coun
             let histogram = family.with(&[&label]).expect("one label");
             for value in [value, input.number()] {
                 histogram.observe(value);
-                let _refused = histogram.observe_with_exemplar(value, &[(&exemplar_name(input), &label)]);
+                let _refused =
+                    histogram.observe_with_exemplar(value, &[(&exemplar_name(input), &label)]);
             }
         }
         4 => {

@@ -100,7 +100,8 @@ impl Release {
 
     /// Makes the packages in `folder` and gives their paths.
     fn packages(&self, folder: &Path) -> Result<Vec<PathBuf>, TaskError> {
-        let (staging, mut packages) = (folder.join("staging"), Vec::new());
+        let staging = folder.join("staging");
+        let mut packages = Vec::new();
         for build in &self.builds {
             files::remove(&staging)?;
             packages.push(archive::package(self, build, &staging, folder)?);
@@ -140,7 +141,8 @@ fn find_tools() -> Result<(), TaskError> {
 
 /// Builds both programs with the profile `dist`, and without the names of this machine's folders.
 fn build(root: &Path, platform: Platform) -> Result<Build, TaskError> {
-    let (home, target) = (cargo_home(), platform.rust_target());
+    let home = cargo_home();
+    let target = platform.rust_target();
     output(Command::new("rustup").args(["target", "add", &target]).current_dir(root))?;
     let renamed = [(home.as_path(), "cargo"), (root, "tripod")];
     let flags =

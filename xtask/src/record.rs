@@ -148,7 +148,8 @@ fn targets(output: &str) -> Vec<Target<'_>> {
 /// What the page says of a run: its facts, how many targets were met, and a table of targets.
 fn results(facts: &Facts, subject: &str, code: u8, targets: &[Target<'_>]) -> String {
     let Facts { date, cpu, cpus_count, kernel, commit, rustc } = facts;
-    let (all, met) = (targets.len(), targets.iter().filter(|target| target.is_met()).count());
+    let all = targets.len();
+    let met = targets.iter().filter(|target| target.is_met()).count();
     let mut text = format!(
         "`tripod-bench {subject} --check`, {date}: {cpu}, {cpus_count} CPUs, {kernel}, {rustc}, commit {commit}, \
          exit code {code}. {met} of {all} targets met.\n"

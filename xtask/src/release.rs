@@ -154,7 +154,8 @@ mod tests {
 
     #[test]
     fn a_tag_is_refused_unless_version_repository_and_changelog_agree() {
-        let (url, log) = (Some("https://github.com/owner/name"), "# Changes\r\n## 1.2.3\r\n");
+        let url = Some("https://github.com/owner/name");
+        let log = "# Changes\r\n## 1.2.3\r\n";
         assert_eq!(check("1.2.3", "v1.2.3", "owner/name", url, log), Ok(()));
         for (checked, saying) in [
             (check("1.2.3", "v1.2.4", "owner/name", url, log), "has version 1.2.3"),

@@ -106,12 +106,14 @@ fn run_all(
     processors: usize,
 ) -> Vec<(String, Outcome)> {
     let (sender, ended) = mpsc::channel();
-    let (mut running, mut outcomes) = (Vec::new(), Vec::new());
+    let mut running = Vec::new();
+    let mut outcomes = Vec::new();
     thread::scope(|scope| {
         while !waiting.is_empty() || !running.is_empty() {
             let loads: Vec<Load> = waiting.iter().map(|check| check.load).collect();
             if let Some(index) = turns::next(&loads, &running, processors) {
-                let (check, sender) = (waiting.remove(index), sender.clone());
+                let check = waiting.remove(index);
+                let sender = sender.clone();
                 println!("begins            {}", check.name);
                 running.push(check.load);
                 scope.spawn(move || {

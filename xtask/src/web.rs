@@ -35,7 +35,8 @@ pub(crate) fn run(root: &Path, is_check: bool) -> Result<bool, TaskError> {
         let is_code = name.ends_with(".js") || name.ends_with(".css");
         files.push((name, if is_code { minify(&content) } else { content }));
     }
-    let (mut is_same, mut total) = (true, 0);
+    let mut is_same = true;
+    let mut total = 0;
     for (name, content) in files {
         let path = root.join(DIST).join(format!("{name}.gz"));
         let stored = fs::read(&path).unwrap_or_default();

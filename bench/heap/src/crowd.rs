@@ -83,8 +83,9 @@ pub async fn run(address: SocketAddr, time: Duration) -> Result<Tally> {
         http2::handshake(TokioExecutor::new(), TokioIo::new(connect(address).await?)).await?;
     tokio::spawn(connection);
     let client = Client { address, shared, upload: orders(256 << 10).into() };
-    let (tally, end, mut clients) =
-        (Arc::new(Mutex::new(Tally::new())), Instant::now() + time, JoinSet::new());
+    let tally = Arc::new(Mutex::new(Tally::new()));
+    let end = Instant::now() + time;
+    let mut clients = JoinSet::new();
     for (path, manner, count) in CLIENTS {
         for _ in 0..count {
             clients.spawn(client.clone().repeat(path, manner, end, Arc::clone(&tally)));
@@ -125,7 +126,8 @@ impl Client {
     ) {
         while let Some(left) = end.checked_duration_since(Instant::now()) {
             let id = if path.ends_with('/') { left.as_micros().to_string() } else { String::new() };
-            let (began, url) = (Instant::now(), format!("http://{}{path}{id}", self.address));
+            let began = Instant::now();
+            let url = format!("http://{}{path}{id}", self.address);
             let status = timeout(PATIENCE, self.once(&url, manner, STAY.min(left))).await;
             let pause = if matches!(status, Ok(Ok(200))) { PAUSE } else { RETRY_AFTER };
             {
@@ -165,7 +167,8 @@ impl Client {
 
     /// Sends one byte, and the rest after a while.
     async fn send_slowly(&self, stay: Duration) -> Result<u16> {
-        let (first, rest) = (self.upload.slice(..1), self.upload.slice(1..));
+        let first = self.upload.slice(..1);
+        let rest = self.upload.slice(1..);
         let parts = futures_util::stream::iter([(Duration::ZERO, first), (stay, rest)]).then(
             async |(time, part)| {
                 sleep(time).await;

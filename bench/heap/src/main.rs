@@ -51,7 +51,8 @@ fn main() -> Result<()> {
 fn orders(bytes: usize) -> String {
     let mut text = String::from("[");
     for id in 0.. {
-        let (name, price) = ("abcdefghijklmnopqrstuvwxyz".split_at(3 + id % 23).0, id * 37 % 9973);
+        let name = "abcdefghijklmnopqrstuvwxyz".split_at(3 + id % 23).0;
+        let price = id * 37 % 9973;
         text += &format!(
             r#"{{"id":{id},"customer":"{name}","email":"{name}{id}@example.org","price":{price}.5,"tags":["new","{}"],"paid":true}}"#,
             &name[..3]

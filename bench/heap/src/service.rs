@@ -74,7 +74,8 @@ impl Lab {
             let killed = outcomes.len() - rates.len();
             println!("{limit} {number}: killed in {killed} of {}", outcomes.len());
             if !rates.is_empty() {
-                let (rate, peak) = (Series::new(rates).median(), Series::new(peaks).max());
+                let rate = Series::new(rates).median();
+                let peak = Series::new(peaks).max();
                 println!("{limit} {number}: a median of {rate:.0} requests/s, peak {peak:.0} MiB");
             }
             if limit.starts_with("tripod") && killed > 0 {
@@ -90,8 +91,9 @@ impl Lab {
 
     fn run(&self, limit: &str, number: u32) -> Result<Outcome> {
         let server = self.group.start(limit, number)?;
-        let (address, next, begun) =
-            (server.address.to_string(), AtomicUsize::new(0), Instant::now());
+        let address = server.address.to_string();
+        let next = AtomicUsize::new(0);
+        let begun = Instant::now();
         let loaded: Result<()> = std::thread::scope(|threads| {
             let clients = Vec::from_iter(
                 (0..CLIENTS).map(|_| threads.spawn(|| self.client(&address, &next))),
@@ -139,7 +141,8 @@ impl Lab {
 /// Repeats a refused request, so that only good answers count.
 fn ask(address: &str, request: &[u8]) -> Result<String> {
     for _ in 0..TRIES {
-        let (mut stream, mut answer) = (TcpStream::connect(address)?, String::new());
+        let mut stream = TcpStream::connect(address)?;
+        let mut answer = String::new();
         // A server that refuses need not read the body.
         let exchanged = stream.write_all(request).and_then(|()| stream.read_to_string(&mut answer));
         if exchanged.is_ok() && !answer.starts_with("HTTP/1.1 503") {

@@ -36,7 +36,8 @@ impl Spill for Pictures {
     }
 
     fn spill(&self, wanted_bytes: u64) -> u64 {
-        let (mut entries, mut freed_bytes) = (self.0.iter(), 0);
+        let mut entries = self.0.iter();
+        let mut freed_bytes = 0;
         while freed_bytes < wanted_bytes
             && let Some((key, picture)) = entries.next()
         {

@@ -13,8 +13,8 @@ const HEAP_IN_BUDGETS_MAX: f64 = 1.25;
 
 /// Fails unless the service survives, answers each request with 200 or 503, and keeps both limits.
 pub fn run(inner: usize, time: Duration) -> Result<()> {
-    let (group, runtime) =
-        (Group::new(inner)?, tokio::runtime::Builder::new_current_thread().enable_all().build()?);
+    let group = Group::new(inner)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let unlimited = group.start("shop", 0)?;
     let mut unlimited_tally = runtime.block_on(crowd::run(unlimited.address, UNLIMITED_RUN))?;
     for ((_, manner), seen) in unlimited_tally.iter_mut().filter(|((path, _), _)| *path == HEALTH) {
@@ -34,12 +34,12 @@ pub fn run(inner: usize, time: Duration) -> Result<()> {
     );
     println!("| clients | 200 | 503 | other | p99, ms |\n|---|---|---|---|---|");
     for ((path, manner), mut seen) in tally {
-        let (good, wrong) = (seen.good_ms.len(), seen.wrong.len());
+        let good = seen.good_ms.len();
+        let wrong = seen.wrong.len();
         let p99_ms = seen.p99_ms();
         println!("| {path}, {manner:?} | {good} | {} | {wrong} | {p99_ms:.0} |", seen.refused);
         seen.wrong.first().inspect(|error| eprintln!("{path}: {error}"));
-        holds &=
-            wrong == 0 && (path != HEALTH || (seen.refused == 0 && p99_ms <= HEALTH_MS_MAX));
+        holds &= wrong == 0 && (path != HEALTH || (seen.refused == 0 && p99_ms <= HEALTH_MS_MAX));
     }
     if holds { Ok(()) } else { Err("a limit is missed".into()) }
 }

@@ -18,11 +18,15 @@ pub(super) fn parse(text: &str) -> Log {
 
 fn request(line: &str) -> Option<LoggedTask> {
     let mut fields = line.trim().split(',');
-    let (time, prompt, answer) = (fields.next()?, fields.next()?, fields.next()?);
+    let time = fields.next()?;
+    let prompt = fields.next()?;
+    let answer = fields.next()?;
     let ran = PROMPT_TOKEN * prompt.parse().ok()? + ANSWER_TOKEN * answer.parse().ok()?;
     // All requests are from the same day, so the time of day is enough.
     let mut time = time.split_once(' ')?.1.split(':').map(|part| part.parse::<f64>().ok());
-    let (hours, minutes, seconds) = (time.next()??, time.next()??, time.next()??);
+    let hours = time.next()??;
+    let minutes = time.next()??;
+    let seconds = time.next()??;
     let arrived = Duration::from_secs_f64(3600.0 * hours + 60.0 * minutes + seconds);
     Some(LoggedTask { arrived, ran, priority: Priority::Normal, profile: TaskProfile::default() })
 }

@@ -21,8 +21,9 @@ pub(super) fn start() -> Result<Vec<(Server, SocketAddr)>, BenchError> {
     let all = format!("0={},1={},2={}", peers[0], peers[1], peers[2]);
     let mut members = Vec::new();
     for (name, peer) in peers.iter().enumerate() {
-        let (folder, address, mut command) =
-            (server::folder()?, free_port()?, Command::new("etcd"));
+        let folder = server::folder()?;
+        let address = free_port()?;
+        let mut command = Command::new("etcd");
         let clients = format!("http://{address},unix://socket:0");
         command.current_dir(folder.path()).args([
             "--name",
@@ -44,7 +45,8 @@ pub(super) fn start() -> Result<Vec<(Server, SocketAddr)>, BenchError> {
 }
 
 fn metric(address: SocketAddr, name: &str) -> Option<f64> {
-    let (mut stream, mut text) = (TcpStream::connect(address).ok()?, String::new());
+    let mut stream = TcpStream::connect(address).ok()?;
+    let mut text = String::new();
     stream.set_read_timeout(Some(super::PATIENCE)).ok()?;
     stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").ok()?;
     stream.read_to_string(&mut text).ok()?;
@@ -77,7 +79,8 @@ impl Callers {
 
 impl Queue for Callers {
     async fn enqueue(&self, _: usize) -> Result<(), BenchError> {
-        let (key, len) = (self.keys.fetch_add(1, Ordering::Relaxed).to_be_bytes(), PAYLOAD.len());
+        let key = self.keys.fetch_add(1, Ordering::Relaxed).to_be_bytes();
+        let len = PAYLOAD.len();
         // The fields 1 and 2 of a `PutRequest`, each with its length.
         let put =
             [&[0x0a, 8][..], &key, &[0x12, len as u8 | 0x80, (len >> 7) as u8], &PAYLOAD].concat();

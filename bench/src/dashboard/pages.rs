@@ -72,7 +72,8 @@ fn record(tripod: &Path, runtime: &Runtime) -> Result<Vec<Request>, BenchError> 
 }
 
 fn repeat(address: SocketAddr, requests: &[Request]) -> io::Result<()> {
-    let (live, begin) = (get(address, "/metrics/live")?, Instant::now());
+    let live = get(address, "/metrics/live")?;
+    let begin = Instant::now();
     let sleep_until = |time: Duration| thread::sleep(time.saturating_sub(begin.elapsed()));
     thread::scope(|scope| {
         scope.spawn(|| io::copy(&mut &live, &mut io::sink()));

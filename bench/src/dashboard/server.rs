@@ -14,7 +14,8 @@ use crate::target::Target;
 /// The time until something is shown, from a cold cache.
 pub(super) fn first_visit(tripod: &Path, rounds: u32) -> Result<Vec<Target>, BenchError> {
     let (_server, address) = start(tripod)?;
-    let (mut browser, mut targets) = (browser()?, Vec::new());
+    let mut browser = browser()?;
+    let mut targets = Vec::new();
     for (line, bytes_per_second, latency_ms, limits) in
         [("loopback", 0, 0, [200.0, 500.0]), ("1.6 Mbit/s", 200_000, 150, [1_000.0, 3_000.0])]
     {
@@ -50,7 +51,8 @@ pub(super) fn idle(tripod: &Path, span: Duration) -> Result<Vec<Target>, BenchEr
     let (server, address) = start(tripod)?;
     let mut targets =
         vec![Target::at_most("server: bytes a tick", frame_bytes(address, 4)?, 100.0)];
-    let (mut browser, mut open) = (browser()?, 0);
+    let mut browser = browser()?;
+    let mut open = 0;
     for (pages, limit) in [(0, 0.3), (1, 0.6), (50, 3.0)] {
         open_pages(&mut browser, address, pages - std::mem::replace(&mut open, pages));
         targets.push(
@@ -84,7 +86,8 @@ const COUNT_LONG_TASKS: &str = "window.long = 0;
 
 pub(super) fn many_tasks(tripod: &Path, rounds: u32) -> Result<Vec<Target>, BenchError> {
     let (_server, address) = start(tripod)?;
-    let (mut browser, mut targets) = (browser()?, Vec::new());
+    let mut browser = browser()?;
+    let mut targets = Vec::new();
     visit(&mut browser, address);
     browser.click("nav a", "Tasks");
     browser.evaluate(COUNT_LONG_TASKS);

@@ -38,7 +38,8 @@ fn start(interval: Duration) -> io::Result<(Runtime, SocketAddr)> {
     let address = listener.local_addr()?;
     runtime.spawn(async { axum::serve(listener, router).await });
     runtime.spawn(async move {
-        let (mut random, mut ticks) = (Random::new(1), tokio::time::interval(interval));
+        let mut random = Random::new(1);
+        let mut ticks = tokio::time::interval(interval);
         loop {
             ticks.tick().await;
             counters

@@ -36,13 +36,15 @@ fn append(folder: &Path, time: Duration) -> io::Result<Sample> {
     let file = zeroed(&folder.join("log"))?;
     let group = PAYLOAD.repeat(GROUP);
     let groups_max = FILE_BYTES / group.len();
-    let (begin, cpu_before) = (Instant::now(), cpu::thread_time());
+    let begin = Instant::now();
+    let cpu_before = cpu::thread_time();
     let mut groups = 0;
     while begin.elapsed() < time {
         file.write_all_at(&group, (groups % groups_max * group.len()) as u64)?;
         file.sync_data()?;
         groups += 1;
     }
-    let (wall, cpu) = (begin.elapsed(), cpu::thread_time() - cpu_before);
+    let wall = begin.elapsed();
+    let cpu = cpu::thread_time() - cpu_before;
     Ok(Sample { jobs: (groups * GROUP) as u64, wall, cpu })
 }

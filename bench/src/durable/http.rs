@@ -30,7 +30,8 @@ pub(super) fn contenders(runtime: &Rc<Runtime>, tripod: &Path) -> [Contender; 4]
         (Row::WholeLife, Load::WHOLE_LIFE, Whose::TripodHttp),
     ];
     ways.map(|(row, load, whose)| {
-        let (runtime, tripod) = (Rc::clone(runtime), tripod.to_owned());
+        let runtime = Rc::clone(runtime);
+        let tripod = tripod.to_owned();
         Contender::new(whose.to_string(), row, whose, move |time| {
             let server = if whose == Whose::BareHttp { floor::start()? } else { start(&tripod)?.0 };
             let callers = runtime.block_on(Callers::connect(&server))?;

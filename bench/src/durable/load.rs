@@ -71,13 +71,15 @@ impl Load {
     ) -> Result<Sample, BenchError> {
         let queue = Arc::new(queue);
         let cpu_time = || cpu::process_time() + server.map_or(Duration::ZERO, Server::cpu_time);
-        let (begin, cpu_before) = (Instant::now(), cpu_time());
+        let begin = Instant::now();
+        let cpu_before = cpu_time();
         let run = async { timeout(time + PATIENCE, self.run(&queue, begin + time)).await };
         let jobs = runtime.block_on(run).map_err(|_| BenchError::Differs {
             command: "a queue".to_owned(),
             how: format!("its jobs had not ended {PATIENCE:?} after its turn"),
         })??;
-        let (wall, cpu) = (begin.elapsed(), cpu_time().saturating_sub(cpu_before));
+        let wall = begin.elapsed();
+        let cpu = cpu_time().saturating_sub(cpu_before);
         let expected = if self.has_workers() { 0 } else { jobs };
         let left = runtime.block_on(queue.left())?;
         if left != expected {
@@ -100,7 +102,8 @@ impl Load {
     async fn run(self, queue: &Arc<impl Queue>, end: Instant) -> Result<u64, BenchError> {
         let waiting_max = if self.has_workers() { BEHIND_MAX } else { Semaphore::MAX_PERMITS };
         let turns = Arc::new(Turns::new(waiting_max));
-        let (mut producers, mut workers) = (JoinSet::new(), JoinSet::new());
+        let mut producers = JoinSet::new();
+        let mut workers = JoinSet::new();
         for caller in 0..self.producers {
             producers.spawn(self.produce(Arc::clone(queue), Arc::clone(&turns), caller, end));
         }
@@ -109,7 +112,8 @@ impl Load {
         }
         let calls = sum(producers).await?;
         turns.close(calls * u64::from(self.turns()), self.workers);
-        let (jobs, finished) = (calls * u64::from(self.enqueued), sum(workers).await?);
+        let jobs = calls * u64::from(self.enqueued);
+        let finished = sum(workers).await?;
         if self.has_workers() && finished != jobs {
             let how = format!("{finished} jobs were finished of {jobs}");
             return Err(BenchError::Differs { command: "a queue".to_owned(), how });
@@ -269,7 +273,8 @@ mod tests {
     #[track_caller]
     fn run(load: Load, loses: u64) -> Result<Sample, BenchError> {
         let runtime = Builder::new_current_thread().enable_time().build().expect("a runtime");
-        let (waiting, put_in) = (Mutex::new(0), AtomicU64::new(0));
+        let waiting = Mutex::new(0);
+        let put_in = AtomicU64::new(0);
         let queue = Leaky { load, loses, waiting, put_in };
         load.measure(&runtime, None, queue, Duration::from_millis(2))
     }

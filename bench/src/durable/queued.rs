@@ -28,7 +28,8 @@ const LEASE_RATIO_MAX: f64 = 2.0;
 
 /// Returns the seconds to open a queue in this new process, its memory, and its number of tasks.
 pub(super) fn measure_opening(folder: &Path) -> Result<Vec<f64>, BenchError> {
-    let (begin, before) = (Instant::now(), resident_bytes());
+    let begin = Instant::now();
+    let before = resident_bytes();
     let queue = open(folder)?;
     let seconds = begin.elapsed().as_secs_f64();
     let bytes = resident_bytes().saturating_sub(before) as f64;

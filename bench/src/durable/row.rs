@@ -59,7 +59,8 @@ impl Row {
         let (taken, targets) = until_decided(contenders.len(), rounds, measure, |taken| {
             targets(self, &figures(taken))
         })?;
-        let (figures, rounds) = (figures(&taken), rounds_of(&taken));
+        let figures = figures(&taken);
+        let rounds = rounds_of(&taken);
         let text = format!(
             "{}: {}, median of {rounds}\n{}\n",
             self.title(),

@@ -40,7 +40,8 @@ pub(super) fn contenders(runtime: &Rc<Runtime>) -> Vec<Contender> {
 
 fn append(mut log: SegmentLog, time: Duration) -> Result<Sample, LogError> {
     let mut batch = Batch::default();
-    let (begin, cpu_before) = (Instant::now(), cpu::process_time());
+    let begin = Instant::now();
+    let cpu_before = cpu::process_time();
     let mut jobs = 0;
     while begin.elapsed() < time {
         for _ in 0..file::GROUP {

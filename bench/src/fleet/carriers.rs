@@ -44,8 +44,10 @@ fn pass_on(
 
 /// Speaks like a worker whose commands succeed at once.
 pub(super) fn pretend() -> io::Result<()> {
-    let (mut input, mut output) = (BufReader::new(io::stdin()), BufWriter::new(io::stdout()));
-    let (id, zero) = (std::process::id(), r#"{"secs":0,"nanos":0}"#);
+    let mut input = BufReader::new(io::stdin());
+    let mut output = BufWriter::new(io::stdout());
+    let id = std::process::id();
+    let zero = r#"{"secs":0,"nanos":0}"#;
     writeln!(output, "@tripod worker")?;
     writeln!(
         output,

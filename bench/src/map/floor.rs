@@ -20,7 +20,8 @@ pub(crate) struct Floor {
 impl Floor {
     pub(crate) fn run(&self, out: &mut impl Write) -> Result<(), BenchError> {
         let work = || {
-            let (mut line, mut output) = (String::new(), Vec::new());
+            let mut line = String::new();
+            let mut output = Vec::new();
             while io::stdin().read_line(&mut line)? > 0 {
                 let mut command = Command::new(&self.program);
                 output.extend(command.arg(line.trim_end()).process_group(0).output()?.stdout);

@@ -46,7 +46,8 @@ pub(super) fn run(
     let input = list(&files.paths)?;
     files.read_all()?;
     let contenders = tools.compress_unasked();
-    let (mut expected, mut is_limited) = (None, true);
+    let mut expected = None;
+    let mut is_limited = true;
     // A round is one measurement, since its order is fixed.
     let round = |_| {
         let mut taken = Vec::new();

@@ -91,7 +91,8 @@ fn timed(burst: Burst, start: &Start, mut operation: impl FnMut()) -> Times {
     }
     cpu::take_precedence();
     start.wait();
-    let (wall, cpu) = (Instant::now(), cpu::thread_time());
+    let wall = Instant::now();
+    let cpu = cpu::thread_time();
     for _ in 0..burst.operations {
         operation();
     }

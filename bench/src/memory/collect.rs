@@ -96,7 +96,8 @@ pub(crate) fn run(alone: Duration) -> Result<[f64; FIGURES], BenchError> {
     cpu::pin(0);
     let memory = tripod::manager_without_background(TTL);
     let of_len = |len| Pool { memory: memory.clone(), len };
-    let (idle, acquired) = (of_len(IDLE_LEN), of_len(ACQUIRED_LEN));
+    let idle = of_len(IDLE_LEN);
+    let acquired = of_len(ACQUIRED_LEN);
     thread::scope(|scope| scope.spawn(|| fill(&idle)).join().expect("it fills"));
     let neighbour = Neighbour::default();
     thread::scope(|scope| {
@@ -142,8 +143,10 @@ fn collect(pool: &Pool) -> Result<[f64; 3], BenchError> {
     // The time jumps ahead, then advances in seconds: a collector that marks idle buffers in its
     // first pass finds them expired in a later one.
     let mut now = Instant::now() + TTL * 2;
-    let (mut longest, mut total) = (Duration::ZERO, Duration::ZERO);
-    let (mut steps, mut vain) = (0_u32, 0_u32);
+    let mut longest = Duration::ZERO;
+    let mut total = Duration::ZERO;
+    let mut steps = 0_u32;
+    let mut vain = 0_u32;
     let left_max = (IDLE * IDLE_LEN / 100) as u64;
     while tripod::idle_bytes(memory) > left_max {
         now += Duration::from_secs(1);

@@ -54,7 +54,8 @@ impl Of {
 /// If a child fails, or has touched less memory than expected.
 pub(crate) fn measure(ttl: Duration, wait: Duration) -> Result<(String, Vec<Target>), BenchError> {
     note(&format!("idle memory, {} s", wait.as_secs()));
-    let (ttl_ms, wait_ms) = (ttl.as_millis() as u64, wait.as_millis() as u64);
+    let ttl_ms = ttl.as_millis() as u64;
+    let wait_ms = wait.as_millis() as u64;
     let start = |of| LENGTHS.map(|(len, _)| alone::start(Task::Idle { of, len, ttl_ms, wait_ms }));
     let children: Vec<_> = Of::ALL.into_iter().map(|of| (of, start(of))).collect();
     let mut rows = vec![header()];

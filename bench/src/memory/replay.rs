@@ -148,9 +148,12 @@ fn replay<H: Heap>(events: &[Event], make: impl FnOnce() -> H) -> Vec<Second> {
     let mut live: Vec<Option<H::Held<'_>>> = (0..count).map(|_| None).collect();
     let mut sizes = vec![1_u32; count];
     let mut seconds = Vec::with_capacity((LENGTH_US / SECOND_US) as usize);
-    let (before, begin) = (resident_bytes(), Instant::now());
+    let before = resident_bytes();
+    let begin = Instant::now();
     let heap: &H = heap.get_or_init(make);
-    let (mut allocated, mut live_bytes, mut rest) = (0, 0_u64, events);
+    let mut allocated = 0;
+    let mut live_bytes = 0_u64;
+    let mut rest = events;
     for second in 1..=LENGTH_US / SECOND_US {
         let due = rest.partition_point(|event| event.time_us < second * SECOND_US);
         let (now, later) = rest.split_at(due);
@@ -174,7 +177,8 @@ fn replay<H: Heap>(events: &[Event], make: impl FnOnce() -> H) -> Vec<Second> {
         let resident_bytes = resident_bytes().saturating_sub(before);
         let [committed, used] = heap.committed_and_used().unwrap_or([resident_bytes, live_bytes]);
         assert!(live_bytes > 0, "a trace has something live in each of its seconds");
-        let (committed_bytes, used_bytes) = (committed, used);
+        let committed_bytes = committed;
+        let used_bytes = used;
         seconds.push(Second { live_bytes, committed_bytes, used_bytes, resident_bytes });
     }
     seconds
@@ -219,7 +223,8 @@ fn figures(seconds: &[Second]) -> [f64; FIGURES] {
         Some(after.of_live(after.resident_bytes) / before.of_live(before.resident_bytes))
     });
     let worst = after_of_before.fold(f64::NAN, f64::max);
-    let (median, most) = (committed.median(), committed.max());
+    let median = committed.median();
+    let most = committed.max();
     [live, bursts.len() as f64, median, most, committed_of_live, resident_of_live, worst]
 }
 
@@ -228,7 +233,8 @@ fn figures(seconds: &[Second]) -> [f64; FIGURES] {
 /// # Errors
 /// If a child fails.
 pub(crate) fn measure() -> Result<(String, Vec<Target>), BenchError> {
-    let (mut text, mut targets) = (String::new(), Vec::new());
+    let mut text = String::new();
+    let mut targets = Vec::new();
     for trace in Which::ALL {
         note(&format!("replay of the {} trace", trace.word()));
         // Concurrently, since nothing is timed.
@@ -291,7 +297,8 @@ mod tests {
     use super::*;
 
     fn second(live: u64, resident: u64) -> Second {
-        let (committed_bytes, used_bytes) = (live * 11, live * 10);
+        let committed_bytes = live * 11;
+        let used_bytes = live * 10;
         Second { live_bytes: live, committed_bytes, used_bytes, resident_bytes: resident }
     }
 

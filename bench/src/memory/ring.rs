@@ -52,7 +52,8 @@ impl<T> Ring<T> {
 
     /// Returns both ends; there can only be one pair at a time.
     pub(crate) fn split(&mut self) -> (Producer<'_, T>, Consumer<'_, T>) {
-        let (head, tail) = (*self.head.0.get_mut(), *self.tail.0.get_mut());
+        let head = *self.head.0.get_mut();
+        let tail = *self.tail.0.get_mut();
         let ring = &*self;
         (Producer { ring, tail, head }, Consumer { ring, head, tail })
     }
@@ -104,7 +105,8 @@ impl<T> Consumer<'_, T> {
 
 impl<T> Drop for Ring<T> {
     fn drop(&mut self) {
-        let (mut head, tail) = (*self.head.0.get_mut(), *self.tail.0.get_mut());
+        let mut head = *self.head.0.get_mut();
+        let tail = *self.tail.0.get_mut();
         while head != tail {
             // SAFETY: the slots from `head` to `tail` contain values, and no other thread has
             // access any more.

@@ -128,7 +128,8 @@ fn length_known<const LEN: usize>(memory: &MemoryManager) -> Contender {
 
 /// Alternates between two managers.
 fn in_turn(memory: &MemoryManager, len: usize) -> Contender {
-    let (memory, other) = (memory.clone(), manager());
+    let memory = memory.clone();
+    let other = manager();
     let prepare = move || {
         let managers = [memory.clone(), other.clone()];
         move |number: usize| drop(taken(black_box(&managers)[number % 2].acquire(black_box(len))))
@@ -218,7 +219,8 @@ impl HandedOut {
     /// buffer was acquired.
     pub(crate) fn targets(self, what: &str, memory: &MemoryManager) -> Vec<Target> {
         let now = Self::until_now(memory);
-        let (hits, misses) = (now.hits - self.hits, now.misses - self.misses);
+        let hits = now.hits - self.hits;
+        let misses = now.misses - self.misses;
         if hits + misses == 0 {
             return Vec::new();
         }

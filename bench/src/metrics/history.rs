@@ -133,7 +133,8 @@ fn tripod_file_bytes(samples: &Samples) -> Result<f64, String> {
         store.append(*time, &points).map_err(|error| said(&error))?;
         store.maintain(*time).map_err(|error| said(&error))?;
     }
-    let (first, last) = (samples.times[0], samples.times[samples.times.len() - 1]);
+    let first = samples.times[0];
+    let last = samples.times[samples.times.len() - 1];
     store.flush(last).map_err(|error| said(&error))?;
     let back = store.select(&[], first, last, 0).map_err(|error| said(&error))?;
     check(samples, &back)?;

@@ -79,7 +79,8 @@ impl Page {
     /// Checks that the page contains each series once, with its value.
     fn check(&self, page: &[u8], series: usize) -> Result<(), BenchError> {
         let text = std::str::from_utf8(page).map_err(|error| self.differs(error.to_string()))?;
-        let (mut lines, mut sum) = (0, 0);
+        let mut lines = 0;
+        let mut sum = 0;
         for (_, value) in lines_of(text, PAGE_NAME_TOTAL) {
             lines += 1;
             sum += value;

@@ -42,7 +42,8 @@ const ALL: [Beside; 3] = [Beside::Nothing, Beside::Numbers, Beside::Scrapes];
 pub(crate) fn measure(made: &[Made], amount: &Amount) -> Result<(String, Vec<Target>), BenchError> {
     let operations: Vec<u64> = made.iter().map(|made| operations(&made.page, amount)).collect();
     let measure = |turn: usize| {
-        let (index, beside) = (turn / ALL.len(), ALL[turn % ALL.len()]);
+        let index = turn / ALL.len();
+        let beside = ALL[turn % ALL.len()];
         let page = &made[index].page;
         note(&format!("{}: recording beside {beside:?}", page.name));
         let make = || Ok::<_, BenchError>(record_beside(page, beside, operations[index]));
@@ -71,14 +72,16 @@ fn operations(page: &Page, amount: &Amount) -> u64 {
 }
 
 fn record(page: &Page, operations: u64) -> (Duration, Duration) {
-    let (wall, cpu) = (Instant::now(), cpu::thread_time());
+    let wall = Instant::now();
+    let cpu = cpu::thread_time();
     page.record(operations);
     (cpu::thread_time() - cpu, wall.elapsed())
 }
 
 /// Records on one processor while the other one has its own work.
 fn record_beside(page: &Page, beside: Beside, operations: u64) -> Took {
-    let (done, begun) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let done = AtomicBool::new(false);
+    let begun = AtomicUsize::new(0);
     let (cpu, wall) = thread::scope(|scope| {
         scope.spawn(|| {
             cpu::pin(1);

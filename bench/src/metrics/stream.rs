@@ -28,10 +28,13 @@ const TICKS: usize = 30;
 /// If the decoded stream differs from the content of the collector.
 pub(crate) fn measure() -> Result<(String, Vec<Target>), BenchError> {
     let mut process = Process::new();
-    let (mut feed, mut decoder) = (Feed::new(1), Decoder::new());
+    let mut feed = Feed::new(1);
+    let mut decoder = Decoder::new();
     feed.tick(&process.metrics.snapshot());
     apply(&mut decoder, &feed.key_frame())?;
-    let (mut frames, mut pages, mut texts) = (Vec::new(), Vec::new(), Vec::new());
+    let mut frames = Vec::new();
+    let mut pages = Vec::new();
+    let mut texts = Vec::new();
     for _ in 0..TICKS {
         let changes = process.change();
         let frame = feed.tick(&process.metrics.snapshot());
@@ -135,7 +138,9 @@ fn apply(decoder: &mut Decoder, frame: &Frame) -> Result<(), BenchError> {
 
 /// Checks that the decoder has the current values.
 fn check(decoder: &Decoder, process: &Process) -> Result<(), BenchError> {
-    let (mut counted, mut level, mut series) = (0.0, 0.0, 0);
+    let mut counted = 0.0;
+    let mut level = 0.0;
+    let mut series = 0;
     for view in decoder.series() {
         match view.family.name {
             PAGE_NAME_TOTAL => counted += view.value.as_f64(),
@@ -166,7 +171,8 @@ mod tests {
     #[test]
     fn a_lost_frame_is_found_out() {
         let mut process = Process::new();
-        let (mut feed, mut decoder) = (Feed::new(1), Decoder::new());
+        let mut feed = Feed::new(1);
+        let mut decoder = Decoder::new();
         feed.tick(&process.metrics.snapshot());
         apply(&mut decoder, &feed.key_frame()).expect("a key frame");
         check(&decoder, &process).expect("the same state");

@@ -61,7 +61,8 @@ pub(crate) fn typed_labels() -> Contender {
     let family = family.register().expect(GOOD);
     let shared = family.clone();
     let prepare = move || {
-        let (family, requests) = (shared.clone(), Around::label_pairs(Request::of));
+        let family = shared.clone();
+        let requests = Around::label_pairs(Request::of);
         move |number| black_box(&family).get(black_box(requests.get(number))).inc()
     };
     Contender::new(NAME, Side::Tripod, prepare).recording(move || {
@@ -100,7 +101,8 @@ pub(crate) fn histogram() -> Contender {
     let histogram = family.register().expect(GOOD).plain();
     let shared = histogram.clone();
     let prepare = move || {
-        let (histogram, values) = (shared.clone(), Around::observations());
+        let histogram = shared.clone();
+        let values = Around::observations();
         move |number| black_box(&histogram).observe(*values.get(number))
     };
     Contender::new(NAME, Side::Tripod, prepare).recording(move || histogram.snapshot().count)
@@ -111,7 +113,8 @@ pub(crate) fn summary() -> Contender {
     let summary = metrics.summary("request_seconds", "Time.").register().expect(GOOD).plain();
     let shared = summary.clone();
     let prepare = move || {
-        let (summary, values) = (shared.clone(), Around::observations());
+        let summary = shared.clone();
+        let values = Around::observations();
         move |number| black_box(&summary).observe(*values.get(number))
     };
     Contender::new(NAME, Side::Tripod, prepare).recording(move || summary.snapshot().count)

@@ -64,7 +64,8 @@ pub(crate) fn wait(before: u64, tasks: u64) -> Result<(), BenchError> {
 /// If there is no progress for a long time.
 pub(crate) fn wait_for(before: u64, tasks: u64) -> Result<u64, BenchError> {
     let begin = Instant::now();
-    let (mut last, mut last_change) = (0, begin);
+    let mut last = 0;
+    let mut last_change = begin;
     loop {
         let done = total() - before;
         if done >= tasks {

@@ -24,7 +24,8 @@ impl Gate {
     pub(crate) fn close_with(run: impl Fn(Box<dyn FnOnce() + Send>)) -> Self {
         let exit = Arc::new(Barrier::new(WORKERS + 1));
         for _ in 0..WORKERS {
-            let (entry, exit) = (Arc::new(Barrier::new(2)), Arc::clone(&exit));
+            let entry = Arc::new(Barrier::new(2));
+            let exit = Arc::clone(&exit);
             let entered = Arc::clone(&entry);
             run(Box::new(move || {
                 entered.wait();

@@ -100,7 +100,8 @@ pub(crate) fn trickle(at: Where, wait: Duration) -> Result<[f64; 1], BenchError>
 
 fn share(wait: Duration, submit: impl Fn(u64)) -> Result<[f64; 1], BenchError> {
     let others = || cpu::process_time().saturating_sub(cpu::thread_time());
-    let (begin, before) = (Instant::now(), others());
+    let begin = Instant::now();
+    let before = others();
     let mut tasks = 0;
     while begin.elapsed() < wait {
         submit(tasks);

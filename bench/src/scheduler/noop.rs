@@ -114,7 +114,8 @@ impl Row {
             self.figures(taken).flat_map(|(malloc, own)| self.targets(malloc, &own)).collect()
         };
         let (taken, targets) = until_decided(cases.len(), amounts.rounds, measure, judge)?;
-        let (tasks, rounds) = (thousands(amounts.tasks), rounds_of(&taken));
+        let tasks = thousands(amounts.tasks);
+        let rounds = rounds_of(&taken);
         let mut text = format!("{}: {tasks} no-op tasks, median of {rounds}\n", self.title);
         text.extend(self.figures(&taken).map(|(malloc, own)| own.table(malloc)));
         text.push_str(&remark(&taken));
@@ -130,7 +131,8 @@ impl Row {
     fn targets(&self, malloc: Malloc, figures: &Figures) -> Vec<Target> {
         let what = format!("{}, {}", self.title, malloc.name());
         let best = figures.lowest(self.competitors, |figure| -figure.speed.median());
-        let (name, speed) = (best.way.name(), figures.0[0].speed.over(&best.speed));
+        let name = best.way.name();
+        let speed = figures.0[0].speed.over(&best.speed);
         let mut targets = vec![Target::at_least(
             format!("{what}: tasks/s, tripod / {name}"),
             speed,
@@ -138,7 +140,8 @@ impl Row {
         )];
         if let Some(cpu_max) = self.cpu_max {
             let best = figures.lowest(self.competitors, |figure| figure.cpu.median());
-            let (name, cpu) = (best.way.name(), figures.0[0].cpu.over(&best.cpu));
+            let name = best.way.name();
+            let cpu = figures.0[0].cpu.over(&best.cpu);
             targets.push(Target::at_most(format!("{what}: CPU, tripod / {name}"), cpu, cpu_max));
         }
         targets
@@ -223,9 +226,12 @@ pub(crate) fn run(way: Way, tasks: u64) -> Result<[f64; 3], BenchError> {
     };
     // A warm-up that starts threads, fills caches, and grows heaps and queues.
     until_done(tasks / 10)?;
-    let (begin, cpu, busy) = (Instant::now(), cpu::process_time(), machine::busy_time());
+    let begin = Instant::now();
+    let cpu = cpu::process_time();
+    let busy = machine::busy_time();
     until_done(tasks)?;
-    let (wall, cpu) = (begin.elapsed(), cpu::process_time() - cpu);
+    let wall = begin.elapsed();
+    let cpu = cpu::process_time() - cpu;
     let others = (machine::busy_time() - busy).saturating_sub(cpu);
     let all = wall.as_secs_f64() * machine::processors().get() as f64;
     let each = |time: std::time::Duration| time.as_secs_f64() * 1e9 / tasks as f64;

@@ -158,7 +158,8 @@ fn tokio(whose: Whose, tasks: u64) -> Result<[f64; 3], BenchError> {
     let gate = Gate::close(runtime.handle());
     let _within = runtime.enter();
     let permits = Arc::new(Semaphore::new(LIMIT));
-    let (mut set, mut results) = (JoinSet::new(), Vec::with_capacity(tasks as usize));
+    let mut set = JoinSet::new();
+    let mut results = Vec::with_capacity(tasks as usize);
     let figures = count(tasks, |number| {
         let permits = Arc::clone(&permits);
         let work = async move {

@@ -88,7 +88,8 @@ fn bare_keys() -> Contender {
 
 fn export() -> Contender {
     Contender::new("tripod", Side::Tripod, || {
-        let (memory, bytes) = (memory(), vec![7; EXPORTED_BYTES]);
+        let memory = memory();
+        let bytes = vec![7; EXPORTED_BYTES];
         let identity = Identity::generate().expect("there is memory");
         let sealer = Sealer::new([identity.recipient()]).expect("it is a recipient");
         move |_| drop(black_box(sealer.export(&bytes, memory.root()).expect("there is memory")))
@@ -97,7 +98,8 @@ fn export() -> Contender {
 
 fn export_with_new_sealer() -> Contender {
     Contender::new("tripod, a sealer for each", Side::Beside, || {
-        let (memory, bytes) = (memory(), vec![7; EXPORTED_BYTES]);
+        let memory = memory();
+        let bytes = vec![7; EXPORTED_BYTES];
         let identity = Identity::generate().expect("there is memory");
         move |_| {
             let sealer = Sealer::new([identity.recipient()]).expect("it is a recipient");
@@ -110,7 +112,9 @@ fn export_with_new_sealer() -> Contender {
 fn bare_gcm() -> Contender {
     Contender::new("bare AES-256-GCM", Side::Competitor, || {
         let key = UnboundKey::new(&AES_256_GCM, &[7; 32]).expect("the key has its length");
-        let (key, mut bytes, mut nonce) = (LessSafeKey::new(key), vec![7; EXPORTED_BYTES], [0; 12]);
+        let key = LessSafeKey::new(key);
+        let mut bytes = vec![7; EXPORTED_BYTES];
+        let mut nonce = [0; 12];
         move |number| {
             nonce[..8].copy_from_slice(&number.to_le_bytes());
             let nonce = Nonce::assume_unique_for_key(nonce);

@@ -43,7 +43,8 @@ fn commit() -> Row {
     });
     let bare = Contender::new("bare P + Q and CRC-64", Side::Competitor, || {
         let mut data = vec![[7; BLOCK_BYTES]; DATA];
-        let (mut p, mut q) = (Box::new([0; BLOCK_BYTES]), Box::new([0; BLOCK_BYTES]));
+        let mut p = Box::new([0; BLOCK_BYTES]);
+        let mut q = Box::new([0; BLOCK_BYTES]);
         move |number| {
             data.iter_mut().for_each(|block| block[0] = number as u8);
             bench_encode(&data.iter().collect::<Vec<_>>(), &mut p, &mut q);
@@ -102,7 +103,8 @@ fn scrub() -> Row {
     const BLOCKS: usize = (256 << 20) / BLOCK_BYTES;
     const WITH_PARITY: usize = BLOCKS / DATA * (DATA + 2);
     let tripod = Contender::new("tripod", Side::Tripod, || {
-        let (pool, mut now) = (pool(BLOCKS), Instant::now());
+        let pool = pool(BLOCKS);
+        let mut now = Instant::now();
         move |_| {
             let before = pool.stats().scrubbed_bytes;
             // All of it is due after 30 seconds.

@@ -72,7 +72,8 @@ fn seal(title: &'static str, suite: Suite, (len, share): (usize, f64)) -> Row {
     let (memory, vault) = vault(suite);
     let pool = vault.pool(memory.root());
     let tripod = Contender::new("tripod", Side::Tripod, move || {
-        let (memory, pool) = (memory.clone(), pool.clone());
+        let memory = memory.clone();
+        let pool = pool.clone();
         move |_| {
             let buffer = memory.acquire(len).expect("the budget is large");
             black_box(pool.seal(buffer).expect("there are keys")).shred();
@@ -88,7 +89,8 @@ fn seal(title: &'static str, suite: Suite, (len, share): (usize, f64)) -> Row {
 /// Each call encrypts the output of the previous one.
 fn bare_aegis(len: usize) -> Contender {
     Contender::new("bare AEGIS-256X4", Side::Competitor, move || {
-        let (mut bytes, mut nonce) = (vec![0; len], [0; 32]);
+        let mut bytes = vec![0; len];
+        let mut nonce = [0; 32];
         move |number| {
             nonce[..8].copy_from_slice(&number.to_le_bytes());
             let sealed = Aegis256X4::<16>::new(&KEY, &nonce).encrypt_in_place(&mut bytes, b"");
@@ -103,7 +105,9 @@ fn gcm() -> LessSafeKey {
 
 fn bare_gcm(len: usize) -> Contender {
     Contender::new("bare AES-256-GCM", Side::Competitor, move || {
-        let (key, mut bytes, mut nonce) = (gcm(), vec![0; len], [0; 12]);
+        let key = gcm();
+        let mut bytes = vec![0; len];
+        let mut nonce = [0; 12];
         move |number| {
             nonce[..8].copy_from_slice(&number.to_le_bytes());
             let nonce = Nonce::assume_unique_for_key(nonce);
@@ -146,7 +150,9 @@ fn close(side: Side, opened: &mut [u8]) {
 
 fn open_gcm(name: &'static str, side: Side, len: usize) -> Contender {
     Contender::new(name, side, move || {
-        let (key, mut sealed, mut opened) = (gcm(), vec![7; len], vec![0; len]);
+        let key = gcm();
+        let mut sealed = vec![7; len];
+        let mut opened = vec![0; len];
         let nonce = || Nonce::assume_unique_for_key([0; 12]);
         let tag = key.seal_in_place_separate_tag(nonce(), Aad::empty(), &mut sealed);
         let tag = tag.expect("it is short enough");
@@ -176,7 +182,8 @@ unsafe extern "C" {
 fn open_aegis(name: &'static str, side: Side, len: usize) -> Contender {
     const NONCE: [u8; 32] = [0; 32];
     Contender::new(name, side, move || {
-        let (mut sealed, mut opened) = (vec![7; len], vec![0; len]);
+        let mut sealed = vec![7; len];
+        let mut opened = vec![0; len];
         let tag = Aegis256X4::<16>::new(&KEY, &NONCE).encrypt_in_place(&mut sealed, b"");
         move |_| {
             let (to, from, bound): (_, _, &[u8]) = (opened.as_mut_ptr(), sealed.as_ptr(), b"");

@@ -41,7 +41,8 @@ async fn client(service: SocketAddr, number: u64, requests: u64) -> io::Result<S
     let mut random = Random::new(number + 1);
     let mut stream = TcpStream::connect(service).await?;
     stream.set_nodelay(true)?;
-    let (mut seen, mut text) = (Seen::default(), Vec::new());
+    let mut seen = Seen::default();
+    let mut text = Vec::new();
     for _ in 0..requests {
         let bytes = BYTES_MIN + random.below(BYTES_MAX - BYTES_MIN) as u64;
         let request = format!("GET /{bytes} HTTP/1.1\r\nhost: localhost\r\n\r\n");

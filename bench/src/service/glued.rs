@@ -26,7 +26,8 @@ impl Glued {
         let registry = Registry::new();
         let requests = IntCounterVec::new(Opts::new("requests_total", "Requests."), &["status"]);
         let seconds = Histogram::with_opts(HistogramOpts::new("request_seconds", "Times."));
-        let (requests, seconds) = (requests.map_err(refused)?, seconds.map_err(refused)?);
+        let requests = requests.map_err(refused)?;
+        let seconds = seconds.map_err(refused)?;
         registry.register(Box::new(requests.clone())).map_err(refused)?;
         registry.register(Box::new(seconds.clone())).map_err(refused)?;
         Ok(Self {

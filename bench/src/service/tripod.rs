@@ -36,12 +36,14 @@ impl Built {
         let metrics = tripod.metrics();
         let requests = metrics.counter("requests_total", "Requests.").labels(["status"]).register();
         let seconds = metrics.histogram("request_seconds", "Times.").register();
-        let (requests, seconds) = (requests.map_err(refused)?, seconds.map_err(refused)?.plain());
+        let requests = requests.map_err(refused)?;
+        let seconds = seconds.map_err(refused)?.plain();
         Ok(Self { tripod, is_pooled: by != By::Reserved, requests, seconds })
     }
 
     async fn sum(&self, bytes: usize) -> Option<u64> {
-        let (memory, is_pooled) = (self.tripod.memory().clone(), self.is_pooled);
+        let memory = self.tripod.memory().clone();
+        let is_pooled = self.is_pooled;
         let task = Task::new(async move {
             if !is_pooled {
                 let _reservation = memory.reserve(bytes as u64).await.ok()?;

@@ -185,7 +185,8 @@ impl OutputRange {
                     range.follow = value.parse().map_err(|_| wrong("write true or false"))?;
                 }
                 _ => {
-                    let (name, known) = (name.into_owned(), "stream, from, follow");
+                    let name = name.into_owned();
+                    let known = "stream, from, follow";
                     return Err(crate::QueryError::Unknown { name, known });
                 }
             }

@@ -50,7 +50,8 @@ impl EventFilter {
                     filter.task = Some(value.parse().map_err(wrong)?);
                 }
                 _ => {
-                    let (name, known) = (name.into_owned(), "queue, task");
+                    let name = name.into_owned();
+                    let known = "queue, task";
                     return Err(QueryError::Unknown { name, known });
                 }
             }

@@ -217,7 +217,8 @@ impl TaskQuery {
     /// # Errors
     /// As [`Filter::from_query`].
     pub fn from_query(query: &str) -> Result<Self, QueryError> {
-        let (mut text, mut error) = (String::new(), None);
+        let mut text = String::new();
+        let mut error = None;
         let filter = Filter::parse(query, PARAMETERS, &mut |name, value| {
             match name {
                 "search" => value.clone_into(&mut text),

@@ -90,7 +90,8 @@ impl Overflow {
                 )
             }
         };
-        let (queue, kept) = (&self.queue, count(self.tasks_max));
+        let queue = &self.queue;
+        let kept = count(self.tasks_max);
         format!(
             "The history of {queue} keeps {kept}, so retention then removes up to {removed}. That cannot be undone."
         )

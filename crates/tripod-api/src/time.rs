@@ -68,8 +68,10 @@ impl fmt::Display for Time {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (year, month, day) = date_of(self.0 / DAY_MS);
         let ms = self.0 % DAY_MS;
-        let (hour, minute) = (ms / 3_600_000, ms / 60_000 % 60);
-        let (second, ms) = (ms / 1_000 % 60, ms % 1_000);
+        let hour = ms / 3_600_000;
+        let minute = ms / 60_000 % 60;
+        let second = ms / 1_000 % 60;
+        let ms = ms % 1_000;
         write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z")
     }
 }
@@ -152,7 +154,8 @@ fn days_in(year: i64, month: i64) -> i64 {
 /// the last day of its year. Source: Howard Hinnant, "chrono-Compatible Low-Level Date Algorithms".
 fn days_of(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
-    let (era, year_of_era) = (year.div_euclid(400), year.rem_euclid(400));
+    let era = year.div_euclid(400);
+    let year_of_era = year.rem_euclid(400);
     let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
     era * 146_097 + year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year - 719_468
 }
@@ -160,7 +163,8 @@ fn days_of(year: i64, month: i64, day: i64) -> i64 {
 /// The year, month and day of a date, given the days since the beginning of 1970.
 fn date_of(days: u64) -> (u64, u64, u64) {
     let days = days + 719_468;
-    let (era, day_of_era) = (days / 146_097, days % 146_097);
+    let era = days / 146_097;
+    let day_of_era = days % 146_097;
     let leap_days = day_of_era / 1_460 + day_of_era / 146_096 - day_of_era / 36_524;
     let year_of_era = (day_of_era - leap_days) / 365;
     let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);

@@ -16,13 +16,15 @@ const GROUPS: [(&str, &str); 6] = [
 /// Lists the verbs in groups; clap itself has one heading for all of them.
 pub(crate) fn with_groups(definition: Command) -> Command {
     let styles = definition.get_styles();
-    let (header, literal) = (styles.get_header(), styles.get_literal());
+    let header = styles.get_header();
+    let literal = styles.get_literal();
     let mut verbs: Vec<_> =
         definition.get_subcommands().filter(|verb| !verb.is_hide_set()).collect();
     verbs.sort_by_key(|verb| verb.get_display_order());
     let mut list = String::new();
     for verb in verbs {
-        let (name, about) = (verb.get_name(), verb.get_about().unwrap_or_default());
+        let name = verb.get_name();
+        let about = verb.get_about().unwrap_or_default();
         if let Some((_, heading)) = GROUPS.iter().find(|(first, _)| *first == name) {
             list += &format!("\n{header}{heading}:{header:#}\n");
         }

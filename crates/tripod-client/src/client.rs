@@ -171,7 +171,9 @@ impl Client {
         body: Bytes,
     ) -> Result<T, ClientError> {
         let send = |index: usize| {
-            let (endpoint, method, body) = (&self.endpoints[index], method.clone(), body.clone());
+            let endpoint = &self.endpoints[index];
+            let method = method.clone();
+            let body = body.clone();
             async move { endpoint.read(endpoint.request(method, path, body).await?).await }
         };
         self.with_failover(method != Method::GET, send).await
@@ -199,7 +201,8 @@ impl Client {
         if !self.has_failover() {
             return send(0).await;
         }
-        let (first, mut errors) = (self.current.load(Ordering::Relaxed), Vec::new());
+        let first = self.current.load(Ordering::Relaxed);
+        let mut errors = Vec::new();
         for index in (first..self.endpoints.len()).chain(0..first) {
             self.current.store(index, Ordering::Relaxed);
             match self.attempt(&self.endpoints[index], is_change, send(index)).await {

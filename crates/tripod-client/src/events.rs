@@ -18,7 +18,8 @@ impl Client {
     pub async fn events(
         &self,
     ) -> Result<BoxStream<'static, Result<Event, ClientError>>, ClientError> {
-        let (parts, mut decoder) = (self.stream("/v1/events").await?, Decoder::default());
+        let parts = self.stream("/v1/events").await?;
+        let mut decoder = Decoder::default();
         Ok(parts
             .map_ok(move |part| stream::iter(decoder.push(&part)).map(Ok))
             .try_flatten()
@@ -57,7 +58,8 @@ impl Decoder {
             "event" => value.clone_into(&mut self.kind),
             "data" => self.data.push_str(value),
             "" if line.is_empty() => {
-                let (kind, data) = (std::mem::take(&mut self.kind), std::mem::take(&mut self.data));
+                let kind = std::mem::take(&mut self.kind);
+                let data = std::mem::take(&mut self.data);
                 return match kind.as_str() {
                     "task" => serde_json::from_str(&data).ok().map(Event::Task),
                     "missed" => serde_json::from_str(&data).ok().map(Event::Missed),

@@ -184,7 +184,8 @@ impl<O: Output> Fleet<O> {
     pub async fn start(config: Config, surroundings: Surroundings) -> io::Result<Self> {
         let Config { plan, setup, common_files, common_root, delay, halts, failed_root } = config;
         tripod_os::files::raise_open_limit(descriptors_for(plan.workers()));
-        let (mut janitors, reaper) = (Vec::new(), &surroundings.reaper);
+        let mut janitors = Vec::new();
+        let reaper = &surroundings.reaper;
         for engine in &plan.engines {
             for words in surroundings.earlier.tags().filter_map(|tag| engine.cleanup(tag)) {
                 // Those jobs end by themselves too, only later.

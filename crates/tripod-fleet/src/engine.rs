@@ -158,7 +158,8 @@ impl Options {
 impl Plan {
     /// Asks the engines whether they would accept the `options`.
     pub fn new(options: &Options) -> Result<Self, PlanError> {
-        let (tag, mut engines) = (start::random_tag()?, Vec::new());
+        let tag = start::random_tag()?;
+        let mut engines = Vec::new();
         for target in &options.targets {
             match target {
                 Target::Logins(logins) => {

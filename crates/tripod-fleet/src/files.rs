@@ -81,11 +81,13 @@ fn is_own(name: &OsStr) -> bool {
 
 /// Adds `asked`, which is relative to `root`, and all below it. The first error is returned when the rest has been added.
 pub(crate) fn list(root: &Path, asked: &Path, entries: &mut Vec<Entry>) -> io::Result<()> {
-    let (mut unvisited, mut result) = (vec![(root.join(asked), name_of(asked).to_owned())], Ok(()));
+    let mut unvisited = vec![(root.join(asked), name_of(asked).to_owned())];
+    let mut result = Ok(());
     while let Some((path, name)) = unvisited.pop() {
         match visit(&path, &name, &mut unvisited) {
             Ok(file) => {
-                let (is_directory, stamp) = (file.is_dir(), Stamp::of(&file));
+                let is_directory = file.is_dir();
+                let stamp = Stamp::of(&file);
                 entries.push(Entry {
                     path,
                     name,
@@ -165,7 +167,8 @@ pub(crate) async fn stream(
     mut from: impl Read,
     frame: &impl Serialize,
 ) -> io::Result<u64> {
-    let (mut piece, mut bytes) = (vec![0; PAYLOAD_BYTES_MAX], 0);
+    let mut piece = vec![0; PAYLOAD_BYTES_MAX];
+    let mut bytes = 0;
     loop {
         outbox.room().await;
         match from.read(&mut piece)? {
@@ -376,7 +379,8 @@ mod tests {
         let whole =
             [(begin("a", 2), ""), (Piece::Data, "ab"), (begin("in/b", 1), ""), (Piece::Data, "c")];
         let arrive = |pieces: &[(Piece, &str)]| {
-            let (root, mut arrival) = (tempfile::tempdir().unwrap(), Arrival::default());
+            let root = tempfile::tempdir().unwrap();
+            let mut arrival = Arrival::default();
             pieces
                 .iter()
                 .for_each(|(piece, data)| arrival.take(root.path(), piece, data.as_bytes()));

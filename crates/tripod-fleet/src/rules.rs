@@ -241,7 +241,10 @@ impl Rules {
 
     /// Adds a worker that is ready.
     pub(crate) fn add_worker(&mut self, now: Duration, id: WorkerId, offer: Offer) {
-        let (arrived, heard, answered, active) = (now, now, now, now);
+        let arrived = now;
+        let heard = now;
+        let answered = now;
+        let active = now;
         self.workers
             .insert(id, Worker { offer, arrived, heard, answered, active, ..Worker::default() });
     }

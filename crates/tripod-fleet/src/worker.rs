@@ -82,7 +82,8 @@ async fn work(signals: OwnedFd, supervisor: i32) -> io::Result<()> {
     let input = pipe::Receiver::from_owned_fd_unchecked(stream(io::stdin())?)?;
     let outbox =
         Arc::new(Outbox::new(pipe::Sender::from_owned_fd_unchecked(stream(io::stdout())?)?, 0));
-    let (mut signals, mut decoder) = (Signals::listen(signals)?, Decoder::new(Limits::OF_CLIENT));
+    let mut signals = Signals::listen(signals)?;
+    let mut decoder = Decoder::new(Limits::OF_CLIENT);
     let writer = Arc::clone(&outbox);
     tokio::task::spawn_local(async move { writer.write_all().await });
     let greeted = clock::with_sleep();

@@ -277,11 +277,13 @@ impl Engine {
             return Ok(existing.clone());
         }
         if asked_bytes > parent_bytes {
-            let (name, parent) = (name.to_owned(), parent.path.clone());
+            let name = name.to_owned();
+            let parent = parent.path.clone();
             return Err(BudgetError::AboveParent { name, asked_bytes, parent, parent_bytes });
         }
         if let Some(existing) = existing {
-            let (budget, existing_bytes) = (existing.path.clone(), existing.limit_bytes());
+            let budget = existing.path.clone();
+            let existing_bytes = existing.limit_bytes();
             return Err(BudgetError::OtherLimit { budget, asked_bytes, existing_bytes });
         }
         if state.ledger.node_count() > Record::NODE_MAX {
@@ -512,7 +514,8 @@ impl Engine {
             return self.return_slot(class, slot);
         };
         let placed = cache.with_magazine(class, |magazine| {
-            let (depot, cells) = (self.depot(class), magazine.depot_cells());
+            let depot = self.depot(class);
+            let cells = magazine.depot_cells();
             let put = |batch: &Batch| depot.is_some_and(|depot| depot.put(batch, cells));
             let spilled = magazine.spill().filter(|batch| !put(batch));
             // The collector may have lowered the limit in the meantime.

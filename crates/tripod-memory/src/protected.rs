@@ -85,7 +85,8 @@ type Block = [u8; BLOCK_BYTES];
 /// # Examples
 /// ```
 /// use tripod_memory::protected::{BLOCK_BYTES, bench_encode};
-/// let (mut p, mut q) = ([0; BLOCK_BYTES], [0; BLOCK_BYTES]);
+/// let mut p = [0; BLOCK_BYTES];
+/// let mut q = [0; BLOCK_BYTES];
 /// bench_encode(&[&[1; BLOCK_BYTES], &[2; BLOCK_BYTES]], &mut p, &mut q);
 /// assert_eq!((p[0], q[0]), (1 ^ 2, 1 ^ (2 * 2)));
 /// ```

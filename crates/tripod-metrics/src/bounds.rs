@@ -75,7 +75,8 @@ impl Slices {
         let range = (*bounds.first().filter(|first| **first > 0.0)?, bounds.last()?.next_up());
         (0..=MANTISSA_BITS).rev().find_map(|shift| {
             let slice = |bound: f64| bound.to_bits() >> shift;
-            let (first, last) = (slice(range.0), slice(range.1));
+            let first = slice(range.0);
+            let last = slice(range.1);
             let is_apart = bounds.windows(2).all(|pair| slice(pair[0]) < slice(pair[1]));
             if !is_apart || last - first >= SLICES_MAX {
                 return None;

@@ -267,7 +267,8 @@ impl MetricsCollector {
         name: impl Into<String>,
         help: impl Into<String>,
     ) -> FamilyBuilder<Summary> {
-        let (quantiles, windows) = (DEFAULT_QUANTILES.to_vec(), DEFAULT_WINDOWS.to_vec());
+        let quantiles = DEFAULT_QUANTILES.to_vec();
+        let windows = DEFAULT_WINDOWS.to_vec();
         let shape = Shape::Summary(Arc::new(SummaryShape { quantiles, windows }));
         self.describe(name.into(), help.into(), shape, Location::caller())
     }
@@ -505,25 +506,21 @@ impl MetricsCollector {
 
     /// Registers the collector's metrics about itself.
     fn register_own(&self) -> Result<(), Box<dyn std::error::Error>> {
-        let (name, help) = (
-            "tripod_metrics_observations_dropped_total",
-            "Values that could not be recorded: NaN, or negative ones given to a counter.",
-        );
+        let name = "tripod_metrics_observations_dropped_total";
+        let help = "Values that could not be recorded: NaN, or negative ones given to a counter.";
         let shared = Arc::clone(self.shared());
-        let (cells, dropped) = (Arc::clone(&shared.cells), shared.dropped);
+        let cells = Arc::clone(&shared.cells);
+        let dropped = shared.dropped;
         let family = self.counter(name, help).register()?;
         family.observe(&[], move || Some(cells.sum(dropped)))?;
-        let (name, help) = (
-            "tripod_metrics_label_sets_overflowed_total",
-            "Look-ups of label sets beyond the series limit of their family.",
-        );
+        let name = "tripod_metrics_label_sets_overflowed_total";
+        let help = "Look-ups of label sets beyond the series limit of their family.";
         let builder = self.counter(name, help).labels(["family"]).max_series(usize::MAX);
         let _first = self.inner.overflowed.set(builder.register()?);
         if let Some(persistent) = self.shared().persistent.clone() {
-            let (name, help) = (
-                "tripod_metrics_resume_failures_total",
-                "Failures to store values for the next process, which then starts from zero.",
-            );
+            let name = "tripod_metrics_resume_failures_total";
+            let help =
+                "Failures to store values for the next process, which then starts from zero.";
             self.counter(name, help)
                 .register()?
                 .observe(&[], move || Some(persistent.failures()))?;

@@ -133,7 +133,8 @@ impl FacadeRecorderBuilder {
 
     /// Creates summaries with the default quantiles and windows instead of histograms.
     pub fn summaries(mut self) -> Self {
-        let (quantiles, windows) = (DEFAULT_QUANTILES.to_vec(), DEFAULT_WINDOWS.to_vec());
+        let quantiles = DEFAULT_QUANTILES.to_vec();
+        let windows = DEFAULT_WINDOWS.to_vec();
         self.options.distribution = Shape::Summary(Arc::new(SummaryShape { quantiles, windows }));
         self
     }
@@ -350,7 +351,8 @@ impl Options {
     }
 
     fn checked(&self, shape: &Shape) -> Result<Shape, RegisterError> {
-        let (name, help) = ("histograms_of_the_facade".to_owned(), DEFAULT_HELP.to_owned());
+        let name = "histograms_of_the_facade".to_owned();
+        let help = DEFAULT_HELP.to_owned();
         Ok(self.definition(name, help, None, shape.clone()).check(&[])?.shape)
     }
 

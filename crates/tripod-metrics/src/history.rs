@@ -147,7 +147,8 @@ impl Recorder {
             tracing::warn!(%error, "cannot register the metrics of the history");
         }
         let constant_labels = collector.constant_labels().to_vec();
-        let (columns, row) = (Columns::new(&constant_labels), Vec::new());
+        let columns = Columns::new(&constant_labels);
+        let row = Vec::new();
         Self { store, constant_labels, columns, up: None, logged: None, row }
     }
 
@@ -245,7 +246,8 @@ fn is_due(logged: Option<SystemTime>, now: SystemTime) -> bool {
 }
 
 fn labels_of(family: &str, labels: &[(String, String)], part: Part) -> Labels {
-    let (name, mut text) = (format!("{family}{}", part.suffix()), String::new());
+    let name = format!("{family}{}", part.suffix());
+    let mut text = String::new();
     let own = labels.iter().map(|(name, value)| (&**name, &**value));
     Labels::new(own.chain(part.label_text(&mut text)).chain([(NAME_LABEL, &*name)]))
 }
@@ -288,7 +290,8 @@ fn show_stats(
         let family = collector.counter(name, help).register()?;
         family.observe(&[], move || Some(count(store.upgrade()?.stats())))?;
     }
-    let (name, help) = ("tripod_metrics_history_bytes", "Size of the history, by where it is.");
+    let name = "tripod_metrics_history_bytes";
+    let help = "Size of the history, by where it is.";
     let bytes = collector.gauge(name, help).unit("bytes").labels(["place"]).register()?;
     for (place, size) in
         [("disk", (|s| s.disk_bytes) as Count), ("memory", |s| s.memory_bytes as u64)]

@@ -163,8 +163,10 @@ impl Reader for NextFrame {
         labels: &[(String, String)],
         Sample { part, number }: Sample,
     ) -> Option<u32> {
-        let (name, mut text) = (format!("{}{}", family.name, part.suffix()), String::new());
-        let (help, unit) = (&family.help, family.unit.as_deref());
+        let name = format!("{}{}", family.name, part.suffix());
+        let mut text = String::new();
+        let help = &family.help;
+        let unit = family.unit.as_deref();
         let info = FamilyInfo { name: &name, help, unit, kind: family.kind() };
         let labels = labels.iter().map(|(name, value)| (&**name, &**value));
         self.encoder.add(info, labels.chain(part.label_text(&mut text)), number).ok()

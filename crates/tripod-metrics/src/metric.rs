@@ -84,7 +84,8 @@ impl Sealed for Timer {
         let definition = &family.0.definition;
         let expected = definition.label_names.len() - 1;
         if values.len() != expected {
-            let (family, got) = (definition.name.clone(), values.len());
+            let family = definition.name.clone();
+            let got = values.len();
             return Err(LabelError::Count { family, expected, got });
         }
         let find = |outcome| Histogram::find(family, &[values, &[outcome]].concat());

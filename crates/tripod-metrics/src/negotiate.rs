@@ -150,7 +150,8 @@ fn element(text: &str) -> Option<Element<'_>> {
     let mut element = Element { name, parameters: Vec::new(), quality: 1000 };
     for part in parts.filter(|part| !part.is_empty()) {
         let (key, value) = part.split_once('=')?;
-        let (key, value) = (key.trim(), unquoted(value.trim()));
+        let key = key.trim();
+        let value = unquoted(value.trim());
         if key.eq_ignore_ascii_case("q") {
             element.quality = quality(value)?;
         } else {
@@ -165,7 +166,8 @@ fn split_unquoted(text: &str, separator: u8) -> impl Iterator<Item = &str> {
     let mut rest = Some(text);
     std::iter::from_fn(move || {
         let text = rest?;
-        let (mut is_quoted, mut is_escaped) = (false, false);
+        let mut is_quoted = false;
+        let mut is_escaped = false;
         let end = text.bytes().position(|byte| {
             let is_end = byte == separator && !is_quoted;
             is_quoted ^= byte == b'"' && !is_escaped;

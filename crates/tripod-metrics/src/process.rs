@@ -173,7 +173,8 @@ fn register_from(collector: &MetricsCollector, process: &Arc<Process>) -> Result
         let source = Arc::clone(process);
         builder.register()?.observe(&[], move || of(&source, &source.read(Instant::now())))?;
     }
-    let (name, help) = ("process_cpu_seconds_total", "User and system time, of all threads.");
+    let name = "process_cpu_seconds_total";
+    let help = "User and system time, of all threads.";
     let source = Arc::clone(process);
     collector
         .float_counter(name, help)
@@ -202,7 +203,8 @@ mod tests {
             ..Figures::default()
         };
         let process = Process { ask, start_seconds: None, last: Mutex::default() };
-        let (now, late) = (Instant::now(), AGE_MAX + Duration::from_millis(1));
+        let now = Instant::now();
+        let late = AGE_MAX + Duration::from_millis(1);
         let read =
             [now, now + AGE_MAX, now + AGE_MAX, now + late].map(|at| process.read(at).threads);
         assert_eq!(read, [0, 0, 0, 1].map(Some));

@@ -30,7 +30,8 @@ pub const NATIVE_BUCKETS_MAX: usize = 160;
 /// use tripod_metrics::protobuf::{PROTOBUF_CONTENT_TYPE, encode};
 ///
 /// let metrics = MetricsCollector::new();
-/// let (content_type, body) = (PROTOBUF_CONTENT_TYPE, encode(&metrics.snapshot()));
+/// let content_type = PROTOBUF_CONTENT_TYPE;
+/// let body = encode(&metrics.snapshot());
 /// assert!(!body.is_empty());
 /// ```
 #[must_use]

@@ -226,7 +226,8 @@ fn write_series(batches: &mut Batches, name: &str, series: &SeriesSnapshot) {
         });
         return;
     }
-    let (mut bucket_index, mut text) = (0, String::new());
+    let mut bucket_index = 0;
+    let mut text = String::new();
     samples::for_each(&series.value, |Sample { part, number }| {
         let suffix = part.suffix();
         let full_name = format!("{name}{suffix}");

@@ -134,10 +134,11 @@ fn register_workers(
     source: &Arc<Source>,
 ) -> Result<(), RuntimeError> {
     let labels = ["runtime", "worker"];
-    let (name, help) = ("tokio_worker_busy_seconds_total", "Time that the worker was not parked.");
+    let name = "tokio_worker_busy_seconds_total";
+    let help = "Time that the worker was not parked.";
     let busy = collector.float_counter(name, help).unit("seconds").labels(labels).register()?;
-    let (name, help) =
-        ("tokio_worker_parks_total", "How often the worker went to sleep for want of work.");
+    let name = "tokio_worker_parks_total";
+    let help = "How often the worker went to sleep for want of work.";
     let parks = collector.counter(name, help).labels(labels).register()?;
     for worker in 0..source.num_workers() {
         let number = worker.to_string();

@@ -258,7 +258,8 @@ mod tests {
 
     #[test]
     fn ticks_stay_on_their_grid_and_missed_ones_are_left_out() {
-        let (start, second) = (Instant::now(), Duration::from_secs(1));
+        let start = Instant::now();
+        let second = Duration::from_secs(1);
         let after = |ms| start + Duration::from_millis(ms);
         for (now_ms, next_ms) in [(0, 1000), (300, 1000), (1000, 2000), (4200, 5000)] {
             let (due, wait) = next_due(start, after(now_ms), second);

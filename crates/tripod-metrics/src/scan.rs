@@ -42,7 +42,8 @@ pub(crate) enum Extent {
 impl FamilyScan {
     /// Reads the series of a family, in order of their positions.
     pub(crate) fn new(set: Arc<SeriesSet>, extent: Extent) -> Self {
-        let (mut series, mut samples) = (Vec::new(), Vec::new());
+        let mut series = Vec::new();
+        let mut samples = Vec::new();
         if extent == Extent::All || set.definition.kind() != Kind::Gauge {
             let observed = set.ask_observers();
             let mut sums = Sums::new(&set.shared.cells);

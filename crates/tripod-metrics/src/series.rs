@@ -13,7 +13,7 @@ pub(crate) use values::{Cell, OwnedCell, WindowedSummary};
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use self::table::{Row, Table};
+use self::table::{Row, SeriesTable};
 use self::values::Column;
 use crate::definition::{Definition, OVERFLOW_LABEL, Shape};
 use crate::error::LabelError;
@@ -53,7 +53,7 @@ pub(crate) struct SeriesSet {
     is_summed: AtomicBool,
     /// Held while idle series are removed.
     expiring: Mutex<()>,
-    table: RwLock<Table>,
+    table: RwLock<SeriesTable>,
 }
 
 /// A reference to a series, which keeps it from being removed.
@@ -89,7 +89,7 @@ pub(crate) enum ValueView<'a> {
 impl SeriesSet {
     pub(crate) fn new(definition: Definition, shared: Arc<Shared>) -> Self {
         let column = Column::new(Arc::clone(&shared), &definition);
-        let table = Table::new(column, definition.idle_timeout.is_none());
+        let table = SeriesTable::new(column, definition.idle_timeout.is_none());
         Self {
             definition,
             shared,
@@ -186,7 +186,7 @@ impl SeriesSet {
     }
 
     /// Runs `action` under the lock on a series that is not marked for removal.
-    fn with_series<R>(&self, text: &str, action: impl FnOnce(&Table, u32, bool) -> R) -> R {
+    fn with_series<R>(&self, text: &str, action: impl FnOnce(&SeriesTable, u32, bool) -> R) -> R {
         {
             let table = read(&self.table);
             let found = table.find(text).filter(|position| !is_retiring(&table, *position));
@@ -202,7 +202,7 @@ impl SeriesSet {
         action(&table, position, is_overflow)
     }
 
-    fn find_or_insert(&self, table: &mut Table, text: &str, now_ms: u64) -> (u32, bool) {
+    fn find_or_insert(&self, table: &mut SeriesTable, text: &str, now_ms: u64) -> (u32, bool) {
         if let Some(position) = table.find(text) {
             return (position, false);
         }
@@ -259,7 +259,8 @@ impl SeriesSet {
         if self.check_count(values).is_err() {
             return false;
         }
-        let (text, mut table) = (self.text(values), write(&self.table));
+        let text = self.text(values);
+        let mut table = write(&self.table);
         let Some(position) = table.find(&text).filter(|position| table.cell(*position).is_some())
         else {
             return false;
@@ -383,12 +384,12 @@ impl SeriesSet {
     }
 }
 
-fn is_retiring(table: &Table, position: u32) -> bool {
+fn is_retiring(table: &SeriesTable, position: u32) -> bool {
     table.idle(position).is_some_and(|idle| idle.is_retiring)
 }
 
 /// Removes the mark from a series that was about to be removed.
-fn keep(table: &mut Table, position: u32) {
+fn keep(table: &mut SeriesTable, position: u32) {
     if let Some(idle) = table.idle(position) {
         table.set_idle(position, table::Idle { is_retiring: false, ..idle });
     }
@@ -400,13 +401,13 @@ fn owned(values: &[&str]) -> Vec<String> {
 
 impl Clone for Held {
     fn clone(&self) -> Self {
-        self.if_present(Table::hold);
+        self.if_present(SeriesTable::hold);
         Self { set: Arc::clone(&self.set), ..*self }
     }
 }
 
 impl Held {
-    fn if_present(&self, action: fn(&Table, u32)) {
+    fn if_present(&self, action: fn(&SeriesTable, u32)) {
         let table = read(&self.set.table);
         if table.birth(self.position) == self.birth {
             action(&table, self.position);
@@ -416,7 +417,7 @@ impl Held {
 
 impl Drop for Held {
     fn drop(&mut self) {
-        self.if_present(Table::let_go);
+        self.if_present(SeriesTable::let_go);
     }
 }
 
@@ -441,7 +442,8 @@ mod tests {
         let (may_go_on, go_on) = channel::<()>();
         let (done, is_done) = channel();
         std::thread::scope(|scope| {
-            let (jobs, held) = (&jobs, &held);
+            let jobs = &jobs;
+            let held = &held;
             scope.spawn(move || {
                 jobs.inc(&["known"]).unwrap();
                 touched.send(()).unwrap();

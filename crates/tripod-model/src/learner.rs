@@ -21,7 +21,7 @@ use std::time::Duration;
 pub use profile::TaskProfile;
 
 use durations::Durations;
-use table::Table;
+use table::GroupTable;
 
 /// How many groups of tasks are remembered.
 const KEYS_MAX: usize = 10_000;
@@ -84,7 +84,7 @@ pub struct Slope {
 /// assert_eq!((forecast.duration, forecast.runs), (Duration::from_secs(12), 3));
 /// ```
 #[derive(Clone, Debug)]
-pub struct Learner(Arc<Mutex<Table>>);
+pub struct Learner(Arc<Mutex<GroupTable>>);
 
 impl Default for Learner {
     fn default() -> Self {
@@ -108,7 +108,7 @@ impl Learner {
     /// Creates a learner without data.
     #[must_use]
     pub fn new() -> Self {
-        Self(Arc::new(Mutex::new(Table::new(KEYS_MAX))))
+        Self(Arc::new(Mutex::new(GroupTable::new(KEYS_MAX))))
     }
 
     /// Loads [saved](Self::save) data, if there is any.
@@ -257,7 +257,7 @@ impl Learner {
     }
 
     /// Locks the table, and ignores poison: no user code runs under the lock.
-    fn table(&self) -> MutexGuard<'_, Table> {
+    fn table(&self) -> MutexGuard<'_, GroupTable> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

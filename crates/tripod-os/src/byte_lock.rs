@@ -124,7 +124,8 @@ mod tests {
     #[test]
     fn a_byte_is_locked_by_one_description_at_a_time() {
         for has_files in [false, true] {
-            let (folder, turns) = (tempfile::tempdir().unwrap(), Mutex::new(0));
+            let folder = tempfile::tempdir().unwrap();
+            let turns = Mutex::new(0);
             let contend = || {
                 let locks = open(folder.path(), has_files);
                 for _ in (0..300).filter(|_| locks.lock(7).unwrap()) {
@@ -153,7 +154,8 @@ mod tests {
             steps in prop::collection::vec((0..3, 0..3_usize, 0..3_usize), 0..30),
         ) {
             let [of_kernel, of_files] = [false, true].map(|has_files| {
-                let (folder, mut answers) = (tempfile::tempdir().unwrap(), Vec::new());
+                let folder = tempfile::tempdir().unwrap();
+                let mut answers = Vec::new();
                 let all = [(); 3].map(|()| open(folder.path(), has_files));
                 for &(step, who, byte) in &steps {
                     match step {

@@ -253,7 +253,8 @@ mod tests {
         };
         write(&inner, "max\n", "500\n");
         write(&root.path().join("outer"), "2000\n", "1500\n");
-        let (mount, below) = (root.path().to_owned(), "outer/inner".into());
+        let mount = root.path().to_owned();
+        let below = "outer/inner".into();
         let path = CgroupPath { version: Version::V2, mount, below };
         let available_bytes = || path.levels().filter_map(|group| free_bytes(&group)).min();
         assert_eq!(available_bytes(), Some(600));

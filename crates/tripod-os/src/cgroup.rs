@@ -162,7 +162,9 @@ struct Group<'a> {
 impl<'a> Group<'a> {
     fn parse(line: &'a str) -> Option<Self> {
         let mut fields = line.splitn(3, ':');
-        let (id, controllers, path) = (fields.next()?, fields.next()?, fields.next()?);
+        let id = fields.next()?;
+        let controllers = fields.next()?;
+        let path = fields.next()?;
         let version = match (id, controllers) {
             ("0", "") => Version::V2,
             (_, names) if names.split(',').any(|name| name == "memory") => Version::V1,
@@ -185,9 +187,11 @@ impl Mount {
         // There are optional fields before the dash, so the fields of each half are counted from its own start.
         let (before, after) = line.split_once(" - ")?;
         let mut before = before.split(' ').skip(3);
-        let (root, point) = (before.next()?, before.next()?);
+        let root = before.next()?;
+        let point = before.next()?;
         let mut after = after.split(' ');
-        let (kind, options) = (after.next()?, after.nth(1)?);
+        let kind = after.next()?;
+        let options = after.nth(1)?;
         let version = match kind {
             "cgroup2" => Version::V2,
             "cgroup" if options.split(',').any(|option| option == "memory") => Version::V1,

@@ -107,8 +107,10 @@ impl Calibration {
     fn add(&mut self, last: Reading) -> Option<(Reading, u64)> {
         let [first, middle] = self.0;
         self.0 = [middle, Some(last)];
-        let (first, middle) = (first?, middle?);
-        let (earlier, later) = (first.rate_until(middle)?, middle.rate_until(last)?);
+        let first = first?;
+        let middle = middle?;
+        let earlier = first.rate_until(middle)?;
+        let later = middle.rate_until(last)?;
         (earlier.abs_diff(later) <= later / AGREEMENT).then_some((first, first.rate_until(last)?))
     }
 }
@@ -182,7 +184,9 @@ mod tests {
     fn it_agrees_with_the_system_before_and_after_the_change() {
         let end_ns = system_ns() + 10 * INTERVAL_NS_MIN;
         while system_ns() < end_ns {
-            let (before, own, after) = (system_ns(), now_ns(), system_ns());
+            let before = system_ns();
+            let own = now_ns();
+            let after = system_ns();
             let slack = 10_000 + after / 1_000;
             assert!(before <= own + slack && own <= after + slack, "{before} {own} {after}");
         }

@@ -41,7 +41,9 @@ pub fn nameless() -> io::Result<File> {
 /// Reads a [`nameless`] file from its beginning, whatever its other readers do. Outside Linux that takes a copy.
 pub fn reopen(file: &File) -> io::Result<File> {
     on_linux!(return File::open(crate::private::path_of(file)));
-    let (copy, mut chunk, mut offset) = (nameless()?, vec![0; 256 << 10], 0);
+    let copy = nameless()?;
+    let mut chunk = vec![0; 256 << 10];
+    let mut offset = 0;
     while let len @ 1.. = file.read_at(&mut chunk, offset)? {
         copy.write_all_at(&chunk[..len], offset)?;
         offset += len as u64;

@@ -23,7 +23,8 @@ pub fn name() -> String {
         }
         windows => {
             use windows_sys::Win32::System::SystemInformation::{ComputerNameDnsHostname, GetComputerNameExW};
-            let (mut name, mut len) = ([0; 256], 256);
+            let mut name = [0; 256];
+            let mut len = 256;
             // SAFETY: the call writes at most `len` characters.
             let is_read = unsafe { GetComputerNameExW(ComputerNameDnsHostname, name.as_mut_ptr(), &raw mut len) } != 0;
             String::from_utf16_lossy(if is_read { &name[..len as usize] } else { &[] })
@@ -64,8 +65,10 @@ fn hardware_described_at() -> io::Result<u64> {
     };
     let check =
         |code| if code == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(code as i32)) };
-    let (name, none) = (windows_sys::w!(r"HARDWARE\DESCRIPTION"), null_mut::<u32>());
-    let (mut key, mut time) = (null_mut(), 0_u64);
+    let name = windows_sys::w!(r"HARDWARE\DESCRIPTION");
+    let none = null_mut::<u32>();
+    let mut key = null_mut();
+    let mut time = 0_u64;
     // SAFETY: the calls write a handle and the two halves of a time; their other outputs may be null.
     unsafe {
         check(RegOpenKeyExW(HKEY_LOCAL_MACHINE, name, 0, KEY_QUERY_VALUE, &raw mut key))?;
@@ -96,7 +99,9 @@ fn text_of(bytes: &[u8]) -> String {
 /// A value of the kernel, followed by zeroes.
 #[cfg(any(target_os = "macos", target_os = "freebsd"))]
 pub(crate) fn sysctl<const BYTES: usize>(name: &str) -> io::Result<[u8; BYTES]> {
-    let (name, mut value, mut len) = (std::ffi::CString::new(name)?, [0; BYTES], BYTES);
+    let name = std::ffi::CString::new(name)?;
+    let mut value = [0; BYTES];
+    let mut len = BYTES;
     // SAFETY: the call writes at most `len` bytes, and sets nothing.
     let failed = unsafe {
         libc::sysctlbyname(
@@ -127,10 +132,8 @@ mod tests {
         let (program, arguments) =
             if cfg!(windows) { ("hostname", &[][..]) } else { ("uname", &["-n"][..]) };
         let printed = std::process::Command::new(program).args(arguments).output().unwrap().stdout;
-        let (printed, name) = (
-            String::from_utf8(printed).unwrap().trim().to_lowercase(),
-            super::name().to_lowercase(),
-        );
+        let printed = String::from_utf8(printed).unwrap().trim().to_lowercase();
+        let name = super::name().to_lowercase();
         // Wine prints only 15 characters.
         assert!(
             name == printed || (printed.len() == 15 && name.starts_with(&printed)),

@@ -72,7 +72,8 @@ fn anonymous_bytes(statm: &Path) -> Option<u64> {
     let mut text = [0; 160];
     let len = std::fs::File::open(statm).ok()?.read(&mut text).ok()?;
     let mut pages = str::from_utf8(&text[..len]).ok()?.split(' ').skip(1).map(str::parse::<u64>);
-    let (resident, shared) = (pages.next()?.ok()?, pages.next()?.ok()?);
+    let resident = pages.next()?.ok()?;
+    let shared = pages.next()?.ok()?;
     Some(resident.saturating_sub(shared).saturating_mul(page_bytes() as u64))
 }
 

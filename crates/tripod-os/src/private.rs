@@ -217,7 +217,8 @@ pub fn open_plain(path: &Path) -> io::Result<File> {
 /// Gives a new file to the owner of its directory when root acts for another user, who could not
 /// read it otherwise.
 pub fn give_to_owner_of(folder: &Path, file: &File) -> io::Result<()> {
-    let (folder, own) = (folder.metadata()?, file.metadata()?);
+    let folder = folder.metadata()?;
+    let own = file.metadata()?;
     if rustix::process::geteuid().is_root() && folder.uid() != own.uid() {
         fchown(file, Some(folder.uid()), Some(folder.gid()))?;
     }

@@ -48,7 +48,8 @@ pub fn check(file: &File, path: &Path, report: impl FnOnce(Exposed)) -> io::Resu
         return Ok(());
     }
     let rights = rights_of_others(file, &metadata);
-    let (is_own, is_of_root) = (is_own(&metadata), metadata.uid() == 0);
+    let is_own = is_own(&metadata);
+    let is_of_root = metadata.uid() == 0;
     let is_foreign = !is_own && !is_of_root;
     if rights & WRITE != 0 {
         return refuse(

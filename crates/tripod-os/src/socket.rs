@@ -46,7 +46,8 @@ pub fn default_path() -> PathBuf {
 /// Where a client looks for a server: at the [default path](default_path), or, if there is none and the client has no
 /// `$XDG_RUNTIME_DIR`, as under cron, at that of the user's logins.
 pub fn client_path() -> PathBuf {
-    let (path, user) = (default_path(), rustix::process::getuid().as_raw());
+    let path = default_path();
+    let user = rustix::process::getuid().as_raw();
     let of_logins = PathBuf::from(format!("/run/user/{user}/tripod/tripod.sock"));
     let is_without_login = std::env::var_os("XDG_RUNTIME_DIR").is_none();
     if is_without_login && !path.exists() && of_logins.exists() { of_logins } else { path }
@@ -137,7 +138,8 @@ fn remove_stale(path: &Path) -> Result<(), SocketError> {
 }
 
 fn listen(path: &Path) -> io::Result<UnixListener> {
-    let (socket, mode) = (Socket::new(Domain::UNIX, Type::STREAM, None)?, Mode::RUSR | Mode::WUSR);
+    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+    let mode = Mode::RUSR | Mode::WUSR;
     socket.set_nonblocking(true)?;
     // Only Linux can set the mode before the socket has a name. Elsewhere, nobody can connect before it listens.
     on_linux!(rustix::fs::fchmod(&socket, mode)?);

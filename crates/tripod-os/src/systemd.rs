@@ -70,7 +70,8 @@ pub(crate) fn start_scope(
     properties: &[Vec<String>],
     new_slice: Option<(&str, &[Vec<String>])>,
 ) -> io::Result<()> {
-    let (count, pid) = ((properties.len() + 4).to_string(), std::process::id().to_string());
+    let count = (properties.len() + 4).to_string();
+    let pid = std::process::id().to_string();
     let mut words = vec!["call", "--", "org.freedesktop.systemd1", "/org/freedesktop/systemd1"];
     words.extend(["org.freedesktop.systemd1.Manager", "StartTransientUnit", "ssa(sv)a(sa(sv))"]);
     words.extend([name, "fail", &count, "PIDs", "au", "1", &pid, "Delegate", "b", "true"]);
@@ -111,7 +112,9 @@ fn call(manager: Manager, program: &str, words: &[&str]) -> io::Result<String> {
         .process_group(0)
         .spawn()?;
     drop(command);
-    let (deadline, mut answer, mut chunk) = (Instant::now() + TIMEOUT, Vec::new(), [0; 1024]);
+    let deadline = Instant::now() + TIMEOUT;
+    let mut answer = Vec::new();
+    let mut chunk = [0; 1024];
     while let Some(left) = deadline.checked_duration_since(Instant::now()) {
         if !crate::fifo::wait_for_any(&[answers.as_fd()], Some(left))[0] {
             continue;

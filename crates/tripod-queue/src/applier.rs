@@ -71,7 +71,8 @@ impl Applier {
                 news.ended.extend(state.ends.remove(&id).into_iter().flatten());
             }
             if is_heard {
-                let (queue, at) = (Arc::clone(queue), state.table.now());
+                let queue = Arc::clone(queue);
+                let at = state.table.now();
                 news.changes.push(Change { index, at, task: id, queue, state: task_state });
             }
         }

@@ -11,7 +11,8 @@
 //!
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! # let (old, new) = (tempfile::tempdir()?, tempfile::tempdir()?);
+//! # let old = tempfile::tempdir()?;
+//! # let new = tempfile::tempdir()?;
 //! let queue = DurableQueue::open(old.path())?;
 //! let added = queue.enqueue(NewTask::new("default", "resize 7.png")).await?;
 //! let bytes = queue.backup(b"").collect::<Result<Vec<_>, _>>()?.concat();
@@ -90,8 +91,10 @@ pub struct Backup {
 impl Backup {
     pub(crate) fn begin(engine: Arc<Engine>, notes: &[u8]) -> Self {
         static READERS: AtomicU64 = AtomicU64::new(1);
-        let (reader, mut state) = (READERS.fetch_add(1, Ordering::SeqCst), engine.state());
-        let (index, tasks) = (state.applied, state.table.len() as u64);
+        let reader = READERS.fetch_add(1, Ordering::SeqCst);
+        let mut state = engine.state();
+        let index = state.applied;
+        let tasks = state.table.len() as u64;
         let queues = state.table.freeze_for(reader);
         drop(state);
         let mut backup =
@@ -302,7 +305,8 @@ mod tests {
         let queue = builder.open().unwrap();
         let tasks = vec![NewTask::new("default", vec![7; BLOCK_BYTES / 2]); 8];
         let ids = Vec::from_iter(queue.enqueue_all(tasks).await.unwrap().iter().map(|own| own.id));
-        let (expected, mut first) = (bytes_of(queue.backup(b"notes")), queue.backup(b"notes"));
+        let expected = bytes_of(queue.backup(b"notes"));
+        let mut first = queue.backup(b"notes");
         let start = bytes_of(first.by_ref().take(2));
 
         queue.cancel(&ids).await.unwrap();

@@ -143,8 +143,8 @@ mod tests {
 
     #[test]
     fn set_it_follows_and_says_by_how_much_once() {
-        let (hour, mut clock) =
-            (HOUR_MS as i64, Clock::new(Timestamp::from_ms(1_000), Duration::ZERO));
+        let hour = HOUR_MS as i64;
+        let mut clock = Clock::new(Timestamp::from_ms(1_000), Duration::ZERO);
         assert_eq!(tell(&mut clock, 1_000 + HOUR_MS + 10, 10), (1_010 + HOUR_MS, hour));
         assert_eq!(tell(&mut clock, 1_020 + HOUR_MS, 20), (1_020 + HOUR_MS, 0));
         // The clock is set back again a second later.

@@ -345,7 +345,8 @@ impl Cluster {
     /// # Errors
     /// [`QueueError::Refused`] if it cannot lead now, and [`QueueError::NoMajority`].
     pub async fn lead(&self, name: &str) -> Result<(), QueueError> {
-        let (node, name) = (Arc::clone(&self.node), name.to_owned());
+        let node = Arc::clone(&self.node);
+        let name = name.to_owned();
         self.at_home(async move { roster::lead(&node, &name).await }).await?
     }
 

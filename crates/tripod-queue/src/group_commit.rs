@@ -76,7 +76,8 @@ mod tests {
 
     /// The state after two syncs, the second of which has just ended.
     fn known(callers: usize) -> (GroupCommit, Instant) {
-        let (mut group_commit, now) = (GroupCommit::default(), Instant::now());
+        let mut group_commit = GroupCommit::default();
+        let now = Instant::now();
         group_commit.end(now, SYNC, callers);
         group_commit.end(now, 3 * SYNC, callers);
         (group_commit, now)

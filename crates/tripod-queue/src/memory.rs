@@ -52,7 +52,8 @@ impl Memory {
 
     /// Reports that less than a sixteenth is free, or too little for tasks that were refused.
     pub(crate) fn trouble(&self) -> Option<Trouble> {
-        let (bytes, bytes_max) = (self.bytes(), self.bytes_max);
+        let bytes = self.bytes();
+        let bytes_max = self.bytes_max;
         // A request for more than half of it is too large, however much is free.
         let refused_bytes = self.refused_bytes.load(Ordering::Relaxed).min(bytes_max / 2);
         let is_full = !self.has_room(refused_bytes.max(bytes_max / 16));
@@ -135,8 +136,8 @@ impl Memory {
         bytes: u64,
         full: QueueError,
     ) -> Result<(), QueueError> {
-        let (root, favoured) =
-            (table.root(task), TaskId::new(self.favoured.load(Ordering::Relaxed)));
+        let root = table.root(task);
+        let favoured = TaskId::new(self.favoured.load(Ordering::Relaxed));
         if root != favoured && table.is_unfinished(favoured) {
             return Err(full);
         }
@@ -146,7 +147,8 @@ impl Memory {
 
     /// Refuses if the tasks that cannot be forgotten would exceed the limit by more than one of so many `parts` of it.
     fn admit_beyond(&self, table: &Table, new_bytes: u64, parts: u64) -> Result<(), QueueError> {
-        let (bytes, bytes_max) = (table.bytes(), self.bytes_max);
+        let bytes = table.bytes();
+        let bytes_max = self.bytes_max;
         if bytes - table.history_bytes() + new_bytes > bytes_max.saturating_add(bytes_max / parts) {
             Err(QueueError::MemoryFull { bytes, bytes_max })
         } else {
@@ -246,7 +248,8 @@ mod tests {
         queue.enqueue_all(tasks).await.unwrap();
         let request = LeaseRequest::new(["default"], "w", Duration::from_secs(600)).tasks_max(70);
         let leases = queue.lease(&request).await.unwrap();
-        let (long, mut stored) = ("x".repeat(PAYLOAD_BYTES), Vec::new());
+        let long = "x".repeat(PAYLOAD_BYTES);
+        let mut stored = Vec::new();
         for lease in &leases[..60] {
             match queue.complete(lease.claim, &long).await {
                 Ok(_) => stored.push(lease.claim.task),

@@ -168,18 +168,21 @@ impl DurableQueueBuilder {
         let seconds = telemetry.as_ref().map(Telemetry::sync_seconds);
         let syncs = Arc::new(syncer::SyncInbox::new());
         let (snapshot_sender, snapshot_requests) = sync_channel(1);
-        let (after_bytes, inbox) = (self.snapshot_after_bytes, Arc::clone(&syncs));
+        let after_bytes = self.snapshot_after_bytes;
+        let inbox = Arc::clone(&syncs);
         let writer =
             Writer::new(Arc::clone(&engine), log, watch, after_bytes, inbox, snapshot_sender);
         let writer = writer.reporting_to(telemetry);
         let syncer = spawn("queue-syncer", {
-            let (engine, inbox) = (Arc::clone(&engine), Arc::clone(&syncs));
+            let engine = Arc::clone(&engine);
+            let inbox = Arc::clone(&syncs);
             move || syncer::run(&engine, &inbox, seconds.as_ref())
         })?;
         // The writer closes the syncer's inbox when it ends. Without a writer, the syncer would wait for ever.
         let writer = spawn("queue-writer", move || writer.run()).inspect_err(|_| syncs.close())?;
         let snapshots = spawn("queue-snapshots", {
-            let (engine, directory) = (Arc::clone(&engine), self.directory.clone());
+            let engine = Arc::clone(&engine);
+            let directory = self.directory.clone();
             move || snapshots::run(&engine, &directory, &snapshot_requests)
         });
         let snapshots = snapshots.inspect_err(|_| engine.close())?;
@@ -830,7 +833,8 @@ impl DurableQueue {
     /// [`QueueError::Refused`] if the filter names a queue that does not exist.
     pub fn summary(&self, search: &Search, errors_max: usize) -> Result<Summary, QueueError> {
         let now = Timestamp::from(std::time::SystemTime::now());
-        let (mut summary, mut below) = (Summarizer::default(), None);
+        let mut summary = Summarizer::default();
+        let mut below = None;
         loop {
             below =
                 self.look(|table| table.summarize(now, search, below, LOOKS_MAX, &mut summary))?;
@@ -992,7 +996,8 @@ impl DurableQueue {
     }
 
     fn checked_result(&self, claim: Claim, result: &[u8]) -> Result<Arc<[u8]>, QueueError> {
-        let (bounded, memory) = (self.bounded("result", result)?, &self.inner.engine.memory);
+        let bounded = self.bounded("result", result)?;
+        let memory = &self.inner.engine.memory;
         self.inner.engine.disk.admit_result(result.len())?;
         if memory.is_over() {
             self.look(|table| memory.admit_result(table, claim.task, result.len()))?;

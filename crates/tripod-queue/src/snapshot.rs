@@ -132,7 +132,9 @@ impl SnapshotWriter {
         let unfinished = path(directory, index).with_extension(UNFINISHED);
         let file = begin(&*disk, directory, &unfinished).map_err(at(directory))?;
         let directory = directory.to_path_buf();
-        let (blocks, offset, synced) = (0, 0, 0);
+        let blocks = 0;
+        let offset = 0;
+        let synced = 0;
         let mut writer = Self { disk, directory, index, unfinished, file, blocks, offset, synced };
         writer.write(&FileHeader { index }.encode()).map_err(at(&writer.unfinished))?;
         Ok(writer)
@@ -363,11 +365,13 @@ pub(crate) fn salvage(disk: &dyn Disk, path: &Path) -> Vec<Option<Vec<u8>>> {
         let mut bytes = (offset + len as u64 <= file.len().ok()?).then(|| vec![0; len])?;
         (file.read_at(&mut bytes, offset).ok()? == len).then_some(bytes)
     };
-    let (mut blocks, mut offset) = (Vec::new(), format::FILE_HEADER_BYTES as u64);
+    let mut blocks = Vec::new();
+    let mut offset = format::FILE_HEADER_BYTES as u64;
     // After two in a row, the damage was probably in a length.
     while !blocks.ends_with(&[None, None]) {
         let header = read(offset, BLOCK_HEADER_BYTES).and_then(|bytes| bytes.try_into().ok());
-        let (header, number) = (header.map(BlockHeader::decode), blocks.len() as u64);
+        let header = header.map(BlockHeader::decode);
+        let number = blocks.len() as u64;
         if header.is_some_and(|header| header.is_end(number)) {
             return blocks;
         }

@@ -72,7 +72,8 @@ impl Drop for StopGuard<'_> {
 /// Syncs and responds until the inbox is closed and empty, or the disk fails.
 pub(crate) fn run(engine: &Engine, inbox: &SyncInbox, seconds: Option<&Histogram>) {
     let _guard = StopGuard(engine, inbox);
-    let (mut group_commit, mut groups) = (GroupCommit::default(), Vec::new());
+    let mut group_commit = GroupCommit::default();
+    let mut groups = Vec::new();
     loop {
         if groups.is_empty() {
             let Some(some) = inbox.receive(PATIENCE) else { return };

@@ -432,7 +432,8 @@ impl Decode for LeaseInfo {
     fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
         let token = u64::decode(input)?;
         let (worker, owner) = holder::split(&Decode::decode(input)?);
-        let (started_at, until) = (Decode::decode(input)?, Decode::decode(input)?);
+        let started_at = Decode::decode(input)?;
+        let until = Decode::decode(input)?;
         Ok(Self { token, worker, owner, started_at, until, progress: Decode::decode(input)? })
     }
 }

@@ -370,7 +370,8 @@ impl<'a> Registration<'a> {
     async fn complete(self) -> Result<(), QueueError> {
         let Self { owner, handler } = self;
         owner.source.create(&handler.queue).await?;
-        let (queue, has_kind) = (Arc::clone(&handler.queue), handler.kind.is_some());
+        let queue = Arc::clone(&handler.queue);
+        let has_kind = handler.kind.is_some();
         let mut has_kinds = owner.has_kinds.lock().unwrap_or_else(PoisonError::into_inner);
         if *has_kinds.entry(Arc::clone(&queue)).or_insert(has_kind) != has_kind {
             return Err(QueueError::MixedHandlers { queue });

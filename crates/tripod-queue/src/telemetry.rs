@@ -156,7 +156,8 @@ impl Telemetry {
         name: &Arc<str>,
         read: impl Fn(&QueueInfo, &Table) -> f64 + Send + Sync + 'static,
     ) -> impl Fn() -> Option<f64> + Send + Sync + 'static {
-        let (engine, name) = (Weak::clone(&self.engine), Arc::clone(name));
+        let engine = Weak::clone(&self.engine);
+        let name = Arc::clone(name);
         move || {
             let engine = engine.upgrade()?;
             let state = engine.state();

@@ -64,7 +64,8 @@ impl Timekeeper {
         self.before = self.clock.clone();
         let ClockReading { now, jump } = self.tell(reading, table);
         let has_looked = std::mem::replace(&mut self.has_looked, true);
-        let (mut adjusted_at, mut adjustments) = (now, Vec::new());
+        let mut adjusted_at = now;
+        let mut adjustments = Vec::new();
         match jump {
             Jump::None => {}
             Jump::Forward(by) => {

@@ -72,7 +72,8 @@ impl TaskInfo {
     /// # Errors
     /// [`ResultError`] if it has not succeeded, or its result has another type.
     pub fn result<R: DeserializeOwned>(&self) -> Result<R, ResultError> {
-        let (task, state) = (self.id, self.state);
+        let task = self.id;
+        let state = self.state;
         let end = self.end.as_ref();
         let Some(end) = end.filter(|_| state == TaskState::Succeeded) else {
             let error = end.map_or_else(|| "".into(), |end| Arc::clone(&end.error));

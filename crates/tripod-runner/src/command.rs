@@ -230,7 +230,8 @@ async fn start(
     };
     let monitor = shared.monitor.add(NewCommand { entry, marker, group });
     let in_order = shared.gate.start().await;
-    let (starter, terminal) = (spec.starter.clone(), spec.terminal.clone());
+    let starter = spec.starter.clone();
+    let terminal = spec.terminal.clone();
     let spawn = move || spawn(child, starter.as_deref(), terminal.as_deref());
     let timed = spec.timeout.map(|_| context.clone());
     let register = monitor.on_start();
@@ -302,7 +303,8 @@ async fn supervise<O: Output>(
     finished: &mut Finished<O>,
 ) -> Outcome {
     let RunningProcess { mut child, monitor, out, err, slot: _slot } = started;
-    let (mut output_error, has_ended) = (None, Notify::new());
+    let mut output_error = None;
+    let has_ended = Notify::new();
     let end = {
         let mut collected =
             pin!(collect(out, err, &mut finished.output, &mut output_error, &has_ended));

@@ -77,7 +77,8 @@ mod tests {
     use super::*;
 
     fn forecast(seconds: &[u64]) -> Forecast {
-        let (learner, task) = (Learner::new(), TaskProfile::new("any"));
+        let learner = Learner::new();
+        let task = TaskProfile::new("any");
         seconds.iter().for_each(|s| learner.note_duration(&task, Duration::from_secs(*s)));
         learner.forecast(&task).unwrap()
     }
@@ -91,7 +92,8 @@ mod tests {
 
     #[test]
     fn the_more_is_known_the_narrower_the_range() {
-        let (even, uneven) = (forecast(&[10; 100]), forecast(&[2, 5, 23]));
+        let even = forecast(&[10; 100]);
+        let uneven = forecast(&[2, 5, 23]);
         let (from, to) = eta(&[&even; 40], 4.0);
         assert!(from >= 90 && to <= 110, "{from} to {to} s around 100");
         let (from, to) = eta(&[&uneven; 40], 4.0);
@@ -100,7 +102,8 @@ mod tests {
 
     #[test]
     fn the_longest_command_bounds_the_end_and_one_unknown_hides_it() {
-        let (short, long) = (forecast(&[1; 50]), forecast(&[1000; 50]));
+        let short = forecast(&[1; 50]);
+        let long = forecast(&[1000; 50]);
         assert!(eta(&[&short, &short, &long], 3.0).1 >= 1000);
         let mut rest = RemainingWork::default();
         rest.add(None, Duration::ZERO);

@@ -97,7 +97,8 @@ mod tests {
     #[test]
     fn starts_keep_the_interval_even_after_a_pause() {
         let second = Duration::from_secs(1);
-        let (gate, now) = (Gate::new(second, false), Instant::now());
+        let gate = Gate::new(second, false);
+        let now = Instant::now();
         assert_eq!(gate.schedule(now), None);
         assert_eq!(gate.schedule(now), Some(now + second));
         assert_eq!(gate.schedule(now), Some(now + 2 * second));

@@ -229,7 +229,9 @@ pub(super) async fn finish(
     monitor: &MonitorHandle,
     messages: &Messages,
 ) -> Result<bool, CommandError> {
-    let (mut seen, mut interval, mut inherited) = (Observations::default(), Duration::ZERO, None);
+    let mut seen = Observations::default();
+    let mut interval = Duration::ZERO;
+    let mut inherited = None;
     while monitor.state() != State::Evicted {
         let mut roots = monitor.leftovers();
         if roots.is_empty() {

@@ -296,7 +296,8 @@ impl Runner {
         on_start: S,
     ) -> Result<impl Future<Output = Result<Finished<O>, NoResult>> + Send + use<O, S>, SubmitError>
     {
-        let (number, label) = (spec.number, spec.label.clone());
+        let number = spec.number;
+        let label = spec.label.clone();
         let request = need.request(&spec);
         let grace = STOP_GRACE + spec.cancel_grace.unwrap_or_default();
         let attempt = Attempt {

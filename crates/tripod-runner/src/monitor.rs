@@ -396,7 +396,8 @@ pub fn kill_leftovers_of(runner: Option<i32>) -> usize {
     // ID. It may have commands of its own, but none that are older than itself.
     let is_reused = !table::is_exiting(runner) && table::is_alive(runner);
     let started_before = is_reused.then(|| table::start_tick(runner).unwrap_or(0));
-    let (names, prefix) = (&[MARKER, OUTER_MARKERS], &marker_prefix(runner));
+    let names = &[MARKER, OUTER_MARKERS];
+    let prefix = &marker_prefix(runner);
     table::kill_marked(table::Mark { names, prefix, started_before })
 }
 

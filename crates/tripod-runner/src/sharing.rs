@@ -72,7 +72,8 @@ impl Sharing {
             Some(nested) => (nested, Some(settings)),
             None => (settings, None),
         };
-        let (memory, resources) = (Membership::new(memory), resources.map(Membership::new));
+        let memory = Membership::new(memory);
+        let resources = resources.map(Membership::new);
         Self(Mutex::new(Memberships { memory, resources, outermost }))
     }
 
@@ -148,7 +149,8 @@ impl Sharing {
     /// Replaces the entry of a warm command that begins or ends a task. Others see it after the next turn, or at once
     /// if it has become large without asking.
     pub(super) fn renew(&self, entry: &Entry, used_bytes: u64) {
-        let (membership, now) = (&mut self.lock().memory, ledger::now());
+        let membership = &mut self.lock().memory;
+        let now = ledger::now();
         let earlier = membership.member.entry(entry.number).copied();
         if membership.accounts && earlier.is_none_or(|it| it.state != State::Evicted) {
             membership.member.add(Entry {
@@ -237,7 +239,8 @@ impl Membership {
     fn new(settings: Settings) -> Self {
         let words = std::env::args_os().skip(1);
         let label = Label::here(["tripod".into()].into_iter().chain(words));
-        let (accounts, member) = (settings.accounts, Member::new(settings, label));
+        let accounts = settings.accounts;
+        let member = Member::new(settings, label);
         Self {
             accounts,
             budget_bytes: member.viewer().budget_bytes(&[], member.viewer().readings()),
@@ -336,7 +339,8 @@ impl Membership {
     }
 
     fn explain(&mut self, ledger: &LedgerView) {
-        let (viewer, own) = (self.member.viewer(), self.member.id());
+        let viewer = self.member.viewer();
+        let own = self.member.id();
         let reason = Reason::of_member(ledger, own);
         self.reason = reason.as_ref().map(|reason| format!("it {}", reason.describe(viewer)));
         // A wait for another command of this run needs no message, unless that is a service, which does not end by itself.

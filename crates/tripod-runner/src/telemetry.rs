@@ -131,7 +131,8 @@ mod tests {
             TaskScheduler::builder().build().unwrap(),
         );
         let telemetry = Telemetry::register(&metrics, "map", &monitor).unwrap();
-        let (learner, task) = (Learner::new(), TaskProfile::new("any"));
+        let learner = Learner::new();
+        let task = TaskProfile::new("any");
         learner.note_duration(&task, Duration::from_secs(2));
         let expected = learner.forecast(&task);
         for outcome in [Outcome::Exited(ExitStatus::Code(0)), Outcome::OutOfMemory] {

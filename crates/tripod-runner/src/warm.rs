@@ -132,7 +132,8 @@ impl Runner {
     /// Leaves the memory of a command that is about to end to other callers, for up to `time`. Otherwise they would get
     /// only one command for each of its turns.
     pub fn give_turn(&mut self, number: u64, priority: Priority, time: Duration) {
-        let (entry, now) = (self.environment.sharing.entry(number), Instant::now());
+        let entry = self.environment.sharing.entry(number);
+        let now = Instant::now();
         self.turn_of_others = entry.map(|entry| TurnOfOthers {
             entry: Entry { priority, ..entry },
             used: now,

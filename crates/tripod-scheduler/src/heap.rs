@@ -228,7 +228,8 @@ impl Heap {
             self.log_standstill(since_ns, now_ns);
             self.release_forecasts_of_tasks();
         }
-        let (awaits, mut gate) = (awaits(), self.gate());
+        let awaits = awaits();
+        let mut gate = self.gate();
         while let Some(grant) = self.decide(now_ns, |at| gate.next(at, &awaits)) {
             let list =
                 if grant.task.has_started() { &mut review.resumed } else { &mut review.started };
@@ -263,7 +264,8 @@ impl Heap {
     }
 
     fn ask(&self, attempt: &Arc<Attempt>, given_bytes: Option<u64>, now_ns: u64) -> bool {
-        let (mut gate, mut course) = (self.gate(), attempt.course());
+        let mut gate = self.gate();
+        let mut course = attempt.course();
         match course.status {
             // The task of a request can end on another thread.
             Status::Ended => return true,
@@ -287,7 +289,8 @@ impl Heap {
         decide: impl FnOnce(&Situation<'_>) -> Option<R>,
     ) -> Option<R> {
         let (load, room) = self.budget.as_ref()?;
-        let (mut load, promised_bytes) = (load.now(), self.total.unallocated_bytes());
+        let mut load = load.now();
+        let promised_bytes = self.total.unallocated_bytes();
         load.limit_bytes = lock(room).limit_bytes(now_ns, load.limit_bytes);
         let allocated_bytes = load.used_bytes.saturating_sub(promised_bytes) + load.outside_bytes;
         if self.is_service.load(Relaxed) {
@@ -328,7 +331,8 @@ impl Heap {
             return;
         }
         drop(course);
-        let (mut gate, mut course) = (self.gate(), attempt.course());
+        let mut gate = self.gate();
+        let mut course = attempt.course();
         if matches!(course.status, Status::Ended | Status::Paused) {
             return;
         }

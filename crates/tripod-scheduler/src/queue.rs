@@ -562,7 +562,8 @@ impl<P: Copy> Queue<P> {
         entry.step(now, event);
         let State::Ended(outcome) = entry.state else { unreachable!("{event:?} is final") };
         entry.payload.take().expect("a task ends once");
-        let (priority, has_cold_fields) = (entry.priority, entry.cold.is_some());
+        let priority = entry.priority;
+        let has_cold_fields = entry.cold.is_some();
         self.executors[entry.executor as usize].leave(priority);
         if entry.timer != wheel::Timer::NONE {
             self.set_timer(slot, NEVER);

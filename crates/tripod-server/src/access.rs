@@ -195,7 +195,8 @@ impl Caller {
             return Ok(());
         }
         let roles: Vec<_> = token.roles.iter().map(|role| role.as_str()).collect();
-        let (roles, needed) = (roles.join(" and "), needed.as_str());
+        let roles = roles.join(" and ");
+        let needed = needed.as_str();
         Err(forbidden(format!("the token has the role {roles}, but this request needs {needed}")))
     }
 }

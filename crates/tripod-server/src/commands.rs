@@ -95,7 +95,8 @@ impl CommandTask {
             let notice = serde_json::Value::Object(notice).to_string();
             command.environment.insert("TRIPOD_NOTICE".to_owned(), notice.as_str().into());
         }
-        let (attempt, timeout) = (TaskAttempt::latest(task), timeout_ms.map(Duration::from_millis));
+        let attempt = TaskAttempt::latest(task);
+        let timeout = timeout_ms.map(Duration::from_millis);
         let command = Self::new(attempt, command, Arc::clone(&task.kind), task.priority, timeout)?;
         Some(Self { is_notice, ..command })
     }

@@ -154,7 +154,8 @@ mod tests {
     #[tokio::test]
     async fn a_silent_worker_leaves_the_list_unless_it_holds_a_lease() {
         let directory = tempfile::tempdir().unwrap();
-        let (queue, demands) = (DurableQueue::open(directory.path()).unwrap(), Demands::new());
+        let queue = DurableQueue::open(directory.path()).unwrap();
+        let demands = Demands::new();
         let start = now();
         for worker in ["busy", "gone"] {
             let request = LeaseRequest { worker: worker.to_owned(), ..LeaseRequest::default() };

@@ -52,7 +52,8 @@ pub(crate) fn lock_timeout(directory: &Path) -> Duration {
         return RELEASE_TIMEOUT;
     };
     // The lock belongs to the runner process, a fork of the supervisor. It stops when it loses that parent.
-    let (name, parent) = (table::name(server), table::ancestors(server).next());
+    let name = table::name(server);
+    let parent = table::ancestors(server).next();
     let is_orphan = name == table::name(own_id()) && name != parent.and_then(table::name);
     if is_orphan || table::is_exiting(server) { STOP_TIMEOUT } else { SIGNAL_TIMEOUT }
 }
@@ -170,7 +171,8 @@ mod tests {
             sys.stdin.read(); ctypes.CDLL(None).pthread_exit(0)";
         let mut server =
             Command::new("python3").args(["-c", script]).stdin(Stdio::piped()).spawn().unwrap();
-        let (directory, pid) = (tempfile::tempdir().unwrap(), server.id().cast_signed());
+        let directory = tempfile::tempdir().unwrap();
+        let pid = server.id().cast_signed();
         fs::write(directory.path().join("log.lock"), pid.to_string()).unwrap();
         let healthy = lock_timeout(directory.path());
         drop(server.stdin.take());

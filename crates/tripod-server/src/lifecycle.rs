@@ -132,7 +132,8 @@ struct OpenedQueue {
 /// Opens the queue in a directory. A server that was just killed may still hold the lock.
 fn open_queue(options: &Options) -> Result<OpenedQueue, ServeError> {
     let directory = &options.directory;
-    let (start, mut timeout) = (Instant::now(), Duration::ZERO);
+    let start = Instant::now();
+    let mut timeout = Duration::ZERO;
     let mut may_wait = || {
         timeout = timeout.max(directory::lock_timeout(directory));
         start.elapsed() < timeout
@@ -183,7 +184,8 @@ async fn serve(
     }
     let listeners =
         Listeners::open(options, !server.tokens.is_empty(), server.certificate.as_ref()).await?;
-    let (url, socket) = (listeners.url()?, listeners.socket_name.clone());
+    let url = listeners.url()?;
+    let socket = listeners.socket_name.clone();
     let _is_first = server.url.set(listeners.local_url()?);
     if server.membership.is_some()
         && let Err(error) = directory::link_socket(&options.directory, &socket.path)

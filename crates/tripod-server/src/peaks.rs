@@ -57,7 +57,9 @@ impl Peaks {
     }
 
     fn export(&self, kind: &str) {
-        let (recent, since, name) = (Arc::clone(&self.recent), self.since, kind.to_owned());
+        let recent = Arc::clone(&self.recent);
+        let since = self.since;
+        let name = kind.to_owned();
         let read =
             move || Some(lock(&recent).kinds.get(&name)?.highest(minutes_since(since))? as f64);
         self.gauge

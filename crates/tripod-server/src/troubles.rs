@@ -55,7 +55,8 @@ mod tests {
         let queue = DurableQueue::open(directory.path()).unwrap();
         let settings = QueueSettings { tasks_max: 3, ..QueueSettings::default() };
         queue.configure("default", settings).await.unwrap();
-        let (troubles, start) = (Troubles::default(), Instant::now());
+        let troubles = Troubles::default();
+        let start = Instant::now();
         let after =
             async |us| troubles.get(start + Duration::from_micros(us), &queue).await.unwrap();
         assert_eq!(after(0).await, []);

@@ -128,7 +128,8 @@ fn warn(error: &QueueError) {
 /// Creates the queues if necessary, and releases the leases of an earlier process.
 async fn reclaim_queues(server: &Server) -> Result<(), QueueError> {
     create_queues(server).await?;
-    let (queue, worker) = (&server.queue, name(server));
+    let queue = &server.queue;
+    let worker = name(server);
     for name in queues(server) {
         let is_own = name == server.command_queue();
         let claims = leases_in(queue, &name, |lease| is_own || *lease.worker == *worker)?;
@@ -199,7 +200,8 @@ fn start(
     shutdown_guard: mpsc::Sender<Infallible>,
 ) -> JoinHandle<()> {
     let ended = CommandTask::of(&lease.task).map(|command| server.commands.run(command));
-    let (server, claim) = (Arc::clone(server), lease.claim);
+    let server = Arc::clone(server);
+    let claim = lease.claim;
     tokio::spawn(async move {
         let recorded = match ended {
             Some(ended) => finish(&server, &lease, ended).await,
@@ -302,7 +304,8 @@ async fn renew(server: &Server, lease: &Lease) {
 }
 
 async fn record_end(server: &Server, claim: Claim, end: &CommandEnd) -> Result<(), QueueError> {
-    let (queue, reason) = (&server.queue, end.reason.as_str());
+    let queue = &server.queue;
+    let reason = end.reason.as_str();
     tracing::debug!(task = %claim.task, ending = end.ending.as_ref(), reason, "a command has ended");
     match (end.ending, &end.last_run) {
         (Ending::Succeeded, Some(run)) => {

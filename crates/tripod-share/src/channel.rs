@@ -34,7 +34,8 @@ pub(super) enum Forked {
 
 /// Must be called while the process has a single thread.
 pub(super) fn fork() -> io::Result<Forked> {
-    let (down, up) = (io::pipe()?, io::pipe()?);
+    let down = io::pipe()?;
+    let up = io::pipe()?;
     Ok(match supervisor::fork()? {
         Some(child) => Forked::Parent(child, Channel { incoming: up.0, outgoing: down.1 }),
         None => Forked::Child(Channel { incoming: down.0, outgoing: up.1 }),

@@ -66,7 +66,8 @@ mod tests {
 
     #[test]
     fn a_request_to_end_is_passed_on_late_and_once_and_a_key_never() {
-        let (mut signals, now) = (GroupSignals::default(), Instant::now());
+        let mut signals = GroupSignals::default();
+        let now = Instant::now();
         for (signal, is_second_too) in [(SIGTERM, true), (SIGINT, false)] {
             assert!(!signals.was_to_group(now, signal));
             signals.witness(now, signal);

@@ -70,7 +70,8 @@ pub(super) fn share_processors(
     jobs: Option<NonZeroUsize>,
 ) -> (Option<Jobserver>, Variables) {
     let settings = member.viewer().settings();
-    let (accounts, limits_threads) = (settings.accounts, settings.limits_threads);
+    let accounts = settings.accounts;
+    let limits_threads = settings.limits_threads;
     let of_settings = settings.jobs;
     let processors = || of_settings.unwrap_or_else(capacity::processors);
     let client = accounts.then(|| Client::of(words, jobs, processors)).flatten();

@@ -291,7 +291,8 @@ pub fn run(args: ShareArgs) -> ExitCode {
 fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Failure> {
     tripod_os::process::inherited::survive_file_size_limit();
     let uses = settings.uses(&[&args.uses[..], &args.locks].concat()).map_err(Failure::usage)?;
-    let (label, repeats) = (Label::here(&args.words), Repeats::of(&args.words, args.shim));
+    let label = Label::here(&args.words);
+    let repeats = Repeats::of(&args.words, args.shim);
     let surroundings = find_program(&mut args, &repeats)?;
     if args.shim && runner::starts_application(&args.words) {
         return Ok(replace_with(args.words, &Surroundings::default(), args.jobs, &repeats));

@@ -115,7 +115,8 @@ fn print_records(out: &mut dyn Write, totals: &BudgetTotals, rows: &[Row]) -> io
 }
 
 fn rows(viewer: &Viewer, ledger: &LedgerView, absent: &[Entry]) -> Vec<Row> {
-    let (now, starts) = (ledger.readings().now, ledger.starts());
+    let now = ledger.readings().now;
+    let starts = ledger.starts();
     let row = |entry: &Entry, state, reason| Row {
         entry: *entry,
         label: viewer.label(entry),

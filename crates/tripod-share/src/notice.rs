@@ -103,7 +103,8 @@ impl Notices {
     pub(super) fn started(&mut self, entry: &Entry, pid: i32) {
         let exceeds_budget = !entry.is_guess && (1..entry.need_bytes).contains(&entry.budget_bytes);
         self.has_exceeded_budget = exceeds_budget;
-        let (need, budget) = (Size(entry.need_bytes), Size(entry.budget_bytes));
+        let need = Size(entry.need_bytes);
+        let budget = Size(entry.budget_bytes);
         let text = exceeds_budget
             .then(|| format!("needs {need}, more than the budget of {budget}, so it runs alone"));
         let waited_ms = whole_ms(self.since.elapsed());

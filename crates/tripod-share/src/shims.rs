@@ -131,7 +131,8 @@ pub(super) fn install(args: &InstallArgs) -> VerbResult {
     fs::create_dir_all(&directory).map_err(failed_at(&directory))?;
     let own = env::current_exe().and_then(fs::canonicalize).map_err(failed_at(&directory))?;
     for tool in &tools {
-        let (path, script) = (directory.join(tool), script(&own, tool, args.max_wait.as_deref()));
+        let path = directory.join(tool);
+        let script = script(&own, tool, args.max_wait.as_deref());
         write_script(&path, &script).map_err(failed_at(&path))?;
     }
     say(format_args!("shims in {}: {}", directory.display(), list(&tools)));

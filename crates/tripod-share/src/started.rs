@@ -159,7 +159,8 @@ impl StartedCommand {
 
     /// Pauses the command, again at each turn, since `fg` continues it. Returns whether the pause begins now.
     pub(super) fn pause(&mut self) -> bool {
-        let (now, begins) = (Instant::now(), self.paused.is_none());
+        let now = Instant::now();
+        let begins = self.paused.is_none();
         self.paused.get_or_insert(now);
         if !self.guard.as_ref().is_some_and(|guard| guard.covers(&self.tree))
             && let Ok(guard) = PauseGuard::start(&self.tree)

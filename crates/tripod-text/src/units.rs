@@ -49,7 +49,8 @@ pub struct JobsError(String);
 pub fn parse_size(text: &str) -> Result<u64, SizeError> {
     let text = text.trim();
     let unit_start = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-    let (number, unit) = (&text[..unit_start], text[unit_start..].trim());
+    let number = &text[..unit_start];
+    let unit = text[unit_start..].trim();
     let no_number = || SizeError::NoNumber(text.to_owned());
     if number.is_empty() {
         return Err(no_number());
@@ -129,7 +130,8 @@ pub struct Size(pub u64);
 impl fmt::Display for Size {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
-        let (mut value, mut unit) = (self.0 as f64, 0);
+        let mut value = self.0 as f64;
+        let mut unit = 0;
         while value >= 1024.0 && unit + 1 < UNITS.len() {
             value /= 1024.0;
             unit += 1;
@@ -205,7 +207,8 @@ mod tests {
 
     #[test]
     fn a_budget_can_be_a_share_of_the_available_memory() {
-        let (half, all) = (parse_memory("50%").unwrap(), parse_memory("100 %").unwrap());
+        let half = parse_memory("50%").unwrap();
+        let all = parse_memory("100 %").unwrap();
         assert!(half > 1 << 20 && half < all, "{half} of {all}");
         assert_eq!(parse_memory("2G"), Ok(2 << 30));
         for text in ["101%", "-1%", "%", "x%"] {

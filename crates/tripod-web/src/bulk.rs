@@ -31,7 +31,9 @@ pub(crate) struct Bulk {
 
 impl Bulk {
     pub(crate) fn new(change: Change, tasks: Vec<u64>, query: &TaskQuery) -> Self {
-        let (query, problem, request) = (query.to_query(), None, None);
+        let query = query.to_query();
+        let problem = None;
+        let request = None;
         Self {
             change,
             tasks,

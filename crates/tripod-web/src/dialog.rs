@@ -166,7 +166,8 @@ mod tests {
     #[test]
     fn a_dialog_says_what_will_happen_to_how_many_and_what_is_lost() {
         let overflow = Overflow { queue: "mail".into(), tasks_max: 40, earlier: 3, cancelled: 9 };
-        let (tasks, overflows) = (vec![1; 47], vec![overflow]);
+        let tasks = vec![1; 47];
+        let overflows = vec![overflow];
         let preview = Preview { tasks, has_more: false, dependents: 2, overflows };
         let dialog = dialog(Change::Cancel, "queue=mail&state=queued&error=x", 45, preview);
         assert_eq!(dialog.title, "Cancel 47 tasks?");

@@ -52,7 +52,8 @@ pub(crate) fn number(value: f64) -> String {
 
 /// A very large or small number: 1.5e-7.
 fn with_exponent(value: f64) -> String {
-    let (mut value, mut exponent) = (value, 0);
+    let mut value = value;
+    let mut exponent = 0;
     while value.abs() >= 10.0 {
         (value, exponent) = (value / 10.0, exponent + 1);
     }
@@ -65,7 +66,8 @@ fn with_exponent(value: f64) -> String {
 /// A size in bytes: 512 B, 5.1 GiB.
 pub(crate) fn bytes(value: f64) -> String {
     const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
-    let (mut value, mut unit) = (value, 0);
+    let mut value = value;
+    let mut unit = 0;
     while value.abs() >= 1023.95 && unit < UNITS.len() - 1 {
         (value, unit) = (value / 1024.0, unit + 1);
     }

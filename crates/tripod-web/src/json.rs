@@ -13,7 +13,9 @@ pub(crate) fn to_json(value: &impl Serialize) -> String {
 /// but for escapes of letters that can be seen.
 pub(crate) fn indented(json: &str) -> String {
     let mut text = String::new();
-    let (mut depth, mut is_quoted, mut is_escaped) = (0_usize, false, false);
+    let mut depth = 0_usize;
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     let mut letters = json.chars();
     while let Some(letter) = letters.next() {
         if text.len() > BYTES_MAX {

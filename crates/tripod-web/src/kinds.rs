@@ -113,7 +113,8 @@ impl Kinds {
     }
 
     fn add(&mut self, curve: &Curve) {
-        let (name, outcome) = (curve.label("kind"), curve.label("outcome"));
+        let name = curve.label("kind");
+        let outcome = curve.label("outcome");
         let place = self.all.binary_search_by(|kind| kind.name.as_str().cmp(name));
         let place = place.unwrap_or_else(|place| {
             let total = Work::none((self.since(), self.range.1));
@@ -121,7 +122,8 @@ impl Kinds {
             self.all.insert(place, Kind { name: name.to_owned(), total, parts });
             place
         });
-        let (kind, mut before) = (&mut self.all[place], 0.0);
+        let kind = &mut self.all[place];
+        let mut before = 0.0;
         for (ms, value) in curve.points() {
             if let Some(period) = self.periods.iter().rposition(|(from, _)| *from < ms) {
                 // A total that falls began anew.
@@ -136,7 +138,8 @@ impl Kinds {
 
 impl Work {
     fn none((from, to): (i64, i64)) -> Self {
-        let (minutes, memory_peak_bytes) = ((to - from) as f64 / 60_000.0, f64::NAN);
+        let minutes = (to - from) as f64 / 60_000.0;
+        let memory_peak_bytes = f64::NAN;
         Self { minutes, succeeded: 0.0, failed: 0.0, leases: 0.0, seconds: 0.0, memory_peak_bytes }
     }
 

@@ -58,7 +58,8 @@ impl Unit {
 
     /// A level above a value that is round as it is written.
     fn level_above(self, value: f64) -> f64 {
-        let (factor, mut unit) = (if matches!(self, Self::Bytes) { 1024.0 } else { 60.0 }, 1.0);
+        let factor = if matches!(self, Self::Bytes) { 1024.0 } else { 60.0 };
+        let mut unit = 1.0;
         while !matches!(self, Self::Number) && unit * factor <= value {
             unit *= factor;
         }
@@ -143,7 +144,9 @@ fn colors(lines: &[Line]) -> impl Iterator<Item = &'static str> {
         "line5 dashed",
         "line6 dashed",
     ];
-    let (mut good, mut bad, mut neutral) = (Some("good"), Some("bad"), NEUTRAL.iter().cycle());
+    let mut good = Some("good");
+    let mut bad = Some("bad");
+    let mut neutral = NEUTRAL.iter().cycle();
     lines.iter().filter_map(move |line| {
         let own = match line.meaning {
             Meaning::Good => good.take(),

@@ -112,7 +112,8 @@ impl Tree {
 impl Changes {
     /// Matches children by key, and those without one by their order.
     fn update_children(&mut self, parent: u32, old: Vec<Shown>, new: Vec<Node>) -> Vec<Shown> {
-        let (mut keyed, mut others) = (HashMap::new(), VecDeque::new());
+        let mut keyed = HashMap::new();
+        let mut others = VecDeque::new();
         for (place, child) in old.into_iter().enumerate() {
             match child.key() {
                 Some(key) => _ = keyed.insert(key.to_owned(), (place, child)),
@@ -120,7 +121,8 @@ impl Changes {
             }
         }
         // Children whose old places ascend stay where they are, and the others are put between them.
-        let (mut latest, mut after) = (None, 0);
+        let mut latest = None;
+        let mut after = 0;
         let mut shown = Vec::with_capacity(new.len());
         for node in new {
             let found = match node.key() {
@@ -373,7 +375,8 @@ mod tests {
         fn the_browser_shows_each_page_whatever_was_there(
             pages in prop::collection::vec(prop::collection::vec(node(), 0..8), 1..6)
         ) {
-            let (mut tree, mut browser) = (Tree::default(), Browser::default());
+            let mut tree = Tree::default();
+            let mut browser = Browser::default();
             for page in pages {
                 let page = with_unique_keys(page);
                 tree.show(page.clone()).into_iter().for_each(|change| browser.obey(change));

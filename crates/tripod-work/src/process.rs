@@ -103,7 +103,8 @@ impl Channel {
         });
         tokio::spawn(async move {
             let tell = |event| drop(events.send((number, event)));
-            let (mut ended, mut read) = (pin!(ended), pin!(read_lines(reader, tell)));
+            let mut ended = pin!(ended);
+            let mut read = pin!(read_lines(reader, tell));
             let (result, read) = tokio::select! {
                 read = &mut read => (ended.await, Ok(read)),
                 result = &mut ended => (result, tokio::time::timeout(LAST_LINES_WITHIN, read).await),
@@ -155,7 +156,8 @@ async fn read_lines(reader: OwnedReadHalf, tell: impl Fn(ProcessEvent)) -> io::R
 }
 
 fn spec(options: &Options, number: u64, priority: Priority, input: OwnedFd) -> Spec {
-    let (name, arguments) = (options.words[0].clone(), options.words[1..].to_vec());
+    let name = options.words[0].clone();
+    let arguments = options.words[1..].to_vec();
     let own = VARIABLES.map(|(name, value)| (name.into(), value.into()));
     Spec {
         number,

@@ -44,7 +44,7 @@ pub(crate) enum Phase {
 
 /// A process, as the rules see it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Seen<'a> {
+pub(crate) struct ProcessSnapshot<'a> {
     pub(crate) number: u64,
     pub(crate) phase: Phase,
     /// The position of its latest task among all that have started; 0 if it has had none.
@@ -59,7 +59,7 @@ pub(crate) struct Seen<'a> {
 #[derive(Debug)]
 pub(crate) struct Pool<'a> {
     pub(crate) limits: Limits,
-    pub(crate) processes: Vec<Seen<'a>>,
+    pub(crate) processes: Vec<ProcessSnapshot<'a>>,
     /// What a process uses before its first task.
     pub(crate) fresh_bytes: u64,
     /// Whether the machine's ledger lets only small tasks start.
@@ -128,7 +128,7 @@ impl Kept {
     }
 }
 
-impl Seen<'_> {
+impl ProcessSnapshot<'_> {
     fn make_room(&self) -> Placement {
         if self.loaded_turn.is_some() { Placement::NoMemory } else { Placement::Stop(self.number) }
     }
@@ -158,7 +158,8 @@ impl Pool<'_> {
                 Placement::NoMemory
             };
         };
-        let (number, used_bytes) = (best.number, best.used_bytes);
+        let number = best.number;
+        let used_bytes = best.used_bytes;
         if !self.fits(used_bytes + more_bytes, busy_bytes) {
             let is_bloated = used_bytes + more_bytes
                 > with_margin(self.fresh_bytes, true) + self.more_bytes(need);
@@ -173,11 +174,11 @@ impl Pool<'_> {
         if self.fits(reservation_bytes, self.reserved_bytes(|it| it.number != number)) {
             return Placement::Start { number, used_bytes, reservation_bytes };
         }
-        let stays = |it: &Seen<'_>| it.number != number && it.phase != Phase::Ending;
+        let stays = |it: &ProcessSnapshot<'_>| it.number != number && it.phase != Phase::Ending;
         let spare = self.processes.iter().filter(|it| stays(it) && it.phase != Phase::Busy);
         let spare = spare.max_by_key(|it| (it.loaded_turn.is_none(), it.reserved_bytes));
         let spare = spare.filter(|_| !self.fits(reservation_bytes, self.reserved_bytes(stays)));
-        spare.map_or(Placement::AfterStop, Seen::make_room)
+        spare.map_or(Placement::AfterStop, ProcessSnapshot::make_room)
     }
 
     /// Whether a task may be leased while the `awaited` one has found no room since that turn.
@@ -208,7 +209,8 @@ impl Pool<'_> {
 
     /// Whether to start a process, which takes `start_bytes`, for a task with this need. Their number at most doubles.
     pub(crate) fn wants_process(&self, need: Need<'_>, start_bytes: u64) -> bool {
-        let (starting, more_bytes) = (self.count(Phase::Starting), self.more_bytes(need));
+        let starting = self.count(Phase::Starting);
+        let more_bytes = self.more_bytes(need);
         let promised_bytes = self.reserved_bytes(|_| true) + starting as u64 * more_bytes;
         self.processes.len() < self.limits.jobs.get()
             && self.count(Phase::Idle) == 0
@@ -233,8 +235,9 @@ impl Pool<'_> {
         need.bytes.unwrap_or(guess_bytes).max(RESERVATION_BYTES_MIN)
     }
 
-    fn more_in(&self, process: &Seen<'_>, need: Need<'_>) -> u64 {
-        let (bytes, kept_bytes) = (self.more_bytes(need), process.kept.of(need.load));
+    fn more_in(&self, process: &ProcessSnapshot<'_>, need: Need<'_>) -> u64 {
+        let bytes = self.more_bytes(need);
+        let kept_bytes = process.kept.of(need.load);
         if need.is_rerun {
             bytes
         } else {
@@ -243,7 +246,7 @@ impl Pool<'_> {
         }
     }
 
-    fn reserved_bytes(&self, counts: impl Fn(&Seen<'_>) -> bool) -> u64 {
+    fn reserved_bytes(&self, counts: impl Fn(&ProcessSnapshot<'_>) -> bool) -> u64 {
         self.processes.iter().filter(|it| counts(it)).map(|it| it.reserved_bytes.max(1)).sum()
     }
 

@@ -148,7 +148,8 @@ impl Server {
     pub(crate) fn fetch_outcomes(&mut self, lease: Lease) {
         let requests = self.requests.clone();
         self.pending.spawn(async move {
-            let (claim, outcomes) = (lease.claim(), requests.outcomes(lease.task).await);
+            let claim = lease.claim();
+            let outcomes = requests.outcomes(lease.task).await;
             let whole = outcomes.map(|Outcomes { inputs, children, .. }| {
                 Box::new(Lease { inputs, children, omits_outcomes: false, ..lease })
             });
@@ -157,8 +158,8 @@ impl Server {
     }
 
     pub(crate) fn save(&mut self, heartbeat: Heartbeat) {
-        let (reports, claim) =
-            (self.reports.clone(), Claim { task: heartbeat.task, token: heartbeat.token });
+        let reports = self.reports.clone();
+        let claim = Claim { task: heartbeat.task, token: heartbeat.token };
         self.pending.spawn(async move { ServerEvent::Saved(claim, reports.save(heartbeat).await) });
     }
 
@@ -218,7 +219,9 @@ impl Server {
     /// Sends the results that have gathered, and the heartbeat if it is due.
     pub(crate) fn flush(&mut self, now: Instant) {
         if !self.is_completing && !self.completions.is_empty() {
-            let (reports, mut batch, mut bytes) = (self.reports.clone(), Vec::new(), 0);
+            let reports = self.reports.clone();
+            let mut batch = Vec::new();
+            let mut bytes = 0;
             while let Some(next) = self
                 .completions
                 .pop_front_if(|it| bytes == 0 || bytes + bytes_of(it) <= BATCH_BYTES_MAX)

@@ -65,7 +65,8 @@ struct Waiting {
 
 /// Works until one of the `signals` of the supervisor comes.
 pub async fn run(options: Options, signals: OwnedFd) -> Result<(), WorkError> {
-    let (mut signals, mut has_supervisor) = (Signals::listen(signals)?, true);
+    let mut signals = Signals::listen(signals)?;
+    let mut has_supervisor = true;
     let (sender, mut events) = mpsc::unbounded_channel();
     let mut worker = Worker::new(options, sender)?;
     let mut ticks = tokio::time::interval(TICK);

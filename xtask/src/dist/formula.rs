@@ -16,7 +16,9 @@ pub(super) fn package(repository: &str, folder: &Path) -> Result<PathBuf, TaskEr
             [true, false].map(|is_arm| source(Platform { is_arm, is_macos }, repository, folder));
         sources.into_iter().collect::<Result<String, _>>()
     });
-    let (linux, macos, oldest) = (linux?, macos?, MACOS_MIN.1);
+    let linux = linux?;
+    let macos = macos?;
+    let oldest = MACOS_MIN.1;
     let formula = format!(
         r##"class Tripod < Formula
   desc "{SUMMARY}"

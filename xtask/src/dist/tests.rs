@@ -43,7 +43,8 @@ fn binstall_looks_for_the_archives_by_their_names() {
 #[test]
 #[ignore = "builds four binaries with all optimisations; `cargo xtask verify packages` runs it"]
 fn packages_work_outside_the_checkout_and_are_the_same_each_time() {
-    let (root, folder) = (crate::workspace_root(), tempfile::tempdir().unwrap());
+    let root = crate::workspace_root();
+    let folder = tempfile::tempdir().unwrap();
     let [first, second] = ["first", "second"].map(|name| folder.path().join(name));
     let release =
         Release { repository: Some(REPOSITORY.into()), ..Release::new(&root, &[]).unwrap() };
@@ -79,7 +80,8 @@ fn packages_work_outside_the_checkout_and_are_the_same_each_time() {
 
 /// Asserts that uv chooses a wheel for the platform, and that it has a program for that platform.
 fn assert_wheel_suits(build: &Build, packages: &Path) {
-    let (platform, folder) = (build.platform, tempfile::tempdir().unwrap());
+    let platform = build.platform;
+    let folder = tempfile::tempdir().unwrap();
     let install =
         ["pip", "install", "--quiet", "--no-cache", "--no-index", "--target=.", "tripod-cli"];
     let choice =

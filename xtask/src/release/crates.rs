@@ -17,7 +17,8 @@ const PAUSES_MAX: usize = 30;
 pub(super) fn publish(root: &Path, mut sleep: impl FnMut(Duration)) -> Result<(), TaskError> {
     let arguments = ["publish", "--workspace", "--locked", "--no-verify", "--color=never"];
     let line = || format!("cargo {}", arguments.join(" "));
-    let (mut published, mut pauses) = (Vec::<String>::new(), 0);
+    let mut published = Vec::<String>::new();
+    let mut pauses = 0;
     loop {
         let mut command = Command::new(cargo_program());
         command.args(arguments).args(published.iter().flat_map(|name| ["--exclude", name]));
@@ -104,9 +105,10 @@ mod tests {
 
     #[test]
     fn cargo_publishes_each_crate_once_despite_a_rate_limit_and_a_second_run() {
-        let (folder, listener) =
-            (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
-        let (root, address) = (folder.path(), listener.local_addr().unwrap());
+        let folder = tempfile::tempdir().unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let root = folder.path();
+        let address = listener.local_addr().unwrap();
         let settings = format!(
             "[registries.local]\nindex = 'sparse+http://{address}/'\ntoken = 'any'\n[http]\nproxy = ''"
         );

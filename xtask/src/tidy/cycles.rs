@@ -85,7 +85,8 @@ fn shortest_cycle<'a>(graph: &Graph<'a>, start: Path<'a>) -> Option<Vec<Path<'a>
 
 fn finding(graph: &Graph, cycle: &[Path]) -> Finding {
     let step = |pair: &[Path]| {
-        let (from, to) = (pair[0], pair[1]);
+        let from = pair[0];
+        let to = pair[1];
         format!("\n    `{}` imports `{}` at {}", from.join("::"), to.join("::"), graph[from][to])
     };
     let steps: String = cycle.windows(2).map(step).collect();

@@ -120,7 +120,9 @@ fn read_paths<'a>(
 
 /// Splits source code into words, `::` and single signs, each with its line. Leaves out comments and literals.
 fn tokens(text: &str) -> Vec<(usize, &str)> {
-    let (mut rest, mut line, mut tokens) = (text, 1, Vec::new());
+    let mut rest = text;
+    let mut line = 1;
+    let mut tokens = Vec::new();
     while let Some(first) = rest.chars().next() {
         let is_word = |c: char| c.is_alphanumeric() || c == '_';
         let skipped = comment_length(rest).or_else(|| literal_length(rest));

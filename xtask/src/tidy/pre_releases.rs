@@ -12,7 +12,8 @@ const FILE: &str = "Cargo.lock";
 
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     let lock: Table = tree.text(FILE).and_then(|text| text.parse().ok()).unwrap_or_default();
-    let (workspace, members) = (manifests::workspace(tree), manifests::members(tree));
+    let workspace = manifests::workspace(tree);
+    let members = manifests::members(tree);
     let packages = lock.get("package").and_then(Value::as_array).into_iter().flatten();
     packages
         .filter_map(foreign_pre_release)

@@ -34,7 +34,8 @@ mod tests {
 
     /// What runs together, from the first start to the last, if the check that began first always ends first.
     fn rounds(mut waiting: Vec<Load>, processors: usize) -> Vec<Vec<Load>> {
-        let (mut running, mut rounds) = (Vec::new(), Vec::new());
+        let mut running = Vec::new();
+        let mut rounds = Vec::new();
         while !waiting.is_empty() {
             while let Some(index) = next(&waiting, &running, processors) {
                 running.push(waiting.remove(index));

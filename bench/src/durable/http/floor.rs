@@ -27,7 +27,8 @@ type Job = (String, oneshot::Sender<()>);
 /// Starts the server in a process of its own.
 pub(super) fn start() -> Result<Server, BenchError> {
     let own = std::env::current_exe().map_err(BenchError::prepare("find this program"))?;
-    let (mut command, folder) = (Command::new(own), server::folder()?);
+    let mut command = Command::new(own);
+    let folder = server::folder()?;
     command.args(["alone", "durable", "floor"]).arg(folder.path());
     let socket = folder.path().join("socket");
     let is_ready = || std::os::unix::net::UnixStream::connect(&socket).is_ok();
@@ -52,7 +53,8 @@ async fn store(
     mut jobs: mpsc::UnboundedReceiver<Job>,
     stored: Arc<AtomicU64>,
 ) -> io::Result<()> {
-    let (mut group, mut end) = (Vec::new(), 0);
+    let mut group = Vec::new();
+    let mut end = 0;
     while jobs.recv_many(&mut group, usize::MAX).await > 0 {
         // The other connections read their requests first.
         tokio::task::yield_now().await;

@@ -40,7 +40,8 @@ pub(crate) enum What {
 #[cfg_attr(not(test), allow(dead_code, reason = "the bench only reads; the example writes"))]
 pub(crate) fn encode(events: &[Event]) -> Vec<u8> {
     let mut file = MAGIC.to_vec();
-    let (mut before_us, mut allocated) = (0, 0);
+    let mut before_us = 0;
+    let mut allocated = 0;
     for event in events {
         let since = event.time_us.checked_sub(before_us).expect("times do not go back");
         before_us = event.time_us;
@@ -65,7 +66,8 @@ pub(crate) fn encode(events: &[Event]) -> Vec<u8> {
 pub(crate) fn decode(file: &[u8]) -> Option<Vec<Event>> {
     let mut rest = file.strip_prefix(MAGIC)?;
     let mut events = Vec::new();
-    let (mut time_us, mut allocated) = (0_u64, 0_u32);
+    let mut time_us = 0_u64;
+    let mut allocated = 0_u32;
     while !rest.is_empty() {
         let first = take(&mut rest)?;
         let number = u32::try_from(take(&mut rest)?).ok()?;

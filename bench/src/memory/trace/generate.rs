@@ -134,7 +134,8 @@ mod tests {
     fn the_live_set_keeps_its_size_but_for_four_bursts() {
         let events = generate(1);
         assert_eq!(events, generate(1));
-        let (mut live, mut sizes) = (0_u64, Vec::new());
+        let mut live = 0_u64;
+        let mut sizes = Vec::new();
         let mut peaks = vec![0_u64; 600];
         for event in &events {
             match event.what {

@@ -88,7 +88,8 @@ pub(crate) fn typed_labels() -> Contender {
     let counters = Arc::new(CounterVec::<RequestSet>::with_label_set(set));
     let shared = Arc::clone(&counters);
     let prepare = move || {
-        let (counters, requests) = (Arc::clone(&shared), Around::label_pairs(Request::of));
+        let counters = Arc::clone(&shared);
+        let requests = Around::label_pairs(Request::of);
         move |number| black_box(&*counters).inc(*black_box(requests.get(number)))
     };
     Contender::new(NAME, Side::Competitor, prepare).recording(move || {
@@ -141,7 +142,8 @@ pub(crate) fn histogram() -> Contender {
     let histogram = new_histogram();
     let shared = Arc::clone(&histogram);
     let prepare = move || {
-        let (histogram, values) = (Arc::clone(&shared), Around::observations());
+        let histogram = Arc::clone(&shared);
+        let values = Around::observations();
         move |number| black_box(&*histogram).observe(*values.get(number))
     };
     Contender::new(NAME, Side::Competitor, prepare).recording(move || observed(&histogram))

@@ -75,7 +75,8 @@ pub(crate) fn text_labels() -> Contender {
 fn observing(name: &'static str, counted: &'static str) -> Contender {
     recorder();
     let prepare = move || {
-        let (histogram, values) = (histogram!(name), Around::observations());
+        let histogram = histogram!(name);
+        let values = Around::observations();
         move |number| black_box(&histogram).record(*values.get(number))
     };
     Contender::new(NAME, Side::Competitor, prepare)

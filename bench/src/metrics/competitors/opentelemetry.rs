@@ -126,7 +126,8 @@ pub(crate) fn histogram() -> Contender {
     let pipeline = Pipeline::new(2_000);
     let histogram = new_histogram(&pipeline);
     let prepare = move || {
-        let (histogram, values) = (histogram.clone(), Around::observations());
+        let histogram = histogram.clone();
+        let values = Around::observations();
         move |number| black_box(&histogram).record(*values.get(number), &[])
     };
     Contender::new(NAME, Side::Competitor, prepare)
@@ -137,7 +138,8 @@ pub(crate) fn bound_histogram() -> Contender {
     let pipeline = Pipeline::new(2_000);
     let histogram = new_histogram(&pipeline).bind(&[]);
     let prepare = move || {
-        let (histogram, values) = (histogram.clone(), Around::observations());
+        let histogram = histogram.clone();
+        let values = Around::observations();
         move |number| black_box(&histogram).record(*values.get(number))
     };
     Contender::new(NAME_BOUND, Side::Competitor, prepare)

@@ -56,7 +56,8 @@ pub(crate) fn histogram() -> Contender {
     let histogram = new_histogram();
     let shared = histogram.clone();
     let prepare = move || {
-        let (histogram, values) = (shared.clone(), Around::observations());
+        let histogram = shared.clone();
+        let values = Around::observations();
         move |number| black_box(&histogram).observe(*values.get(number))
     };
     Contender::new(NAME, Side::Competitor, prepare).recording(move || histogram.get_sample_count())

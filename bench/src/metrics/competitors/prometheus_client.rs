@@ -77,7 +77,8 @@ pub(crate) fn typed_labels() -> Contender {
     let family = Family::<Request, Counter>::default();
     let shared = family.clone();
     let prepare = move || {
-        let (family, requests) = (shared.clone(), Around::label_pairs(Request::of));
+        let family = shared.clone();
+        let requests = Around::label_pairs(Request::of);
         move |number| _ = black_box(&family).get_or_create(black_box(requests.get(number))).inc()
     };
     Contender::new(NAME, Side::Competitor, prepare).recording(move || {
@@ -95,7 +96,8 @@ pub(crate) fn text_labels() -> Contender {
     };
     let shared = family.clone();
     let prepare = move || {
-        let (family, requests) = (shared.clone(), Around::label_pairs(request));
+        let family = shared.clone();
+        let requests = Around::label_pairs(request);
         move |number| {
             let request = black_box(requests.get(number)).clone();
             black_box(&family).get_or_create(&request).inc();
@@ -123,7 +125,8 @@ fn new_histogram() -> (Histogram, impl Fn() -> u64) {
 pub(crate) fn histogram() -> Contender {
     let (histogram, observed) = new_histogram();
     let prepare = move || {
-        let (histogram, values) = (histogram.clone(), Around::observations());
+        let histogram = histogram.clone();
+        let values = Around::observations();
         move |number| black_box(&histogram).observe(*values.get(number))
     };
     Contender::new(NAME, Side::Competitor, prepare).recording(observed)

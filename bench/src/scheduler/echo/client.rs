@@ -22,7 +22,8 @@ const FILES_BESIDES: u64 = 100;
 pub(crate) fn run(port: u16, connections: u64) -> Result<[f64; 1], BenchError> {
     allow_files(connections)?;
     let streams = connect(port, connections as usize).map_err(BenchError::prepare("connect"))?;
-    let (mut taken, mut messages) = (Duration::ZERO, 0);
+    let mut taken = Duration::ZERO;
+    let mut messages = 0;
     let turn = || {
         messages += 1;
         let begin = Instant::now();

@@ -178,8 +178,8 @@ impl<'a> Engine<'a> {
         if let Some((listener, hosts)) = metrics {
             displays.serve(listener, hosts, runner.tripod().metrics(), &stderr)?;
         }
-        let (memory, mut executor) =
-            (runner.tripod().memory().clone(), Executor::new(runner, fleet.is_some()));
+        let memory = runner.tripod().memory().clone();
+        let mut executor = Executor::new(runner, fleet.is_some());
         let (journal, mut resumed) = Journal::start(
             log,
             work.naming(),
@@ -188,7 +188,8 @@ impl<'a> Engine<'a> {
             &stderr,
         )?;
         let reporter = Reporter::start(work, reporting, limits, memory, &stderr)?;
-        let (mut earlier, mut backlog_due) = (resumed.take_workers(), None);
+        let mut earlier = resumed.take_workers();
+        let mut backlog_due = None;
         if let Some(mut fleet) = fleet {
             // The job log reports its own problems, such as a directory that cannot be written.
             if let Some(Ok((file, workers))) =

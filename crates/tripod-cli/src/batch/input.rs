@@ -149,7 +149,8 @@ impl Source {
             let blocks = iter::from_fn(move || blocks.next().transpose());
             return Ok((Self::Stream(Box::new(blocks)), Vec::new()));
         }
-        let (mut lists, mut names) = (Vec::new(), Vec::new());
+        let mut lists = Vec::new();
+        let mut names = Vec::new();
         for ListSpec { origin, is_linked } in input.lists.drain(..) {
             lists.push((List::open(origin, input.items)?, is_linked));
         }
@@ -285,7 +286,8 @@ impl ArgumentReader {
 
     /// Reads the arguments that are available without waiting; for shuffling, all of them.
     fn next_batch(&mut self) -> Vec<Values> {
-        let (mut batch, mut batch_bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut batch_bytes = 0;
         // The size of the next argument is unknown, so leave room for the largest one.
         let batch_bytes_enough = batch_bytes_max() - (argument_bytes_max() + 1);
         while self.end.is_none() {

@@ -135,10 +135,12 @@ fn write_report(
     out: &mut impl Write,
 ) -> io::Result<()> {
     let Report { segments, bytes, first, next, .. } = report;
-    let (entries, last) = (next - first, next - 1);
+    let entries = next - first;
+    let last = next - 1;
     writeln!(out, "{entries} entries from {first} to {last} in {segments} files of {bytes} bytes")?;
     if let Some(torn) = &report.torn {
-        let (offset, file) = (torn.offset, one_line(&torn.file));
+        let offset = torn.offset;
+        let file = one_line(&torn.file);
         writeln!(
             out,
             "incomplete last write at byte {offset} of {file}; the next start discards it"

@@ -108,7 +108,8 @@ pub(crate) fn argument(command: Arc<dyn ComposedCommand>, values: &[Vec<u8>]) ->
 
 /// Replaces each occurrence of `old` in `text`.
 pub(crate) fn replace_all(text: &[u8], old: &[u8], new: &[u8]) -> Vec<u8> {
-    let (mut out, mut copied) = (Vec::new(), 0);
+    let mut out = Vec::new();
+    let mut copied = 0;
     for start in memchr::memmem::find_iter(text, old) {
         out.extend([&text[copied..start], new].concat());
         copied = start + old.len();

@@ -149,7 +149,8 @@ fn check_input(command: &[OsString], input: &Input) -> Result<(), Failure> {
         [script, first, ..]
             if reads_nothing && script.as_bytes().contains(&b' ') && are_files(&command[1..]) =>
         {
-            let (script, first) = (quoted(script), quoted(first));
+            let script = quoted(script);
+            let first = quoted(first);
             let hint = format!("write ::: before them: tripod map {script} ::: {first} ...");
             Err(Failure::usage(MapError::ForgottenSeparator { first }).hint(hint))
         }

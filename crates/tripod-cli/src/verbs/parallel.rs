@@ -129,8 +129,8 @@ fn run(words: Vec<OsString>) -> Result<ExitCode, Failure> {
     launch.args.output.ungroup = printing == Printing::Direct && launch.fleet.is_some();
     launch.args.output.keep_order =
         composer.setup.keeps_order && printing != Printing::ByLine && !launch.args.output.ungroup;
-    let (is_tailed, mut tail_queue) =
-        (given.has("line-buffer") && printing == Printing::AtTheEnd, None);
+    let is_tailed = given.has("line-buffer") && printing == Printing::AtTheEnd;
+    let mut tail_queue = None;
     let counter = Arc::clone(&composer.setup.counter);
     let jobs = std::iter::from_fn(move || composer.next().transpose()).map(move |job| {
         let job = Arc::new(job?);

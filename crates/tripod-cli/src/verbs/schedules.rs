@@ -56,7 +56,8 @@ pub(super) async fn run(args: &SchedulesArgs) -> VerbResult {
         client.delete(&format!("/v1/schedules/{}", path_segment(name))).await?;
     }
     let ScheduleStates { schedules } = client.get("/v1/schedules").await?;
-    let (head, now) = (["SCHEDULE", "CRON", "ZONE", "QUEUE", "NEXT"], display::now());
+    let head = ["SCHEDULE", "CRON", "ZONE", "QUEUE", "NEXT"];
+    let now = display::now();
     print_list(args.json, &schedules, head, |schedule| row(now, schedule))?;
     Ok(ExitCode::SUCCESS)
 }

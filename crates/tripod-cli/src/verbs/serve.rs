@@ -175,7 +175,8 @@ impl From<ServeArgs> for Options {
 
 pub(super) fn run(args: ServeArgs) -> VerbResult {
     warn_of_member_options(&args);
-    let (log_format, options) = (args.log_format, Options::from(args));
+    let log_format = args.log_format;
+    let options = Options::from(args);
     let served = match supervisor::split() {
         Ok(Role::Supervisor(code)) => return Ok(code),
         Ok(Role::Runner(signals)) => {
@@ -205,7 +206,8 @@ fn warn_of_member_options(ServeArgs { directory, member, require, .. }: &ServeAr
 
 /// Prints the address of the server, and a command to try.
 fn announce(directory: &Path, address: &str, socket: &Path, log_format: LogFormat) {
-    let (directory, socket) = (directory.display(), socket.display());
+    let directory = directory.display();
+    let socket = socket.display();
     match log_format {
         LogFormat::Text => say(format_args!(
             "serving {directory} at {address} and {socket}; try: curl {address}/v1/queues"

@@ -64,7 +64,8 @@ fn write(out: &mut dyn Write, now: Time, details: &Details) -> io::Result<()> {
     };
     let when = |time: Option<Time>| time.map(at).unwrap_or_default();
     let ids = |ids: &[u64]| ids.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
-    let (lease, end) = (task.lease.as_ref(), task.end.as_ref());
+    let lease = task.lease.as_ref();
+    let end = task.end.as_ref();
     let progress = lease.and_then(|lease| lease.progress.as_deref());
     line("task", task.id.to_string())?;
     line("state", state(task.state).to_string())?;

@@ -36,7 +36,8 @@ fn a_backup_under_load_has_all_that_was_acknowledged() {
     assert_eq!(server.get("/v1/backup").status, 403);
     sh(&bench, "tripod queues --add mail; tripod pause mail; tripod add --wait -- true
         tripod add --schedule s --cron '0 0 29 2 *' --json-payload 1; tripod token add tasks ci --role read");
-    let (acknowledged, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
+    let acknowledged = AtomicU64::new(0);
+    let is_over = AtomicBool::new(false);
     let add = || {
         let added = server.post_at_socket("/v1/tasks", &json!({ "payload": "x".repeat(40_000) }));
         acknowledged.store(added.body["tasks"][0]["id"].as_u64().unwrap(), Ordering::SeqCst);

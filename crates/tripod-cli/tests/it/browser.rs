@@ -72,7 +72,8 @@ impl Browser {
         }
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut child = command.spawn().unwrap();
-        let (commands, answers) = (child.stdin.take().unwrap(), child.stdout.take().unwrap());
+        let commands = child.stdin.take().unwrap();
+        let answers = child.stdout.take().unwrap();
         let mut browser = Self {
             child,
             commands,
@@ -177,7 +178,8 @@ impl Browser {
     /// the effect, or the next click could hit an element of the page that this one leaves.
     #[track_caller]
     pub(crate) fn click(&mut self, selector: &str, text: &str) {
-        let (selector, text) = (json!(selector), json!(text));
+        let selector = json!(selector);
+        let text = json!(text);
         let found = format!(
             "[...document.querySelectorAll({selector})].find((node) => node.innerText.startsWith({text}))"
         );
@@ -187,7 +189,8 @@ impl Browser {
 
     /// Types a value into a field, as if by hand, and leaves it.
     pub(crate) fn type_into(&mut self, selector: &str, value: &str) {
-        let (selector, value) = (json!(selector), json!(value));
+        let selector = json!(selector);
+        let value = json!(value);
         self.until(&format!(
             "(() => {{ const field = document.querySelector({selector}); field.value = {value};
             for (const event of ['input', 'change']) field.dispatchEvent(new Event(event, {{ bubbles: true }}));

@@ -27,7 +27,8 @@ impl Server {
         command.env("TRIPOD_SHARE_DIR", bench.ledger());
         command.current_dir(bench.path()).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().unwrap();
-        let (orders, answers) = (child.stdin.take().unwrap(), child.stdout.take().unwrap());
+        let orders = child.stdin.take().unwrap();
+        let answers = child.stdout.take().unwrap();
         Self { bench, child, orders, answers: Some(BufReader::new(answers)) }
     }
 
@@ -138,7 +139,8 @@ fn output_is_readable_during_the_run_and_limited() {
     std::fs::write(fifo, "go on").unwrap();
     let end = &server.answers(1)[0];
     assert_eq!(end["ending"], "succeeded");
-    let (kept, dropped) = (end["kept_bytes"].as_u64(), end["dropped_bytes"].as_u64());
+    let kept = end["kept_bytes"].as_u64();
+    let dropped = end["dropped_bytes"].as_u64();
     assert_eq!((kept, dropped), (Some(1 << 20), Some(2_000_006 - (1 << 20))));
     assert_eq!(std::fs::metadata(file).unwrap().len(), 1 << 20);
 }

@@ -99,7 +99,8 @@ fn the_page_shows_what_a_token_allows() {
         let output = command.args(["add", "tasks", name, "--role", role]).output().unwrap();
         String::from_utf8(output.stdout).unwrap().trim().to_owned()
     };
-    let (reader, admin) = (token("reader", "read"), token("admin", "admin"));
+    let reader = token("reader", "read");
+    let admin = token("admin", "admin");
     let submitter = token("submitter", "submit");
     let server = Server::start(&bench, &[]);
     let headers = format!("X-Tripod-Token: {admin}\r\n{}", crate::serve::JSON);

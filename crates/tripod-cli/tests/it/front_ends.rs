@@ -128,7 +128,8 @@ fn there_is_no_summary_and_no_log_unless_asked_for() {
 
 #[test]
 fn the_oldest_command_goes_on_beyond_the_budget_with_a_message() {
-    let (bench, hog) = (Bench::new(), hog());
+    let bench = Bench::new();
+    let hog = hog();
     for verb in ["parallel", "xargs"] {
         let output = run(
             &bench,

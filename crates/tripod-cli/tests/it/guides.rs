@@ -159,7 +159,8 @@ impl Reader {
     }
 
     fn bash(&self, program: &str) -> Command {
-        let (mut bash, home) = (Command::new("bash"), self.bench.home());
+        let mut bash = Command::new("bash");
+        let home = self.bench.home();
         bash.args(["-xeo", "pipefail", "-c", program]).current_dir(self.bench.path());
         let path = std::env::var("PATH").unwrap();
         bash.env("PATH", format!("{}:{path}", home.join("bin").display())).env("HOME", home);
@@ -206,7 +207,8 @@ impl Reader {
         let commands = commands.replace("127.0.0.1:8747", address);
         let bash = self.bash(&format!("{}{commands}", self.variables));
         let output = within_deadline(move || run_on(bash, b""));
-        let (printed, log) = (stdout(&output), stderr(&output));
+        let printed = stdout(&output);
+        let log = stderr(&output);
         assert!(output.status.success(), "{commands}\n{printed}\n{log}");
         self.output += &printed;
         // The command has already run, and must not run again.

@@ -73,7 +73,8 @@ fn a_count_of_lines_with_blanks_names_the_option_that_splits_them() {
 
 #[test]
 fn words_are_counted_by_lines_as_xargs_does() {
-    let (bench, input) = (Bench::new(), b"a 'b c'\n\n  \nd \ne\nf\\ \ng\n");
+    let bench = Bench::new();
+    let input = b"a 'b c'\n\n  \nd \ne\nf\\ \ng\n";
     for count in ["-L1", "-L2", "-n2"] {
         let words = [count, "sh", "-c", "printf '[%s]' \"$@\"; echo", "sh"];
         let mut xargs = std::process::Command::new("xargs");

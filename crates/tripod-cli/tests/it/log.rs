@@ -176,7 +176,8 @@ fn a_log_in_any_place_is_no_argument_of_its_own_run() {
 #[test]
 fn logs_can_go_to_the_home_directory_and_are_found_there() {
     let bench = Bench::new();
-    let (work, home) = (bench.path().join("work"), bench.path().join("home"));
+    let work = bench.path().join("work");
+    let home = bench.path().join("home");
     fs::create_dir_all(&work).unwrap();
     fs::create_dir_all(&home).unwrap();
     let tripod = |verb, words: &[&str]| {

@@ -38,7 +38,8 @@ fn check(arguments: &[&str], sizes: &[u64], budget_mib: u64) -> serde_json::Valu
 fn commands_that_together_want_three_times_the_budget_all_finish_within_it() {
     // 12 x 150 MiB against 600 MiB, and nothing is known of them.
     let summary = check(&["-j", "8"], &[150; 12], 600);
-    let (waits, stops) = (&summary["memory_waits"], &summary["memory_stops"]);
+    let waits = &summary["memory_waits"];
+    let stops = &summary["memory_stops"];
     assert!(waits.as_u64().unwrap() > 0 && stops == 0, "{summary}");
 }
 
@@ -257,7 +258,8 @@ fn when_the_machine_runs_out_parallel_repeats_only_a_command_whose_output_it_sti
 
 #[test]
 fn without_the_file_of_peaks_the_estimates_of_earlier_releases_count() {
-    let (bench, program) = (Bench::new(), format!("{} {{}} 0.2", hog().display()));
+    let bench = Bench::new();
+    let program = format!("{} {{}} 0.2", hog().display());
     let reserved_bytes = |size| {
         let output = bench.run(&["--json", "--mem", "1G", &program, ":::", size], b"");
         records(&output)[0]["memory_reserved_bytes"].as_u64().unwrap()

@@ -120,7 +120,8 @@ fn long_waits_and_events_work_behind_nginx() {
 
     let mut stream = nginx.send("GET", "/metrics/live", &token, "");
     stream.set_read_timeout(Some(AT_ONCE)).unwrap();
-    let (mut seen, mut part) = (Vec::new(), [0; 4096]);
+    let mut seen = Vec::new();
+    let mut part = [0; 4096];
     // Each frame begins so, and they come each second.
     while seen.windows(3).filter(|bytes| bytes == b"TS\x01").count() < 3 {
         let length = uninterrupted(|| stream.read(&mut part)).expect("it comes at once");

@@ -105,7 +105,8 @@ fn the_pause_before_a_retry_doubles() {
         named.map(|event| event["at_ms"].as_u64().unwrap()).collect()
     };
     let events: Vec<_> = events.collect();
-    let (started, ended) = (times(&events, "started"), times(&events, "ended"));
+    let started = times(&events, "started");
+    let ended = times(&events, "ended");
     let pauses: Vec<u64> = started[1..].iter().zip(&ended).map(|(next, end)| next - end).collect();
     assert!(pauses.len() == 2 && pauses[0] >= 99 && pauses[1] >= 199, "{pauses:?}");
 }

@@ -12,7 +12,8 @@ const ASKS: &str = "printf 'name of {}? ' > /dev/tty; read name < /dev/tty; echo
 
 #[test]
 fn a_command_that_asks_is_ended_and_the_reason_given() {
-    let (bench, terminal) = (Bench::new(), Terminal::new());
+    let bench = Bench::new();
+    let terminal = Terminal::new();
     let child = terminal.run(&bench.map(&["--progress", "none", ASKS, ":::", "a", "b"]));
     let text = terminal.read_until("0 succeeded");
     assert!(text.contains("it asked for something on the terminal; --tty"), "{text}");
@@ -21,7 +22,8 @@ fn a_command_that_asks_is_ended_and_the_reason_given() {
 
 #[test]
 fn with_the_terminal_commands_ask_one_after_the_other() {
-    let (bench, terminal) = (Bench::new(), Terminal::new());
+    let bench = Bench::new();
+    let terminal = Terminal::new();
     let child = terminal.run(&bench.map(&["--tty", "-j", "2", ASKS, ":::", "a", "b"]));
     for name in ["Ann", "Bob"] {
         terminal.read_until("? ");
@@ -35,7 +37,8 @@ fn with_the_terminal_commands_ask_one_after_the_other() {
 #[test]
 fn a_question_on_standard_output_or_error_is_seen_before_the_answer() {
     for (stream, flag) in [("1", "-q"), ("2", "-k")] {
-        let (bench, terminal) = (Bench::new(), Terminal::new());
+        let bench = Bench::new();
+        let terminal = Terminal::new();
         let asks = format!(
             "printf 'remove {{}}? ' >&{stream}; read reply < /dev/tty; echo \"{{}}: $reply\""
         );
@@ -51,7 +54,8 @@ fn a_question_on_standard_output_or_error_is_seen_before_the_answer() {
 
 #[test]
 fn an_interrupt_at_a_question_ends_the_run() {
-    let (bench, terminal) = (Bench::new(), Terminal::new());
+    let bench = Bench::new();
+    let terminal = Terminal::new();
     let asks = format!("stty -echo < /dev/tty; {ASKS}; stty echo < /dev/tty");
     let child = terminal.run(&bench.map(&["--tty", &asks, ":::", "a", "b"]));
     terminal.read_until("? ");
@@ -70,7 +74,8 @@ fn an_interrupt_at_a_question_ends_the_run() {
 
 #[test]
 fn ctrl_z_at_a_question_suspends_the_run_and_it_goes_on_there() {
-    let (bench, terminal) = (Bench::new(), Terminal::new());
+    let bench = Bench::new();
+    let terminal = Terminal::new();
     let child = terminal.run(&bench.map(&["--tty", ASKS, ":::", "a"]));
     terminal.read_until("? ");
     terminal.type_in("\u{1a}");
@@ -95,7 +100,8 @@ fn without_a_terminal_there_is_none_to_give() {
 
 #[test]
 fn what_ctrl_c_shows_is_in_the_last_line_of_the_bar_and_goes_with_it() {
-    let (bench, terminal) = (Bench::new(), Terminal::new());
+    let bench = Bench::new();
+    let terminal = Terminal::new();
     let run = terminal.run(&bench.map(&[": {}; exec sleep 1000", ":::", "a"]));
     terminal.read_until("B a");
     terminal.type_in("\u{3}");

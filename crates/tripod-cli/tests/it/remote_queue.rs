@@ -149,7 +149,8 @@ async fn a_draining_worker_renews_its_lease_finishes_its_task_and_takes_no_other
     queue.register("default", patient).concurrency(1).await.unwrap();
     soon(handler.wait()).await;
     let until = || shown(&server, ids[0])["lease"]["until"].as_str().unwrap().to_owned();
-    let (first, shutdown) = (until(), tokio::spawn(queue.shutdown(Drain::FinishRunning)));
+    let first = until();
+    let shutdown = tokio::spawn(queue.shutdown(Drain::FinishRunning));
     soon(async {
         while until() == first {
             renewals.recv().await;

@@ -11,7 +11,8 @@ fn replay(long_s: u32, kinds: bool, options: &[&str]) -> Output {
     let bench = Bench::new();
     let line = |n: u32| {
         let is_long = n.is_multiple_of(7);
-        let (ran, kind) = (if is_long { long_s } else { 7 }, u32::from(is_long && kinds));
+        let ran = if is_long { long_s } else { 7 };
+        let kind = u32::from(is_long && kinds);
         format!("{n} {} 0 {ran} 1 -1 -1 1 -1 -1 1 1 1 {kind} -1 -1 -1 -1\n", n / 20 * 2000)
     };
     let log = bench.path().join("log.swf");

@@ -298,7 +298,8 @@ fn check_kills(kills: usize, seed: u64) {
         let null = Stdio::null;
         let run = bench.map(&options).stdout(null()).stderr(null()).spawn().unwrap();
         std::thread::sleep(Duration::from_micros(random.below(150_000)));
-        let (supervisor, runner) = (run.id(), runner_of(run.id()));
+        let supervisor = run.id();
+        let runner = runner_of(run.id());
         let victims = match (random.below(3), runner) {
             (0, Some(runner)) => vec![runner],
             (1, Some(runner)) => vec![runner, supervisor],
@@ -359,7 +360,8 @@ fn killed_fifty_times_a_run_resumes_to_the_same_end() {
 
 /// A library that makes `flock` fail as on Lustre without that option.
 fn without_flock(bench: &Bench) -> std::path::PathBuf {
-    let (source, library) = (bench.home().join("flock.c"), bench.home().join("flock.so"));
+    let source = bench.home().join("flock.c");
+    let library = bench.home().join("flock.so");
     let text = "#include <errno.h>\nint flock(int file, int how) { errno = ENOSYS; return -1; }";
     fs::write(&source, text).unwrap();
     let mut compiler = std::process::Command::new("cc");
@@ -377,7 +379,8 @@ fn without_flock(bench: &Bench) -> std::path::PathBuf {
 #[test]
 fn without_flock_a_run_has_its_log_and_keeps_others_out_of_it() {
     let bench = Bench::new();
-    let (library, fifo) = (without_flock(&bench), bench.fifo());
+    let library = without_flock(&bench);
+    let fifo = bench.fifo();
     let run = |verb: &str, words: &[&str]| {
         let mut command = bench.tripod(verb);
         command

@@ -51,7 +51,8 @@ fn start(bench: &Bench, text: &str, options: &[&str]) -> Child {
 fn await_message(child: &mut Child, text: &'static str) {
     let mut stream = child.stderr.take().unwrap();
     child.stderr = Some(within_deadline(move || {
-        let (mut said, mut byte) = (Vec::new(), [0]);
+        let mut said = Vec::new();
+        let mut byte = [0];
         while !said.ends_with(text.as_bytes()) {
             stream.read_exact(&mut byte).unwrap();
             said.extend(byte);
@@ -282,7 +283,8 @@ fn only_the_command_sees_the_values_of_its_variables() {
     let bench = Bench::new();
     fs::write(bench.path().join("secret"), "hunter2").unwrap();
     let failed = run(&bench, SECRETIVE, &[]);
-    let (shown, said) = (stdout(&failed), stderr(&failed));
+    let shown = stdout(&failed);
+    let said = stderr(&failed);
     assert!(shown.contains(" export TOKEN; ") && shown.contains("known\n"), "{shown}");
     assert!(said.contains("publish failed (exit code 3): export TOKEN; "), "{said}");
     let verb = |name: &str, arguments: &[&str]| {

@@ -93,7 +93,8 @@ impl Scenario {
     }
 
     async fn check(&self, bench: &Bench, place: &Place, bell: &UnixDatagram) {
-        let (name, began) = (&self.name, Instant::now());
+        let name = &self.name;
+        let began = Instant::now();
         let id = self.start(place, bell).await;
         let ended = place.wait(id).await;
         assert!(began.elapsed() >= Duration::from_millis(self.lasts_ms), "{name}");

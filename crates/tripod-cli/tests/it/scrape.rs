@@ -241,7 +241,8 @@ fn listening_address(log: BufReader<std::process::ChildStderr>) -> String {
         }
     });
     let mut seen = Vec::new();
-    let (mut address, mut is_ready) = (None, false);
+    let mut address = None;
+    let mut is_ready = false;
     loop {
         let line = lines.recv_timeout(DEADLINE);
         let line = line.unwrap_or_else(|_| panic!("prometheus is not ready: {seen:#?}"));
@@ -328,7 +329,8 @@ fn the_scheduler_counts_a_command_that_times_out() {
     let mut run = bench.tripod("run");
     run.args(["-j1", "--metrics-addr", "127.0.0.1:0", "tasks.toml"]).stderr(Stdio::piped());
     let mut child = run.spawn().unwrap();
-    let (mut said, mut line) = (BufReader::new(child.stderr.take().unwrap()), String::new());
+    let mut said = BufReader::new(child.stderr.take().unwrap());
+    let mut line = String::new();
     said.read_line(&mut line).unwrap();
     crate::harness::Ears::open(&fifo).lines(1);
     let (_, page) = get(line.split('/').nth(2).unwrap(), "/metrics", "text/plain");

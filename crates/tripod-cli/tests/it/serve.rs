@@ -277,7 +277,8 @@ fn every_task_is_on_exactly_one_page() {
     let server = Server::start(&bench, &[]);
     let tasks: Vec<_> = (0..25).map(|payload| json!({ "payload": payload })).collect();
     assert_eq!(server.post("/v1/tasks", &json!({ "tasks": tasks })).status, 201);
-    let (mut seen, mut cursor) = (Vec::new(), String::new());
+    let mut seen = Vec::new();
+    let mut cursor = String::new();
     loop {
         let page = server.get(&format!("/v1/tasks?limit=10{cursor}")).body;
         seen.extend(page["tasks"].as_array().unwrap().iter().map(|t| t["id"].as_u64().unwrap()));

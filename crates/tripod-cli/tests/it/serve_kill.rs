@@ -222,7 +222,8 @@ fn set_clock(bench: &Bench, dice: &mut Dice) {
 /// clock in between. Returns the events.
 fn use_up(server: Server, bench: &Bench, dice: &mut Dice, workers: &mut [Worker]) -> Vec<Event> {
     let (tell, told) = mpsc::channel();
-    let (left, is_warned) = (dice.below(1_000) as usize, dice.below(8) == 0);
+    let left = dice.below(1_000) as usize;
+    let is_warned = dice.below(8) == 0;
     let address = server.address.clone();
     std::thread::scope(|scope| {
         // Clients that cannot connect because the server has ended report no events.
@@ -232,7 +233,8 @@ fn use_up(server: Server, bench: &Bench, dice: &mut Dice, workers: &mut [Worker]
             scope.spawn(move || connect().and_then(|client| worker.work(client, &tell)));
         }
         for _ in 0..PRODUCERS {
-            let (tell, dice) = (tell.clone(), Dice(dice.below(u64::MAX)));
+            let tell = tell.clone();
+            let dice = Dice(dice.below(u64::MAX));
             scope.spawn(move || connect().and_then(|client| produce(client, &tell, dice)));
         }
         drop(tell);
@@ -277,7 +279,8 @@ pub(crate) fn finish(server: &Server, book: &mut Book) -> Result<(), String> {
         let leases = server.post("/v1/leases", &json!({ "tasks_max": 100, "wait_ms": 100 })).body;
         for lease in leases["leases"].as_array().unwrap() {
             let number = |name: &str| lease[name].as_u64().unwrap();
-            let (task, token) = (number("task"), number("token"));
+            let task = number("task");
+            let token = number("token");
             book.hear(Event::Leased { task, token })?;
             book.hear(Event::Completing { task, token })?;
             if server.post("/v1/leases/complete", &completion(task, token)).status == 200 {

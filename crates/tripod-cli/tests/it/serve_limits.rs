@@ -173,7 +173,8 @@ fn every_documented_limit_of_a_body_is_enforced() {
     let bench = Bench::new();
     let server = Server::start(&bench, &[]);
     let document = Document::of(&server);
-    let (mut count, mut long_fields) = (0, BTreeSet::new());
+    let mut count = 0;
+    let mut long_fields = BTreeSet::new();
     for (method, path, operation) in document.operations() {
         let schema = &operation["requestBody"]["content"]["application/json"]["schema"];
         if schema.is_null() {

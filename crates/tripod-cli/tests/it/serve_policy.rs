@@ -138,7 +138,8 @@ fn an_idle_server_tells_of_a_late_task() {
 #[test]
 fn only_an_admin_has_a_command_run_and_an_error_stays_text() {
     let bench = Bench::new();
-    let (server, path) = (Server::start(&bench, &[]), "/v1/queues/default/policy");
+    let server = Server::start(&bench, &[]);
+    let path = "/v1/queues/default/policy";
     let command = json!({ "script": "printf %s \"$TRIPOD_NOTICE\" > $FILE", "environment": { "FILE": "told" } });
     let rule = json!({ "on_dead": { "command": command } });
     assert_eq!(put(&server, path, &rule).status, 403);
@@ -155,10 +156,8 @@ fn only_an_admin_has_a_command_run_and_an_error_stays_text() {
     run(&bench, "wait 2");
     let told: Value =
         serde_json::from_slice(&std::fs::read(bench.path().join("told")).unwrap()).unwrap();
-    let (errors, text) = (
-        json!([{ "error": error, "count": 1 }]),
-        format!("1 task of queue \"default\" died: {error}"),
-    );
+    let errors = json!([{ "error": error, "count": 1 }]);
+    let text = format!("1 task of queue \"default\" died: {error}");
     assert_eq!(
         told,
         json!({ "queue": "default", "count": 1, "tasks": [1], "errors": errors, "text": text })

@@ -164,7 +164,8 @@ impl Caller {
             .spawn()
             .unwrap();
         let lines = |stream: Box<dyn Read + Send>| Some(BufReader::new(stream));
-        let (out, err) = (child.stdout.take().unwrap(), child.stderr.take().unwrap());
+        let out = child.stdout.take().unwrap();
+        let err = child.stderr.take().unwrap();
         Self { child, out: lines(Box::new(out)), err: lines(Box::new(err)) }
     }
 

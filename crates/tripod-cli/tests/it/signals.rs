@@ -349,7 +349,8 @@ fn ctrl_z_and_fg_leave_no_command_stopped_in_its_start() {
         let mut command = bench.tripod(verb);
         command.args(["-j8", "echo", ":::"]).args(["a"; 10 * PRESSES]);
         let mut child = command.process_group(0).stdout(Stdio::piped()).spawn().unwrap();
-        let (pid, out) = (Pid::from_child(&child), BufReader::new(child.stdout.take().unwrap()));
+        let pid = Pid::from_child(&child);
+        let out = BufReader::new(child.stdout.take().unwrap());
         let press = move |(number, _): &(usize, _)| {
             if number % 10 == 0 {
                 let _ = kill_process_group(pid, Signal::TSTP);

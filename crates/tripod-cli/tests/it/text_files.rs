@@ -79,7 +79,8 @@ fn map(bench: &Bench, options: &str, bytes: &[u8]) -> Output {
         map.args(["printf", "<%s>"]);
         run_on(map, bytes)
     };
-    let (file, input) = (run(" -a list"), run(""));
+    let file = run(" -a list");
+    let input = run("");
     assert_eq!(stdout(&file), stdout(&input));
     file
 }

@@ -121,14 +121,16 @@ impl<O: Output> Client<O> {
         reservation_bytes: u64,
     ) {
         self.warn_of_short_lifetime(worker, number);
-        let (now, link) = (self.now(), &self.links[&worker]);
+        let now = self.now();
+        let link = &self.links[&worker];
         let (Some(attempt), Some(outbox)) = (self.attempts.get_mut(&number), link.outbox()) else {
             return;
         };
         attempt.upload.take().inspect(AbortHandle::abort);
         attempt.delivery = Some((worker, ticket));
         attempt.finished.memory_reserved_bytes = reservation_bytes;
-        let (name, budget_bytes) = (Arc::clone(&link.name), link.budget_bytes);
+        let name = Arc::clone(&link.name);
+        let budget_bytes = link.budget_bytes;
         attempt.finished.remote = Some(Remote { name, budget_bytes });
         let run =
             FromClient::Run { ticket, reservation_bytes, command: Arc::clone(&attempt.command) };
@@ -136,9 +138,11 @@ impl<O: Output> Client<O> {
             outbox.send(&run);
             return self.rules.delivered(now, worker, ticket);
         }
-        let (client, outbox) = (self.this.clone(), Arc::clone(outbox));
-        let (files, input, root) =
-            (attempt.files.clone(), attempt.input.clone(), attempt.command.directory.clone());
+        let client = self.this.clone();
+        let outbox = Arc::clone(outbox);
+        let files = attempt.files.clone();
+        let input = attempt.input.clone();
+        let root = attempt.command.directory.clone();
         let task = tokio::task::spawn_local(async move {
             let sent = upload(&outbox, ticket, &files, root, input).await;
             let Some(client) = client.upgrade() else { return };

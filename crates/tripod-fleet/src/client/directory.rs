@@ -17,11 +17,12 @@ impl SharedDirectory {
 
     /// Marks the working directory, within `preferred` if that is a directory there.
     pub fn mark(preferred: &Path, is_required: bool) -> io::Result<(Self, Directory)> {
-        let (path, name) = (std::env::current_dir()?, format!("{}{}", Self::PREFIX, random_tag()?));
+        let path = std::env::current_dir()?;
+        let name = format!("{}{}", Self::PREFIX, random_tag()?);
         let mut places = [preferred.join(&name), name.into()].into_iter();
         let marker = places.find(|marker| File::create_new(marker).is_ok());
-        let (guard, inode) =
-            (Self(marker.as_ref().map(|marker| path.join(marker))), path.metadata()?.ino());
+        let guard = Self(marker.as_ref().map(|marker| path.join(marker)));
+        let inode = path.metadata()?.ino();
         Ok((
             guard,
             Directory::Shared {

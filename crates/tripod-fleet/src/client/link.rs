@@ -293,7 +293,8 @@ impl<O: Output> Client<O> {
         frame: FromWorker,
         outbox: &Arc<Outbox>,
     ) -> Result<(), NoWorker> {
-        let (now, engine) = (self.now(), Rc::clone(&self.sources[self.links[&id].source].engine));
+        let now = self.now();
+        let engine = Rc::clone(&self.sources[self.links[&id].source].engine);
         let link = self.links.get_mut(&id).expect("its task runs");
         match frame {
             FromWorker::Hello { protocol: PROTOCOL, name, identity }
@@ -374,8 +375,9 @@ impl<O: Output> Client<O> {
         if self.common_files.is_empty() {
             return self.rules.set_open(id, true);
         }
-        let (client, paths, root) =
-            (self.this.clone(), self.common_files.clone(), self.common_root.clone());
+        let client = self.this.clone();
+        let paths = self.common_files.clone();
+        let root = self.common_root.clone();
         tokio::task::spawn_local(async move {
             let sent = send_files(&outbox, None, &paths, root).await;
             let Some(client) = client.upgrade() else { return };
@@ -527,9 +529,10 @@ impl<O: Output> Client<O> {
     }
 
     pub(super) fn record(&mut self, id: WorkerId, state: WorkerState, reason: Option<String>) {
-        let (link, offer) = (&self.links[&id], self.rules.worker(id).map(|worker| worker.offer));
-        let (is_request, is_arrival) =
-            (state == WorkerState::Requested, state == WorkerState::Arrived);
+        let link = &self.links[&id];
+        let offer = self.rules.worker(id).map(|worker| worker.offer);
+        let is_request = state == WorkerState::Requested;
+        let is_arrival = state == WorkerState::Arrived;
         let offer = offer.filter(|_| is_arrival);
         self.add_event(Event::Worker(WorkerRecord {
             state,
@@ -573,7 +576,8 @@ impl<O: Output> Client<O> {
         error: Option<NoWorker>,
         status: Option<ExitStatus>,
     ) {
-        let (link, now) = (&self.links[&id], self.now());
+        let link = &self.links[&id];
+        let now = self.now();
         let words = Some(link.last_words()).filter(|words| !words.is_empty());
         let said = || {
             words.clone().unwrap_or_else(|| match status {
@@ -598,7 +602,8 @@ impl<O: Output> Client<O> {
             (None, Stage::Abandoned(None)) => None,
             _ => Some(said()),
         };
-        let (name, stage) = (Arc::clone(&link.name), link.stage.clone());
+        let name = Arc::clone(&link.name);
+        let stage = link.stage.clone();
         match (&stage, &reason) {
             (Stage::Lost, Some(reason)) => {
                 let text = reason.to_lowercase();
@@ -637,7 +642,8 @@ impl<O: Output> Client<O> {
     pub(super) fn on_released(&mut self, id: WorkerId) {
         let link = self.link(id);
         link.hangup = None;
-        let (source, is_lost) = (link.source, link.stage == Stage::Lost);
+        let source = link.source;
+        let is_lost = link.stage == Stage::Lost;
         self.sources[source].attended -= 1;
         if !is_lost {
             self.links.remove(&id);

@@ -189,7 +189,8 @@ impl<O: Output> Client<O> {
         let Some(client) = self.this.upgrade() else { return };
         self.orders += 1;
         self.sources[index].attended += 1;
-        let (engine, hangup) = (Rc::clone(&self.sources[index].engine), Rc::new(Notify::new()));
+        let engine = Rc::clone(&self.sources[index].engine);
+        let hangup = Rc::new(Notify::new());
         let wanted_bytes = self.rules.waiting().filter_map(|want| want.bytes).max().unwrap_or(0);
         let wanted_bytes = wanted_bytes.min(self.budget_bytes_of(&self.sources[index]));
         let shape = engine.pool().map(|pool| Shape {
@@ -267,8 +268,8 @@ impl<O: Output> Client<O> {
     fn explain_waits(&mut self, now: Duration) {
         let mut messages = Vec::new();
         for link in self.links.values().filter(|link| link.stage == Stage::Coming) {
-            let (source, waited) =
-                (&mut self.sources[link.source], now.saturating_sub(link.ordered));
+            let source = &mut self.sources[link.source];
+            let waited = now.saturating_sub(link.ordered);
             // The message of a carrier says less than its engine will in a moment.
             let of_carrier = link
                 .words
@@ -317,8 +318,10 @@ impl<O: Output> Client<O> {
         reason: Option<String>,
         error: Option<&NoWorker>,
     ) {
-        let (now, link) = (self.now(), &self.links[&id]);
-        let (source, has_come) = (&mut self.sources[link.source], link.budget_bytes > 0);
+        let now = self.now();
+        let link = &self.links[&id];
+        let source = &mut self.sources[link.source];
+        let has_come = link.budget_bytes > 0;
         let is_preempted = reason.as_ref().is_some_and(|reason| reason.contains("PREEMPT"));
         let has_served =
             link.has_worked || (has_come && now >= link.ordered + SHORT_LIFE) || is_preempted;

@@ -47,8 +47,10 @@ pub struct Machine {
 impl<O: Output> Client<O> {
     fn totals_of(&self, id: u64) -> Option<Totals> {
         let worker = self.rules.worker(id).filter(|worker| worker.phase != Phase::Lost)?;
-        let (jobs, budget_bytes) = (worker.offer.jobs, worker.offer.budget_bytes);
-        let (running, used_bytes) = (worker.commands().min(jobs), self.links[&id].used_bytes);
+        let jobs = worker.offer.jobs;
+        let budget_bytes = worker.offer.budget_bytes;
+        let running = worker.commands().min(jobs);
+        let used_bytes = self.links[&id].used_bytes;
         Some(Totals {
             workers: 1,
             jobs,
@@ -143,8 +145,8 @@ impl<O: Output> Fleet<O> {
                 Stage::Lost => ("lost", link.last_words()),
                 Stage::Abandoned(_) | Stage::Gone(_) => return None,
             };
-            let (name, totals) =
-                (Arc::clone(&link.name), client.totals_of(*id).unwrap_or_default());
+            let name = Arc::clone(&link.name);
+            let totals = client.totals_of(*id).unwrap_or_default();
             Some(Machine { name, state, reason, totals, done: link.done })
         });
         let absent = client
@@ -152,7 +154,8 @@ impl<O: Output> Fleet<O> {
             .iter()
             .filter(|source| source.attended == 0 && !source.is_removed)
             .filter_map(|source| {
-                let (name, reason) = (source.engine.name().into(), source.problem.clone()?);
+                let name = source.engine.name().into();
+                let reason = source.problem.clone()?;
                 Some(Machine {
                     name,
                     state: "unavailable",

@@ -96,8 +96,8 @@ impl Login {
     }
 
     pub(super) fn carrier(&self, options: &Options) -> Carrier {
-        let (name, processors) =
-            (Some(self.destination.clone()), self.processors.map(NonZeroUsize::get));
+        let name = Some(self.destination.clone());
+        let processors = self.processors.map(NonZeroUsize::get);
         if self.destination == ":" {
             return Carrier {
                 name,

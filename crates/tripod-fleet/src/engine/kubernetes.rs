@@ -168,7 +168,8 @@ impl Kubernetes {
     }
 
     fn job(&self, order: &Order) -> Value {
-        let (name, mut spec) = (job_name(order), self.template["spec"].clone());
+        let name = job_name(order);
+        let mut spec = self.template["spec"].clone();
         let container = &mut spec["containers"][0];
         container["command"] = json!(["sh", "-c", KEEPER, name]);
         container["args"] = Value::Null;

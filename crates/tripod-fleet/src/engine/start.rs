@@ -57,7 +57,8 @@ pub(crate) enum Sign<'a> {
 
 /// A name for this build. Reading all of it for a hash would take longer than a short run.
 pub(crate) fn own_id() -> io::Result<String> {
-    let (file, mut hasher) = (exec::open_own_program()?.metadata()?, DefaultHasher::new());
+    let file = exec::open_own_program()?.metadata()?;
+    let mut hasher = DefaultHasher::new();
     (env!("CARGO_PKG_VERSION"), std::env::current_exe()?, file.len(), file.modified()?)
         .hash(&mut hasher);
     Ok(format!("worker-{:016x}", hasher.finish()))
@@ -97,7 +98,8 @@ impl OwnProgram {
         on_sign: impl Fn(Sign<'_>),
     ) -> Result<(), NoWorker> {
         outbox.send_raw(&self.script(prelude));
-        let (mut noise_bytes, mut copies) = (0, 0);
+        let mut noise_bytes = 0;
+        let mut copies = 0;
         while noise_bytes < NOISE_BYTES_MAX {
             let Some(line) = decoder.line() else {
                 decoder.read(input).await.then_some(()).ok_or(NoWorker::Closed)?;

@@ -40,7 +40,9 @@ struct Streams([File; 2]);
 impl Streams {
     fn of(command: &mut Command, input: &[u8]) -> io::Result<Self> {
         let [stdin, out, err] = [(); 3].map(|()| files::nameless());
-        let (mut stdin, out, err) = (stdin?, out?, err?);
+        let mut stdin = stdin?;
+        let out = out?;
+        let err = err?;
         stdin.write_all(input).and_then(|()| stdin.rewind())?;
         command.stdin(stdin).stdout(out.try_clone()?).stderr(err.try_clone()?);
         Ok(Self([out, err]))
@@ -63,7 +65,8 @@ pub(super) fn ask(
     words: impl IntoIterator<Item = OsString>,
     input: &[u8],
 ) -> Result<String, PlanError> {
-    let (mut words, failed) = (words.into_iter(), |error| PlanError::Start { program, error });
+    let mut words = words.into_iter();
+    let failed = |error| PlanError::Start { program, error };
     let mut command = Command::new(words.next().unwrap_or_default());
     let streams = Streams::of(command.args(words), input).map_err(failed)?;
     streams

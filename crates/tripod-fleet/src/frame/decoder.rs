@@ -145,7 +145,8 @@ impl Decoder {
 
     /// Takes the next frame and its payload, if all of it has arrived.
     pub fn frame<T: DeserializeOwned>(&mut self) -> Result<Option<(T, &[u8])>, FrameError> {
-        let (rest, line_bytes) = (&self.bytes[self.start..self.end], self.limits.line_bytes);
+        let rest = &self.bytes[self.start..self.end];
+        let line_bytes = self.limits.line_bytes;
         let Some(len) = memchr::memchr(b'\n', &rest[..rest.len().min(line_bytes)]) else {
             return if rest.len() < line_bytes {
                 Ok(None)
@@ -153,7 +154,8 @@ impl Decoder {
                 Err(FrameError::TooLong(line_bytes))
             };
         };
-        let (line, rest) = (&rest[..len], &rest[len + 1..]);
+        let line = &rest[..len];
+        let rest = &rest[len + 1..];
         let (digits, json) = line.split_at(memchr::memchr(b' ', line).ok_or(FrameError::Framing)?);
         let payload_bytes = str::from_utf8(digits).ok().and_then(|text| text.parse().ok());
         let payload_bytes: usize = payload_bytes.ok_or(FrameError::Framing)?;
@@ -185,7 +187,8 @@ mod tests {
     use super::*;
 
     fn decode(mut stream: &[u8], step: u64) -> Result<Vec<(Bytes, Vec<u8>)>, FrameError> {
-        let (mut decoder, mut frames) = (Decoder::new(Limits::OF_WORKER), Vec::new());
+        let mut decoder = Decoder::new(Limits::OF_WORKER);
+        let mut frames = Vec::new();
         while decoder.fill(|room| (&mut stream).take(step).read(room)).unwrap() > 0 {
             while let Some((frame, payload)) = decoder.frame()? {
                 frames.push((frame, payload.to_vec()));

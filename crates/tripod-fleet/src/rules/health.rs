@@ -86,8 +86,8 @@ impl Rules {
     /// Takes the result of a command. One that is late or false is ignored.
     pub(crate) fn ended(&mut self, now: Duration, id: WorkerId, ticket: Ticket, ending: Ending) {
         let Some(placed) = self.take(now, id, ticket) else { return };
-        let (number, worker) =
-            (placed.command.number, self.workers.get_mut(&id).expect("it had the command"));
+        let number = placed.command.number;
+        let worker = self.workers.get_mut(&id).expect("it had the command");
         let history = self.histories.get(&number);
         let (blamed, is_second_failure) =
             history.map_or((None, false), |it| (it.blamed, it.has_failed));

@@ -185,7 +185,8 @@ impl World {
     }
 
     fn read_on_client(&mut self) -> Option<()> {
-        let (frame, now) = (self.up.read()?, self.now);
+        let frame = self.up.read()?;
+        let now = self.now;
         self.rules.hear(now, FAR);
         match frame {
             Frame::Ping(sent) => {

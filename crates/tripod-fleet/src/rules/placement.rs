@@ -88,7 +88,9 @@ impl Rules {
 
     /// Sends up to `count_max` waiting commands to workers, and returns their number.
     pub(crate) fn place(&mut self, now: Duration, count_max: usize) -> usize {
-        let (mut index, mut count, mut kept) = (0, 0, None);
+        let mut index = 0;
+        let mut count = 0;
+        let mut kept = None;
         while let Some(&command) = self.queue.get(index).filter(|_| count < count_max) {
             let budget_bytes = self.ceiling_bytes();
             if command.want.is_given && budget_bytes > 0 && command.want.bytes > Some(budget_bytes)
@@ -181,7 +183,8 @@ impl Rules {
 
     fn send(&mut self, id: WorkerId, command: Waiting, want: Want) {
         self.tickets += 1;
-        let (ticket, number) = (self.tickets, command.number);
+        let ticket = self.tickets;
+        let number = command.number;
         let action = self.change(id, |worker| {
             let reservation_bytes = worker.reservation_bytes(want);
             worker.reserved_bytes += reservation_bytes;

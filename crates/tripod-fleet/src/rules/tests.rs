@@ -24,7 +24,8 @@ fn of_gib(gib: u64) -> Want {
 impl Run {
     /// Workers from 0 on, with their jobs and GiB.
     fn new(workers: &[(usize, u64)]) -> Self {
-        let (rules, now) = (Rules::new(1000 * SECOND, false), Duration::ZERO);
+        let rules = Rules::new(1000 * SECOND, false);
+        let now = Duration::ZERO;
         let mut run = Self {
             rules,
             now,

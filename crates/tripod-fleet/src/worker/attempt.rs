@@ -230,7 +230,8 @@ impl Workspace {
 fn link_tree(from: &Path, to: &Path) -> io::Result<()> {
     for entry in from.read_dir()? {
         let entry = entry?;
-        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        let from = entry.path();
+        let to = to.join(entry.file_name());
         if entry.file_type()?.is_dir() {
             fs::create_dir_all(&to).and_then(|()| link_tree(&from, &to))?;
         } else if !to.exists() {

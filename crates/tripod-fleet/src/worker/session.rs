@@ -101,8 +101,8 @@ impl Session {
             tripod_os::files::set_umask(mask);
         }
         let settings = ledger::Settings::load()?;
-        let (limits, uses) =
-            (machine::limits(&setup, &settings)?, machine::uses(&setup, &settings)?);
+        let limits = machine::limits(&setup, &settings)?;
+        let uses = machine::uses(&setup, &settings)?;
         let runner = tripod_runner::Setup {
             name: "map",
             limits,
@@ -114,7 +114,8 @@ impl Session {
             starts_in_order: setup.starts_in_order,
             services: 0,
         };
-        let (jobs, budget_bytes) = (limits.jobs.get(), limits.budget_bytes);
+        let jobs = limits.jobs.get();
+        let budget_bytes = limits.budget_bytes;
         let runner = Runner::start(runner, |text| outbox.send(&FromWorker::Note(text)))?;
         let gate = Arc::clone(&runner.environment().gate);
         let watchdog = Watchdog::start(Lease::new(setup.silence, clock::with_sleep()), gate)?;
@@ -395,9 +396,10 @@ impl Session {
             cancel_grace: command.cancel_grace,
             starter: None,
         };
-        let (has_started, outbox) = (Arc::new(AtomicBool::new(false)), Arc::clone(&self.outbox));
-        let (started, output) =
-            (Arc::clone(&has_started), Forwarder { ticket, outbox: Arc::clone(&outbox) });
+        let has_started = Arc::new(AtomicBool::new(false));
+        let outbox = Arc::clone(&self.outbox);
+        let started = Arc::clone(&has_started);
+        let output = Forwarder { ticket, outbox: Arc::clone(&outbox) };
         let on_start = move |Start { reserved_bytes, waited_for_others: waited, .. }| {
             started.store(true, Ordering::Relaxed);
             outbox.send(&FromWorker::Started { ticket, reserved_bytes, waited });

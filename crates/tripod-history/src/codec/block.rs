@@ -164,7 +164,8 @@ impl BlockWriter {
         presence.put(&mut self.data);
         fill(&mut self.data);
         let bytes = &self.data[start..];
-        let (len, crc) = (bytes.len() as u32, crc32c::crc32c(bytes));
+        let len = bytes.len() as u32;
+        let crc = crc32c::crc32c(bytes);
         self.lengths.push((len, crc));
         self.entries.push(kind.code());
         varint::put(&mut self.entries, labels.iter().len() as u64);

@@ -194,7 +194,8 @@ fn constant(value: f64, out: &mut Vec<u8>) {
 fn fill_exceptions(values: &[f64], plain: &mut Vec<f64>) {
     let usual = || values.iter().copied().filter(|value| !is_exception(*value));
     let is_counter = usual().all(is_whole) && usual().is_sorted();
-    let (mut before, mut growth) = (usual().next().unwrap_or_default(), 0.0);
+    let mut before = usual().next().unwrap_or_default();
+    let mut growth = 0.0;
     plain.clear();
     plain.extend(values.iter().map(|value| {
         let next = if is_exception(*value) { before + growth } else { *value };
@@ -270,7 +271,8 @@ fn xors(reader: &mut Reader<'_>, len: usize) -> Result<Vec<f64>, CodecError> {
     let mut values = Vec::with_capacity(len.min(reader.left()));
     for _ in 0..len {
         let shape = reader.byte()?;
-        let (front, kept) = ((shape >> 4) as usize, (shape & 0x0f) as usize);
+        let front = (shape >> 4) as usize;
+        let kept = (shape & 0x0f) as usize;
         if front + kept > 8 {
             return Err(CodecError::Malformed("a value of more than eight bytes"));
         }
@@ -319,7 +321,8 @@ fn deltas_for(values: &[f64]) -> DeltaSpec {
 
 /// The mean absolute deviation.
 fn deviation(values: impl Iterator<Item = f64> + Clone) -> f64 {
-    let (mut total, mut count) = (0.0, 0.0);
+    let mut total = 0.0;
+    let mut count = 0.0;
     for value in values.clone() {
         total += value;
         count += 1.0;

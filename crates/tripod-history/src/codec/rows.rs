@@ -6,7 +6,8 @@ use super::varint::{self, Reader};
 
 /// Appends ascending times: the first one, then the change of each step from the previous one.
 pub(crate) fn put_times(times: &[i64], out: &mut Vec<u8>) {
-    let (mut before, mut step_before) = (0_i64, 0_i64);
+    let mut before = 0_i64;
+    let mut step_before = 0_i64;
     for &time in times {
         let step = time.wrapping_sub(before);
         varint::put_signed(out, step.wrapping_sub(step_before));
@@ -20,7 +21,8 @@ pub(crate) fn times(bytes: &[u8], count: usize) -> Result<Box<[i64]>, CodecError
     if count > reader.left() {
         return Err(CodecError::Short);
     }
-    let (mut time, mut step) = (0_i64, 0_i64);
+    let mut time = 0_i64;
+    let mut step = 0_i64;
     let mut times = Vec::with_capacity(count);
     for _ in 0..count {
         step = step.wrapping_add(reader.signed()?);

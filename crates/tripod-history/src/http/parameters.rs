@@ -62,7 +62,9 @@ impl Parameters {
 
 /// Decodes percent-encoding; invalid escapes stay as they are.
 fn decoded(text: &str) -> String {
-    let (bytes, mut out, mut at) = (text.as_bytes(), Vec::with_capacity(text.len()), 0);
+    let bytes = text.as_bytes();
+    let mut out = Vec::with_capacity(text.len());
+    let mut at = 0;
     while let Some(&byte) = bytes.get(at) {
         let escaped = (byte == b'%').then(|| bytes.get(at + 1..at + 3)).flatten();
         let hex = |digit: u8| char::from(digit).to_digit(16).map(|digit| digit as u8);
@@ -98,7 +100,9 @@ fn rfc3339_ms(text: &str) -> Option<i64> {
     let (date, rest) = text.split_at_checked(10)?;
     let day = day_number(digits(date.get(..4)?)?, part(date, 4, "-")?, part(date, 7, "-")?)?;
     let (time, rest) = rest.split_at_checked(9)?;
-    let (hour, minute, second) = (part(time, 0, "T")?, part(time, 3, ":")?, part(time, 6, ":")?);
+    let hour = part(time, 0, "T")?;
+    let minute = part(time, 3, ":")?;
+    let second = part(time, 6, ":")?;
     if hour > 23 || minute > 59 || second > 59 {
         return None;
     }
@@ -117,7 +121,8 @@ fn rfc3339_ms(text: &str) -> Option<i64> {
                 "-" => -1,
                 _ => return None,
             };
-            let (hours, minutes) = (digits(zone.get(1..3)?)?, part(zone.get(3..)?, 0, ":")?);
+            let hours = digits(zone.get(1..3)?)?;
+            let minutes = part(zone.get(3..)?, 0, ":")?;
             (zone.len() == 6 && hours < 24 && minutes < 60)
                 .then_some(sign * (hours * 60 + minutes))?
         }
@@ -157,7 +162,9 @@ fn units_ms(text: &str) -> Option<i64> {
         ("s", 1_000),
         ("ms", 1),
     ];
-    let (mut rest, mut units, mut total_ms) = (text, &UNITS[..], 0_i64);
+    let mut rest = text;
+    let mut units = &UNITS[..];
+    let mut total_ms = 0_i64;
     while !rest.is_empty() {
         let unit_and_more = rest.trim_start_matches(|c: char| c.is_ascii_digit());
         let count = digits(&rest[..rest.len() - unit_and_more.len()])?;

@@ -36,7 +36,8 @@ pub(super) async fn range(State(api): State<Api>, request: Request) -> Answer {
     let parameters = Parameters::of(request).await?;
     let moment =
         |name| time_ms(parameters.get(name)).map_err(|error| Failure::from(error).about(name));
-    let (start_ms, end_ms) = (moment("start")?, moment("end")?);
+    let start_ms = moment("start")?;
+    let end_ms = moment("end")?;
     if end_ms < start_ms {
         let message = "end timestamp must not be before start time";
         return Err(Failure::bad_data(message).about("end"));

@@ -25,7 +25,8 @@ impl DatePart {
             return f64::NAN;
         }
         let seconds = unix_s as i64;
-        let (day, second) = (seconds.div_euclid(DAY_S), seconds.rem_euclid(DAY_S));
+        let day = seconds.div_euclid(DAY_S);
+        let second = seconds.rem_euclid(DAY_S);
         let (year, month, day_of_month) = civil(day);
         let part = match self {
             DatePart::Minute => second / 60 % 60,
@@ -48,7 +49,8 @@ impl DatePart {
 /// years, or 146,097 days.
 fn civil(day: i64) -> (i64, i64, i64) {
     let shifted = day + 719_468;
-    let (cycle, of_cycle) = (shifted.div_euclid(146_097), shifted.rem_euclid(146_097));
+    let cycle = shifted.div_euclid(146_097);
+    let of_cycle = shifted.rem_euclid(146_097);
     let year_of_cycle = (of_cycle - of_cycle / 1460 + of_cycle / 36_524 - of_cycle / 146_096) / 365;
     let of_year = of_cycle - (365 * year_of_cycle + year_of_cycle / 4 - year_of_cycle / 100);
     let month_from_march = (5 * of_year + 2) / 153;
@@ -63,7 +65,8 @@ fn days_before(year: i64, month: i64) -> i64 {
     let (year, month) = if month > 12 { (year + 1, month - 12) } else { (year, month) };
     let year_from_march = if month <= 2 { year - 1 } else { year };
     let month_from_march = (month + 9) % 12;
-    let (cycle, of_cycle) = (year_from_march.div_euclid(400), year_from_march.rem_euclid(400));
+    let cycle = year_from_march.div_euclid(400);
+    let of_cycle = year_from_march.rem_euclid(400);
     let of_year = (153 * month_from_march + 2) / 5;
     cycle * 146_097 + of_cycle * 365 + of_cycle / 4 - of_cycle / 100 + of_year - 719_468
 }

@@ -105,7 +105,8 @@ impl<'a> Evaluation<'a> {
             }
             Scalar::Negate(of) => self.scalar(of, grid)?.into_iter().map(|value| -value).collect(),
             Scalar::Binary { operator, lhs, rhs } => {
-                let (lhs, rhs) = (self.scalar(lhs, grid)?, self.scalar(rhs, grid)?);
+                let lhs = self.scalar(lhs, grid)?;
+                let rhs = self.scalar(rhs, grid)?;
                 lhs.into_iter().zip(rhs).map(|(lhs, rhs)| operator.apply(lhs, rhs)).collect()
             }
         })

@@ -137,7 +137,8 @@ enum Kind {
 /// before the time at which the counter would have been zero.
 fn extrapolated(window: Window<'_>, kind: Kind) -> Option<f64> {
     let points = window.points;
-    let (first, last) = (points.first()?, points.last()?);
+    let first = points.first()?;
+    let last = points.last()?;
     if points.len() < 2 {
         return None;
     }
@@ -202,7 +203,8 @@ fn line(points: &[Point], origin_ms: i64) -> Line {
         sum_xx.add(x * x);
     }
     let count = points.len() as f64;
-    let (x, y) = (sum_x.value(), sum_y.value());
+    let x = sum_x.value();
+    let y = sum_y.value();
     let covariance = sum_xy.value() - x * y / count;
     let variance = sum_xx.value() - x * x / count;
     let slope = covariance / variance;

@@ -63,7 +63,8 @@ impl Block {
     ) -> Option<Self> {
         let times: Box<[i64]> = rows.iter().map(|row| row.time_ms).collect();
         let mut writer = BlockWriter::new();
-        let (mut series, mut ended_bytes) = (Vec::new(), 0);
+        let mut series = Vec::new();
+        let mut ended_bytes = 0;
         let mut encoder = ColumnEncoder::default();
         let mut tile: [(Presence, Vec<f64>); TILE] = Default::default();
         let mut places = vec![0; rows.len()];
@@ -175,7 +176,8 @@ impl Block {
 
     /// Whether another block was merged into this one.
     pub(super) fn contains(&self, other: &Self) -> bool {
-        let (own, other) = (self.descriptor, other.descriptor);
+        let own = self.descriptor;
+        let other = other.descriptor;
         own.step_ms == other.step_ms
             && own.sequence_first <= other.sequence_first
             && own.sequence_last >= other.sequence_last

@@ -63,7 +63,7 @@ impl Column {
 }
 
 /// The series of each slot in a row.
-pub(super) type Table = Arc<Vec<Option<Column>>>;
+pub(super) type RowLayout = Arc<Vec<Option<Column>>>;
 
 /// All labels in use, without duplicates.
 #[derive(Debug, Default)]

@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-use super::column::{Column, ColumnKind, Table};
+use super::column::{Column, ColumnKind, RowLayout};
 use super::row::{Row, Rows};
 use super::span::{Span, without_holes};
 use crate::source::is_stale;
@@ -22,7 +22,7 @@ pub(super) struct Downsampler {
     /// The current interval.
     interval: Option<i64>,
     states: Vec<State>,
-    table: Table,
+    table: RowLayout,
     slots: HashMap<usize, u32>,
     free: Vec<u32>,
     /// The number of calls of [`Downsampler::drain`], to detect series that have ended.
@@ -102,7 +102,7 @@ impl Downsampler {
             step_ms,
             interval: None,
             states: Vec::new(),
-            table: Table::default(),
+            table: RowLayout::default(),
             slots: HashMap::new(),
             free: Vec::new(),
             drains: 0,
@@ -137,7 +137,8 @@ impl Downsampler {
                 None => {}
             }
             self.interval = Some(interval);
-            let (states, kept) = (&mut self.states, &mut self.kept);
+            let states = &mut self.states;
+            let kept = &mut self.kept;
             row.for_each(|slot, value| {
                 let own = slots[slot as usize];
                 if let Some(state) = states.get_mut(own as usize) {
@@ -148,7 +149,7 @@ impl Downsampler {
     }
 
     /// Maps the slots of a table to slots here; `u32::MAX` for empty ones.
-    fn slots_of(&mut self, table: &Table) -> Vec<u32> {
+    fn slots_of(&mut self, table: &RowLayout) -> Vec<u32> {
         table.iter().map(|column| column.as_ref().map_or(u32::MAX, |own| self.slot(own))).collect()
     }
 

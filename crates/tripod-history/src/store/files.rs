@@ -147,7 +147,8 @@ impl Store {
         may_write: bool,
         done: &mut MaintenanceStats,
     ) {
-        let (mut old, mut rest) = (Vec::new(), Vec::new());
+        let mut old = Vec::new();
+        let mut rest = Vec::new();
         for tier_blocks in &read(&self.tiers).all {
             let oldest_ms = now_ms.saturating_sub(tier_blocks.keep_ms);
             let mine =

@@ -26,7 +26,8 @@ pub(super) fn group(blocks: &[Arc<Block>], rows_min: usize) -> Option<Vec<Arc<Bl
 
 /// Whether two blocks are adjacent, with ascending times.
 fn follows(one: &Block, next: &Block) -> bool {
-    let (one, next) = (one.descriptor, next.descriptor);
+    let one = one.descriptor;
+    let next = next.descriptor;
     one.step_ms == next.step_ms
         && one.sequence_last + 1 == next.sequence_first
         && one.covers.to_ms < next.covers.from_ms
@@ -34,7 +35,8 @@ fn follows(one: &Block, next: &Block) -> bool {
 
 /// Merges adjacent blocks.
 pub(super) fn merge(disk: &dyn Disk, group: &[Arc<Block>]) -> Result<Block, ReadError> {
-    let (first, last) = (&group[0], &group[group.len() - 1]);
+    let first = &group[0];
+    let last = &group[group.len() - 1];
     let descriptor = Descriptor {
         sequence_first: first.descriptor.sequence_first,
         sequence_last: last.descriptor.sequence_last,
@@ -54,7 +56,9 @@ pub(super) fn merge(disk: &dyn Disk, group: &[Arc<Block>]) -> Result<Block, Read
     let series = places(group);
     let mut writer = BlockWriter::new();
     let mut encoder = ColumnEncoder::default();
-    let (mut points, mut presence, mut values) = (Vec::new(), Presence::default(), Vec::new());
+    let mut points = Vec::new();
+    let mut presence = Presence::default();
+    let mut values = Vec::new();
     let mut ended_bytes = 0;
     for (column, places) in &series {
         points.clear();

@@ -231,7 +231,8 @@ fn load(path: &Path, disk: &dyn Disk, catalog: &mut Catalog) -> Result<Block, Lo
         .series
         .into_iter()
         .map(|(labels, kind)| Column { labels: catalog.intern(labels), kind });
-    let (series, path) = (columns.collect(), path.to_owned());
+    let series = columns.collect();
+    let path = path.to_owned();
     let len = bytes.len() as u64;
     Ok(Block::in_file(parsed.descriptor, parsed.times, series, parsed.extents, path, len))
 }
@@ -308,7 +309,8 @@ fn derive_again(tiers: &mut Tiers, config: &StoreConfig, disk: &dyn Disk) -> Vec
 /// recorded for the time in between.
 fn unended(tiers: &Tiers, disk: &dyn Disk, now_ms: i64) -> Option<Unended> {
     let block = tiers.all.iter().find_map(|tier_blocks| tier_blocks.blocks.last())?;
-    let (last_ms, is_past) = (block.span().to_ms, |other: &Block| other.span().from_ms <= now_ms);
+    let last_ms = block.span().to_ms;
+    let is_past = |other: &Block| other.span().from_ms <= now_ms;
     if tiers.blocks().any(|other| is_past(other) && other.span().to_ms > last_ms) {
         return None;
     }

@@ -13,7 +13,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use super::column::{Column, ColumnId, ColumnKind, Table};
+use super::column::{Column, ColumnId, ColumnKind, RowLayout};
 use super::row::{Row, Rows};
 use crate::labels::Labels;
 use crate::source::STALE_NAN;
@@ -56,7 +56,7 @@ pub(super) struct Counts {
 
 #[derive(Debug, Default)]
 pub(super) struct Recording {
-    table: Table,
+    table: RowLayout,
     generations: Vec<u32>,
     by_labels: HashMap<Arc<Labels>, ColumnId>,
     free: Vec<u32>,

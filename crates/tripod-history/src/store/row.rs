@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::column::Table;
+use super::column::RowLayout;
 
-/// A tick. Its values are found by slot; a [`Table`] maps slots to series.
+/// A tick. Its values are found by slot; a [`RowLayout`] maps slots to series.
 #[derive(Debug, Clone)]
 pub(super) struct Row {
     pub(super) time_ms: i64,
@@ -113,7 +113,7 @@ fn dense(width: usize, entries: &[(u32, f64)]) -> Cells {
 /// Rows, and the series of their slots.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Rows {
-    pub(super) table: Table,
+    pub(super) table: RowLayout,
     pub(super) rows: Vec<Arc<Row>>,
 }
 

@@ -67,7 +67,8 @@ impl Store {
     pub fn stats(&self) -> StoreStats {
         let tiers = read(&self.tiers);
         let recording = lock(&self.recording);
-        let (seen, counts) = (recording.counts, *lock(&self.counts));
+        let seen = recording.counts;
+        let counts = *lock(&self.counts);
         let in_files = tiers.blocks().filter(|block| block.memory_bytes() == 0);
         let in_memory: usize = tiers.blocks().map(|block| block.memory_bytes()).sum();
         StoreStats {

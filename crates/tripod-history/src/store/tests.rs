@@ -292,7 +292,8 @@ fn a_counter_does_not_fall_when_the_clock_is_set_back() {
     for (set_back, config) in [(70, small()), (200, small()), (200, StoreConfig::default())] {
         let (store, _) = open(&disk, config, 0);
         let column = store.column(&named(&set_back.to_string()), ColumnKind::Cumulative);
-        let (start, mut count) = (10_000, 0);
+        let start = 10_000;
+        let mut count = 0;
         let mut record = |seconds: std::ops::Range<i64>| {
             for second in seconds {
                 count += 7;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::block::Block;
-use super::column::Table;
+use super::column::RowLayout;
 use super::row::{Row, Rows};
 use super::span::{Open, Span, without_holes};
 
@@ -40,7 +40,7 @@ pub(super) struct Piece {
 #[derive(Debug)]
 pub(super) enum Points {
     Block(Arc<Block>),
-    Rows(Table, Vec<Arc<Row>>),
+    Rows(RowLayout, Vec<Arc<Row>>),
 }
 
 impl Piece {

@@ -60,7 +60,8 @@ fn times(random: &mut Random, ticks: usize, jitter_ms: u64) -> Vec<i64> {
 /// The bytes per point of ours and of Gorilla. Our columns share the times, which are omitted here:
 /// with 10,000 series they take less than a thousandth of a byte per point.
 fn measure(random: &mut Random, shape: Shape, times: &[i64]) -> (f64, f64) {
-    let (mut ours, mut gorillas) = (0, 0);
+    let mut ours = 0;
+    let mut gorillas = 0;
     for _ in 0..20 {
         let values = series(random, shape, times.len());
         let bytes = encode_column(&values);
@@ -78,7 +79,8 @@ fn measure(random: &mut Random, shape: Shape, times: &[i64]) -> (f64, f64) {
 fn ratio(ticks: usize, jitter_ms: u64) -> f64 {
     let mut random = Random(20_261_124);
     let times = times(&mut random, ticks, jitter_ms);
-    let (mut ours, mut gorillas) = (0.0, 0.0);
+    let mut ours = 0.0;
+    let mut gorillas = 0.0;
     for (name, shape) in SHAPES {
         let (our, gorilla) = measure(&mut random, shape, &times);
         println!("{ticks} points, {name}: {our:.2} bytes a point, Gorilla {gorilla:.2}");

@@ -48,10 +48,12 @@ fn json_of(reply: &Reply) -> Value {
 
 /// Sends a request to both; the responses must be equal, except for the wording of some errors.
 fn compare(ours: &Client, theirs: &Client, path: &str, fields: &[(&str, &str)]) {
-    let (ours_got, theirs_got) = (get(ours, path, fields), get(theirs, path, fields));
+    let ours_got = get(ours, path, fields);
+    let theirs_got = get(theirs, path, fields);
     let both = format!("{path} {fields:?}:\nours   {ours_got:?}\ntheirs {theirs_got:?}");
     assert_eq!(ours_got.status, theirs_got.status, "{both}");
-    let (mut ours_json, mut theirs_json) = (json_of(&ours_got), json_of(&theirs_got));
+    let mut ours_json = json_of(&ours_got);
+    let mut theirs_json = json_of(&theirs_got);
     if let (Some(error), Some(their_error)) =
         (ours_json["error"].as_str(), theirs_json["error"].as_str())
     {
@@ -239,7 +241,8 @@ fn exemplars_are_found_by_the_series_of_a_query_and_by_time() {
     };
     let exemplar = |trace: &str, time: Value| json!({ "labels": { "trace_id": trace }, "value": "0.25", "timestamp": time });
     let series = |name: &str, exemplars: Value| json!({ "seriesLabels": { "__name__": name, "path": "/" }, "exemplars": exemplars });
-    let (first, second) = (exemplar("x", json!(1)), exemplar("y", json!(2.5)));
+    let first = exemplar("x", json!(1));
+    let second = exemplar("y", json!(2.5));
     assert_eq!(
         ask("rate(a_total[5m]) > 1", "9"),
         json!([series("a_total", json!([first, second]))])

@@ -51,7 +51,10 @@ fn answers_are_those_of_prometheus() {
     let source = Memory::new(series);
 
     let mut grammar = Grammar::new(Random::new(seed ^ 0x5eed));
-    let (mut answered, mut filled, mut only_loose, mut differences) = (0, 0, 0, Vec::new());
+    let mut answered = 0;
+    let mut filled = 0;
+    let mut only_loose = 0;
+    let mut differences = Vec::new();
     for number in 0..QUERIES {
         let query = grammar.query();
         let theirs = prometheus.ask(&query);

@@ -126,7 +126,9 @@ impl Line {
         let mean_input = points.iter().map(|(input, _)| input).sum::<f64>() / count;
         let mean_peak = points.iter().map(|(_, peak)| peak).sum::<f64>() / count;
         // The sums of squares and of products, around the means.
-        let (mut of_inputs, mut of_peaks, mut of_both) = (0.0, 0.0, 0.0);
+        let mut of_inputs = 0.0;
+        let mut of_peaks = 0.0;
+        let mut of_both = 0.0;
         for (input, peak) in points {
             of_inputs += (input - mean_input) * (input - mean_input);
             of_peaks += (peak - mean_peak) * (peak - mean_peak);

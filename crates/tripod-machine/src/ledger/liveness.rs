@@ -108,7 +108,8 @@ impl Command {
             // A small command of a run does not ask.
             (entry.state, entry.started, entry.active) = (State::Running, arrived, arrived);
         }
-        let (own, processor_time) = (OwnEntry::new(entry), Duration::ZERO);
+        let own = OwnEntry::new(entry);
+        let processor_time = Duration::ZERO;
         Self {
             program,
             own,
@@ -182,7 +183,9 @@ impl Machine {
             .get(at + 1)
             .is_none_or(|next| next.is_done() || next.program.end == End::Replaced);
         let command = &mut self.commands[at];
-        let (rounds, state, end) = (command.rounds, command.own.entry.state, command.program.end);
+        let rounds = command.rounds;
+        let state = command.own.entry.state;
+        let end = command.program.end;
         command.run(self.now, tick);
         if command.is_done() && command.own.entry.state == State::Running {
             match end {
@@ -204,11 +207,13 @@ impl Machine {
         let mut machine = Self { commands: Vec::new(), now: PLENTY.now };
         let twins = programs.iter().filter(|program| program.end == End::Replaced);
         let mut coming = programs.iter().chain(twins).peekable();
-        let (mut tick, mut peak_bytes) = (TICK_MIN, 0);
+        let mut tick = TICK_MIN;
+        let mut peak_bytes = 0;
         while machine.now < PLENTY.now + ENDS_WITHIN {
             let member = machine.commands.len() as u64 + 1;
             machine.commands.extend(coming.next().map(|it| Command::new(*it, member, machine.now)));
-            let (count, mut has_changed) = (machine.commands.len(), coming.peek().is_some());
+            let count = machine.commands.len();
+            let mut has_changed = coming.peek().is_some();
             for at in (0..count).map(|at| if is_reversed { count - 1 - at } else { at }) {
                 has_changed |= !machine.commands[at].has_ended && machine.advance(at, tick);
             }

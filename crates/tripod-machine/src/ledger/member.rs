@@ -62,7 +62,8 @@ impl Member {
 
     /// Adds a command, or replaces the one with its number. Others see it after the next turn.
     pub fn add(&mut self, entry: Entry) {
-        let (user, pid) = (process::own_user(), std::process::id());
+        let user = process::own_user();
+        let pid = std::process::id();
         let is_nested = !self.viewer.settings().accounts;
         let mut entry = Entry { member: self.id, user, pid, is_nested, ..entry };
         if !entry.has_cap {
@@ -136,7 +137,8 @@ impl Member {
         self.lock_records()?;
         self.join_mirror();
         let was_woken = self.doorbell.as_ref().is_some_and(Doorbell::answer);
-        let (readings, mut entries) = (self.viewer.readings(), self.read()?);
+        let readings = self.viewer.readings();
+        let mut entries = self.read()?;
         self.own.values_mut().for_each(|own| own.entry.group = readings.group);
         if readings.available_bytes.max(readings.machine_available_bytes) < u64::MAX
             || self.entries().any(|entry| entry.budget_bytes == 0)

@@ -48,7 +48,8 @@ fn parse(value: &str) -> Option<(i32, bool)> {
 
 /// Where the runs within the nearest command around this process meet; `None` if that command has no entry.
 pub(super) fn directory_of_runs(outermost: &Directory) -> Option<Directory> {
-    let (mut directory, mut nearest) = (outermost.clone(), None);
+    let mut directory = outermost.clone();
+    let mut nearest = None;
     while let Some(outer) =
         enclosing_in(&directory).into_iter().flatten().find(|entry| !entry.is_nested)
     {

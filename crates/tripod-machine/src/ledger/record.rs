@@ -235,7 +235,8 @@ mod tests {
             load: 9,
             ..sample()
         };
-        let (record, mut expected) = (entry.encode(), sample().encode());
+        let record = entry.encode();
+        let mut expected = sample().encode();
         assert_eq!(expected[243..252], [0; 9]);
         expected[2] |= 0x40;
         expected[243..252].copy_from_slice(&[4, 3, 2, 1, 6, 5, 8, 7, 9]);

@@ -112,7 +112,8 @@ impl Default for Settings {
     fn default() -> Self {
         // The path does not use TMPDIR or XDG_RUNTIME_DIR, which differ between the terminals, services and cron jobs of a user.
         let own = format!("/tmp/tripod-share-{}", tripod_os::process::own_user());
-        let (directory, resources) = (Directory::Own(own.into()), Resources::default());
+        let directory = Directory::Own(own.into());
+        let resources = Resources::default();
         Self {
             accounts: true,
             is_enabled: true,
@@ -189,7 +190,9 @@ impl Settings {
             let Some(depth) = outer().map(|outer| outer.depth).max() else { continue };
             let nearest = outer().filter(|outer| outer.depth == depth);
             let pool = nearest.fold(0, |pool, outer| pool | outer.units) & used.pool;
-            let (name, count, units) = (used.name, used.count, pool.count_ones());
+            let name = used.name;
+            let count = used.count;
+            let units = pool.count_ones();
             if u32::from(count) > units {
                 let limited_by = "the command around this one has";
                 return Err(ResourceError::TooFew { name, count, limited_by, units });

@@ -95,7 +95,8 @@ impl Store {
     }
 
     fn new(directory: &Directory, folder: File, file: File) -> io::Result<Self> {
-        let (directory, shared_mode) = (directory.clone(), shared_mode(&folder)?);
+        let directory = directory.clone();
+        let shared_mode = shared_mode(&folder)?;
         let locks = ByteLocks::new(file, &folder, PREFIX)?;
         Ok(Self { directory, folder, locks, shared_mode, own: BTreeSet::new() })
     }

@@ -189,7 +189,8 @@ impl Viewer {
         let ahead = waiters.partition_point(|(_, entry)| {
             last_waiting.is_some_and(|own| entry.rank() < own.rank())
         });
-        let (mut living, mut swept) = (BTreeSet::new(), BTreeSet::new());
+        let mut living = BTreeSet::new();
+        let mut swept = BTreeSet::new();
         let mut check = |entries: &mut dyn Iterator<Item = &(usize, Entry)>, mut count: usize| {
             while let Some((slot, entry)) = entries.next().filter(|_| count > 0) {
                 if living.contains(&entry.member) || !store.sweep(*slot, Some(entry.member))? {

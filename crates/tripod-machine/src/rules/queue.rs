@@ -178,9 +178,11 @@ impl Pass<'_> {
 
     /// Sets the share of `entry` aside in each of its pools, and returns its claim.
     fn reserve(&mut self, entry: &Entry) -> Result<Entry, WaitCause> {
-        let (ledger, now) = (self.ledger, self.ledger.readings.now);
+        let ledger = self.ledger;
+        let now = self.ledger.readings.now;
         let pools = || entry.pools().filter(|pool| !ledger.is_exempt(entry, *pool));
-        let (mut need_bytes, mut obstacle) = (entry.need_bytes, None);
+        let mut need_bytes = entry.need_bytes;
+        let mut obstacle = None;
         for pool in pools() {
             match self.memory(pool).admit(entry, pool, ledger) {
                 Ok(bytes) => need_bytes = need_bytes.min(bytes),
@@ -195,7 +197,9 @@ impl Pass<'_> {
             }
             return Err(obstacle);
         }
-        let (state, started, active) = (State::Claiming, now, now);
+        let state = State::Claiming;
+        let started = now;
+        let active = now;
         let claim = Entry { state, need_bytes, started, active, is_growing: true, ..*entry };
         pools().for_each(|pool| self.memory(pool).add(&claim));
         Ok(claim)
@@ -210,7 +214,8 @@ impl PoolMemory {
     /// The need with which `entry` can start now, or why it cannot. A run that is alone, and the small commands of any run,
     /// never get here.
     fn admit(&self, entry: &Entry, pool: Pool, ledger: &LedgerView) -> Result<u64, WaitCause> {
-        let (supply, free_bytes) = (ledger.supply(pool), self.free_bytes(pool));
+        let supply = ledger.supply(pool);
+        let free_bytes = self.free_bytes(pool);
         if entry.starts_unasked() && entry.need_bytes == 0 {
             // Each may take a little before its pause, so hundreds at once have to take turns.
             let unasked = self.ending.iter().filter(|other| other.starts_unasked()).count() as u64;

@@ -36,7 +36,8 @@ pub(super) fn waits(member: u64, need: u64) -> Entry {
 
 /// A running command that still grows, with its need and what it uses.
 pub(super) fn runs(member: u64, need: u64, used: u64) -> Entry {
-    let (started, used_bytes) = (Duration::from_secs(900 + member), used * MIB);
+    let started = Duration::from_secs(900 + member);
+    let used_bytes = used * MIB;
     Entry {
         state: State::Running,
         started,
@@ -127,7 +128,8 @@ fn commands_start_by_priority_while_their_shares_fit() {
 
 #[test]
 fn small_commands_overtake_only_with_what_the_first_can_do_without() {
-    let (old, large) = (runs(1, 600, 0), waits(2, 1200));
+    let old = runs(1, 600, 0);
+    let large = waits(2, 1200);
     check_queue(
         PLENTY,
         &[old, large, waits(3, 300), waits(4, 300), waits(5, 100)],
@@ -172,7 +174,8 @@ fn a_command_that_waits_for_idle_ones_holds_up_nobody() {
 
 #[test]
 fn beside_lasting_commands_one_starts_beyond_the_budget_if_the_machine_has_the_memory() {
-    let (server, large) = (runs(1, 500, 500), waits(2, 1300));
+    let server = runs(1, 500, 500);
+    let large = waits(2, 1300);
     check_queue(available(1300), &[idle(server), large, waits(3, 1300)], &["starts", "memory"]);
     // The floor of 200 stays free beside a command that works.
     check_queue(available(1500), &[lasting(server), large], &["starts"]);
@@ -204,8 +207,8 @@ fn commands_of_a_pipeline_wait_only_briefly_for_each_other() {
 #[test]
 fn no_memory_is_kept_free_for_a_command_that_does_not_grow() {
     use State::{Paused, Running};
-    let (server, paused) =
-        (runs(1, 200, 200), |used| Entry { state: Paused, ..runs(2, 100, used) });
+    let server = runs(1, 200, 200);
+    let paused = |used| Entry { state: Paused, ..runs(2, 100, used) };
     // The last 16 MiB of a budget are its cushion.
     check_states(PLENTY, &[steady(server), paused(1383)], &[Running, Running]);
     check_states(PLENTY, &[steady(server), paused(1401)], &[Running, Paused]);
@@ -224,8 +227,9 @@ fn long_commands_take_turns_on_the_processors() {
     let suite = |member| takes(60, 1, waits(member, 1));
     check_queue(two, &[suite(1), suite(2), suite(3)], &["starts", "starts", "processors"]);
     let busy = Entry { load: 2, ..runs(1, 1, 1) };
-    let (short, sleeper, unknown) =
-        (takes(1, 2, waits(3, 1)), takes(60, 0, waits(4, 1)), waits(5, 1));
+    let short = takes(1, 2, waits(3, 1));
+    let sleeper = takes(60, 0, waits(4, 1));
+    let unknown = waits(5, 1);
     check_queue(
         two,
         &[busy, suite(2), short, sleeper, unknown],
@@ -279,11 +283,9 @@ fn a_nested_command_keeps_its_units_after_the_outer_one_has_ended() {
 
 #[test]
 fn nobody_but_a_nested_command_overtakes_with_a_resource() {
-    let (holder, both, one) = (
-        with_gpus(1, 0b01, runs(1, 1500, 0)),
-        with_gpus(2, 0, waits(2, 1)),
-        with_gpus(1, 0, waits(3, 500)),
-    );
+    let holder = with_gpus(1, 0b01, runs(1, 1500, 0));
+    let both = with_gpus(2, 0, waits(2, 1));
+    let one = with_gpus(1, 0, waits(3, 500));
     check_queue(PLENTY, &[holder, both, one], &["resource", "resource"]);
     let after = settled(PLENTY, &[holder, both, Entry { is_nested: true, ..one }]);
     assert_eq!((after[2].state, after[2].uses.0[0].units), (State::Running, 0b10));

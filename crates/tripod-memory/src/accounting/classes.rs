@@ -168,7 +168,8 @@ impl SizeClasses {
             let class = sizes.partition_point(|&size| size < len);
             if class < sizes.len() { class as u8 } else { NO_CLASS as u8 }
         };
-        let (mut first, mut last) = ([NO_CLASS as u8; STEPS], [0; STEPS]);
+        let mut first = [NO_CLASS as u8; STEPS];
+        let mut last = [0; STEPS];
         for (from, to) in runs() {
             let step = step(from);
             first[step] = first[step].min(class(from));

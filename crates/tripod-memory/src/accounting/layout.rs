@@ -102,8 +102,10 @@ impl ClassLayout {
     /// The slot that begins at `offset`, if one does.
     pub(crate) fn slot_at(&self, offset: usize) -> Option<u32> {
         let behind = offset.checked_sub(self.page_bytes)?;
-        let (span, within) = (behind / self.span_bytes, behind % self.span_bytes);
-        let (slot, rest) = (within / self.stride_bytes, within % self.stride_bytes);
+        let span = behind / self.span_bytes;
+        let within = behind % self.span_bytes;
+        let slot = within / self.stride_bytes;
+        let rest = within % self.stride_bytes;
         let exists = span < self.spans as usize && slot < self.slots_per_span as usize && rest == 0;
         exists.then(|| span as u32 * self.slots_per_span + slot as u32)
     }

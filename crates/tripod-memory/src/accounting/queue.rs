@@ -239,7 +239,8 @@ impl<W> Queue<W> {
         can_wait: bool,
         supply: Supply<'_>,
     ) -> Option<NodeId> {
-        let (plan, last) = (self.plan(supply), Ticket { priority: Reverse(0), arrival: u64::MAX });
+        let plan = self.plan(supply);
+        let last = Ticket { priority: Reverse(0), arrival: u64::MAX };
         supply.ledger.path(new.node).find(|&node| {
             plan.ahead_at(node).iter().any(|&first| {
                 let counts = can_wait

@@ -118,7 +118,8 @@ impl PoolAllocator {
 
     /// The length to acquire, so that the buffer is long enough and aligned.
     fn aligned_len(&self, layout: Layout) -> Option<usize> {
-        let (size, align) = (layout.size(), layout.align());
+        let size = layout.size();
+        let align = layout.align();
         let classes = &self.budget.engine().classes;
         let Some(class) = classes.class_of(size) else {
             return (align <= PAGE_BYTES_MIN).then_some(size);

@@ -156,7 +156,8 @@ impl Budget {
     /// ```
     /// # use tripod_memory::MemoryManager;
     /// let memory = MemoryManager::builder().budget_bytes(1000).build()?;
-    /// let (a, b) = (memory.budget("a").create()?, memory.budget("b").create()?);
+    /// let a = memory.budget("a").create()?;
+    /// let b = memory.budget("b").create()?;
     /// let reservation = a.try_reserve(1000)?;
     /// reservation.grow(200);
     /// assert_eq!(b.overdraft_bytes(), 200);
@@ -177,7 +178,8 @@ impl Budget {
     /// let memory = MemoryManager::builder().build()?;
     /// let ingest = memory.budget("ingest").create()?;
     /// let parse = ingest.budget("parse").create()?;
-    /// let (buffer, reservation) = (ingest.acquire(4096)?, parse.try_reserve(1000)?);
+    /// let buffer = ingest.acquire(4096)?;
+    /// let reservation = parse.try_reserve(1000)?;
     /// assert_eq!((ingest.used_bytes(), parse.used_bytes()), (5096, 1000));
     /// drop((buffer, reservation));
     /// assert_eq!(ingest.used_bytes(), 0);
@@ -630,7 +632,8 @@ impl BudgetBuilder {
     /// ```
     /// # use tripod_memory::MemoryManager;
     /// let memory = MemoryManager::builder().budget_bytes(1000).build()?;
-    /// let (all, some) = (memory.budget("all"), memory.budget("some").limit_bytes(400));
+    /// let all = memory.budget("all");
+    /// let some = memory.budget("some").limit_bytes(400);
     /// assert_eq!((all.create()?.limit_bytes(), some.create()?.limit_bytes()), (1000, 400));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```

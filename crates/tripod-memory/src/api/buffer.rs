@@ -247,7 +247,8 @@ impl Buffer {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn spare_capacity(&mut self) -> &mut [u8] {
-        let (len, room) = (self.len(), self.room());
+        let len = self.len();
+        let room = self.room();
         // SAFETY: the visible bytes are part of the slot.
         let spare = unsafe { self.slot.add(len) };
         // SAFETY: the slot has `room` initialised bytes, and they belong only to this buffer.
@@ -381,7 +382,8 @@ fn release_to_engine(slot: NonNull<u8>, packed: u64) {
         parts.clear();
         parts.spare_capacity().fill(0);
     }
-    let (class, node) = (parts.class(), parts.node());
+    let class = parts.class();
+    let node = parts.node();
     // The header is on a page of its own, which is seldom in the processor's caches.
     let engine = || mapping::header(slot).engine();
     let entry = match Buffer::entry(packed) {

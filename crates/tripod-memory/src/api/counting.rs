@@ -31,7 +31,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 pub use self::allocator::CountingAllocator;
 pub use self::charge::AccountCharge;
-use self::table::Table;
+use self::table::ChunkedArray;
 use self::tally::Tally;
 
 /// Set in the tag of an [`AllocationAccount`]. The other bits are its index in [`STATIC_ACCOUNTS`].
@@ -39,7 +39,7 @@ const STATIC: u32 = 1 << 31;
 /// The tag of memory that is not counted.
 const UNCOUNTED: u32 = 0;
 
-static STATIC_ACCOUNTS: Table<OnceLock<&'static AllocationAccount>> = Table::new();
+static STATIC_ACCOUNTS: ChunkedArray<OnceLock<&'static AllocationAccount>> = ChunkedArray::new();
 
 /// The sums of the static account with this tag.
 fn tally_of(tag: u32) -> Option<&'static Tally> {

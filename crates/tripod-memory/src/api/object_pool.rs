@@ -147,7 +147,8 @@ impl<T: Send + 'static> ObjectPool<T> {
     /// ```
     /// # use tripod_memory::ObjectPool;
     /// let pool = ObjectPool::builder(String::new).build()?;
-    /// let (first, second) = (pool.take(), pool.take());
+    /// let first = pool.take();
+    /// let second = pool.take();
     /// drop(first);
     /// assert_eq!((pool.stats().idle, pool.stats().out), (1, 1));
     /// # drop(second);

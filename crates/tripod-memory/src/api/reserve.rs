@@ -89,7 +89,8 @@ impl Reserve {
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// let memory = MemoryManager::builder().budget_bytes(1000).build()?;
     /// let held = memory.reserve(1000).await?;
-    /// let (first, second) = (memory.reserve(600), memory.reserve(600).priority(1));
+    /// let first = memory.reserve(600);
+    /// let second = memory.reserve(600).priority(1);
     /// let served = std::sync::Mutex::new(Vec::new());
     /// let note = |name, reserve: tripod_memory::Reserve| {
     ///     let served = &served;
@@ -232,7 +233,8 @@ impl Reservation {
     /// ```
     /// # use tripod_memory::{MemoryManager, ReserveError};
     /// let memory = MemoryManager::builder().budget_bytes(1000).build()?;
-    /// let (reservation, other) = (memory.try_reserve(600)?, memory.try_reserve(200)?);
+    /// let reservation = memory.try_reserve(600)?;
+    /// let other = memory.try_reserve(200)?;
     /// reservation.try_grow(200)?;
     /// let refused = reservation.try_grow(100).unwrap_err();
     /// assert!(matches!(refused, ReserveError::WouldWait { free_bytes: 0, .. }));
@@ -315,7 +317,8 @@ impl Reservation {
     /// ```
     /// # use tripod_memory::MemoryManager;
     /// let memory = MemoryManager::builder().budget_bytes(1000).build()?;
-    /// let (ending, growing) = (memory.try_reserve(600)?, memory.try_reserve(400)?);
+    /// let ending = memory.try_reserve(600)?;
+    /// let growing = memory.try_reserve(400)?;
     /// assert_eq!(ending.move_to(&growing, 100), 100);
     /// assert_eq!((ending.bytes(), growing.bytes()), (500, 500));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -357,7 +360,8 @@ impl Drop for Reservation {
         let (Record { engine, entry, node, .. }, bytes) = (&*self.record, self.bytes());
         engine.leaks.forget_reservation(&self.note);
         // Copies: the budget may be removed as soon as its bytes are released.
-        let (entry, node) = (*entry, *node);
+        let entry = *entry;
+        let node = *node;
         let is_left = local::with_cache(entry, |cache| cache.unreserve_last(node, bytes));
         if is_left != Some(true) {
             release_to_engine(self.record, bytes);

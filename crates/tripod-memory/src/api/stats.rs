@@ -115,7 +115,8 @@ impl MemoryStats {
     /// ```
     /// # use tripod_memory::MemoryManager;
     /// let memory = MemoryManager::builder().build()?;
-    /// let (held, returned) = (memory.acquire(4096)?, memory.acquire(4096)?);
+    /// let held = memory.acquire(4096)?;
+    /// let returned = memory.acquire(4096)?;
     /// assert_eq!(memory.stats().fragmentation(), 1.0);
     /// drop(returned);
     /// assert_eq!(memory.stats().fragmentation(), 2.0);

@@ -28,7 +28,8 @@ impl Wait {
     /// Submits or queries `request`. It is ready when the request [is next](Progress::Next).
     pub(super) fn poll(&mut self, request: Request, cx: &Context<'_>) -> Poll<Result<(), Failure>> {
         // Cloned before the lock is taken, because a waker is user code.
-        let (waker, engine) = (cx.waker().clone(), self.budget.engine());
+        let waker = cx.waker().clone();
+        let engine = self.budget.engine();
         let ticket = match std::mem::replace(&mut self.stage, Stage::Done) {
             Stage::Queued(_, ticket) => Some(ticket),
             _ => engine.join_queue(request, self.priority)?,

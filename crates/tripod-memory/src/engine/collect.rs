@@ -183,7 +183,8 @@ impl Engine {
     /// Advances the tick; returns the old and the new one if it changed.
     fn advance(&self, now: Instant) -> Option<(u64, u64)> {
         let mut state = self.lock();
-        let (from, to) = (state.collection.tick, self.ttl.tick_at(now));
+        let from = state.collection.tick;
+        let to = self.ttl.tick_at(now);
         state.collection.tick = to.max(from);
         (to > from).then_some((from, to))
     }

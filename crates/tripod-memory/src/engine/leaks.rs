@@ -15,7 +15,7 @@ use crate::engine::Engine;
 mod table;
 
 #[cfg(debug_assertions)]
-use table::Table;
+use table::LeakTable;
 
 /// Where memory was requested; empty in a release build.
 #[cfg(debug_assertions)]
@@ -160,7 +160,7 @@ pub(crate) struct Note {
 #[derive(Debug, Default)]
 pub(crate) struct Leaks {
     #[cfg(debug_assertions)]
-    table: Table,
+    table: LeakTable,
 }
 
 #[cfg(debug_assertions)]

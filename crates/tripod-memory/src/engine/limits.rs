@@ -19,7 +19,8 @@ pub(crate) struct Standing {
 
 impl Standing {
     pub(super) fn new(limit_bytes: u64, above: Option<Arc<Self>>) -> Arc<Self> {
-        let (limit_bytes, excess_bytes) = (AtomicU64::new(limit_bytes), AtomicU64::new(0));
+        let limit_bytes = AtomicU64::new(limit_bytes);
+        let excess_bytes = AtomicU64::new(0);
         Arc::new(Self { limit_bytes, excess_bytes, above })
     }
 

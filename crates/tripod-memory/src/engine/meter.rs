@@ -199,7 +199,8 @@ impl Meter {
 
     /// Exports a size class on its first use. Unused classes have no series.
     pub(crate) fn watch_class(&self, engine: &Weak<Engine>, class: usize) {
-        let (word, bit) = (&self.classes.watched[class / 64], 1 << (class % 64));
+        let word = &self.classes.watched[class / 64];
+        let bit = 1 << (class % 64);
         // These accesses only decide who registers the series, so they are Relaxed.
         if word.load(Ordering::Relaxed) & bit != 0 || !has_memory(SERIES_BYTES) {
             return;
@@ -265,10 +266,13 @@ impl Meter {
         engine: &Arc<Engine>,
         record: &Arc<Record>,
     ) -> Result<(), LabelError> {
-        let (engine, budget) = (Arc::downgrade(engine), Arc::downgrade(record));
-        let (node, standing) = (record.node, record.standing.clone());
+        let engine = Arc::downgrade(engine);
+        let budget = Arc::downgrade(record);
+        let node = record.node;
+        let standing = record.standing.clone();
         let watch = |family: &Family<Gauge>, read: fn(&Engine, NodeId) -> u64| {
-            let (engine, budget) = (engine.clone(), budget.clone());
+            let engine = engine.clone();
+            let budget = budget.clone();
             family.observe(&[&record.path], move || {
                 let engine = engine.upgrade()?;
                 // Another budget may have the node of one that was removed.

@@ -127,7 +127,8 @@ fn check_a_buffer_that_comes_back_frees_a_reservation(is_attached: bool) {
         let buffer = memory.acquire(PAGE).unwrap();
         let (flag, waker) = Flag::new();
         let waiter = thread::spawn({
-            let (memory, waker) = (memory.clone(), waker.clone());
+            let memory = memory.clone();
+            let waker = waker.clone();
             move || {
                 let mut reserve = memory.reserve(1);
                 let first = poll(&mut reserve, &waker);
@@ -275,7 +276,8 @@ fn waits_for_a_buffer_and_a_reservation_both_end() {
         let held = memory.acquire(PAGE).unwrap();
         let (flag, waker) = Flag::new();
         let waiter = thread::spawn({
-            let (memory, waker) = (memory.clone(), waker.clone());
+            let memory = memory.clone();
+            let waker = waker.clone();
             move || {
                 let mut request = Box::pin(memory.acquire_when_free(PAGE));
                 let first = request.as_mut().poll(&mut Context::from_waker(&waker));
@@ -317,7 +319,8 @@ fn a_buffer_that_comes_back_to_a_cache_ends_an_overdraft() {
     model(|| {
         let memory = manager(2);
         attach(&memory);
-        let (buffer, grown) = (memory.acquire(PAGE).unwrap(), memory.try_reserve(1).unwrap());
+        let buffer = memory.acquire(PAGE).unwrap();
+        let grown = memory.try_reserve(1).unwrap();
         let grower = thread::spawn(move || {
             grown.grow(2 * PAGE as u64 - 1);
             grown

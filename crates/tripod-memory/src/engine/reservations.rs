@@ -89,7 +89,8 @@ impl Engine {
         bytes: u64,
     ) -> u64 {
         let mut state = self.lock();
-        let (left, right) = (from.load(Ordering::Relaxed), to.load(Ordering::Relaxed));
+        let left = from.load(Ordering::Relaxed);
+        let right = to.load(Ordering::Relaxed);
         let moved = bytes.min(left);
         state.set_held(node, from, left, left - moved);
         state.set_held(node, to, right, right + moved);

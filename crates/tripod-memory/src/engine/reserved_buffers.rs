@@ -27,7 +27,8 @@ impl Engine {
         if size.class == NO_CLASS {
             return self.acquire_reserved_large(payer, size.capacity_bytes, len);
         }
-        let (class, bytes) = (size.class, size.capacity_bytes);
+        let class = size.class;
+        let bytes = size.capacity_bytes;
         let span_bytes = self.layouts[class].span_bytes as u64;
         let pay = |state: &mut State| {
             let is_free = state.arenas[class].sums().free_slots > 0;

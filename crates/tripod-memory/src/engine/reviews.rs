@@ -172,7 +172,8 @@ impl Engine {
     /// Describes a request for a scheduler whose tasks reserve at `holder`; `None` if it waits no more.
     pub(crate) fn waiting_request(&self, ticket: Ticket, holder: NodeId) -> Option<WaitingRequest> {
         let state = self.lock();
-        let (ledger, queue) = (&state.ledger, &state.waiting.queue);
+        let ledger = &state.ledger;
+        let queue = &state.waiting.queue;
         let request = queue.request(ticket)?;
         let common = || ledger.path(request.node).filter(|&node| ledger.is_on_path(node, holder));
         let leaves =
@@ -199,8 +200,8 @@ impl Engine {
             .path(node)
             .find_map(|node| queue.standing(node).filter(|it| it.age_ns >= STANDSTILL_NS))?;
         let request = queue.request(standing.first)?;
-        let (sort, seconds) =
-            (if request.is_buffer() { "buffer" } else { "reservation" }, standing.age_ns / TURN_NS);
+        let sort = if request.is_buffer() { "buffer" } else { "reservation" };
+        let seconds = standing.age_ns / TURN_NS;
         drop(state);
         Some(format!(
             "the queue for memory has stood still for {seconds} s, at a {sort} of {} bytes: {}",
@@ -213,8 +214,9 @@ impl Engine {
         let mut state = self.lock();
         let used = state.with_queue(|_, supply| supply.used(node));
         let State { ledger, records, reviews, .. } = &*state;
-        let (path, limit, reserved) =
-            (&records[node].path, ledger.limit(node), ledger.reserved(node));
+        let path = &records[node].path;
+        let limit = ledger.limit(node);
+        let reserved = ledger.reserved(node);
         let mut parts = vec![format!(
             "of the {limit} bytes of budget `{path}`, reservations hold {reserved} and buffers {}",
             used.saturating_sub(reserved)

@@ -111,7 +111,8 @@ impl Engine {
     #[cfg(not(debug_assertions))]
     pub(crate) fn out(&self) -> (u64, u64, u64) {
         let state = self.lock();
-        let (mut buffers, mut bytes) = (state.large.count, state.large.bytes);
+        let mut buffers = state.large.count;
+        let mut bytes = state.large.bytes;
         for class in 0..self.layouts.len() {
             let sums = self.class_sums_of(&state, class);
             buffers += sums.used / sums.size as u64;

@@ -370,7 +370,8 @@ mod tests {
     fn a_wait_that_moves_to_another_task_wakes_only_that_one() {
         let publisher = Publisher::new(Pressure::default());
         let mut subscription = publisher.subscribe();
-        let (first, second) = (Arc::new(Wakes::default()), Arc::new(Wakes::default()));
+        let first = Arc::new(Wakes::default());
+        let second = Arc::new(Wakes::default());
         let mut changed = subscription.changed();
         for wakes in [&first, &second] {
             let waker = Waker::from(wakes.clone());

@@ -38,7 +38,8 @@ fn can_fold() -> bool {
 /// xⁿ modulo the polynomial; the lowest bit is the highest power.
 #[cfg(all(target_arch = "x86_64", not(miri)))]
 const fn power(n: usize) -> u64 {
-    let (mut power, mut step) = (1_u64 << 63, 0);
+    let mut power = 1_u64 << 63;
+    let mut step = 0;
     while step < n {
         power = power >> 1 ^ POLYNOMIAL & (power & 1).wrapping_neg();
         step += 1;
@@ -70,8 +71,8 @@ fn folded(steps: &[[u8; STEP]]) -> u64 {
     fn moved_on<const BITS: usize>(lane: __m128i) -> __m128i {
         let by = const { [power(BITS + 64 - 1) as i64, power(BITS - 1) as i64] };
         let by = _mm_set_epi64x(by[1], by[0]);
-        let (low, high) =
-            (_mm_clmulepi64_si128::<0x00>(lane, by), _mm_clmulepi64_si128::<0x11>(lane, by));
+        let low = _mm_clmulepi64_si128::<0x00>(lane, by);
+        let high = _mm_clmulepi64_si128::<0x11>(lane, by);
         _mm_xor_si128(low, high)
     }
 

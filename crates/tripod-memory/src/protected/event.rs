@@ -17,7 +17,8 @@ use crate::engine::meter::MeterError;
 /// # use tripod_memory::protected::ProtectedPool;
 /// # let memory = MemoryManager::builder().build()?;
 /// # let pool = ProtectedPool::builder("index", memory.root()).blocks(16).build()?;
-/// let (first, second) = (pool.acquire()?, pool.acquire()?);
+/// let first = pool.acquire()?;
+/// let second = pool.acquire()?;
 /// assert_ne!(first.id(), second.id());
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```

@@ -94,7 +94,8 @@ impl Pages {
     /// The stripe and lane of the block at an address; `None` if there is none.
     pub(super) fn place_of(&self, address: usize) -> Option<(usize, usize)> {
         let offset = address.checked_sub(self.base.get().addr().get())?;
-        let (lane, stripe) = (offset / self.lane_stride, offset % self.lane_stride / BLOCK_BYTES);
+        let lane = offset / self.lane_stride;
+        let stripe = offset % self.lane_stride / BLOCK_BYTES;
         (lane < self.lanes && stripe < self.stripes).then_some((stripe, lane))
     }
 

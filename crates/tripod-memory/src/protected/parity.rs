@@ -75,9 +75,11 @@ widest! {
 
 #[inline(always)]
 fn encode_body(data: &[&Block], p: &mut Block, q: &mut Block) {
-    let (p, q) = (p.as_chunks_mut::<STEP>().0, q.as_chunks_mut::<STEP>().0);
+    let p = p.as_chunks_mut::<STEP>().0;
+    let q = q.as_chunks_mut::<STEP>().0;
     for at in (0..BLOCK_BYTES / STEP).step_by(CHAINS) {
-        let (mut sums, mut weighted) = ([[0; STEP]; CHAINS], [[0; STEP]; CHAINS]);
+        let mut sums = [[0; STEP]; CHAINS];
+        let mut weighted = [[0; STEP]; CHAINS];
         // From the last to the first, so that each step doubles the previous sum. This needs no tables.
         for block in data.iter().rev() {
             let bytes = &block.as_chunks::<STEP>().0[at..at + CHAINS];
@@ -95,7 +97,9 @@ fn encode_body(data: &[&Block], p: &mut Block, q: &mut Block) {
 #[inline(always)]
 fn add_times_body(factor: u8, bytes: &[u8], total: &mut [u8]) {
     for (bytes, total) in bytes.as_chunks::<STEP>().0.iter().zip(total.as_chunks_mut::<STEP>().0) {
-        let (mut power, mut rest, mut added) = (*bytes, factor, *total);
+        let mut power = *bytes;
+        let mut rest = factor;
+        let mut added = *total;
         loop {
             if rest & 1 == 1 {
                 added = sum(added, power);
@@ -136,7 +140,8 @@ const fn double(value: u8) -> u8 {
 
 /// 2 to the power of `exponent`: the factor of member `exponent` in Q.
 pub(super) const fn weight(exponent: usize) -> u8 {
-    let (mut power, mut step) = (1, 0);
+    let mut power = 1;
+    let mut step = 0;
     while step < exponent {
         power = double(power);
         step += 1;
@@ -145,7 +150,9 @@ pub(super) const fn weight(exponent: usize) -> u8 {
 }
 
 const fn product(left: u8, right: u8) -> u8 {
-    let (mut power, mut rest, mut sum) = (left, right, 0);
+    let mut power = left;
+    let mut rest = right;
+    let mut sum = 0;
     while rest != 0 {
         if rest & 1 == 1 {
             sum ^= power;
@@ -159,7 +166,8 @@ const fn product(left: u8, right: u8) -> u8 {
 /// The multiplicative inverse of `value`, which is not 0.
 const fn inverse(value: u8) -> u8 {
     // The order of every element except 0 divides 255, so its 254th power is its inverse.
-    let (mut power, mut step) = (1, 0);
+    let mut power = 1;
+    let mut step = 0;
     while step < 254 {
         power = product(power, value);
         step += 1;
@@ -226,7 +234,8 @@ impl Lost {
 
     /// With a + b = p and a·x + b·y = q: a = (q + y·p) / (x + y).
     fn restore_two(&self, column: &mut [&mut [u8]], one: usize, other: usize) {
-        let (x, y) = (weight(one), weight(other));
+        let x = weight(one);
+        let y = weight(other);
         let mut p = self.rest(column, self.data, |_| 1);
         let mut q = self.rest(column, self.data + 1, weight);
         add_times(y, &p, &mut q);
@@ -246,7 +255,8 @@ mod tests {
     fn stripe(data: usize, random: &mut Random) -> Vec<Block> {
         let mut blocks: Vec<Block> =
             (0..data).map(|_| std::array::from_fn(|_| random.below(256) as u8)).collect();
-        let (mut p, mut q) = ([0; BLOCK_BYTES], [0; BLOCK_BYTES]);
+        let mut p = [0; BLOCK_BYTES];
+        let mut q = [0; BLOCK_BYTES];
         encode(&blocks.iter().collect::<Vec<_>>(), &mut p, &mut q);
         blocks.extend([p, q]);
         blocks
@@ -274,7 +284,8 @@ mod tests {
         let blocks = stripe(16, &mut Random(7));
         let data: Vec<&Block> = blocks[..16].iter().collect();
         for width in WIDTHS {
-            let (mut p, mut q) = ([0; BLOCK_BYTES], [0; BLOCK_BYTES]);
+            let mut p = [0; BLOCK_BYTES];
+            let mut q = [0; BLOCK_BYTES];
             encode_within(width, &data, &mut p, &mut q);
             assert!(blocks[16] == p && blocks[17] == q, "{width} differs from the widest");
         }

@@ -200,7 +200,8 @@ impl Stripe {
         }
         let zeroes = [0; BLOCK_BYTES];
         let counted = |member| if self.lost.has(member) { &zeroes } else { &self.blocks[member] };
-        let (mut p, mut q) = ([0; BLOCK_BYTES], [0; BLOCK_BYTES]);
+        let mut p = [0; BLOCK_BYTES];
+        let mut q = [0; BLOCK_BYTES];
         parity::encode(&(0..data).map(counted).collect::<Vec<_>>(), &mut p, &mut q);
         let mut changed = Members::default();
         for (member, right) in (data..data + parity).zip([p, q]) {

@@ -52,7 +52,8 @@ mod tests {
 
     #[test]
     fn the_third_repair_within_a_day_retires_a_page() {
-        let (mut repair_history, start) = (RepairHistory::new(20), Instant::now());
+        let mut repair_history = RepairHistory::new(20);
+        let start = Instant::now();
         let mut after = |hours: u64, lane| {
             repair_history.repaired(
                 start + Duration::from_secs(hours * 60 * 60),
@@ -70,7 +71,8 @@ mod tests {
 
     #[test]
     fn the_history_is_bounded() {
-        let (mut repair_history, now) = (RepairHistory::new(10), Instant::now());
+        let mut repair_history = RepairHistory::new(10);
+        let now = Instant::now();
         let page = |stripe| BlockPosition { stripe, lane: 0 };
         repair_history.retired(page(0));
         (0..3 * HISTORY_MAX)

@@ -53,7 +53,8 @@ impl ScrubSchedule {
         let count = usize::try_from(due).unwrap_or(usize::MAX).min(self.stripes);
         self.done =
             if due > self.stripes as u128 { now } else { self.done + self.step * count as u32 };
-        let (first, stripes) = (self.next, self.stripes);
+        let first = self.next;
+        let stripes = self.stripes;
         self.next = (first + count) % stripes;
         (first..first + count).map(move |stripe| stripe % stripes)
     }
@@ -157,7 +158,8 @@ mod tests {
 
     #[test]
     fn a_large_pool_goes_by_its_rate() {
-        let (start, stripe_bytes) = (Instant::now(), 18 * 4096);
+        let start = Instant::now();
+        let stripe_bytes = 18 * 4096;
         let mut schedule =
             ScrubSchedule::new(start, 1 << 20, stripe_bytes, 100 * stripe_bytes as u64);
         assert_eq!(taken(&mut schedule, start + Duration::from_millis(1005)).len(), 100);

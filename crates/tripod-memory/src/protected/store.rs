@@ -240,7 +240,8 @@ impl Store {
 
     fn put_parity(&self, stripe: usize, data: &[&Block]) {
         if self.shape.parity > 0 {
-            let (mut p, mut q) = ([0; BLOCK_BYTES], [0; BLOCK_BYTES]);
+            let mut p = [0; BLOCK_BYTES];
+            let mut q = [0; BLOCK_BYTES];
             parity::encode(data, &mut p, &mut q);
             for (index, sum) in [p, q].iter().enumerate().take(self.shape.parity) {
                 self.put(BlockPosition { stripe, lane: self.shape.data + index }, sum);
@@ -447,7 +448,8 @@ impl Generation {
     #[inline]
     fn get(&self) -> u32 {
         let word = self.0.load(Ordering::Relaxed);
-        let (second, third) = (word >> Self::BITS, word >> (2 * Self::BITS));
+        let second = word >> Self::BITS;
+        let third = word >> (2 * Self::BITS);
         let vote = word & second | second & third | word & third;
         vote as u32 & ((1 << Self::BITS) - 1)
     }

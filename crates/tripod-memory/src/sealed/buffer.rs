@@ -53,7 +53,8 @@ pub(super) struct Sealed {
 /// # let memory = MemoryManager::builder().build()?;
 /// let vault = Vault::builder(memory.root()).key_slots(0).build()?;
 /// let pool = vault.pool(memory.root());
-/// let (first, last) = (pool.write(9, |_| ())?, pool.write(9, |_| ())?);
+/// let first = pool.write(9, |_| ())?;
+/// let last = pool.write(9, |_| ())?;
 /// assert_eq!(first.shred(), Shredded::Ciphertext { sharing: 1 });
 /// assert_eq!(last.shred(), Shredded::Key);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -157,7 +158,8 @@ impl SealedBuffer {
     }
 
     fn decrypt(&self) -> Result<Box<Window>, AccessError> {
-        let (pool_ref, vault) = (&self.pool_ref, &self.pool_ref.vault);
+        let pool_ref = &self.pool_ref;
+        let vault = &self.pool_ref.vault;
         vault.check_here().map_err(|_| AccessError::Forked)?;
         let Sealed { lease, sealing: (number, tag), due } = self.sealed();
         if pool_ref.is_over(*due) {
@@ -186,7 +188,8 @@ impl SealedBuffer {
 
     /// Seals new contents, with a new key if this one is old.
     fn seal_again(&mut self, contents: &[u8]) {
-        let (pool_ref, vault) = (&self.pool_ref, &self.pool_ref.vault);
+        let pool_ref = &self.pool_ref;
+        let vault = &self.pool_ref.vault;
         let Some(sealed) = &mut self.sealed else { unreachable!("{ENDED}") };
         // Expired contents must not return with a new key; the next `open` reports them as expired.
         if pool_ref.is_over(sealed.due) || !vault.table.is_alive(&sealed.lease) {
@@ -232,7 +235,8 @@ impl SealedBuffer {
     }
 
     fn take_own_key(&mut self) -> io::Result<Shredded> {
-        let (pool_ref, vault) = (&self.pool_ref, &self.pool_ref.vault);
+        let pool_ref = &self.pool_ref;
+        let vault = &self.pool_ref.vault;
         let Some(sealed) = &mut self.sealed else { unreachable!("{ENDED}") };
         let sharing = vault.table.renew(&mut sealed.lease, pool_ref.due())?;
         vault.meter.rekeys.inc();
@@ -250,7 +254,9 @@ impl SealedBuffer {
     /// # let memory = MemoryManager::builder().build()?;
     /// let vault = Vault::builder(memory.root()).key_slots(1).build()?;
     /// let pool = vault.pool(memory.root());
-    /// let (own, shared, other) = (pool.write(9, |_| ())?, pool.write(9, |_| ())?, pool.write(9, |_| ())?);
+    /// let own = pool.write(9, |_| ())?;
+    /// let shared = pool.write(9, |_| ())?;
+    /// let other = pool.write(9, |_| ())?;
     /// assert_eq!(own.shred(), Shredded::Key);
     /// assert_eq!(shared.shred(), Shredded::Ciphertext { sharing: 1 });
     /// assert_eq!(other.shred(), Shredded::Key);
@@ -291,7 +297,8 @@ impl SealedBuffer {
     }
 
     pub(super) fn swap_ciphertext(&mut self, other: &mut Self) {
-        let (own, foreign) = (self.copy_ciphertext(), other.copy_ciphertext());
+        let own = self.copy_ciphertext();
+        let foreign = other.copy_ciphertext();
         self.write_ciphertext(&foreign.0, Some(foreign.1));
         other.write_ciphertext(&own.0, Some(own.1));
     }

@@ -147,7 +147,8 @@ mod real {
                 unsafe { aegis_encrypt(text, text, bytes.len(), key, nonce, bound) }
             }
             Suite::Aes256Gcm => {
-                let (nonce, bound) = (gcm_nonce(nonce), Aad::from(bound));
+                let nonce = gcm_nonce(nonce);
+                let bound = Aad::from(bound);
                 let tag = gcm(key).seal_in_place_separate_tag(nonce, bound, bytes).expect(TOO_LONG);
                 tag.as_ref().try_into().expect("tags of GCM have 16 bytes")
             }
@@ -168,7 +169,9 @@ mod real {
                 aegis_encrypt(to.as_mut_ptr(), from.as_ptr(), from.len(), key, nonce, bound)
             },
             Suite::Aes256Gcm => {
-                let (nonce, bound, mut tag) = (gcm_nonce(nonce), Aad::from(bound), [0; TAG_BYTES]);
+                let nonce = gcm_nonce(nonce);
+                let bound = Aad::from(bound);
+                let mut tag = [0; TAG_BYTES];
                 gcm(key)
                     .seal_out_of_place_scatter(nonce, bound, from, to, &[], &mut tag)
                     .expect(TOO_LONG);

@@ -112,7 +112,8 @@ pub use self::stream::{EnvelopeReader, EnvelopeWriter};
 /// use tripod_memory::sealed::{Identity, Opener, Sealer};
 ///
 /// let memory = MemoryManager::builder().build()?;
-/// let (ours, theirs) = (Identity::generate()?, Identity::generate()?);
+/// let ours = Identity::generate()?;
+/// let theirs = Identity::generate()?;
 /// let sealer = Sealer::new([ours.recipient(), theirs.recipient()])?;
 /// let envelope = sealer.export(b"a plan", memory.root())?;
 /// assert_eq!(&*Opener::new([theirs]).import(&envelope, memory.root())?.buffer, b"a plan");
@@ -250,7 +251,8 @@ impl fmt::Debug for Sealer {
 /// # use tripod_memory::MemoryManager;
 /// # use tripod_memory::sealed::{Identity, OpenError, Opener, Sealer};
 /// # let memory = MemoryManager::builder().build()?;
-/// let (ours, theirs) = (Identity::generate()?, Identity::generate()?);
+/// let ours = Identity::generate()?;
+/// let theirs = Identity::generate()?;
 /// let envelope = Sealer::new([theirs.recipient()])?.export(b"a plan", memory.root())?;
 /// let refused = Opener::new([ours]).import(&envelope, memory.root()).unwrap_err();
 /// assert!(matches!(refused, OpenError::NoKey { recipients } if recipients == [theirs.recipient().id()]));

@@ -109,7 +109,8 @@ impl Recipient {
     /// # Examples
     /// ```
     /// # use tripod_memory::sealed::Identity;
-    /// let (one, other) = (Identity::generate()?, Identity::generate()?);
+    /// let one = Identity::generate()?;
+    /// let other = Identity::generate()?;
     /// assert_ne!(one.recipient().id(), other.recipient().id());
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```

@@ -55,7 +55,8 @@ impl Meter {
 
     /// Exports the state of a vault.
     pub(super) fn watch(metrics: &MetricsCollector, inner: &Arc<Inner>) -> Result<(), MeterError> {
-        let (name, inner) = (inner.name.clone(), Arc::downgrade(inner));
+        let name = inner.name.clone();
+        let inner = Arc::downgrade(inner);
         let keys = metrics.gauge(
             "tripod_memory_vault_keys",
             "Sealed buffers with their own and with shared keys, and free slots for keys.",

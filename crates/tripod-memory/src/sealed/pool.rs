@@ -125,9 +125,11 @@ impl SealedPool {
         if !spare.is_empty() {
             spare.zeroize();
         }
-        let (pool_ref, len) = (self.pool_ref(), buffer.len());
+        let pool_ref = self.pool_ref();
+        let len = buffer.len();
         let sealed = pool_ref.begin(len, |lease, due| {
-            let (vault, name) = (&pool_ref.vault, lease.name());
+            let vault = &pool_ref.vault;
+            let name = lease.name();
             vault.table.seal(lease, due, |key, nonce| {
                 let number = nonce.number();
                 let bound = pool_ref.bound(name, number, len);

@@ -51,7 +51,7 @@ pub(super) const NEVER: u64 = u64::MAX;
 
 /// The table of a vault's keys.
 #[derive(Debug)]
-pub(super) struct Table {
+pub(super) struct KeyTable {
     /// The keys, followed by a reservoir of random bytes for each shard.
     pages: Pages,
     /// The slots of single buffers, then the shared ones.
@@ -120,7 +120,7 @@ impl Lease {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct KeyWiped;
 
-impl Table {
+impl KeyTable {
     pub(super) fn new(keys: u32, required: PageProtection) -> Result<Self, SecretError> {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let shards = processors.next_power_of_two().min(SHARDS_MAX);
@@ -155,7 +155,8 @@ impl Table {
     }
 
     fn take_own(&self, due: u64) -> io::Result<Option<Lease>> {
-        let (home, count) = (self.home(), self.shards.len());
+        let home = self.home();
+        let count = self.shards.len();
         for index in (home..count).chain(0..home) {
             let mut shard = self.shards[index].lock();
             if let Some(&slot) = shard.free.last() {
@@ -180,7 +181,8 @@ impl Table {
             let own = self.take_own(due)?.ok_or_else(used_up)?;
             return Ok(self.release(mem::replace(lease, own)));
         }
-        let (slot, home) = (lease.slot as usize, self.home());
+        let slot = lease.slot as usize;
+        let home = self.home();
         let due = lease.is_watched.then_some(due);
         self.begin((home, &mut self.shards[home].lock()), slot, due)?;
         let epoch = self.epoch.load(Ordering::Relaxed);
@@ -204,7 +206,8 @@ impl Table {
 
     fn share(&self, due: u64) -> io::Result<Lease> {
         let mut shared = lock(&self.shared);
-        let (own, epoch) = (self.slots.len() - SHARED, self.epoch.load(Ordering::Relaxed));
+        let own = self.slots.len() - SHARED;
+        let epoch = self.epoch.load(Ordering::Relaxed);
         let prolong = |(index, of): &(usize, u64)| {
             if *of != epoch {
                 return false;
@@ -387,7 +390,7 @@ impl Table {
     }
 }
 
-impl Drop for Table {
+impl Drop for KeyTable {
     fn drop(&mut self) {
         if self.pages.are_here() {
             // Each key was wiped when its last lease ended.

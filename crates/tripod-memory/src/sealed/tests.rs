@@ -32,7 +32,8 @@ fn ciphertexts_are_valid_only_for_their_own_buffer_pool_and_time() {
     for key_slots in [0, 8] {
         let (memory, vault) = vault(key_slots);
         let pool = vault.pool(memory.root());
-        let (mut first, mut second) = (filled(&pool, 1), filled(&pool, 2));
+        let mut first = filled(&pool, 1);
+        let mut second = filled(&pool, 2);
         let mut foreign = filled(&vault.pool(memory.root()), 3);
 
         // The handle's data is swapped too, so only the associated data can detect it.
@@ -74,7 +75,9 @@ fn ciphertexts_are_valid_only_for_their_own_buffer_pool_and_time() {
 fn rekeying_gives_a_buffer_a_new_key_of_its_own() {
     let (memory, vault) = vault(1);
     let pool = vault.pool(memory.root());
-    let (mut own, mut sharing, other) = (filled(&pool, 1), filled(&pool, 2), filled(&pool, 3));
+    let mut own = filled(&pool, 1);
+    let mut sharing = filled(&pool, 2);
+    let other = filled(&pool, 3);
     let mut keys = HashSet::from([own.key(), sharing.key()]);
 
     // Another share of the same key would not be a new key.
@@ -103,7 +106,8 @@ fn a_key_is_wiped_with_its_last_buffer_or_when_it_expires() {
     for key_slots in [0, 8] {
         let (memory, vault) = vault(key_slots);
         let pool = vault.pool(memory.root());
-        let (first, second) = (filled(&pool, 1), filled(&pool, 2));
+        let first = filled(&pool, 1);
+        let second = filled(&pool, 2);
         vault.rotate();
         let brief = filled(&pool.with_ttl(ttl), 3);
         vault.rotate();
@@ -151,7 +155,8 @@ fn contents_that_expire_while_open_for_writing_are_lost() {
     for key_slots in [0, 8] {
         let (memory, vault) = vault(key_slots);
         let pool = vault.pool(memory.root()).with_ttl(ttl);
-        let (mut by_clock, mut by_collector) = (filled(&pool, 1), filled(&pool, 2));
+        let mut by_clock = filled(&pool, 1);
+        let mut by_collector = filled(&pool, 2);
         by_clock.open_mut().expect("it has time").force_expiry();
         assert!(matches!(by_clock.open(), Err(AccessError::Expired)));
 

@@ -10,7 +10,7 @@ use tripod_metrics::MetricsCollector;
 use super::cipher::{self, Suite};
 use super::meter::Meter;
 use super::pool::{PoolRef, SealedPool, Sealing, nanos};
-use super::table::{KeyWiped, Lease, NEVER, Table};
+use super::table::{KeyTable, KeyWiped, Lease, NEVER};
 use super::windows::Windows;
 use crate::api::budget::Budget;
 use crate::api::reserve::{Reservation, ReserveError};
@@ -61,7 +61,7 @@ impl fmt::Debug for Vault {
 pub(super) struct Inner {
     pub(super) name: String,
     pub(super) suite: Suite,
-    pub(super) table: Table,
+    pub(super) table: KeyTable,
     /// Declared before the windows, which own the budget, so that its reservation ends first.
     _keys: Reservation,
     pub(super) windows: Windows,
@@ -451,7 +451,8 @@ impl VaultBuilder {
     /// # let memory = MemoryManager::builder().build()?;
     /// let vault = Vault::builder(memory.root()).open_bytes(4096).build()?;
     /// let pool = vault.pool(memory.root());
-    /// let (first, second) = (pool.write(9, |_| ())?, pool.write(9, |_| ())?);
+    /// let first = pool.write(9, |_| ())?;
+    /// let second = pool.write(9, |_| ())?;
     /// let opened = first.open()?;
     /// let refused = second.open().unwrap_err();
     /// assert!(matches!(refused, AccessError::Room(RoomError::Full { open_bytes_max: 4096, .. })));
@@ -498,7 +499,7 @@ impl VaultBuilder {
     pub fn build(self) -> Result<Vault, VaultError> {
         let metrics = self.metrics.unwrap_or_default();
         let meter = Meter::new(&metrics, &self.name)?;
-        let table = Table::new(self.key_slots, self.required)?;
+        let table = KeyTable::new(self.key_slots, self.required)?;
         let keys = self.budget.try_reserve(table.pages().len() as u64)?;
         let inner = Arc::new(Inner {
             name: self.name,

@@ -13,7 +13,8 @@ pub(crate) struct TryLock {
 impl TryLock {
     /// Takes the lock until the guard is dropped; `None` if it is taken.
     pub(crate) fn try_lock(&self) -> Option<TryLockGuard<'_>> {
-        let (acquire, relaxed) = (Ordering::Acquire, Ordering::Relaxed);
+        let acquire = Ordering::Acquire;
+        let relaxed = Ordering::Relaxed;
         let free = self.is_locked.compare_exchange(false, true, acquire, relaxed);
         // Created only on success, since dropping a guard releases the lock.
         free.is_ok().then(|| TryLockGuard(self))

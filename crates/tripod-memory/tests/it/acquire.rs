@@ -7,7 +7,8 @@ use crate::manager;
 #[test]
 fn a_buffer_comes_back_from_its_pool_and_the_last_one_first() {
     let memory = manager(1 << 20);
-    let (older, newer) = (memory.acquire(1000).unwrap(), memory.acquire(1000).unwrap());
+    let older = memory.acquire(1000).unwrap();
+    let newer = memory.acquire(1000).unwrap();
     let expected = newer.as_ptr();
     drop(older);
     drop(newer);

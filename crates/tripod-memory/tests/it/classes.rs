@@ -4,7 +4,8 @@ use tripod_memory::{MemoryManager, SizeClassError};
 fn at_most_a_fifth_of_any_pooled_length_is_unused() {
     let memory = MemoryManager::builder().build().unwrap();
     // Within a class the shortest length wastes the most, so only the length just above each class matters.
-    let (mut len, mut classes) = (64, 0);
+    let mut len = 64;
+    let mut classes = 0;
     loop {
         let capacity = memory.acquire(len).unwrap().capacity();
         memory.trim();

@@ -15,13 +15,15 @@ fn public_item(line: &str) -> Option<&str> {
     let item = line.strip_prefix("pub ")?;
     let words = item.split([' ', '(', '<']).skip_while(|word| ["const", "unsafe"].contains(word));
     let mut words = words.skip_while(|word| !["enum", "fn", "struct", "trait"].contains(word));
-    let (kind, name) = (words.next()?, words.next()?);
+    let kind = words.next()?;
+    let name = words.next()?;
     item.find(kind).is_some_and(|at| at <= "const unsafe ".len()).then_some(name)
 }
 
 #[test]
 fn every_public_item_has_an_example_that_runs() {
-    let (mut items, mut without) = (0, Vec::new());
+    let mut items = 0;
+    let mut without = Vec::new();
     let paths = sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
     // These modules are hidden from the documentation.
     for path in paths

@@ -41,8 +41,8 @@ fn byte_at(file: &File, offset: u64) -> u8 {
 #[track_caller]
 fn assert_mapped(file: &NamedTempFile, is_mapped: bool) {
     if cfg!(target_os = "linux") {
-        let (maps, path) =
-            (std::fs::read_to_string("/proc/self/maps").unwrap(), file.path().to_str().unwrap());
+        let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
+        let path = file.path().to_str().unwrap();
         assert_eq!(
             maps.lines().filter(|line| line.ends_with(path)).count(),
             usize::from(is_mapped)
@@ -55,7 +55,8 @@ fn assert_mapped(file: &NamedTempFile, is_mapped: bool) {
 
 #[test]
 fn threads_map_at_any_page() {
-    let (memory, file) = (manager(64 << 20), paged_file(40 * 4096 - 1));
+    let memory = manager(64 << 20);
+    let file = paged_file(40 * 4096 - 1);
     let read = || {
         for page in 0..40 {
             let len = (40 - page) * 4096 - 1;

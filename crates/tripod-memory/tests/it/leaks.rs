@@ -29,7 +29,9 @@ fn a_manager_that_ends_names_the_lines_that_asked_for_what_is_still_out() {
     let child = memory.budget("child").create().unwrap();
     let first_line = line!() + 1;
     let twice = || child.acquire(4000).unwrap();
-    let (one, two, back) = (twice(), twice(), twice());
+    let one = twice();
+    let two = twice();
+    let back = twice();
     let reservation = granted(&mut memory.reserve(100));
     let large = memory.try_acquire(10_000).unwrap();
     reservation.try_grow(50).unwrap();

@@ -50,7 +50,8 @@ fn an_old_id_never_reaches_the_memory_that_another_lease_has_now() {
 
 #[test]
 fn ids_of_other_managers_are_told_apart_from_expired_ones() {
-    let (memory, other) = (collected_by_hand(1 << 20), collected_by_hand(1 << 20));
+    let memory = collected_by_hand(1 << 20);
+    let other = collected_by_hand(1 << 20);
     let id = memory.lease(64, HOUR).unwrap();
     assert_eq!(other.leased(id, |_| ()), Err(LeaseError::OtherManager));
     assert_eq!(other.end_lease(id).unwrap_err(), LeaseError::OtherManager);
@@ -90,8 +91,10 @@ fn a_lease_is_charged_to_its_budget_until_it_is_collected() {
 #[test]
 fn work_on_one_lease_holds_up_no_other_and_a_second_on_it_is_refused() {
     let memory = collected_by_hand(1 << 20);
-    let (busy, free) = (memory.lease(64, HOUR).unwrap(), memory.lease(64, HOUR).unwrap());
-    let (inside, outside) = (Barrier::new(2), Barrier::new(2));
+    let busy = memory.lease(64, HOUR).unwrap();
+    let free = memory.lease(64, HOUR).unwrap();
+    let inside = Barrier::new(2);
+    let outside = Barrier::new(2);
     std::thread::scope(|scope| {
         scope.spawn(|| {
             let work = |_: &mut [u8]| {

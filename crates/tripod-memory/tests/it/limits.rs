@@ -57,11 +57,16 @@ fn an_observer_never_sees_more_than_the_limit_committed_or_resident() {
         const THREADS: usize = 32;
         const LIMIT: u64 = 12 * MIB;
         let memory = manager(LIMIT);
-        let (start, running) = (Barrier::new(THREADS + 1), AtomicUsize::new(THREADS));
-        let (mut committed, mut resident, mut samples) = (0, 0, 0);
+        let start = Barrier::new(THREADS + 1);
+        let running = AtomicUsize::new(THREADS);
+        let mut committed = 0;
+        let mut resident = 0;
+        let mut samples = 0;
         let before = thread::scope(|scope| {
             for index in 0..THREADS {
-                let (memory, start, running) = (&memory, &start, &running);
+                let memory = &memory;
+                let start = &start;
+                let running = &running;
                 scope.spawn(move || {
                     burden(memory, 7 + index as u64, || {
                         start.wait();
@@ -155,7 +160,8 @@ fn exhaust_heap(taken: &mut Vec<Vec<u8>>) {
 #[cfg(target_os = "linux")]
 fn a_thread_whose_heap_is_exhausted_gets_an_error_and_later_a_buffer() {
     alone("limits::a_thread_whose_heap_is_exhausted_gets_an_error_and_later_a_buffer", || {
-        let (memory, other) = (manager(1 << 30), manager(1 << 30));
+        let memory = manager(1 << 30);
+        let other = manager(1 << 30);
         let lens = [100, 4096, 70_000, 1 << 20, 65 << 20];
         thread::scope(|scope| {
             scope.spawn(|| {
@@ -280,7 +286,8 @@ fn as_many_budgets_as_there_can_be_work_and_one_more_is_refused() {
         }
     }
     let last = budgets.last().unwrap();
-    let (buffer, reservation) = (last.acquire(4096).unwrap(), last.try_reserve(100).unwrap());
+    let buffer = last.acquire(4096).unwrap();
+    let reservation = last.try_reserve(100).unwrap();
     assert_eq!((last.used_bytes(), memory.root().used_bytes()), (4196, 4196));
     drop((buffer, reservation));
     assert_eq!(last.used_bytes(), 0);

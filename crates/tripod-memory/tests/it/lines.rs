@@ -112,7 +112,8 @@ async fn a_producer_that_fills_the_budget_leaves_its_consumer_what_that_has_free
 fn an_ordered_stream_over_two_budgets_keeps_room_for_its_first_buffer() {
     let memory = manager();
     let [images, texts] = ["images", "texts"].map(|name| memory.budget(name).create().unwrap());
-    let (held, mut first) = (Client::ask(&images, false, 8), Client::ask(&images, true, 12));
+    let held = Client::ask(&images, false, 8);
+    let mut first = Client::ask(&images, true, 12);
     let mut later = [(); 5].map(|()| Client::ask(&texts, true, 4));
     drop(held);
     assert_eq!(later.each_mut().map(Client::is_served), [true, false, false, false, false]);

@@ -122,7 +122,8 @@ fn leases_pressure_and_spills_are_exported() {
     let builder = builder.system_memory(SystemMemory::at("/none")).background_collection(false);
     let memory = builder.build().unwrap();
     let page = || lines(&metrics);
-    let (step, start) = (Duration::from_secs(10), Instant::now());
+    let step = Duration::from_secs(10);
+    let start = Instant::now();
     memory.lease(8192, step).unwrap();
     let _held = memory.try_reserve(1500).unwrap();
     page();

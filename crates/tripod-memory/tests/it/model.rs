@@ -161,8 +161,8 @@ impl Pair {
                 self.reserved[budget] -= expected;
             }
             Step::Move { from, to, bytes } if !self.reservations.is_empty() => {
-                let (from_index, to_index) =
-                    (from % self.reservations.len(), to % self.reservations.len());
+                let from_index = from % self.reservations.len();
+                let to_index = to % self.reservations.len();
                 let ((from, at), (to, other)) =
                     (&self.reservations[from_index], &self.reservations[to_index]);
                 let is_moved = at == other && from_index != to_index;

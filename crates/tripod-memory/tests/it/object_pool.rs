@@ -133,7 +133,8 @@ fn a_panic_in_reset_drops_that_object_and_no_other() {
         .reset(|object| assert_ne!(object.value, 13, "this one cannot be reset"))
         .build()
         .unwrap();
-    let (good, mut bad) = (pool.take(), pool.take());
+    let good = pool.take();
+    let mut bad = pool.take();
     drop(good);
     bad.value = 13;
     assert!(catch_unwind(AssertUnwindSafe(|| drop(bad))).is_err());
@@ -167,7 +168,8 @@ fn a_panic_in_the_drop_of_an_expired_object_leaves_the_others_for_the_next_call(
     }
     let pool =
         ObjectPool::builder(|| Explosive(false)).ttl(Duration::from_secs(1)).build().unwrap();
-    let (mut first, second) = (pool.take(), pool.take());
+    let mut first = pool.take();
+    let second = pool.take();
     first.0 = true;
     drop(first);
     drop(second);
@@ -214,7 +216,8 @@ fn make_reset_and_drop_may_use_the_pool() {
 fn the_last_handle_drops_idle_objects_and_others_are_dropped_when_returned() {
     let (pool, drops) = counted(8);
     let other_handle = pool.clone();
-    let (out, longer) = (pool.take(), pool.take());
+    let out = pool.take();
+    let longer = pool.take();
     drop(pool.take());
     drop(pool);
     assert_eq!(drops.load(Ordering::SeqCst), 0);
@@ -299,7 +302,8 @@ fn no_object_has_two_owners_while_eight_threads_use_the_pool() {
     let began = Instant::now();
     std::thread::scope(|scope| {
         for thread in 0..8 {
-            let (pool, start) = (&pool, &start);
+            let pool = &pool;
+            let start = &start;
             scope.spawn(move || {
                 let mut held = Vec::new();
                 start.wait();

@@ -16,7 +16,8 @@ const MIB: u64 = 1 << 20;
 fn an_overdraft_stops_what_threads_have_cached() {
     let memory = manager(MIB);
     let child = memory.budget("child").create().unwrap();
-    let (grown, paid) = (memory.try_reserve(0).unwrap(), memory.try_reserve(4 * KIB).unwrap());
+    let grown = memory.try_reserve(0).unwrap();
+    let paid = memory.try_reserve(4 * KIB).unwrap();
     // It keeps a span committed, whose other slots are free.
     let _small = memory.acquire(64).unwrap();
     let outcomes = || {
@@ -78,7 +79,8 @@ fn idle_memory_is_returned_and_is_no_overdraft() {
 #[test]
 fn the_largest_overdraft_overflows_nothing() {
     let memory = manager(MIB);
-    let (grown, _other) = (memory.try_reserve(10).unwrap(), memory.try_reserve(5).unwrap());
+    let grown = memory.try_reserve(10).unwrap();
+    let _other = memory.try_reserve(5).unwrap();
     (0..2).for_each(|_| grown.grow(u64::MAX));
     assert_eq!((grown.bytes(), memory.root().overdraft_bytes()), (u64::MAX - 5, u64::MAX - MIB));
     drop(grown);
@@ -136,8 +138,10 @@ fn a_new_limit_serves_the_waiters_that_fit_and_ends_those_that_never_will() {
     let _held = memory.try_reserve(MIB).unwrap();
     let (wakes, waker) = Wakes::new();
     let mut cx = Context::from_waker(&waker);
-    let (mut large, mut small) = (pin!(child.reserve(MIB)), pin!(child.reserve(KIB)));
-    let (mut buffer, mut dropped) = (pin!(child.acquire_when_free(1 << 20)), child.reserve(MIB));
+    let mut large = pin!(child.reserve(MIB));
+    let mut small = pin!(child.reserve(KIB));
+    let mut buffer = pin!(child.acquire_when_free(1 << 20));
+    let mut dropped = child.reserve(MIB);
     assert!(large.as_mut().poll(&mut cx).is_pending() && small.as_mut().poll(&mut cx).is_pending());
     assert!(buffer.as_mut().poll(&mut cx).is_pending());
     assert!(std::pin::Pin::new(&mut dropped).poll(&mut cx).is_pending());

@@ -19,8 +19,8 @@ pub(crate) fn alone(test: &str, work: impl FnOnce()) {
         .env("MALLOC_ARENA_MAX", "1")
         .output()
         .expect("the program that runs can be run");
-    let (said, complained) =
-        (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let said = String::from_utf8_lossy(&output.stdout);
+    let complained = String::from_utf8_lossy(&output.stderr);
     eprintln!("{said}{complained}");
     assert!(said.contains("1 passed") || !output.status.success(), "no test is called `{test}`");
     assert!(output.status.success(), "`{test}` failed: {}", output.status);

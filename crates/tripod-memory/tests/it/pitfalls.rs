@@ -40,10 +40,12 @@ fn a_hit_costs_no_page_fault_and_a_miss_no_more_than_its_span() {
         let mut held = Vec::with_capacity(1000);
         for len in LENS {
             let count = ((8 << 20) / len).clamp(8, 1000);
-            let (before, at_first) = (memory.stats(), faults());
+            let before = memory.stats();
+            let at_first = faults();
             held.extend((0..count).map(|_| memory.acquire(len).unwrap()));
             held.iter_mut().for_each(|buffer| touch(buffer));
-            let (cold, cold_faults) = (memory.stats(), faults() - at_first);
+            let cold = memory.stats();
+            let cold_faults = faults() - at_first;
             let committed = (cold.committed_bytes - before.committed_bytes) / PAGE;
             let misses = cold.misses - before.misses;
             // The initial memory, and the committed pages for each miss.
@@ -60,7 +62,8 @@ fn a_hit_costs_no_page_fault_and_a_miss_no_more_than_its_span() {
                 held.iter_mut().for_each(|buffer| touch(buffer));
                 held.clear();
             }
-            let (warm, warm_faults) = (memory.stats(), faults() - at_second);
+            let warm = memory.stats();
+            let warm_faults = faults() - at_second;
             assert_eq!(warm.misses, cold.misses, "{len} B");
             assert_eq!(warm.hits - cold.hits, 3 * count as u64);
             assert!(warm_faults <= 8, "{len} B: {warm_faults} faults for {} hits", 3 * count);

@@ -7,7 +7,8 @@ fn the_posture_names_missing_secret_memory_and_exposure_to_dumps() {
 
     let memory = crate::manager(64 << 20);
     let posture = Vault::builder(memory.root()).build().unwrap().posture();
-    let (text, is_portable) = (posture.to_string(), tripod_os::portable::is_selected());
+    let text = posture.to_string();
+    let is_portable = tripod_os::portable::is_selected();
     assert_eq!(text.contains("core dumps"), is_portable && !cfg!(target_os = "freebsd"), "{text}");
     if is_portable {
         assert!(

@@ -209,7 +209,8 @@ fn a_panicking_waker_does_not_prevent_other_notifications() {
     }
     let memory = collected_by_hand(1000);
     let (wakes, waker) = Wakes::new();
-    let (mut first, mut second) = (memory.subscribe(), memory.subscribe());
+    let mut first = memory.subscribe();
+    let mut second = memory.subscribe();
     let mut waits = [first.changed(), second.changed()];
     for (changed, waker) in waits.iter_mut().zip([Waker::from(Arc::new(Explosive)), waker]) {
         assert!(Pin::new(changed).poll(&mut Context::from_waker(&waker)).is_pending());

@@ -103,7 +103,8 @@ fn unsupported_stripes_are_refused() {
 #[test]
 fn a_leaked_read_blocks_no_commit_and_no_repair() {
     let pool = pool(16, |builder| builder);
-    let (mut blocks, memory) = (stripe(&pool), Memory::of(&pool));
+    let mut blocks = stripe(&pool);
+    let memory = Memory::of(&pool);
     let leak = |block: &ProtectedBlock| std::mem::forget(block.read_verified().unwrap());
     leak(&blocks[3]);
     write(&mut blocks[3], 33);
@@ -205,7 +206,8 @@ fn replicas_come_before_the_owner_and_are_verified() {
     let is_stale = Arc::new(AtomicBool::new(true));
     let events = Arc::new(Mutex::new(Vec::new()));
     let pool = pool(16, |builder| {
-        let (is_stale, events) = (is_stale.clone(), events.clone());
+        let is_stale = is_stale.clone();
+        let events = events.clone();
         builder
             .replica(move |block, bytes| {
                 bytes.fill(if is_stale.load(Ordering::SeqCst) { 99 } else { block.member() as u8 });

@@ -115,7 +115,8 @@ fn refusals(
     thread::scope(|scope| {
         for index in 0..threads {
             let channels = (senders[(index + 1) % threads].clone(), receivers.remove(0));
-            let (tokens, start) = (&tokens, &start);
+            let tokens = &tokens;
+            let start = &start;
             let budget = &budgets[index % budgets.len()];
             scope.spawn(move || {
                 start.wait();
@@ -216,7 +217,8 @@ fn one_small_buffer_in_each_page_keeps_them_all_and_the_error_says_so() {
 fn a_reservation_is_not_refused_for_what_lies_idle_in_other_threads() {
     const THREADS: usize = 16;
     let memory = manager(LIMIT);
-    let (filled, checked) = (Barrier::new(THREADS + 1), Barrier::new(THREADS + 1));
+    let filled = Barrier::new(THREADS + 1);
+    let checked = Barrier::new(THREADS + 1);
     thread::scope(|scope| {
         for _ in 0..THREADS {
             scope.spawn(|| {

@@ -102,7 +102,8 @@ fn round(granted: u64) -> (u64, usize) {
     memory.collect(start, TTL);
     memory.trim();
     let mut served = LENS.len();
-    let (mut kept, mut other) = (Vec::with_capacity(KEPT), None);
+    let mut kept = Vec::with_capacity(KEPT);
+    let mut other = None;
     let refused = refused_after(granted, || {
         for budget in [memory.root(), &child] {
             served += use_all(budget, &mut kept, &mut other);

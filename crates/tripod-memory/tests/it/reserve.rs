@@ -205,7 +205,8 @@ async fn a_task_that_is_aborted_in_line_frees_its_place() {
 #[test]
 fn moved_bytes_are_not_available_to_waiters() {
     let memory = manager(1000);
-    let (ending, growing) = (memory.try_reserve(600).unwrap(), memory.try_reserve(400).unwrap());
+    let ending = memory.try_reserve(600).unwrap();
+    let growing = memory.try_reserve(400).unwrap();
     let mut waiting = in_line(memory.reserve(300));
     assert_eq!(ending.move_to(&growing, 500), 500);
     assert_eq!((ending.bytes(), growing.bytes()), (100, 900));
@@ -221,7 +222,8 @@ fn moved_bytes_are_not_available_to_waiters() {
 fn bytes_are_not_moved_between_budgets_or_to_themselves() {
     let memory = manager(1000);
     let child = memory.budget("child").limit_bytes(500).create().unwrap();
-    let (root, child) = (memory.try_reserve(300).unwrap(), child.try_reserve(300).unwrap());
+    let root = memory.try_reserve(300).unwrap();
+    let child = child.try_reserve(300).unwrap();
     assert_eq!(root.move_to(&child, 100), 0);
     let other = manager(1000).try_reserve(300).unwrap();
     assert_eq!(root.move_to(&other, 100), 0);

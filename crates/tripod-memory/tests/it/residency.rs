@@ -68,7 +68,8 @@ fn burst(len: usize, threads: usize) -> Burst {
     let step = Barrier::new(threads + 1);
     thread::scope(|scope| {
         for _ in 0..threads {
-            let (memory, step) = (clocked.memory.clone(), &step);
+            let memory = clocked.memory.clone();
+            let step = &step;
             scope.spawn(move || {
                 // Memory that a thread needs once does not count as left over from the burst.
                 touch(&mut memory.acquire(len).unwrap());
@@ -94,7 +95,8 @@ fn burst(len: usize, threads: usize) -> Burst {
         step.wait();
         step.wait();
         clocked.wait_out();
-        let (after, idle_after) = (resident_bytes(), clocked.idle());
+        let after = resident_bytes();
+        let idle_after = clocked.idle();
         step.wait();
         Burst { before, held, after, idle_after }
     })
@@ -173,7 +175,8 @@ fn trim_returns_everything_except_memory_in_use() {
             index % 64 == 0
         });
         memory.trim();
-        let (left, used) = (resident_bytes() - before, memory.stats().used_bytes);
+        let left = resident_bytes() - before;
+        let used = memory.stats().used_bytes;
         assert_eq!((used, memory.stats().committed_bytes), (64 * 8192, 64 * 8192));
         // A page for the header of each region, and metadata; in a debug build also the table for leak reports.
         let books = if cfg!(debug_assertions) { 3 * MIB / 2 } else { MIB };
@@ -280,7 +283,8 @@ fn a_collection_has_bounded_steps_however_much_is_idle() {
     (0..9).for_each(|_| clocked.tick());
     // Everything is due. Without time, each call does the smallest possible step.
     clocked.now += TTL / 2;
-    let (mut left, mut calls) = (clocked.idle(), 0);
+    let mut left = clocked.idle();
+    let mut calls = 0;
     assert!(left > all / 100 * 99 || left == 0, "{left} of {all}");
     if left == 0 {
         a_million_idle(&memory);
@@ -330,7 +334,8 @@ fn longest_step(count: usize, len: usize) -> (u64, Duration) {
     };
     drop((0..count).map(take).collect::<Vec<_>>());
     assert!(clocked.idle() >= (count * len) as u64);
-    let (mut steps, mut longest) = (0, Duration::ZERO);
+    let mut steps = 0;
+    let mut longest = Duration::ZERO;
     for _ in 0..9 {
         clocked.now += TTL / 8;
         let mut is_finished = false;
@@ -426,7 +431,8 @@ fn managers_that_are_gone_leave_nothing_mapped() {
     alone("residency::managers_that_are_gone_leave_nothing_mapped", || {
         let round = || {
             let clocked = Clocked::new(u64::MAX);
-            let (memory, start) = (&clocked.memory, Barrier::new(4));
+            let memory = &clocked.memory;
+            let start = Barrier::new(4);
             thread::scope(|scope| {
                 for _ in 0..4 {
                     scope.spawn(|| {

@@ -107,7 +107,8 @@ fn a_forked_child_has_no_keys_and_may_build_a_vault_of_its_own() {
         let vault = vault(&memory);
         let pool = vault.pool(memory.root());
         let mut sealed = pool.write(10, |bytes| bytes.fill(7)).unwrap();
-        let (opened, other) = (pool.write(10, |_| ()).unwrap(), pool.write(10, |_| ()).unwrap());
+        let opened = pool.write(10, |_| ()).unwrap();
+        let other = pool.write(10, |_| ()).unwrap();
         let opened = opened.open().unwrap();
         let sealer = Sealer::new([Identity::generate().unwrap().recipient()]).unwrap();
         let mut writer = sealer.writer(Vec::new(), memory.root()).unwrap();

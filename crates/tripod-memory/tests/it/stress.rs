@@ -94,7 +94,9 @@ pub(crate) fn eight_threads_lose_no_byte_and_no_wakeup() {
     let held_now = AtomicU64::new(0);
     thread::scope(|scope| {
         for index in 0..8 {
-            let (memory, held_now, budget) = (&memory, &held_now, &budgets[index % 3]);
+            let memory = &memory;
+            let held_now = &held_now;
+            let budget = &budgets[index % 3];
             scope.spawn(move || work(memory, budget, held_now, 0x9E37_79B9 + index as u64));
         }
     });
@@ -118,7 +120,10 @@ pub(crate) fn no_acquire_is_refused_while_at_most_half_is_checked_out() {
     let over = AtomicBool::new(false);
     thread::scope(|scope| {
         for index in 0..THREADS {
-            let (memory, start, refused, over) = (&memory, &start, &refused, &over);
+            let memory = &memory;
+            let start = &start;
+            let refused = &refused;
+            let over = &over;
             scope.spawn(move || {
                 let mut random = Random(1 + index as u64);
                 start.wait();
@@ -158,7 +163,8 @@ fn with_idle_buffers_of_the_wrong_class_filling_the_budget_none_is_refused() {
         assert_eq!(memory.stats().idle_bytes, memory.stats().budget_bytes);
         thread::scope(|scope| {
             for _ in 0..THREADS {
-                let (memory, start) = (&memory, &start);
+                let memory = &memory;
+                let start = &start;
                 scope.spawn(move || {
                     start.wait();
                     let buffers = [IDLE / 4; 2].map(|len| memory.acquire(len));
@@ -178,7 +184,8 @@ pub(crate) fn the_collector_takes_nothing_from_a_thread_that_is_at_work() {
     let sizes = (1..=CLASSES).map(|pages| pages << 12);
     let builder = MemoryManager::builder().size_classes(sizes).unwrap();
     let memory = builder.ttl(ttl).background_collection(false).build().unwrap();
-    let (is_done, start) = (AtomicBool::new(false), Instant::now());
+    let is_done = AtomicBool::new(false);
+    let start = Instant::now();
     let take = |count: usize, class: usize| -> Vec<_> {
         (0..count).map(|_| memory.acquire(class << 12).unwrap()).collect()
     };

@@ -34,7 +34,8 @@ fn assert_is_empty(memory: &MemoryManager) {
 #[test]
 fn counts_of_a_thousand_threads_that_have_ended_are_exact() {
     let memory = manager(64 << 20);
-    let (mut acquired, mut bytes) = (0, 0);
+    let mut acquired = 0;
+    let mut bytes = 0;
     for wave in 0..125_usize {
         let spawn = |index| {
             let memory = memory.clone();
@@ -60,7 +61,8 @@ fn thousands_of_short_threads_leave_nothing_behind() {
     let (to, from) = channel::<Buffer>();
     let count = if cfg!(debug_assertions) { 3000 } else { 10_000_usize };
     for index in 0..count {
-        let (memory, to) = (memory.clone(), to.clone());
+        let memory = memory.clone();
+        let to = to.clone();
         let thread = thread::spawn(move || {
             let kept = memory.acquire(4096).unwrap();
             drop(memory.acquire(4096 << (index % 4)).unwrap());
@@ -151,7 +153,8 @@ fn a_thread_that_ends_in_a_panic_gives_everything_back() {
     let memory = manager(1 << 20);
     let child = memory.budget("child").limit_bytes(1 << 19).create().unwrap();
     let thread = {
-        let (memory, child) = (memory.clone(), child.clone());
+        let memory = memory.clone();
+        let child = child.clone();
         thread::spawn(move || {
             let _buffers = [64, 4096, 100_000].map(|len| child.acquire(len).unwrap());
             let _reservation = child.try_reserve(1000).unwrap();
@@ -236,7 +239,8 @@ fn the_last_handle_may_be_dropped_while_buffers_are_in_use() {
             })
         };
         let collector = {
-            let (memory, start) = (memory.clone(), Arc::clone(&start));
+            let memory = memory.clone();
+            let start = Arc::clone(&start);
             thread::spawn(move || {
                 start.wait();
                 memory.collect(Instant::now() + Duration::from_secs(60), Duration::ZERO);
@@ -261,7 +265,8 @@ fn three_hundred_managers_do_not_interfere() {
     let check = |seed: usize| {
         for (index, memory) in managers.iter().enumerate() {
             let child = memory.budget("child").create().unwrap();
-            let (mut one, mut other) = (memory.acquire(4096).unwrap(), child.acquire(64).unwrap());
+            let mut one = memory.acquire(4096).unwrap();
+            let mut other = child.acquire(64).unwrap();
             (one[0], other[0]) = (index as u8, seed as u8);
             let reservation = child.try_reserve(index as u64).unwrap();
             assert_eq!((one[0], other[0]), (index as u8, seed as u8));

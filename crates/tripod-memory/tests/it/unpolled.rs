@@ -56,7 +56,8 @@ fn the_buffers_of_a_slow_consumer_keep_their_order() {
 #[test]
 fn a_woken_buffer_above_a_lowered_limit_fails_and_frees_its_memory() {
     for (is_at_root, is_polled) in [(false, false), (false, true), (true, false), (true, true)] {
-        let (memory, mut cx) = (manager(), Context::from_waker(Waker::noop()));
+        let memory = manager();
+        let mut cx = Context::from_waker(Waker::noop());
         let child = memory.budget("child").create().unwrap();
         let held = child.try_reserve(child.limit_bytes()).unwrap();
         let mut large = Box::pin(child.acquire_when_free(16 * PART));
@@ -96,7 +97,8 @@ fn tenants<const N: usize>(memory: &MemoryManager) -> [Budget; N] {
 fn the_buffers_of_a_slow_consumer_keep_their_order_across_budgets() {
     for slowness in (500..5000).step_by(260) {
         let memory = manager();
-        let (tenants, held) = (tenants::<3>(&memory), Client::ask(memory.root(), false, 16));
+        let tenants = tenants::<3>(&memory);
+        let held = Client::ask(memory.root(), false, 16);
         let mut stream = Vec::from([0, 1, 0, 2, 1].map(|at| Client::ask(&tenants[at], true, 10)));
         drop(held);
         let mut clock = Instant::now();
@@ -120,15 +122,18 @@ fn a_lowered_limit_holds_for_the_woken_buffers_beyond_it() {
 
 #[test]
 fn unpolled_futures_of_many_budgets_stop_no_reservation() {
-    let (memory, mut cx) = (manager(), Context::from_waker(Waker::noop()));
-    let (tenants, held) = (tenants::<4>(&memory), Client::ask(memory.root(), false, 16));
+    let memory = manager();
+    let mut cx = Context::from_waker(Waker::noop());
+    let tenants = tenants::<4>(&memory);
+    let held = Client::ask(memory.root(), false, 16);
     let ask = |(priority, tenant): (u8, &Budget)| {
         Box::pin(tenant.acquire_when_free(10 * PART).priority(priority))
     };
     let mut parked = Vec::from_iter((1..).zip(&tenants).map(ask));
     assert!(parked.iter_mut().all(|future| future.as_mut().poll(&mut cx).is_pending()));
     drop(held);
-    let (mut last, start) = (Client::ask(memory.root(), false, 10), Instant::now());
+    let mut last = Client::ask(memory.root(), false, 10);
+    let start = Instant::now();
     (0..20).for_each(|half| {
         _ = memory.collect(start + Duration::from_millis(500 * half), Duration::MAX)
     });
@@ -137,8 +142,9 @@ fn unpolled_futures_of_many_budgets_stop_no_reservation() {
 
 #[test]
 fn a_late_poll_does_not_delay_higher_priorities() {
-    let (memory, mut clock, mut cx) =
-        (manager(), Instant::now(), Context::from_waker(Waker::noop()));
+    let memory = manager();
+    let mut clock = Instant::now();
+    let mut cx = Context::from_waker(Waker::noop());
     let [mut late] = prefetch(memory.root(), [16]);
     let held = memory.try_reserve(1).unwrap();
     milliseconds_until(&memory, &mut clock, |passed| passed == 4000);
@@ -163,7 +169,8 @@ proptest! {
     fn all_are_woken_and_served_and_nothing_is_left(
         steps in prop::collection::vec((0..10, 0..3_usize, 0..6_usize, 1..=12_usize), 0..60),
     ) {
-        let (memory, mut clock) = (manager(), Instant::now());
+        let memory = manager();
+        let mut clock = Instant::now();
         // Or the thread could hold a waker that it has taken and not yet woken.
         QueueOf(memory.root()).leave_to_collections();
         let [a, b] = ["a", "b"].map(|name| memory.budget(name).limit_bytes(12 * PART as u64).create().unwrap());

@@ -243,7 +243,8 @@ fn threads_that_wait_for_each_others_buffers_all_go_on() {
     let served = AtomicU64::new(0);
     thread::scope(|scope| {
         for number in 0..THREADS {
-            let (memory, served) = (&memory, &served);
+            let memory = &memory;
+            let served = &served;
             scope.spawn(move || {
                 let runtime = Builder::new_current_thread().build().unwrap();
                 for round in 0..ROUNDS {

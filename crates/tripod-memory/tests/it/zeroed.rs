@@ -7,7 +7,8 @@ fn every_visible_byte_of_a_reused_buffer_is_zero() {
     let memory = manager(1 << 30);
     for len in [1, 64, 100, 4096, 65_536, 1_000_000] {
         let mut dirty = memory.acquire(len).unwrap();
-        let (start, capacity) = (dirty.as_ptr(), dirty.capacity());
+        let start = dirty.as_ptr();
+        let capacity = dirty.capacity();
         dirty.resize(capacity).unwrap();
         dirty.fill(0xEE);
         drop(dirty);

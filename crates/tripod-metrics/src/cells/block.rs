@@ -45,7 +45,8 @@ impl<'a> Block<'a> {
     pub(super) fn observe(&self, bucket: usize, value: f64) {
         // One bounds check for all cells.
         let cells = self.chunk.row(self.first, BLOCK_HEAD + bucket + 1);
-        let (sequence, count) = (&cells[0], &cells[BLOCK_HEAD + bucket]);
+        let sequence = &cells[0];
+        let count = &cells[BLOCK_HEAD + bucket];
         let before = sequence.load(Ordering::Relaxed);
         let sum = &cells[Self::SUMS.start + (before / 2 % 2) as usize];
         let total = (f64::from_bits(sum.load(Ordering::Relaxed)) + value).to_bits();
@@ -108,9 +109,10 @@ impl<'a> Remains<'a> {
     /// `None` if the cells are inconsistent, so they cannot be those of a block.
     pub(crate) fn of(cells: &'a [u64]) -> Option<Self> {
         let (head, counts) = cells.split_at_checked(BLOCK_HEAD)?;
-        let (sequence, counted) =
-            (head[0], counts.iter().fold(0, |all: u64, own| all.wrapping_add(*own)));
-        let (before, is_odd) = (sequence >> 1, sequence & 1 == 1);
+        let sequence = head[0];
+        let counted = counts.iter().fold(0, |all: u64, own| all.wrapping_add(*own));
+        let before = sequence >> 1;
+        let is_odd = sequence & 1 == 1;
         let mut sums = [0, 1].map(|place| head[Block::SUMS.start + place]);
         if is_odd && counted == before.wrapping_add(1) {
             sums[(before % 2) as usize] = head[Block::NEXT_SUM];

@@ -176,7 +176,8 @@ impl Chunk {
     /// Adds all cells of `other`. Neither may have an owner, and the group's lock must be held.
     fn absorb(&self, other: &Self, floats: &Floats) {
         for cell in 0..CHUNK_CELLS {
-            let (own, others) = (self.get(cell), other.get(cell));
+            let own = self.get(cell);
+            let others = other.get(cell);
             let both = if is_float(floats, cell) {
                 add_upwards(f64::from_bits(own), f64::from_bits(others)).to_bits()
             } else {

@@ -18,14 +18,14 @@ use super::group::Group;
 use crate::sync::Arc;
 
 /// The table: `len` pointers starting at `entries`.
-struct Table {
+struct CellPointers {
     entries: Cell<*const *const Chunk>,
     len: Cell<usize>,
 }
 
 thread_local! {
-    static TABLE: Table =
-        const { Table { entries: Cell::new(ptr::null()), len: Cell::new(0) } };
+    static TABLE: CellPointers =
+        const { CellPointers { entries: Cell::new(ptr::null()), len: Cell::new(0) } };
     static OWNED: RefCell<Owned> = const { RefCell::new(Owned::new()) };
 }
 
@@ -154,7 +154,8 @@ mod tests {
     }
 
     fn number_and_block(cells: &Cells) -> (Slot, Slot) {
-        let (number, block) = (cells.allocate(1), cells.allocate(BLOCK_HEAD + 2));
+        let number = cells.allocate(1);
+        let block = cells.allocate(BLOCK_HEAD + 2);
         cells.mark_floats(block, Block::SUMS);
         (number, block)
     }
@@ -180,7 +181,8 @@ mod tests {
     fn a_thread_outlives_collectors_and_finds_its_way_in_each() {
         for round in 1..=5 {
             // Two collectors, in each of which the thread has a chunk of its own.
-            let (one, other) = (Cells::default(), Cells::default());
+            let one = Cells::default();
+            let other = Cells::default();
             let (number, block) = number_and_block(&one);
             let (other_number, other_block) = number_and_block(&other);
             assert!(!try_add(number, 1), "no thread has a chunk in a new group");
@@ -197,7 +199,8 @@ mod tests {
 
     #[test]
     fn a_collector_may_end_before_the_threads_that_wrote_to_it() {
-        let (written, dropped) = (Barrier::new(2), Barrier::new(2));
+        let written = Barrier::new(2);
+        let dropped = Barrier::new(2);
         let first = Arc::new(Cells::default());
         let own = Arc::clone(&first);
         thread::scope(|scope| {

@@ -33,7 +33,8 @@ impl Extent {
     /// # Errors
     /// The errors of `mmap`, and [`io::ErrorKind::UnexpectedEof`] if the file is shorter.
     pub(crate) fn map(file: &File, first: u64, pages: u32) -> io::Result<Self> {
-        let (start, length) = (first * PAGE_BYTES as u64, pages as usize * PAGE_BYTES);
+        let start = first * PAGE_BYTES as u64;
+        let length = pages as usize * PAGE_BYTES;
         if file.metadata()?.len() < start + length as u64 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }

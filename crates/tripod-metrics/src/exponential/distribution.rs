@@ -79,7 +79,8 @@ fn merge(
     combine: impl Fn(u64, u64) -> u64,
 ) -> Vec<(i32, u64)> {
     let mut merged = Vec::with_capacity(ours.len().max(theirs.len()));
-    let (mut a, mut b) = (ours.iter().peekable(), theirs.iter().peekable());
+    let mut a = ours.iter().peekable();
+    let mut b = theirs.iter().peekable();
     loop {
         let index = match (a.peek(), b.peek()) {
             (Some((a, _)), Some((b, _))) => *a.min(b),
@@ -118,7 +119,8 @@ impl Packed {
 fn pack_side(bytes: &mut Vec<u8>, buckets: &[(i32, u64)]) {
     let runs: Vec<&[(i32, u64)]> = buckets.chunk_by(|a, b| a.0 + 1 == b.0).collect();
     put(bytes, runs.len() as u64);
-    let (mut at, mut last) = (0, 0);
+    let mut at = 0;
+    let mut last = 0;
     for run in runs {
         put(bytes, zigzag(i64::from(run[0].0) - at));
         put(bytes, run.len() as u64);
@@ -131,7 +133,8 @@ fn pack_side(bytes: &mut Vec<u8>, buckets: &[(i32, u64)]) {
 
 fn unpack_side(bytes: &mut impl Iterator<Item = u8>) -> Vec<(i32, u64)> {
     let mut buckets = Vec::new();
-    let (mut at, mut last) = (0_i64, 0_u64);
+    let mut at = 0_i64;
+    let mut last = 0_u64;
     for _ in 0..get(bytes) {
         at += unzigzag(get(bytes));
         for place in 0..get(bytes) {
@@ -183,7 +186,8 @@ mod tests {
                 positive: map.into_iter().collect(),
                 ..Distribution::default()
             };
-            let (earlier, more) = (of(earlier), of(more));
+            let earlier = of(earlier);
+            let more = of(more);
             let mut now = earlier.clone();
             now.add(&more);
             prop_assert_eq!(now.since(&earlier), more);

@@ -128,7 +128,8 @@ impl Scale {
 
     /// The value of a bucket with the smallest maximum relative error.
     pub(crate) fn middle(&self, index: i32) -> f64 {
-        let (low, high) = (self.bound(index - 1), self.bound(index));
+        let low = self.bound(index - 1);
+        let high = self.bound(index);
         2.0 * low * high / (low + high)
     }
 

@@ -105,7 +105,8 @@ impl Windows {
     /// Adds `spans` empty spans to the level at this index, in few steps even for large numbers.
     fn pass(&mut self, place: usize, spans: u64) {
         let level = &self.levels[place];
-        let (span_ms, own) = (level.span_ms, spans.min(level.spans_max as u64));
+        let span_ms = level.span_ms;
+        let own = spans.min(level.spans_max as u64);
         for _ in 0..own {
             self.push(place, Distribution::default());
         }
@@ -231,7 +232,8 @@ mod tests {
     #[test]
     fn time_that_passes_at_once_is_as_much_as_in_small_steps() {
         for gap in (1..700).step_by(23) {
-            let (mut at_once, mut in_steps) = (windows(&[8, 60, 300]), windows(&[8, 60, 300]));
+            let mut at_once = windows(&[8, 60, 300]);
+            let mut in_steps = windows(&[8, 60, 300]);
             for second in 1..400 {
                 at_once.advance(second * SECOND, || state(second));
                 in_steps.advance(second * SECOND, || state(second));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::kind::Kind;
 use super::read::{Ids, Malformed, Reader};
-use super::table::{FamilyRow, Row, SeriesView, Table};
+use super::table::{FamilyRow, FrameDictionary, Row, SeriesView};
 use super::value::{self, Number};
 use super::varint;
 use super::{FrameKind, LABELS_MAX, MAGIC, SERIES_MAX, VERSION};
@@ -68,7 +68,7 @@ impl From<Malformed> for DecodeError {
 /// See the [module](super) for an example.
 #[derive(Debug, Default)]
 pub struct Decoder {
-    table: Table,
+    table: FrameDictionary,
     in_step: bool,
     changed: Vec<u32>,
 }
@@ -165,7 +165,7 @@ impl Decoder {
     }
 
     #[cfg(test)]
-    pub(super) fn table(&self) -> &Table {
+    pub(super) fn table(&self) -> &FrameDictionary {
         &self.table
     }
 }
@@ -187,12 +187,13 @@ fn read_header(reader: &mut Reader<'_>) -> Result<Header, DecodeError> {
         1 => FrameKind::Delta,
         _ => return Err(reader.malformed("unknown kind of frame").into()),
     };
-    let (epoch, sequence) = (reader.varint()?, reader.varint()?);
+    let epoch = reader.varint()?;
+    let sequence = reader.varint()?;
     Ok(Header { kind, epoch, sequence, time_ms: varint::unzigzag(reader.varint()?) })
 }
 
-fn read_key_frame(reader: &mut Reader<'_>, header: &Header) -> Result<Table, Malformed> {
-    let mut table = Table::new(header.epoch, header.sequence, header.time_ms);
+fn read_key_frame(reader: &mut Reader<'_>, header: &Header) -> Result<FrameDictionary, Malformed> {
+    let mut table = FrameDictionary::new(header.epoch, header.sequence, header.time_ms);
     read_symbols(reader, &mut table)?;
     read_families(reader, &mut table)?;
     let slots = reader.count()?;
@@ -214,7 +215,7 @@ fn read_key_frame(reader: &mut Reader<'_>, header: &Header) -> Result<Table, Mal
 
 fn read_delta(
     reader: &mut Reader<'_>,
-    table: &mut Table,
+    table: &mut FrameDictionary,
     changed: &mut Vec<u32>,
 ) -> Result<(), Malformed> {
     let mut ids = Ids::default();
@@ -248,7 +249,7 @@ fn read_delta(
     reader.end()
 }
 
-fn read_symbols(reader: &mut Reader<'_>, table: &mut Table) -> Result<(), Malformed> {
+fn read_symbols(reader: &mut Reader<'_>, table: &mut FrameDictionary) -> Result<(), Malformed> {
     for _ in 0..reader.count()? {
         let text = Arc::from(reader.text()?);
         if table.push_symbol(text).is_err() {
@@ -258,7 +259,7 @@ fn read_symbols(reader: &mut Reader<'_>, table: &mut Table) -> Result<(), Malfor
     Ok(())
 }
 
-fn read_families(reader: &mut Reader<'_>, table: &mut Table) -> Result<(), Malformed> {
+fn read_families(reader: &mut Reader<'_>, table: &mut FrameDictionary) -> Result<(), Malformed> {
     for _ in 0..reader.count()? {
         let name = read_symbol(reader, table)?;
         let help = read_symbol(reader, table)?;
@@ -278,7 +279,7 @@ fn read_families(reader: &mut Reader<'_>, table: &mut Table) -> Result<(), Malfo
     Ok(())
 }
 
-fn read_row(reader: &mut Reader<'_>, table: &Table) -> Result<Row, Malformed> {
+fn read_row(reader: &mut Reader<'_>, table: &FrameDictionary) -> Result<Row, Malformed> {
     let family = reader.index(table.families().len() + 1, "an unknown family")?;
     let Some(family) = family.checked_sub(1) else {
         return Err(reader.malformed("a series without a family"));
@@ -295,6 +296,6 @@ fn read_row(reader: &mut Reader<'_>, table: &Table) -> Result<Row, Malformed> {
     Ok(Row { family: family as u32, labels: labels.into_boxed_slice(), value })
 }
 
-fn read_symbol(reader: &mut Reader<'_>, table: &Table) -> Result<u32, Malformed> {
+fn read_symbol(reader: &mut Reader<'_>, table: &FrameDictionary) -> Result<u32, Malformed> {
     reader.index(table.symbols().len(), "an unknown symbol").map(|index| index as u32)
 }

@@ -6,7 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::kind::Kind;
-use super::table::{FamilyInfo, FamilyRow, Full, Row, SeriesView, Table};
+use super::table::{FamilyInfo, FamilyRow, FrameDictionary, Full, Row, SeriesView};
 use super::value::{self, Number};
 use super::varint;
 use super::{
@@ -58,7 +58,7 @@ const COMPACTION_MIN: usize = 1024;
 /// a key frame always shows the state of a tick. See the [module](super) for an example.
 #[derive(Debug)]
 pub struct Encoder {
-    table: Table,
+    table: FrameDictionary,
     symbols: HashMap<Arc<str>, u32>,
     families: HashMap<FamilyRow, u32>,
     /// The number of symbols and families in the table that frames have already defined.
@@ -83,7 +83,7 @@ impl Encoder {
     #[must_use]
     pub fn new(epoch: u64) -> Self {
         Self {
-            table: Table::new(epoch, 0, 0),
+            table: FrameDictionary::new(epoch, 0, 0),
             symbols: HashMap::new(),
             families: HashMap::new(),
             symbols_told: 0,
@@ -194,7 +194,7 @@ impl Encoder {
     }
 
     #[cfg(test)]
-    pub(super) fn table(&self) -> &Table {
+    pub(super) fn table(&self) -> &FrameDictionary {
         &self.table
     }
 
@@ -315,7 +315,7 @@ impl Encoder {
     /// Renumbers symbols and families, without unused ones; series IDs do not change.
     fn compact(&mut self) {
         let old = std::mem::take(&mut self.table);
-        self.table = Table::new(old.epoch.wrapping_add(1), old.sequence, old.time_ms);
+        self.table = FrameDictionary::new(old.epoch.wrapping_add(1), old.sequence, old.time_ms);
         self.symbols.clear();
         self.families.clear();
         let end = old.rows().iter().rposition(Option::is_some).map_or(0, |last| last + 1);

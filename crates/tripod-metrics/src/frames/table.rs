@@ -29,7 +29,7 @@ pub struct SeriesView<'a> {
     pub family: FamilyInfo<'a>,
     /// Its value.
     pub value: Number,
-    table: &'a Table,
+    table: &'a FrameDictionary,
     labels: &'a [(u32, u32)],
 }
 
@@ -56,7 +56,7 @@ impl std::fmt::Debug for SeriesView<'_> {
 /// Symbols, families and series. All indices in it are valid, because they are checked on
 /// insertion.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Table {
+pub(super) struct FrameDictionary {
     pub(super) epoch: u64,
     pub(super) sequence: u64,
     pub(super) time_ms: i64,
@@ -88,7 +88,7 @@ pub(super) struct Full;
 /// The overhead of a symbol besides its text.
 const SYMBOL_OVERHEAD_BYTES: usize = 32;
 
-impl Table {
+impl FrameDictionary {
     pub(super) fn new(epoch: u64, sequence: u64, time_ms: i64) -> Self {
         Self { epoch, sequence, time_ms, ..Self::default() }
     }

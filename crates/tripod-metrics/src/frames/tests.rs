@@ -183,7 +183,8 @@ fn a_tick_of_ten_thousand_series_with_a_tenth_changed_fits_into_5_kb() {
     let (mut encoder, mut values) = busy_process();
     let mut decoder = Decoder::new();
     decoder.apply(&encoder.key_frame().bytes).unwrap();
-    let (mut bytes, mut changed) = (0, 0);
+    let mut bytes = 0;
+    let mut changed = 0;
     for tick in 1..=50 {
         changed += change_a_tenth(&mut rng, &mut values);
         let frame = encoder.tick(1_764_000_000_000 + tick * 1000, &values);

@@ -124,7 +124,8 @@ fn read_float_change(reader: &mut Reader<'_>, old: f64) -> Result<f64, Malformed
         };
     }
     let head = reader.byte()?;
-    let (trailing, length) = (head >> 1 & 7, (head >> 4 & 7) + 1);
+    let trailing = head >> 1 & 7;
+    let length = (head >> 4 & 7) + 1;
     if head & 0x80 != 0 || trailing + length > 8 {
         return Err(reader.malformed("a difference of more than 8 bytes"));
     }

@@ -65,7 +65,8 @@ pub fn query_router_with(collector: MetricsCollector, set: impl FnOnce(Api) -> A
         let since = clock.now().duration_since(UNIX_EPOCH).unwrap_or_default();
         i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
     };
-    let (described, observed) = (collector.clone(), collector.clone());
+    let described = collector.clone();
+    let observed = collector.clone();
     let target = Arc::new(Target::new(collector));
     let as_scraped = Arc::clone(&target);
     let api = Api::new(target, now)

@@ -160,7 +160,8 @@ fn decoded(bytes: &[u8]) -> Vec<client::MetricFamily> {
 
 fn timestamp(time: SystemTime) -> Option<client::Timestamp> {
     let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap();
-    let (seconds, nanos) = (since.as_secs() as i64, since.subsec_nanos() as i32);
+    let seconds = since.as_secs() as i64;
+    let nanos = since.subsec_nanos() as i32;
     Some(client::Timestamp { seconds, nanos })
 }
 

@@ -102,7 +102,8 @@ fn line(series: &prompb::TimeSeries) -> String {
         let mut labels = series.labels.iter().filter(|label| label.name == name);
         labels.next().map_or("", |label| label.value.as_str())
     };
-    let (name, extra) = (label("__name__"), format!("{}{}", label("le"), label("quantile")));
+    let name = label("__name__");
+    let extra = format!("{}{}", label("le"), label("quantile"));
     let values: Vec<f64> = series.samples.iter().map(|sample| sample.value).collect();
     format!("{name} {extra} {values:?}")
 }

@@ -65,7 +65,8 @@ impl CellsFile {
     }
 
     fn grow(&mut self) -> io::Result<(Extent, u32)> {
-        let (first, pages) = (self.pages, self.pages.clamp(STEP_MIN, STEP_MAX));
+        let first = self.pages;
+        let pages = self.pages.clamp(STEP_MIN, STEP_MAX);
         let zeros = vec![0; pages as usize * PAGE_BYTES];
         // Write zeros instead of only extending the file, so that the space is allocated before it
         // is mapped.

@@ -122,7 +122,8 @@ impl Inventory {
         let mut out = Vec::new();
         Record::Constant(self.constant.clone()).write(&mut out);
         for (id, Family { name, layout }) in &self.families {
-            let (name, layout) = (name.clone(), layout.clone());
+            let name = name.clone();
+            let layout = layout.clone();
             Record::Family { id: *id, name, layout }.write(&mut out);
         }
         for (group, pages) in &self.pages {
@@ -387,7 +388,8 @@ mod tests {
             left.push((inventory.series.contains_key(&1), inventory.series.contains_key(&2)));
             records.into_iter().for_each(|record| inventory.apply(record));
         }
-        let (both, one) = ((true, true), (true, false));
+        let both = (true, true);
+        let one = (true, false);
         assert_eq!(left, [both, both, both, both, one]);
         assert_eq!(inventory.families.len(), 1, "a family without series is dropped");
     }

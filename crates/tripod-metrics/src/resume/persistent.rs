@@ -162,7 +162,8 @@ impl PersistentCells {
         }
         let id = journal.next_family;
         journal.next_family += 1;
-        let (name, layout) = (name.to_owned(), layout.to_vec());
+        let name = name.to_owned();
+        let layout = layout.to_vec();
         let old = journal.families.insert(name.clone(), Family { id, layout: layout.clone() });
         if let Some(old) = old {
             journal.recovered.remove(&old.id);
@@ -186,7 +187,8 @@ impl PersistentCells {
         } else {
             let id = journal.next_series;
             journal.next_series += 1;
-            let (family, text) = (taken.family, text.to_owned());
+            let family = taken.family;
+            let text = text.to_owned();
             records.push(Record::Series { id, family, absent: 0, created_ms, text });
             id
         };

@@ -109,7 +109,8 @@ impl Record {
         }
         let (frame, rest) = bytes.split_at_checked(FRAME).ok_or(Torn)?;
         let mut frame = Fields(frame);
-        let (length, expected) = (frame.u32()?, frame.u32()?);
+        let length = frame.u32()?;
+        let expected = frame.u32()?;
         let (body, rest) = rest.split_at_checked(length as usize).ok_or(Torn)?;
         if checksum(length, body) != expected {
             return Err(Torn);
@@ -122,7 +123,8 @@ impl Record {
         let record = match body.u8()? {
             1 => Self::Constant(body.rest_as_text()?),
             2 => {
-                let (id, length) = (body.u32()?, body.u32()?);
+                let id = body.u32()?;
+                let length = body.u32()?;
                 let name = Fields(body.take(length as usize)?).rest_as_text()?;
                 Self::Family { id, name, layout: body.rest().to_vec() }
             }
@@ -134,11 +136,14 @@ impl Record {
                 text: body.rest_as_text()?,
             },
             4 => {
-                let (series, key, slot) = (body.u64()?, body.u32()?, body.u32()?);
+                let series = body.u64()?;
+                let key = body.u32()?;
+                let slot = body.u32()?;
                 Self::Block { series, key, place: ValuesAt::Slot(slot) }
             }
             5 => {
-                let (series, key) = (body.u64()?, body.u32()?);
+                let series = body.u64()?;
+                let key = body.u32()?;
                 let (cells, rest) = body.rest().as_chunks::<8>();
                 if !rest.is_empty() {
                     return Err(Torn);

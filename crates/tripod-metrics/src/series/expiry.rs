@@ -7,7 +7,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::table::{Idle, Table};
+use super::table::{Idle, SeriesTable};
 use super::values::Cell;
 use super::{SeriesSet, cache};
 use crate::cells::Cells;
@@ -88,7 +88,7 @@ impl SeriesSet {
     }
 
     /// Runs `action` on all positions, releasing the lock after every few.
-    fn for_each_position(&self, mut action: impl FnMut(&mut Table, u32)) {
+    fn for_each_position(&self, mut action: impl FnMut(&mut SeriesTable, u32)) {
         let mut from = 0;
         loop {
             let mut table = write(&self.table);
@@ -102,7 +102,12 @@ impl SeriesSet {
     }
 
     /// The idle state and current fingerprint of a series; `None` if it cannot be removed.
-    fn state(&self, table: &Table, position: u32, buckets: &mut Vec<u64>) -> Option<(Idle, u64)> {
+    fn state(
+        &self,
+        table: &SeriesTable,
+        position: u32,
+        buckets: &mut Vec<u64>,
+    ) -> Option<(Idle, u64)> {
         let cell = table.row(position)?.cell?;
         let fingerprint = fingerprint(&self.shared.cells, &self.definition.shape, cell, buckets);
         Some((table.idle(position)?, fingerprint))
@@ -162,7 +167,8 @@ mod tests {
         let set = metrics.sets().into_iter().find(|set| set.definition.name == "jobs_total");
         let set = set.unwrap();
         let is_done = AtomicBool::new(false);
-        let (removed, removals) = (AtomicU64::new(0), AtomicU64::new(0));
+        let removed = AtomicU64::new(0);
+        let removals = AtomicU64::new(0);
         let remove = || {
             while !is_done.load(Ordering::SeqCst) {
                 set.expire_each(set.shared.now_ms(), |count| {
@@ -173,7 +179,8 @@ mod tests {
         };
         let written: u64 = std::thread::scope(|scope| {
             let writers = [0, 1].map(|start| {
-                let (family, removals) = (&family, &removals);
+                let family = &family;
+                let removals = &removals;
                 scope.spawn(move || {
                     let mut n = 0;
                     while n < INCREMENTS || removals.load(Ordering::SeqCst) < REMOVALS {
@@ -203,7 +210,9 @@ mod tests {
         let gauge = |name| {
             metrics.gauge(name, "Help.").labels(["by"]).idle_timeout(TIMEOUT).register().unwrap()
         };
-        let (open, by_handle, level) = (gauge("open"), gauge("by_handle"), gauge("level"));
+        let open = gauge("open");
+        let by_handle = gauge("by_handle");
+        let level = gauge("level");
         let later = || [(); 3].map(|()| metrics.encode_text())[2].clone();
         open.add(&["a"], 2.0).unwrap();
         by_handle.with(&["a"]).unwrap().inc();
@@ -272,7 +281,8 @@ mod tests {
         }
         assert_eq!(super::write(&set.table).positions(), 20);
         // All slots were in the first group of cells, so they were reused.
-        let (first, next) = (set.shared.dropped, set.shared.cells.allocate(1));
+        let first = set.shared.dropped;
+        let next = set.shared.cells.allocate(1);
         assert!(next.to_raw() - first.to_raw() < 64, "{first:?} {next:?}");
     }
 }

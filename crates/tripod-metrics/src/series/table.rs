@@ -37,7 +37,7 @@ struct Record {
 
 /// All series of one family.
 #[derive(Debug)]
-pub(super) struct Table {
+pub(super) struct SeriesTable {
     hasher: foldhash::fast::RandomState,
     index: HashTable<u32>,
     records: Pages<Record>,
@@ -63,7 +63,7 @@ pub(super) struct Row<'a> {
     pub(super) cell: Option<Cell<'a>>,
 }
 
-impl Table {
+impl SeriesTable {
     pub(super) fn new(cells: Column, keeps_idle: bool) -> Self {
         Self {
             hasher: foldhash::fast::RandomState::default(),

@@ -80,7 +80,8 @@ const GAP_MAX: i64 = 2;
 /// `buckets` must be ascending by index, without empty ones.
 pub(crate) fn spans(buckets: &[(i32, u64)]) -> Spans {
     let mut result = Spans::default();
-    let (mut next_index, mut last_count) = (0_i64, 0_u64);
+    let mut next_index = 0_i64;
+    let mut last_count = 0_u64;
     for &(index, count) in buckets {
         let gap = i64::from(index) - next_index;
         next_index = i64::from(index) + 1;
@@ -164,7 +165,9 @@ mod tests {
         ) {
             let buckets: Vec<(i32, u64)> = buckets.into_iter().collect();
             let Spans { spans, deltas } = spans(&buckets);
-            let (mut index, mut count, mut deltas) = (0, 0, deltas.into_iter());
+            let mut index = 0;
+            let mut count = 0;
+            let mut deltas = deltas.into_iter();
             let mut found = Vec::new();
             for (offset, length) in spans {
                 index += offset;

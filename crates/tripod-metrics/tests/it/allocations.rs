@@ -115,6 +115,7 @@ fn a_page_allocates_nothing_for_each_series() {
         drop(std::hint::black_box(metrics.encode_text()));
         ALLOCATIONS.get() - before
     };
-    let (few, many) = (page(10), page(20_000));
+    let few = page(10);
+    let many = page(20_000);
     assert!(many < few + 40, "{few} allocations for 20 series, {many} for 40,000");
 }

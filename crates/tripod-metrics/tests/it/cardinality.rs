@@ -237,7 +237,8 @@ fn recorders_go_on_while_a_hundred_thousand_series_are_removed() {
             drop(done);
         });
         // Counts updates in the meantime, through a handle and by look-up; times are only printed.
-        let (mut steps, mut longest) = (0_u64, Duration::ZERO);
+        let mut steps = 0_u64;
+        let mut longest = Duration::ZERO;
         while is_done.try_recv() == Err(std::sync::mpsc::TryRecvError::Empty) {
             let start = Instant::now();
             held.inc();

@@ -184,7 +184,8 @@ fn header(dialect: Dialect, lines: &[&str]) -> Result<(Family, usize), Defect> {
         Dialect::OpenMetrics => unescape(help, "\\n\"")?,
     };
     let header_lines = 2 + usize::from(unit.is_some());
-    let (name, metric_type) = (name.to_owned(), metric_type.to_owned());
+    let name = name.to_owned();
+    let metric_type = metric_type.to_owned();
     Ok((Family { name, help, metric_type, unit, samples: Vec::new() }, header_lines))
 }
 
@@ -385,7 +386,8 @@ fn check_summary(dialect: Dialect, lines: &Lines<'_>) -> Result<(), Defect> {
     let mut last = -1.0;
     for (quantile, sample) in &lines.plain {
         let text = quantile.unwrap_or_default();
-        let (quantile, value) = (float(text)?, float(&sample.value)?);
+        let quantile = float(text)?;
+        let value = float(&sample.value)?;
         if !(0.0..=1.0).contains(&quantile) || quantile <= last {
             return Err(Defect::BadQuantile);
         }

@@ -25,7 +25,8 @@ async fn a_client_sees_each_change_until_the_sampler_ends() {
     let response = http::live_router(Arc::clone(&sampler)).call(request).await.unwrap();
     assert_eq!(response.headers()[CONTENT_TYPE], "application/octet-stream");
     let mut parts = response.into_body().into_data_stream();
-    let (mut bytes, mut decoder) = (Vec::new(), Decoder::new());
+    let mut bytes = Vec::new();
+    let mut decoder = Decoder::new();
     jobs.add(7);
     let value = |decoder: &Decoder| {
         let found = decoder.series().find(|series| series.family.name == "jobs_total");

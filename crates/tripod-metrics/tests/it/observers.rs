@@ -42,12 +42,14 @@ fn a_series_is_either_observed_or_set_by_hand() {
     let family = metrics.gauge("level", "Level.").labels(["tank"]).register().unwrap();
     family.observe(&["a"], || Some(1.0)).unwrap();
     let refused = family.with(&["a"]).unwrap_err();
-    let (name, values) = ("level".to_owned(), vec!["a".to_owned()]);
+    let name = "level".to_owned();
+    let values = vec!["a".to_owned()];
     assert_eq!(refused, LabelError::Observed { family: name, values });
 
     let held = family.with(&["b"]).unwrap();
     let refused = family.observe(&["b"], || Some(7.0)).unwrap_err();
-    let (name, values) = ("level".to_owned(), vec!["b".to_owned()]);
+    let name = "level".to_owned();
+    let values = vec!["b".to_owned()];
     assert_eq!(refused, LabelError::SetByHand { family: name, values });
     held.set(2.0);
     let page = checker::read(&metrics.encode_text());
@@ -61,7 +63,8 @@ fn a_series_is_either_observed_or_set_by_hand() {
 fn an_observer_may_use_the_collector_and_its_own_family() {
     let metrics = MetricsCollector::new();
     let family = metrics.gauge("level", "Level.").labels(["tank"]).register().unwrap();
-    let (inner_metrics, inner_family) = (metrics.clone(), family.clone());
+    let inner_metrics = metrics.clone();
+    let inner_family = family.clone();
     family
         .observe(&["a"], move || {
             inner_family.with(&["b"]).unwrap().add(1.0);
@@ -161,7 +164,8 @@ fn a_clock_may_use_the_collector() {
     use std::time::{Duration, SystemTime};
 
     let used: Arc<OnceLock<MetricsCollector>> = Arc::default();
-    let (own, is_asked) = (Arc::clone(&used), AtomicBool::new(false));
+    let own = Arc::clone(&used);
+    let is_asked = AtomicBool::new(false);
     let clock = move || {
         // One nested call is enough.
         if let Some(metrics) = own.get().filter(|_| !is_asked.swap(true, Ordering::SeqCst)) {

@@ -45,7 +45,11 @@ fn nothing_waits_for_a_reader_that_takes_its_page_slowly() {
         });
         is_reached.recv_timeout(PATIENCE).unwrap();
         let (done, is_done) = channel();
-        let (metrics, jobs, sizes, waits, held) = (&metrics, &jobs, &sizes, &waits, &held);
+        let metrics = &metrics;
+        let jobs = &jobs;
+        let sizes = &sizes;
+        let waits = &waits;
+        let held = &held;
         scope.spawn(move || {
             held.inc();
             waits.observe(0.5);

@@ -67,7 +67,8 @@ fn check_distribution(mut next: impl FnMut(&mut Uniform) -> f64) {
         values.iter().for_each(|value| summary.observe(*value));
         check(&summary, MINUTE, &values);
         // The rounding error depends on how values are distributed over pages.
-        let (sum, exact) = (summary.snapshot().sum, values.iter().sum::<f64>());
+        let sum = summary.snapshot().sum;
+        let exact = values.iter().sum::<f64>();
         let scale: f64 = values.iter().map(|value| value.abs()).sum();
         assert!((sum - exact).abs() <= 1e-12 * scale, "{sum} {exact}");
         assert_eq!(summary.snapshot().count, VALUES as u64);
@@ -133,7 +134,8 @@ fn a_jump_moves_the_median_within_one_window_and_lifetime_values_stay() {
     };
     (0..600).for_each(|_| second(0.010));
     check(&summary, window, &[0.010]);
-    let (mut count, mut sum) = (summary.snapshot().count, summary.snapshot().sum);
+    let mut count = summary.snapshot().count;
+    let mut sum = summary.snapshot().sum;
     for passed in 1..=14 {
         second(1.0);
         let snapshot = summary.snapshot();

@@ -166,7 +166,8 @@ fn child_that_counts() {
     let metrics = &Metrics::of(&collector);
     let first = resumed.generation * 10_000_000;
     progress.put(BEGUN, first);
-    let (progress, collector) = (&progress, &collector);
+    let progress = &progress;
+    let collector = &collector;
     std::thread::scope(|scope| {
         for thread in 0..THREADS {
             scope.spawn(move || {
@@ -263,7 +264,8 @@ fn check_churn(
     progress: &Progress,
     opened: SystemTime,
 ) -> usize {
-    let (first, end) = (progress.get(BEGUN), progress.get(CHURN));
+    let first = progress.get(BEGUN);
+    let end = progress.get(CHURN);
     let newest = end.saturating_sub(300).max(first)..if end == 0 { 0 } else { end + 1 };
     for series in newest {
         metrics.churn.add(&[&series.to_string()], 0).unwrap();
@@ -295,9 +297,11 @@ fn nothing_is_lost_or_counted_twice_when_a_process_is_killed() {
     eprintln!("TRIPOD_SEED={seed}");
     let mut random = seed;
     let place = tempfile::tempdir_in(memory()).unwrap();
-    let (directory, path) = (place.path().join("cells"), place.path().join("progress"));
+    let directory = place.path().join("cells");
+    let path = place.path().join("progress");
     let mut before: Vec<(&str, u64)> = Vec::new();
-    let (mut short, mut churn) = (0, 0);
+    let mut short = 0;
+    let mut churn = 0;
     for round in 0..rounds {
         let progress = run_and_kill(&directory, &path, &mut random);
         // Creation times have a precision of milliseconds.
@@ -342,7 +346,8 @@ pub(crate) fn memory() -> PathBuf {
 #[test]
 fn a_second_process_is_told_which_one_has_the_directory() {
     let place = tempfile::tempdir_in(memory()).unwrap();
-    let (directory, path) = (place.path().join("cells"), place.path().join("progress"));
+    let directory = place.path().join("cells");
+    let path = place.path().join("progress");
     let progress = Progress::create(&path);
     let command = &mut child("resume::child_that_counts", &directory, &path);
     let mut child = Killed(command.spawn().unwrap());

@@ -68,7 +68,8 @@ fn free_address() -> String {
 /// A Prometheus that scrapes `target` every second; `None` if it is not installed, which is an error
 /// under `CI`.
 fn prometheus(place: &Path, target: &str) -> Option<(Killed, String)> {
-    let (config, address) = (place.join("prometheus.yml"), free_address());
+    let config = place.join("prometheus.yml");
+    let address = free_address();
     let job = format!("- job_name: it\n    static_configs: [{{targets: [\"{target}\"]}}]");
     let text = format!("global: {{scrape_interval: 1s}}\nscrape_configs:\n  {job}\n");
     fs::write(&config, text).unwrap();
@@ -126,7 +127,8 @@ fn wait_for_samples(address: &str, most: usize, deadline: Instant) -> Vec<f64> {
 fn prometheus_sees_no_restart_of_a_counter_when_its_process_is_killed() {
     let deadline = Instant::now() + LIMIT;
     let place = tempfile::tempdir_in(memory()).unwrap();
-    let (directory, path) = (place.path().join("cells"), place.path().join("progress"));
+    let directory = place.path().join("cells");
+    let path = place.path().join("progress");
     let target = free_address();
     let Some((_prometheus, address)) = prometheus(place.path(), &target) else {
         return;
@@ -148,7 +150,8 @@ fn prometheus_sees_no_restart_of_a_counter_when_its_process_is_killed() {
     assert!(samples.is_sorted(), "a counter never falls: {samples:?}");
     assert_eq!(resets, [0.0], "{samples:?}");
     let most = said_before + progress.get(0) + 2 * UNSAID_MAX;
-    let (at_kill, last) = (samples[before.len() - 1], samples[samples.len() - 1]);
+    let at_kill = samples[before.len() - 1];
+    let last = samples[samples.len() - 1];
     assert!(last <= most as f64, "{last} of at most {most}: nothing was counted twice");
     assert!(at_kill > 0.0 && last > said_before as f64, "{last} of at least {said_before}");
 }

@@ -38,10 +38,12 @@ fn tasks_and_workers_of_each_runtime_are_shown() {
     let _shown = RuntimeMetrics::register(&collector, "narrow", narrow.handle()).unwrap();
 
     // Three tasks that stay alive until they are notified.
-    let (started, end) = (Arc::new(Barrier::new(4)), Arc::new(Notify::new()));
+    let started = Arc::new(Barrier::new(4));
+    let end = Arc::new(Notify::new());
     let tasks: Vec<_> = (0..3)
         .map(|_| {
-            let (started, end) = (Arc::clone(&started), Arc::clone(&end));
+            let started = Arc::clone(&started);
+            let end = Arc::clone(&end);
             wide.spawn(async move {
                 let ended = end.notified();
                 started.wait().await;

@@ -64,7 +64,8 @@ fn nothing_is_lost_over_twenty_thousand_short_threads_and_memory_stays() {
 fn what_a_living_thread_recorded_is_there_at_once() {
     let metrics = MetricsCollector::new();
     let counter = metrics.counter("jobs_total", "Jobs.").register().unwrap().plain();
-    let (recorded, seen) = (Barrier::new(2), Barrier::new(2));
+    let recorded = Barrier::new(2);
+    let seen = Barrier::new(2);
     thread::scope(|scope| {
         scope.spawn(|| {
             counter.add(3);
@@ -87,8 +88,10 @@ fn totals_of_fractions_never_fall_while_threads_end() {
     for order in [[0, 1, 2], [1, 2, 0], [2, 0, 1], [1, 0, 2], [0, 2, 1], [2, 1, 0]] {
         thread::scope(|scope| {
             let threads = [0.1, 0.2, 0.3].map(|amount| {
-                let (go, gone) = (std::sync::mpsc::channel(), std::sync::mpsc::channel());
-                let (work, sizes) = (&work, &sizes);
+                let go = std::sync::mpsc::channel();
+                let gone = std::sync::mpsc::channel();
+                let work = &work;
+                let sizes = &sizes;
                 let thread = scope.spawn(move || {
                     work.add(amount);
                     sizes.observe(amount);

@@ -151,7 +151,8 @@ fn a_field_can_be_the_exemplar() {
 
 #[test]
 fn two_layers_of_one_subscriber_do_not_disturb_each_other() {
-    let (one, two) = (MetricsCollector::new(), MetricsCollector::new());
+    let one = MetricsCollector::new();
+    let two = MetricsCollector::new();
     let (first, hand) = times(&one);
     let (second, _) = times(&two);
     let layers = first.register().unwrap().and_then(second.field("x").register().unwrap());

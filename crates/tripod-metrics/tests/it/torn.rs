@@ -79,7 +79,8 @@ fn look_through_pages(watched: &Watched) {
                 let name = format!("{}{suffix}", family.name);
                 family.values(&name).first().map(|(_, value)| value.parse::<u64>().unwrap())
             };
-            let (sum, count) = (only("_sum"), only("_count"));
+            let sum = only("_sum");
+            let count = only("_count");
             assert_eq!(sum, count, "{family:?}");
             assert!(count >= Some(*last), "{count:?} after {last}");
             *last = count.unwrap_or(0);
@@ -91,7 +92,8 @@ fn look_through_pages(watched: &Watched) {
 fn no_histogram_is_torn_in_a_hundred_thousand_looks() {
     let watched = watched();
     watched.observe();
-    let (stop, observed) = (AtomicBool::new(false), AtomicU64::new(1));
+    let stop = AtomicBool::new(false);
+    let observed = AtomicU64::new(1);
     thread::scope(|scope| {
         let write = || {
             while !stop.load(Ordering::Relaxed) {

@@ -70,7 +70,8 @@ impl Durations {
             }
             Estimator::Estimate => return None,
             Estimator::Size => {
-                let (fit, size_mib) = (self.by_size.fit()?, profile.size_mib()?);
+                let fit = self.by_size.fit()?;
+                let size_mib = profile.size_mib()?;
                 fit.at(size_mib).max(self.mean_s / 100.0)
             }
         };

@@ -12,12 +12,12 @@ use std::path::{Path, PathBuf};
 use tripod_os::replace::{Durability, PRIVATE, replace_file};
 
 use super::codec::Codec;
-use super::table::{GroupStats, Table};
+use super::table::{GroupStats, GroupTable};
 
 const MAGIC: &[u8; 8] = b"TRIPODK1";
 
 /// Returns the bytes of a whole file.
-pub(super) fn encode(table: &Table) -> Vec<u8> {
+pub(super) fn encode(table: &GroupTable) -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
     bytes.u64(&mut (table.len() as u64));
     for (mut key, stats) in table.iter() {
@@ -30,14 +30,15 @@ pub(super) fn encode(table: &Table) -> Vec<u8> {
 }
 
 /// Reads the statistics from the bytes of a file, or returns what is wrong with them.
-pub(super) fn decode(bytes: &[u8], keys_max: usize) -> Result<Table, &'static str> {
+pub(super) fn decode(bytes: &[u8], keys_max: usize) -> Result<GroupTable, &'static str> {
     let Some((mut body, mut sum)) = bytes.split_last_chunk::<4>().map(|(b, s)| (b, &s[..])) else {
         return Err("it is too short");
     };
     if !bytes.starts_with(MAGIC) {
         return Err("it begins with other bytes than `TRIPODK1`");
     }
-    let (found, mut expected) = (crc32c::crc32c(body), 0);
+    let found = crc32c::crc32c(body);
+    let mut expected = 0;
     sum.u32(&mut expected);
     if found != expected {
         return Err("its checksum is wrong");
@@ -45,7 +46,7 @@ pub(super) fn decode(bytes: &[u8], keys_max: usize) -> Result<Table, &'static st
     body = &body[MAGIC.len()..];
     let mut count = 0;
     body.u64(&mut count);
-    let mut table = Table::new(keys_max);
+    let mut table = GroupTable::new(keys_max);
     for _ in 0..count {
         if body.is_empty() {
             return Err("it ends too early");

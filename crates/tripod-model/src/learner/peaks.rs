@@ -46,7 +46,8 @@ impl Peaks {
     }
 
     fn regression_bytes(&self, profile: &TaskProfile) -> Option<u64> {
-        let (fit, size_mib) = (self.by_size.fit()?, profile.size_mib()?);
+        let fit = self.by_size.fit()?;
+        let size_mib = profile.size_mib()?;
         Some((fit.at(size_mib.min(self.by_size.reach())).max(0.0) * MIB) as u64)
     }
 

@@ -59,7 +59,9 @@ impl Regression {
     pub(super) fn fit(&self) -> Option<Fit> {
         const POINTS_MIN: f64 = 4.0;
         let Self { n, x, y, xx, xy, yy } = *self;
-        let (var_x, var_y, cov) = (n * xx - x * x, n * yy - y * y, n * xy - x * y);
+        let var_x = n * xx - x * x;
+        let var_y = n * yy - y * y;
+        let cov = n * xy - x * y;
         let is_good = n >= POINTS_MIN && var_x > 1e-9 * n * xx && cov * cov >= 0.5 * var_x * var_y;
         let slope = cov / var_x;
         (is_good && slope > 0.0).then(|| Fit { at_zero: (y - slope * x) / n, slope })
@@ -77,7 +79,8 @@ mod tests {
 
     #[test]
     fn a_line_is_found_where_there_is_one() {
-        let (mut regression, mut cloud) = (Regression::default(), Regression::default());
+        let mut regression = Regression::default();
+        let mut cloud = Regression::default();
         for step in 0..100 {
             let x = f64::from(step % 10);
             regression.note(x, 48.0 + 11.0 * x + f64::from(step % 3 - 1));

@@ -46,7 +46,7 @@ impl Hasher for IdentityHasher {
 const NONE: u32 = u32::MAX;
 
 #[derive(Debug)]
-pub(super) struct Table {
+pub(super) struct GroupTable {
     keys_max: usize,
     numbers: HashMap<u64, u32, BuildHasherDefault<IdentityHasher>>,
     entries: Vec<Entry>,
@@ -54,9 +54,10 @@ pub(super) struct Table {
     oldest: u32,
 }
 
-impl Table {
+impl GroupTable {
     pub(super) fn new(keys_max: usize) -> Self {
-        let (numbers, entries) = (HashMap::default(), Vec::new());
+        let numbers = HashMap::default();
+        let entries = Vec::new();
         Self { keys_max: keys_max.max(1), numbers, entries, newest: NONE, oldest: NONE }
     }
 
@@ -140,7 +141,7 @@ mod tests {
             keys in prop::collection::vec(0_u64..12, 0..200),
             keys_max in 1_usize..10,
         ) {
-            let mut table = Table::new(keys_max);
+            let mut table = GroupTable::new(keys_max);
             let mut expected: Vec<u64> = Vec::new();
             for key in keys {
                 table.get_mut(key);

@@ -68,7 +68,8 @@ pub(super) unsafe fn collapse(base: NonNull<u8>, len: usize) -> bool {
 /// # Safety
 /// As for [`super::retire_page`].
 pub(super) unsafe fn retire_page(page: NonNull<u8>) -> bool {
-    let (len, flags) = (page_bytes(), libc::MREMAP_MAYMOVE | libc::MREMAP_DONTUNMAP);
+    let len = page_bytes();
+    let flags = libc::MREMAP_MAYMOVE | libc::MREMAP_DONTUNMAP;
     let anywhere = ptr::null_mut::<c_void>();
     // SAFETY: the caller has exclusive access to the page. It stays mapped, so its address is not reused.
     let old = unsafe { libc::mremap(page.as_ptr().cast(), len, len, flags, anywhere) };

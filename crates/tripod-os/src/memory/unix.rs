@@ -122,7 +122,8 @@ unsafe fn drop_pages(base: NonNull<u8>, len: usize) -> bool {
 pub fn resident_bytes(base: NonNull<u8>, len: usize) -> Option<u64> {
     const PAGES_AT_ONCE: usize = 1024;
     let mut pages = [0_u8; PAGES_AT_ONCE];
-    let (mut resident, page_bytes) = (0, page_bytes());
+    let mut resident = 0;
+    let page_bytes = page_bytes();
     for start in (0..len).step_by(PAGES_AT_ONCE * page_bytes) {
         let part = (len - start).min(PAGES_AT_ONCE * page_bytes);
         let address = base.as_ptr().wrapping_add(start);
@@ -176,7 +177,8 @@ pub unsafe fn map_file(
     // Other systems cannot move a mapping, so the first one was only a trial.
     // SAFETY: the call above has mapped the pages, and nothing refers to them.
     unsafe { libc::munmap(elsewhere, len) };
-    let (at, flags) = (base.as_ptr().cast(), flags | libc::MAP_FIXED);
+    let at = base.as_ptr().cast();
+    let flags = flags | libc::MAP_FIXED;
     // SAFETY: the caller allows replacing the target.
     let mapped = unsafe { libc::mmap(at, len, READ_WRITE, flags, file.as_raw_fd(), offset) };
     if mapped == at { Ok(base) } else { Err(io::Error::last_os_error()) }

@@ -90,7 +90,8 @@ pub unsafe fn discard(base: NonNull<u8>, len: usize) -> bool {
 pub fn resident_bytes(base: NonNull<u8>, len: usize) -> Option<u64> {
     const PAGES_AT_ONCE: usize = 512;
     let mut pages = [PSAPI_WORKING_SET_EX_INFORMATION::default(); PAGES_AT_ONCE];
-    let (mut resident, count) = (0, len.div_ceil(PAGE_BYTES_MIN));
+    let mut resident = 0;
+    let count = len.div_ceil(PAGE_BYTES_MIN);
     for first in (0..count).step_by(PAGES_AT_ONCE) {
         let pages = &mut pages[..PAGES_AT_ONCE.min(count - first)];
         for (number, page) in (first..).zip(&mut *pages) {

@@ -8,7 +8,8 @@ pub fn descendant_threads() -> usize {
     if crate::portable::is_selected() {
         return super::table::busy_descendants();
     }
-    let (mut count, mut unvisited) = (0, vec!["self".to_owned()]);
+    let mut count = 0;
+    let mut unvisited = vec!["self".to_owned()];
     while let Some(process) = unvisited.pop() {
         for thread in fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten()
         {

@@ -104,7 +104,8 @@ impl CommandGroups {
             .for_each(|scope| remove_leftovers(&scope));
         let directory = subtree.directory.join(format!("{RUN_PREFIX}{}", std::process::id()));
         fs::create_dir(&directory)?;
-        let (alive, pool) = (File::open(&directory)?, Mutex::default());
+        let alive = File::open(&directory)?;
+        let pool = Mutex::default();
         let run = RunGroup { directory, alive, limit_bytes, pool, subtree };
         run.alive.try_lock().map_err(io::Error::from)?;
         fs::write(run.directory.join("cgroup.subtree_control"), run.subtree.controllers('+'))?;
@@ -193,7 +194,8 @@ impl CommandGroups {
             fs::create_dir(&directory).map(|()| directory)
         })?;
         drop(pool);
-        let (run, before) = (Arc::clone(&self.0), Counters::read(&directory));
+        let run = Arc::clone(&self.0);
+        let before = Counters::read(&directory);
         let group = CommandGroup {
             run_hits_before: run.limit_hits(),
             run,
@@ -301,8 +303,8 @@ impl CommandGroup {
     pub(super) fn allow(&mut self, room_bytes: [u64; 2]) {
         let Some(charged_bytes) = read_number(&self.directory, "memory.current") else { return };
         for (index, file) in ["memory.high", "memory.max"].into_iter().enumerate() {
-            let (old, new) =
-                (self.limits_bytes[index], charged_bytes.saturating_add(room_bytes[index]));
+            let old = self.limits_bytes[index];
+            let new = charged_bytes.saturating_add(room_bytes[index]);
             if old.abs_diff(new) > (room_bytes[index] / 16).min(old / 16) {
                 self.limits_bytes[index] = new;
                 let of_caller = self.run.subtree.limit_bytes.filter(|_| file == "memory.max");
@@ -359,10 +361,8 @@ impl CommandGroup {
         if self.reclaim.is_some() {
             return;
         }
-        let (wanted, file) = (
-            Arc::downgrade(self.reclaim.insert(Arc::new(()))),
-            self.directory.join("memory.reclaim"),
-        );
+        let wanted = Arc::downgrade(self.reclaim.insert(Arc::new(())));
+        let file = self.directory.join("memory.reclaim");
         // Without swap, the command would only lose its caches.
         if crate::capacity::free_swap_bytes() > 0 {
             let step = move || {
@@ -548,8 +548,11 @@ mod tests {
             directory
         };
         // Process IDs are at most 2^22 (proc_sys_kernel(5)).
-        let (dead, earlier) = (group("4294967295"), group(&std::process::id().to_string()));
-        let (living, elsewhere, other) = (group("1"), group("4294967294"), group("x"));
+        let dead = group("4294967295");
+        let earlier = group(&std::process::id().to_string());
+        let living = group("1");
+        let elsewhere = group("4294967294");
+        let other = group("x");
         let lock = File::open(&elsewhere).unwrap();
         lock.lock().unwrap();
         remove_leftovers(parent.path());

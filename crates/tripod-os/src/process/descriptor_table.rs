@@ -37,7 +37,8 @@ mod tests {
     #[test]
     fn a_thread_keeps_open_descriptors_and_has_new_ones_for_itself() {
         let folder = tempfile::tempdir().unwrap();
-        let (before, within) = (folder.path().join("before"), folder.path().join("within"));
+        let before = folder.path().join("before");
+        let within = folder.path().join("within");
         let shared = File::create(&before).unwrap();
         let number = shared.as_raw_fd();
         let in_thread = || {

@@ -55,14 +55,14 @@ pub(crate) fn pipe_ends(pid: i32) -> impl Iterator<Item = PipeEnd> {
         let descriptor = info.descriptor;
         if info.kind == libc::KF_TYPE_PIPE {
             // Both ends are open for both directions. The one for reading comes first in `pipepair` (`sys/pipe.h`).
-            let (pipe, is_written) =
-                ((0, info.identity.min(info.other_end)), info.identity > info.other_end);
+            let pipe = (0, info.identity.min(info.other_end));
+            let is_written = info.identity > info.other_end;
             return Some(PipeEnd { descriptor, pipe, is_named: false, is_written });
         }
         let is_named = [libc::KF_TYPE_FIFO, libc::KF_TYPE_VNODE].contains(&info.kind)
             && info.vnode_kind == libc::KF_VTYPE_VFIFO;
-        let (pipe, is_written) =
-            ((info.device, info.identity), info.flags & libc::KF_FLAG_WRITE != 0);
+        let pipe = (info.device, info.identity);
+        let is_written = info.flags & libc::KF_FLAG_WRITE != 0;
         is_named.then_some(PipeEnd { descriptor, pipe, is_named, is_written })
     })
 }
@@ -85,7 +85,8 @@ fn descriptors(pid: i32) -> Option<Vec<DescriptorInfo>> {
     // The list may grow between the calls.
     let mut bytes = vec![0; 2 * fill(ptr::null_mut(), 0)?];
     let len = fill(bytes.as_mut_ptr(), bytes.len())?;
-    let (mut rest, mut all) = (&bytes[..len], Vec::new());
+    let mut rest = &bytes[..len];
+    let mut all = Vec::new();
     while rest.len() >= size_of::<DescriptorInfo>() {
         // SAFETY: there are enough bytes, and any are valid integers.
         let info = unsafe { rest.as_ptr().cast::<DescriptorInfo>().read_unaligned() };

@@ -108,7 +108,8 @@ mod tests {
     fn only_a_recent_kill_explains_an_end_by_sigkill() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let mut counter = KillCounter { file: file.path().to_owned(), kills: 3, last_kill: None };
-        let (killed, now) = (ExitStatus::Signal(SIGKILL), Instant::now());
+        let killed = ExitStatus::Signal(SIGKILL);
+        let now = Instant::now();
         std::fs::write(&file, "oom_kill_disable 0\noom_kill 3\n").unwrap();
         assert!(!counter.explains(killed, now));
         std::fs::write(&file, "oom_kill_disable 0\noom_kill 4\n").unwrap();

@@ -46,8 +46,8 @@ impl SignalQueue {
                 ignored: Vec::new()
             })
         );
-        let (original, ignored) =
-            (all.block(), signal::numbers().filter(|signal| is_ignored(*signal)).collect());
+        let original = all.block();
+        let ignored = signal::numbers().filter(|signal| is_ignored(*signal)).collect();
         // SAFETY: the handler only changes an atomic.
         let action = unsafe { Action::calling(record) };
         signal::numbers().for_each(|signal| _ = action.install(signal));

@@ -102,7 +102,8 @@ impl Found {
 impl Confirmed {
     /// Makes `promises` durable, in the file that was `found` if there is one.
     pub(super) fn open(host: &Host, found: &Found, promises: Promises) -> io::Result<Self> {
-        let (path, unfinished) = (host.folder.join(NAME), host.folder.join("confirmed.tmp"));
+        let path = host.folder.join(NAME);
+        let unfinished = host.folder.join("confirmed.tmp");
         let file = if found.exists {
             host.disk.open_to_write(&path)?
         } else {

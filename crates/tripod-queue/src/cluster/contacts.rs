@@ -115,11 +115,14 @@ pub(super) struct Contacts {
 }
 
 pub(super) async fn run(node: Arc<Node>) {
-    let (mut leader, mut stalled, mut was_full) = (None, Vec::new(), false);
+    let mut leader = None;
+    let mut stalled = Vec::new();
+    let mut was_full = false;
     loop {
         probe(&node).await;
         let status = status(&node);
-        let (works, members) = (status.spare().is_some(), status.members);
+        let works = status.spare().is_some();
+        let members = status.members;
         if !std::mem::replace(&mut was_full, node.store.is_full()) && was_full {
             tracing::warn!(
                 "the disk of this member is full; it saves no changes until there is room"
@@ -214,7 +217,8 @@ async fn ask(node: &Node, member: &Member) -> io::Result<Health> {
 }
 
 async fn probe_one(node: &Node, member: &Member) {
-    let (begin, clock) = (Instant::now(), node.replica.host.watch.read().wall);
+    let begin = Instant::now();
+    let clock = node.replica.host.watch.read().wall;
     let answer = ask(node, member).await;
     let mut contacts = locked(&node.contacts.all);
     let contact = contacts.entry(member.id()).or_default();
@@ -270,12 +274,13 @@ fn stalled(node: &Node, contacts: &BTreeMap<u64, Contact>) -> BTreeMap<u64, u64>
 }
 
 pub(super) fn status(node: &Node) -> Status {
-    let (all, term) =
-        (node.members(), node.raft.server_metrics().borrow_watched().vote.leader_id.term);
+    let all = node.members();
+    let term = node.raft.server_metrics().borrow_watched().vote.leader_id.term;
     // Without a majority, Raft remembers a leader that is none.
     let leader = node.leader().filter(|_| !is_stale(node));
     let own = Contact { health: health(node), ..Contact::default() };
-    let (mut contacts, unknown) = (locked(&node.contacts.all), Contact::default());
+    let mut contacts = locked(&node.contacts.all);
+    let unknown = Contact::default();
     contacts.insert(node.own.id(), own);
     let stalled = stalled(node, &contacts);
     let is_led = contacts.values().any(|contact| {

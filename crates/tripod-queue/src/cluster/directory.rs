@@ -77,7 +77,8 @@ impl Seed {
     }
 
     fn new(directory: &Path, image: Image, lock: Box<dyn Send>) -> Self {
-        let (directory, findings) = (directory.to_owned(), Findings::default());
+        let directory = directory.to_owned();
+        let findings = Findings::default();
         Self { directory, image, findings, end: None, _lock: lock }
     }
 
@@ -206,7 +207,8 @@ impl Seed {
         let is_wanted =
             |name: &String| standing::is_data(name) || standing::PROMISES.contains(&&**name);
         for name in RealDisk.list(folder)?.into_iter().filter(is_wanted) {
-            let (from, to) = (folder.join(&name), kept.join(&name));
+            let from = folder.join(&name);
+            let to = kept.join(&name);
             if fs::hard_link(&from, &to).is_err() {
                 let mut copy =
                     tripod_os::disk::private_file().write(true).create_new(true).open(&to)?;
@@ -269,7 +271,8 @@ pub(super) fn found(host: &Host, image: &mut Image, member: &Member) -> io::Resu
     let last = image.machine.meta.last_log_id;
     let (term, index) =
         last.map_or((1, FIRST_INDEX), |last| (last.leader_id.term + 1, last.index + 1));
-    let (id, first) = (member.id(), Some(LogId::new_term_index(term, index)));
+    let id = member.id();
+    let first = Some(LogId::new_term_index(term, index));
     let members = Membership::from(BTreeMap::from([(id, member.clone())]));
     if last.is_some() {
         // The other members may have got further.

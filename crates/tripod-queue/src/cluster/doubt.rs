@@ -135,7 +135,8 @@ async fn inquire(node: &Node) -> io::Result<()> {
 /// The last entry that may have been committed with the help of `own`, by the answers of all other voters.
 fn owed(own: &Account, others: &[Account]) -> Option<LogId> {
     let newest = others.iter().map(|other| other.has).fold(own.has, Option::max);
-    let (voters, sure) = (others.len() + 1, others.iter().filter(|other| other.is_sure).count());
+    let voters = others.len() + 1;
+    let sure = others.iter().filter(|other| other.is_sure).count();
     let could_be_a_majority = voters - sure > voters / 2;
     if could_be_a_majority {
         others.iter().map(|other| other.owes).fold(own.owes.max(newest), Option::max)

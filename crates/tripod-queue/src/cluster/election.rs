@@ -52,7 +52,8 @@ pub(super) fn heard(node: &Node, vote: Vote) {
     if node.store.vote().is_some_and(|own| own > vote) {
         return;
     }
-    let (mut signs, now) = (locked(&node.elections), Instant::now());
+    let mut signs = locked(&node.elections);
+    let now = Instant::now();
     let served = signs.served.filter(|_| signs.heard.is_some_and(|(own, _)| own == vote));
     *signs = Signs { heard: Some((vote, now)), served: served.or(Some(now)), ..Signs::default() };
 }
@@ -82,8 +83,8 @@ fn has_leader(node: &Node) -> bool {
     };
     // The leader is not to blame while it waits for this member's disk.
     let unserved = served.elapsed().saturating_sub(node.pace.delays.current());
-    let (silence, patience) =
-        (node.pace.silence(), node.pace.stretch(node.pace.with_election(STALE)));
+    let silence = node.pace.silence();
+    let patience = node.pace.stretch(node.pace.with_election(STALE));
     if node.since_flow().is_some_and(|age| age < silence) {
         // Short messages suffer on a full line.
         unserved < 5 * patience
@@ -144,7 +145,8 @@ pub(super) async fn run(node: Arc<Node>) {
 }
 
 async fn would_win(node: &Node) -> bool {
-    let (members, own) = (node.membership(), node.own.id());
+    let members = node.membership();
+    let own = node.own.id();
     let Ok((_, last_log_id)) = node.position().await else { return false };
     // No member keeps this vote. With any lower term, one of the first release could refuse it.
     let vote = Vote::new(u64::MAX, own);

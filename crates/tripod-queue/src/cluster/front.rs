@@ -140,7 +140,8 @@ impl Front {
             Operation::Act { action } => action.tasks_max(),
             _ => 0,
         };
-        let (now, mut patience) = (self.node.replica.now(), Duration::from_secs(3_600));
+        let now = self.node.replica.now();
+        let mut patience = Duration::from_secs(3_600);
         for (wanted, workers) in &mut self.waiting {
             workers.retain(|worker| !worker.reply.is_closed());
             let table = &self.node.replica.engine.state().table;
@@ -166,7 +167,9 @@ impl Front {
 
     /// Proposes the next requests and answers them; returns how long the proposal took.
     async fn round(&mut self) -> Duration {
-        let (begin, mut operations, mut callers) = (Instant::now(), Vec::new(), Vec::new());
+        let begin = Instant::now();
+        let mut operations = Vec::new();
+        let mut callers = Vec::new();
         while operations.len() < PROPOSAL_BYTES
             && let Some(caller) = self.next.pop_front()
         {
@@ -177,7 +180,8 @@ impl Front {
         self.news().forget_permits(usize::MAX);
         // Counted before the answers, so that no caller counts twice.
         self.take_all();
-        let (took, all) = (begin.elapsed(), callers.len() + self.next.len());
+        let took = begin.elapsed();
+        let all = callers.len() + self.next.len();
         match answers {
             Ok(answers) => callers
                 .into_iter()
@@ -207,10 +211,12 @@ impl Front {
     async fn propose(&mut self, operations: Arc<[u8]>) -> Result<Vec<Answer>, QueueError> {
         self.last_number += 1;
         let node = &*self.node;
-        let (member, replica) = (node.own.id(), &node.replica);
+        let member = node.own.id();
+        let replica = &node.replica;
         let ticket = Ticket { session: replica.host.session, number: self.last_number };
         let last = || locked(&replica.machine).ticket_of(member);
-        let (mut applied, mut may_be_logged) = (replica.applied.subscribe(), false);
+        let mut applied = replica.applied.subscribe();
+        let mut may_be_logged = false;
         // To the leader, and from there to the others.
         let effort = (node.pace.with_election(PATIENCE), 2 * operations.len());
         let attempts = async {
@@ -243,7 +249,8 @@ impl Front {
 /// Sends a proposal to one leader after the other. Returns only if it is certain not to take effect.
 async fn insist(node: &Node, proposal: &Proposal, may_be_logged: &mut bool) -> QueueError {
     loop {
-        let (leader, before) = (node.leader(), std::mem::replace(may_be_logged, true));
+        let leader = node.leader();
+        let before = std::mem::replace(may_be_logged, true);
         match node.ask_leader(Message::Propose { proposal: proposal.clone() }).await {
             Some(Ok(Verdict::Committed {})) => return std::future::pending().await,
             Some(Ok(Verdict::Full {})) if !before => {

@@ -91,7 +91,8 @@ async fn lead(
     };
     // One that was sent again while its round was under way need not cross the network a second time.
     proposals.retain(|proposal| locked(&node.replica.machine).is_next(proposal));
-    let (round, begin) = (office.plan(node, proposals), Instant::now());
+    let round = office.plan(node, proposals);
+    let begin = Instant::now();
     if !round.duties.is_empty() || !round.proposals.is_empty() {
         office.commit(node, &round).await?;
     }
@@ -124,7 +125,8 @@ impl Office {
 
     fn plan(&mut self, node: &Node, proposals: Vec<Proposal>) -> Round {
         let replica = &node.replica;
-        let (checksum, reading) = (locked(&replica.machine).checksum, replica.host.watch.read());
+        let checksum = locked(&replica.machine).checksum;
+        let reading = replica.host.watch.read();
         let table = &replica.engine.state().table;
         let Advance { now, adjusted_at, mut adjustments } = self.timekeeper.advance(reading, table);
         // Nobody knows how much of the gap is an outage, and how much another clock. So leases end late, never early.

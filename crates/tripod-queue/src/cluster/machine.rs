@@ -212,7 +212,8 @@ impl Machine {
         mut operations: &[u8],
         mut act: impl FnMut(Vec<Action>) -> Vec<Answer>,
     ) -> io::Result<Vec<Answer>> {
-        let (mut answers, mut actions) = (Vec::new(), Vec::new());
+        let mut answers = Vec::new();
+        let mut actions = Vec::new();
         while !operations.is_empty() {
             let done = match Operation::decode(&mut operations)
                 .map_err(|error| foreign("a request", error))?

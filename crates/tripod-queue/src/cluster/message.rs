@@ -132,7 +132,8 @@ impl Message {
     ) -> io::Result<T> {
         let mut bytes = vec![VERSION];
         self.encode(&mut bytes);
-        let (effort, call) = ((time, bytes.len()), pace.transport.call(to, bytes));
+        let effort = (time, bytes.len());
+        let call = pace.transport.call(to, bytes);
         parse("the answer", &pace.wait(effort, || pace.since_flow([to]), call).await??)
     }
 }

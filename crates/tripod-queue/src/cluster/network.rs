@@ -57,7 +57,8 @@ impl Peer {
             self.network.replica.distrust_snapshot(index, &error);
             failed(error)
         };
-        let (mut reader, mut number) = (image::open(&host, index).await.map_err(unreadable)?, 0);
+        let mut reader = image::open(&host, index).await.map_err(unreadable)?;
+        let mut number = 0;
         while let Some(block) = reader.next_block().map_err(image::plain).map_err(unreadable)? {
             self.ask::<bool>(Message::Block { index, number, bytes: block.into() }).await?;
             number += 1;
@@ -116,8 +117,9 @@ impl RaftNetworkV2<Types> for Peer {
         request: TransferLeaderRequest<Types>,
         _: RPCOption,
     ) -> Answer<TransferLeaderResponse<Types>> {
-        let (vote, to, last) =
-            (*request.from_leader(), *request.to_node_id(), request.last_log_id().copied());
+        let vote = *request.from_leader();
+        let to = *request.to_node_id();
+        let last = request.last_log_id().copied();
         self.ask::<bool>(Message::Transfer { vote, to, last }).await?;
         Ok(Ok(()))
     }

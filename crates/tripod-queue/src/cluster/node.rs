@@ -74,7 +74,8 @@ impl Node {
     ) -> Result<(Arc<Self>, impl Future<Output = ()> + use<>), OpenError> {
         let salvage::Opened { store, image, members } =
             salvage::open(&host, &settings.log, own.id()).map_err(OpenError::Member)?;
-        let (election_timeout, delays) = (settings.election_timeout, Arc::clone(&store.delays));
+        let election_timeout = settings.election_timeout;
+        let delays = Arc::clone(&store.delays);
         let pace = Arc::new(Pace { transport, election_timeout, delays });
         let replica = Arc::new(Replica::new(host, image, settings.memory_bytes_max));
         let network = Network { pace: Arc::clone(&pace), replica: Arc::clone(&replica) };
@@ -97,7 +98,8 @@ impl Node {
         let (proposals, proposed) = mpsc::unbounded_channel();
         let (operations, operated) = mpsc::unbounded_channel();
         let (reads, readers) = Reads::new();
-        let (contacts, incoming) = (Contacts::default(), Mutex::default());
+        let contacts = Contacts::default();
+        let incoming = Mutex::default();
         let node = Arc::new(Self {
             own,
             remembered: Mutex::new(Arc::new(members.unwrap_or_else(|| list_of(peers)))),
@@ -185,7 +187,8 @@ impl Node {
 
     /// The newest list of members that this one has heard of.
     pub(super) fn members(&self) -> Arc<StoredMembership> {
-        let (logged, remembered) = (self.membership(), Arc::clone(&locked(&self.remembered)));
+        let logged = self.membership();
+        let remembered = Arc::clone(&locked(&self.remembered));
         let is_newer =
             logged.get_node(&self.own.id()).is_none() || remembered.log_id() > logged.log_id();
         if self.relies_on_memory() && is_newer { remembered } else { logged }
@@ -220,7 +223,8 @@ impl Node {
 
     /// The time since a long message has last moved between this member and one that its requests depend on.
     pub(super) fn since_flow(&self) -> Option<Duration> {
-        let (members, leader) = (self.membership(), self.leader()?);
+        let members = self.membership();
+        let leader = self.leader()?;
         let needed = members.voter_ids().filter(|id| leader == self.own.id() || leader == *id);
         self.pace.since_flow(needed.filter_map(|id| members.get_node(&id)))
     }

@@ -94,7 +94,8 @@ impl Pace {
         work: impl Future<Output = T>,
     ) -> io::Result<T> {
         let at_speed = |bytes_per_ms| Duration::from_millis(bytes as u64 / bytes_per_ms);
-        let (begin, mut work) = (Instant::now(), std::pin::pin!(work));
+        let begin = Instant::now();
+        let mut work = std::pin::pin!(work);
         loop {
             let patience = self.stretch(time) + at_speed(ASSUMED_BYTES_PER_MS);
             let idle = since_flow().unwrap_or(Duration::MAX).min(begin.elapsed());

@@ -54,10 +54,12 @@ impl Reads {
 }
 
 pub(super) async fn run(node: Arc<Node>, mut asked: mpsc::UnboundedReceiver<Reader>) {
-    let (mut readers, mut failing_since) = (Vec::new(), None);
+    let mut readers = Vec::new();
+    let mut failing_since = None;
     loop {
         readers.extend(std::iter::from_fn(|| asked.try_recv().ok()));
-        let (begin, leader) = (Instant::now(), node.leader());
+        let begin = Instant::now();
+        let leader = node.leader();
         if check(&node).await.is_some() {
             node.reads.is_cut_off.send_if_modified(std::mem::take);
             (*locked(&node.reads.confirmed), failing_since) = (Some(begin), None);

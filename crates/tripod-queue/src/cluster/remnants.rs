@@ -68,7 +68,8 @@ impl Remnants {
         let after = remnants.read_snapshot(host, &entries)?;
         let reached = remnants.replay(host, entries, after)?;
         if reached < remnants.end {
-            let (first, last) = (reached + 1, remnants.end);
+            let first = reached + 1;
+            let last = remnants.end;
             let id = remnants.image.table.last_id();
             remnants.findings.losses.push(format!(
                 "entries {first} to {last}, with their changes and all tasks with an ID above {id}"
@@ -187,8 +188,8 @@ impl Remnants {
             let table = &self.image.table;
             let next = blocks[place..].iter().flatten().next();
             let next = next.and_then(|tasks| TaskId::decode(&mut &tasks[..]).ok());
-            let (first, last) =
-                (table.highest_id() + 1, next.map_or(table.last_id(), |id| id.get() - 1));
+            let first = table.highest_id() + 1;
+            let last = next.map_or(table.last_id(), |id| id.get() - 1);
             if first <= last {
                 self.findings.losses.push(format!("the tasks with IDs from {first} to {last}"));
             }
@@ -207,7 +208,8 @@ impl Remnants {
         let Image { mut machine, commands, table, .. } = std::mem::take(&mut self.image);
         let engine = Arc::new(Engine::new(table, commands, u64::MAX));
         let mut applier = Applier { engine, telemetry: None };
-        let (knows_machine, mut differs) = (machine.meta.last_log_id.is_some(), false);
+        let knows_machine = machine.meta.last_log_id.is_some();
+        let mut differs = false;
         let mut reached = after;
         while let Some(entry) = entries.remove(&(reached + 1))
             && Some(entry.log_id) > machine.meta.last_log_id
@@ -236,7 +238,8 @@ impl Remnants {
             machine.meta.last_log_id.get_or_insert(LogId::new_term_index(0, reached));
         }
         let mut state = applier.engine.state();
-        let (commands, table) = (state.applied, std::mem::take(&mut state.table));
+        let commands = state.applied;
+        let table = std::mem::take(&mut state.table);
         self.image = Image { machine, commands, table, ..Image::default() };
         Ok(reached)
     }

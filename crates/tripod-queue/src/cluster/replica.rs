@@ -131,7 +131,8 @@ impl Replica {
     fn replace(&self, mut image: Image) -> Image {
         let queues: Vec<_> = image.table.queues().map(|queue| queue.name).collect();
         *locked(&self.time) = (image.table.now(), Instant::now());
-        let (mut machine, mut state) = (locked(&self.machine), self.engine.state());
+        let mut machine = locked(&self.machine);
+        let mut state = self.engine.state();
         let has_ended =
             |id: &_, _: &mut _| image.table.state_of(*id).is_none_or(|(_, state)| state.is_final());
         let ended: Vec<_> = state.ends.extract_if(.., has_ended).collect();
@@ -192,7 +193,8 @@ impl RaftStateMachine<Types> for Arc<Replica> {
     async fn get_snapshot_builder(&mut self) -> Builder {
         let writing = Arc::clone(&self.writing).lock_owned().await;
         self.logged_bytes.store(0, Ordering::Relaxed);
-        let (machine, mut state) = (locked(&self.machine), self.engine.state());
+        let machine = locked(&self.machine);
+        let mut state = self.engine.state();
         let frozen = Frozen::new(&machine, state.applied, &mut state.table);
         Builder { replica: Self::clone(self), begun: Some((machine.meta.clone(), frozen, writing)) }
     }

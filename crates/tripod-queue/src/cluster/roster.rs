@@ -117,7 +117,8 @@ async fn strike(node: &Node, leaving: &Member) -> Result<(), QueueError> {
     if rest.spare().is_none() {
         return Err(refusal(format!("no majority would be left without {}", leaving.name)).into());
     }
-    let (member, removals) = (leaving.id(), removed.len() as u64);
+    let member = leaving.id();
+    let removals = removed.len() as u64;
     let operation = match node.level() {
         1 => Operation::Remove { member },
         _ => Operation::RemoveAfter { member, removals },
@@ -160,8 +161,8 @@ pub(super) async fn lead(node: &Node, name: &str) -> Result<(), QueueError> {
 
 /// Lets another member lead, if this one does; returns whether there was one to ask.
 pub(super) async fn hand_over(node: &Node) -> bool {
-    let (members, metrics) =
-        (contacts::status(node).members, node.raft.metrics().borrow_watched().clone());
+    let members = contacts::status(node).members;
+    let metrics = node.raft.metrics().borrow_watched().clone();
     let others =
         members.iter().filter(|own| own.votes && own.trouble.is_none()).map(|own| own.member.id());
     let able = others.filter(|id| *id != node.own.id() && has_caught_up(&metrics, *id));

@@ -26,7 +26,8 @@ pub(super) struct Opened {
 }
 
 pub(super) fn open(host: &Host, options: &LogOptions, member: u64) -> io::Result<Opened> {
-    let (marked, found) = (read_marks(host)?, Found::read(host, member)?);
+    let marked = read_marks(host)?;
+    let found = Found::read(host, member)?;
     if found.is_copy {
         tracing::warn!("{} is a copy, which may be out of date", host.folder.display());
     }
@@ -130,7 +131,8 @@ fn continues(log: &mut SegmentLog, base: Option<LogId>) -> io::Result<bool> {
         return Ok(false);
     }
     let Some(base) = base else { return Ok(true) };
-    let (at, after) = (store::id_in(log, base.index)?, store::id_in(log, base.index + 1)?);
+    let at = store::id_in(log, base.index)?;
+    let after = store::id_in(log, base.index + 1)?;
     Ok(at.is_none_or(|id| id == base) && after.is_none_or(|id| id > base))
 }
 

@@ -45,7 +45,8 @@ impl Standing {
         if start_of(&path).starts_with(&mark) {
             return Self::Member;
         }
-        let (folder, is_single) = (directory.join(FOLDER), has_single_queue(directory));
+        let folder = directory.join(FOLDER);
+        let is_single = has_single_queue(directory);
         let names = names(&folder);
         let has = |name: &str| names.iter().any(|own| own == name);
         let has_run = has("log.lock") || names.iter().any(|name| name.starts_with("log-"));
@@ -91,7 +92,8 @@ pub fn is_in_member(path: &Path) -> bool {
 
 /// Refuses a single queue the files of a member that no mark protects.
 pub(crate) fn keep_out(directory: &Path) -> Result<(), OpenError> {
-    let (shown, folder) = (directory.display(), directory.join(FOLDER));
+    let shown = directory.display();
+    let folder = directory.join(FOLDER);
     let text = match Standing::of(directory) {
         Standing::Unmarked => format!("{shown} belongs to a member of a cluster"),
         Standing::Remains => format!(

@@ -96,7 +96,8 @@ impl Store {
         (file, marks): (MarksFile, Marks),
         confirmed: Confirmed,
     ) -> Arc<Self> {
-        let (confirmed, delays) = (Arc::new(confirmed), Arc::default());
+        let confirmed = Arc::new(confirmed);
+        let delays = Arc::default();
         let (syncs, asked) = mpsc::unbounded_channel();
         Types::spawn(sync_all(host.clone(), Arc::clone(&confirmed), Arc::clone(&delays), asked));
         Arc::new(Self {
@@ -131,9 +132,11 @@ impl Store {
 
     /// Makes durable what was noted without a sync, and returns how long that took.
     pub(super) async fn sync_notes(&self) -> io::Result<Duration> {
-        let (begin, notes) = (Instant::now(), (self.file.committed(), self.confirmed.promises()));
+        let begin = Instant::now();
+        let notes = (self.file.committed(), self.confirmed.promises());
         if locked(&self.synced).replace(notes) != Some(notes) {
-            let (confirmed, file) = (Arc::clone(&self.confirmed), self.file.clone());
+            let confirmed = Arc::clone(&self.confirmed);
+            let file = self.file.clone();
             self.host.slowly(move || confirmed.sync().and_then(|()| file.sync())).await?;
         }
         Ok(begin.elapsed())
@@ -207,7 +210,8 @@ impl Store {
     async fn mark(&self, change: impl FnOnce(&mut Marks)) -> io::Result<()> {
         // `openraft` takes a saved vote to mean that all entries before it are durable.
         self.settle().await?;
-        let (file, mut marks) = (self.file.clone(), *locked(&self.marks));
+        let file = self.file.clone();
+        let mut marks = *locked(&self.marks);
         change(&mut marks);
         self.delays.measure(self.host.slowly(move || file.save(marks))).await?;
         *locked(&self.marks) = marks;
@@ -216,7 +220,8 @@ impl Store {
 
     /// The entries of a range that the log has, up to about `bytes_max`.
     async fn entries(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
-        let (mut found, mut index) = (Window::default(), range.start.max(self.first()));
+        let mut found = Window::default();
+        let mut index = range.start.max(self.first());
         // Once the disk is needed, the log is held to the end, so nothing is cut in between.
         let mut held = None;
         while index < range.end && found.bytes < bytes_max {
@@ -317,7 +322,8 @@ impl RaftLogStorage<Types> for Arc<Store> {
 
     async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
         let last = self.log.lock().await.next().saturating_sub(2);
-        let (last, purged) = (self.id_at(last).await?, locked(&self.marks).purged);
+        let last = self.id_at(last).await?;
+        let purged = locked(&self.marks).purged;
         Ok(LogState { last_purged_log_id: purged, last_log_id: last.or(purged) })
     }
 
@@ -347,7 +353,8 @@ impl RaftLogStorage<Types> for Arc<Store> {
     where
         I: IntoIterator<Item = Entry> + Send,
     {
-        let (entries, mut batch) = (Vec::from_iter(entries), Batch::default());
+        let entries = Vec::from_iter(entries);
+        let mut batch = Batch::default();
         entries.iter().for_each(|entry| batch.push(|out| entry.encode(out)));
         let next = self.log.lock().await.next();
         // A snapshot has taken the place of the entries in between.
@@ -365,7 +372,8 @@ impl RaftLogStorage<Types> for Arc<Store> {
             self.wait_for_room().await;
         };
         self.is_full.store(false, Ordering::Relaxed);
-        let (last, mut recent) = (entries.last().map(|entry| entry.log_id), locked(&self.recent));
+        let last = entries.last().map(|entry| entry.log_id);
+        let mut recent = locked(&self.recent);
         entries.into_iter().for_each(|entry| recent.push(entry));
         recent.shrink_to(self.window_bytes);
         drop(recent);

@@ -117,7 +117,8 @@ impl Content {
 
     fn after_power_cut(&self, random: &mut Random) -> Vec<u8> {
         let versions = self.versions();
-        let (mode, common) = (random.below(4), random.below(versions.len()));
+        let mode = random.below(4);
+        let common = random.below(versions.len());
         let mut pick = || match mode {
             0 => &versions[0],
             1 => &versions[versions.len() - 1],
@@ -152,7 +153,8 @@ impl SimulatedDisk {
     pub(crate) fn after_power_cut(&self, random: &mut Random) -> Self {
         let state = self.state();
         let mut names = state.names_on_medium.clone();
-        let (is_in_order, until) = (random.below(2) == 0, random.below(state.renamed.len() + 1));
+        let is_in_order = random.below(2) == 0;
+        let until = random.below(state.renamed.len() + 1);
         for (number, renamed) in state.renamed.iter().enumerate() {
             if if is_in_order { number < until } else { random.below(2) == 0 } {
                 renamed.apply(&mut names);

@@ -36,7 +36,8 @@ fn whatever_is_put_in_line_is_taken() {
 #[test]
 fn what_is_added_quietly_is_taken_once_it_is_announced() {
     loom::model(|| {
-        let (inbox, sender) = (Arc::new(Inbox::new()), std::thread::current().id());
+        let inbox = Arc::new(Inbox::new());
+        let sender = std::thread::current().id();
         let posters = [1, 2].map(|item| {
             let inbox = Arc::clone(&inbox);
             thread::spawn(move || {
@@ -58,7 +59,8 @@ fn what_is_added_quietly_is_taken_once_it_is_announced() {
 fn who_takes_hears_that_the_line_was_closed() {
     loom::model(|| {
         let inbox = Arc::new(Inbox::new());
-        let (poster, closer) = (Arc::clone(&inbox), Arc::clone(&inbox));
+        let poster = Arc::clone(&inbox);
+        let closer = Arc::clone(&inbox);
         let poster = thread::spawn(move || poster.post(2));
         let closer = thread::spawn(move || {
             closer.post(1);

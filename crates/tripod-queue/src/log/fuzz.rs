@@ -54,7 +54,8 @@ fn open(disk: &SimulatedDisk) {
         let log = SegmentLog::open_on(disk.clone(), directory, SMALL, false);
         let mut log = log.expect("it is intact");
         assert_eq!(log.next(), report.next + appended);
-        let (first, mut entries) = (log.first(), 0);
+        let first = log.first();
+        let mut entries = 0;
         let count = &mut |_: u64, _: &[u8]| {
             entries += 1;
             Ok(())

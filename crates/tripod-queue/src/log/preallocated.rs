@@ -89,7 +89,8 @@ impl PreallocatedFiles {
         if self.lacks_room {
             return;
         }
-        let (maker, number) = (self.maker.clone(), self.take_number());
+        let maker = self.maker.clone();
+        let number = self.take_number();
         let thread = thread::Builder::new().name("log-spare".into());
         // If the thread cannot be created, the file is created when it is needed.
         self.preparing = thread.spawn(move || maker.make_ordinary(number)).ok();

@@ -128,7 +128,8 @@ fn unused_name(names: &[String], path: &Path) -> PathBuf {
 }
 
 fn copy_file(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
-    let (from, to) = (disk.open_to_read(from)?, disk.create(to)?);
+    let from = disk.open_to_read(from)?;
+    let to = disk.create(to)?;
     let mut part = vec![0; COPIED_BYTES];
     let mut offset = 0;
     loop {

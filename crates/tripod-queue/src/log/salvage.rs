@@ -14,7 +14,8 @@ pub(crate) fn salvage(
     directory: &Path,
     visit: Visit<'_>,
 ) -> Result<Option<Damage>, LogError> {
-    let (found, names) = (scan(disk, directory, false)?, disk.list(directory)?);
+    let found = scan(disk, directory, false)?;
+    let names = disk.list(directory)?;
     let mut firsts: Vec<u64> = names.iter().filter_map(|name| segment::first_of(name)).collect();
     firsts.retain(|first| !found.stale.contains(&segment::path(directory, *first)));
     firsts.sort_unstable();
@@ -30,7 +31,8 @@ pub(crate) fn salvage(
 /// Visits the intact entries of one segment, whatever its name.
 pub(crate) fn salvage_file(disk: &dyn Disk, path: &Path, visit: Visit<'_>) -> Result<(), LogError> {
     // The header may be damaged elsewhere than in its key, which each record confirms.
-    let (file, mut header) = (disk.open_to_read(path)?, [0; 40]);
+    let file = disk.open_to_read(path)?;
+    let mut header = [0; 40];
     file.read_at(&mut header, 0)?;
     let key = Key { epoch: u64_at(&header, 24), salt: u64_at(&header, 32) };
     let mut records = Records::new(file, key, RECORDS_START, 0)?;

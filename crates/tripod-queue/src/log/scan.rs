@@ -130,7 +130,8 @@ impl Scan {
         };
         let mut records = Records::open(disk, &file.path, header)?;
         while until.is_none_or(|until| records.index < until) && records.next()?.is_some() {}
-        let (offset, index) = (records.offset, records.index);
+        let offset = records.offset;
+        let index = records.index;
         self.next = index;
         self.segments.push(Segment { header, end: offset, file_bytes: records.file_bytes });
         if until == Some(index) {

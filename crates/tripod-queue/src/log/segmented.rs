@@ -334,7 +334,8 @@ impl SegmentLog {
         let path = segment::path(&self.directory, header.first);
         let mut records = Records::open(&*self.disk, &path, header)?;
         while records.index < range.end {
-            let (offset, index) = (records.offset, records.index);
+            let offset = records.offset;
+            let index = records.index;
             match records.next()? {
                 Some(entry) if entry.index >= range.start => visit(entry.index, entry.body)?,
                 Some(_) => {}
@@ -354,7 +355,8 @@ impl SegmentLog {
     /// Writes an end mark after the last entry, so that later damage to that entry can be
     /// distinguished from an incomplete write.
     fn mark_end(&self) -> Option<()> {
-        let (file, last) = (self.active.as_ref()?, self.segments.last()?);
+        let file = self.active.as_ref()?;
+        let last = self.segments.last()?;
         let mut mark = [0; HEADER_BYTES];
         Header::mark(self.next, pending(self.next, self.progress.durable()))
             .write(last.header.key, &mut mark);

@@ -24,7 +24,8 @@ pub(super) struct Progress {
 impl Progress {
     pub(super) fn new(directory: &Path, durable: u64) -> Self {
         let directory = directory.to_path_buf();
-        let (failure, sync) = (OnceLock::new(), Mutex::default());
+        let failure = OnceLock::new();
+        let sync = Mutex::default();
         Self { directory, durable: AtomicU64::new(durable), failure, sync }
     }
 

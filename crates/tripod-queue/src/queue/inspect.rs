@@ -25,7 +25,8 @@ impl DurableQueue {
     /// # Errors
     /// [`QueueError::Refused`] if the filter names a queue that does not exist.
     pub fn ids(&self, search: &Search, tasks_max: usize) -> Result<Vec<TaskId>, QueueError> {
-        let (mut found, mut below) = (Vec::new(), None);
+        let mut found = Vec::new();
+        let mut below = None;
         loop {
             below = self.look(|table| table.find_ids(search, below, LOOKS_MAX, &mut found))?;
             if below.is_none() || found.len() >= tasks_max {
@@ -57,7 +58,9 @@ impl DurableQueue {
         let mut open = tasks.to_vec();
         open.sort_unstable();
         open.dedup();
-        let (own, mut dependents, mut queues) = (open.clone(), BTreeSet::new(), BTreeMap::new());
+        let own = open.clone();
+        let mut dependents = BTreeSet::new();
+        let mut queues = BTreeMap::new();
         while !open.is_empty() {
             let part = open.split_off(open.len().saturating_sub(LOOKS_MAX));
             self.look(|table| {

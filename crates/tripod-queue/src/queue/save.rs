@@ -54,7 +54,8 @@ impl DurableQueue {
         steps: &[(&str, &[u8])],
         mut then: AfterSave,
     ) -> Result<TaskState, QueueError> {
-        let (memory, mut bytes) = (&self.inner.engine.memory, 0);
+        let memory = &self.inner.engine.memory;
+        let mut bytes = 0;
         for (name, result) in steps {
             limit("the name of a step", name.len(), NAME_BYTES_MAX)?;
             bytes += name.len() + result.len();
@@ -102,7 +103,8 @@ impl DurableQueue {
         };
         self.inner.engine.disk.admit_result(bytes)?;
         let count: usize = groups.iter().map(|(_, tasks)| tasks.len()).sum();
-        let (memory, bytes) = (&self.inner.engine.memory, bytes as u64 + TASK_BYTES * count as u64);
+        let memory = &self.inner.engine.memory;
+        let bytes = bytes as u64 + TASK_BYTES * count as u64;
         self.look(|table| memory.admit_children(table, id, name, bytes))
     }
 }

@@ -132,7 +132,8 @@ async fn the_time_in_which_the_log_takes_nothing_does_not_count_against_leases()
 
     impl Watch for Hurried {
         fn read(&self) -> Reading {
-            let (real, ahead) = (self.1.read(), Duration::from_secs(self.0.load(SeqCst)));
+            let real = self.1.read();
+            let ahead = Duration::from_secs(self.0.load(SeqCst));
             Reading { wall: real.wall + ahead, steady: real.steady + ahead }
         }
     }
@@ -180,7 +181,8 @@ async fn nobody_waits_for_a_queue_whose_disk_has_failed() {
     queue.configure("other", QueueSettings::default()).await.unwrap();
     let id = queue.enqueue(task()).await.unwrap().id;
     let request = LeaseRequest::new(["other"], "worker", Duration::from_secs(60));
-    let (mut lease, mut end) = (pin!(queue.lease(&request)), pin!(queue.wait(id)));
+    let mut lease = pin!(queue.lease(&request));
+    let mut end = pin!(queue.wait(id));
     assert!(!poll(lease.as_mut()) && !poll(end.as_mut()));
 
     disk.set_faults(Faults { sync_fails: true, ..Faults::default() });

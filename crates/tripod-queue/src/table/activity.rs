@@ -77,7 +77,8 @@ impl Table {
             (LeaseOutcome::Failed, TaskState::Stopping) => LeaseOutcome::Released,
             _ => outcome,
         };
-        let (kind, held_for) = (Arc::clone(&task.kind), self.now.since(lease.started_at));
+        let kind = Arc::clone(&task.kind);
+        let held_for = self.now.since(lease.started_at);
         if matches!(outcome, LeaseOutcome::Succeeded) {
             self.queues[task.queue as usize].lease_times.note(&kind, held_for);
         }

@@ -31,7 +31,8 @@ impl Table {
 
     /// Checks everything that could prevent a task from being added.
     pub(super) fn may_enqueue(&self, tasks: &[NewTask]) -> Result<(), Refusal> {
-        let (mut last, mut checked) = (None, BTreeSet::new());
+        let mut last = None;
+        let mut checked = BTreeSet::new();
         for (place, task) in tasks.iter().enumerate() {
             if last != Some(&task.queue) && checked.insert(&task.queue) {
                 self.has_room(&task.queue, tasks)?;

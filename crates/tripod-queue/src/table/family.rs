@@ -104,7 +104,8 @@ impl Table {
     /// In its own queue they start just before its place in line. So a family that has begun ends before later ones
     /// begin, and few of them take memory at a time.
     pub(super) fn adopt(&mut self, id: TaskId, (name, tasks): Group) -> Vec<Effect> {
-        let (first, count) = (TaskId::new(self.last_id + 1), tasks.len() as u32);
+        let first = TaskId::new(self.last_id + 1);
+        let count = tasks.len() as u32;
         self.push_step(id, name, StepContent::Children { first, count });
         let parent = self.task(id).expect("a leased task exists");
         let family = self.tasks.get_mut(id).expect("a leased task exists").family_mut();

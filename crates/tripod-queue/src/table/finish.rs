@@ -32,7 +32,8 @@ impl Table {
         end: EndInfo,
         consequences: &mut Vec<Effect>,
     ) {
-        let (at, needs) = (end.at, self.needs);
+        let at = end.at;
+        let needs = self.needs;
         let (task, queue) = self.task_mut(id).expect("the ending task exists");
         // A dead task ends a second time if it is cancelled.
         let parent = task.parent().filter(|_| !task.state.is_final());
@@ -145,7 +146,8 @@ impl Table {
     /// is kept.
     pub(super) fn let_go(&mut self, id: TaskId, effects: &mut Vec<Effect>) {
         let now = self.now;
-        let (no_bytes, no_text) = (Arc::clone(&self.no_bytes), Arc::clone(&self.no_text));
+        let no_bytes = Arc::clone(&self.no_bytes);
+        let no_text = Arc::clone(&self.no_text);
         let Some(task) = self.tasks.get_mut(id) else { return };
         let until = task.unique_until();
         if until <= now {
@@ -212,7 +214,8 @@ impl Table {
 
     /// Removes tasks whose retention has ended, and computes when to check again.
     fn forget_old(&mut self, effects: &mut Vec<Effect>) {
-        let (now, mut room) = (self.now, TICK_TASKS_MAX);
+        let now = self.now;
+        let mut room = TICK_TASKS_MAX;
         self.prune_at = Timestamp::MAX;
         for place in 0..self.queues.len() {
             for state in [TaskState::Succeeded, TaskState::Dead] {
@@ -237,7 +240,8 @@ impl Table {
     /// removal was suspended because the clock was not trusted.
     pub(crate) fn overdue(&self) -> Duration {
         let shelves = self.queues.iter().flat_map(|queue| {
-            let (history, dead) = (queue.settings.history, queue.settings.dead);
+            let history = queue.settings.history;
+            let dead = queue.settings.dead;
             [(&queue.history, history), (&queue.dead, dead)]
         });
         let ends = shelves.filter_map(|(kept, retention)| {

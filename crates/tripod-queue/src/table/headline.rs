@@ -47,7 +47,9 @@ fn is_indented(line: &str) -> bool {
 
 /// Each exception follows its frames, and causes come first. A group comes before its members, all behind a bar.
 fn python<'a>(lines: &[&'a str]) -> Option<Found<'a>> {
-    let (mut frame, mut cause, mut last) = (None, None, None);
+    let mut frame = None;
+    let mut cause = None;
+    let mut last = None;
     for line in lines.iter().filter(|line| **line != LEFT_OUT && !line.starts_with("[cut: ")) {
         let in_group = line.trim_start().strip_prefix("| ");
         let line = in_group.unwrap_or(line);

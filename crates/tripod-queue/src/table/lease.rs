@@ -132,7 +132,8 @@ impl Table {
         if !task.is_held_by(held.token) {
             return Err(lost(held));
         }
-        let (state, timeout_ms) = (task.state, task.timeout_ms);
+        let state = task.state;
+        let timeout_ms = task.timeout_ms;
         let lease = task.lease.as_mut().expect("it is held");
         let before = lease.until;
         lease.until = before.max(lease_end(now, lease.started_at, duration_ms, timeout_ms));
@@ -214,7 +215,8 @@ impl Table {
         }
         self.note_lease_end(id, LeaseOutcome::Failed);
         let (token, state) = self.stop(id);
-        let (now, result) = (self.now, Arc::clone(&self.no_bytes));
+        let now = self.now;
+        let result = Arc::clone(&self.no_bytes);
         let end = EndInfo { at: now, token, result, error };
         let (task, _) = self.task_mut(id).expect("it was leased");
         let is_last = task.attempts >= task.rule.max || retry == AfterFailure::Never;
@@ -280,7 +282,8 @@ impl Table {
         held: Claim,
         consequences: &mut Vec<Effect>,
     ) -> Result<TaskState, Refusal> {
-        let (now, id) = (self.now, held.task);
+        let now = self.now;
+        let id = held.task;
         let (task, queue) = self.task_mut(id).map_err(|_| lost(held))?;
         let lease = task
             .lease

@@ -47,7 +47,9 @@ impl Table {
         consequences: &mut Vec<Effect>,
     ) -> Result<TaskState, Refusal> {
         let (task, _) = self.task_mut(id)?;
-        let (state, queue, unique) = (task.state, task.queue, task.unique().cloned());
+        let state = task.state;
+        let queue = task.queue;
+        let unique = task.unique().cloned();
         let is_stub = task.is_stub();
         if !state.can_be_retried() {
             // The same command may have retried it with its parent.
@@ -88,7 +90,9 @@ impl Table {
                 task.family_mut().slept_at = Timestamp::default();
             }
         }
-        let (after, needed, parent) = (task.after().to_vec(), task.needed(), task.parent());
+        let after = task.after().to_vec();
+        let needed = task.needed();
+        let parent = task.parent();
         self.begin_needs(id, &needed);
         let waits_for = self.wait_for(id, &after);
         if let Some(cold) = self.tasks.get_mut(id).and_then(|task| task.cold.as_mut()) {

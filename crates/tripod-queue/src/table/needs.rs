@@ -96,7 +96,9 @@ impl Table {
     /// Puts a task where it belongs on its shelf, if it is on one; returns its queue and state then.
     fn reshelve(&mut self, id: TaskId) -> Option<(u32, TaskState)> {
         let task = self.tasks.get(id).filter(|task| task.state.is_final())?;
-        let (queue, state, at) = (task.queue, task.state, task.end.as_ref()?.at);
+        let queue = task.queue;
+        let state = task.state;
+        let at = task.end.as_ref()?.at;
         shelf(&mut self.queues[queue as usize], state).0.remove((at, id)).then(|| {
             self.shelve(id, queue, state, at);
             self.tasks.touch(id);

@@ -55,7 +55,9 @@ pub(super) fn pattern(error: &str) -> String {
 }
 
 fn masked(line: &str, chars_max: usize) -> String {
-    let (mut out, mut rest, mut before) = (String::new(), line, ["", ""]);
+    let mut out = String::new();
+    let mut rest = line;
+    let mut before = ["", ""];
     // A character has at most four bytes.
     while !rest.is_empty() && out.len() <= 4 * chars_max {
         let (gap, word);

@@ -16,7 +16,8 @@ impl Table {
     pub(super) fn set_policy(&mut self, name: &Arc<str>, policy: Policy) -> Result<(), Refusal> {
         let place = self.queue_id(name)?;
         self.check_recipients(&policy)?;
-        let (now, queue) = (self.now, &mut self.queues[place as usize]);
+        let now = self.now;
+        let queue = &mut self.queues[place as usize];
         let begins_turns = policy.fair && !queue.policy.fair;
         let begins_waits = policy.on_late.is_some() && queue.policy.on_late.is_none();
         let new_turns = || Box::new(Turns::new(Usage::new(now)));

@@ -123,7 +123,8 @@ impl Queue {
         if let Some(waits) = &mut self.watch.waits {
             waits.insert(id, task);
         }
-        let (priority, place) = (task.priority, (task.due, id));
+        let priority = task.priority;
+        let place = (task.due, id);
         match task.key() {
             None => self.change_keyless(now, task, |ready| ready.insert(priority, place)),
             Some(name) => {
@@ -141,7 +142,8 @@ impl Queue {
         if let Some(waits) = &mut self.watch.waits {
             waits.remove(id, task);
         }
-        let (priority, place) = (task.priority, (task.due, id));
+        let priority = task.priority;
+        let place = (task.due, id);
         match task.key() {
             None => self.change_keyless(now, task, |ready| ready.remove(priority, place)),
             Some(name) => {

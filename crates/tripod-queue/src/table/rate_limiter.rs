@@ -68,7 +68,8 @@ mod tests {
     #[test]
     fn as_many_as_the_rate_says_start_at_once_and_then_one_each_interval() {
         let rate = Rate::new(10, Duration::from_secs(1));
-        let (mut rate_limiter, mut now) = (RateLimiter::default(), Timestamp::from_ms(5_000));
+        let mut rate_limiter = RateLimiter::default();
+        let mut now = Timestamp::from_ms(5_000);
         let mut starts = Vec::new();
         while starts.len() < 13 {
             now = now.max(rate_limiter.open_at(rate));
@@ -101,8 +102,10 @@ mod tests {
             steps in proptest::collection::vec((0..30u64, 0..3u8), 0..200),
         ) {
             let rate = Rate::new(tasks, Duration::from_millis(60));
-            let (mut leased, mut begun) = (RateLimiter::default(), RateLimiter::default());
-            let (mut now, mut unstarted) = (Timestamp::from_ms(1_000), Vec::new());
+            let mut leased = RateLimiter::default();
+            let mut begun = RateLimiter::default();
+            let mut now = Timestamp::from_ms(1_000);
+            let mut unstarted = Vec::new();
             for (pass_ms, step) in steps {
                 now = now.plus_ms(pass_ms.saturating_sub(15));
                 match step {

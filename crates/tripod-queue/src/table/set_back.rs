@@ -75,7 +75,8 @@ impl Table {
         self.now = self.now.minus_ms(by_ms);
         self.move_leases(|started_at, until| (started_at.minus_ms(by_ms), until.minus_ms(by_ms)));
         let changed = self.tasks.down_from(self.last_id).filter_map(|(id, task)| {
-            let (before, after) = (stamps(task), stamps(task).set_back(self.now, by_ms));
+            let before = stamps(task);
+            let after = stamps(task).set_back(self.now, by_ms);
             (before != after).then_some((id, after))
         });
         for (id, stamps) in changed.collect::<Vec<_>>() {

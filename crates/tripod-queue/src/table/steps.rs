@@ -110,7 +110,8 @@ fn within_limits(task: &Task, results: &Results, groups: &[Group]) -> Result<(),
     let results = results.iter().map(|(name, bytes)| (name, name.len() + bytes.len(), 0));
     let groups = groups.iter().map(|(name, tasks)| (name, name.len(), tasks.len()));
     let all = saved.chain(results).chain(groups);
-    let (mut all_bytes, mut all_children) = (0, 0);
+    let mut all_bytes = 0;
+    let mut all_children = 0;
     for (before, (name, bytes, children)) in all.clone().enumerate() {
         (all_bytes, all_children) = (all_bytes + bytes, all_children + children);
         let reason = if before >= STEPS_MAX {

@@ -90,7 +90,8 @@ impl Summarizer {
 
 /// The headline of an error if a search finds its group by that, or else its pattern.
 pub(super) fn label(error: &str) -> String {
-    let (line, own) = (headline(error), pattern(error));
+    let line = headline(error);
+    let own = pattern(error);
     let fits =
         line.chars().nth(CHARS_MAX).is_none() && !line.contains(MASK) && pattern(&line) == own;
     if fits { line.into_owned() } else { own }
@@ -118,7 +119,9 @@ impl Table {
         looks_max: usize,
         summary: &mut Summarizer,
     ) -> Result<Option<TaskId>, Refusal> {
-        let (now, mut reasons, mut looks) = (now.max(self.now), Vec::new(), 0);
+        let now = now.max(self.now);
+        let mut reasons = Vec::new();
+        let mut looks = 0;
         self.visit(search, below, looks_max, |id, task| {
             if let Some(obstacle) = self.obstacle(now, task, &mut reasons) {
                 summary.obstacles[obstacle as usize] += 1;

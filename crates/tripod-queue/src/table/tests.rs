@@ -243,7 +243,8 @@ fn tasks_that_fail_together_do_not_come_back_together() {
 #[test]
 fn what_is_handed_back_has_lost_no_attempt_and_no_place() {
     let mut fixture = Fixture::new();
-    let (first, second) = (fixture.add(task().attempts(1)), fixture.add(task()));
+    let first = fixture.add(task().attempts(1));
+    let second = fixture.add(task());
     let claim = fixture.lease().expect("it is ready");
     let released = fixture.apply(Action::Release { held: vec![claim] });
     assert_eq!(released, [Effect::Done(first, TaskState::Queued)]);
@@ -483,7 +484,8 @@ fn why_a_task_does_not_run_is_said() {
     assert_eq!(why(&fixture, later), ["starts in 1.5 s"]);
     let child = fixture.add(task().after(running));
     assert_eq!(why(&fixture, child), ["depends on task 1, which is running"]);
-    let (next, last) = (fixture.add(task()), fixture.add(task().priority(Priority::Low)));
+    let next = fixture.add(task());
+    let last = fixture.add(task().priority(Priority::Low));
     assert_eq!(why(&fixture, next), ["is next and waits for a worker"]);
     assert_eq!(why(&fixture, last), ["waits for a worker, with 1 tasks ahead of it"]);
 }
@@ -686,7 +688,8 @@ fn a_task_that_cannot_be_is_not_loaded() {
 #[test]
 fn a_paused_schedule_skips_its_times_even_after_a_snapshot() {
     let mut fixture = Fixture::new();
-    let (name, at) = (|| Arc::from("s"), Timestamp::from_ms);
+    let name = || Arc::from("s");
+    let at = Timestamp::from_ms;
     let schedule =
         Schedule { cron: "@daily".into(), zone: "UTC".into(), task: task(), next: at(1) };
     fixture.apply(Action::Schedule { name: name(), schedule: Box::new(schedule) });

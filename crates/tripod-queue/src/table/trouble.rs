@@ -261,7 +261,9 @@ impl Survey {
                 });
             }
             if tally.is_failing() {
-                let (queue, tasks, succeeded_at) = (queue(), tally.retrying, tally.succeeded_at);
+                let queue = queue();
+                let tasks = tally.retrying;
+                let succeeded_at = tally.succeeded_at;
                 let error = tally.errors.finish(1).errors.pop().map(|count| count.error);
                 self.troubles.push(Trouble::Failing { queue, tasks, succeeded_at, error });
             }

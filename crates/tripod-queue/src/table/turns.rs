@@ -128,7 +128,8 @@ impl Turns {
         task: &Task,
         own: Option<&ReadyQueue>,
     ) -> Reason {
-        let (key, own) = (task.key().cloned(), own.unwrap_or(&self.keyless));
+        let key = task.key().cloned();
+        let own = own.unwrap_or(&self.keyless);
         let ahead = own.count_ahead(now, task.priority, (task.due, id), AHEAD_MAX);
         let rank = self.usage.rank(&key);
         let turn = (Reverse(task.priority), rank, own.first_of(task.priority));
@@ -137,7 +138,8 @@ impl Turns {
             due.any(|(_, priority, place)| (Reverse(*priority), seat.rank, Some(*place)) < turn)
         };
         let used_ms = self.usage.used_ms(now, &key);
-        let (mut keys_ahead, mut lead_ms) = (0, 0);
+        let mut keys_ahead = 0;
+        let mut lead_ms = 0;
         let others = self.seats.iter().filter(|(party, _)| **party != key).take(AHEAD_MAX);
         for (party, _) in others.filter(|(_, seat)| goes_first(seat)) {
             keys_ahead += 1;

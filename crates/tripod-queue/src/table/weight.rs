@@ -87,7 +87,8 @@ impl Table {
 
     /// Returns the oldest of these tasks that have at least `bytes` together, but at most a thousand.
     pub(crate) fn oldest_history(&self, bytes: u64) -> Vec<TaskId> {
-        let (mut ids, mut found_bytes) = (Vec::new(), 0);
+        let mut ids = Vec::new();
+        let mut found_bytes = 0;
         if bytes == 0 {
             return ids;
         }

@@ -162,7 +162,8 @@ impl fmt::Display for Reason {
                     write!(f, " and {} of its own", Count(*ahead as u64, "task"))?;
                 }
                 let whose = if key.is_some() { of(key) } else { " without a key".to_owned() };
-                let (workers, lead) = (Count((*running).into(), "worker"), Seconds(*lead_ms));
+                let workers = Count((*running).into(), "worker");
+                let lead = Seconds(*lead_ms);
                 write!(f, "; tasks{whose} hold {workers} and have had {lead} more")
             }
             Self::InLine { ahead: 0 } => write!(f, "is next and waits for a worker"),

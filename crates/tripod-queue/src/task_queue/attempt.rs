@@ -103,7 +103,8 @@ impl Attempt {
             }
         }
         lease.task.after = lease.outcomes.inputs.iter().map(|input| input.task).collect();
-        let (duration, has_kind) = (handler.lease, handler.kind.is_some());
+        let duration = handler.lease;
+        let has_kind = handler.kind.is_some();
         let held =
             Arc::new(Held { source, lease_thread, lease, duration, has_kind, run: Run::default() });
         held.run

@@ -78,7 +78,8 @@ pub(super) struct HandlerState {
 
 impl HandlerState {
     pub(super) fn new(handler: Arc<Handler>, vacancies: Vacancies, events: Events) -> Self {
-        let (unstarted, request) = (Arc::default(), None);
+        let unstarted = Arc::default();
+        let request = None;
         Self {
             handler,
             waits: None,
@@ -145,7 +146,8 @@ impl HandlerState {
         self.priority = priority;
         (self.held, self.leased) = (self.held + 1, Some(Instant::now()));
         self.unstarted.fetch_add(1, Ordering::Relaxed);
-        let (unstarted, events) = (Arc::clone(&self.unstarted), self.events.clone());
+        let unstarted = Arc::clone(&self.unstarted);
+        let events = self.events.clone();
         Arc::new(Start { at: OnceLock::new(), unstarted, events })
     }
 

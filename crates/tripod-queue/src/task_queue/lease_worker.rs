@@ -188,7 +188,8 @@ impl LeaseWorker {
                 tracing::warn!(%error, "cannot end the leases of the previous process; its tasks run again after they expire");
             }
         }
-        let (mut events, mut check_at) = (Vec::new(), None);
+        let mut events = Vec::new();
+        let mut check_at = None;
         while !self.is_closing || !self.held.is_empty() || self.writing > 0 {
             if self.close_by.is_some_and(|deadline| deadline <= Instant::now()) {
                 tracing::warn!(
@@ -224,8 +225,8 @@ impl LeaseWorker {
             Event::Register(handler) => match self.stations.get_mut(&handler.name) {
                 Some(handler_state) => handler_state.handler = handler,
                 None => {
-                    let (name, vacancies) =
-                        (Arc::clone(&handler.name), Vacancies::new(self.scheduler.clone()));
+                    let name = Arc::clone(&handler.name);
+                    let vacancies = Vacancies::new(self.scheduler.clone());
                     self.stations
                         .insert(name, HandlerState::new(handler, vacancies, self.events.clone()));
                 }
@@ -283,7 +284,9 @@ impl LeaseWorker {
         }
         let Some(wanted) = Wanted::of(&free, free.len() == kinds) else { return };
         self.requests += 1;
-        let (source, events, number) = (self.source.clone(), self.events.clone(), self.requests);
+        let source = self.source.clone();
+        let events = self.events.clone();
+        let number = self.requests;
         // Tasks in an answer of a server that nobody reads would each lose an attempt.
         let is_abortable = source.local().is_some();
         self.writing += usize::from(!is_abortable);
@@ -342,10 +345,11 @@ impl LeaseWorker {
     /// Submits a leased task to the scheduler, with its own options.
     fn start(&mut self, name: &Arc<str>, lease: Leased, origin: Origin) {
         let Some(handler_state) = self.stations.get_mut(name) else { return };
-        let (claim, priority) = (lease.claim, lease.task.priority);
+        let claim = lease.claim;
+        let priority = lease.task.priority;
         let start = handler_state.add(priority);
-        let (handler, patience) =
-            (Arc::clone(&handler_state.handler), late::patience(lease.task.timeout));
+        let handler = Arc::clone(&handler_state.handler);
+        let patience = late::patience(lease.task.timeout);
         let occupant = Occupant::new(lease, Arc::clone(&start));
         let (place, patience) =
             match handler_state.vacancies.take(|place| place.suits(&handler, &occupant)) {
@@ -399,7 +403,8 @@ impl LeaseWorker {
         let Some(handler_state) = self.stations.get_mut(name) else { return };
         if handler_state.waits.is_none() {
             handler_state.waits = Some(FOR_ROOM);
-            let (scheduler, events) = (self.scheduler.clone(), self.events.clone());
+            let scheduler = self.scheduler.clone();
+            let events = self.events.clone();
             let waits = tokio::spawn(async move {
                 if scheduler.submit_when_free(Task::new(async {})).await.is_ok() {
                     tell(&events, Event::Leased(FOR_ROOM, Vec::new()));
@@ -414,7 +419,8 @@ impl LeaseWorker {
         let Some(held) = self.held.remove(&id) else {
             return self.stations.values_mut().for_each(|state| state.vacancies.forget(id));
         };
-        let (claim, is_given_back) = (held.claim, held.start.is_given_back());
+        let claim = held.claim;
+        let is_given_back = held.start.is_given_back();
         if let Some(handler_state) = self.stations.get_mut(&held.place.handler.name) {
             handler_state.remove(&held.start);
         }
@@ -452,7 +458,8 @@ impl LeaseWorker {
             self.write(async move { source.release(&given_back, false).await });
         }
         if !declined.is_empty() {
-            let (source, events) = (self.source.clone(), self.events.clone());
+            let source = self.source.clone();
+            let events = self.events.clone();
             self.declining += 1;
             self.write(async move {
                 let released = source.release(&declined, true).await;
@@ -506,7 +513,8 @@ impl LeaseWorker {
         for (name, (ids, claims)) in by_handler {
             let Some(handler_state) = self.stations.get(name) else { continue };
             let source = self.source.clone();
-            let (lease, events) = (handler_state.handler.lease, self.events.clone());
+            let lease = handler_state.handler.lease;
+            let events = self.events.clone();
             tokio::spawn(async move {
                 match source.renew(&claims, lease).await {
                     Ok(answers) => {

@@ -95,8 +95,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_request_waits_only_for_earlier_reports_and_not_for_ever() {
-        let (mut reports, begun) = (Reports::default(), tokio::time::Instant::now());
-        let (earlier, arrival, _later) = (reports.add(), reports.arrival(), reports.add());
+        let mut reports = Reports::default();
+        let begun = tokio::time::Instant::now();
+        let earlier = reports.add();
+        let arrival = reports.arrival();
+        let _later = reports.add();
         tokio::join!(arrival, async { drop(earlier) });
         assert_eq!(begun.elapsed(), Duration::ZERO);
         reports.arrival().await;

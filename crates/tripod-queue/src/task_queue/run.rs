@@ -83,7 +83,8 @@ impl Run {
         code: impl Future<Output = Result<T, Failure>>,
     ) -> Result<(T, Running<'_>), Failure> {
         self.state().steps += 1;
-        let (mut running, mut code) = (Some(Running(self)), pin!(code));
+        let mut running = Some(Running(self));
+        let mut code = pin!(code);
         let result = poll_fn(|cx| {
             let halts = self.state().halts;
             let polled = code.as_mut().poll(cx);

@@ -112,8 +112,9 @@ impl Place {
         site.lowest.fetch_min(priority.index(), Ordering::Relaxed);
         let content = Mutex::new(Content { occupant, ready_since: None });
         let slot = Arc::new(Slot { content, filled: Notify::new(), returned: OnceLock::new() });
-        let (own_slot, own_handler, own_site) =
-            (Arc::clone(&slot), Arc::clone(&handler), Arc::clone(site));
+        let own_slot = Arc::clone(&slot);
+        let own_handler = Arc::clone(&handler);
+        let own_site = Arc::clone(site);
         let lease_thread = tokio::runtime::Handle::current();
         let task = Task::with_context(move |context: TaskContext| async move {
             let Some(Occupant { lease, deadline, .. }) =
@@ -146,7 +147,8 @@ impl Place {
             task
         };
         let handle = scheduler.submit(task)?;
-        let (id, events) = (handle.id(), site.events.clone());
+        let id = handle.id();
+        let events = site.events.clone();
         tokio::spawn(async move { tell(&events, Event::Ended(id, handle.await)) });
         Ok(Self { id, task: durable, handler, priority, submitted: Instant::now(), slot })
     }

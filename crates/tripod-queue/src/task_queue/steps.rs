@@ -76,7 +76,9 @@ impl Attempt {
         drop(result);
         // First, so that nothing is saved which no attempt could read.
         let result = read_back(name, &json)?;
-        let (claim, step, lease) = (self.claim(), name.to_owned(), self.held.duration);
+        let claim = self.claim();
+        let step = name.to_owned();
+        let lease = self.held.duration;
         match self
             .held
             .write(async move |source| source.save(claim, &step, &json, lease).await)
@@ -129,7 +131,8 @@ impl Attempt {
         handler: &str,
         items: impl IntoIterator<Item: Serialize>,
     ) -> Children<R> {
-        let (parent, kind) = (self.task(), Arc::<str>::from(handler));
+        let parent = self.task();
+        let kind = Arc::<str>::from(handler);
         let queue = if self.held.has_kind { &parent.queue } else { &kind };
         let items = items.into_iter().take(CHILDREN_MAX + 1);
         let tasks = items.map(|item| {

@@ -98,7 +98,8 @@ mod tests {
         let metrics = MetricsCollector::new();
         let mut kinds = KindMetrics::register(&metrics).unwrap();
         let mut count = |after: Duration, kind: &str| {
-            let (held_for, outcome) = (Duration::from_secs(2), LeaseOutcome::Failed);
+            let held_for = Duration::from_secs(2);
+            let outcome = LeaseOutcome::Failed;
             let ended = EndedLease { kind: kind.into(), held_for, outcome };
             kinds.count(Timestamp::default() + after, &ended).unwrap();
         };

@@ -59,7 +59,8 @@ impl FromStr for Event {
         let words: Vec<_> = line.split(' ').collect();
         let [name, task, token] = words[..] else { return Err(format!("{line:?} is no event")) };
         let number = |word: &str| word.parse().map_err(|_| format!("{line:?} has no number"));
-        let (task, token) = (number(task)?, number(token)?);
+        let task = number(task)?;
+        let token = number(token)?;
         match name {
             "added" => Ok(Self::Added { task }),
             "leased" => Ok(Self::Leased { task, token }),

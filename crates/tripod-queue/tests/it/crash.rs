@@ -41,7 +41,8 @@ fn what_a_killed_process_has_acknowledged_is_kept() {
     let rounds = std::env::var("TRIPOD_QUEUE_CRASHES");
     let mut rounds = rounds.map_or(ROUNDS_MAX, |rounds| rounds.parse().unwrap());
     let mut dice = Dice::new();
-    let (mut tasks, mut directories) = (0, 0);
+    let mut tasks = 0;
+    let mut directories = 0;
     while rounds > 0 {
         let seed = dice.0;
         eprintln!("seed {seed}");
@@ -87,7 +88,8 @@ fn kill_one(directory: &Path, dice: &mut Dice, book: &mut Book) -> Result<(), St
         .unwrap();
     let mut left = dice.below(1_500);
     let mut output = BufReader::new(process.stdout.take().unwrap());
-    let (mut line, mut heard) = (String::new(), Ok(()));
+    let mut line = String::new();
+    let mut heard = Ok(());
     while output.read_line(&mut line).unwrap() > 0 {
         // The last line may be truncated.
         if let Some(event) = line.strip_prefix('@').and_then(|event| event.strip_suffix('\n')) {
@@ -140,7 +142,8 @@ async fn finish(queue: &DurableQueue, book: &mut Book) -> Result<(), String> {
     let request = LeaseRequest::new(["default"], "last", Duration::from_secs(3_600)).tasks_max(100);
     while load::unfinished(queue) > 0 {
         for lease in queue.lease(&request).await.unwrap() {
-            let (task, token) = (lease.claim.task.get(), lease.claim.token);
+            let task = lease.claim.task.get();
+            let token = lease.claim.token;
             book.hear(Event::Leased { task, token })?;
             book.hear(Event::Completing { task, token })?;
             queue.complete(lease.claim, "").await.unwrap();

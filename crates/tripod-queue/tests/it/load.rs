@@ -140,7 +140,8 @@ async fn complete(
     dice: &mut Dice,
     claim: Claim,
 ) -> Result<(), QueueError> {
-    let (task, token) = (claim.task.get(), claim.token);
+    let task = claim.task.get();
+    let token = claim.token;
     tell(Event::Completing { task, token });
     let completing = queue.complete(claim, "result");
     if dice.below(10) == 0 {

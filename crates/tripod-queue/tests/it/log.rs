@@ -83,7 +83,8 @@ fn truncated_and_released_entries_are_gone_after_reopening() {
     log.release(150).unwrap();
     log.append(&mut batch([&b"new"[..]])).unwrap();
     log.sync().unwrap();
-    let (first, next) = (log.first(), log.next());
+    let first = log.first();
+    let next = log.next();
     assert!(first > 1 && first <= 150 && next == 201);
     let entries = read(&mut log, first);
     drop(log);

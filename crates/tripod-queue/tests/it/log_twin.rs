@@ -140,7 +140,8 @@ fn carry_out(
 fn run(operations: &[Operation]) -> Result<(), LogError> {
     let directory = tempfile::tempdir()?;
     let open = || SegmentLog::open(directory.path(), LogOptions { segment_bytes: 16 << 10 });
-    let (mut log, mut twin) = (open()?, MapLog::new());
+    let mut log = open()?;
+    let mut twin = MapLog::new();
     for (number, operation) in operations.iter().enumerate() {
         let range = (twin.first, twin.next);
         carry_out(operation, [&mut log, &mut twin], range, number * 100)?;

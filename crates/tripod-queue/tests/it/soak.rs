@@ -94,15 +94,19 @@ async fn memory_and_disk_are_level_for_as_long_as_somebody_asks() {
     let directory = tempfile::tempdir().unwrap();
     let queue = open(DurableQueue::builder(directory.path())).await;
     let mut due = tokio::time::interval(Duration::from_secs(1) / BATCHES_PER_SECOND as u32);
-    let (begin, request) = (Instant::now(), request());
-    let (mut batches, mut next, mut samples) = (0, Duration::ZERO, Vec::new());
+    let begin = Instant::now();
+    let request = request();
+    let mut batches = 0;
+    let mut next = Duration::ZERO;
+    let mut samples = Vec::new();
     while begin.elapsed() < Duration::from_secs(seconds) {
         due.tick().await;
         work(&queue, &request).await;
         batches += 1;
         if begin.elapsed() >= next {
             next += Duration::from_secs(seconds) / 20;
-            let (memory, disk) = (memory_bytes() >> 20, disk_bytes(directory.path()) >> 20);
+            let memory = memory_bytes() >> 20;
+            let disk = disk_bytes(directory.path()) >> 20;
             println!(
                 "{:>4} s: {memory} MiB of memory, {disk} MiB of disk",
                 begin.elapsed().as_secs()

@@ -129,8 +129,8 @@ async fn the_queue_decides_which_kind_gets_a_slot_that_becomes_free() {
     for kind in ["busy", "new"] {
         queue.register("default", count.clone()).kind(kind).concurrency(64).await.unwrap();
     }
-    let (durable, task) =
-        (queue.durable(), |name| NewTask::json("default", &()).unwrap().kind(name).key(name));
+    let durable = queue.durable();
+    let task = |name| NewTask::json("default", &()).unwrap().kind(name).key(name);
     durable.set_policy("default", tripod_queue::Policy::default().fair(true)).await.unwrap();
     let blocker = scheduler.submit(Task::new(std::future::pending::<()>())).unwrap();
     let mut changes = durable.changes();
@@ -209,7 +209,8 @@ async fn progress_is_seen_while_the_task_runs() {
     let (reached, mut half) = unbounded_channel();
     let waits = Arc::clone(&go_on);
     let handler = move |attempt: Attempt, ()| {
-        let (waits, reached) = (Arc::clone(&waits), reached.clone());
+        let waits = Arc::clone(&waits);
+        let reached = reached.clone();
         async move {
             attempt.progress(&0.5).await?;
             reached.send(()).unwrap();
@@ -234,7 +235,8 @@ async fn a_handler_that_blocks_its_thread_past_its_lease_is_not_run_twice() {
     let blocked = Arc::new(Mutex::new(blocked));
     let (begun, mut begins) = unbounded_channel();
     let handler = move |_, ()| {
-        let (blocked, begun) = (Arc::clone(&blocked), begun.clone());
+        let blocked = Arc::clone(&blocked);
+        let begun = begun.clone();
         async move {
             begun.send(()).unwrap();
             blocked.lock().unwrap().recv().unwrap();
@@ -260,10 +262,13 @@ async fn no_more_tasks_run_at_once_than_the_handler_takes() {
     let directory = tempfile::tempdir().unwrap();
     let concurrency = NonZeroUsize::new(16).unwrap();
     let queue = open_with(directory.path(), TaskScheduler::builder().concurrency(concurrency));
-    let (running, most) = (Arc::new(AtomicU32::new(0)), Arc::new(AtomicU32::new(0)));
-    let (now, peak) = (Arc::clone(&running), Arc::clone(&most));
+    let running = Arc::new(AtomicU32::new(0));
+    let most = Arc::new(AtomicU32::new(0));
+    let now = Arc::clone(&running);
+    let peak = Arc::clone(&most);
     let handler = move |_, ()| {
-        let (now, peak) = (Arc::clone(&now), Arc::clone(&peak));
+        let now = Arc::clone(&now);
+        let peak = Arc::clone(&peak);
         async move {
             peak.fetch_max(now.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
             tokio::task::yield_now().await;
@@ -304,7 +309,8 @@ async fn a_shutdown_lets_what_runs_finish_and_hands_back_what_has_not_begun() {
     let (begun, mut begins) = unbounded_channel();
     let waits = Arc::clone(&go_on);
     let handler = move |_, ()| {
-        let (waits, begun) = (Arc::clone(&waits), begun.clone());
+        let waits = Arc::clone(&waits);
+        let begun = begun.clone();
         async move {
             begun.send(()).unwrap();
             waits.notified().await;
@@ -322,7 +328,8 @@ async fn a_shutdown_lets_what_runs_finish_and_hands_back_what_has_not_begun() {
     let report = report.await.unwrap();
     assert_eq!((report.finished, report.unstarted.len()), (1, 0));
     let states = [0, 1, 2].map(|place: usize| state(&queue, added[place].id));
-    let (done, waits) = ((TaskState::Succeeded, 1), (TaskState::Queued, 0));
+    let done = (TaskState::Succeeded, 1);
+    let waits = (TaskState::Queued, 0);
     assert_eq!(states, [done, waits, waits]);
     assert!(queue.enqueue("slow", &()).await.is_err());
 }
@@ -348,7 +355,8 @@ async fn a_shutdown_does_not_wait_for_a_handler_that_cannot_be_stopped() {
     let blocked = Arc::new(Mutex::new(blocked));
     let (begun, mut begins) = unbounded_channel();
     let handler = move |attempt: Attempt, ()| {
-        let (blocked, begun) = (Arc::clone(&blocked), begun.clone());
+        let blocked = Arc::clone(&blocked);
+        let begun = begun.clone();
         async move {
             begun.send(()).unwrap();
             tokio::task::block_in_place(|| _ = blocked.lock().unwrap().recv());
@@ -494,8 +502,8 @@ async fn a_task_that_cannot_start_goes_back_before_its_time_is_up() {
         .concurrency(2)
         .await
         .unwrap();
-    let (task, mut changes) =
-        (NewTask::json("run", &()).unwrap().attempts(1), queue.durable().changes());
+    let task = NewTask::json("run", &()).unwrap().attempts(1);
+    let mut changes = queue.durable().changes();
     let tasks = vec![task.clone(), task.timeout(Duration::from_secs(4))];
     let late = queue.durable().enqueue_all(tasks).await.unwrap()[1].id;
     let mut states = Vec::new();

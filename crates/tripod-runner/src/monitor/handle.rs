@@ -22,7 +22,8 @@ pub(crate) struct MonitorHandle {
 impl MonitorHandle {
     /// A callback that receives the process ID of the command as soon as it is known.
     pub(crate) fn on_start(&self) -> impl FnOnce(i32) + Send + 'static {
-        let (monitor, id) = (Arc::clone(&self.monitor), self.id);
+        let monitor = Arc::clone(&self.monitor);
+        let id = self.id;
         move |pid| {
             if let Some(command) = monitor.lock().commands.get(id) {
                 command.set_running(pid);

@@ -152,7 +152,9 @@ mod tests {
     #[test]
     fn a_process_is_a_leftover_once_no_command_can_own_it() {
         let marked = |id: u64| Owner::Marked(format!("marker-{id}"));
-        let (starting, running, ended) = (Phase::Starting, Phase::Running(4711), Phase::Ended);
+        let starting = Phase::Starting;
+        let running = Phase::Running(4711);
+        let ended = Phase::Ended;
         for (owner, phases, expected) in [
             (marked(1), &[][..], Belongs::Nobody),
             (marked(1), &[running], Belongs::Running),

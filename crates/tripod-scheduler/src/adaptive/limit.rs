@@ -70,7 +70,8 @@ struct Trial {
 /// assert_eq!(limit.current(), 20);
 /// // A service that takes 50 ms, regardless of the load.
 /// for millis in 0..10_000 {
-///     let (ended, ran) = (Duration::from_millis(millis), Duration::from_millis(50));
+///     let ended = Duration::from_millis(millis);
+///     let ran = Duration::from_millis(50);
 ///     limit.note_end(Sample { ended, ran, running: limit.current(), is_success: true });
 /// }
 /// assert_eq!(limit.current(), 200);
@@ -181,7 +182,8 @@ impl ConcurrencyLimit {
         let gradient = floor_s / latency_s;
         // The number of tasks that wait at the service, by Little's law. Some should, so that its capacity is never
         // idle.
-        let (waiting, allowance) = (self.tasks * (1.0 - gradient), self.tasks.sqrt());
+        let waiting = self.tasks * (1.0 - gradient);
+        let allowance = self.tasks.sqrt();
         if gradient > BUFFER {
             self.floor_s = Some(latency_s);
         }

@@ -268,10 +268,12 @@ impl Run {
     }
 
     fn start(&mut self, tasks: &[LoggedTask], now: u64) {
-        let (mut starts, mut effects) = (Vec::new(), Vec::new());
+        let mut starts = Vec::new();
+        let mut effects = Vec::new();
         while let Some(top) = self.queue.startable(Executor::Driver).checked_ilog2() {
             let priority = Priority::ALL[top as usize];
-            let (starts, effects) = (&mut starts, &mut effects);
+            let starts = &mut starts;
+            let effects = &mut effects;
             let clock = Instant::now();
             self.queue.dispatch(now, Executor::Driver, priority, 1, starts, effects);
             self.decisions.push(clock.elapsed());

@@ -43,7 +43,8 @@ struct Known {
 }
 
 fn end_deadlock(engine: &impl Engine, queue: QueueOf<'_>, waits: &[(WaitingRequest, Owner)]) {
-    let (mut stuck, mut requests) = (BTreeSet::new(), Vec::new());
+    let mut stuck = BTreeSet::new();
+    let mut requests = Vec::new();
     for (request, owner) in waits {
         let Owner::Task(id) = owner else { continue };
         let held = reservations_behind(engine, *id);
@@ -106,7 +107,8 @@ impl Admission {
         }
         let task = engine.polled();
         let holds = task.is_some_and(|id| !reservations_behind(engine, id).is_empty());
-        let (now, mut known) = (engine.now_ns(), self.waits.lock());
+        let now = engine.now_ns();
+        let mut known = self.waits.lock();
         uncounted(|| {
             known.owners.insert(
                 ticket,
@@ -126,16 +128,19 @@ impl Admission {
 
     /// Drives the timer of the memory's queue, and ends the waits that are due. Returns when to call it again.
     pub(super) fn review_waits(&self, engine: &impl Engine) -> u64 {
-        let (now, mut known) = (engine.now_ns(), self.waits.lock());
+        let now = engine.now_ns();
+        let mut known = self.waits.lock();
         let (Some(budget), Some(_)) = (&self.budget, known.review_ns.take_if(|due| *due <= now))
         else {
             return known.review_ns.unwrap_or(NEVER);
         };
-        let (queue, owners, mut stopwatch) =
-            (QueueOf(budget), known.owners.clone(), known.stopwatch);
+        let queue = QueueOf(budget);
+        let owners = known.owners.clone();
+        let mut stopwatch = known.stopwatch;
         drop(known);
         let is_active = queue.review(&mut stopwatch, engine.instant(now));
-        let (mut waits, mut ended) = (Vec::new(), Vec::new());
+        let mut waits = Vec::new();
+        let mut ended = Vec::new();
         for (ticket, owner) in owners {
             match queue.request(ticket) {
                 Some(request) => waits.push((request, owner)),

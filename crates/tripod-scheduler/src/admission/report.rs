@@ -45,7 +45,8 @@ impl Admission {
     pub(crate) fn largest_tasks(&self) -> Vec<TaskHeapStats> {
         let attempts = self.heap.as_ref().map(Heap::holders).unwrap_or_default();
         let mut largest = Vec::from_iter(attempts.iter().map(|attempt| {
-            let (task, usage) = (&attempt.task, attempt.usage());
+            let task = &attempt.task;
+            let usage = attempt.usage();
             TaskHeapStats {
                 id: task.id,
                 kind: task.kind.clone(),

@@ -120,7 +120,8 @@ impl From<&MemoryManager> for TaskMemory {
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let newest = TaskScheduler::builder().queue_limit(1).overflow(Overflow::DropOldest).build()?;
-/// let (old, new) = (newest.submit(Task::new(async {}))?, newest.submit(Task::new(async {}))?);
+/// let old = newest.submit(Task::new(async {}))?;
+/// let new = newest.submit(Task::new(async {}))?;
 /// assert_eq!((old.await, new.await), (Err(TaskError::Expired), Ok(())));
 /// # Ok(())
 /// # }

@@ -179,7 +179,8 @@ impl<T> TaskHandle<T> {
 
     /// Raises the awaited task to the priority of the task that awaits it.
     fn lend_priority(&self, awaiter: &TaskRef) {
-        let (task, priority) = (self.task.task(), awaiter.priority());
+        let task = self.task.task();
+        let priority = awaiter.priority();
         if priority > task.priority() && !task.has_ended() {
             task.shared().raise(task.id(), priority);
         }

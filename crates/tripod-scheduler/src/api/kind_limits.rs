@@ -52,7 +52,8 @@ impl KindLimits {
     /// ```
     pub fn new() -> Self {
         let callbacks = Vec::new();
-        let (concurrency, adaptive) = (u32::MAX, None);
+        let concurrency = u32::MAX;
+        let adaptive = None;
         Self { concurrency, adaptive, rate: None, burst: 1, retry_share_percent: None, callbacks }
     }
 

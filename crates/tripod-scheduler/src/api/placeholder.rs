@@ -74,7 +74,8 @@ impl Placeholder {
         if self.end.poll_closed(cx).is_ready() {
             return Poll::Ready(None);
         }
-        let (task, shared) = (&self.task, self.task.shared());
+        let task = &self.task;
+        let shared = self.task.shared();
         if task.stop().is_some() && !task.extra().is_some_and(|extra| extra.has_grace()) {
             // A driver is about to drop it, which wakes this future.
             return Poll::Pending;

@@ -94,7 +94,8 @@ impl Retry {
     /// ```
     /// use tripod_scheduler::Retry;
     ///
-    /// let (retry, failed_attempts) = (Retry::attempts(3), 2);
+    /// let retry = Retry::attempts(3);
+    /// let failed_attempts = 2;
     /// assert!(failed_attempts < retry.attempts_max(), "one more is left");
     /// ```
     #[must_use]

@@ -185,7 +185,8 @@ impl fmt::Debug for Shutdown {
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let (old, new) = (TaskScheduler::builder().build()?, TaskScheduler::builder().build()?);
+/// let old = TaskScheduler::builder().build()?;
+/// let new = TaskScheduler::builder().build()?;
 /// let handle = old.submit(Task::new(async { 7 }))?;
 /// for task in old.shutdown(Drain::FinishRunning).await.unstarted {
 ///     println!("{} of kind {:?} starts elsewhere", task.id(), task.kind());

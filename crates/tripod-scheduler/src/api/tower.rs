@@ -77,7 +77,8 @@ impl<R> SchedulerLayer<R> {
     #[must_use]
     #[track_caller]
     pub fn new(scheduler: &TaskScheduler) -> Self {
-        let (kind, timeout) = (None, None);
+        let kind = None;
+        let timeout = None;
         let priority = Arc::new(|_: &R| Priority::default());
         Self {
             scheduler: scheduler.clone(),
@@ -187,7 +188,9 @@ impl<R> SchedulerLayer<R> {
 impl<R> Clone for SchedulerLayer<R> {
     fn clone(&self) -> Self {
         let Self { scheduler, kind, timeout, priority, options, location } = self;
-        let (scheduler, kind, priority) = (scheduler.clone(), kind.clone(), Arc::clone(priority));
+        let scheduler = scheduler.clone();
+        let kind = kind.clone();
+        let priority = Arc::clone(priority);
         Self { scheduler, kind, timeout: *timeout, priority, options: options.clone(), location }
     }
 }

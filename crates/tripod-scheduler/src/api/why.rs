@@ -119,7 +119,8 @@ impl Why {
     /// Describes the forecast, and its effect on the order.
     fn describe_learned(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(Forecast { duration, p95, runs, .. }) = self.forecast {
-            let (duration, p95) = (Span(duration), Span(p95));
+            let duration = Span(duration);
+            let p95 = Span(p95);
             write!(f, "; expected to run {duration} ({runs} like it, 95 % within {p95})")?;
         }
         if matches!(self.status, TaskStatus::Queued { .. }) && self.in_line > 1 {

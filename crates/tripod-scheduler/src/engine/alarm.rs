@@ -55,7 +55,8 @@ fn keep_time(shared: &Shared) {
     while !shared.termination.is_over() {
         let mut called = pin!(shared.alarm.notified());
         while called.as_mut().poll(&mut cx).is_pending() {
-            let (now, due) = (shared.clock.now_ns(), shared.state().alarm_ns);
+            let now = shared.clock.now_ns();
+            let due = shared.state().alarm_ns;
             if due <= now {
                 shared.tick();
             } else {

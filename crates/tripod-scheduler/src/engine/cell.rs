@@ -796,7 +796,8 @@ impl Ended {
         let has_handle = now & HANDLE != 0;
         // A handle that is gone cannot come back.
         let before = if has_handle { state.fetch_or(FINALIZED, Ordering::AcqRel) } else { 0 };
-        let (has_handle, wakes) = (before & HANDLE != 0, before & WAITER != 0);
+        let has_handle = before & HANDLE != 0;
+        let wakes = before & WAITER != 0;
         Finalized { task: ManuallyDrop::new(self.0), has_handle, wakes, error }
     }
 }

@@ -52,7 +52,8 @@ impl Clock {
         let source = Source::choose();
         let tokio_epoch = tokio::time::Instant::now();
         let system_epoch = SystemTime::now();
-        let (epoch, is_paused) = (tokio_epoch.into_std(), AtomicBool::new(false));
+        let epoch = tokio_epoch.into_std();
+        let is_paused = AtomicBool::new(false);
         Self { source, is_paused, epoch, tokio_epoch, system_epoch }
     }
 
@@ -103,7 +104,8 @@ impl Clock {
 #[cfg(not(any(loom, miri)))]
 /// Whether tokio's clock is paused: it then returns the same time twice.
 fn is_tokio_paused() -> bool {
-    let (real, shown) = (Instant::now(), tokio::time::Instant::now());
+    let real = Instant::now();
+    let shown = tokio::time::Instant::now();
     while real.elapsed() < Duration::from_micros(1) {
         std::hint::spin_loop();
     }
@@ -126,11 +128,13 @@ mod tests {
     #[test]
     fn a_running_clock_runs_as_the_system_s() {
         let clock = Clock::new();
-        let (begin, real) = (clock.now_ns(), Instant::now());
+        let begin = clock.now_ns();
+        let real = Instant::now();
         while real.elapsed() < Duration::from_millis(2) {
             std::hint::spin_loop();
         }
-        let (counted, passed) = (clock.now_ns() - begin, nanos(real.elapsed()));
+        let counted = clock.now_ns() - begin;
+        let passed = nanos(real.elapsed());
         assert!(counted >= 1_900_000 && counted <= passed + 1_000_000, "{counted} of {passed}");
     }
 

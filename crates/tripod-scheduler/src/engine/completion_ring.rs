@@ -64,7 +64,8 @@ impl CompletionRing {
         let taken = Cell::new(self.taken.load(Ordering::Relaxed));
         while taken.get() < put {
             let (slot, time) = &self.slots[taken.get() as usize % BATCH_MAX];
-            let (header, time) = (slot.load(Ordering::Relaxed), time.load(Ordering::Relaxed));
+            let header = slot.load(Ordering::Relaxed);
+            let time = time.load(Ordering::Relaxed);
             taken.set(taken.get() + 1);
             // From here on the driver may reuse the slot.
             self.taken.store(taken.get(), Ordering::Release);

@@ -299,7 +299,8 @@ impl Driver {
     }
 
     fn run(&mut self, token: Token) {
-        let (shared, begin) = (&self.shared, self.now);
+        let shared = &self.shared;
+        let begin = self.now;
         let level = token.task().priority();
         let ran;
         (ran, self.now) = poll(shared, &self.current, token, begin);
@@ -383,8 +384,9 @@ pub(crate) fn poll(
     token: Token,
     begin_ns: u64,
 ) -> (PollOutcome, u64) {
-    let (id, location, kind) =
-        (token.task().id(), token.task().location(), token.task().kind().cloned());
+    let id = token.task().id();
+    let location = token.task().location();
+    let kind = token.task().kind().cloned();
     let mut end_ns = None;
     current.begin(id);
     let ran = token.run(|task, is_timed| {

@@ -132,7 +132,8 @@ impl Kind {
         let Some(limit) = limit.as_mut() else { return false };
         let before = limit.current();
         let EndedAttempt { ended_ns, ran_ns, of_kind: running } = attempt;
-        let (ended, ran) = (Duration::from_nanos(ended_ns), Duration::from_nanos(ran_ns));
+        let ended = Duration::from_nanos(ended_ns);
+        let ran = Duration::from_nanos(ran_ns);
         limit.note_end(Sample { ended, ran, running, is_success }) != before
     }
 

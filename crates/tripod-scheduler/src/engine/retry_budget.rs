@@ -129,7 +129,9 @@ mod tests {
             steps in prop::collection::vec((0u64..700_000_000, 0u8..4, any::<bool>()), 1..400),
         ) {
             let mut budget = RetryBudget::new(share_percent, floor_per_s);
-            let (mut now_ns, mut attempts_ns, mut retries_ns) = (0, vec![], vec![]);
+            let mut now_ns = 0;
+            let mut attempts_ns = vec![];
+            let mut retries_ns = vec![];
             for (pause_ns, attempts, long_pause) in steps {
                 now_ns += if long_pause { pause_ns } else { pause_ns / 100 };
                 for _ in 0..attempts {

@@ -419,7 +419,8 @@ impl Shared {
         at: u64,
         deferred: &mut DeferredActions,
     ) {
-        let (task, event) = (ended.task(), ended.event());
+        let task = ended.task();
+        let event = ended.event();
         let id = task.id();
         if event == Event::Failed {
             state.queue.note_error(id, ended.error());

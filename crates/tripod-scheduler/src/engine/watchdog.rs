@@ -101,7 +101,8 @@ impl Watchdog {
     /// Adds a thread that polls.
     pub(crate) fn add(&self) -> Arc<CurrentPoll> {
         let current = Arc::<CurrentPoll>::default();
-        let (seen, since) = (current.read(), Instant::now());
+        let seen = current.read();
+        let since = Instant::now();
         self.lock().watched.push(Watched {
             current: Arc::clone(&current),
             seen,
@@ -167,7 +168,9 @@ impl Watchdog {
 
     /// Looks at all threads. Returns whether a poll has lasted for a tick, and the tasks to report now.
     pub(crate) fn look(&self) -> (bool, Vec<(TaskId, Duration)>) {
-        let (now, mut is_any_long, mut new) = (Instant::now(), false, Vec::new());
+        let now = Instant::now();
+        let mut is_any_long = false;
+        let mut new = Vec::new();
         for watched in &mut self.lock().watched {
             let seen = watched.current.read();
             if seen != watched.seen || seen.0 == TaskId::NONE {

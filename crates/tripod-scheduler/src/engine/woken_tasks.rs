@@ -68,7 +68,8 @@ pub(crate) struct WokenTasks {
 impl WokenTasks {
     /// Adds a woken task; true if there was none of its priority.
     pub(crate) fn push(&self, token: Token) -> bool {
-        let (priority, is_long) = (token.task().priority(), token.task().is_long());
+        let priority = token.task().priority();
+        let is_long = token.task().is_long();
         let mut queue = lock(&self.queues[priority.index()].0);
         if is_long {
             queue.long.push_back(token)

@@ -116,8 +116,9 @@ impl Attempt {
         class: Arc<Class>,
         limit_bytes: u64,
     ) -> Arc<Self> {
-        let (account, probe, course) =
-            (HeapAccount::open(&class.total), Arc::default(), Mutex::default());
+        let account = HeapAccount::open(&class.total);
+        let probe = Arc::default();
+        let course = Mutex::default();
         Arc::new(Self { task, seniority, account, probe, class, limit_bytes, course })
     }
 
@@ -157,7 +158,8 @@ impl Attempt {
         if self.task.is_given || (self.is_loose() && course.status != Status::Unstarted) {
             return Need { is_known: true, ..Need::default() };
         }
-        let (forecasts, size_bytes) = (self.class.forecasts(), self.size_bytes(course));
+        let forecasts = self.class.forecasts();
+        let size_bytes = self.size_bytes(course);
         let sending = Need { is_known: true, ..forecasts.sending.need(size_bytes) };
         let work =
             if course.exchange.is_sending { sending } else { forecasts.work.need(size_bytes) };
@@ -306,7 +308,8 @@ impl Attempt {
     /// Tells its class the peak of this stage. Unless the stage has ended, that is
     /// only a lower bound.
     pub(super) fn teach(&self, course: &Course, ending: Option<Ending>) {
-        let (own_bytes, size_bytes) = (self.usage().stage_peak_bytes, self.size_bytes(course));
+        let own_bytes = self.usage().stage_peak_bytes;
+        let size_bytes = self.size_bytes(course);
         let mut forecasts = self.class.forecasts();
         // A stream is woken so often that its probe would show the work of others.
         let (forecast, outside_bytes) = match course.exchange.is_sending {

@@ -239,7 +239,8 @@ impl<T: Claimant> Gate<T> {
 
     fn candidate(&self, key: Seniority, at: &Situation<'_>) -> Candidate {
         let waiter = &self.waiters[&key];
-        let (mut claim, class) = (waiter.task.claim(), self.classes[&waiter.line.0]);
+        let mut claim = waiter.task.claim();
+        let class = self.classes[&waiter.line.0];
         if claim.is_trial {
             let grown_bytes = at.load.outside_bytes.saturating_sub(class.trials_began.1);
             claim.need.outside_bytes = grown_bytes.checked_div(class.trials).unwrap_or(0);

@@ -75,8 +75,10 @@ struct Records {
 
 impl Records {
     fn add(&mut self, arrived_ns: u64, priority: Priority, length: Magnitude) -> u32 {
-        let (places, left) = ([SimulatedTask::NEW; 2], 3);
-        let (started_ns, ran_ns) = (NEVER, None);
+        let places = [SimulatedTask::NEW; 2];
+        let left = 3;
+        let started_ns = NEVER;
+        let ran_ns = None;
         let record = Record { priority, length, arrived_ns, started_ns, ran_ns, places, left };
         let Some(number) = self.free.pop() else {
             self.all.push(record);

@@ -38,7 +38,8 @@ impl<P: Copy> Queue<P> {
         self.list_oldest(slot);
         self.note_waiting(slot);
         let entry = &self.slots[slot];
-        let (limiter_ids, candidate) = (entry.limiter_ids(), entry.candidate());
+        let limiter_ids = entry.limiter_ids();
+        let candidate = entry.candidate();
         if limiter_ids == LimiterIds::default() {
             self.executors[candidate.executor as usize].ready.push(&mut self.slots, slot);
         } else if let Some(blocked_by) = self.limiters.find_block(now, limiter_ids, candidate) {
@@ -171,8 +172,8 @@ impl<P: Copy> Queue<P> {
             && let Some((slot, is_overdue)) =
                 self.limiters.take(&mut self.slots, now, kind, BlockedBy::Kind)
         {
-            let (key, candidate) =
-                (self.slots[slot].limiter_ids().key, self.slots[slot].candidate());
+            let key = self.slots[slot].limiter_ids().key;
+            let candidate = self.slots[slot].candidate();
             if key.is_some_and(|key| self.limiters.limit(key).check_queued(now, candidate).is_err())
             {
                 // Others with its key were faster.
@@ -192,8 +193,8 @@ impl<P: Copy> Queue<P> {
             && let Some((slot, is_overdue)) =
                 self.limiters.take(&mut self.slots, now, key, BlockedBy::Key)
         {
-            let (kind, candidate) =
-                (self.slots[slot].limiter_ids().kind, self.slots[slot].candidate());
+            let kind = self.slots[slot].limiter_ids().kind;
+            let candidate = self.slots[slot].candidate();
             if let Some(blocked_by) =
                 self.limiters.find_block(now, LimiterIds { kind, key: None }, candidate)
             {
@@ -311,7 +312,8 @@ impl<P: Copy> Queue<P> {
     /// Whether a task may ask for memory although others wait for it.
     fn may_ask_for_memory(&self, slot: u32) -> bool {
         self.first_memory_waiter().is_none_or(|first| {
-            let (own, first) = (&self.slots[slot], &self.slots[first]);
+            let own = &self.slots[slot];
+            let first = &self.slots[first];
             let is_strict = own.cold.as_deref().is_some_and(|cold| cold.has_strict_priority);
             own.priority > first.priority
                 || (self.overtakes < OVERTAKES_MAX && !(is_strict && own.priority < first.priority))
@@ -359,7 +361,8 @@ impl<P: Copy> Queue<P> {
         self.settle_loans(slot);
         let entry = &mut self.slots[slot];
         entry.attempt -= 1;
-        let (limiter_ids, priority) = (entry.limiter_ids(), entry.priority);
+        let limiter_ids = entry.limiter_ids();
+        let priority = entry.priority;
         self.executors[entry.executor as usize].leave(priority);
         self.note_stop(now, slot, Adaptive::turn_back);
         self.waiting[priority.index()] += 1;

@@ -142,7 +142,8 @@ impl Arrivals {
     /// Returns how many tasks are before the first one for which `is_before` is false. It must be true for all tasks
     /// before that one, and false for all after it.
     pub(super) fn count_while(&self, is_before: impl Fn(u32) -> bool) -> u64 {
-        let (mut low, mut high) = (0, self.tickets);
+        let mut low = 0;
+        let mut high = self.tickets;
         while low < high {
             let middle = low.midpoint(high);
             let member = (middle..high).find(|index| self.slot(*index) != NONE);

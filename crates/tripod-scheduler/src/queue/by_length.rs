@@ -78,7 +78,9 @@ impl ByLength {
 
     /// Returns the length of the oldest task, and when that was queued.
     fn oldest(&self) -> Option<(usize, u64)> {
-        let (mut oldest, mut first, mut rest) = (None, LAST, self.occupied);
+        let mut oldest = None;
+        let mut first = LAST;
+        let mut rest = self.occupied;
         while rest != 0 {
             let index = rest.trailing_zeros() as usize;
             rest &= rest - 1;

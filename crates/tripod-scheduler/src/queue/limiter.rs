@@ -231,8 +231,9 @@ struct Limiter {
 
 impl Limiter {
     fn new(key: Option<Arc<str>>) -> Self {
-        let (limit, groups, overdue_rule) =
-            (Limit::new(u32::MAX), Vec::new(), OverdueRule::default());
+        let limit = Limit::new(u32::MAX);
+        let groups = Vec::new();
+        let overdue_rule = OverdueRule::default();
         Self { limit, groups, overdue_rule, timer: Timer::NONE, users: 0, key }
     }
 
@@ -370,7 +371,8 @@ impl Limiters {
         slot: u32,
         blocked_by: BlockedBy,
     ) -> &mut WaiterGroup {
-        let (limiter_ids, executor) = (slots[slot].limiter_ids(), slots[slot].executor);
+        let limiter_ids = slots[slot].limiter_ids();
+        let executor = slots[slot].executor;
         let (limiter, kind) = match blocked_by {
             BlockedBy::Kind => (limiter_ids.kind, None),
             BlockedBy::Key => (limiter_ids.key, limiter_ids.kind),
@@ -386,7 +388,8 @@ impl Limiters {
         slot: u32,
         blocked_by: BlockedBy,
     ) -> Option<&mut u8> {
-        let (limiter_ids, executor) = (slots[slot].limiter_ids(), slots[slot].executor);
+        let limiter_ids = slots[slot].limiter_ids();
+        let executor = slots[slot].executor;
         let key = limiter_ids.key.filter(|_| blocked_by == BlockedBy::Kind)?;
         Some(&mut self.get_mut(key).group_mut(limiter_ids.kind, executor).sent)
     }
@@ -544,7 +547,8 @@ mod tests {
 
     #[test]
     fn changing_between_two_rates_gives_no_more_starts() {
-        let (mut limiters, key) = (Limiters::default(), Arc::from("user-7"));
+        let mut limiters = Limiters::default();
+        let key = Arc::from("user-7");
         let rate = |burst| Some(Rate { interval_ns: 100, burst });
         let mut starts = 0;
         for _ in 0..5 {

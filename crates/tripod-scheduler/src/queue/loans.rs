@@ -272,7 +272,8 @@ impl<P: Copy> Queue<P> {
     /// Takes a permit from a running task.
     fn give(&mut self, lender: TaskId, permit: Permit) {
         let Some(slot) = self.slots.find(lender) else { return };
-        let (executor, priority) = (self.slots[slot].executor, self.slots[slot].priority);
+        let executor = self.slots[slot].executor;
+        let priority = self.slots[slot].priority;
         let LimiterIds { kind, key } = self.slots[slot].limiter_ids();
         match permit {
             Permit::Executor => self.executors[executor as usize].lend(priority),
@@ -284,7 +285,8 @@ impl<P: Copy> Queue<P> {
     /// Returns a permit to a running task.
     fn take_back(&mut self, lender: TaskId, permit: Permit) {
         let Some(slot) = self.slots.find(lender) else { return };
-        let (executor, priority) = (self.slots[slot].executor, self.slots[slot].priority);
+        let executor = self.slots[slot].executor;
+        let priority = self.slots[slot].priority;
         let LimiterIds { kind, key } = self.slots[slot].limiter_ids();
         match permit {
             Permit::Executor => self.executors[executor as usize].take_back(priority),

@@ -20,7 +20,8 @@ impl<P: Copy> Queue<P> {
     pub(super) fn link_related(&mut self, now: u64, slot: u32, effects: &mut Vec<Effect<P>>) {
         let id = self.slots.id(slot);
         let Some(mut cold) = self.slots[slot].cold.take() else { return };
-        let (key, rate) = (cold.key.as_ref(), cold.key_rate);
+        let key = cold.key.as_ref();
+        let rate = cold.key_rate;
         cold.key_limiter = key.map(|(key, limit)| self.join_key(now, key, *limit, rate));
         for family in &cold.families {
             self.families.entry(*family).or_default().insert(id);

@@ -52,7 +52,8 @@ impl TaskId {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// let scheduler = TaskScheduler::builder().build()?;
-    /// let (a, b) = (scheduler.submit(Task::new(async {}))?, scheduler.submit(Task::new(async {}))?);
+    /// let a = scheduler.submit(Task::new(async {}))?;
+    /// let b = scheduler.submit(Task::new(async {}))?;
     /// assert_ne!(a.id().get(), b.id().get());
     /// # Ok(())
     /// # }
@@ -292,7 +293,8 @@ impl<P> Slots<P> {
         while let Some(oldest) = self.past.front()
             && (self.past.len() > count || now.saturating_sub(oldest.ended_ns) > time_ns)
         {
-            let (slot, has_cold_fields) = (oldest.slot, oldest.has_cold_fields);
+            let slot = oldest.slot;
+            let has_cold_fields = oldest.has_cold_fields;
             self.past.pop_front();
             self.forgotten += 1;
             if has_cold_fields {
@@ -449,7 +451,8 @@ impl List {
 
     #[inline]
     pub(super) fn remove<P>(&mut self, slots: &mut Slots<P>, slot: u32) {
-        let (previous, next) = (slots[slot].previous, slots[slot].next);
+        let previous = slots[slot].previous;
+        let next = slots[slot].next;
         match previous {
             NONE => self.first = next,
             previous => slots[previous].next = next,

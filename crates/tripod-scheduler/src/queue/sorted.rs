@@ -93,7 +93,8 @@ mod tests {
         fn members_and_ranks_are_those_of_a_plain_set(
             steps in prop::collection::vec((any::<bool>(), 0..5_000_u32, 1..2_000_u32), 1..40),
         ) {
-            let (mut sorted, mut plain) = (Sorted::default(), BTreeSet::new());
+            let mut sorted = Sorted::default();
+            let mut plain = BTreeSet::new();
             for (joins, first, count) in steps {
                 // 7919 is prime, so the members come in an irregular order.
                 for member in (0..count).map(|step| (first + step * 7919) % 5_000) {

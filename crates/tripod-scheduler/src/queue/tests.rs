@@ -148,8 +148,10 @@ impl Bench {
 
     /// Makes a call, and describes in order which tasks started and which effects there were.
     fn apply(&mut self, step: Do) -> String {
-        let (mut effects, mut answers) = (Vec::new(), Vec::new());
-        let (queue, now) = (&mut self.queue, self.now);
+        let mut effects = Vec::new();
+        let mut answers = Vec::new();
+        let queue = &mut self.queue;
+        let now = self.now;
         let id = |name| self.ids[name];
         match step {
             Submit(name, options) => {

@@ -475,7 +475,9 @@ mod tests {
         let mut looks = 0;
         while let Some(next_ns) = wheel.next_ns() {
             assert!(next_ns < DUE_NS + u64::from(TIMERS));
-            let (links, before, mut work) = (wheel.links, fired, 500);
+            let links = wheel.links;
+            let before = fired;
+            let mut work = 500;
             while let Some(key) = wheel.pop_due(u64::MAX, &mut work) {
                 assert_eq!(key, fired, "they fire in order");
                 fired += 1;

@@ -97,8 +97,8 @@ impl Peak {
 #[tokio::test(start_paused = true)]
 async fn the_heap_beyond_a_reservation_is_charged_shown_and_holds_new_tasks_back() {
     let ((scheduler, memory), gate) = (within(16), Gate::new());
-    let (greedy, line) =
-        (scheduler.submit(holding(100, &gate).kind("greedy").memory_bytes(MIB)).unwrap(), line!());
+    let greedy = scheduler.submit(holding(100, &gate).kind("greedy").memory_bytes(MIB)).unwrap();
+    let line = line!();
     gate.until_arrivals(1).await;
     assert_eq!(memory.stats().reserved_bytes, 100 * MIB);
     let heap = scheduler.stats().heap.unwrap();
@@ -277,7 +277,8 @@ async fn the_size_of_the_input_lets_more_small_tasks_run_and_a_tiny_kind_never_w
 
 #[tokio::test(start_paused = true)]
 async fn a_task_beyond_its_limit_is_cancelled_at_its_next_await() {
-    let (scheduler, gate) = (TaskScheduler::builder().build().unwrap(), Gate::new());
+    let scheduler = TaskScheduler::builder().build().unwrap();
+    let gate = Gate::new();
     let error =
         scheduler.submit(holding(5, &gate).heap_limit_bytes(MIB)).unwrap().await.unwrap_err();
     assert!(
@@ -460,7 +461,8 @@ async fn tasks_whose_heap_fills_the_budget_get_a_buffer_and_then_a_child() {
 async fn tasks_whose_heap_fills_the_budget_get_a_buffer_and_then_meet() {
     let ((scheduler, memory), barrier) = (within(64), Arc::new(tokio::sync::Barrier::new(8)));
     let submit = |_| {
-        let (buffer, barrier) = (memory.acquire_when_free(64 << 10), Arc::clone(&barrier));
+        let buffer = memory.acquire_when_free(64 << 10);
+        let barrier = Arc::clone(&barrier);
         let task = Task::new(async move {
             let _held = (rows(7), sleep(500 * MS).await, rows(2), sleep(700 * MS).await);
             drop(buffer.await.unwrap());
@@ -666,7 +668,8 @@ async fn late_tasks_keep_the_budget(was_small: bool) {
         scheduler.submit(Task::new(async {}).kind("late")).unwrap().await.unwrap();
     }
     let late = |_| {
-        let (scheduler, counts) = (scheduler.clone(), Arc::clone(&peak.0));
+        let scheduler = scheduler.clone();
+        let counts = Arc::clone(&peak.0);
         let task = Task::new(async move {
             sleep(10 * MS).await;
             let _rows = rows(5);
@@ -700,7 +703,8 @@ async fn emergencies_that_await_helpers_keep_the_budget_as_other_tasks_do() {
     for priority in [Priority::Normal, Priority::Emergency] {
         let ((scheduler, _memory), peak) = (within(16), Peak::default());
         let parent = |_| {
-            let (scheduler, counts) = (scheduler.clone(), Arc::clone(&peak.0));
+            let scheduler = scheduler.clone();
+            let counts = Arc::clone(&peak.0);
             let task = Task::new(async move {
                 let _rows = rows(4);
                 counts.1.fetch_max(heap_mib(&scheduler) as usize, Ordering::SeqCst);
@@ -709,7 +713,8 @@ async fn emergencies_that_await_helpers_keep_the_budget_as_other_tasks_do() {
             });
             task.priority(priority)
         };
-        let (begun, mib) = (Instant::now(), peak.of(&scheduler, (0..40).map(parent)).await);
+        let begun = Instant::now();
+        let mib = peak.of(&scheduler, (0..40).map(parent)).await;
         assert!(
             mib <= 24 && begun.elapsed() < 5000 * MS,
             "{priority:?}: {mib}, {:?}",
@@ -754,7 +759,8 @@ async fn a_tiny_allocation_counts_as_the_smallest_block() {
 fn blocking_tasks_count_while_they_run_and_are_told_of_their_limit() {
     on_threads(2, async {
         run_alone();
-        let (memory, metrics) = (support::memory(16 * MIB), MetricsCollector::new());
+        let memory = support::memory(16 * MIB);
+        let metrics = MetricsCollector::new();
         let scheduler = TaskScheduler::builder().memory(&memory).metrics(&metrics).build().unwrap();
         let ((grown, has_grown), (grow, may_grow)) =
             (oneshot::channel(), std::sync::mpsc::channel());

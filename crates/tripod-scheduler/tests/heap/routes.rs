@@ -94,7 +94,8 @@ async fn smaller_requests_pass_an_export_that_waits_and_that_is_refused_with_the
 
 #[tokio::test(start_paused = true)]
 async fn a_line_that_moves_may_be_long() {
-    let (service, began) = (Service::of(Router::new()).await, Instant::now());
+    let service = Service::of(Router::new()).await;
+    let began = Instant::now();
     assert_eq!(service.burst("/work", 140).await, 140);
     assert!((18..=20).contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
 }
@@ -165,7 +166,8 @@ async fn heap_outside_of_tasks_counts() {
 async fn data_beyond_the_budget_that_was_loaded_first_lets_requests_run_one_by_one() {
     run_alone();
     let _model = rows(1000);
-    let (service, began) = (Service::of(Router::new()).await, Instant::now());
+    let service = Service::of(Router::new()).await;
+    let began = Instant::now();
     assert_eq!((service.burst("/work", 7).await, began.elapsed().as_secs()), (7, 7));
 }
 

@@ -118,7 +118,8 @@ async fn time_of_uploads(budget_mib: u64, count: usize) -> Duration {
     let service = axum::Router::new()
         .route("/", axum::routing::post(handler))
         .layer(layer.read_ahead_bytes(64 * MIB));
-    let (window, begun) = (Arc::new(tokio::sync::Semaphore::new(2)), Instant::now());
+    let window = Arc::new(tokio::sync::Semaphore::new(2));
+    let begun = Instant::now();
     let upload = |_| {
         let ((send, mut frames), window) = (mpsc::unbounded_channel(), Arc::clone(&window));
         tokio::spawn(async move {

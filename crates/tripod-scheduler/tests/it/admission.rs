@@ -45,7 +45,8 @@ async fn sixteen_smaller_tasks_may_pass_one_that_waits_for_memory_and_no_more() 
     let memory = memory(100);
     let scheduler = scheduler_with_memory(4, &memory);
     let taken = memory.try_reserve(60).unwrap();
-    let (gate, log) = (Gate::new(), Log::default());
+    let gate = Gate::new();
+    let log = Log::default();
     let big = scheduler.submit(holding(&gate, 80)).unwrap();
     settle().await;
     let submit =
@@ -72,7 +73,8 @@ async fn sixteen_smaller_tasks_may_pass_one_that_waits_for_memory_and_no_more() 
 #[tokio::test(start_paused = true)]
 async fn a_task_with_strict_priority_passes_no_higher_one_that_waits_for_memory() {
     let memory = memory(100);
-    let (scheduler, log) = (scheduler_with_memory(1, &memory), Log::default());
+    let scheduler = scheduler_with_memory(1, &memory);
+    let log = Log::default();
     let taken = memory.try_reserve(60).unwrap();
     let submit = |name: &str, bytes, priority| {
         scheduler
@@ -81,7 +83,8 @@ async fn a_task_with_strict_priority_passes_no_higher_one_that_waits_for_memory(
     };
     let _big = submit("big", 100, Priority::Normal);
     settle().await;
-    let (low, _equal) = (submit("low", 1, Priority::Low), submit("equal", 1, Priority::Normal));
+    let low = submit("low", 1, Priority::Low);
+    let _equal = submit("equal", 1, Priority::Normal);
     settle().await;
     drop(taken);
     soon(low).await.unwrap();
@@ -96,7 +99,8 @@ async fn a_stream_of_small_tasks_does_not_keep_a_big_one_out_for_ever() {
     let mut small = JoinSet::new();
     for _ in 0..10 {
         // One task always holds memory, and the next one is submitted before it ends.
-        let (scheduler, is_done) = (scheduler.clone(), Arc::clone(&is_done));
+        let scheduler = scheduler.clone();
+        let is_done = Arc::clone(&is_done);
         small.spawn(async move {
             let mut runs = 0;
             while !is_done.load(Ordering::SeqCst) {
@@ -152,7 +156,8 @@ async fn tasks_that_do_not_fit_together_never_run_together() {
     let log = Log::default();
     let handles: Vec<_> = (0..20)
         .map(|_| {
-            let (log, root) = (log.clone(), memory.root().clone());
+            let log = log.clone();
+            let root = memory.root().clone();
             let work = async move {
                 log.write("enter");
                 assert_eq!(root.used_bytes(), 51);
@@ -297,9 +302,11 @@ async fn a_task_that_got_its_memory_and_ends_in_line_gives_it_back_at_once() {
 #[tokio::test(start_paused = true)]
 async fn a_waiting_task_follows_the_limit_of_its_budget() {
     let memory = memory(100);
-    let (scheduler, _held) = (scheduler_with_memory(10, &memory), memory.try_reserve(60).unwrap());
+    let scheduler = scheduler_with_memory(10, &memory);
+    let _held = memory.try_reserve(60).unwrap();
     let submit = |bytes| scheduler.submit(Task::new(async {}).memory_bytes(bytes)).unwrap();
-    let (large, small) = (submit(90), submit(50));
+    let large = submit(90);
+    let small = submit(50);
     settle().await;
     memory.root().set_limit_bytes(80);
     assert_eq!(

@@ -53,11 +53,14 @@ fn trees_of_tasks_end_on_several_threads_and_leave_all_permits() {
 #[tokio::test(start_paused = true)]
 async fn no_more_tasks_are_active_than_may_run() {
     let scheduler = scheduler(2);
-    let (active, most) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let active = Arc::new(AtomicUsize::new(0));
+    let most = Arc::new(AtomicUsize::new(0));
     let parents = (0..10).map(|_| {
-        let (active, most) = (Arc::clone(&active), Arc::clone(&most));
+        let active = Arc::clone(&active);
+        let most = Arc::clone(&most);
         let work = move || {
-            let (active, most) = (Arc::clone(&active), Arc::clone(&most));
+            let active = Arc::clone(&active);
+            let most = Arc::clone(&most);
             async move {
                 most.fetch_max(active.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
                 tokio::time::sleep(Duration::from_secs(1)).await;
@@ -128,11 +131,13 @@ async fn local_tasks_await_others_where_only_one_may_run() {
 async fn a_group_is_awaited_with_those_that_join_it_meanwhile() {
     let scheduler = scheduler(1);
     let group = scheduler.group();
-    let (members, ended) = (group.clone(), Arc::new(AtomicUsize::new(0)));
+    let members = group.clone();
+    let ended = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&ended);
     let parent = Task::with_context(|context| async move {
         for _ in 0..3 {
-            let (inner, counted) = (members.clone(), Arc::clone(&counted));
+            let inner = members.clone();
+            let counted = Arc::clone(&counted);
             let member = Task::with_context(|context| async move {
                 let late = Arc::clone(&counted);
                 let next = Task::new(async move { late.fetch_add(1, Ordering::SeqCst) });

@@ -119,7 +119,8 @@ type SetUp = fn(Task<()>) -> Task<()>;
 
 /// Polls until it is told to stop, or until the test gives up; logs the result.
 fn asking(log: &Log, begin: mpsc::Sender<()>, gives_up: &Arc<AtomicBool>) -> Task<()> {
-    let (log, gives_up) = (log.clone(), Arc::clone(gives_up));
+    let log = log.clone();
+    let gives_up = Arc::clone(gives_up);
     Task::blocking(move |context| {
         begin.send(()).unwrap();
         while !context.is_cancelled() && !gives_up.load(Ordering::SeqCst) {
@@ -138,7 +139,8 @@ async fn code_that_asks_learns_of_its_cancel_and_of_both_its_timeouts() {
         (|task| task.timeout(SECOND), "Some(TimedOut)"),
     ];
     for (number, (set_up, reason)) in set_ups.into_iter().enumerate() {
-        let (log, gives_up) = (Log::default(), Arc::new(AtomicBool::new(false)));
+        let log = Log::default();
+        let gives_up = Arc::new(AtomicBool::new(false));
         let (begin, begun) = mpsc::channel();
         let handle = scheduler.submit(set_up(asking(&log, begin, &gives_up))).unwrap();
         begun.recv().unwrap();

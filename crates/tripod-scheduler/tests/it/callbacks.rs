@@ -72,7 +72,8 @@ async fn a_callback_may_block_panic_submit_cancel_and_ask_while_tasks_go_on() {
     let log = Log::default();
     let (go_on, wait) = mpsc::channel::<()>();
     let wait = std::sync::Mutex::new(wait);
-    let (inner, noted) = (scheduler.clone(), log.clone());
+    let inner = scheduler.clone();
+    let noted = log.clone();
     let (tell, told) = mpsc::channel();
     let first = Task::new(async {})
         .on_complete(|_| panic!("on purpose"))

@@ -11,7 +11,9 @@ use crate::support::{Dropped, Gate, Log, occupy, scheduler, settle, soon, tasks}
 #[tokio::test(start_paused = true)]
 async fn a_task_starts_when_all_that_it_comes_after_have_succeeded() {
     let scheduler = scheduler(10);
-    let (left, right, log) = (Gate::new(), Gate::new(), Log::default());
+    let left = Gate::new();
+    let right = Gate::new();
+    let log = Log::default();
     let first = scheduler.submit(left.task()).unwrap();
     let second = scheduler.submit(right.task()).unwrap();
     let join = log.task("join").after(first.id()).after(second.id());
@@ -96,7 +98,8 @@ async fn an_unknown_or_forgotten_task_cannot_be_waited_for() {
 async fn a_group_is_cancelled_in_every_state_and_others_go_on() {
     let scheduler = scheduler(2);
     let group = scheduler.group();
-    let (gate, dropped) = (Gate::new(), Dropped::default());
+    let gate = Gate::new();
+    let dropped = Dropped::default();
     let witness = dropped.witness();
     let running = Task::new(async move {
         let _witness = witness;

@@ -23,7 +23,8 @@ async fn a_watch_shows_each_status_until_the_last_and_then_nothing() {
     let (gate, _running) = occupy(&scheduler, 1).await;
     let next = Gate::new();
     let handle = scheduler.submit(next.task()).unwrap();
-    let (mut watch, mut other) = (handle.watch(), handle.watch());
+    let mut watch = handle.watch();
+    let mut other = handle.watch();
     assert_eq!(soon(watch.next()).await, Some(TaskStatus::Queued { position: 0 }));
     gate.open(1);
     assert!(matches!(soon(watch.next()).await, Some(TaskStatus::Running { attempt: 1, .. })));

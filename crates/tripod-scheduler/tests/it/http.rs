@@ -38,7 +38,8 @@ async fn permit_and_memory_are_held_until_the_body_has_ended_or_is_dropped() {
             .options(move |_, task| task.memory_bytes(bytes))
             .options(|_, task| task.tenant("a"));
         let service = routes().layer(layer.http());
-        let (large, endless) = (call(&service, "/large").await, call(&service, "/endless").await);
+        let large = call(&service, "/large").await;
+        let endless = call(&service, "/endless").await;
         assert_eq!(large.headers()["content-length"], (MIB + 1).to_string());
         let mut frames = large.into_body().into_data_stream();
         let first = frames.next().await.unwrap().unwrap();

@@ -17,7 +17,8 @@ async fn with_a_timeout_of_zero_a_task_succeeds_at_its_first_poll_or_not_at_all(
     let scheduler = scheduler(1);
     let at_once = Task::new(async { 7 }).timeout(Duration::ZERO);
     assert_eq!(soon(scheduler.submit(at_once).unwrap()).await, Ok(7));
-    let (began, timeout) = (Instant::now(), Some(Duration::ZERO));
+    let began = Instant::now();
+    let timeout = Some(Duration::ZERO);
     let never = Task::new(std::future::pending::<()>()).timeout(Duration::ZERO);
     assert_eq!(soon(scheduler.submit(never).unwrap()).await, Err(TaskError::TimedOut { timeout }));
     assert!(began.elapsed() < Duration::from_millis(3));

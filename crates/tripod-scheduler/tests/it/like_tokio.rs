@@ -142,7 +142,8 @@ fn local_sets_join_sets_and_blocking_threads_work_within_a_task() {
             one + set.join_all().await.iter().sum::<i32>() + spawn_blocking(|| 1000).await.unwrap()
         });
         assert_eq!(sum.await, Some(1111));
-        let (local, task) = (LocalSet::new(), async move { spawner.spawn(async { 7 }).await });
+        let local = LocalSet::new();
+        let task = async move { spawner.spawn(async { 7 }).await };
         assert_eq!(local.run_until(local.spawn_local(task)).await.unwrap(), Some(7));
     });
 }
@@ -189,14 +190,14 @@ fn an_unconstrained_task_keeps_its_thread_and_uses_up_no_budget_of_others() {
 fn the_end_of_the_runtime_drops_every_task_after_those_that_block_in_place_have_returned() {
     for has_scheduler in [false, true] {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_time().build().unwrap();
-        let (spawner, dropped) = (
-            runtime.block_on(async { Spawner(has_scheduler.then(|| scheduler(10))) }),
-            Dropped::default(),
-        );
-        let (barrier, witness) = (Arc::new(Barrier::new(3)), Arc::new(dropped.witness()));
+        let spawner = runtime.block_on(async { Spawner(has_scheduler.then(|| scheduler(10))) });
+        let dropped = Dropped::default();
+        let barrier = Arc::new(Barrier::new(3));
+        let witness = Arc::new(dropped.witness());
         let handles = [(); 2].map(|()| {
-            let (barrier, witness, _runtime) =
-                (Arc::clone(&barrier), Arc::clone(&witness), runtime.enter());
+            let barrier = Arc::clone(&barrier);
+            let witness = Arc::clone(&witness);
+            let _runtime = runtime.enter();
             spawner.spawn(async move {
                 let _witness = witness;
                 block_in_place(|| barrier.wait());

@@ -20,10 +20,12 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// Runs a hundred tasks, and returns the maximum that ran concurrently.
 async fn most_at_once(scheduler: &TaskScheduler, priorities: &[Priority]) -> usize {
-    let (running, most) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let running = Arc::new(AtomicUsize::new(0));
+    let most = Arc::new(AtomicUsize::new(0));
     let handles: Vec<_> = (0..100)
         .map(|number| {
-            let (running, most) = (Arc::clone(&running), Arc::clone(&most));
+            let running = Arc::clone(&running);
+            let most = Arc::clone(&most);
             let task = Task::new(async move {
                 most.fetch_max(running.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
                 for _ in 0..=number % 7 {
@@ -94,7 +96,8 @@ async fn who_waits_for_room_is_served_in_order_and_holds_none_when_it_gives_up()
     let queued = scheduler.submit(log.task("queued")).unwrap();
     let mut waiting = Vec::new();
     for name in ["first", "given up", "third"] {
-        let (scheduler, task) = (scheduler.clone(), log.task(name));
+        let scheduler = scheduler.clone();
+        let task = log.task(name);
         let submit = async move { scheduler.submit_when_free(task).await.unwrap().await };
         waiting.push(tokio::spawn(submit));
         settle().await;
@@ -135,7 +138,8 @@ async fn all_who_wait_get_room_when_several_tasks_leave_the_queue_at_once() {
     }
     let waiting: Vec<_> = (0..5)
         .map(|_| {
-            let (scheduler, task) = (scheduler.clone(), gate.task());
+            let scheduler = scheduler.clone();
+            let task = gate.task();
             tokio::spawn(async move { scheduler.submit_when_free(task).await.is_ok() })
         })
         .collect();
@@ -229,7 +233,8 @@ async fn a_task_that_comes_too_late_is_shed_and_a_started_one_is_not() {
 #[tokio::test(start_paused = true)]
 async fn tasks_with_one_key_run_one_by_one_and_are_in_nobody_s_way() {
     let scheduler = scheduler(4);
-    let (gate, log) = (Gate::new(), Log::default());
+    let gate = Gate::new();
+    let log = Log::default();
     let first = scheduler.submit(gate.task().key("a")).unwrap();
     gate.until_arrivals(1).await;
     let mut handles = Vec::new();
@@ -408,7 +413,8 @@ fn a_full_queue_holds_exactly_as_many_tasks_as_it_may_whoever_submits_them() {
             accepted.take_while(Result::is_ok).count()
         };
         let threads = [(); 4].map(|()| {
-            let (scheduler, gate) = (scheduler.clone(), gate.clone());
+            let scheduler = scheduler.clone();
+            let gate = gate.clone();
             std::thread::spawn(move || submit_all(scheduler, gate))
         });
         let accepted: usize = threads.into_iter().map(|thread| thread.join().unwrap()).sum();
@@ -419,7 +425,8 @@ fn a_full_queue_holds_exactly_as_many_tasks_as_it_may_whoever_submits_them() {
 #[tokio::test(start_paused = true)]
 async fn without_a_limit_of_the_user_urgent_tasks_start_beside_sleepers_and_take_no_permit() {
     let processors = std::thread::available_parallelism().unwrap().get();
-    let (scheduler, urgent) = (TaskScheduler::builder().build().unwrap(), Gate::new());
+    let scheduler = TaskScheduler::builder().build().unwrap();
+    let urgent = Gate::new();
     let (sleepers, _handles) = occupy(&scheduler, processors).await;
     for priority in [Priority::High, Priority::Critical, Priority::Emergency].repeat(10) {
         drop(scheduler.submit(urgent.task().priority(priority)).unwrap());
@@ -434,7 +441,8 @@ async fn without_a_limit_of_the_user_urgent_tasks_start_beside_sleepers_and_take
 
 #[tokio::test(start_paused = true)]
 async fn the_concurrency_can_change_and_is_exact_from_then_on() {
-    let (scheduler, gate) = (TaskScheduler::builder().build().unwrap(), Gate::new());
+    let scheduler = TaskScheduler::builder().build().unwrap();
+    let gate = Gate::new();
     let submit = |count| {
         (0..count).for_each(|_| drop(scheduler.submit(gate.task().priority(Priority::Critical))))
     };

@@ -22,7 +22,8 @@ fn nap(mib: u64) -> Task<()> {
 #[tokio::test(start_paused = true)]
 async fn a_running_task_gets_memory_ahead_of_a_task_that_waits_for_its_end() {
     for is_in_child in [false, true] {
-        let (memory, began) = (memory(16 * MIB), Instant::now());
+        let memory = memory(16 * MIB);
+        let began = Instant::now();
         let scheduler = scheduler_with_memory(100, &memory);
         let inner = memory.clone();
         let work = async move {
@@ -114,10 +115,8 @@ async fn a_standstill_is_explained_and_ends_at_its_deadline() {
     let scheduler = scheduler_with_memory(100, &memory);
     let holder =
         scheduler.submit(Task::new(std::future::pending::<()>()).memory_bytes(10 * MIB)).unwrap();
-    let (unstarted, running) = (
-        scheduler.submit(nap(10)).unwrap(),
-        scheduler.submit(Task::new(memory.reserve(7 * MIB))).unwrap(),
-    );
+    let unstarted = scheduler.submit(nap(10)).unwrap();
+    let running = scheduler.submit(Task::new(memory.reserve(7 * MIB))).unwrap();
     sleep(10 * SECOND).await;
     for id in [unstarted.id(), running.id()] {
         let why = scheduler.why(id).unwrap().to_string();
@@ -177,7 +176,8 @@ async fn a_normal_task_passes_a_reservation_that_waits_for_its_end() {
         let _held = memory.reserve(10 * MIB).await.unwrap();
         let _waiting = tokio::spawn(memory.reserve(10 * MIB));
         settle().await;
-        let (began, mut task) = (Instant::now(), scheduler.submit(nap(1)).unwrap());
+        let began = Instant::now();
+        let mut task = scheduler.submit(nap(1)).unwrap();
         if is_seen {
             settle().await;
             task = scheduler.submit(Task::new(async { task.await.unwrap() })).unwrap();
@@ -281,7 +281,8 @@ impl Holder {
             let _unseen = memory.reserve(self.mib * MIB - seen_bytes).await.unwrap();
             let _counted = room.try_acquire_many(self.mib as u32).expect("the budget holds");
             for (waiter, time) in self.buffers {
-                let (memory, room) = (memory.clone(), Arc::clone(&room));
+                let memory = memory.clone();
+                let room = Arc::clone(&room);
                 let work = async move {
                     let _buffer = memory.acquire_when_free(MIB as usize).await.unwrap();
                     let _counted = room.try_acquire().expect("the budget holds");
@@ -300,7 +301,8 @@ impl Holder {
 
 #[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn run_holders(holders: Vec<Holder>) {
-    let (memory, room) = (memory(16 * MIB), Arc::new(Semaphore::new(16)));
+    let memory = memory(16 * MIB);
+    let room = Arc::new(Semaphore::new(16));
     let scheduler = scheduler_with_memory(100, &memory);
     let steps: usize = holders.iter().map(|holder| 1 + holder.buffers.len()).sum();
     let run = async |holder: Holder| {

@@ -36,7 +36,8 @@ async fn an_emergency_from_outside_waits_for_one_poll_of_a_thousand_started_task
     let (asked, asks) = mpsc::channel();
     let (answered, answers) = mpsc::channel();
     // In its second poll, it waits for a thread that submits the emergency in the meantime.
-    let (low, count) = (Arc::clone(&polls), Arc::clone(&polls));
+    let low = Arc::clone(&polls);
+    let count = Arc::clone(&polls);
     let witness = Task::new(async move {
         poll_again().await;
         asked.send(()).unwrap();
@@ -66,11 +67,13 @@ async fn an_emergency_from_outside_waits_for_one_poll_of_a_thousand_started_task
 #[tokio::test(start_paused = true)]
 async fn a_woken_emergency_is_polled_before_a_thousand_woken_low_tasks() {
     let scheduler = scheduler(1001);
-    let (gate, log) = (Gate::new(), Log::default());
+    let gate = Gate::new();
+    let log = Log::default();
     let mut handles = Vec::new();
     for number in 0..1001 {
         let priority = if number == 1000 { Priority::Emergency } else { Priority::Low };
-        let (gate, log) = (gate.clone(), log.clone());
+        let gate = gate.clone();
+        let log = log.clone();
         let task = Task::new(async move {
             gate.pass().await;
             log.write(priority.to_string());
@@ -144,8 +147,10 @@ async fn weights_share_the_time_whatever_the_length_of_a_poll() {
         });
         scheduler.submit(task.priority(priority)).unwrap()
     };
-    let (low, normal) = (endless(4 * POLL, Priority::Low), endless(POLL, Priority::Normal));
-    let (low, normal) = (soon(low).await.unwrap(), soon(normal).await.unwrap());
+    let low = endless(4 * POLL, Priority::Low);
+    let normal = endless(POLL, Priority::Normal);
+    let low = soon(low).await.unwrap();
+    let normal = soon(normal).await.unwrap();
     let ratio = normal.as_secs_f64() / low.as_secs_f64();
     assert!((2.7..3.3).contains(&ratio), "{normal:?} and {low:?}");
 }
@@ -158,7 +163,8 @@ async fn under_weights_no_priority_waits_longer_than_its_share_and_a_poll_of_eac
     let end = tokio::time::Instant::now() + 5_000 * POLL;
     let handles = Priority::ALL.map(|priority| {
         let task = Task::new(async move {
-            let (mut last, mut longest) = (tokio::time::Instant::now(), Duration::ZERO);
+            let mut last = tokio::time::Instant::now();
+            let mut longest = Duration::ZERO;
             while tokio::time::Instant::now() < end {
                 longest = longest.max(last.elapsed());
                 spend(POLL);
@@ -170,7 +176,8 @@ async fn under_weights_no_priority_waits_longer_than_its_share_and_a_poll_of_eac
         scheduler.submit(task.priority(priority)).unwrap()
     });
     for (handle, weight) in handles.into_iter().zip(weights) {
-        let (waited, sum) = (soon(handle).await.unwrap(), weights.iter().sum::<u32>());
+        let waited = soon(handle).await.unwrap();
+        let sum = weights.iter().sum::<u32>();
         assert!(waited <= POLL * (sum / weight + 5), "weight {weight} waited for {waited:?}");
     }
 }
@@ -178,9 +185,11 @@ async fn under_weights_no_priority_waits_longer_than_its_share_and_a_poll_of_eac
 #[tokio::test(start_paused = true)]
 async fn a_task_with_long_polls_goes_behind_others_of_its_priority_and_is_named() {
     let scheduler = scheduler(2);
-    let (log, gate) = (Log::default(), Gate::new());
+    let log = Log::default();
+    let gate = Gate::new();
     let polling = |name: &'static str, poll: Duration| {
-        let (log, gate) = (log.clone(), gate.clone());
+        let log = log.clone();
+        let gate = gate.clone();
         let task = Task::new(async move {
             gate.pass().await;
             for _ in 0..40 {
@@ -290,9 +299,11 @@ async fn a_task_uses_timers_and_tasks_of_the_user_s_runtime() {
 
 #[tokio::test(start_paused = true)]
 async fn a_task_that_is_handed_a_permit_does_not_wait_for_a_thousand_others() {
-    let (scheduler, gate) = (scheduler(1002), Gate::new());
+    let scheduler = scheduler(1002);
+    let gate = Gate::new();
     let polls = Arc::new(AtomicUsize::new(0));
-    let (own_gate, count) = (gate.clone(), Arc::clone(&polls));
+    let own_gate = gate.clone();
+    let count = Arc::clone(&polls);
     let successor = Task::new(async move {
         own_gate.pass().await;
         count.load(Ordering::SeqCst)
@@ -316,7 +327,8 @@ async fn tasks_that_wake_each_other_do_not_starve_the_rest() {
     let scheduler = scheduler(2 * PAIRS + 1);
     let passes = Arc::new(AtomicUsize::new(0));
     for _ in 0..PAIRS {
-        let (left, right) = (Gate::new(), Gate::new());
+        let left = Gate::new();
+        let right = Gate::new();
         left.open(1);
         for (own, other) in [(left.clone(), right.clone()), (right, left)] {
             let passes = Arc::clone(&passes);

@@ -70,7 +70,8 @@ fn a_shadow_learns_first_and_then_takes_over() {
     let fifo = log.replay(4, Discipline::Priority, Forecasts::Constant);
     let shadow = log.replay(4, Discipline::Shadow, Forecasts::Learned);
     assert_eq!(shadow.responses[..150], fifo.responses[..150], "it decides nothing yet");
-    let (late, late_fifo) = (shadow.second_half(), fifo.second_half());
+    let late = shadow.second_half();
+    let late_fifo = fifo.second_half();
     assert!(late.mean_response() < late_fifo.mean_response().mul_f64(0.8));
 }
 

@@ -201,7 +201,8 @@ async fn a_second_shutdown_waits_for_the_same_report() {
         let scheduler = scheduler.clone();
         tokio::spawn(async move { scheduler.shutdown(Drain::Finish).await })
     };
-    let (first, second) = (begin(), begin());
+    let first = begin();
+    let second = begin();
     settle().await;
     assert!(!first.is_finished() && !second.is_finished());
     gate.open(10);
@@ -332,7 +333,8 @@ async fn a_task_whose_start_fails_for_want_of_memory_after_a_shutdown_began_is_g
 /// Submitted tasks may still be in the inbox when a shutdown begins.
 #[tokio::test]
 async fn nothing_is_accepted_after_a_shutdown_that_meets_tasks_on_their_way() {
-    let (scheduler, gate) = (scheduler(2), Gate::new());
+    let scheduler = scheduler(2);
+    let gate = Gate::new();
     let handles: Vec<_> = (0..9).map(|_| scheduler.submit(gate.task()).unwrap()).collect();
     let mut shutdown = Box::pin(scheduler.shutdown(Drain::Finish));
     assert!(shutdown.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());

@@ -198,7 +198,9 @@ async fn why_says_what_learning_had_to_do_with_it() {
         run("long", 100).await.unwrap();
         run("short", 2).await.unwrap();
     }
-    let (_runs, _long, short) = (run("short", 2), run("long", 100), run("short", 2));
+    let _runs = run("short", 2);
+    let _long = run("long", 100);
+    let short = run("short", 2);
     tokio::task::yield_now().await;
     let why = scheduler.why(short.id()).unwrap();
     assert_eq!((why.earlier, why.passed, why.in_line), (0, 1, 2), "{why}");

@@ -261,7 +261,8 @@ async fn what_a_timed_out_task_held_is_back_before_the_next_one_starts() {
     let dropped = Dropped::default();
     let slow = Task::new(endless(&dropped)).memory_bytes(100).timeout(SECOND);
     drop(scheduler.submit(slow).unwrap());
-    let (inner, root) = (scheduler.clone(), memory.root().clone());
+    let inner = scheduler.clone();
+    let root = memory.root().clone();
     let next =
         Task::new(async move { (dropped.is_dropped(), root.used_bytes(), inner.stats().running) });
     let next = scheduler.submit(next.memory_bytes(10)).unwrap();

@@ -61,7 +61,9 @@ impl Drop for Inside {
 }
 
 fn any_task(random: &mut Random, seen: &Arc<Seen>) -> Task<u64> {
-    let (kind, turns, bytes) = (random.below(10), random.below(5), random.below(3) * 20);
+    let kind = random.below(10);
+    let turns = random.below(5);
+    let bytes = random.below(3) * 20;
     let seen = Arc::clone(seen);
     let task = Task::with_context(move |context| async move {
         let _inside = Inside::enter(seen, bytes);
@@ -111,7 +113,8 @@ impl Ends {
 
 async fn submit_and_await(scheduler: TaskScheduler, seed: u64, seen: Arc<Seen>) -> Ends {
     let mut random = Random::new(seed);
-    let (mut ends, mut handles) = (Ends::default(), Vec::new());
+    let mut ends = Ends::default();
+    let mut handles = Vec::new();
     for _ in 0..TASKS / 4 {
         match scheduler.submit(any_task(&mut random, &seen)) {
             Ok(handle) => handles.push((handle, false)),
@@ -251,7 +254,8 @@ fn of_a_cancel_a_timeout_and_an_end_that_meet_one_decides() {
             let (open, opened) = tokio::sync::oneshot::channel();
             let task = Task::new(async move { opened.await.unwrap() });
             let mut handle = scheduler.submit(task.timeout(Duration::from_millis(1))).unwrap();
-            let (canceller, id) = (scheduler.clone(), handle.id());
+            let canceller = scheduler.clone();
+            let id = handle.id();
             let delay = Duration::from_micros(random.below(1200));
             let opener = tokio::spawn(async move { open.send(7) });
             let cancels = tokio::spawn(async move {
@@ -338,13 +342,16 @@ fn no_task_is_lost_whoever_wakes_and_cancels_it_and_when() {
     let rounds = if is_long() { 200_000 } else { 2_000 };
     let seed = std::env::var("TRIPOD_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);
     eprintln!("TRIPOD_SEED={seed}");
-    let (wakers, is_over) = (Arc::new(Mutex::default()), Arc::new(AtomicUsize::new(0)));
+    let wakers = Arc::new(Mutex::default());
+    let is_over = Arc::new(AtomicUsize::new(0));
     let threads = [(); 2].map(|()| {
-        let (wakers, is_over) = (Arc::clone(&wakers), Arc::clone(&is_over));
+        let wakers = Arc::clone(&wakers);
+        let is_over = Arc::clone(&is_over);
         std::thread::spawn(move || wake_all(&wakers, &is_over))
     });
     on_threads(4, async move {
-        let (scheduler, mut random) = (scheduler(4), Random::new(seed));
+        let scheduler = scheduler(4);
+        let mut random = Random::new(seed);
         for round in 0..rounds {
             let submit = |_| scheduler.submit(restless(&mut random, &wakers)).unwrap();
             let handles: Vec<TaskHandle<()>> = (0..10).map(submit).collect();

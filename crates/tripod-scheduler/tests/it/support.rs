@@ -188,7 +188,8 @@ impl Log {
 
     /// A task that writes one entry.
     pub(crate) fn task(&self, entry: impl Into<String>) -> Task<()> {
-        let (log, entry) = (self.clone(), entry.into());
+        let log = self.clone();
+        let entry = entry.into();
         Task::new(async move { log.write(entry) })
     }
 }

@@ -126,7 +126,8 @@ fn beat(log: &Log, began: Instant) -> Task<()> {
 #[tokio::test(start_paused = true)]
 async fn a_recurring_task_keeps_its_pace_until_it_is_cancelled() {
     let scheduler = scheduler(1);
-    let (log, began) = (Log::default(), Instant::now());
+    let log = Log::default();
+    let began = Instant::now();
     let every = Recurrence::every(10 * SECOND).unwrap();
     let inner = log.clone();
     let recurring = scheduler.repeat(every, move || beat(&inner, began)).unwrap();
@@ -142,7 +143,8 @@ async fn a_recurring_task_keeps_its_pace_until_it_is_cancelled() {
 async fn a_cron_expression_runs_by_the_clocks_of_its_zone() {
     let scheduler = scheduler(1);
     let cron = Recurrence::cron("0 9 * * *", "America/New_York").unwrap();
-    let (began, day) = (SystemTime::now(), Instant::now());
+    let began = SystemTime::now();
+    let day = Instant::now();
     let planned = cron.next_after(began).unwrap().duration_since(began).unwrap();
     let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
     let repeat = move || {
@@ -165,7 +167,8 @@ async fn missed_runs_are_made_up_for_as_the_policy_says() {
         [(MissedRuns::Skip, 0), (MissedRuns::RunOnce, 1), (MissedRuns::RunAll { max: 3 }, 3)]
     {
         let scheduler = scheduler(1);
-        let (log, began) = (Log::default(), Instant::now());
+        let log = Log::default();
+        let began = Instant::now();
         let hourly = Recurrence::every(HOUR).unwrap().missed(missed);
         let inner = log.clone();
         let _recurring = scheduler.repeat(hourly, move || beat(&inner, began)).unwrap();
@@ -212,7 +215,9 @@ async fn a_run_that_is_refused_is_left_out_and_the_next_one_comes() {
     let builder = TaskScheduler::builder().concurrency(tasks(1));
     let scheduler = builder.queue_limit(1).build().unwrap();
     let log = Log::default();
-    let (inner, crowded, mut is_first) = (log.clone(), scheduler.clone(), true);
+    let inner = log.clone();
+    let crowded = scheduler.clone();
+    let mut is_first = true;
     let make = move || {
         if std::mem::take(&mut is_first) {
             // Takes the only place in the queue.
@@ -229,7 +234,8 @@ async fn a_run_that_is_refused_is_left_out_and_the_next_one_comes() {
 async fn a_recurring_task_that_cannot_be_made_once_goes_on_or_says_that_it_has_ended() {
     let scheduler = scheduler(1);
     let log = Log::default();
-    let (inner, mut is_first) = (log.clone(), true);
+    let inner = log.clone();
+    let mut is_first = true;
     let make = move || {
         assert!(!std::mem::take(&mut is_first), "on purpose");
         inner.task("run")

@@ -125,7 +125,8 @@ impl TokenSet {
     }
 
     fn insert(&mut self, name: &str, roles: &[Role], text: &str) {
-        let (name, roles) = (name.to_owned(), roles.to_vec());
+        let name = name.to_owned();
+        let roles = roles.to_vec();
         let added_at = SystemTime::now().into();
         self.tokens.push(Token { name, roles, added_at, sha256: hash(text) });
         self.is_open = false;

@@ -246,7 +246,8 @@ impl Driver {
             let elapsed = own.map_or(Duration::ZERO, |own| own.started.elapsed());
             (Arc::clone(&pending.command.kind), elapsed)
         });
-        let (mut rest, mut forecasts) = (RemainingWork::default(), HashMap::new());
+        let mut rest = RemainingWork::default();
+        let mut forecasts = HashMap::new();
         for (kind, elapsed) in accepted.chain(queued.into_iter().map(|kind| (kind, Duration::ZERO)))
         {
             let forecast = forecasts.entry(kind).or_insert_with_key(|kind| {

@@ -129,7 +129,8 @@ async fn collect(
     let length = body.size_hint().exact().map_or(Ok(bytes_max), usize::try_from);
     let length = length.ok().filter(|length| *length <= bytes_max);
     let length = length.ok_or_else(|| too_large(bytes_max))?;
-    let (mut bytes, mut memory) = (Vec::new(), None);
+    let mut bytes = Vec::new();
+    let mut memory = None;
     let mut parts = body.into_data_stream();
     loop {
         // Most bodies arrive with their head, and need no timer.
@@ -210,7 +211,8 @@ mod tests {
             BODY_TIMEOUT.as_secs() - 1
         );
         // A fast start does not permit a longer pause.
-        let (start, second) = (Instant::now(), Duration::from_secs(1));
+        let start = Instant::now();
+        let second = Duration::from_secs(1);
         let mut deadline = Deadline::new(start, GRACE);
         deadline.extend(start + second, BODY_BYTES_MAX - 1);
         assert_eq!(deadline.until(), start + second + GRACE);
@@ -236,7 +238,8 @@ mod tests {
     #[tokio::test]
     async fn large_bodies_wait_for_memory_but_workers_have_their_own() {
         let memory = BodyBudgets::new(0);
-        let (others, workers) = (memory.requests(None), memory.requests(Some(Role::Work)));
+        let others = memory.requests(None);
+        let workers = memory.requests(Some(Role::Work));
         let deadline = Deadline::new(Instant::now(), GRACE);
         let collect = |bytes, budget| collect(body(bytes), budget, BODY_BYTES_MAX, deadline);
         let (text, first) = collect(BODY_BYTES_MAX, others).await.unwrap();

@@ -87,7 +87,8 @@ mod tests {
         let (mut client, server) = duplex(sent.len());
         client.write_all(&sent).await.unwrap();
         drop(client);
-        let (mut input, mut read) = (ClientInput::new(server), vec![0; AHEAD_BYTES_MAX * 3 / 4]);
+        let mut input = ClientInput::new(server);
+        let mut read = vec![0; AHEAD_BYTES_MAX * 3 / 4];
         assert!(input.poll_end(&mut Context::from_waker(Waker::noop())).is_pending());
         assert_eq!(input.lock().ahead.len(), AHEAD_BYTES_MAX);
 

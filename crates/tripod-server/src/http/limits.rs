@@ -320,8 +320,10 @@ struct FieldName<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// The nesting of lists and objects in a JSON text.
 fn depth(text: &str) -> usize {
-    let (mut depth, mut deepest) = (0, 0);
-    let (mut is_string, mut is_escaped) = (false, false);
+    let mut depth = 0;
+    let mut deepest = 0;
+    let mut is_string = false;
+    let mut is_escaped = false;
     for byte in text.bytes() {
         match byte {
             _ if is_escaped => is_escaped = false,

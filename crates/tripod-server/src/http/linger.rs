@@ -66,7 +66,8 @@ impl Drop for Lingering {
         if let Some(body) = self.body.take_if(|body| !body.is_end_stream())
             && let Ok(runtime) = Handle::try_current()
         {
-            let (body, server) = (Body::new(body), Arc::clone(&self.server));
+            let body = Body::new(body);
+            let server = Arc::clone(&self.server);
             runtime.spawn(async move {
                 server.shutdown.run_until_cancelled(timeout(TIME_MAX, drain(body))).await
             });
@@ -75,7 +76,8 @@ impl Drop for Lingering {
 }
 
 async fn drain(body: Body) {
-    let (mut parts, mut bytes) = (body.into_data_stream(), 0);
+    let mut parts = body.into_data_stream();
+    let mut bytes = 0;
     while bytes <= BYTES_MAX
         && let Some(Ok(part)) = parts.next().await
     {

@@ -87,7 +87,9 @@ enum PathStep<'a> {
 /// The path of the value at which `text`, an incomplete JSON text, ends: `` `tasks[1].priority`:
 /// ``. Empty for the outermost value.
 fn path_at_end(text: &[u8]) -> String {
-    let (mut steps, mut last, mut rest) = (Vec::new(), &[][..], text);
+    let mut steps = Vec::new();
+    let mut last = &[][..];
+    let mut rest = text;
     while let Some((byte, behind)) = rest.split_first() {
         rest = behind;
         match (byte, steps.last_mut()) {

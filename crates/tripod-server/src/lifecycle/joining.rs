@@ -88,7 +88,8 @@ pub(super) async fn connect(
     options: &MemberOptions,
     secret: Option<Secret>,
 ) -> Result<(), ServeError> {
-    let (cluster, address) = (&membership.cluster, &membership.cluster.own().address);
+    let cluster = &membership.cluster;
+    let address = &membership.cluster.own().address;
     let routes = MemberRoutes {
         server: Arc::clone(server),
         membership: Arc::clone(membership),

@@ -81,7 +81,8 @@ impl Formation<'_> {
         let mut identity = Identity::new(name.as_deref(), &address)?;
         identity.write(self.directory)?;
         let links = self.listen(&identity, listener).map_err(MemberError::at(self.directory))?;
-        let (mut logged, mut pause) = (BTreeMap::new(), PAUSE_MIN);
+        let mut logged = BTreeMap::new();
+        let mut pause = PAUSE_MIN;
         loop {
             match self.ask_all(&links, &identity.own, may_join).await? {
                 RoundResult::Admitted(members) => {
@@ -164,7 +165,8 @@ impl Formation<'_> {
 
     /// Answers the peers until the runtime ends.
     fn listen(&self, identity: &Identity, listener: TcpListener) -> io::Result<Links> {
-        let (links, own) = (Links::new(identity)?, identity.own.clone());
+        let links = Links::new(identity)?;
+        let own = identity.own.clone();
         let state = Arc::new((self.secret.clone(), own, self.peers.clone()));
         links.listen(listener, NonMember(state))?;
         Ok(links)

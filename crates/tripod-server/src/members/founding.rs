@@ -50,7 +50,8 @@ pub(super) fn convert(
 
 /// Renames the queue of a single server's commands to the queue of the first member.
 fn rename_command_queue(seed: &mut Seed, name: &str) -> Result<(), MemberError> {
-    let (table, own) = (seed.table(), command_queue_of(name));
+    let table = seed.table();
+    let own = command_queue_of(name);
     let is_unfinished = |(state, count): (TaskState, _)| count > 0 && !state.is_final();
     let has_work =
         table.queue(COMMAND_QUEUE).is_some_and(|queue| queue.counts.into_iter().any(is_unfinished))

@@ -195,8 +195,8 @@ mod tests {
 
     #[test]
     fn a_proof_holds_only_for_its_secret_its_keys_and_its_direction() {
-        let (secret, ends) =
-            (Secret::of("one two"), ConnectionKeys { asker: &[1; 32], answerer: &[2; 32] });
+        let secret = Secret::of("one two");
+        let ends = ConnectionKeys { asker: &[1; 32], answerer: &[2; 32] };
         let mut signed: Signed =
             serde_json::from_slice(&secret.sign(QUESTION, ends, &1).unwrap()).unwrap();
         let opens = |secret: &str, direction, ends, signed: &Signed| {

@@ -122,7 +122,8 @@ impl Identity {
     }
 
     pub(super) fn write(&self, directory: &Path) -> Result<(), MemberError> {
-        let (folder, path) = (directory.join(FOLDER), path(directory));
+        let folder = directory.join(FOLDER);
+        let path = path(directory);
         private::create_folders(&folder)
             .and_then(|()| private::write_json(&folder, &path, self))
             .map_err(MemberError::at(&path))

@@ -48,7 +48,8 @@ pub(crate) async fn invite(cluster: &Cluster) -> Result<String, QueueError> {
 /// Admits the server with `key` if its request has the secret of an invitation. Returns the list of members.
 pub(crate) async fn admit(cluster: &Cluster, key: &[u8], request: &[u8]) -> io::Result<Vec<u8>> {
     let JoinRequest { name, address, secret } = serde_json::from_slice(request)?;
-    let (hash, member) = (digest(&SHA256, &secret.0), parse_member(&name, &address, key)?);
+    let hash = digest(&SHA256, &secret.0);
+    let member = parse_member(&name, &address, key)?;
     let all = cluster.admit(hash.as_ref(), member).await.map_err(io::Error::other)?;
     Ok(serde_json::to_vec(&Vec::from_iter(all.iter().map(MemberInfo::of)))?)
 }

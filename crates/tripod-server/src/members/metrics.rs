@@ -12,7 +12,8 @@ use super::own_status;
 /// Registers the metrics. The server also runs without them.
 pub(crate) fn register(metrics: &MetricsCollector, cluster: &Cluster) {
     let gauge = |name: &str, help: &str, read: fn(&Cluster) -> Option<f64>| {
-        let (gauge, cluster) = (metrics.gauge(name, help).register(), cluster.clone());
+        let gauge = metrics.gauge(name, help).register();
+        let cluster = cluster.clone();
         if !gauge.is_ok_and(|gauge| {
             gauge.observe(&[], move || Some(read(&cluster).unwrap_or(f64::NAN))).is_ok()
         }) {
@@ -58,7 +59,8 @@ async fn report_members(metrics: MetricsCollector, cluster: Cluster) {
         let names = cluster.status().members.into_iter().map(|status| status.member.name);
         for name in names.filter(|name| known.insert(Arc::clone(name))) {
             for (family, read) in [&behind, &healthy].into_iter().zip(reads) {
-                let (cluster, wanted) = (cluster.clone(), Arc::clone(&name));
+                let cluster = cluster.clone();
+                let wanted = Arc::clone(&name);
                 let find = move || {
                     cluster.status().members.into_iter().find(|status| status.member.name == wanted)
                 };

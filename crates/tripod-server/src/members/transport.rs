@@ -180,7 +180,8 @@ impl Links {
         };
         let mut attempts: FuturesUnordered<_> = known.iter().copied().map(attempt).collect();
         let mut look_up = std::pin::pin!(self.addresses.look_up(&to.address));
-        let (mut is_looking, mut failure) = (true, None);
+        let mut is_looking = true;
+        let mut failure = None;
         loop {
             tokio::select! {
                 found = &mut look_up, if is_looking => {
@@ -240,7 +241,8 @@ impl Links {
         answerer: impl Answerer,
     ) -> io::Result<()> {
         listener.set_nonblocking(true)?;
-        let (listener, links) = (TcpListener::from_std(listener)?, self.clone());
+        let listener = TcpListener::from_std(listener)?;
+        let links = self.clone();
         let strangers = Arc::new(Semaphore::new(STRANGERS_MAX));
         tokio::spawn(async move {
             while let Ok(permit) = Arc::clone(&strangers).acquire_owned().await {
@@ -393,7 +395,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("addresses.json");
         let start = || Links::new(&friend).unwrap().with_address_file(file.clone());
-        let (links, mut member) = (start(), host.own.member());
+        let links = start();
+        let mut member = host.own.member();
         links.ask(&member, Topic::Raft, &[7; PART_BYTES]).await.unwrap();
         assert!(links.since_flow(&member).is_none());
         links.ask(&member, Topic::Raft, &[7; 3 * PART_BYTES]).await.unwrap();

@@ -81,7 +81,8 @@ impl RequestHandler {
 fn router(server: &Arc<Server>, routes: &[Arc<Route>], listener_kind: ListenerKind) -> Router {
     let router = routes.iter().fold(Router::new(), |router, route| {
         let filter = MethodFilter::try_from(route.method.clone()).expect("a method of HTTP");
-        let (server, route) = (Arc::clone(server), Arc::clone(route));
+        let server = Arc::clone(server);
+        let route = Arc::clone(route);
         let path = route.path;
         let answer =
             move |request| async move { route.serve(&server, listener_kind, request).await };
@@ -98,7 +99,8 @@ async fn no_route(request: Request) -> Response {
 
 /// Refuses an unsupported method; the router adds the header `Allow`.
 async fn wrong_method(request: Request) -> Response {
-    let (method, path) = (request.method(), request.uri().path());
+    let method = request.method();
+    let path = request.uri().path();
     let detail =
         format!("{path} does not support {method}; the header {ALLOW} lists the supported methods");
     refuse(&Problem::new(ProblemKind::WrongMethod, detail))

@@ -200,7 +200,8 @@ fn describe(now: Timestamp, trouble: Trouble) -> Option<RatedIncident> {
             Incident { error, ..incident(IncidentKind::Failing, Some(&queue), detail) }
         }
         Trouble::Growing { queue, tasks, due_at } => {
-            let (tasks, waited) = (counted(tasks, "task"), Elapsed(now.since(due_at)));
+            let tasks = counted(tasks, "task");
+            let waited = Elapsed(now.since(due_at));
             let detail = format!("has a growing backlog of {tasks}, the oldest due for {waited}");
             incident(IncidentKind::Growing, Some(&queue), detail)
         }
@@ -210,7 +211,8 @@ fn describe(now: Timestamp, trouble: Trouble) -> Option<RatedIncident> {
             incident(IncidentKind::QueueFull, Some(&queue), detail)
         }
         Trouble::MemoryFull { bytes, bytes_max } => {
-            let (used, limit) = (Size(bytes), Size(bytes_max));
+            let used = Size(bytes);
+            let limit = Size(bytes_max);
             let detail = format!(
                 "The memory for tasks is full, with {used} of {limit}: new tasks are refused if they do not fit (--queue-mem)"
             );
@@ -249,7 +251,8 @@ mod tests {
         queue.enqueue(NewTask::new("default", "")).await.unwrap();
         let start = queue.queues()[0].ready_at.unwrap();
         let says = |seconds, waiting: Option<u32>| {
-            let (since, name) = (wire::time(start), "default".to_owned());
+            let since = wire::time(start);
+            let name = "default".to_owned();
             let demand = waiting.map(|waiting| Demand {
                 queue: name,
                 waiting,

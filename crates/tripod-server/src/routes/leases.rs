@@ -121,7 +121,8 @@ async fn wait_for_tasks(call: &AuthorizedCall, request: &LeaseRequest) -> ApiRes
 
 /// Converts the leases that fit in one response and in the memory for responses, and releases the others.
 async fn deliver(server: &Server, leases: Vec<queue::Lease>) -> ApiResult<Vec<Lease>> {
-    let (mut fitting, mut all_bytes) = (Vec::new(), 0);
+    let mut fitting = Vec::new();
+    let mut all_bytes = 0;
     for lease in &leases {
         let page = Some(Page::read(&server.queue, &lease.task.after, &lease.steps, 0))
             .filter(Page::is_last);

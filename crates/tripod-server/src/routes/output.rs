@@ -35,7 +35,8 @@ const PART_BYTES: usize = 64 << 10;
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 pub(crate) fn routes() -> Vec<Route> {
-    let (streams, flag) = (json!({ "enum": ["out", "err"] }), json!({ "type": "boolean" }));
+    let streams = json!({ "enum": ["out", "err"] });
+    let flag = json!({ "type": "boolean" });
     let route = Route::raw("/v1/tasks/{id}/output", Some(Role::Read), BYTES, output)
         .about("Get the output of the last attempt of a command.")
         .query("stream", "The stream, if the command splits its output; default: out.", streams)

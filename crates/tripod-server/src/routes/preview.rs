@@ -63,6 +63,7 @@ fn overflow(queue: &QueueInfo, tasks: u32) -> Option<Overflow> {
     let tasks_max = queue.settings.history.tasks_max;
     let kept = queue.count(TaskState::Succeeded) + queue.count(TaskState::Cancelled);
     let earlier = kept.saturating_sub(tasks_max.saturating_sub(tasks));
-    let (queue, cancelled) = (queue.name.to_string(), tasks.saturating_sub(tasks_max));
+    let queue = queue.name.to_string();
+    let cancelled = tasks.saturating_sub(tasks_max);
     (earlier > 0 || cancelled > 0).then_some(Overflow { queue, tasks_max, earlier, cancelled })
 }

@@ -51,7 +51,8 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 async fn heartbeat(call: AuthorizedCall, request: Heartbeats) -> ApiResult<TaskAnswers> {
-    let (queue, duration_ms) = (&call.server.queue, request.duration_ms);
+    let queue = &call.server.queue;
+    let duration_ms = request.duration_ms;
     let duration = Duration::from_millis(duration_ms);
     let claims = Claims::new(&call, &request.claims, |held| (held.task, held.token)).await?;
     if request.claims.iter().all(|held| held.progress.is_none() && held.steps.is_empty()) {
@@ -85,7 +86,8 @@ async fn fail(call: AuthorizedCall, request: Failures) -> ApiResult<TaskAnswers>
         None => None,
     };
     let answers = join_all(claims.own.iter().zip(&request.claims).map(async |(claim, held)| {
-        let (error, retry) = (held.error.as_str(), wire::retry(held.retry));
+        let error = held.error.as_str();
+        let retry = wire::retry(held.retry);
         if let Some((bytes, known)) = &outgrown
             && let Some(task) = queue.task(claim.task)
             && known.largest_bytes(&task.queue, &task.kind) > Some(*bytes)

@@ -49,7 +49,8 @@ async fn failures(call: AuthorizedCall) -> ApiResult<FailedAttempts> {
 
 async fn why(call: AuthorizedCall) -> ApiResult<Why> {
     let (task, reasons) = tasks::with_reasons(&call)?;
-    let (state, is_command) = (task.state, *task.queue == *call.server.command_queue());
+    let state = task.state;
+    let is_command = *task.queue == *call.server.command_queue();
     let mut reasons: Vec<_> = reasons.iter().map(reason).collect();
     let command_error = call.server.command_error.borrow().clone();
     // If commands cannot run, a running task is still leased by an earlier server.

@@ -37,7 +37,8 @@ pub(crate) async fn watch(server: Arc<Server>) {
 
 async fn renew_or_release(server: &Server, cluster: &Cluster) -> Result<(), QueueError> {
     cluster.catch_up().await?;
-    let (queue, members) = (&server.queue, cluster.status().members);
+    let queue = &server.queue;
+    let members = cluster.status().members;
     for QueueInfo { name, .. } in queue.queues().iter().filter(|info| is_command_queue(&info.name))
     {
         let now = queue.look(Table::now);

@@ -25,7 +25,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Runs until the server stops.
 pub(crate) async fn sweep_output(server: Arc<Server>) {
     while !server.is_stopping() {
-        let (queue, folder) = (server.queue.clone(), server.output.clone());
+        let queue = server.queue.clone();
+        let folder = server.output.clone();
         // A member that is behind may not know of a task yet.
         if let Some(cluster) = server.cluster()
             && cluster.catch_up().await.is_err()

@@ -76,7 +76,8 @@ pub(super) fn may_have_jobs(words: &[OsString]) -> bool {
 /// no limit, and it can follow other letters, as in `-sj8`.
 pub(super) fn take_jobs(words: &mut Vec<OsString>, is_make: bool) -> Option<NonZeroUsize> {
     let number = |text: &str| text.parse::<NonZeroUsize>().ok();
-    let (mut jobs, mut at) = (None, 0);
+    let mut jobs = None;
+    let mut at = 0;
     while let Some(word) = words.get(at).filter(|word| *word != "--") {
         let word = word.to_string_lossy().into_owned();
         let long =

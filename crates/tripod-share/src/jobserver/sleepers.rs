@@ -56,7 +56,8 @@ mod tests {
     #[test]
     fn extra_tokens_come_while_jobs_sleep_and_go_when_they_work() {
         assert_eq!([0, 1, 2, 3, 9].map(|busy| extra_tokens(3, 2, busy)), [8, 4, 3, 2, 0]);
-        let (mut sleepers, start) = (Sleepers::default(), Instant::now());
+        let mut sleepers = Sleepers::default();
+        let start = Instant::now();
         let counts = (0..).zip([1, 1, 7, 1, 0, 1, 5, 1, 1, 1]);
         let found: Vec<_> = counts
             .filter_map(|(at, count)| sleepers.sample(start + SAMPLE_EVERY * at, || count))
@@ -66,7 +67,8 @@ mod tests {
 
     #[test]
     fn jobs_stand_still_when_no_token_has_come_back_for_long() {
-        let (mut sleepers, start) = (Sleepers::default(), Instant::now());
+        let mut sleepers = Sleepers::default();
+        let start = Instant::now();
         let stalled =
             [(0, 1), (19, 1), (20, 1), (21, 2), (40, 2), (41, 2)].map(|(now, written)| {
                 sleepers.are_stalled(

@@ -43,7 +43,9 @@ pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
 
 /// The sum of all parts of a text such as `1h 30m`, in seconds.
 fn sum_of_parts(text: &str) -> Result<f64, DurationError> {
-    let (mut rest, mut seconds, mut last) = (text, 0.0, None);
+    let mut rest = text;
+    let mut seconds = 0.0;
+    let mut last = None;
     while !rest.is_empty() {
         let (number, unit, after) =
             split_part(rest).ok_or_else(|| DurationError::NoNumber(text.to_owned()))?;

@@ -230,8 +230,8 @@ impl App {
         };
         match new {
             Ok(new) => {
-                let (path, done) =
-                    (queue_path(&edit.queue), format!("The limits of {} are saved", edit.queue));
+                let path = queue_path(&edit.queue);
+                let done = format!("The limits of {} are saved", edit.queue);
                 self.send("PUT", &path, Some(to_json(&new)), done);
                 self.dialog = None;
             }

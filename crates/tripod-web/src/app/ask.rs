@@ -211,7 +211,9 @@ impl Outbox {
 
     pub(super) fn send(&mut self, method: &'static str, path: &str, body: Option<String>) -> u32 {
         self.last_request += 1;
-        let (request, path, token) = (self.last_request, path.to_owned(), self.token.clone());
+        let request = self.last_request;
+        let path = path.to_owned();
+        let token = self.token.clone();
         self.effects.push(Effect::Request { request, method, path, body, token });
         request
     }
@@ -317,7 +319,8 @@ impl Asker<'_> {
             (page.filter.limit, page.filter.cursor) = (Some(limit), cursor);
             format!("v1/tasks?{}", page.to_query())
         };
-        let (limit, cursor) = (rows_max(search), data.list.cursor());
+        let limit = rows_max(search);
+        let cursor = data.list.cursor();
         self.ask_at(&mut data.tasks, &path(limit, None), &path(limit, cursor), self.stamp);
         if cursor.is_some() {
             self.ask(&mut data.newest, &path(ROWS, None));
@@ -357,7 +360,8 @@ pub(super) fn rows_max(search: &TaskQuery) -> u32 {
 impl App {
     /// Asks for what the page shows, if it may have changed.
     pub(super) fn ask(&mut self) {
-        let (now_ms, server_ms) = (self.now_ms, self.server_now_ms() as f64);
+        let now_ms = self.now_ms;
+        let server_ms = self.server_now_ms() as f64;
         let only_new = self.is_paused() || self.link.is_suspended() || self.link.is_lost(now_ms);
         let Self { data, outbox, place, live, .. } = self;
         let mut asker = Asker { outbox, now_ms, stamp: live.stamp(), only_new };

@@ -11,13 +11,15 @@ use crate::query;
 use crate::view::{Element, block, element, text};
 
 pub(super) fn section(app: &App) -> Element {
-    let (now, minutes) = (app.live.time_ms(), app.place.minutes());
+    let now = app.live.time_ms();
+    let minutes = app.place.minutes();
     let mut span_ms = i64::from(minutes) * 60_000;
     if minutes == MINUTES {
         // A young process would be a sliver at the right edge.
         span_ms = app.live.past().front().map_or(0, |first| now - first.ms).clamp(60_000, span_ms);
     }
-    let (past, timeline) = (past(app, span_ms), timeline(app, (now - span_ms, now)));
+    let past = past(app, span_ms);
+    let timeline = timeline(app, (now - span_ms, now));
     let line = |name: &str, meaning, points| Line { name: name.to_owned(), meaning, points };
     let tasks = [
         line("Finished a second", Meaning::Neutral, rates(&past, |moment| moment.finished)),

@@ -54,7 +54,8 @@ impl Tree<'_> {
         if let Some(result) = &step.result {
             return item.with(line.with(saved).with(block("code", "result").text(result)));
         }
-        let (mut line, mut gone) = (line.with(saved), step.children);
+        let mut line = line.with(saved);
+        let mut gone = step.children;
         for own in TaskState::ALL.into_iter().filter(|own| step.counts.of(*own) > 0) {
             line = line.with(state(own).text(format!(" {}", count(step.counts.of(own).into()))));
             gone -= step.counts.of(own);

@@ -157,7 +157,8 @@ fn query(app: &App, question: &Question) -> Element {
 fn completions<'a>(draft: &str, names: impl Iterator<Item = &'a str>) -> Vec<String> {
     let before = draft
         .trim_end_matches(|letter: char| letter.is_ascii_alphanumeric() || "_:".contains(letter));
-    let (word, mut last) = (&draft[before.len()..], "");
+    let word = &draft[before.len()..];
+    let mut last = "";
     let mut queries = Vec::new();
     for name in FUNCTIONS
         .into_iter()

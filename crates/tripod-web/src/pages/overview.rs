@@ -50,8 +50,8 @@ fn attention(app: &App) -> Option<Element> {
     if let Some(error) = app.data.queues.problem().or(app.data.incidents.problem()) {
         return Some(problem(error));
     }
-    let (queues, incidents) =
-        (&app.data.queues.value()?.queues, &app.data.incidents.value()?.incidents);
+    let queues = &app.data.queues.value()?.queues;
+    let incidents = &app.data.incidents.value()?.incidents;
     let line = |incident: &Incident| {
         let queue = incidents::queue(incident).and_then(|name| app.data.queue(name));
         match queue.filter(|_| incident.kind == IncidentKind::Dead) {
@@ -97,7 +97,8 @@ fn total(queue: &Queue) -> u64 {
 }
 
 fn dead_tasks(app: &App, queue: &Queue) -> Element {
-    let (dead, filter) = (u64::from(queue.counts.dead), in_queue(&queue.name, &[TaskState::Dead]));
+    let dead = u64::from(queue.counts.dead);
+    let filter = in_queue(&queue.name, &[TaskState::Dead]);
     let look = link("Look", &Place::Tasks(filter.clone())).set("class", "button");
     let retry = Action::Change(Change::Retry, Target::Matching(Box::new(filter), dead));
     named(queue)

@@ -83,7 +83,8 @@ fn cell(series: &SeriesView<'_>, name: &str) -> Element {
 
 /// The series of a name with the highest values, in descending order, and how many others there are.
 fn largest<'a>(live: &'a Live, name: &'a str) -> (Vec<SeriesView<'a>>, u64) {
-    let (mut largest, mut more) = (Vec::<SeriesView<'_>>::new(), 0);
+    let mut largest = Vec::<SeriesView<'_>>::new();
+    let mut more = 0;
     // The sort of the standard library would add kilobytes to the page.
     for series in live.named(name) {
         let place = largest.partition_point(|other| other.value.as_f64() >= series.value.as_f64());

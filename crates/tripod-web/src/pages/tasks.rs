@@ -114,7 +114,8 @@ fn other_filters(app: &App, search: &TaskQuery) -> Option<Element> {
         remove(&mut rest);
         link(&format!("{says} ✕"), &Place::Tasks(rest)).set("title", "Remove this filter")
     };
-    let (filter, mut chips) = (&search.filter, Vec::new());
+    let filter = &search.filter;
+    let mut chips = Vec::new();
     for (name, value) in &filter.labels {
         chips.push(chip(format!("label {name}={value}"), &|rest| {
             drop(rest.filter.labels.remove(name))

@@ -6,7 +6,7 @@ const MIB: u64 = 1 << 20;
 const FRESH_BYTES: u64 = 20 * MIB;
 
 fn pool<'a>(jobs: usize, kept: &'a Kept, processes: &[(Phase, u64)]) -> Pool<'a> {
-    let seen = |(number, &(phase, mib)): (u64, &(Phase, u64))| Seen {
+    let seen = |(number, &(phase, mib)): (u64, &(Phase, u64))| ProcessSnapshot {
         number,
         phase,
         turn: if phase == Phase::Starting { 0 } else { number },
@@ -77,8 +77,10 @@ proptest! {
     ) {
         let mut kept = Kept::default();
         kept.note("large", kept_mib * MIB);
-        let (mut pool, mut turn) = (pool(4, &kept, &processes), 4);
-        let (small, large) = (need("small", small_mib), Need { is_rerun, ..need("large", large_mib) });
+        let mut pool = pool(4, &kept, &processes);
+        let mut turn = 4;
+        let small = need("small", small_mib);
+        let large = Need { is_rerun, ..need("large", large_mib) };
         for keeps in keeps {
             while let Some(next) = [large, small].into_iter().find(|it| pool.may_lease(*it, Some((large, 4)))) {
                 let (number, phase, bytes) = match pool.place(next) {
@@ -89,7 +91,7 @@ proptest! {
                 let process = pool.processes.iter_mut().find(|it| it.number == number).unwrap();
                 prop_assert!(matches!(process.phase, Phase::Idle | Phase::Starting));
                 turn += 1;
-                *process = Seen { phase, turn, reserved_bytes: bytes.max(process.reserved_bytes), ..*process };
+                *process = ProcessSnapshot { phase, turn, reserved_bytes: bytes.max(process.reserved_bytes), ..*process };
                 prop_assert!(pool.reserved_bytes(|_| true) <= pool.limits.budget_bytes);
                 if phase == Phase::Busy && next.kind == "large" {
                     return Ok(());
@@ -99,13 +101,14 @@ proptest! {
             if let Some((index, _)) = changing.min_by_key(|(_, it)| it.turn) {
                 let ended = pool.processes.remove(index);
                 let bytes = if keeps && ended.turn > 0 { ended.reserved_bytes } else { FRESH_BYTES };
-                let idle = Seen { phase: Phase::Idle, used_bytes: bytes, reserved_bytes: bytes, ..ended };
+                let idle = ProcessSnapshot { phase: Phase::Idle, used_bytes: bytes, reserved_bytes: bytes, ..ended };
                 pool.processes.extend((ended.phase != Phase::Ending).then_some(idle));
             }
             if pool.processes.is_empty() || pool.wants_process(small, FRESH_BYTES) {
                 turn += 1;
-                let (phase, reserved_bytes) = (Phase::Starting, FRESH_BYTES);
-                pool.processes.push(Seen { number: turn, phase, turn: 0, loaded_turn: None, used_bytes: 0, reserved_bytes, kept: &kept });
+                let phase = Phase::Starting;
+                let reserved_bytes = FRESH_BYTES;
+                pool.processes.push(ProcessSnapshot { number: turn, phase, turn: 0, loaded_turn: None, used_bytes: 0, reserved_bytes, kept: &kept });
             }
         }
         prop_assert!(false, "the large task still waits: {pool:?}");

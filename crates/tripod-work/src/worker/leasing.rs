@@ -167,7 +167,8 @@ impl Worker {
     }
 
     pub(super) fn on_leased(&mut self, number: u64, answer: Result<Vec<Lease>, QueueError>) {
-        let (leasing, now) = (&mut self.leasing, Instant::now());
+        let leasing = &mut self.leasing;
+        let now = Instant::now();
         let Some(asked) = leasing.asked.remove(&number) else { return };
         let is_busy = |error: &QueueError| matches!(error, QueueError::Server { status: 429, .. });
         let leases = match answer {

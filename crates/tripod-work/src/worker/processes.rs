@@ -15,7 +15,7 @@ use crate::WorkError;
 use crate::code::Code;
 use crate::process::{Channel, Inherited, ProcessEvent};
 use crate::protocol::{Abilities, Failure, Ready};
-use crate::rules::{Kept, Phase, Pool, Seen};
+use crate::rules::{Kept, Phase, Pool, ProcessSnapshot};
 use crate::server::Report;
 use crate::time_slice::{TimeSlice, UNUSED_AFTER};
 
@@ -36,7 +36,7 @@ pub(super) struct Process {
     /// The beginning of that phase.
     pub(super) since: Instant,
     pub(super) task: Option<Task>,
-    /// See [`Seen::turn`].
+    /// See [`ProcessSnapshot::turn`].
     pub(super) turn: u64,
     pub(super) kept: Kept,
     code: Code,
@@ -110,7 +110,7 @@ impl Worker {
             let slice = process
                 .lasting_slice(now)
                 .filter(|_| process.kept.has_model() && !self.keeps_order());
-            Seen {
+            ProcessSnapshot {
                 number,
                 phase: process.phase,
                 turn: process.turn,
@@ -136,7 +136,8 @@ impl Worker {
 
     /// The reservation and the priority of a process that should start now.
     fn wanted_process(&self) -> Option<(u64, Priority)> {
-        let (pool, bytes) = (self.pool(), self.starts.peak_bytes.max(RESERVATION_BYTES_MIN));
+        let pool = self.pool();
+        let bytes = self.starts.peak_bytes.max(RESERVATION_BYTES_MIN);
         if self.is_dormant() {
             if self.runner.is_turn_of_others() {
                 return None;
@@ -229,7 +230,8 @@ impl Worker {
             self.runner.return_share(number, usage.used_bytes);
         }
         if abilities != self.abilities {
-            let (limits, server) = (self.options.limits, self.options.client.address());
+            let limits = self.options.limits;
+            let server = self.options.client.address();
             let Abilities { queues, kinds } = &abilities;
             tracing::info!(%server, ?queues, kinds = kinds.len(), jobs = limits.jobs, budget = %Size(limits.budget_bytes), "working");
             // The program has changed on disk.
@@ -291,8 +293,8 @@ impl Worker {
         let warmest = idle.max_by_key(|(_, process)| process.turn).map(|(number, _)| *number);
         let mut overdue = Vec::new();
         for (&number, process) in &self.processes {
-            let (age, timeout) =
-                (now - process.since, process.task.as_ref().and_then(|task| task.timeout));
+            let age = now - process.since;
+            let timeout = process.task.as_ref().and_then(|task| task.timeout);
             let error = match (process.phase, timeout) {
                 (Phase::Busy, Some((leased, timeout))) if now - leased >= timeout => {
                     Some(format!("took longer than its timeout of {timeout:?}"))
@@ -424,7 +426,8 @@ impl Worker {
         is_evicted: bool,
         reason: String,
     ) {
-        let (claim, budget_bytes) = (task.claim, self.options.limits.budget_bytes);
+        let claim = task.claim;
+        let budget_bytes = self.options.limits.budget_bytes;
         let peak_bytes = killed.memory_peak_bytes.unwrap_or(0);
         if task.memory.reservation_bytes >= budget_bytes && task.is_rerun && !is_evicted {
             let outgrew_bytes = self.options.limits.strict_bytes();

@@ -12,10 +12,12 @@ async fn the_memory_budget_binds_durable_tasks() {
     let tripod =
         Tripod::builder().memory_budget_bytes(1000).durable(directory.path()).build().unwrap();
     let queue = tripod.queue().unwrap();
-    let (running, most) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+    let running = Arc::new(AtomicU64::new(0));
+    let most = Arc::new(AtomicU64::new(0));
     let peak = Arc::clone(&most);
     let handler = move |_, ()| {
-        let (running, peak) = (Arc::clone(&running), Arc::clone(&peak));
+        let running = Arc::clone(&running);
+        let peak = Arc::clone(&peak);
         async move {
             peak.fetch_max(running.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
             for _ in 0..10 {

@@ -81,10 +81,12 @@ impl<'a> Attempts<'a> {
         graph: &mut TaskGraph<'_>,
     ) -> Result<(), Box<(Job, SubmitError)>> {
         let AttemptInputs { stdin, mut output, label_width_max } = inputs;
-        let (spec, runner) = (self.spec(&job, stdin, label_width_max), &mut executor.runner);
+        let spec = self.spec(&job, stdin, label_width_max);
+        let runner = &mut executor.runner;
         if let Some(fleet) = &executor.fleet {
-            let (journal, attempt, expected) =
-                (self.journal.clone(), job.attempt(), job.need.expected);
+            let journal = self.journal.clone();
+            let attempt = job.attempt();
+            let expected = job.need.expected;
             let claim_bytes = job
                 .need
                 .prior

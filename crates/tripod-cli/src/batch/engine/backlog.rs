@@ -178,7 +178,8 @@ mod tests {
         for (number, seconds) in (1..).zip(seconds) {
             let argument = Argument::from(Values::from(OsString::from("x")));
             let mut job = Job::new(number, argument, JobHistory::default(), &work);
-            let (learner, task) = (Learner::new(), TaskProfile::new("any"));
+            let learner = Learner::new();
+            let task = TaskProfile::new("any");
             learner.note_duration(&task, Duration::from_secs(*seconds));
             job.need.expected = learner.forecast(&task);
             backlog.add(job);
@@ -217,7 +218,8 @@ mod tests {
     #[test]
     fn a_retry_waits_twice_as_long_each_time() {
         let mut backlog = backlog(Order::LongestFirst, &[1]);
-        let (second, now) = (Duration::from_secs(1), Instant::now());
+        let second = Duration::from_secs(1);
+        let now = Instant::now();
         for (attempts, seconds) in [(1, 1), (2, 2), (3, 4)] {
             let mut job = backlog.take().unwrap();
             job.attempts = attempts;

@@ -65,7 +65,8 @@ impl Executor {
 
     /// For the samples in the run log.
     pub(super) fn sampler(&self) -> Sampler {
-        let (context, totals) = (Arc::clone(self.runner.environment()), self.totals.clone());
+        let context = Arc::clone(self.runner.environment());
+        let totals = self.totals.clone();
         Box::new(move || {
             let here = || Totals {
                 running: context.monitor.running().len(),
@@ -168,7 +169,8 @@ impl Executor {
     /// The running commands and their memory. Those that have names are shown without their numbers.
     pub(super) fn progress(&self, has_names: bool) -> ProgressSnapshot {
         let Some(fleet) = &self.fleet else {
-            let (runner, now) = (&self.runner, Instant::now());
+            let runner = &self.runner;
+            let now = Instant::now();
             let running = runner.monitor().running().into_iter().map(|command| RunningLine {
                 number: (!has_names).then_some(command.number),
                 label: runner.label(command.number).to_owned(),

@@ -93,7 +93,9 @@ impl<'a> Intake<'a> {
     pub(super) fn register(&mut self, argument: &Argument) -> io::Result<JobHistory> {
         self.count += 1;
         self.remark_on(argument);
-        let (number, text, work) = (self.count, &argument.values.text(), self.work);
+        let number = self.count;
+        let text = &argument.values.text();
+        let work = self.work;
         let command = work.command_text(argument.composed.as_deref(), &argument.values, number);
         let old_command = work.task(number).and_then(|task| task.script_with_values.as_deref());
         let variables = work.variables(number);

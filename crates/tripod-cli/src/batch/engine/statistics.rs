@@ -49,7 +49,8 @@ impl Statistics {
         executor: &Executor,
         waiting: impl Iterator<Item = &'j Job>,
     ) -> Option<Eta> {
-        let (mut rest, mut busy) = (RemainingWork::default(), self.busy);
+        let mut rest = RemainingWork::default();
+        let mut busy = self.busy;
         executor.for_each_submitted(|expected, elapsed| {
             rest.add(expected.or(self.typical.as_ref()), elapsed);
             busy += elapsed;

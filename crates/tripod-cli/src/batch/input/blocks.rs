@@ -86,7 +86,8 @@ impl<R: Read> BlockReader<R> {
         block.file.rewind()?;
         let mut checksum = Crc::new();
         checksum.update(bytes);
-        let (start, end) = (self.position, self.position + len as u64);
+        let start = self.position;
+        let end = self.position + len as u64;
         let name = format!("bytes {start} to {end} ({:08x})", checksum.sum());
         self.rest.drain(..len);
         self.position = end;
@@ -109,7 +110,8 @@ impl<R: Read> BlockReader<R> {
     /// Reads until `rest` has a block, of `count` records if that is set. Returns its length; 0 at the end.
     fn read_block(&mut self, count: Option<usize>) -> io::Result<usize> {
         let mut wanted = if count.is_some() { 1 << 16 } else { self.records.block_bytes };
-        let (mut searched, mut found) = (0, 0);
+        let mut searched = 0;
+        let mut found = 0;
         loop {
             if !self.is_over && self.rest.len() < wanted {
                 let missing = (wanted - self.rest.len()) as u64;
@@ -131,7 +133,8 @@ impl<R: Read> BlockReader<R> {
     /// The end of the last record that fits into a block, or of the first record if none does. The rest of the
     /// input is one block if it fits.
     fn last_end(&self) -> Option<usize> {
-        let (len, block_bytes) = (self.rest.len(), self.records.block_bytes);
+        let len = self.rest.len();
+        let block_bytes = self.records.block_bytes;
         if self.is_over && len <= block_bytes {
             return Some(len);
         }

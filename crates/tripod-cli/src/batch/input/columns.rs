@@ -44,7 +44,9 @@ pub(super) fn is_open(line: &[u8], separator: u8) -> bool {
 
 /// The fields of a record, and whether the last one is quoted and not closed.
 fn fields(record: &[u8], separator: u8) -> (Vec<OsString>, bool) {
-    let (mut fields, mut field, mut is_quoted) = (Vec::new(), Vec::new(), false);
+    let mut fields = Vec::new();
+    let mut field = Vec::new();
+    let mut is_quoted = false;
     let mut is_start = true;
     let mut bytes = record.iter().copied().peekable();
     while let Some(byte) = bytes.next() {

@@ -41,7 +41,8 @@ impl<L: ArgumentList> Combinations<L> {
             match groups.last_mut().filter(|_| is_linked || links_all) {
                 Some(group) => group.lists.push(list),
                 None => {
-                    let (lists, seen) = (vec![list], seen.take());
+                    let lists = vec![list];
+                    let seen = seen.take();
                     groups.push(LinkedLists { lists, seen, rows: Vec::new(), position: 0 });
                 }
             }

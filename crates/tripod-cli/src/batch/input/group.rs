@@ -93,7 +93,8 @@ mod tests {
     /// The lengths of the groups of `count` rows.
     fn groups(grouping: Grouping, count: usize, bytes_max: usize) -> Vec<usize> {
         let numbers = (0..count).map(|number| OsString::from(number.to_string()));
-        let (mut rows, mut groups) = (numbers.clone().map(Values::from), Groups::default());
+        let mut rows = numbers.clone().map(Values::from);
+        let mut groups = Groups::default();
         let next = || groups.next(grouping, bytes_max, || Ok(rows.next())).unwrap();
         let all: Vec<Values> = std::iter::from_fn(next).collect();
         assert!(all.iter().flat_map(Values::iter).eq(numbers));

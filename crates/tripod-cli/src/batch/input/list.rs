@@ -95,7 +95,8 @@ impl List {
     /// Whether reading the next argument may block.
     pub(super) fn may_wait(&self) -> bool {
         let Self::Streamed(list) = self else { return false };
-        let (separator, buffered) = (list.separator(), list.reader.buffer());
+        let separator = list.separator();
+        let buffered = list.reader.buffer();
         // Blank lines alone are no argument yet.
         let text_start = buffered.iter().position(|b| *b != separator).unwrap_or(buffered.len());
         list.next.is_empty() && !buffered[text_start..].contains(&separator)

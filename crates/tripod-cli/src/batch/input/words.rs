@@ -22,7 +22,9 @@ pub(super) fn is_continued(line: &[u8]) -> bool {
 /// # Errors
 /// If a quote is not closed in the line.
 pub(super) fn split(line: &[u8]) -> io::Result<Vec<OsString>> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<Vec<u8>>, None);
+    let mut words = Vec::new();
+    let mut word = None::<Vec<u8>>;
+    let mut quote = None;
     let mut bytes = line.iter();
     while let Some(&byte) = bytes.next() {
         match (byte, quote) {
@@ -38,7 +40,8 @@ pub(super) fn split(line: &[u8]) -> io::Result<Vec<OsString>> {
         }
     }
     if let Some(quote) = quote {
-        let (quote, line) = (char::from(quote), String::from_utf8_lossy(line));
+        let quote = char::from(quote);
+        let line = String::from_utf8_lossy(line);
         let error =
             format!("{quote} is not closed in {line:.80?}; without --words, lines are arguments");
         return Err(io::Error::new(ErrorKind::InvalidData, error));

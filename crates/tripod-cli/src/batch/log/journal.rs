@@ -247,7 +247,8 @@ impl Journal {
             predicted_ms: expected.map(|expected| whole_ms(expected.duration)),
             predicted_memory_bytes: expected.and(start.claim_bytes),
             why: expected.map(|expected| {
-                let (runs, p95) = (expected.runs, Elapsed(expected.p95));
+                let runs = expected.runs;
+                let p95 = Elapsed(expected.p95);
                 format!("{}, 95 % within {p95}", plural(runs as usize, "such command"))
             }),
         };

@@ -57,7 +57,8 @@ impl Machines {
     pub(super) fn add(&mut self, now_ms: u64, record: WorkerRecord) {
         let WorkerRecord { state, worker, processes, jobs, memory_budget_bytes, reason, .. } =
             record;
-        let (jobs, budget_bytes) = (jobs.unwrap_or(0) as u64, memory_budget_bytes.unwrap_or(0));
+        let jobs = jobs.unwrap_or(0) as u64;
+        let budget_bytes = memory_budget_bytes.unwrap_or(0);
         let mut now = self.at(u64::MAX).unwrap_or_default();
         if state == WorkerState::Arrived {
             self.connected.extend(

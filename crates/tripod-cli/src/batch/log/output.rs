@@ -42,8 +42,8 @@ impl Outputs {
 
     /// Finds both streams in the log in `directory`. A stream without output is `None`.
     pub(crate) fn sections(self, directory: &Path, number: u64) -> [Option<Section>; 2] {
-        let (own, shared) =
-            (location::outputs(directory, number), location::shared_outputs(directory));
+        let own = location::outputs(directory, number);
+        let shared = location::shared_outputs(directory);
         [0, 1].map(|stream| {
             let KeptOutput { bytes, at, checksum } = match self {
                 Self::Files => {

@@ -139,7 +139,8 @@ impl Timeline {
 
     /// Room that is never used takes no memory, but a list that grows is copied.
     pub(super) fn for_log_of(bytes: u64) -> Self {
-        let (mut timeline, count) = (Self::default(), (bytes / EVENT_BYTES_MIN) as usize);
+        let mut timeline = Self::default();
+        let count = (bytes / EVENT_BYTES_MIN) as usize;
         let _ = timeline.commands.try_reserve_exact(count);
         let _ = timeline.attempts.try_reserve_exact(count);
         timeline
@@ -187,8 +188,10 @@ impl Timeline {
         let mut ready_ms = Vec::with_capacity(self.commands.len());
         ready_ms.extend(jobs.map(|command| command.ready_ms));
         ready_ms.sort_unstable();
-        let (mut ready_ms, mut starts) = (ready_ms.into_iter().peekable(), 0);
-        let (mut ends, mut queue) = (BinaryHeap::new(), QueueLength::default());
+        let mut ready_ms = ready_ms.into_iter().peekable();
+        let mut starts = 0;
+        let mut ends = BinaryHeap::new();
+        let mut queue = QueueLength::default();
         let mut next_ms = Some(0);
         std::iter::from_fn(move || {
             let now_ms = next_ms?;

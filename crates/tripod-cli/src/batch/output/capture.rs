@@ -256,7 +256,8 @@ impl CapturedStream {
 
     /// The last `bytes` of the output.
     pub(crate) fn tail(&self, bytes: u64) -> io::Result<Vec<u8>> {
-        let (start, mut tail) = (self.len().saturating_sub(bytes), Vec::new());
+        let start = self.len().saturating_sub(bytes);
+        let mut tail = Vec::new();
         if let Some(section) = &self.past {
             let file = private::open_own(&section.path, File::options().read(true))?;
             section.clone().tail(bytes).read_from(file)?.read_to_end(&mut tail)?;

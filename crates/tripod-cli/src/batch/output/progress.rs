@@ -236,7 +236,8 @@ impl ProgressSnapshot {
                 format!("ETA {earliest} to {latest}")
             });
         }
-        let (used, budget) = (Size(self.memory_used_bytes), Size(self.memory_budget_bytes));
+        let used = Size(self.memory_used_bytes);
+        let budget = Size(self.memory_budget_bytes);
         parts.push(format!("memory {used} of {budget}"));
         parts
     }
@@ -306,7 +307,8 @@ mod tests {
             let [earliest, latest] = [earliest, latest].map(Duration::from_secs);
             ProgressSnapshot { eta: Some(Eta { earliest, latest }), ..view() }.to_string()
         };
-        let (done, memory) = ("50/200 done in 20.0 s, 0 running, ETA", "memory 300 MiB of 1 GiB");
+        let done = "50/200 done in 20.0 s, 0 running, ETA";
+        let memory = "memory 300 MiB of 1 GiB";
         assert_eq!(eta(30, 75), format!("{done} 30.0 s to 1m 15s, {memory}"));
         assert_eq!(eta(75, 75), format!("{done} 1m 15s, {memory}"));
         let unread = ProgressSnapshot { is_total_final: false, ..view() };
@@ -326,7 +328,8 @@ mod tests {
     #[test]
     fn a_line_names_the_tasks_that_run() {
         let line = |count, number| {
-            let (elapsed, used_bytes) = (Duration::ZERO, 0);
+            let elapsed = Duration::ZERO;
+            let used_bytes = 0;
             let running = |label: char| RunningLine {
                 number,
                 label: label.into(),

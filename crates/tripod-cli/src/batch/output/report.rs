@@ -194,7 +194,8 @@ fn for_each_text(
     stored: &CapturedStream,
     mut take: impl FnMut(&str) -> io::Result<()>,
 ) -> io::Result<bool> {
-    let (mut pending, mut is_text) = (Vec::new(), true);
+    let mut pending = Vec::new();
+    let mut is_text = true;
     stored.for_each_chunk(|chunk| {
         if !is_text {
             return Ok(());

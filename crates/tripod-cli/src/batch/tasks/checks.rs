@@ -64,7 +64,8 @@ impl Checks {
 
     /// Starts the check of a job. If the task `was_locked` by another run, it is checked until the lock is free.
     pub(crate) fn add(&mut self, job: Job, task: TrackedTask, was_locked: bool) {
-        let (number, has_succeeded) = (job.number, job.finished.is_some());
+        let number = job.number;
+        let has_succeeded = job.finished.is_some();
         let permits = Arc::clone(&self.permits);
         self.jobs.insert(number, job);
         self.locked.extend(was_locked.then_some(number));
@@ -73,7 +74,8 @@ impl Checks {
                 if was_locked {
                     tokio::time::sleep(LOCK_PAUSE).await;
                 }
-                let (_permit, task) = (permits.acquire().await, task.clone());
+                let _permit = permits.acquire().await;
+                let task = task.clone();
                 match spawn_blocking(move || task.check(has_succeeded)).await.expect(NO_PANIC) {
                     Freshness::Locked if was_locked => {}
                     freshness => return (number, freshness),

@@ -37,7 +37,8 @@ impl Dependencies {
     pub(crate) fn of(tasks: &[NamedTask]) -> Self {
         let mut nodes = Vec::<DependencyNode>::with_capacity(tasks.len());
         for (position, task) in tasks.iter().enumerate() {
-            let (is_service, is_always) = (task.service().is_some(), task.role == TaskRole::Always);
+            let is_service = task.service().is_some();
+            let is_always = task.role == TaskRole::Always;
             let mut missing = usize::from(is_always);
             for needed in task.after.iter() {
                 let needed = &mut nodes[needed];
@@ -78,7 +79,8 @@ impl Dependencies {
     /// Records the end of a job.
     pub(crate) fn ended(&mut self, number: u64, effect: Effect, steps: &mut Steps) {
         let Some(node) = self.nodes.get_mut(index_of(number)) else { return };
-        let (is_service, is_always) = (node.is_service, node.is_always);
+        let is_service = node.is_service;
+        let is_always = node.is_always;
         self.open -= usize::from(!is_service && !is_always);
         for dependent in std::mem::take(&mut node.dependents).numbers() {
             match effect {

@@ -57,7 +57,8 @@ impl TaskList {
         let preamble = Preamble::read(&file.contents.preamble, vars)
             .map_err(|problem| invalid(vec![problem]))?;
         let context = FileContext { preamble: &preamble, options: defaults, limits, ledger };
-        let (mut tasks, mut problems) = (Vec::new(), Vec::new());
+        let mut tasks = Vec::new();
+        let mut problems = Vec::new();
         for entry in &file.contents.entries {
             match FileTask::read(entry, context) {
                 Ok(read) => tasks.extend(read),
@@ -109,7 +110,8 @@ impl TaskList {
         is_forced: bool,
     ) -> Vec<NamedTask> {
         let has_records = self.tasks.iter().any(|task| task.tracking() == Tracking::Recorded);
-        let (mut named, mut specs) = (Vec::new(), Vec::new());
+        let mut named = Vec::new();
+        let mut specs = Vec::new();
         for task in self.tasks {
             let script = task.script();
             let new = NamedTask {

@@ -251,7 +251,8 @@ impl TrackedTask {
 
     /// A file that an earlier task has read, and that has changed since. Those in `own` do not count.
     fn change_upstream(&self, own: &TaskScan) -> Option<PathBuf> {
-        let (mut open, mut seen) = (Vec::from_iter(self.node().spec.after.iter()), HashSet::new());
+        let mut open = Vec::from_iter(self.node().spec.after.iter());
+        let mut seen = HashSet::new();
         while let Some(position) = open.pop() {
             let node = &self.graph.nodes[position];
             let files = node.state.get().into_iter().flat_map(|state| &state.inputs);

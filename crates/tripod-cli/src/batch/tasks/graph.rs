@@ -230,7 +230,8 @@ impl<'a> TaskGraph<'a> {
         output: &mut Capture,
         reaper: &Reaper,
     ) -> Option<ProbeLink> {
-        let (number, entry) = (job.number, job.entry);
+        let number = job.number;
+        let entry = job.entry;
         let probe = match &self.work.task(number)?.service()?.readiness {
             Readiness::Started => Probe::None,
             Readiness::Port(port) => Probe::Port(*port),

@@ -62,7 +62,8 @@ mod tests {
     fn it_is_a_set_with_one_range_for_each_run_of_neighbours() {
         for digits in 0..6_usize.pow(5) {
             let list = (0..5).map(|place| digits / 6_usize.pow(place) % 6);
-            let (own, set) = (Positions::from_iter(list.clone()), BTreeSet::from_iter(list));
+            let own = Positions::from_iter(list.clone());
+            let set = BTreeSet::from_iter(list);
             assert!(own.iter().eq(set.iter().copied()), "{own:?} {set:?}");
             let runs = set.iter().filter(|position| !set.contains(&(**position + 1))).count();
             assert_eq!((own.len(), own.0.len()), (set.len(), runs), "{own:?}");

@@ -73,8 +73,9 @@ impl Services {
                 all.users.insert(number, ServiceUser { services, is_always, obstacle: None });
             }
             if let Some(service) = task.service() {
-                let (phase, users, is_persistent) =
-                    (ServicePhase::Idle, BTreeSet::new(), service.is_asked_for);
+                let phase = ServicePhase::Idle;
+                let users = BTreeSet::new();
+                let is_persistent = service.is_asked_for;
                 all.nodes.insert(
                     number,
                     ServiceNode { phase, dormant: None, users, is_standalone: true, is_persistent },

@@ -121,7 +121,8 @@ pub(super) fn without_options(text: &[u8]) -> &[u8] {
 /// Whether a program has operators of bash, outside of quotes.
 fn has_operators(text: &[u8]) -> bool {
     const OPERATORS: [&[u8]; 7] = [b"&>", b"|&", b"<<<", b"<(", b">(", b"[[ ", b"pipefail"];
-    let (mut quote, mut rest) = (None, text);
+    let mut quote = None;
+    let mut rest = text;
     while let [byte, after @ ..] = rest {
         match (quote, byte) {
             (None, b'\'') if text[..text.len() - rest.len()].ends_with(b"$") => return true,

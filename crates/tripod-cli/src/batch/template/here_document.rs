@@ -18,7 +18,8 @@ impl HereDocument {
     /// A shell expands nothing in a delimiter (POSIX XCU 2.7.4), so neither do we.
     pub(super) fn parse(rest: &[u8], strips_tabs: bool) -> (Self, usize) {
         let mut position = rest.iter().take_while(|b| matches!(b, b' ' | b'\t')).count();
-        let (mut delimiter, mut quoted) = (Vec::new(), false);
+        let mut delimiter = Vec::new();
+        let mut quoted = false;
         let mut open_quote = None;
         while let Some(&byte) = rest.get(position) {
             match (byte, open_quote) {
@@ -44,7 +45,8 @@ impl HereDocument {
     ///
     /// Without such a line everything is body, as shells have it (with a warning).
     pub(super) fn extent(&self, rest: &[u8]) -> (usize, usize) {
-        let (mut line_start, mut continued) = (0, false);
+        let mut line_start = 0;
+        let mut continued = false;
         while line_start < rest.len() {
             let newline = rest[line_start..].iter().position(|b| *b == b'\n');
             let line_end = newline.map_or(rest.len(), |len| line_start + len);

@@ -205,8 +205,10 @@ pub(super) fn restore(RestoreArgs { file, directory, paused }: &RestoreArgs) -> 
     backup::check_empty(directory).map_err(directory_failure)?;
     let mut contents = read(file)?;
     let paused_queues = if *paused { contents.pause() } else { Vec::new() };
-    let (table, shown) = (contents.table(), one_line(directory));
-    let (tasks, time) = (plural(table.len(), "task"), Time::from_ms(table.now().as_ms()));
+    let table = contents.table();
+    let shown = one_line(directory);
+    let tasks = plural(table.len(), "task");
+    let time = Time::from_ms(table.now().as_ms());
     let names = table.queues().map(|queue| queue.name);
     let member_queues =
         Vec::from_iter(names.filter(|name| is_command_queue(name) && **name != *COMMAND_QUEUE));

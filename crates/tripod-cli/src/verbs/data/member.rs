@@ -37,7 +37,8 @@ pub(super) fn directory_of(path: &Path) -> Option<PathBuf> {
 /// Reads all files of a member; returns `None` if `path` does not belong to one.
 pub(super) fn examine(path: &Path) -> io::Result<Option<MemberReport>> {
     let Some(directory) = directory_of(path) else { return Ok(None) };
-    let (log, shown) = (directory.join(FOLDER), directory.display());
+    let log = directory.join(FOLDER);
+    let shown = directory.display();
     if !log.is_dir() {
         return Err(io::Error::other(if is_in_member(path) {
             format!(

@@ -37,7 +37,7 @@ pub(crate) enum Takes {
 
 /// The options of a program.
 #[derive(Debug)]
-pub(crate) struct Table {
+pub(crate) struct OptionTable {
     pub(crate) program: &'static str,
     pub(crate) options: &'static [OptionSpec],
     /// Whether `--j` means `-j`.
@@ -47,7 +47,7 @@ pub(crate) struct Table {
 /// The options of a command line, in their order.
 #[derive(Debug)]
 pub(crate) struct GivenOptions {
-    table: &'static Table,
+    table: &'static OptionTable,
     options: Vec<(&'static str, Option<Vec<u8>>)>,
 }
 
@@ -82,7 +82,7 @@ impl OptionSpec {
     }
 }
 
-impl Table {
+impl OptionTable {
     /// Returns the options of `words`, and the words after them.
     pub(crate) fn parse(
         &'static self,
@@ -294,7 +294,7 @@ mod tests {
     use super::Takes::{Attached, Nothing, Optional, OptionalNumber, Value};
     use super::*;
 
-    static TABLE: Table = Table {
+    static TABLE: OptionTable = OptionTable {
         program: "test",
         has_long_letters: true,
         options: &[

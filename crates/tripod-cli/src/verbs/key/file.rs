@@ -106,7 +106,8 @@ fn open_locked(path: &Path) -> io::Result<File> {
             }
         }
         // The process that had the lock may have replaced the file.
-        let (locked, current) = (file.metadata()?, fs::metadata(path)?);
+        let locked = file.metadata()?;
+        let current = fs::metadata(path)?;
         if (locked.dev(), locked.ino()) == (current.dev(), current.ino()) {
             return Ok(file);
         }

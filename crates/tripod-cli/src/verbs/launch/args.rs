@@ -195,7 +195,8 @@ impl PerMachine<u64> {
 
 impl PerMachine<NonZeroUsize> {
     fn jobs(text: &str) -> Result<Self, JobsError> {
-        let (own, text) = (parse_jobs(text)?, text.trim().to_owned());
+        let own = parse_jobs(text)?;
+        let text = text.trim().to_owned();
         let here = jobs_for_processors(&text, allocation::processors().get()).unwrap_or(own);
         Ok(Self { here, text })
     }

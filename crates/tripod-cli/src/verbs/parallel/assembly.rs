@@ -63,8 +63,9 @@ pub(super) fn composer(
     protected: BatchFiles,
     jobs: NonZeroUsize,
 ) -> Result<Composer, ParallelError> {
-    let (grouping, past, shell) =
-        (RowGrouping::from_options(given)?, PastJoblog::read(given)?, CallerShell::of_caller()?);
+    let grouping = RowGrouping::from_options(given)?;
+    let past = PastJoblog::read(given)?;
+    let shell = CallerShell::of_caller()?;
     let mut input = if given.has("retry-failed") {
         words.clear();
         JobInput::of_failures(&past)
@@ -145,7 +146,8 @@ fn input(
         reason: "--pipe-part reads files",
         hint: "write -a FILE or :::: FILE",
     };
-    let (has_parts, has_tee) = (given.has("pipe-part"), given.has("tee"));
+    let has_parts = given.has("pipe-part");
+    let has_tee = given.has("tee");
     let only_data = |stdin| JobInput { stdin: Some(stdin), ..JobInput::default() };
     if lists.len() < usize::from(has_parts) + usize::from(has_tee) {
         return Err(ParallelError::Needs(

@@ -44,7 +44,8 @@ impl RowGrouping {
         let read = |name| given.read(name, "a number", count);
         let old_lines =
             given.read("max-lines", "a number", |n| Some(count(n).unwrap_or(0).max(1)))?;
-        let (args, lines) = (read("max-args")?, read("L")?.or(old_lines));
+        let args = read("max-args")?;
+        let lines = read("L")?.or(old_lines);
         let spreads = given.has("X") || given.has("m");
         let counts_with_text = given.has("L") && !given.has("xargs") && !given.has("m");
         let bytes_max = read("max-chars")?.filter(|bytes| *bytes > 0).unwrap_or(usize::MAX);
@@ -114,8 +115,8 @@ impl RowBatches {
             let start = command.values.len();
             command.push(self.ahead.pop_front().unwrap_or_default());
             values_bytes += self.meter.bytes_of(start..command.values.len(), evaluator, command)?;
-            let (bytes, bytes_max) =
-                (self.meter.length(command, values_bytes), self.grouping.bytes_max);
+            let bytes = self.meter.length(command, values_bytes);
+            let bytes_max = self.grouping.bytes_max;
             if bytes >= bytes_max && command.widths.len() == 1 {
                 return Err(
                     ParallelError::TooLong { number: command.number, bytes, bytes_max }.into()

@@ -72,11 +72,12 @@ impl RecordRules {
                     .collect()
             }
         });
-        let (s, e) = (&start_pattern[..], &end_pattern[..]);
+        let s = &start_pattern[..];
+        let e = &end_pattern[..];
         let compile = |parts: &[&[u8]]| regex(&parts.concat());
         let boundary = if is_pattern {
-            let (next, last) =
-                (compile(&[b"(", e, b")", s])?, compile(&[br"\A((?s:.)*", e, b")", s])?);
+            let next = compile(&[b"(", e, b")", s])?;
+            let last = compile(&[br"\A((?s:.)*", e, b")", s])?;
             Boundary::Pattern { next, last, start: compile(&[br"\A", s])? }
         } else {
             let end = unescape_separator(end);
@@ -118,7 +119,8 @@ impl RecordRules {
     ) -> io::Result<(Vec<u8>, Vec<Range<u64>>)> {
         let len = file.seek(SeekFrom::End(0))?;
         file.rewind()?;
-        let (mut input, mut buffer) = (BufReader::new(file), Vec::new());
+        let mut input = BufReader::new(file);
+        let mut buffer = Vec::new();
         let header = self.read_header(&mut input, &mut buffer, WINDOW_BYTES)?;
         let mut start = input.stream_position()? - buffer.len() as u64;
         let mut parts = Vec::new();

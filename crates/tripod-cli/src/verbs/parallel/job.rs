@@ -141,7 +141,8 @@ impl ParallelJob {
 
     fn prepare(&self, command: &mut Command) -> io::Result<()> {
         *self.tails() = [(); 2].map(|()| TailState::new(self.tag.clone()));
-        let (setup, resources) = (&self.setup, &mut *self.resources());
+        let setup = &self.setup;
+        let resources = &mut *self.resources();
         command
             .envs(setup.variables.iter().cloned().chain(self.variables()))
             .env_remove("PARALLEL_ENV");
@@ -474,7 +475,8 @@ impl ComposedCommand for ParallelJob {
         if end.code == -1 || counter.halts_at(end) {
             let error = self.problem.get().map(JobError::to_string);
             let reason = error.unwrap_or_else(|| reason_with_hint(finished, budget_bytes));
-            let (number, command) = (self.number, label(&self.text, 400));
+            let number = self.number;
+            let command = label(&self.text, 400);
             console.write_printable(&format!(
                 "tripod: #{number} failed ({}): {command}",
                 one_line(reason)

@@ -95,7 +95,8 @@ impl ListSyntax {
         }
         let end = given.iter().filter(|(name, _)| matches!(*name, "E" | "eof")).last();
         let end = end.and_then(|(_, end)| end).filter(|end| !matches!(*end, b"" | b"0"));
-        let (skips_blank, is_csv) = (given.has("no-run-if-empty"), given.has("csv"));
+        let skips_blank = given.has("no-run-if-empty");
+        let is_csv = given.has("csv");
         Ok(Self { delimiter, end: end.map(<[u8]>::to_vec), skips_blank, continues, is_csv })
     }
 }
@@ -150,7 +151,8 @@ impl ListReader {
     /// The raw text up to the next delimiter.
     pub(super) fn line(&mut self) -> io::Result<Option<Vec<u8>>> {
         let delimiter = &self.syntax.delimiter;
-        let (mut line, last) = (Vec::new(), delimiter[delimiter.len() - 1]);
+        let mut line = Vec::new();
+        let last = delimiter[delimiter.len() - 1];
         while !self.is_over {
             let read = match &mut self.reader {
                 Some(reader) => reader.read_until(last, &mut line),

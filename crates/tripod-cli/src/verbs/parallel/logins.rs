@@ -78,7 +78,8 @@ pub(super) fn request(
     }
     match (&mut request, given.value("workdir")) {
         (Some(request), Some(b".")) => {
-            let (here, home) = (std::env::current_dir()?, std::env::home_dir().unwrap_or_default());
+            let here = std::env::current_dir()?;
+            let home = std::env::home_dir().unwrap_or_default();
             request.directory = WorkDirectory::Created(
                 Path::new(".").join(here.strip_prefix(home).unwrap_or(&here)),
             );

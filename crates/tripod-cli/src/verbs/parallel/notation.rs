@@ -106,7 +106,8 @@ fn first_byte(text: &[u8]) -> Option<(u8, usize)> {
 
 /// Compiles a regular expression of Perl, which matches bytes.
 pub(super) fn regex(pattern: &[u8]) -> Result<Regex, ParallelError> {
-    let (mut text, mut bytes) = (String::new(), pattern.iter().copied().peekable());
+    let mut text = String::new();
+    let mut bytes = pattern.iter().copied().peekable();
     while let Some(byte) = bytes.next() {
         let escaped = bytes.next_if(|_| byte == b'\\');
         match escaped.unwrap_or(byte) {
@@ -117,7 +118,8 @@ pub(super) fn regex(pattern: &[u8]) -> Result<Regex, ParallelError> {
         }
     }
     RegexBuilder::new(&text).unicode(false).octal(true).build().map_err(|error| {
-        let (error, pattern) = (error.to_string(), String::from_utf8_lossy(pattern));
+        let error = error.to_string();
+        let pattern = String::from_utf8_lossy(pattern);
         let reason = error.lines().last().unwrap_or_default().trim_start_matches("error: ");
         ParallelError::Regex { pattern: pattern.into_owned(), reason: reason.to_owned() }
     })

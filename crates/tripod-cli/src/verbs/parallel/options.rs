@@ -1,10 +1,10 @@
 //! All options of GNU parallel 20221122: those that `tripod parallel` takes, and hints for the others.
 
 use crate::verbs::front_end::getopt::OptionSpec::{Gnu, Unsupported};
-use crate::verbs::front_end::getopt::Table;
+use crate::verbs::front_end::getopt::OptionTable;
 use crate::verbs::front_end::getopt::Takes::{Nothing, Optional, OptionalNumber, Value};
 
-pub(super) static TABLE: Table = Table {
+pub(super) static TABLE: OptionTable = OptionTable {
     program: super::NAME,
     has_long_letters: true,
     options: &[

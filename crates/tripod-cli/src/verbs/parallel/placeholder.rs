@@ -216,7 +216,8 @@ impl PlaceholderParser {
 /// The placeholder for Perl `code`. A number at its start is a position.
 fn perl(position: i64, code: &[u8]) -> Result<Placeholder, ParallelError> {
     let (own, len) = leading_number(code).unwrap_or_default();
-    let (position, code) = (if position == 0 { own } else { position }, &code[len..]);
+    let position = if position == 0 { own } else { position };
+    let code = &code[len..];
     if ["Global::", "opt::"].iter().any(|name| memmem::find(code, name.as_bytes()).is_some()) {
         return Err(ParallelError::Refused {
             reason: "Perl code cannot read the internals of GNU parallel here",

@@ -41,7 +41,8 @@ pub(super) fn open(
         lists[0].0.line()?;
     }
     let names = (1..).zip(header(&mut lists, given)?).chain((1..).zip(files)).collect();
-    let (columns, links_all) = (columns(given)?, given.has("link"));
+    let columns = columns(given)?;
+    let links_all = given.has("link");
     let rows = iter::once_with(move || combine(lists, links_all)).flatten();
     let divide = move |row: io::Result<Vec<OsString>>| {
         Ok(row?.into_iter().flat_map(|value| split(columns.as_ref(), value.into_vec())).collect())
@@ -122,7 +123,8 @@ fn split(columns: Option<&Columns>, value: Vec<u8>) -> Row {
 /// Divides `text` as Perl's `split` does: the groups of a separator are columns too, and an empty match makes no empty
 /// column before it.
 fn split_at(separator: &Regex, text: &[u8]) -> Row {
-    let (mut columns, mut start) = (Vec::new(), 0);
+    let mut columns = Vec::new();
+    let mut start = 0;
     for groups in separator.captures_iter(text) {
         let whole = groups.get_match();
         if whole.end() > start {

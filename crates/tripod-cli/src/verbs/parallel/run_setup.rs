@@ -165,7 +165,8 @@ pub(super) fn temporary(given: &GivenOptions) -> PathBuf {
 /// `waits_for_others` says that output has to keep its order, so that lines cannot be printed as they come.
 fn printing(given: &GivenOptions, waits_for_others: bool) -> Result<Printing, ParallelError> {
     let is_direct = given.has("ungroup") || (given.has("tty") && !given.has("group"));
-    let (by_line, to_files) = (given.has("line-buffer"), given.has("files"));
+    let by_line = given.has("line-buffer");
+    let to_files = given.has("files");
     let results = given.value("results");
     let is_table = results.and_then(TableFormat::of_file).is_some();
     Ok(match results {

@@ -96,7 +96,8 @@ pub(super) fn of_files(
         let (header, parts) = records
             .parts(&file, block_bytes)
             .map_err(|error| ParallelError::NotSeekable { path: name.into(), error })?;
-        let (header, file) = (Arc::new(header), Arc::new(file));
+        let header = Arc::new(header);
+        let file = Arc::new(file);
         let part =
             |range| Ok(StdinData::Part { header: header.clone(), file: file.clone(), range });
         stdin.extend(parts.into_iter().map(part));

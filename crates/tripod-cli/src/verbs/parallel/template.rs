@@ -137,7 +137,8 @@ impl LengthMeter {
                 placeholders.push(other.clone());
             }
         }
-        let (mut first_bytes, mut repeated_bytes) = (words.len().saturating_sub(1), 0);
+        let mut first_bytes = words.len().saturating_sub(1);
+        let mut repeated_bytes = 0;
         for word in words {
             // `None` for a placeholder.
             let bytes = word.iter().flat_map(|piece| match piece {

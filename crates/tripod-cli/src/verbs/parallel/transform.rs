@@ -168,7 +168,8 @@ impl Evaluator {
             Transform::Slice(start, len) => text.iter().copied().skip(*start).take(*len).collect(),
             Transform::Substitute(substitution) => substitution.apply(text),
             Transform::Ascending | Transform::Distinct => {
-                let (values, text) = (&command.values, text.to_vec());
+                let values = &command.values;
+                let text = text.to_vec();
                 command.is_skipped |= match transform {
                     Transform::Ascending => !values.is_sorted_by(|one, next| one < next),
                     _ => (1..values.len()).any(|at| values[..at].contains(&values[at])),

@@ -81,7 +81,9 @@ async fn apply(
     search: &TaskQuery,
     is_json: bool,
 ) -> VerbResult {
-    let (mut states, mut failures, mut unanswered) = (BTreeMap::new(), 0, ids.len());
+    let mut states = BTreeMap::new();
+    let mut failures = 0;
+    let mut unanswered = ids.len();
     for ids in ids.chunks(TASKS_MAX) {
         for answer in client.apply(action, ids, search).await?.answers {
             unanswered = unanswered.saturating_sub(1);
@@ -108,7 +110,8 @@ async fn apply(
 
 /// Finds the tasks that match. They are then changed by ID, so that only counted tasks are affected.
 async fn find(client: &Client, search: &TaskQuery) -> Result<Vec<u64>, ClientError> {
-    let (mut pages, mut ids) = (TaskPages::new(client, search.clone(), None), Vec::new());
+    let mut pages = TaskPages::new(client, search.clone(), None);
+    let mut ids = Vec::new();
     while let Some(tasks) = pages.next().await? {
         ids.extend(tasks.iter().map(|task| task.id));
     }
@@ -121,7 +124,8 @@ async fn confirm(
     search: &TaskQuery,
     count: usize,
 ) -> Result<bool, Failure> {
-    let (name, tasks) = (action.name(), plural(count, "task"));
+    let name = action.name();
+    let tasks = plural(count, "task");
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return Err(Failure::usage(SelectionError::Unconfirmed { action: name, tasks }));
     }

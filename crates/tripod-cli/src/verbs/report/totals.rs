@@ -36,8 +36,8 @@ impl Totals {
     pub(super) fn of(log: &RunLog) -> Self {
         let commands = |end| log.commands.values().filter(|c| c.end == end).count() as u64;
         let attempts = |end| log.attempts.iter().filter(|a| a.end == end).count() as u64;
-        let (succeeded, failed) =
-            (commands(Some(AttemptEnd::Succeeded)), commands(Some(AttemptEnd::Failed)));
+        let succeeded = commands(Some(AttemptEnd::Succeeded));
+        let failed = commands(Some(AttemptEnd::Failed));
         let skipped = log.commands.values().filter(|command| command.skip.is_some()).count() as u64;
         let not_run = commands(None) - skipped;
         let memory_sampled = log.memory.iter().map(|(_, sample)| sample.memory_used_bytes).max();

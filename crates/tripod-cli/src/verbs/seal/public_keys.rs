@@ -122,7 +122,9 @@ impl PublicKeys {
         let text = text.replace("\r\n", "\n");
         let mut words = words(&text).peekable();
         let mut keys = Self::default();
-        let (mut key_line, mut text_line, mut unknown_line) = (0, 0, None);
+        let mut key_line = 0;
+        let mut text_line = 0;
+        let mut unknown_line = None;
         let mut is_mail = false;
         let unknown = if text.trim_start().starts_with('{') {
             LineProblem::Json
@@ -200,7 +202,8 @@ fn parse_key<'a, K: FromStr<Err = TextError>>(
     first: &Word<'a>,
     rest: &mut Peekable<impl Iterator<Item = Word<'a>>>,
 ) -> Result<(K, usize), (usize, LineProblem)> {
-    let (mut key, mut line) = (first.text.to_owned(), first.line);
+    let mut key = first.text.to_owned();
+    let mut line = first.line;
     loop {
         match key.parse() {
             Ok(key) => return Ok((key, line)),
@@ -241,7 +244,8 @@ mod tests {
     /// The output of `tripod key show` of two people.
     fn two_people() -> [String; 2] {
         [(); 2].map(|()| {
-            let (identity, signer) = (Identity::generate().unwrap(), Signer::generate().unwrap());
+            let identity = Identity::generate().unwrap();
+            let signer = Signer::generate().unwrap();
             format!("{}\n{}\n", identity.recipient(), signer.verifier())
         })
     }

@@ -252,7 +252,8 @@ impl CommandExplanation<'_> {
         if let Some(worker) = &attempt.worker {
             write!(f, "ran on {}, and ", one_line(worker))?;
         }
-        let (wall, reserved) = (time(attempt.wall_ms), Size(attempt.memory_reserved_bytes));
+        let wall = time(attempt.wall_ms);
+        let reserved = Size(attempt.memory_reserved_bytes);
         match (attempt.end, attempt.memory_peak_bytes) {
             (AttemptEnd::Succeeded, Some(peak_bytes)) => {
                 write!(f, "took {wall} and {}", Size(peak_bytes))

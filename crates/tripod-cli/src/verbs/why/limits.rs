@@ -49,7 +49,8 @@ fn is_zero(ms: &u64) -> bool {
 impl LimitTimes {
     /// The limits during a part of the run.
     pub(super) fn between(log: &RunLog, start_ms: u64, end_ms: u64) -> Self {
-        let (mut changes, mut limits) = (log.timeline.queue().peekable(), Self::default());
+        let mut changes = log.timeline.queue().peekable();
+        let mut limits = Self::default();
         while let Some((from_ms, queue)) = changes.next() {
             let until_ms = changes.peek().map_or(log.end_ms, |(at_ms, _)| *at_ms);
             let held_ms = until_ms.min(end_ms).saturating_sub(from_ms.max(start_ms));

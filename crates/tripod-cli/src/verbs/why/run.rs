@@ -122,7 +122,8 @@ impl fmt::Display for RunExplanation<'_> {
             RunStatus::Running => "The run is still active after",
             RunStatus::Killed => "The run was killed after",
         };
-        let (wall, limit) = (time(self.wall_ms), self.describe_limit());
+        let wall = time(self.wall_ms);
+        let limit = self.describe_limit();
         writeln!(f, "{state} {wall}. For {percent} % of that time, {limit}.")?;
         if let Some(last) = self.last.as_ref().filter(|last| last.alone_ms * 10 > self.wall_ms) {
             let [title, command] = [&last.title, &last.command].map(one_line);

@@ -70,7 +70,9 @@ impl<R: BufRead + Seek> CommandLines<R> {
     fn next_items(&mut self) -> Result<Vec<Vec<u8>>, ItemError> {
         let first_bytes = bytes_of(&self.first_words);
         let item_bytes_max = self.length.bytes_max.saturating_sub(first_bytes + 1);
-        let (mut items, mut bytes, mut lines) = (Vec::new(), first_bytes, 0);
+        let mut items = Vec::new();
+        let mut bytes = first_bytes;
+        let mut lines = 0;
         while self.grouping != ItemGrouping::Items(items.len())
             && self.grouping != ItemGrouping::Lines(lines)
         {

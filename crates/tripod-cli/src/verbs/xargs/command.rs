@@ -162,7 +162,8 @@ impl ComposedCommand for XargsCommand {
     }
 
     fn program(&self) -> Program {
-        let (name, arguments) = (self.words[0].clone(), self.words[1..].to_vec());
+        let name = self.words[0].clone();
+        let arguments = self.words[1..].to_vec();
         Program::Words { name, found: None, arguments }
     }
 
@@ -185,8 +186,8 @@ impl ComposedCommand for XargsCommand {
     ) -> io::Result<()> {
         let is_interrupt = finished.outcome.is_interrupt();
         if self.fatal_code(&finished.outcome).is_some() && !is_interrupt {
-            let (name, reason) =
-                (self.words[0].display(), reason_with_hint(finished, budget_bytes));
+            let name = self.words[0].display();
+            let reason = reason_with_hint(finished, budget_bytes);
             let note = match finished.outcome {
                 Outcome::Error(_) | Outcome::Starved(_) => format!("tripod: {reason}"),
                 _ => format!("tripod: {name}: {reason}; no more commands start"),
@@ -215,7 +216,8 @@ fn shown(word: &[u8]) -> Vec<u8> {
     if is_text && word.contains(&b'\'') && word.iter().all(is_plain) {
         return [b"\"", word, b"\""].concat();
     }
-    let (mut out, mut is_in_escapes) = (b"'".to_vec(), false);
+    let mut out = b"'".to_vec();
+    let mut is_in_escapes = false;
     let bytes = word.utf8_chunks().flat_map(|chunk| {
         let valid = chunk.valid().bytes().map(|byte| (byte, byte.is_ascii_control()));
         valid.chain(chunk.invalid().iter().map(|byte| (*byte, true)))

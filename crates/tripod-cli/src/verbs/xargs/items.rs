@@ -80,7 +80,9 @@ impl<R: BufRead + Seek> Items<R> {
         while next.is_some_and(|byte| byte.is_ascii_whitespace() || byte == 0x0b) {
             next = self.byte()?;
         }
-        let (mut text, mut quote, mut is_after_blank) = (Vec::new(), None, false);
+        let mut text = Vec::new();
+        let mut quote = None;
+        let mut is_after_blank = false;
         while let Some(mut byte) = next {
             match (byte, quote) {
                 (b'\n', Some(quote)) => return Err(ItemError::UnclosedQuote(quote)),

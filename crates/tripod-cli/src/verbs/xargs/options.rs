@@ -12,9 +12,9 @@ use super::XargsError;
 use super::items::ItemSyntax;
 use crate::verbs::front_end::getopt::OptionSpec::Gnu;
 use crate::verbs::front_end::getopt::Takes::{Attached, Nothing, Value};
-use crate::verbs::front_end::getopt::{GivenOptions, OptionError, Table, flag};
+use crate::verbs::front_end::getopt::{GivenOptions, OptionError, OptionTable, flag};
 
-pub(super) static TABLE: Table = Table {
+pub(super) static TABLE: OptionTable = OptionTable {
     program: super::NAME,
     has_long_letters: false,
     options: &[
@@ -139,7 +139,8 @@ fn grouping(given: &GivenOptions) -> Result<ItemGrouping, OptionError> {
 }
 
 fn syntax(given: &GivenOptions, grouping: &ItemGrouping) -> Result<ItemSyntax, OptionError> {
-    let (mut delimiter, mut end) = (None, None);
+    let mut delimiter = None;
+    let mut end = None;
     for (name, value) in given.iter() {
         match name {
             "null" => delimiter = Some(0),

@@ -11,13 +11,16 @@ use crate::harness::{runner_of, send, until, wait};
 
 /// Stands before a member, and loses its answers to changes. Returns its address.
 fn losing_answers(socket: &Path) -> String {
-    let (listener, socket) = (TcpListener::bind("127.0.0.1:0").unwrap(), socket.to_owned());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let socket = socket.to_owned();
     let address = format!("http://{}", listener.local_addr().unwrap());
     let pass = move |mut client: std::net::TcpStream| {
-        let (mut member, mut method) = (UnixStream::connect(&socket)?, [0; 3]);
+        let mut member = UnixStream::connect(&socket)?;
+        let mut method = [0; 3];
         client.read_exact(&mut method)?;
         member.write_all(&method)?;
-        let (mut from, mut to) = (client.try_clone()?, member.try_clone()?);
+        let mut from = client.try_clone()?;
+        let mut to = member.try_clone()?;
         std::thread::spawn(move || std::io::copy(&mut from, &mut to));
         if method == *b"GET" {
             std::thread::spawn(move || std::io::copy(&mut member, &mut client));
@@ -50,7 +53,8 @@ fn a_client_tries_the_next_member_and_doubles_no_change() {
         let mut command = lab.bench.tripod(verb);
         command.arg(argument).env("TRIPOD_URL", all).stdout(Stdio::piped()).spawn().unwrap()
     };
-    let (waiter, mut top) = (spawn("wait", "1"), spawn("top", "--json"));
+    let waiter = spawn("wait", "1");
+    let mut top = spawn("top", "--json");
     let (tell, lines) = std::sync::mpsc::channel();
     let events = BufReader::new(top.stdout.take().unwrap());
     std::thread::spawn(move || events.lines().try_for_each(|line| tell.send(line.unwrap())));

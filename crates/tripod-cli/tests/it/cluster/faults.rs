@@ -40,8 +40,9 @@ impl Load {
         );
         let ((tell, told), mut dice) = (mpsc::channel(), Dice::new());
         let clients = (0..12).map(|number| {
-            let (tell, mut worker, mut dice) =
-                (tell.clone(), Worker::new(number, &mut dice), Dice(dice.below(u64::MAX)));
+            let tell = tell.clone();
+            let mut worker = Worker::new(number, &mut dice);
+            let mut dice = Dice(dice.below(u64::MAX));
             let address = ip(THREE[number % 3]) + ":8747";
             let connect = move || match IS_OVER.load(Ordering::Relaxed) {
                 true => Some(None),
@@ -112,7 +113,8 @@ fn answers_hold_when_leaders_are_killed_and_the_power_fails() {
     let disks = "for name in a b c; do mkdir $name/tasks; mkfs.ext4 -q $name/disk 2G; mount -o loop $name/disk $name/tasks; done";
     let has_disks = lab.try_sh("a", disks).status.success();
     lab.found();
-    let (mut load, begin) = (Load::start(&lab), Instant::now());
+    let mut load = Load::start(&lab);
+    let begin = Instant::now();
     let kills = std::env::var("TRIPOD_LEADER_KILLS").map_or(2, |kills| kills.parse().unwrap());
     for kill in 0..kills {
         load.goes_on();
@@ -181,7 +183,8 @@ fn a_member_with_a_full_disk_says_so_and_catches_up_later() {
     lab.sh("a", "mkdir a/tasks; mount -t tmpfs -o size=400m,mode=700 tmpfs a/tasks");
     lab.found();
     lab.sh("a", "cat /dev/zero > a/tasks/filler || true");
-    let (task, mut added) = (json!({ "payload": "x".repeat(1_000_000) }), 0);
+    let task = json!({ "payload": "x".repeat(1_000_000) });
+    let mut added = 0;
     while !lab.sh("b", "tripod cluster || true").contains("its disk is full") {
         added += u64::from(lab.servers["b"].post("/v1/tasks", &task).status == 201);
         assert!(added < 200);
@@ -219,8 +222,8 @@ fn a_member_that_a_backlog_has_filled_returns_once_the_backlog_is_gone() {
 fn a_large_request_crosses_a_slow_line() {
     let Some(mut lab) = Lab::new() else { return };
     lab.found();
-    let (leader, term) =
-        (lab.leader(), || lab.servers["a"].get("/v1/cluster").body["term"].clone());
+    let leader = lab.leader();
+    let term = || lab.servers["a"].get("/v1/cluster").body["term"].clone();
     let before = term();
     let limit = "tc qdisc add dev eth0 root tbf rate 5mbit burst 16k latency 20ms";
     lab.sh(

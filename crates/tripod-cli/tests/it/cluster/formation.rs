@@ -128,7 +128,8 @@ fn three_on_one_machine_form_one_cluster_in_spite_of_kills() {
     let c = start("c");
     until_logged(&lab, "a", "has begun a new cluster");
     [a, b].into_iter().for_each(kill);
-    let (b, a) = (start("b"), start("a"));
+    let b = start("b");
+    let a = start("a");
     until_logged(&lab, "c", "joined as");
     kill(c);
     let c = start("c");

@@ -47,7 +47,8 @@ impl Lab {
             add_shim(&mut Command::new("true"), &lab.bench);
             return Some(lab);
         }
-        let (_machine, thread) = (shared_machine(), std::thread::current());
+        let _machine = shared_machine();
+        let thread = std::thread::current();
         let mut command = Command::new("unshare");
         command.args((!rustix::process::geteuid().is_root()).then_some("--map-root-user"));
         command.args(["--net", "--pid", "--mount-proc", "--kill-child", "sh", "-c"]);

@@ -83,7 +83,8 @@ fn a_dialog_keeps_settings_made_elsewhere_and_closes_with_its_page() {
 
 #[test]
 fn a_question_in_a_terminal_says_what_will_be_lost_and_holds_for_the_tasks_that_it_has_counted() {
-    let (bench, terminal) = (Bench::new(), Terminal::new());
+    let bench = Bench::new();
+    let terminal = Terminal::new();
     let server = Server::start(&bench, &[]);
     let history = json!({ "history": { "tasks_max": 4, "age_ms": 3_600_000 } });
     assert_eq!(server.ask("PUT", "/v1/queues/default", JSON, &history.to_string()).status, 200);

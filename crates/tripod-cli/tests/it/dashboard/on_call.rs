@@ -49,7 +49,8 @@ fn a_large_family_is_counted_whole_and_lists_what_matters() {
     let family = |id: u64| server.get(&format!("/v1/tasks/{id}/family")).body["relatives"].take();
 
     let all = family(1);
-    let (pages, bad) = (&all[0]["steps"][19], &all[200]);
+    let pages = &all[0]["steps"][19];
+    let bad = &all[200];
     assert_eq!(json!([all[0]["steps_omitted"], all[201]]), json!([11, null]));
     let counts = json!([
         pages["name"],
@@ -184,7 +185,8 @@ fn the_page_leads_from_a_schedule_to_the_child_that_has_failed() {
 
 #[track_caller]
 fn until_in(browser: &mut Browser, selector: &str, text: &str) {
-    let (selector, text) = (json!(selector), json!(text));
+    let selector = json!(selector);
+    let text = json!(text);
     browser.until(&format!(
         "[...document.querySelectorAll({selector})].some((node) => node.textContent.includes({text}))"
     ));
@@ -236,7 +238,8 @@ fn kinds_have_figures_a_range_and_values_under_the_pointer(browser: &mut Browser
     until_hours(browser, 6);
     let area = browser.evaluate("document.querySelector('.area').getBoundingClientRect().toJSON()");
     let point = |browser: &mut Browser, edge: &str, inward: f64| {
-        let (x, y) = (area[edge].as_f64().unwrap() + inward, area["top"].as_f64().unwrap() + 9.0);
+        let x = area[edge].as_f64().unwrap() + inward;
+        let y = area["top"].as_f64().unwrap() + 9.0;
         browser.send("Input.dispatchMouseEvent", json!({ "type": "mouseMoved", "x": x, "y": y }));
     };
     point(browser, "right", -2.0);

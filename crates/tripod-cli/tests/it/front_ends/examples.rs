@@ -41,8 +41,9 @@ const SHORT_SLEEP: &str = r#"sleep() { case $1 in [0-9]*) command sleep "$(perl 
 #[ignore = "takes minutes; `cargo xtask verify examples-of-parallel` runs it"]
 fn the_examples_of_the_manual_and_the_tutorial_do_the_same() {
     let pattern = |text: &str| Regex::new(&format!("(?-u){text}")).unwrap();
-    let (calls, left_out, by_chance) =
-        (pattern(r"(^|[\s|(;])parallel -?\S"), pattern(LEFT_OUT), pattern(BY_CHANCE));
+    let calls = pattern(r"(^|[\s|(;])parallel -?\S");
+    let left_out = pattern(LEFT_OUT);
+    let by_chance = pattern(BY_CHANCE);
     let all: Vec<String> = PAGES.iter().flat_map(|page| blocks(page)).collect();
     // The tutorial begins with the commands that make its files.
     let makes_file =

@@ -310,7 +310,8 @@ pub(crate) fn xargs(seed: u64) -> Case {
         true => &[b"\0", b"\0", b"\n"],
         false => &[b"\n", b"\n", b"\n", b" ", b" \n", b"\n\n", b"\t", b","],
     };
-    let (stdin, list) = (draw.text(7, ends), draw.text(5, ends));
+    let stdin = draw.text(7, ends);
+    let list = draw.text(5, ends);
     let words = words(["xargs"].into_iter().chain(options).chain(command));
     Case { words, stdin, files: vec![("list".into(), list)], is_unordered: false }
 }
@@ -349,7 +350,8 @@ pub(crate) fn parallel(seed: u64) -> Case {
     let lists = draw.one(&[0, 0, 1, 1, 1, 2, 2, 3]);
     case.stdin = if lists == 0 { draw.text(7, &[end]) } else { Vec::new() };
     for list in 0..lists {
-        let (link, count_max) = (if draw.chance(25) { "+" } else { "" }, [6, 3, 2][lists - 1]);
+        let link = if draw.chance(25) { "+" } else { "" };
+        let count_max = [6, 3, 2][lists - 1];
         if draw.chance(70) {
             case.words.push(format!(":::{link}").into());
             case.words.extend(draw.arguments(count_max).into_iter().map(OsString::from_vec));

@@ -77,7 +77,8 @@ impl Oracle {
         let note = || {
             let [expected, seen] =
                 [&expected, &seen].map(|seen| format!("{seen:?}").replace(r"\\", r"\"));
-            let (words, stdin) = (&case.words, shown(&case.stdin));
+            let words = &case.words;
+            let stdin = shown(&case.stdin);
             format!(
                 "{words:?} < \"{stdin:.300}\"\n  real: {expected:.900}\n  ours: {seen:.900}\n  {messages:.300}"
             )
@@ -197,7 +198,8 @@ pub(crate) fn hold<N: std::fmt::Display>(
     threads: usize,
     cases: impl Iterator<Item = (N, Case)> + Send,
 ) {
-    let (cases, counts) = (Mutex::new(cases), Mutex::new([0; 4]));
+    let cases = Mutex::new(cases);
+    let counts = Mutex::new([0; 4]);
     let next = || cases.lock().unwrap().next();
     let work = || {
         while let Some((name, case)) = next() {

@@ -72,7 +72,8 @@ fn serve(bench: &Bench, settings: &Value) -> Server {
 
 #[tokio::test]
 async fn another_worker_gets_the_task_with_its_attempt_and_its_rate() {
-    let (bench, hourly) = (Bench::new(), json!({ "tasks": 1, "period_ms": 3_600_000 }));
+    let bench = Bench::new();
+    let hourly = json!({ "tasks": 1, "period_ms": 3_600_000 });
     let server = serve(&bench, &json!({ "rate": hourly, "key_rate": hourly }));
     let mut full = Worker::start(&server).await;
     let _crowd = full.crowd();

@@ -64,7 +64,8 @@ impl Task {
         let kind = if dice.below(12) == 0 { Undeclared } else { kinds[dice.below(6) as usize] };
         let after: BTreeSet<_> = (0..before.len()).filter(|_| dice.below(5) < 2).collect();
         let ancestors = after.iter().flat_map(|need| &before[*need].ancestors).chain(&after);
-        let (ancestors, may_fail) = (ancestors.copied().collect(), dice.below(5) == 0);
+        let ancestors = ancestors.copied().collect();
+        let may_fail = dice.below(5) == 0;
         Self { kind, after, ancestors, may_fail, word: 0, variable: 0 }
     }
 
@@ -74,7 +75,8 @@ impl Task {
         let results: String =
             self.ancestors.iter().map(|task| format!(" t{task}/result")).collect();
         let trap = |name| format!("[ ! -e traps/{number}{name} ] || . traps/{number}{name}");
-        let (before, after) = (trap("before"), trap("after"));
+        let before = trap("before");
+        let after = trap("after");
         let end = if *kind == Kind::Service { "echo ready; exec sleep 1000" } else { "" };
         let files = match kind {
             Kind::WithOutputs => format!("inputs = 't{number}/src'\noutputs = 't{number}/result'"),
@@ -124,7 +126,8 @@ impl Sources {
 
 impl Project {
     fn random(seed: u64) -> Self {
-        let (mut dice, mut tasks) = (Dice(seed), Vec::new());
+        let mut dice = Dice(seed);
+        let mut tasks = Vec::new();
         for _ in 0..3 + dice.below(5) {
             let task = Task::random(&mut dice, &tasks);
             tasks.push(task);
@@ -162,10 +165,12 @@ impl Project {
     /// Does one random thing to one task.
     fn step(&mut self) {
         let number = self.dice.below(self.tasks.len() as u64) as usize;
-        let (name, task) = (format!("t{number}"), &mut self.tasks[number]);
+        let name = format!("t{number}");
+        let task = &mut self.tasks[number];
         // A service that is named would run until it is interrupted.
         let is_service = task.kind == Kind::Service;
-        let (choice, source) = (self.dice.below(13), format!("t{number}/src/a.in"));
+        let choice = self.dice.below(13);
+        let source = format!("t{number}/src/a.in");
         self.story += &format!(", step {choice} for {name}");
         match choice {
             0..=2 => self.sources[number].edit(&mut self.dice),
@@ -250,7 +255,8 @@ fn after_any_history_a_run_leaves_what_a_fresh_one_does() {
         let (first, end) = range.split_once("..").expect("a range such as 0..100");
         first.parse().unwrap()..end.parse().unwrap()
     });
-    let (began, is_timed) = (Instant::now(), seeds.is_none());
+    let began = Instant::now();
+    let is_timed = seeds.is_none();
     let has_time = |_: &u64| !is_timed || began.elapsed() < Duration::from_secs(8);
     for seed in seeds.unwrap_or(0..40).take_while(has_time) {
         eprintln!("seed {seed}");

@@ -114,7 +114,8 @@ fn a_port_is_ready_when_it_accepts_a_connection() {
 
 #[test]
 fn a_service_whose_port_already_answers_fails_without_starting() {
-    let (bench, listener) = (Bench::new(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let bench = Bench::new();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     let tasks = service("db", "").replace("output = 'listens'", &format!("port = {port}"));
     let output = run(&bench, &(tasks + &task("test", "after = 'db'")), &["--json"]);

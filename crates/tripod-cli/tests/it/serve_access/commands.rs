@@ -16,7 +16,8 @@ fn only_admin_and_the_socket_see_values_of_variables() {
     let server = Server::of(serve.env("TRIPOD_LOG", "debug"), &bench);
     let command = json!({ "argv": ["no-such-program"], "environment": { "PASSWORD": PASSWORD } });
     let id = add(&server, &json!({ "command": command }));
-    let (shown, waited) = (format!("/v1/tasks/{id}"), format!("/v1/tasks/{id}/wait"));
+    let shown = format!("/v1/tasks/{id}");
+    let waited = format!("/v1/tasks/{id}/wait");
     let values = |reply: Reply| reply.body["command"]["environment"].clone();
     let names = json!({ "PASSWORD": "" });
     assert_eq!(values(server.ask_at_socket("GET", &waited)), command["environment"]);

@@ -181,8 +181,10 @@ fn start(bench: &Bench) -> Server {
 
 #[test]
 fn the_table_in_the_guide_is_correct() {
-    let (open_bench, bench) = (Bench::new(), Bench::new());
-    let (open, server) = (start(&open_bench), start(&bench));
+    let open_bench = Bench::new();
+    let bench = Bench::new();
+    let open = start(&open_bench);
+    let server = start(&bench);
     let [holder, read, submit, work, admin] = [
         ("holder", "work"),
         ("read", "read"),
@@ -194,7 +196,8 @@ fn the_table_in_the_guide_is_correct() {
     until_status(&server, &admin, 200);
     let with = |server, headers: &str| Client::Address(server, headers.to_owned());
     // Without tokens, only leases through the socket have an owner.
-    let (early_holder, holder) = (Client::Socket(&open), with(&server, &holder));
+    let early_holder = Client::Socket(&open);
+    let holder = with(&server, &holder);
     let page = "Origin: https://evil.example\r\n";
     let columns = [
         ("Others, no token made yet", vec![with(&open, "")]),

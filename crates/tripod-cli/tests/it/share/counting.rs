@@ -156,7 +156,8 @@ fn a_paused_process_continues_when_proxy_and_watcher_are_killed_at_once() {
     let mut younger =
         machine.start("--mem 10M", &format!("echo $PPID $(ps -o ppid= $PPID); {detach}"));
     younger.expect("started");
-    let (both, detached) = (younger.line(), younger.line().parse::<u32>().unwrap());
+    let both = younger.line();
+    let detached = younger.line().parse::<u32>().unwrap();
     younger.expect("paused");
     until_state(detached.into(), |state| state == Some('T'));
     for signal in ["-STOP", "-KILL"] {

@@ -113,12 +113,15 @@ fn without_a_ledger_commands_run_unless_they_need_a_resource() {
 fn random_kills_neither_double_nor_lose_anything() {
     let seconds = std::env::var("TRIPOD_KILL_SECONDS").map_or(2, |text| text.parse().unwrap());
     let duration = Duration::from_secs(seconds);
-    let (machine, mut dice) = (Machine::new(), Dice::new());
+    let machine = Machine::new();
+    let mut dice = Dice::new();
     eprintln!("{dice:?}");
     let script = "exec flock --nonblock --no-fork $CUDA_VISIBLE_DEVICES sleep 1000";
     let start = || machine.start("--no-learn --mem 150M --use gpu", script);
     let mut callers: Vec<Caller> = (0..6).map(|_| start()).collect();
-    let (clock, mut kills, mut slowest) = (Instant::now(), 0, Duration::ZERO);
+    let clock = Instant::now();
+    let mut kills = 0;
+    let mut slowest = Duration::ZERO;
     while clock.elapsed() < duration {
         let mut victim = callers.swap_remove(dice.below(6) as usize);
         let child = |pid: &u32| {

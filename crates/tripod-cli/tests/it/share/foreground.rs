@@ -157,7 +157,8 @@ fn shell(machine: &Machine, terminal: &Terminal) -> std::process::Child {
 
 #[test]
 fn ctrl_z_fg_and_ctrl_c_work_as_without_it() {
-    let (machine, terminal) = (Machine::new(), Terminal::new());
+    let machine = Machine::new();
+    let terminal = Terminal::new();
     let mut bash = shell(&machine, &terminal);
     // The small program is fast enough to meet the races of `bg`.
     terminal
@@ -185,7 +186,8 @@ fn ctrl_z_fg_and_ctrl_c_work_as_without_it() {
 
 #[test]
 fn a_command_with_a_process_group_of_its_own_can_read_the_terminal() {
-    let (machine, terminal) = (Machine::new(), Terminal::new());
+    let machine = Machine::new();
+    let terminal = Terminal::new();
     let mut bash = shell(&machine, &terminal);
     terminal.type_in("$TRIPOD share -- timeout 100 sed -n 's/a/b/p;q'; exit\nbanana\n");
     terminal.read_until("bbnana");
@@ -194,7 +196,8 @@ fn a_command_with_a_process_group_of_its_own_can_read_the_terminal() {
 
 #[test]
 fn a_command_is_paused_even_if_its_caller_reads_keys() {
-    let (machine, terminal) = (Machine::new(), Terminal::new());
+    let machine = Machine::new();
+    let terminal = Terminal::new();
     let _older = machine.hold("--mem 300M");
     let mut bash = shell(&machine, &terminal);
     let command = format!(
@@ -209,7 +212,8 @@ fn a_command_is_paused_even_if_its_caller_reads_keys() {
 
 #[test]
 fn the_line_about_the_wait_goes_when_the_command_starts() {
-    let (machine, terminal) = (Machine::new(), Terminal::new());
+    let machine = Machine::new();
+    let terminal = Terminal::new();
     let mut first = machine.hold("--mem 300M");
     let mut bash = shell(&machine, &terminal);
     terminal.type_in("$TRIPOD share --mem 300M -- echo A$((1+1)); exit\n");
@@ -222,7 +226,8 @@ fn the_line_about_the_wait_goes_when_the_command_starts() {
 
 #[test]
 fn a_command_that_reads_keys_is_not_paused() {
-    let (machine, terminal) = (Machine::new(), Terminal::new());
+    let machine = Machine::new();
+    let terminal = Terminal::new();
     let _older = machine.hold("--mem 200M");
     let mut bash = shell(&machine, &terminal);
     let hog = crate::harness::hog();

@@ -61,7 +61,8 @@ fn a_caller_in_a_container_is_bound_by_its_limit_and_by_the_budget_of_the_machin
     if !can_mount(&machine) {
         return;
     }
-    let (large, small) = (container(&machine, "large", 1000), container(&machine, "small", 200));
+    let large = container(&machine, "large", 1000);
+    let small = container(&machine, "small", 200);
     let start = |mounts, options| {
         Caller::start(with_mounts(&machine, mounts, &machine.command(options, HOLD)))
     };

@@ -19,7 +19,8 @@ fn users_share_the_budget_and_do_not_see_each_others_commands() {
     fs::create_dir(machine.bench.ledger()).unwrap();
     fs::set_permissions(machine.bench.ledger(), Permissions::from_mode(0o777)).unwrap();
     // The build directory may be closed to others.
-    let (program, copy) = (env!("CARGO_BIN_EXE_tripod"), machine.bench.path().join("tripod"));
+    let program = env!("CARGO_BIN_EXE_tripod");
+    let copy = machine.bench.path().join("tripod");
     if fs::hard_link(program, &copy).is_err() {
         assert!(
             std::process::Command::new("cp").arg(program).arg(&copy).status().unwrap().success()

@@ -19,7 +19,8 @@ fn sample() -> (Vec<u8>, Vec<Vec<(usize, f64)>>) {
     let mut writer = BlockWriter::new();
     let mut expected = Vec::new();
     for (number, shape) in shapes.iter().enumerate() {
-        let (mut presence, mut values) = (Presence::default(), Vec::new());
+        let mut presence = Presence::default();
+        let mut values = Vec::new();
         for row in 0..rows {
             presence.push(shape(row).is_some());
             values.extend(shape(row));

@@ -217,7 +217,8 @@ fn mean(values: &[f64]) -> f64 {
 
 /// The variance by Welford's method.
 fn variance(values: &[f64]) -> f64 {
-    let (mut mean, mut squares) = (values[0], 0.0);
+    let mut mean = values[0];
+    let mut squares = 0.0;
     for (place, value) in values.iter().enumerate().skip(1) {
         let delta = value - mean;
         mean += delta / (place + 1) as f64;

@@ -109,7 +109,8 @@ impl Evaluation<'_> {
         if grid.is_moment() {
             let value = |series: &Series| series.points[0].value;
             matrix.sort_by(|a, b| {
-                let (a, b) = (value(a), value(b));
+                let a = value(a);
+                let b = value(b);
                 let ascending = a.partial_cmp(&b).unwrap_or(std::cmp::Ordering::Equal);
                 let order = if descending { ascending.reverse() } else { ascending };
                 a.is_nan().cmp(&b.is_nan()).then(order)

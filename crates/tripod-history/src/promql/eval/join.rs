@@ -55,7 +55,8 @@ impl Groups {
             });
             groups.collect()
         };
-        let (lhs, rhs) = (groups_of(lhs), groups_of(rhs));
+        let lhs = groups_of(lhs);
+        let rhs = groups_of(rhs);
         Self { lhs, rhs, count: by_labels.len() }
     }
 }
@@ -72,11 +73,14 @@ impl Evaluation<'_> {
         let lhs = self.vector(lhs, grid)?;
         let rhs = self.vector(rhs, grid)?;
         let groups = Groups::new(matching, &lhs, &rhs);
-        let (mut left, mut right) = (Steps::new(&lhs), Steps::new(&rhs));
-        let (mut left_places, mut right_places) = (Places::new(&lhs), Places::new(&rhs));
+        let mut left = Steps::new(&lhs);
+        let mut right = Steps::new(&rhs);
+        let mut left_places = Places::new(&lhs);
+        let mut right_places = Places::new(&rhs);
         let mut builder = Builder::default();
         for time_ms in grid.times() {
-            let (left, right) = (left.at(time_ms), right.at(time_ms));
+            let left = left.at(time_ms);
+            let right = right.at(time_ms);
             let occupied = |present: &[Present], group_of: &[usize]| {
                 let mut occupied = vec![false; groups.count];
                 present.iter().for_each(|present| occupied[group_of[present.series]] = true);
@@ -113,11 +117,13 @@ impl Evaluation<'_> {
         let left = Side { matrix: lhs, group_of: left_groups };
         let right = Side { matrix: rhs, group_of: right_groups };
         let (many, one) = if swapped { (right, left) } else { (left, right) };
-        let (mut many_steps, mut one_steps) = (Steps::new(&many.matrix), Steps::new(&one.matrix));
+        let mut many_steps = Steps::new(&many.matrix);
+        let mut one_steps = Steps::new(&one.matrix);
         let mut joined = Joined { plan, many: &many, one: &one, swapped, places: HashMap::new() };
         let mut builder = Builder::default();
         for time_ms in grid.times() {
-            let (many, one) = (many_steps.at(time_ms), one_steps.at(time_ms));
+            let many = many_steps.at(time_ms);
+            let one = one_steps.at(time_ms);
             if !many.is_empty() && !one.is_empty() {
                 let one = joined.by_group(one, count)?;
                 joined.moment(time_ms, many, &one, &mut builder)?;

@@ -45,7 +45,8 @@ impl Evaluation<'_> {
             self.read(selector, lookback_ms, hint_ms, grid)?
         {
             self.check_stop()?;
-            let (mut points, mut past) = (Vec::new(), 0);
+            let mut points = Vec::new();
+            let mut past = 0;
             for time_ms in grid.times() {
                 let moment_ms = self.moment_of(selector.when, time_ms);
                 past += raw[past..].iter().take_while(|point| point.time_ms <= moment_ms).count();
@@ -103,9 +104,11 @@ impl Evaluation<'_> {
         let windows = self.windows(range, grid)?;
         // With `@`, the window is the same at every step, so its value is computed once.
         let fixed = windows.when.at.is_some() && function != RangeFunction::PredictLinear;
-        let (mut matrix, mut arguments) = (Matrix::new(), Vec::with_capacity(scalars.len()));
+        let mut matrix = Matrix::new();
+        let mut arguments = Vec::with_capacity(scalars.len());
         for series in &windows.series {
-            let (mut points, mut before) = (Vec::new(), None);
+            let mut points = Vec::new();
+            let mut before = None;
             self.each_window(&windows, series, grid, |step, window| {
                 arguments.clear();
                 arguments.extend(scalars.iter().map(|values| values[step]));
@@ -160,7 +163,8 @@ impl Evaluation<'_> {
         mut visit: impl FnMut(usize, Window<'_>) -> Result<(), QueryError>,
     ) -> Result<(), QueryError> {
         let points = &series.points;
-        let (mut begin, mut end) = (0, 0);
+        let mut begin = 0;
+        let mut end = 0;
         for (step, now_ms) in grid.times().enumerate() {
             self.check_stop()?;
             let end_ms = self.moment_of(windows.when, now_ms);

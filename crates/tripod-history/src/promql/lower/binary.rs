@@ -68,7 +68,8 @@ impl Lower {
             }
             _ => Cardinality::OneToOne,
         };
-        let (operator, returns_bool) = (operator(binary)?, binary.return_bool());
+        let operator = operator(binary)?;
+        let returns_bool = binary.return_bool();
         Ok(Vector::Join(Join { operator, returns_bool, lhs, rhs, matching, cardinality }))
     }
 }

@@ -122,7 +122,8 @@ fn unknown(name: &str) -> QueryError {
 ///
 /// A second condition on the same label removes it, as in Prometheus.
 fn expected_labels(selector: &Selector) -> Labels {
-    let (mut labels, mut seen) = (BTreeMap::new(), BTreeSet::new());
+    let mut labels = BTreeMap::new();
+    let mut seen = BTreeSet::new();
     for matcher in selector.matchers.iter().filter(|matcher| matcher.name() != NAME_LABEL) {
         match matcher.equal_value() {
             Some(value) if seen.insert(matcher.name()) => labels.insert(matcher.name(), value),

@@ -92,7 +92,8 @@ fn slots_of_series_that_are_gone_are_used_again() {
 /// As in PromQL: after a decrease, the new value counts from 0.
 fn increase(points: &[(i64, f64)]) -> f64 {
     let grown = |pair: &[(i64, f64)]| {
-        let (before, after) = (pair[0].1, pair[1].1);
+        let before = pair[0].1;
+        let after = pair[1].1;
         if after < before { after } else { after - before }
     };
     points.windows(2).map(grown).sum()
@@ -103,7 +104,8 @@ proptest! {
     fn growth_and_resets_between_interval_ends_are_what_they_were(
         steps in prop::collection::vec((1_i64..9, 0_u32..20), 2..200),
     ) {
-        let (mut time, mut value) = (0, 0.0);
+        let mut time = 0;
+        let mut value = 0.0;
         let points: Vec<_> = steps
             .iter()
             .map(|(step, grow)| {

@@ -51,8 +51,10 @@ fn the_newest_time_is_known_after_the_rows_have_left() {
 #[test]
 fn a_retired_series_ends_with_a_marker_and_its_id_means_nothing() {
     let mut recording = Recording::default();
-    let (a, b) = (labels("a"), labels("b"));
-    let (a, b) = (recording.column(a, ColumnKind::Gauge), recording.column(b, ColumnKind::Gauge));
+    let a = labels("a");
+    let b = labels("b");
+    let a = recording.column(a, ColumnKind::Gauge);
+    let b = recording.column(b, ColumnKind::Gauge);
     recording.append(1000, &[(a, 1.0), (b, 1.0)], LIMIT).expect("a tick");
     assert!(recording.retire(a, 1000));
     assert!(!recording.retire(a, 1000));
@@ -66,8 +68,10 @@ fn a_retired_series_ends_with_a_marker_and_its_id_means_nothing() {
 #[test]
 fn a_marker_and_a_tick_of_the_same_time_are_one_row() {
     let mut recording = Recording::default();
-    let (a, b) = (labels("a"), labels("b"));
-    let (a, b) = (recording.column(a, ColumnKind::Gauge), recording.column(b, ColumnKind::Gauge));
+    let a = labels("a");
+    let b = labels("b");
+    let a = recording.column(a, ColumnKind::Gauge);
+    let b = recording.column(b, ColumnKind::Gauge);
     recording.append(1000, &[(a, 1.0), (b, 1.0)], LIMIT).expect("a tick");
     recording.retire(a, 2000);
     recording.append(2000, &[(b, 2.0)], LIMIT).expect("a tick");
@@ -78,8 +82,10 @@ fn a_marker_and_a_tick_of_the_same_time_are_one_row() {
 #[test]
 fn a_marker_ahead_of_time_does_not_keep_ticks_away() {
     let mut recording = Recording::default();
-    let (a, b) = (labels("a"), labels("b"));
-    let (a, b) = (recording.column(a, ColumnKind::Gauge), recording.column(b, ColumnKind::Gauge));
+    let a = labels("a");
+    let b = labels("b");
+    let a = recording.column(a, ColumnKind::Gauge);
+    let b = recording.column(b, ColumnKind::Gauge);
     recording.append(1000, &[(a, 1.0), (b, 1.0)], LIMIT).expect("a tick");
     recording.retire(a, 9000);
     recording.append(2000, &[(b, 2.0)], LIMIT).expect("a tick");

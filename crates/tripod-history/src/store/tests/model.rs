@@ -134,7 +134,8 @@ proptest! {
 /// As in PromQL: after a decrease, the new value counts from 0.
 fn increase(points: &[(i64, f64)]) -> f64 {
     let grown = |pair: &[(i64, f64)]| {
-        let (before, after) = (pair[0].1, pair[1].1);
+        let before = pair[0].1;
+        let after = pair[1].1;
         if after < before { after } else { after - before }
     };
     points.windows(2).map(grown).sum()
@@ -150,7 +151,9 @@ proptest! {
     ) {
         let disk = Arc::new(SimDisk::default());
         let (mut store, _) = open(&disk, small(), 0);
-        let (mut now_ms, mut value, mut all) = (0, 0.0, Vec::new());
+        let mut now_ms = 0;
+        let mut value = 0.0;
+        let mut all = Vec::new();
         for (step, grow, event) in ticks {
             now_ms += step;
             value = if grow == 0 { 1.0 } else { value + f64::from(grow) };

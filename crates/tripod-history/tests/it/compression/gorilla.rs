@@ -33,7 +33,8 @@ fn values(points: &[(i64, f64)]) -> u64 {
             bits += 1;
             continue;
         }
-        let (leading, trailing) = (changed.leading_zeros().min(31), changed.trailing_zeros());
+        let leading = changed.leading_zeros().min(31);
+        let trailing = changed.trailing_zeros();
         match window {
             Some((front, back)) if leading >= front && trailing >= back => {
                 bits += 2 + u64::from(64 - front - back);

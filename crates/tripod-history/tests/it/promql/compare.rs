@@ -40,7 +40,8 @@ impl Answer {
     pub(crate) fn from_json(data: &Value) -> Self {
         let kind = data["resultType"].as_str().expect("a type").to_owned();
         let result = &data["result"];
-        let (mut series, mut text) = (Vec::new(), None);
+        let mut series = Vec::new();
+        let mut text = None;
         match &*kind {
             "scalar" => series.push((Labels::default(), vec![point(result)])),
             "string" => text = result[1].as_str().map(str::to_owned),
@@ -65,7 +66,8 @@ impl Answer {
 
     fn from_value(value: &QueryValue) -> Self {
         let kind = value.kind().to_owned();
-        let (mut series, mut text) = (Vec::new(), None);
+        let mut series = Vec::new();
+        let mut text = None;
         match value.clone() {
             QueryValue::Scalar(point) => series.push((Labels::default(), vec![point])),
             QueryValue::String { value, .. } => text = Some(value),
@@ -136,7 +138,8 @@ fn series_difference(ours: &Answer, theirs: &Answer, tolerance: Tolerance) -> Op
         assert_eq!(map.len(), answer.series.len(), "two series with the same labels: {answer:?}");
         map
     };
-    let (ours, theirs) = (by_labels(ours), by_labels(theirs));
+    let ours = by_labels(ours);
+    let theirs = by_labels(theirs);
     for labels in ours.keys().chain(theirs.keys()) {
         match (ours.get(labels), theirs.get(labels)) {
             (Some(ours), Some(theirs)) => {

@@ -284,7 +284,8 @@ impl Grammar {
             2 => {
                 // With `@` and constants, the parameter is a plain number, because Prometheus 2.42
                 // does not evaluate it correctly otherwise.
-                let (quantile, of) = (self.scalar(1), self.vector(depth));
+                let quantile = self.scalar(1);
+                let of = self.vector(depth);
                 let constant = of.contains('@') || of.contains("vector(");
                 let plain = !quantile.contains('@') && !constant;
                 let quantile = if plain { quantile } else { "0.7".to_owned() };
@@ -325,12 +326,14 @@ impl Grammar {
         let (lhs, matching, rhs) = pairs[self.random.below(pairs.len() as u64) as usize];
         match self.random.below(4) {
             0 => {
-                let (lhs, rhs) = (self.vector(depth), self.vector(depth));
+                let lhs = self.vector(depth);
+                let rhs = self.vector(depth);
                 format!("({lhs}) {operator} {matching} ({rhs})")
             }
             1 => {
                 let range = self.random.pick(&DURATIONS);
-                let (f, g) = (self.random.pick(&OVER_TIME), self.random.pick(&OVER_TIME));
+                let f = self.random.pick(&OVER_TIME);
+                let g = self.random.pick(&OVER_TIME);
                 if lhs.contains('(') {
                     return format!("({lhs}) {operator} {matching} ({rhs})");
                 }
@@ -430,9 +433,10 @@ impl Grammar {
 /// similar functions differently, and Prometheus adds in the order of a hash map.
 fn tamed(text: String) -> String {
     let has = |any: &[&str]| any.iter().any(|part| text.contains(part));
-    let (inexact, large) =
-        (has(&["atan", "tan(", "scalar(", "rate", "deriv"]), has(&["^", "exp(", "sinh(", "cosh("]));
-    let (variance, quotient) = (has(&["std"]), has(&[" / "]));
+    let inexact = has(&["atan", "tan(", "scalar(", "rate", "deriv"]);
+    let large = has(&["^", "exp(", "sinh(", "cosh("]);
+    let variance = has(&["std"]);
+    let quotient = has(&[" / "]);
     let mut text = text;
     if inexact || large || quotient {
         text = text.replace(" % ", " - ");

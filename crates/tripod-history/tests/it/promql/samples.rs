@@ -93,7 +93,8 @@ fn sampled(
 fn times(random: &mut Random, jitter_ms: u64) -> Vec<(i64, bool)> {
     let begin = if random.chance(20) { random.below(80) as i64 } else { 0 };
     let end = SPAN_MS / INTERVAL_MS - if random.chance(20) { random.below(80) as i64 } else { 0 };
-    let (mut times, mut gap) = (Vec::new(), 0);
+    let mut times = Vec::new();
+    let mut gap = 0;
     for place in begin..end {
         if gap > 0 {
             gap -= 1;

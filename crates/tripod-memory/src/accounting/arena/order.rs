@@ -57,7 +57,8 @@ impl Order {
         // It becomes the parent of the first node with a lower priority, and splits the subtree below.
         let (place, mut at) = self.seek(key, |at| priority(at) < priority(region));
         self.put(place, region);
-        let (mut before, mut after) = (Link::Left(region), Link::Right(region));
+        let mut before = Link::Left(region);
+        let mut after = Link::Right(region);
         while at != NONE {
             let Node { left, right, .. } = self.nodes[at as usize];
             if self.key(at) < key {
@@ -92,7 +93,8 @@ impl Order {
 
     /// The first key of `rank` or a higher one.
     pub(super) fn first_from(&self, rank: u8) -> Option<Key> {
-        let (mut at, mut first) = (self.root, None);
+        let mut at = self.root;
+        let mut first = None;
         while at != NONE {
             let key = self.key(at);
             if key.0 >= rank {
@@ -113,7 +115,8 @@ impl Order {
     /// Descends from the root towards `key` until `is_there` holds or the path ends. Returns that position and the
     /// node there.
     fn seek(&self, key: Key, is_there: impl Fn(u32) -> bool) -> (Link, u32) {
-        let (mut place, mut at) = (Link::Root, self.root);
+        let mut place = Link::Root;
+        let mut at = self.root;
         while at != NONE && !is_there(at) {
             let Node { left, right, .. } = self.nodes[at as usize];
             (place, at) =
@@ -158,7 +161,9 @@ mod tests {
     #[cfg_attr(miri, ignore = "nothing unsafe here, and slow")]
     fn it_is_a_set_in_order_and_not_deep() {
         const REGIONS: u32 = 5000;
-        let (mut order, mut model, mut random) = (Order::new(), BTreeSet::new(), Random(42));
+        let mut order = Order::new();
+        let mut model = BTreeSet::new();
+        let mut random = Random(42);
         let mut keys: Vec<Option<Key>> = vec![None; REGIONS as usize];
         assert!(order.make_room(REGIONS));
         for step in 0..100_000_u64 {

@@ -274,7 +274,8 @@ impl Pair {
     }
 
     fn left(&mut self, leaving: Leaving) {
-        let (id, bytes) = (leaving.region.0, leaving.len_bytes as u64);
+        let id = leaving.region.0;
+        let bytes = leaving.len_bytes as u64;
         self.model.set(&leaving, Span::Vacant);
         let left = self.arena.left(leaving);
         assert_eq!(left.bytes, bytes);

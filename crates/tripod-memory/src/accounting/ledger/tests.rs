@@ -112,7 +112,9 @@ proptest! {
             let there = held.iter().filter(|it| it.0.counts_at(at) && path(it.1).any(|step| step == at));
             there.map(|it| it.2).sum::<u64>()
         };
-        let (mut ledger, mut limits, mut held) = (ledger(), LIMITS, Vec::new());
+        let mut ledger = ledger();
+        let mut limits = LIMITS;
+        let mut held = Vec::new();
         for (step, node, bytes) in steps {
             match step {
                 0..3 => {

@@ -78,7 +78,8 @@ fn a_newcomer_that_waits_at_a_child_can_let_the_siblings_on() {
     let mut world = World::new();
     world.holds(ROOT, 65);
     world.holds(A, 10);
-    let (stopped_by_root, sibling) = (world.waits(A, 50, 0), world.waits(B, 10, 0));
+    let stopped_by_root = world.waits(A, 50, 0);
+    let sibling = world.waits(B, 10, 0);
     world.waits(A, 60, 1);
     assert_eq!([stopped_by_root, sibling].map(|it| world.poll(it)), [false, true]);
 }

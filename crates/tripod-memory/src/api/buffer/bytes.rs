@@ -25,7 +25,8 @@ impl Buffer {
     /// ```
     /// # use tripod_memory::MemoryManager;
     /// let memory = MemoryManager::builder().build()?;
-    /// let (key, record) = (memory.acquire(65_536)?, memory.acquire(65_536)?);
+    /// let key = memory.acquire(65_536)?;
+    /// let record = memory.acquire(65_536)?;
     ///
     /// let key = key.slice_or_copy(..16, 4);
     /// assert_eq!((key.len(), memory.stats().used_bytes), (16, 65_536));

@@ -103,7 +103,8 @@ fn an_acquire_reclaims_memory_cached_by_other_threads() {
     let budget = 20 * 4096;
     let builder = MemoryManager::builder().budget_bytes(budget).background_collection(false);
     let memory = builder.size_classes([4096, budget as usize]).unwrap().build().unwrap();
-    let (cached, called_back) = (Barrier::new(2), Barrier::new(2));
+    let cached = Barrier::new(2);
+    let called_back = Barrier::new(2);
     thread::scope(|scope| {
         scope.spawn(|| {
             let mut held = [(); 20].map(|()| memory.acquire(4096).unwrap());

@@ -90,7 +90,8 @@ impl<A> CountingAllocator<A> {
 /// The layout of `size` bytes with a tag, and the alignment of `layout`; `None` if that is more than an allocation can be.
 #[inline]
 fn with_tag(size: usize, layout: Layout) -> Option<Layout> {
-    let (size, align) = (size + TAG_BYTES, layout.align());
+    let size = size + TAG_BYTES;
+    let align = layout.align();
     // SAFETY: the alignment is that of a layout, and the size rounded up to it is at most `isize::MAX`.
     (size <= isize::MAX as usize + 1 - align)
         .then(|| unsafe { Layout::from_size_align_unchecked(size, align) })

@@ -200,7 +200,8 @@ impl ChargedAccount for Followed {
     fn catch_up(&self) {
         // Two threads at once would each add the missing bytes.
         let Some(_guard) = self.lock.try_lock() else { return };
-        let (wanted, held) = (self.account.bytes(), self.reservation.bytes());
+        let wanted = self.account.bytes();
+        let held = self.reservation.bytes();
         if wanted < held {
             self.reservation.shrink(held - wanted);
         } else {

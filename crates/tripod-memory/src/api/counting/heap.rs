@@ -15,14 +15,14 @@ pub use self::load::{HeapLoad, Load, outside_bytes};
 pub use self::room::{GroupRoom, Margin};
 pub use super::brake::{note_async_thread, waiting_threads};
 pub use super::outside::{allocated_outside_bytes, take_freed_outside_bytes};
-use super::table::Table;
+use super::table::ChunkedArray;
 use super::tally::not_negative;
 use super::{STATIC, UNCOUNTED, thread};
 
 /// Threads report, and budgets are charged, in steps of this size.
 pub const STEP_BYTES: u64 = 64 << 10;
 
-static ACCOUNTS: Table<Slot> = Table::new();
+static ACCOUNTS: ChunkedArray<Slot> = ChunkedArray::new();
 static FREE: Mutex<FreeList> = Mutex::new(FreeList { first: UNCOUNTED, used: 0 });
 
 #[derive(Default)]
@@ -90,8 +90,8 @@ pub(super) fn add(tag: u32, bytes: i64, high_bytes: i64) {
 impl Account {
     /// Its bytes, and its parts of the [`CommonSums`].
     fn figures(&self) -> [i64; 4] {
-        let (bytes, reserved_bytes) =
-            (self.bytes.max(0), self.covered_bytes.max(self.expected_bytes));
+        let bytes = self.bytes.max(0);
+        let reserved_bytes = self.covered_bytes.max(self.expected_bytes);
         [
             self.bytes,
             (bytes - reserved_bytes).max(0),

@@ -5,9 +5,9 @@ use std::sync::OnceLock;
 /// The length of the first chunk. Each further one is twice as long.
 const FIRST_LEN: u64 = 16;
 
-pub(super) struct Table<T>([OnceLock<Box<[T]>>; 29]);
+pub(super) struct ChunkedArray<T>([OnceLock<Box<[T]>>; 29]);
 
-impl<T: Default> Table<T> {
+impl<T: Default> ChunkedArray<T> {
     pub(super) const fn new() -> Self {
         Self([const { OnceLock::new() }; 29])
     }

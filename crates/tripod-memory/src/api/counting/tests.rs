@@ -274,7 +274,8 @@ fn the_memory_of_a_task_counts_until_any_thread_frees_it() {
 fn a_static_account_within_a_task_takes_the_memory_and_the_task_comes_back_after_a_panic() {
     static ACCOUNT: AllocationAccount = AllocationAccount::new("within");
     let total = Arc::new(HeapTotal::default());
-    let (outer, inner) = (HeapAccount::open(&total), HeapAccount::open(&total));
+    let outer = HeapAccount::open(&total);
+    let inner = HeapAccount::open(&total);
     let _pieces = outer.count(|| {
         let scope = ACCOUNT.enter();
         let mut first = Piece::new(layout(10, 1));
@@ -289,7 +290,8 @@ fn a_static_account_within_a_task_takes_the_memory_and_the_task_comes_back_after
 #[test]
 fn tasks_that_pass_memory_to_each_other_leave_nothing_behind() {
     const STEPS: usize = if cfg!(miri) { 8 } else { 2000 };
-    let (total, passed) = (Arc::new(HeapTotal::default()), std::sync::Mutex::new(None::<Piece>));
+    let total = Arc::new(HeapTotal::default());
+    let passed = std::sync::Mutex::new(None::<Piece>);
     std::thread::scope(|threads| {
         let pass = || {
             for step in 0..STEPS {

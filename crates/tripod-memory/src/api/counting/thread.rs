@@ -220,7 +220,8 @@ impl Sums {
     #[cold]
     #[inline(never)]
     fn flush_task(&self) {
-        let (bytes, high_bytes) = (self.task_bytes.take(), self.task_high_bytes.take());
+        let bytes = self.task_bytes.take();
+        let high_bytes = self.task_high_bytes.take();
         if (bytes, high_bytes) != (0, 0) {
             heap::add(self.task_tag.get(), bytes, high_bytes);
             pages::note_turnover(bytes.unsigned_abs());

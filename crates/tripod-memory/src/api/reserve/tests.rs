@@ -20,7 +20,8 @@ fn a_reservation_outlives_its_manager() {
 #[test]
 fn a_reservation_of_no_bytes_outlives_its_manager() {
     let memory = manager();
-    let (granted, shrunk) = (memory.try_reserve(0).unwrap(), memory.try_reserve(600).unwrap());
+    let granted = memory.try_reserve(0).unwrap();
+    let shrunk = memory.try_reserve(600).unwrap();
     let moved = memory.try_reserve(100).unwrap();
     drop(memory);
     assert_eq!((shrunk.shrink(700), moved.move_to(&granted, 200)), (600, 100));

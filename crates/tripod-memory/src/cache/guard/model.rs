@@ -31,7 +31,8 @@ struct Guarded {
 
 impl Guarded {
     fn new() -> Arc<Self> {
-        let (kept, given_up) = (UnsafeCell::new(0), Mutex::new(0));
+        let kept = UnsafeCell::new(0);
+        let given_up = Mutex::new(0);
         Arc::new(Self { guard: Guard::new(), kept, given_up })
     }
 

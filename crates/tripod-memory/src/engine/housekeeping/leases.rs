@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use crate::api::buffer::Buffer;
 use crate::engine::collector;
 
+use self::table::LeaseTable;
 pub(crate) use self::table::Refusal;
-use self::table::Table;
 
 /// How late the background collector may run, so that it handles many leases at once.
 const LATE: Duration = Duration::from_millis(20);
@@ -53,7 +53,7 @@ pub(crate) struct Leases {
 
 #[derive(Debug)]
 pub(crate) struct State {
-    pub(crate) table: Table<Buffer>,
+    pub(crate) table: LeaseTable<Buffer>,
     /// When the background collector runs next, if it is used.
     comes_by: Option<Instant>,
     is_in_background: bool,
@@ -74,7 +74,7 @@ impl State {
 impl Leases {
     pub(crate) fn new() -> Self {
         static NEXT: AtomicU32 = AtomicU32::new(0);
-        let table = Table::new(NEXT.fetch_add(1, Ordering::Relaxed));
+        let table = LeaseTable::new(NEXT.fetch_add(1, Ordering::Relaxed));
         Self {
             state: Mutex::new(State { table, comes_by: None, is_in_background: false }),
             leaving: AtomicU64::new(0),

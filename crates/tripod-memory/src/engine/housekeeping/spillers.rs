@@ -317,7 +317,8 @@ mod tests {
             bytes: u64,
             then: impl Fn() + Send + Sync + 'static,
         ) -> Arc<Holder> {
-            let (bytes, log) = (AtomicU64::new(bytes), self.log.clone());
+            let bytes = AtomicU64::new(bytes);
+            let log = self.log.clone();
             Arc::new(Holder { name, bytes, log, then: Box::new(then) })
         }
 
@@ -345,7 +346,8 @@ mod tests {
     #[test]
     fn only_spillers_whose_memory_would_help_are_called() {
         let fixture = Fixture::default();
-        let (here, there) = (fixture.holder("here", 100), fixture.holder("there", 900));
+        let here = fixture.holder("here", 100);
+        let there = fixture.holder("there", 900);
         let _kept = [
             fixture.spillers.register((3, None), &here),
             fixture.spillers.register((7, None), &there),
@@ -370,8 +372,9 @@ mod tests {
     #[test]
     fn unregistered_and_dropped_spillers_are_not_called() {
         let fixture = Fixture::default();
-        let (left, gone, there) =
-            (fixture.holder("left", 30), fixture.holder("gone", 20), fixture.holder("there", 10));
+        let left = fixture.holder("left", 30);
+        let gone = fixture.holder("gone", 20);
+        let there = fixture.holder("there", 10);
         let registration = fixture.spillers.register((0, None), &left);
         let _kept = [&gone, &there].map(|holder| fixture.spillers.register((0, None), holder));
         drop(registration);
@@ -410,7 +413,8 @@ mod tests {
     #[test]
     fn a_spiller_may_use_the_list_while_it_spills() {
         let fixture = Fixture::default();
-        let (spillers, own) = (fixture.spillers.clone(), Arc::new(OnceLock::new()));
+        let spillers = fixture.spillers.clone();
+        let own = Arc::new(OnceLock::new());
         let own_inside = own.clone();
         let extra = fixture.holder("extra", 1);
         let extra_inside = extra.clone();

@@ -13,7 +13,7 @@ const PARTS: usize = 16;
 
 /// Buffers by the address of their slot, reservations by a number.
 #[derive(Debug, Default)]
-pub(super) struct Table {
+pub(super) struct LeakTable {
     buffers: [Mutex<Notes<usize>>; PARTS],
     reservations: Mutex<Notes<u64>>,
     next_reservation: AtomicU64,
@@ -45,7 +45,7 @@ fn remove<K: Hash + Eq>(notes: &mut Notes<K>, key: K) {
     }
 }
 
-impl Table {
+impl LeakTable {
     fn part(&self, slot: usize) -> MutexGuard<'_, Notes<usize>> {
         // Slots are at least 16 bytes apart, often pages.
         lock(&self.buffers[(slot >> 4 ^ slot >> 12 ^ slot >> 21) % PARTS])

@@ -17,7 +17,8 @@ fn check_cached(memory: &MemoryManager) {
 
 #[test]
 fn two_managers_on_one_thread_keep_their_buffers_apart() {
-    let (one, other) = (manager(), manager());
+    let one = manager();
+    let other = manager();
     let held = [one.acquire(64).unwrap(), other.acquire(64).unwrap()];
     let [first, second] = held.each_ref().map(|buffer| buffer.as_ptr().addr());
     drop(held);

@@ -7,7 +7,8 @@ use crate::random::Random;
 fn stripe(data: usize, parity: usize, random: &mut Random) -> Stripe {
     let random = |_| std::array::from_fn(|_| random.below(256) as u8);
     let shape = Shape { data, parity };
-    let (mut blocks, lost) = ((0..data).map(random).collect::<Vec<Block>>(), Members::default());
+    let mut blocks = (0..data).map(random).collect::<Vec<Block>>();
+    let lost = Members::default();
     blocks.extend(parity_of(&blocks).into_iter().take(parity));
     let mut stripe = Stripe { shape, checksums: Vec::new(), blocks, lost };
     certify(&mut stripe);
@@ -15,7 +16,8 @@ fn stripe(data: usize, parity: usize, random: &mut Random) -> Stripe {
 }
 
 fn parity_of(data: &[Block]) -> [Block; 2] {
-    let (mut p, mut q) = ([0; BLOCK_BYTES], [0; BLOCK_BYTES]);
+    let mut p = [0; BLOCK_BYTES];
+    let mut q = [0; BLOCK_BYTES];
     parity::encode(&data.iter().collect::<Vec<_>>(), &mut p, &mut q);
     [p, q]
 }
@@ -47,7 +49,8 @@ fn check(damage: impl FnOnce(&mut [Block]), damaged: &[usize], left: &[usize]) {
 }
 
 fn outcome(damaged: u64, left: u64) -> Outcome {
-    let (damaged, left) = (Members(damaged), Members(left));
+    let damaged = Members(damaged);
+    let left = Members(left);
     Outcome { damaged, repaired: damaged.without(left), left }
 }
 
@@ -146,7 +149,8 @@ fn blocks_that_changed_places_with_their_sums_are_found() {
     for is_one_left in [false, true] {
         let mut stripe = stripe(16, 2, &mut Random(12));
         let whole = stripe.blocks.clone();
-        let (three, nine) = (stripe.checksums[3].copies, stripe.checksums[9].copies);
+        let three = stripe.checksums[3].copies;
+        let nine = stripe.checksums[9].copies;
         stripe.blocks.swap(3, 9);
         (stripe.checksums[3].copies, stripe.checksums[9].copies) = (nine, three);
         if is_one_left {

@@ -64,7 +64,9 @@ fn known_answers_come_out_both_ways() {
         let mut nonce = [0; 32];
         let own = bytes(answer.nonce);
         nonce[..own.len()].copy_from_slice(&own);
-        let (bound, text, sealed) = (bytes(answer.bound), bytes(answer.text), bytes(answer.sealed));
+        let bound = bytes(answer.bound);
+        let text = bytes(answer.text);
+        let sealed = bytes(answer.sealed);
 
         let mut in_place = text.clone();
         let tag = real::encrypt_in_place(suite, &key, &nonce, &bound, &mut in_place);
@@ -104,7 +106,8 @@ fn zeroes_show_no_pattern_and_nonces_change_the_ciphertext() {
 fn each_flipped_bit_is_refused() {
     for suite in [Suite::Aegis256X4, Suite::Aes256Gcm] {
         let key = [7; 32];
-        let (mut sealed, bound) = (vec![3; 100], *b"bound");
+        let mut sealed = vec![3; 100];
+        let bound = *b"bound";
         let tag = seal_in_place(suite, &key, Nonce(1), &bound, &mut sealed);
         let open = |key: &Key, number, tag: &Tag, bound: &[u8], sealed: &[u8]| {
             open(suite, key, (number, tag), bound, sealed, &mut vec![0; sealed.len()])

@@ -131,7 +131,8 @@ impl Chunks {
         plaintext: &[u8],
         mut body: &mut [u8],
     ) -> Result<(), SealError> {
-        let (key, last) = (self.key()?, count(plaintext.len()) - 1);
+        let key = self.key()?;
+        let last = count(plaintext.len()) - 1;
         for index in 0..=last {
             let plain = &plaintext[index * CHUNK_BYTES..];
             let plain = &plain[..plain.len().min(CHUNK_BYTES)];

@@ -161,7 +161,8 @@ fn wrap(
     let (ciphertext, wrapped) = rest.split_first_chunk_mut().expect("it is longer");
     let shared = x_wing::encapsulate(recipient.public(), ciphertext)?;
     let (wrapped, tag) = wrapped.split_at_mut(32);
-    let (wrapping, key) = (wrapping(&shared)?, key.expose());
+    let wrapping = wrapping(&shared)?;
+    let key = key.expose();
     let seal = || wrapping.seal_out_of_place_scatter(once(), Aad::empty(), key, wrapped, &[], tag);
     Ok(without_residue::<STACK_BYTES, _>(seal)?)
 }

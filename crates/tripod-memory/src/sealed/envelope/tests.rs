@@ -77,7 +77,8 @@ fn every_length_round_trips() {
 #[test]
 fn a_writer_and_an_export_create_equal_envelopes() {
     let memory = MemoryManager::builder().build().unwrap();
-    let (identity, signer) = (Identity::generate().unwrap(), Signer::generate().unwrap());
+    let identity = Identity::generate().unwrap();
+    let signer = Signer::generate().unwrap();
     let sealer = Sealer::new([identity.recipient()]).unwrap().signed_by(&signer);
     let opener = Opener::new([identity]).expecting(signer.verifier());
     let mut random = Random(0xe5);
@@ -211,7 +212,8 @@ fn chunks_cannot_be_moved() {
 #[test]
 fn parts_of_two_envelopes_cannot_be_combined() {
     let memory = MemoryManager::builder().build().unwrap();
-    let (ours, theirs) = (Identity::generate().unwrap(), Identity::generate().unwrap());
+    let ours = Identity::generate().unwrap();
+    let theirs = Identity::generate().unwrap();
     let sealer = Sealer::new([ours.recipient()]).unwrap();
     let one = sealer.export(&[1; 200], memory.root()).unwrap();
     let two = sealer.export(&[2; 200], memory.root()).unwrap();

@@ -135,7 +135,8 @@ impl MlKem768 {
         shared: &mut [u8; 32],
     ) -> Result<(), CryptoError> {
         let context = self.context()?;
-        let (mut ciphertext_len, mut shared_len) = (ciphertext.len(), shared.len());
+        let mut ciphertext_len = ciphertext.len();
+        let mut shared_len = shared.len();
         // SAFETY: both arrays have the lengths that are passed.
         done(unsafe {
             sys::EVP_PKEY_encapsulate(

@@ -149,7 +149,8 @@ impl Keyring {
     /// # Examples
     /// ```
     /// # use tripod_memory::sealed::Keyring;
-    /// let (mut mine, old) = (Keyring::generate(7)?, Keyring::generate(5)?);
+    /// let mut mine = Keyring::generate(7)?;
+    /// let old = Keyring::generate(5)?;
     /// assert_eq!((mine.merge(&old)?, mine.merge(&old)?), (1, 0));
     /// assert_eq!(mine.newest().created_s, 7);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -351,7 +352,8 @@ impl Header {
         records: &mut [u8],
     ) -> Result<[u8; TAG_BYTES], CryptoError> {
         let Some(key) = key else { return self.checksum(records) };
-        let (cipher, header) = (cipher(key)?, Aad::from(&self.0));
+        let cipher = cipher(key)?;
+        let header = Aad::from(&self.0);
         let seal = || cipher.seal_in_place_separate_tag(once(), header, records);
         let tag = without_residue::<STACK_BYTES, _>(seal)?;
         Ok(tag.as_ref().try_into().expect("a tag has 16 bytes"))
@@ -365,7 +367,8 @@ impl Header {
         password: &Password,
         kdf_params: KdfParams,
     ) -> Result<Secret<RECORDS_BYTES_MAX>, KeyFileError> {
-        let (mut locked, mut tag) = (vec![0; len], [0; TAG_BYTES]);
+        let mut locked = vec![0; len];
+        let mut tag = [0; TAG_BYTES];
         read_whole(reader, &mut locked)?;
         read_whole(reader, &mut tag)?;
         let unlock = |key: &Secret<32>| {
@@ -395,7 +398,8 @@ impl Header {
     ) -> Result<(), KeyFileError> {
         let is_whole = match key {
             Some(key) => {
-                let (cipher, header) = (cipher(key)?, Aad::from(&self.0));
+                let cipher = cipher(key)?;
+                let header = Aad::from(&self.0);
                 let open =
                     || cipher.open_in_place_separate_tag(once(), header, tag, records).is_ok();
                 without_residue::<STACK_BYTES, _>(open)

@@ -114,7 +114,8 @@ impl Password {
         let KdfParams { memory_kib, passes, lanes } = kdf_params;
         let params = Params::new(memory_kib, passes, lanes, Some(32));
         let params = params.map_err(|_| CryptoError::Refused)?;
-        let (mut memory, blocks) = (Vec::new(), params.block_count());
+        let mut memory = Vec::new();
+        let blocks = params.block_count();
         memory.try_reserve_exact(blocks).map_err(|_| CryptoError::Refused)?;
         memory.resize(blocks, Block::default());
         let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);

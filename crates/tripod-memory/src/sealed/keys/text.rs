@@ -39,7 +39,8 @@ pub(super) fn encode(prefix: &str, bytes: &[u8]) -> String {
     let checked: Vec<u8> = bytes.iter().copied().chain(checksum(prefix, bytes)).collect();
     let mut text = String::with_capacity(prefix.len() + (checked.len() * 8).div_ceil(5));
     text.push_str(prefix);
-    let (mut bits, mut count) = (0u32, 0);
+    let mut bits = 0u32;
+    let mut count = 0;
     for byte in checked {
         (bits, count) = (bits << 8 | u32::from(byte), count + 8);
         while count >= 5 {
@@ -65,7 +66,8 @@ pub(super) fn decode<const N: usize>(
     let text: String = text.split_whitespace().collect();
     let digits = text.strip_prefix(prefix).ok_or(TextError::OtherKind { expected: prefix })?;
     let mut decoded = Vec::with_capacity(N + CHECKSUM_BYTES);
-    let (mut bits, mut count) = (0u32, 0);
+    let mut bits = 0u32;
+    let mut count = 0;
     for digit in digits.bytes() {
         let value = ALPHABET.iter().position(|&letter| letter == digit);
         (bits, count) = (bits << 5 | value.ok_or(TextError::Mistyped)? as u32, count + 5);

@@ -16,7 +16,8 @@ fn secrets_of_any_size_keep_apart_and_leave_zeroes() {
     // More than the slots of one page, three times.
     for _ in 0..3 {
         let keys: Vec<Secret<32>> = (0..100).map(filled).collect();
-        let (odd, long) = (filled::<65>(1), filled::<5000>(2));
+        let odd = filled::<65>(1);
+        let long = filled::<5000>(2);
         for (byte, key) in (0..).zip(&keys) {
             assert_eq!(key.expose(), &[byte; 32]);
         }

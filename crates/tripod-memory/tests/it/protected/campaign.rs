@@ -124,7 +124,8 @@ impl Campaign {
             kept.write(random);
             Mutex::new(kept)
         });
-        let (kept, memory) = (kept.collect(), Memory::of(&pool));
+        let kept = kept.collect();
+        let memory = Memory::of(&pool);
         Self { pool, memory, kept, start: Instant::now(), scrubs: Mutex::new(0) }
     }
 
@@ -173,8 +174,8 @@ impl Campaign {
             && let [kept] = &mut locked[..]
         {
             let member = victims[0];
-            let (bytes, sums) =
-                (self.memory.read(stripe, member), self.memory.sums(stripe, member));
+            let bytes = self.memory.read(stripe, member);
+            let sums = self.memory.sums(stripe, member);
             kept.write(random);
             self.memory.write(stripe, member, 0, &bytes);
             (0..3).for_each(|copy| self.memory.write_sums(stripe, member, copy, &sums[copy]));
@@ -251,7 +252,8 @@ impl Campaign {
 
 /// P and Q by their definition.
 fn parity_of(data: &[&[u8; BLOCK]]) -> [[u8; BLOCK]; 2] {
-    let (mut p, mut q) = ([0; BLOCK], [0_u8; BLOCK]);
+    let mut p = [0; BLOCK];
+    let mut q = [0_u8; BLOCK];
     for block in data.iter().rev() {
         for (at, byte) in block.iter().enumerate() {
             p[at] ^= byte;
@@ -283,7 +285,9 @@ fn run(faults: u64, seed: u64) -> BTreeMap<Fault, (u64, u64)> {
     let mut counts = BTreeMap::new();
     std::thread::scope(|scope| {
         let others = [1, 2].map(|number| {
-            let (random, campaign, is_over) = (Random(seed + number), &campaign, &is_over);
+            let random = Random(seed + number);
+            let campaign = &campaign;
+            let is_over = &is_over;
             scope.spawn(move || campaign.disturb(random, is_over))
         });
         for number in 0..faults {

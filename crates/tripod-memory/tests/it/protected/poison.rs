@@ -58,7 +58,8 @@ fn poison(address: usize) -> Option<OwnedFd> {
     let uffd = unsafe { libc::syscall(libc::SYS_userfaultfd, libc::O_CLOEXEC | 1) };
     // SAFETY: the descriptor is new and has no other owner.
     let uffd = (uffd >= 0).then(|| unsafe { OwnedFd::from_raw_fd(uffd as i32) })?;
-    let (start, len) = (address as u64, 4096);
+    let start = address as u64;
+    let len = 4096;
     let page = std::ptr::without_provenance_mut(address);
     call(&uffd, 0x3f, &mut uffd::Api { api: uffd::API, features: uffd::FEATURE_POISON, ioctls: 0 })
         .then_some(())?;
@@ -78,7 +79,8 @@ fn cut_off(address: usize) -> Option<OwnedFd> {
     // SAFETY: the descriptor is new and has no other owner.
     let file = unsafe { OwnedFd::from_raw_fd(file) };
     let page = std::ptr::without_provenance_mut(address);
-    let (access, flags) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_SHARED | libc::MAP_FIXED);
+    let access = libc::PROT_READ | libc::PROT_WRITE;
+    let flags = libc::MAP_SHARED | libc::MAP_FIXED;
     // SAFETY: the page belongs to the pool, which must handle its loss.
     let mapped = unsafe { libc::mmap(page, 4096, access, flags, file.as_raw_fd(), 0) };
     assert_eq!(mapped, page);
@@ -114,7 +116,8 @@ fn a_lost_page_changes_nothing_for_who_reads_it() {
 fn a_lost_page_is_told_of_by_its_own_pool() {
     with_losses(|lose| {
         let [pool, other] = [(); 2].map(|()| pool(16, |builder| builder.survive_poison(true)));
-        let (blocks, others) = (stripe(&pool), stripe(&other));
+        let blocks = stripe(&pool);
+        let others = stripe(&other);
         // A page with one copy of the checksums: there are others, so nothing has to be repaired.
         let _lost = lose(pool.addresses()[0][3].1[0] & !4095);
         assert!(holds(&blocks[3], 3));
@@ -163,7 +166,8 @@ fn send(code: i32) {
     (info.si_signo, info.si_code) = (libc::SIGBUS, code);
     // SAFETY: the calls take numbers and a pointer to a live value. A thread may send itself any code.
     let result = unsafe {
-        let (process, thread) = (libc::getpid(), libc::gettid());
+        let process = libc::getpid();
+        let thread = libc::gettid();
         libc::syscall(libc::SYS_rt_tgsigqueueinfo, process, thread, libc::SIGBUS, &raw const info)
     };
     assert_eq!(result, 0);

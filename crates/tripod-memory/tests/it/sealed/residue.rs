@@ -103,7 +103,8 @@ fn count<const N: usize>(memory: &[u8], secrets: [&[&[u8]]; N]) -> [usize; N] {
     }
     // Zeroes are in every memory.
     runs.remove(&0);
-    let (mut counts, mut run) = ([0; N], 0_u64);
+    let mut counts = [0; N];
+    let mut run = 0_u64;
     for page in memory.chunks(4096) {
         if page == &[0; 4096][..page.len()] {
             run = 0;
@@ -160,7 +161,8 @@ impl Subject {
         let process = PathBuf::from(format!("/proc/{}", self.child.id()));
         let memory = File::open(process.join("mem")).unwrap();
         let mut seen = Vec::new();
-        let (mut range, mut is_writable) = ((0, 0), false);
+        let mut range = (0, 0);
+        let mut is_writable = false;
         for line in fs::read_to_string(process.join("smaps")).unwrap().lines() {
             if let Some(new) = range_of(line) {
                 (range, is_writable) = (new, line.contains(" rw"));
@@ -282,7 +284,8 @@ fn do_one_thing_each(memory: &MemoryManager, moment: &Arc<Barrier>) -> Vec<JoinH
 /// Every operation, on this thread.
 fn use_all(memory: &MemoryManager, vault: &Vault) -> Vec<SealedBuffer> {
     let pool = vault.pool(memory.root());
-    let (mut written, in_place) = (write(memory, &pool, 4096), seal(memory, &pool, 4096));
+    let mut written = write(memory, &pool, 4096);
+    let in_place = seal(memory, &pool, 4096);
     written.open_mut().unwrap()[4000] ^= 1;
     vault.rotate();
     written.open_mut().unwrap()[4000] ^= 1;
@@ -299,7 +302,8 @@ fn save_keys(directory: &Path) {
         let Some((start, end)) = range_of(line).filter(|_| line.contains("secretmem")) else {
             continue;
         };
-        let (place, len) = (start as usize as *const libc::c_void, (end - start) as usize);
+        let place = start as usize as *const libc::c_void;
+        let len = (end - start) as usize;
         // SAFETY: the kernel reads a mapped range, and rejects others.
         let count = unsafe { libc::write(file.as_raw_fd(), place, len) };
         assert_eq!(count, len as isize, "{}", std::io::Error::last_os_error());

@@ -32,10 +32,8 @@ impl Target {
             .and_then(Path::file_name)
             .map(|name| name.to_string_lossy().into_owned());
         let instance = Some(tripod_os::host::name()).filter(|name| !name.is_empty());
-        let (job, instance) = (
-            job.unwrap_or_else(|| "tripod".to_owned()),
-            instance.unwrap_or_else(|| "localhost".to_owned()),
-        );
+        let job = job.unwrap_or_else(|| "tripod".to_owned());
+        let instance = instance.unwrap_or_else(|| "localhost".to_owned());
         Self { collector, job, instance }
     }
 

@@ -102,7 +102,8 @@ fn ends(bytes: &[u8]) -> [u64; 2] {
         [] => [0, 0],
         // At most three bytes: the first, the middle and the last one.
         [first, ..] => {
-            let (middle, last) = (bytes[bytes.len() / 2], bytes[bytes.len() - 1]);
+            let middle = bytes[bytes.len() / 2];
+            let last = bytes[bytes.len() - 1];
             [u64::from(first) | u64::from(middle) << 8, last.into()]
         }
     }

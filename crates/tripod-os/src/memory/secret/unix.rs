@@ -129,7 +129,8 @@ impl Area {
         let len = self.len.try_into().expect("the range is mapped, so it is shorter than that");
         // SAFETY: the call touches no memory of ours.
         check("ftruncate", unsafe { libc::ftruncate(file.as_raw_fd(), len) })?;
-        let (base, access) = (self.base().as_ptr().cast(), READ_WRITE);
+        let base = self.base().as_ptr().cast();
+        let access = READ_WRITE;
         let flags = libc::MAP_SHARED | libc::MAP_FIXED;
         // SAFETY: it replaces pages of this area, to which nothing refers.
         let secret = unsafe { libc::mmap(base, self.len, access, flags, file.as_raw_fd(), 0) };

@@ -71,7 +71,8 @@ impl Drop for Area {
 }
 
 fn grow_working_set(bytes: usize) -> bool {
-    let (mut least, mut most) = (0, 0);
+    let mut least = 0;
+    let mut most = 0;
     // SAFETY: the calls write only to the two numbers.
     unsafe {
         GetProcessWorkingSetSize(GetCurrentProcess(), &raw mut least, &raw mut most) != 0

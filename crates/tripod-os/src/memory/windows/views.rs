@@ -69,8 +69,10 @@ fn place(
     view_bytes: usize,
 ) -> io::Result<NonNull<u8>> {
     let base = reserve(VIEW_ALIGN + view_bytes).ok_or_else(io::Error::last_os_error)?;
-    let (page, view) = (base.as_ptr().cast(), base.as_ptr().wrapping_add(VIEW_ALIGN).cast());
-    let (high, low) = ((offset >> 32) as u32, offset as u32);
+    let page = base.as_ptr().cast();
+    let view = base.as_ptr().wrapping_add(VIEW_ALIGN).cast();
+    let high = (offset >> 32) as u32;
+    let low = offset as u32;
     // SAFETY: nothing refers to the reservation or the page. Both calls that map fail if their addresses are in use.
     unsafe {
         unmap(base, 0);

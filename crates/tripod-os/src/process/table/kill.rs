@@ -126,7 +126,8 @@ pub fn kill_marked(mark: Mark<'_>) -> usize {
 /// Kills what `find` returns until that is `None`, and returns the number of processes. A process may fork during a
 /// scan, so each round finds those that the last one missed.
 fn kill_in_rounds(mut find: impl FnMut() -> Option<Vec<i32>>) -> usize {
-    let (start, mut killed) = (Instant::now(), HashSet::new());
+    let start = Instant::now();
+    let mut killed = HashSet::new();
     let mut progressed = start;
     while let Some(found) = find() {
         for pid in found {
@@ -157,7 +158,8 @@ impl Family {
     /// Drops the processes that have ended, and adds new ones. Returns false if it may have missed one.
     fn scan(&mut self, mark: Mark<'_>) -> bool {
         let known = std::mem::take(&mut self.living);
-        let (mut others, mut is_complete) = (Vec::new(), true);
+        let mut others = Vec::new();
+        let mut is_complete = true;
         self.groups.retain(|group| has_members(*group));
         for pid in all_pids().into_iter().flatten() {
             let Some(stat) = current_stat(pid).filter(|stat| !stat.is_zombie) else { continue };

@@ -31,7 +31,8 @@ pub(crate) fn begin() -> io::Result<()> {
     if MARKS.get().is_some() {
         return Ok(());
     }
-    let (access, flags) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_SHARED | libc::MAP_ANON);
+    let access = libc::PROT_READ | libc::PROT_WRITE;
+    let flags = libc::MAP_SHARED | libc::MAP_ANON;
     // SAFETY: a new mapping, at an address that the system chooses.
     let start = unsafe { libc::mmap(std::ptr::null_mut(), PIDS, access, flags, -1, 0) };
     if start == libc::MAP_FAILED {

@@ -125,7 +125,8 @@ fn parse_stat(line: &[u8]) -> Option<Stat> {
     let threads = fields.nth(2)?.parse().ok()?;
     // A process whose first thread has ended looks like a zombie while its other threads run.
     let is_zombie = matches!(state, "Z" | "X") && threads <= 1;
-    let (is_stopped, is_busy) = (state == "T", matches!(state, "R" | "D"));
+    let is_stopped = state == "T";
+    let is_busy = matches!(state, "R" | "D");
     Some(Stat {
         parent,
         is_zombie,
@@ -161,7 +162,8 @@ pub(super) fn read_environment(pid: i32) -> Option<Vec<u8>> {
 
 /// Reads an environment in one call, since an exec between two calls would cut it short.
 fn read_at_once(path: &Path) -> io::Result<Vec<u8>> {
-    let (file, mut bytes) = (File::open(path)?, vec![0; 16 << 10]);
+    let file = File::open(path)?;
+    let mut bytes = vec![0; 16 << 10];
     loop {
         let len = file.read_at(&mut bytes, 0)?;
         if len < bytes.len() {
@@ -235,7 +237,9 @@ mod tests {
         let line =
             b"42 (a) b ) R (x) S 7 42 42 0 -1 4194560 1 2 3 4 5 6 7 8 20 0 3 0 99 1000 555 18";
         let stat = parse_stat(line).expect("a good line");
-        let (is_zombie, is_stopped, is_busy) = (false, false, false);
+        let is_zombie = false;
+        let is_stopped = false;
+        let is_busy = false;
         assert_eq!(
             stat,
             Stat {

@@ -128,7 +128,8 @@ impl Snapshot {
     }
 
     fn scan(&mut self) -> io::Result<()> {
-        let (now, listed) = (Instant::now(), HashSet::<i32>::from_iter(super::all_pids()?));
+        let now = Instant::now();
+        let listed = HashSet::<i32>::from_iter(super::all_pids()?);
         let is_recent = now < self.valid_until + STRANGERS_KNOWN_FOR;
         self.strangers.retain(|pid| is_recent && listed.contains(pid));
         self.doubtful.retain(|pid, _| listed.contains(pid));
@@ -236,9 +237,10 @@ fn warn_if_hidden(pid: i32, row: &Row) {
 fn read_rows(pids: &[i32]) -> HashMap<i32, Row> {
     let system = read(pids, ProcessRefreshKind::nothing().with_cpu().with_memory());
     let row = |(pid, process): (&Pid, &Process)| {
-        let (pid, status) = (pid.as_u32().cast_signed(), process.status());
-        let (parent, used_bytes) =
-            (process.parent().map(|pid| pid.as_u32().cast_signed()), process.memory());
+        let pid = pid.as_u32().cast_signed();
+        let status = process.status();
+        let parent = process.parent().map(|pid| pid.as_u32().cast_signed());
+        let used_bytes = process.memory();
         #[cfg(target_os = "macos")]
         let (parent, used_bytes) = (
             parent.or_else(|| crate::process::macos::parent(pid)),
@@ -254,7 +256,8 @@ fn read_rows(pids: &[i32]) -> HashMap<i32, Row> {
             threads: 1,
             is_fork: false,
         };
-        let (started, worked) = (process.start_time(), Instant::now());
+        let started = process.start_time();
+        let worked = Instant::now();
         (
             pid,
             Row {

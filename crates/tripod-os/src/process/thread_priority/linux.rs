@@ -34,7 +34,8 @@ fn set_real_time() -> io::Result<()> {
 fn set_slice() -> io::Result<()> {
     // Keep all other attributes: under `nice`, the kernel would refuse a change of the nice value.
     let attributes = libc::sched_attr { sched_runtime: SLICE_NANOS, ..attributes()? };
-    let (this_thread, no_flags) = (0, 0);
+    let this_thread = 0;
+    let no_flags = 0;
     // SAFETY: sched_setattr(2) reads `size` bytes of the struct, which is valid during the call.
     let failed = unsafe {
         libc::syscall(libc::SYS_sched_setattr, this_thread, &raw const attributes, no_flags)
@@ -47,7 +48,8 @@ fn attributes() -> io::Result<libc::sched_attr> {
     let size = u32::try_from(size_of::<libc::sched_attr>()).expect("a small struct");
     // SAFETY: all zeroes is a valid value of this plain C struct.
     let mut attributes: libc::sched_attr = unsafe { std::mem::zeroed() };
-    let (this_thread, no_flags) = (0, 0);
+    let this_thread = 0;
+    let no_flags = 0;
     // SAFETY: sched_getattr(2) writes at most `size` bytes to the struct, which is valid during the call.
     let failed = unsafe {
         libc::syscall(libc::SYS_sched_getattr, this_thread, &raw mut attributes, size, no_flags)

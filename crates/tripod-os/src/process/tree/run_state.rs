@@ -130,7 +130,8 @@ mod tests {
         Sample { is_read: true, is_within: true, reached: [true; 3], is_to_all: true };
 
     fn any_sample() -> impl Strategy<Value = Sample> {
-        let (flag, flags) = (any::<bool>(), any::<[bool; 3]>());
+        let flag = any::<bool>();
+        let flags = any::<[bool; 3]>();
         (flag, any::<bool>(), flags, any::<bool>()).prop_map(
             |(is_read, is_within, reached, is_to_all)| Sample {
                 is_read,
@@ -147,7 +148,8 @@ mod tests {
         fn running_means_no_process_is_stopped_and_two_good_samples_always_reach_it(
             samples in prop::collection::vec(any_sample(), 0..40)
         ) {
-            let (mut run_state, mut stopped) = (RunState::Running, [false; 3]);
+            let mut run_state = RunState::Running;
+            let mut stopped = [false; 3];
             for each in samples {
                 sample(&mut run_state, &mut stopped, each);
                 prop_assert!(run_state != RunState::Running || stopped == [false; 3]);
@@ -162,7 +164,8 @@ mod tests {
         fn an_incomplete_sample_neither_pauses_nor_resumes(
             samples in prop::collection::vec(any_sample(), 0..40)
         ) {
-            let (mut run_state, mut stopped) = (RunState::Running, [false; 3]);
+            let mut run_state = RunState::Running;
+            let mut stopped = [false; 3];
             for each in samples {
                 let before = run_state;
                 sample(&mut run_state, &mut stopped, each);
@@ -173,7 +176,8 @@ mod tests {
 
     #[test]
     fn a_process_that_the_command_keeps_stopping_gets_sigcont_only_a_few_times() {
-        let (mut run_state, mut signals) = (RunState::Paused, 0);
+        let mut run_state = RunState::Paused;
+        let mut signals = 0;
         for _ in 0..10 {
             let mut stopped = [true, false, false];
             sample(&mut run_state, &mut stopped, GOOD);

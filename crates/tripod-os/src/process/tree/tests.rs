@@ -60,7 +60,8 @@ fn a_command_has_no_memory_before_its_exec() {
         command.pre_exec(wait)
     };
     let child = std::thread::spawn(move || command.status());
-    let (mut pid, mut tree) = ([0; 4], Tree::new(None, Instant::now()));
+    let mut pid = [0; 4];
+    let mut tree = Tree::new(None, Instant::now());
     ours.read_exact(&mut pid).unwrap();
     tree.set_first(i32::from_ne_bytes(pid));
     tree.measure(Instant::now()).unwrap();

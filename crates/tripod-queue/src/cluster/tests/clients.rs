@@ -52,7 +52,8 @@ impl Clients {
     pub(super) async fn read(&self, world: &World) {
         loop {
             sleep(ms(world.below(1_000))).await;
-            let (newest, index) = (self.newest.get(), self.index.get());
+            let newest = self.newest.get();
+            let index = self.index.get();
             let read =
                 world.ask(world.any(), async |own| own.cluster.catch_up().await.map(|()| own));
             if let Ok(Ok(own)) = timeout(ms(500), read).await {
@@ -70,17 +71,16 @@ impl Clients {
         let request = LeaseRequest::new(["default"], "worker", ms(LEASE_MS)).tasks_max(3);
         loop {
             sleep(ms(world.below(400))).await;
-            let (begin, asking) = (
-                Instant::now(),
-                world.ask(world.any(), async |own| own.queue.lease(&request).await),
-            );
+            let begin = Instant::now();
+            let asking = world.ask(world.any(), async |own| own.queue.lease(&request).await);
             let Ok(Ok(leases)) = timeout(ms(1_000), asking).await else { continue };
             for Lease { claim, .. } in &leases {
                 self.hear(Event::Leased { task: claim.task.get(), token: claim.token });
             }
             sleep(ms(world.below(if world.below(8) == 0 { 2 * LEASE_MS } else { 500 }))).await;
             for Lease { claim, .. } in leases {
-                let (task, token) = (claim.task.get(), claim.token);
+                let task = claim.task.get();
+                let token = claim.token;
                 self.hear(Event::Completing { task, token });
                 match world.ask(world.any(), async |own| own.queue.complete(claim, "").await).await
                 {

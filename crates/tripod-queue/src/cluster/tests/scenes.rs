@@ -123,7 +123,8 @@ fn a_lease_outlasts_an_outage_and_a_leader_whose_clock_is_ahead() {
 #[test]
 fn a_member_far_behind_gets_a_snapshot_and_wakes_who_waits() {
     with_three(async |world| {
-        let (id, behind) = (add(world, 2).await.unwrap(), world.process(2));
+        let id = add(world, 2).await.unwrap();
+        let behind = world.process(2);
         let gaps = behind.cluster.gaps();
         let rest = async {
             world.isolate(2);
@@ -160,7 +161,8 @@ fn a_waiting_worker_gets_a_delayed_task_of_another_member_on_time() {
 #[test]
 fn only_an_invited_key_joins_and_a_removed_one_never_again() {
     with_three(async |world| {
-        let (cluster, new) = (world.process(1).cluster, world.member(world.buy()));
+        let cluster = world.process(1).cluster;
+        let new = world.member(world.buy());
         assert!(cluster.admit(b"guess", new.clone()).await.is_err());
         assert!(cluster.answer(&new.key, &[1, 9]).await.is_err());
         assert!(cluster.answer(&[0], &[1, 9]).await.is_ok());
@@ -272,7 +274,8 @@ fn a_family_outlasts_its_leader_and_wakes_a_worker_of_another_member() {
 #[test]
 fn new_requests_wait_until_all_members_are_known_to_read_them() {
     with_three(async |world| {
-        let (member, request) = (world.process(0), LeaseRequest::new(["default"], "w", ms(1_000)));
+        let member = world.process(0);
+        let request = LeaseRequest::new(["default"], "w", ms(1_000));
         member.cluster.node.store.confirmed.change(|promises| promises.level = 2).unwrap();
         let request = request.kinds(["ocr"]);
         let early = member.queue.try_lease(&request).await;
@@ -326,7 +329,8 @@ fn a_policy_waits_for_all_members_and_its_turns_and_deaths_outlast_the_leader() 
 fn a_declined_lease_gets_its_rate_back_once_all_members_know_how() {
     with_three(async |world| {
         let member = world.process(1);
-        let (queue, node) = (&member.queue, &member.cluster.node);
+        let queue = &member.queue;
+        let node = &member.cluster.node;
         let key_rate = Some(crate::Rate::new(1, ms(3_600_000)));
         queue
             .configure("default", QueueSettings { key_rate, ..QueueSettings::default() })

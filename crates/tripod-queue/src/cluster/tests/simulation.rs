@@ -54,7 +54,9 @@ impl Run {
     async fn harm(&self) {
         let world = &self.world;
         let at = world.leader().filter(|_| world.below(2) == 0).unwrap_or_else(|| world.any());
-        let (others, other, dice) = (world.running().into_iter(), world.any(), world.below(3));
+        let others = world.running().into_iter();
+        let other = world.any();
+        let dice = world.below(3);
         world.state().passes_answers = dice == 0;
         match world.below(16) {
             0 | 1 => self.kill(at),
@@ -93,13 +95,15 @@ impl Run {
     /// Harms a file of a victim, whether it runs or not.
     fn harm_file(&self, victim: usize) {
         let (world, (at, copies)) = (&self.world, &self.victims.borrow()[victim]);
-        let (files, harm) = (files(world, *at), HARMS[world.below(HARMS.len())]);
+        let files = files(world, *at);
+        let harm = HARMS[world.below(HARMS.len())];
         let logs = files.iter().rfind(|path| path.extension().is_some_and(|end| end == "tql"));
         let any = files.get(world.below(files.len().max(1)));
         let Some(path) = logs.filter(|_| world.below(3) == 0).or(any) else { return };
         // With another harm, that is a disk that is set back as a whole. `damage` has a test for each.
         let harm = if harm == Harm::Overwrite && path == CONFIRMED { Harm::Replace } else { harm };
-        let (old, dice) = (&copies[world.below(copies.len())], world.below(usize::MAX));
+        let old = &copies[world.below(copies.len())];
+        let dice = world.below(usize::MAX);
         world.disk(*at).set_faults(Faults::default());
         let place =
             |all: &[u8]| all.len() - 1 - dice / 2 % all.len().min([usize::MAX, 200][dice % 2]);
@@ -162,7 +166,8 @@ impl Run {
     /// Adds a member and removes another in the midst of it; returns that one.
     async fn replace(&self) -> usize {
         let world = &self.world;
-        let (old, new) = (world.any(), world.buy());
+        let old = world.any();
+        let new = world.buy();
         sleep(ms(world.below(8_000))).await;
         until("a server joins", async || world.join(new, world.any()).await).await;
         sleep(ms(world.below(2_000))).await;
@@ -186,7 +191,8 @@ async fn run(seed: u64) -> [usize; 3] {
     let victims =
         (0..members / 2 * (seed as usize % 2)).map(|n| ((first + n) % members, Vec::new()));
     let run = Run { world, dark: RefCell::default(), victims: RefCell::new(victims.collect()) };
-    let (world, clients) = (&run.world, Clients::default());
+    let world = &run.world;
+    let clients = Clients::default();
     let mut settings = QueueSettings::default();
     settings.history.age_ms = u64::MAX;
     world.process(0).queue.configure("default", settings).await.unwrap();
@@ -237,7 +243,8 @@ fn what_a_cluster_has_answered_holds() {
         .unwrap_or_else(|_| if cfg!(debug_assertions) { "0..6" } else { "0..300" }.to_owned());
     let [first, end]: [u64; 2] =
         <[_; 2]>::from(seeds.split_once("..").unwrap()).map(|seed| seed.parse().unwrap());
-    let (next, totals) = (AtomicU64::new(first), [0; 3].map(AtomicU64::new));
+    let next = AtomicU64::new(first);
+    let totals = [0; 3].map(AtomicU64::new);
     let work = || {
         for seed in
             std::iter::repeat_with(|| next.fetch_add(1, Relaxed)).take_while(|seed| *seed < end)

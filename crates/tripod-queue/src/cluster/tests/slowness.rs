@@ -21,7 +21,8 @@ fn trouble(world: &World, seen_by: usize, of: usize) -> String {
 fn a_large_request_crosses_a_slow_line_once() {
     for at in [0, 1] {
         with_three(async |world| {
-            let (before, begin) = (term(world), Instant::now());
+            let before = term(world);
+            let begin = Instant::now();
             world.state().bytes_per_ms = Some(5);
             let queue = world.process(at).queue;
             let large = queue.enqueue(NewTask::new("default", vec![7; 100_000]));
@@ -71,7 +72,8 @@ fn a_long_election_timeout_keeps_a_leader_but_does_not_delay_the_truth() {
         world.state().election_timeout = ms(15_000);
         join_all((0..3).map(|at| world.start(at))).await;
         until("a task is added", async || add(world, 1).await.is_ok()).await;
-        let (leader, before) = (world.leader().unwrap(), term(world));
+        let leader = world.leader().unwrap();
+        let before = term(world);
         world.isolate(leader);
         sleep(ms(5_000)).await;
         let cluster = world.process(leader).cluster;

@@ -105,7 +105,8 @@ pub(super) struct Hardware {
 
 impl Watch for Hardware {
     fn read(&self) -> Reading {
-        let (steady, ahead) = (self.begin.elapsed(), self.clock_ahead_ms.load(Relaxed));
+        let steady = self.begin.elapsed();
+        let ahead = self.clock_ahead_ms.load(Relaxed);
         Reading {
             wall: Timestamp::from_ms((1_700_000_000_000 + ahead).cast_unsigned()) + steady,
             steady,
@@ -234,7 +235,8 @@ impl World {
     pub(super) fn host(&self, at: usize) -> Host {
         let session = 1 + self.below(usize::MAX) as u64;
         let server = &self.state().servers[at];
-        let (hardware, random) = (Arc::clone(&server.hardware), Mutex::new(Random(session)));
+        let hardware = Arc::clone(&server.hardware);
+        let random = Mutex::new(Random(session));
         Host {
             disk: Arc::new(server.disk.clone()),
             folder: "/cluster".into(),
@@ -267,10 +269,8 @@ impl World {
         let wire = Arc::new(Wire { world: self.clone(), from: at, session: host.session });
         let builder =
             DurableQueue::builder("/").segment_bytes(8 << 10).snapshot_after_bytes(2 << 10);
-        let (confirmed, was_in_doubt) = (
-            confirmed::peek(&host).and_then(|promises| promises.last),
-            self.state().servers[at].was_in_doubt,
-        );
+        let confirmed = confirmed::peek(&host).and_then(|promises| promises.last);
+        let was_in_doubt = self.state().servers[at].was_in_doubt;
         let builder = builder.election_timeout(self.state().election_timeout);
         let purged = MarksFile::open(&host).ok().and_then(|(_, marks)| marks.purged);
         let (node, work) = Node::start(host, &builder, self.member(at), peers, wire).await?;

@@ -68,9 +68,11 @@ fn truncated_entries_do_not_come_back_where_new_ones_of_the_same_length_end() {
 #[test]
 fn a_log_cut_at_any_byte_has_all_entries_before_it() {
     let (disk, all) = killed_log(0, 29);
-    let (start, end) = (record_of(1), record_of(30));
+    let start = record_of(1);
+    let end = record_of(30);
     for cut in start..end {
-        let (short, zeroed) = (disk.copy(), disk.copy());
+        let short = disk.copy();
+        let zeroed = disk.copy();
         short.tamper(&first_segment(), |bytes| bytes.truncate(cut));
         zeroed.tamper(&first_segment(), |bytes| bytes[cut..].fill(0));
         let whole = (cut - start) / (record::HEADER_BYTES + 100);
@@ -127,7 +129,8 @@ fn repair(disk: &SimulatedDisk) -> Option<Repaired> {
 fn a_repaired_log_ends_before_the_damage_and_keeps_the_rest_beside_it() {
     let (disk, all) = closed_log();
     let index = 8;
-    let (second, offset) = (disk.paths()[1].clone(), segment::RECORDS_START + 632);
+    let second = disk.paths()[1].clone();
+    let offset = segment::RECORDS_START + 632;
     disk.tamper(&second, |bytes| bytes[offset as usize + 40] ^= 1);
 
     let Err(LogError::Damaged(damage)) = open(&disk) else { panic!("it is damaged") };

@@ -39,7 +39,8 @@ impl Fixture {
 
     /// Leases the next task, and lets it wait for children that have one attempt each.
     fn fan_out<const N: usize>(&mut self) -> [TaskId; N] {
-        let (held, first) = (self.lease().unwrap(), self.table.last_id + 1);
+        let held = self.lease().unwrap();
+        let first = self.table.last_id + 1;
         assert_eq!(
             self.save(held, &[], wait_for("pages", vec![task().attempts(1); N])),
             Ok(Blocked)
@@ -196,7 +197,8 @@ fn cancelling_reaches_all_descendants_and_a_retry_needs_them() {
 #[test]
 fn a_family_ends_before_the_next_begins_whatever_the_limits_of_its_queue() {
     let mut fixture = Fixture::new();
-    let (concurrency, key_concurrency) = (Some(1), Some(1));
+    let concurrency = Some(1);
+    let key_concurrency = Some(1);
     fixture.configure(QueueSettings {
         concurrency,
         key_concurrency,
@@ -208,7 +210,8 @@ fn a_family_ends_before_the_next_begins_whatever_the_limits_of_its_queue() {
     fixture.now_ms += 100;
     let [first, second] = fixture.fan_out();
     assert_eq!(fixture.drain(), [first, second, parent, next]);
-    let (child, parent) = (fixture.task(first), fixture.task(parent));
+    let child = fixture.task(first);
+    let parent = fixture.task(parent);
     assert_eq!(
         (child.parent, child.key, child.labels),
         (Some(parent.id), parent.key, parent.labels)
@@ -219,7 +222,8 @@ fn a_family_ends_before_the_next_begins_whatever_the_limits_of_its_queue() {
 fn a_refusal_names_the_step_and_changes_nothing() {
     let mut fixture = Fixture::new();
     let id = fixture.add(task());
-    let (held, long) = (fixture.lease().unwrap(), "x".repeat(5 << 20));
+    let held = fixture.lease().unwrap();
+    let long = "x".repeat(5 << 20);
     fixture.save(held, &[("first", &long)], RENEW).unwrap();
     let names = Vec::from_iter((1..=10_000).map(|number| number.to_string()));
     let many = Vec::from_iter(names.iter().map(|name| (&**name, "")));
@@ -297,7 +301,9 @@ proptest! {
 
     #[test]
     fn nothing_saved_is_lost_and_every_parent_wakes(steps in family_steps(200)) {
-        let (mut fixture, mut history, mut seen) = (Fixture::new(), History::default(), BTreeMap::new());
+        let mut fixture = Fixture::new();
+        let mut history = History::default();
+        let mut seen = BTreeMap::new();
         for step in &steps {
             let (index, command) = history.next(step);
             let mut bytes = Vec::new();

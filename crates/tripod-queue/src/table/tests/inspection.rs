@@ -93,7 +93,8 @@ fn each_error_of_a_summary_finds_exactly_its_tasks() {
         fixture.add(NewTask::new(DEFAULT_QUEUE, "exit code 1").attempts(1));
         fail_with(&mut fixture, error);
     }
-    let (table, mut summary) = (&fixture.table, Summarizer::default());
+    let table = &fixture.table;
+    let mut summary = Summarizer::default();
     table.summarize(table.now(), &Search::default(), None, usize::MAX, &mut summary).unwrap();
     let mut all = Vec::new();
     for count in summary.finish(100).errors {

@@ -679,7 +679,8 @@ impl Model {
         let token = self.lease_of(id).token;
         let end = EndInfo { at: now, token, result: [].into(), error };
         let task = self.there(id);
-        let (attempts, rule) = (task.info.attempts, task.rule);
+        let attempts = task.info.attempts;
+        let rule = task.rule;
         let state = match (task.info.state, retry) {
             (TaskState::Stopping, _) => TaskState::Cancelled,
             (_, AfterFailure::Never) => TaskState::Dead,
@@ -772,7 +773,8 @@ impl Model {
         if task.is_stub {
             return Err(Refusal::UnknownTask { task: id });
         }
-        let (now, waits_for) = (self.now, self.open_of(&task.info.after));
+        let now = self.now;
+        let waits_for = self.open_of(&task.info.after);
         for needed in task.info.after.iter().copied().filter(|_| self.level > 1) {
             let has_succeeded = match self.tasks.iter().find(|other| other.info.id == needed) {
                 Some(other) => other.info.state == TaskState::Succeeded,
@@ -919,7 +921,8 @@ impl Model {
     }
 
     fn let_go(&mut self, id: TaskId, more: &mut More) {
-        let (now, needed) = (self.now, self.needs_of(id));
+        let now = self.now;
+        let needed = self.needs_of(id);
         let task = self.there(id);
         if task.unique_until <= now {
             return self.forget(id, more);

@@ -135,7 +135,9 @@ fn a_cancelled_task_remembers_that_its_dependency_succeeded_later() {
 
 #[test]
 fn entries_of_a_released_log_mean_what_they_meant() {
-    let (tick, retry_2, prune_1) = ([13], [7, 1, 2], [9, 1, 1]);
+    let tick = [13];
+    let retry_2 = [7, 1, 2];
+    let prune_1 = [9, 1, 1];
     let (mut fixture, [_, ship]) = declined();
     fixture.replay(&prune_1);
     assert_eq!(fixture.replay(&retry_2), [Effect::Done(ship, TaskState::Queued)]);

@@ -7,7 +7,8 @@ use crate::step::AfterSave;
 
 /// A queue that gets its own notices.
 fn watched() -> Fixture {
-    let (mut fixture, own) = (Fixture::new(), Recipient::new(DEFAULT_QUEUE));
+    let mut fixture = Fixture::new();
+    let own = Recipient::new(DEFAULT_QUEUE);
     fixture.set_policy(Policy::default().on_dead(own.clone()).on_late(own));
     fixture
 }
@@ -33,7 +34,8 @@ impl Fixture {
 
     /// Lets the next task wait for a child, and leases that.
     fn lease_child(&mut self) -> Claim {
-        let (held, children) = (self.lease().unwrap(), vec![("step".into(), vec![task()])]);
+        let held = self.lease().unwrap();
+        let children = vec![("step".into(), vec![task()])];
         let then = Box::new(AfterSave::Release { delay_ms: 0, children });
         self.apply(Action::Save { held, results: Vec::new(), then });
         self.lease().unwrap()

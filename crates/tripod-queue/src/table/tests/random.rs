@@ -389,7 +389,8 @@ fn compare(table: &Table, model: &Model) -> Result<(), TestCaseError> {
     prop_assert_eq!(queues.len(), model.queues.len());
     for (queue, expected) in queues.iter().zip(&model.queues) {
         let rules = (&queue.name, queue.settings, queue.paused, queue.closed);
-        let (paused, closed) = (expected.paused, expected.closed);
+        let paused = expected.paused;
+        let closed = expected.closed;
         prop_assert_eq!(rules, (&expected.name, expected.settings, paused, closed));
         prop_assert_eq!(&queue.policy, &expected.policy);
         for (state, count) in queue.counts {
@@ -409,7 +410,8 @@ fn compare(table: &Table, model: &Model) -> Result<(), TestCaseError> {
         prop_assert_eq!(notices(table, at), expected, "other notices are due");
     }
     // The next tick may be too early, but never too late.
-    let (tick, expected) = (table.next_tick(), model.next_tick());
+    let tick = table.next_tick();
+    let expected = model.next_tick();
     let is_early = expected.is_none_or(|at| tick.is_some_and(|tick| tick <= at.max(model.now)));
     prop_assert!(is_early, "{:?} is later than {:?}", tick, expected);
     Ok(())
@@ -428,7 +430,8 @@ proptest! {
 
     #[test]
     fn it_does_what_the_naive_model_does(steps in plain_steps(100)) {
-        let (mut table, mut model) = (Table::default(), Model::new());
+        let mut table = Table::default();
+        let mut model = Model::new();
         let mut history = History::default();
         for step in &steps {
             let (index, command) = history.next(step);
@@ -446,7 +449,8 @@ proptest! {
         enough in 1..2_000usize,
         after in steps(60),
     ) {
-        let (mut table, mut history) = (Table::default(), History::default());
+        let mut table = Table::default();
+        let mut history = History::default();
         let mut go_on = |tables: &mut [&mut Table], step| -> Result<(), TestCaseError> {
             let (index, command) = history.next(step);
             let effects = tables[0].apply(index, command.clone());

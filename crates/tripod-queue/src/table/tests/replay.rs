@@ -20,7 +20,8 @@ fn write_log(seed: u64) -> Vec<u8> {
     let bytes = [seed.to_le_bytes(); 4].concat();
     let rng = TestRng::from_seed(RngAlgorithm::ChaCha, &bytes);
     let mut runner = TestRunner::new_with_rng(Config::default(), rng);
-    let (mut table, mut history) = (Table::default(), History::default());
+    let mut table = Table::default();
+    let mut history = History::default();
     let mut log = Vec::new();
     for _ in 0..20 {
         let steps = steps(200).new_tree(&mut runner).expect("steps can be made").current();

@@ -109,7 +109,8 @@ fn a_queue_whose_attempts_all_fail_is_named_with_its_error_until_it_is_paused_or
     let succeeded_at = Some(fixture.table.now());
     fixture.add_many(20);
     fixture.fail_many(20, 1, HOUR_MS);
-    let (queue, error) = (DEFAULT_QUEUE.into(), Some("order … refused".into()));
+    let queue = DEFAULT_QUEUE.into();
+    let error = Some("order … refused".into());
     assert_eq!(fixture.troubles(), [Trouble::Failing { queue, tasks: 20, succeeded_at, error }]);
     fixture.now_ms += HOUR_MS / 2;
     assert!(fixture.is_failing(), "a long backoff hides nothing");
@@ -186,8 +187,11 @@ fn a_backlog_grows_behind_a_limit_but_not_in_a_pause() {
 #[test]
 fn a_schedule_is_in_trouble_if_its_task_is_refused_or_its_last_one_has_died() {
     let mut fixture = Fixture::new();
-    let (name, own) = (Arc::<str>::from("night"), task().kind("backup").attempts(1));
-    let (cron, zone, next) = ("0 3 * * *".into(), "UTC".into(), Timestamp::MAX);
+    let name = Arc::<str>::from("night");
+    let own = task().kind("backup").attempts(1);
+    let cron = "0 3 * * *".into();
+    let zone = "UTC".into();
+    let next = Timestamp::MAX;
     let schedule = Box::new(Schedule { cron, zone, task: own.clone(), next });
     fixture.apply(Action::Schedule { name: Arc::clone(&name), schedule });
     fixture.add(task().attempts(1));
@@ -196,7 +200,8 @@ fn a_schedule_is_in_trouble_if_its_task_is_refused_or_its_last_one_has_died() {
     let task = fixture.add(own.clone());
     fixture.fail_many(1, 1, 0);
     fixture.add(own.clone());
-    let (schedule, error) = (Arc::clone(&name), Some("order 2 refused".into()));
+    let schedule = Arc::clone(&name);
+    let error = Some("order 2 refused".into());
     assert_eq!(fixture.troubles(), [Trouble::ScheduleFails { schedule, task, error }]);
     fixture.drain();
     assert_eq!(fixture.troubles(), []);

@@ -80,7 +80,8 @@ fn keys_get_equal_time_however_long_their_tasks_are() {
     for workers in [1, 2, 3, 4, 6, 8] {
         let mut fixture = fair();
         fixture.add_keys(&"0123".repeat(workers));
-        let (mut running, mut used_ms) = (BTreeMap::new(), [0; 4]);
+        let mut running = BTreeMap::new();
+        let mut used_ms = [0; 4];
         for _ in 0..600 {
             for claim in fixture.lease_all((workers - running.len()) as u32) {
                 let key: usize = fixture.key(claim).parse().unwrap();
@@ -92,7 +93,8 @@ fn keys_get_equal_time_however_long_their_tasks_are() {
             fixture.now_ms = end_ms;
             fixture.complete(claim);
         }
-        let (least, most) = (used_ms.iter().min().unwrap(), used_ms.iter().max().unwrap());
+        let least = used_ms.iter().min().unwrap();
+        let most = used_ms.iter().max().unwrap();
         // Keys with long tasks get more of the workers that cannot be divided.
         let percent_max = if workers == 1 || workers % 4 == 0 { 105 } else { 160 };
         assert!(

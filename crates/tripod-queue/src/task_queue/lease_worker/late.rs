@@ -140,8 +140,8 @@ impl LeaseWorker {
         let due = settled.filter_map(|state| Some((state.vacancies.urgency()?, state)));
         if let Some((_, state)) = due.min_by(|one, other| one.0.cmp(&other.0)) {
             let (ready, task) = state.vacancies.begin_check();
-            let (handler, is_for_any_kind) =
-                (Arc::clone(&state.handler), state.vacancies.are_for_any_kind());
+            let handler = Arc::clone(&state.handler);
+            let is_for_any_kind = state.vacancies.are_for_any_kind();
             self.check(handler, ready, task, is_for_any_kind);
         }
     }
@@ -166,7 +166,8 @@ impl LeaseWorker {
             may_overtake: false,
             waits: false,
         };
-        let (source, events) = (self.source.clone(), self.events.clone());
+        let source = self.source.clone();
+        let events = self.events.clone();
         let reported = self.reports.arrival();
         self.write(async move {
             reported.await;

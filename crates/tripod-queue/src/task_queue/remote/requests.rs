@@ -192,7 +192,8 @@ impl fmt::Debug for Requests {
 
 /// A server may hang up on a body that is too long, which would look like an outage.
 fn body(request: impl Serialize) -> Result<Vec<u8>, QueueError> {
-    let (what, bytes_max) = ("the request", limits::BODY_BYTES_MAX);
+    let what = "the request";
+    let bytes_max = limits::BODY_BYTES_MAX;
     let body = to_json(what, &request)?;
     if body.len() > bytes_max {
         return Err(QueueError::TooLarge { what, bytes: body.len(), bytes_max });

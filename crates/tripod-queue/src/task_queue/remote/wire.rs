@@ -77,7 +77,8 @@ fn child(now: Timestamp, task: NewTask) -> Result<api::Child, QueueError> {
         labels,
         ..
     } = new_task(task)?;
-    let (queue, priority) = (Some(queue), Some(priority));
+    let queue = Some(queue);
+    let priority = Some(priority);
     Ok(api::Child {
         queue,
         kind,

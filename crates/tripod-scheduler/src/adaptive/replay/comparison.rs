@@ -97,7 +97,8 @@ impl Comparison {
         outcome: &Outcome,
         fifo: &Outcome,
     ) -> Row {
-        let (late, late_fifo) = (outcome.second_half(), fifo.second_half());
+        let late = outcome.second_half();
+        let late_fifo = fifo.second_half();
         let [fifo_s, oracle_s, late_s] =
             [self.fifo_response, self.oracle_response, late.mean_response()]
                 .map(|response| response.as_secs_f64());

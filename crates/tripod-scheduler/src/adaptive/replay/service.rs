@@ -106,7 +106,8 @@ impl Service {
     /// ```
     /// # use std::time::Duration;
     /// # use tripod_scheduler::adaptive::replay::Service;
-    /// let (from, until) = (Duration::from_secs(10), Duration::from_secs(20));
+    /// let from = Duration::from_secs(10);
+    /// let until = Duration::from_secs(20);
     /// let backup_runs = Service::new(50, Duration::from_millis(20)).slower(from..until, 3.0);
     /// # drop(backup_runs);
     /// ```
@@ -134,7 +135,8 @@ impl Service {
     pub fn serve(&self, mut limit: ConcurrencyLimit, tasks: u32) -> Served {
         let places = (0..self.places).map(|_| Reverse(0)).collect();
         let mut run = Run { service: self, now: 0, places, calls: BinaryHeap::new(), chance: 0 };
-        let (mut latencies, mut limits) = (Vec::new(), Vec::new());
+        let mut latencies = Vec::new();
+        let mut limits = Vec::new();
         while latencies.len() < tasks as usize {
             while run.running() < limit.current().min(self.callers) {
                 run.call();

@@ -166,7 +166,8 @@ fn nothing_is_due_before_its_time_and_the_next_time_is_told() {
         let early = recurrence.plan(previous, previous + HOUR - TICK);
         assert_eq!(early, Plan { runs: vec![], previous, next: Some(previous + HOUR) });
 
-        let (due, next) = (previous + HOUR, previous + 2 * HOUR);
+        let due = previous + HOUR;
+        let next = previous + 2 * HOUR;
         let late = recurrence.plan(previous, due + Duration::from_millis(3));
         assert_eq!(late, Plan { runs: vec![due], previous: due, next: Some(next) });
     }

@@ -177,7 +177,8 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        let (layer, mut service) = (&self.layer.tasks, self.service.clone());
+        let layer = &self.layer.tasks;
+        let mut service = self.service.clone();
         let (task, queued) = placeholder::task();
         let mut task = layer.with_own(task, (layer.priority)(&request));
         if let Some(bytes) = request.body().size_hint().exact() {

@@ -54,7 +54,8 @@ impl Patience {
     }
 
     fn look(&mut self, now: Instant) -> Option<String> {
-        let (shared, id) = (self.task.shared(), self.task.id());
+        let shared = self.task.shared();
+        let id = self.task.id();
         hurry_if_trivial(&self.task);
         let counted = shared
             .admission
@@ -87,8 +88,8 @@ fn hurry_if_trivial(task: &TaskRef) {
     let shared = task.shared();
     let is_trivial = || {
         let extra = task.extra()?;
-        let (class, route) =
-            (extra.kind.as_ref()?.heap.as_ref()?, extra.holdings.heap.as_ref()?.route.as_ref()?);
+        let class = extra.kind.as_ref()?.heap.as_ref()?;
+        let route = extra.holdings.heap.as_ref()?.route.as_ref()?;
         Some(class.is_trivial(route, extra.input_bytes()?))
     };
     if shared.is_scarce()

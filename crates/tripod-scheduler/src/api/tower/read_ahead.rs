@@ -69,7 +69,8 @@ fn data_len<E>(frame: &Result<Frame<Bytes>, E>) -> usize {
 
 impl<B: Body<Data = Bytes>> Source<B> {
     pub(super) fn new(body: B, allowance: Allowance) -> Self {
-        let (body, ahead) = (Box::pin(body), VecDeque::new());
+        let body = Box::pin(body);
+        let ahead = VecDeque::new();
         Self { body, ahead, has_ended: false, allowance, taken_bytes: 0, reader: None }
     }
 
@@ -117,8 +118,8 @@ impl<B: Body<Data = Bytes, Error: Send> + Send> Fill for Source<B> {
         while self.ahead.back().is_none_or(Result::is_ok)
             && let Poll::Ready(Some(frame)) = self.poll_body(cx)
         {
-            let (bytes, limit_bytes) =
-                (data_len(&frame) as u64 + FRAME_BYTES, self.allowance.limit_bytes);
+            let bytes = data_len(&frame) as u64 + FRAME_BYTES;
+            let limit_bytes = self.allowance.limit_bytes;
             self.ahead.push_back(frame.map(copy));
             self.taken_bytes += bytes;
             let used_bytes = self.allowance.used_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;

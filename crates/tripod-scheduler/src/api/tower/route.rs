@@ -9,7 +9,8 @@ const PATH_BYTES_MAX: usize = 200;
 /// The method and the pattern that axum has matched. Without a pattern, a segment with a digit is taken for a parameter,
 /// except in the name of a gRPC method.
 pub(super) fn of<B>(request: &Request<B>, is_grpc: bool) -> String {
-    let (method, path) = (request.method().as_str(), request.uri().path());
+    let method = request.method().as_str();
+    let path = request.uri().path();
     let path = &path[..path.floor_char_boundary(PATH_BYTES_MAX)];
     let method = &method[..method.floor_char_boundary(PATH_BYTES_MAX)];
     match request.extensions().get::<MatchedPath>() {

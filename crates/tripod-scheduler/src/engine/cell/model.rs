@@ -49,7 +49,8 @@ fn a_waker_that_races_with_the_end_of_a_poll_is_heard_and_nobody_polls_twice_at_
         let task = handle.task().clone();
         let first = start(&shared).unwrap();
         let other = {
-            let (shared, task) = (Arc::clone(&shared), task.clone());
+            let shared = Arc::clone(&shared);
+            let task = task.clone();
             spawn(move || {
                 is_due.store(true, Ordering::Relaxed);
                 // SAFETY: the clone has a reference of its own.
@@ -76,9 +77,11 @@ fn a_cancel_that_races_with_the_end_says_what_came_of_it() {
     check(3, || {
         let shared = shared(1, 1);
         let mut handle = submit(&shared, async { 7 });
-        let (task, token) = (handle.task().clone(), start(&shared));
+        let task = handle.task().clone();
+        let token = start(&shared);
         let canceller = {
-            let (shared, id) = (Arc::clone(&shared), task.id());
+            let shared = Arc::clone(&shared);
+            let id = task.id();
             spawn(move || shared.cancel(id))
         };
         let has_ended = drive(&shared, &task, token);

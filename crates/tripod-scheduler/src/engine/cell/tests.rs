@@ -87,7 +87,8 @@ fn destructors_that_panic_end_nothing_else_and_run_once() {
     let drops = Arc::new(AtomicUsize::new(0));
     let bomb = || Counted(Arc::clone(&drops), true);
     let shared = shared(1, 9);
-    let (value, callback) = (bomb(), bomb());
+    let value = bomb();
+    let callback = bomb();
     drop(submit(&shared, async move { value }));
     let mut new_task = NewTask::new(async {});
     new_task.extra_mut().callbacks.push(Callback::on_failure(move |_| {

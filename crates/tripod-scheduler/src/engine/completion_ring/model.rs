@@ -21,7 +21,8 @@ fn completed_tasks_are_taken_once_and_in_order() {
             completed.take_all(|ended, at| taken.push((ended, at)));
         };
         let other = {
-            let (completed, taken) = (Arc::clone(&completed), Arc::clone(&taken));
+            let completed = Arc::clone(&completed);
+            let taken = Arc::clone(&taken);
             spawn(move || {
                 take(&completed, &taken);
                 take(&completed, &taken);

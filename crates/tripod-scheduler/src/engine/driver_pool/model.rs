@@ -44,11 +44,13 @@ fn two_submit_for_two(searches: bool) {
     let pool = Arc::new(DriverPool::new(2, runtime()));
     let work = Arc::new(AtomicUsize::new(0));
     let drivers = [0, 1].map(|number| {
-        let (pool, work) = (Arc::clone(&pool), Arc::clone(&work));
+        let pool = Arc::clone(&pool);
+        let work = Arc::clone(&work);
         spawn(move || take_one(&pool, number, &work, searches))
     });
     let other = {
-        let (pool, work) = (Arc::clone(&pool), Arc::clone(&work));
+        let pool = Arc::clone(&pool);
+        let work = Arc::clone(&work);
         spawn(move || submit(&pool, &work))
     };
     submit(&pool, &work);

@@ -21,7 +21,8 @@ fn tasks_come_out_in_the_order_in_which_they_came_whatever_their_shards() {
     for (shard, at_ns) in [(0, 1), (1, 2), (1, 3), (0, 4)] {
         leave(&inbox, shard, Normal, at_ns).unwrap();
     }
-    let (mut submissions, mut left) = (Vec::new(), 0);
+    let mut submissions = Vec::new();
+    let mut left = 0;
     inbox.take_all(&mut submissions, |_, missing| left += IDS_PER_SHARD - missing);
     assert_eq!(
         submissions.iter().map(|submission| submission.payload).collect::<Vec<_>>(),

@@ -18,7 +18,8 @@ fn owner_and_thief_take_each_token_once() {
         run_queue.put(&mut cursor, 2, start(&shared).unwrap());
         run_queue.put(&mut cursor, 2, start(&shared).unwrap());
         let thief = {
-            let (run_queue, wanted) = (Arc::clone(&run_queue), tasks[0].task().ptr());
+            let run_queue = Arc::clone(&run_queue);
+            let wanted = tasks[0].task().ptr();
             spawn(move || {
                 let stolen = run_queue.steal().map(|(_, token)| token);
                 [stolen, run_queue.take_task(wanted)]

@@ -6,7 +6,8 @@ use crate::engine::fixture::{shared, start, submit};
 fn a_thief_takes_from_the_highest_row_and_the_owner_continues_after_it() {
     let shared = shared(1, 9);
     let tasks: Vec<_> = (0..5).map(|each| submit(&shared, async move { each })).collect();
-    let (run_queue, mut cursor) = (RunQueue::default(), RunQueueCursor::default());
+    let run_queue = RunQueue::default();
+    let mut cursor = RunQueueCursor::default();
     for row in [1, 3, 3, 3, OVERDUE] {
         run_queue.put(&mut cursor, row, start(&shared).unwrap());
     }

@@ -125,7 +125,8 @@ impl Shared {
 
     pub(crate) fn why(&self, id: TaskId) -> Option<Why> {
         self.finalize_all();
-        let (task, blocking) = (self.live_task(id), self.watchdog.blocking());
+        let task = self.live_task(id);
+        let blocking = self.watchdog.blocking();
         let extra = task.as_ref().and_then(TaskRef::extra);
         let forecast =
             self.learner.as_ref().and_then(|learner| learner.forecast(extra?.profile.as_ref()?));

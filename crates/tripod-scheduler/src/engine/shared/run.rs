@@ -119,7 +119,8 @@ impl Shared {
 
     /// Runs a task that has started on this thread, to its end.
     fn call(&self, token: Token) {
-        let (id, timeout_ns) = (token.task().id(), token.task().timeout_ns());
+        let id = token.task().id();
+        let timeout_ns = token.task().timeout_ns();
         if timeout_ns != NEVER {
             self.limit_run(id, self.clock.now_ns().saturating_add(timeout_ns));
         }

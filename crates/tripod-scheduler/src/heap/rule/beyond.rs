@@ -98,7 +98,8 @@ impl<T: Claimant> Gate<T> {
 
     /// Only the tasks' own heap lengthens this wait. Heap outside of tasks may stay for good, while they wait for each other.
     fn wait_to_start_ns(&self, at: &Situation<'_>) -> u64 {
-        let (mut held_bytes, mut wait_ns) = (0, 4 * STALL_NS);
+        let mut held_bytes = 0;
+        let mut wait_ns = 4 * STALL_NS;
         for (key, bytes) in self.at_work() {
             held_bytes += bytes;
             if held_bytes > at.load.limit_bytes && self.beyond.contains(&key) {

@@ -14,8 +14,8 @@ impl<T: Claimant> Gate<T> {
             self.paused.insert(key);
             self.paused_at_bytes = at.load.used_bytes;
         }
-        let (line, given_bytes) =
-            ((task.class(), task.claim().size_bytes.checked_ilog2()), given_bytes.unwrap_or(0));
+        let line = (task.class(), task.claim().size_bytes.checked_ilog2());
+        let given_bytes = given_bytes.unwrap_or(0);
         self.waiters
             .insert(key, Waiter { task: task.clone(), line, since_ns: at.now_ns, given_bytes });
         self.lines.entry(line).or_default().keys.insert(key);
@@ -39,7 +39,8 @@ impl<T: Claimant> Gate<T> {
     }
 
     pub(super) fn grant(&mut self, it: Candidate, is_beyond: bool, at: &Situation<'_>) -> Grant<T> {
-        let (task, is_start) = (self.waiters[&it.key].task.clone(), !self.paused.contains(&it.key));
+        let task = self.waiters[&it.key].task.clone();
+        let is_start = !self.paused.contains(&it.key);
         if is_beyond && !it.claim.may_refuse {
             // The next task that goes beyond the budget has its own wait first, whatever its line.
             self.note_move(0, at.now_ns);

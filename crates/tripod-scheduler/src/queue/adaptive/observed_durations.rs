@@ -43,7 +43,8 @@ impl ObservedDurations {
 
     pub(super) fn note(&mut self, length: Magnitude, ran_ns: u64) {
         for set in [class(length), CLASSES] {
-            let (count, sum_ns) = (&mut self.count[set], &mut self.sum_ns[set]);
+            let count = &mut self.count[set];
+            let sum_ns = &mut self.sum_ns[set];
             if *count == MEMORY {
                 *sum_ns -= *sum_ns / MEMORY;
                 *count -= 1;

@@ -166,7 +166,10 @@ proptest! {
         let mut queue = Queue::new(Rules { discipline, ..rules(2) });
         let kind = queue.add_kind();
         queue.limit_kind(0, kind, 1, None);
-        let (mut now, mut ids, mut running, mut effects) = (0, Vec::new(), Vec::new(), Vec::new());
+        let mut now = 0;
+        let mut ids = Vec::new();
+        let mut running = Vec::new();
+        let mut effects = Vec::new();
         let mut ended = 0;
         for step in steps {
             match step {

@@ -47,7 +47,8 @@ impl Model {
     /// The tasks that may start now.
     fn startable(&self) -> Vec<Waiting> {
         let running = self.running.len() as u32;
-        let (permits, slots) = (self.rules.permits[0], self.rules.emergency_slots);
+        let permits = self.rules.permits[0];
+        let slots = self.rules.emergency_slots;
         let is_emergency = |task: &&Waiting| task.priority == Priority::Emergency;
         let emergencies = self.running.iter().filter(is_emergency).count() as u32;
         let has_permit = |task: &&Waiting| {
@@ -80,7 +81,8 @@ impl Model {
         let in_turn = startable.iter().filter(|task| task.priority == asked);
         let next = in_turn.map(|task| self.due(task)).min().unwrap();
 
-        let (mut starts, mut effects) = (Vec::new(), Vec::new());
+        let mut starts = Vec::new();
+        let mut effects = Vec::new();
         self.queue.dispatch(self.now, Executor::Driver, asked, 1, &mut starts, &mut effects);
         assert_eq!((starts.len(), effects.len()), (1, 0));
         let start = starts[0];
@@ -99,7 +101,8 @@ impl Model {
     }
 
     fn apply(&mut self, step: Step) {
-        let (now, mut effects) = (self.now, Vec::new());
+        let now = self.now;
+        let mut effects = Vec::new();
         let picked = |list: &[usize], pick: usize| list.get(pick % list.len().max(1)).copied();
         let [waiting, running] = [&self.waiting, &self.running]
             .map(|tasks| tasks.iter().map(|task| task.number).collect::<Vec<_>>());

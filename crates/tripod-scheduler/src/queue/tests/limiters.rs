@@ -111,7 +111,8 @@ fn starts_in_a_flood(
     let options = |is_of_kind: bool| {
         is_of_kind.then(|| Box::new(ColdFields { kind: Some(kind), ..ColdFields::default() }))
     };
-    let (mut effects, mut running) = (Vec::new(), VecDeque::new());
+    let mut effects = Vec::new();
+    let mut running = VecDeque::new();
     queue.submit(0, Low, Executor::Driver, options(is_of_kind), "low", &mut effects).unwrap();
     (0..200).map(|round| round * 10).any(|now| {
         while queue.waiting_at(Emergency) < flood as usize {
@@ -215,10 +216,8 @@ fn tasks_with_the_same_key_run_one_after_the_other() {
 
 #[test]
 fn a_key_has_a_rate_of_its_own_which_outlives_its_tasks() {
-    let (a, b) = (
-        || Normal.options().key("a", 9).key_rate(10, 2),
-        || Normal.options().key("b", 9).key_rate(10, 2),
-    );
+    let a = || Normal.options().key("a", 9).key_rate(10, 2);
+    let b = || Normal.options().key("b", 9).key_rate(10, 2);
     check(
         rules(99),
         [

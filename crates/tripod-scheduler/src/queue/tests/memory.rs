@@ -37,7 +37,8 @@ fn a_start_says_what_it_needs_and_whether_others_wait_for_some() {
         ],
     );
     let start_one = |bench: &mut Bench| {
-        let (mut starts, mut effects) = (Vec::new(), Vec::new());
+        let mut starts = Vec::new();
+        let mut effects = Vec::new();
         bench.queue.dispatch(0, Executor::Driver, Normal, 1, &mut starts, &mut effects);
         (starts[0].payload, starts[0].memory_bytes, starts[0].may_overtake)
     };

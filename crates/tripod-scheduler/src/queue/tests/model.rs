@@ -366,7 +366,8 @@ impl Model {
     }
 
     fn submit(&mut self, draft: Draft, effects: &mut Vec<Effect<usize>>) {
-        let (now, number) = (self.now, self.tasks.len());
+        let now = self.now;
+        let number = self.tasks.len();
         let at = |time| if time == 0 { NEVER } else { now + time };
         let after: Vec<usize> =
             draft.after.iter().filter_map(|pick| self.pick(*pick, |_| true)).collect();
@@ -390,17 +391,17 @@ impl Model {
             families,
             ..ColdFields::default()
         };
-        let (expires_at, ends_at, run_at) = (cold.expires_ns, cold.end_ns, cold.run_at_ns);
+        let expires_at = cold.expires_ns;
+        let ends_at = cold.end_ns;
+        let run_at = cold.run_at_ns;
         let id = if draft.is_plain { self.ids.pop_front() } else { None };
         if id.is_none() && self.queue.is_full() {
             self.take_ids_back();
         }
         // A reserved ID includes a place, even if retried tasks have filled the queue since.
         let is_full = id.is_none() && self.queue.waiting() >= self.rules.waiting_max;
-        let (priority, executor) = (
-            draft.priority,
-            [Executor::Driver, Executor::Blocking][usize::from(draft.is_blocking)],
-        );
+        let priority = draft.priority;
+        let executor = [Executor::Driver, Executor::Blocking][usize::from(draft.is_blocking)];
         let cold = (!draft.is_plain).then(|| Box::new(cold));
         let submitted = match id {
             Some(id) => {
@@ -553,7 +554,8 @@ impl Model {
 
     /// In any period there may be at most one start per interval, plus a burst.
     fn note_pace(&mut self, number: usize) {
-        let (now, draft) = (self.now, &self.tasks[number].draft);
+        let now = self.now;
+        let draft = &self.tasks[number].draft;
         let of_kind = draft.kind.map(|kind| (&mut self.paces[kind], self.kinds[kind].2));
         let of_key = draft.key.map(|(key, _)| (&mut self.key_paces[key], KEY_RATES[key]));
         for (starts, rate) in [of_kind, of_key].into_iter().flatten() {
@@ -581,7 +583,8 @@ impl Model {
 
     fn retry(&mut self, pick: usize, delay: u64) {
         let Some(number) = self.pick(pick, Task::runs) else { return };
-        let (now, task) = (self.now, &mut self.tasks[number]);
+        let now = self.now;
+        let task = &mut self.tasks[number];
         let is_told = task.life == Life::Runs { is_told: true };
         assert_eq!(self.queue.retry(now, task.id, now + delay).is_some(), !is_told);
         if !is_told {

@@ -4,7 +4,8 @@ use super::*;
 
 /// Compares the reported position of each task with the actual order of starts.
 fn check_positions(queue: &mut Queue<u32>, ids: &[TaskId]) {
-    let (mut starts, mut effects) = (Vec::new(), Vec::new());
+    let mut starts = Vec::new();
+    let mut effects = Vec::new();
     let said: Vec<u64> = ids
         .iter()
         .map(|id| {

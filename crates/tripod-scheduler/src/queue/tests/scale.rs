@@ -14,7 +14,8 @@ fn submit(queue: &mut Queue<u32>, options: TaskOptions, number: u32) -> TaskId {
 
 /// Starts tasks with one call, and returns them.
 fn dispatch(queue: &mut Queue<u32>, priority: Priority, room: usize) -> Vec<u32> {
-    let (mut starts, mut effects) = (Vec::new(), Vec::new());
+    let mut starts = Vec::new();
+    let mut effects = Vec::new();
     queue.dispatch(0, Executor::Driver, priority, room, &mut starts, &mut effects);
     starts.iter().map(|start| start.payload).collect()
 }
@@ -48,7 +49,8 @@ fn a_key_with_thousands_in_line_holds_nobody_else_up() {
 fn thousands_with_a_kind_and_a_key_do_not_go_to_and_fro_between_the_two() {
     const TASKS: u32 = 5_000;
     let mut queue = Queue::new(rules(u32::MAX));
-    let (one, two) = (queue.add_kind(), queue.add_kind());
+    let one = queue.add_kind();
+    let two = queue.add_kind();
     queue.limit_kind(0, one, 1, None);
     for number in 0..TASKS {
         submit(&mut queue, Normal.options().key("a", 1).kind(one), 3 * number);
@@ -106,7 +108,8 @@ fn a_thousand_tenants_with_costly_tasks_take_turns_by_cost() {
     const TENANTS: u32 = 1_000;
     let mut queue = Queue::new(rules(u32::MAX));
     for number in 0..10 * TENANTS {
-        let (tenant, cost) = (number % TENANTS, number % TENANTS + 1);
+        let tenant = number % TENANTS;
+        let cost = number % TENANTS + 1;
         let options = Normal.options().tenant(&tenant.to_string()).with(|cold| cold.cost = cost);
         submit(&mut queue, options, number);
     }

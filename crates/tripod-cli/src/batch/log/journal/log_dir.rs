@@ -197,7 +197,8 @@ impl RunLogDir {
 
     /// Returns a function that removes the oldest runs beside this one, which may take long.
     pub(super) fn remove_old_runs(&self) -> Option<impl FnOnce() + Send + 'static> {
-        let (runs, bytes_max) = (self.runs.as_ref()?.try_clone().ok()?, self.old_bytes_max);
+        let runs = self.runs.as_ref()?.try_clone().ok()?;
+        let bytes_max = self.old_bytes_max;
         Some(move || old_runs::remove(&runs, bytes_max))
     }
 

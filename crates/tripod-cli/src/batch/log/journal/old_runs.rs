@@ -121,7 +121,8 @@ fn remove_run(path: &Path, part: Part) -> io::Result<()> {
 fn is_run_log(folder: &Path) -> io::Result<bool> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
-        let (name, kind) = (entry.file_name(), entry.file_type()?);
+        let name = entry.file_name();
+        let kind = entry.file_type()?;
         let is_ours = match name.to_str() {
             Some(OUTPUT) => kind.is_dir() && has_outputs_only(&entry.path())?,
             Some(EVENTS | JOBLOG | LOCK | REPORT) => kind.is_file(),

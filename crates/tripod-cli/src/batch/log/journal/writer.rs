@@ -69,7 +69,8 @@ impl LogFiles {
     pub(super) fn open(folder: &Path) -> io::Result<Self> {
         let open =
             |name| private::open_own(&folder.join(name), File::options().append(true).create(true));
-        let (events, mut joblog) = (open(EVENTS)?, open(JOBLOG)?);
+        let events = open(EVENTS)?;
+        let mut joblog = open(JOBLOG)?;
         let [out, err] = location::shared_outputs(folder).map(SharedFile::open);
         let outputs = [out?, err?];
         if joblog.metadata()?.len() == 0 {
@@ -99,8 +100,10 @@ impl LogWriter {
     ) -> io::Result<Arc<Self>> {
         let copies = files.outputs.each_ref().map(ShortOutputs::at_end_of);
         let lines = Mutex::new(PendingLines { copies, unfinished, ..PendingLines::default() });
-        let (woken, written) = (Condvar::new(), Notify::new());
-        let (clock, stderr) = (Instant::now(), stderr.clone());
+        let woken = Condvar::new();
+        let written = Notify::new();
+        let clock = Instant::now();
+        let stderr = stderr.clone();
         let room = Mutex::new(room);
         let handle = Arc::new(Self { lines, room, woken, clock, began_ms, stderr, written });
         let writer = Arc::clone(&handle);
@@ -191,10 +194,12 @@ impl LogWriter {
         let mut sample_due = self.clock + SAMPLE_EVERY;
         loop {
             let mut lines = self.gather(sample_due);
-            let (mut events, joblog) = (take(&mut lines.events), take(&mut lines.joblog));
+            let mut events = take(&mut lines.events);
+            let joblog = take(&mut lines.joblog);
             let outputs = lines.copies.each_mut().map(ShortOutputs::take);
-            let (unfinished, is_closed, now_ms) =
-                (lines.unfinished, lines.is_closed, self.now_ms());
+            let unfinished = lines.unfinished;
+            let is_closed = lines.is_closed;
+            let now_ms = self.now_ms();
             // The monitor may take a moment to respond, and no lock may be held meanwhile.
             drop(lines);
             if !is_closed && Instant::now() >= sample_due {

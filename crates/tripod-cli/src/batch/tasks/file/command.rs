@@ -131,7 +131,8 @@ fn program_text(
 /// The shell inserts the variables of the environment: the script is logged, and they may be secret.
 fn shell_word(parts: &[ExpandedPart<'_>], scope: Scope<'_>) -> String {
     let is_in_environment = |name: &&str| scope.var(name).is_none() && !SET_ANEW.contains(name);
-    let (mut word, mut text) = (String::new(), String::new());
+    let mut word = String::new();
+    let mut text = String::new();
     for part in parts {
         match part.name.filter(is_in_environment) {
             Some(name) if text.is_empty() => word += &format!("\"${{{name}}}\""),

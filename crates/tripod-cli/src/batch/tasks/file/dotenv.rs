@@ -121,7 +121,9 @@ fn value(
 
 /// The text up to the closing `"`, split at each `\$`, and what follows it.
 fn unescape(inside: &str) -> Option<(Vec<String>, &str)> {
-    let (mut parts, mut part, mut letters) = (Vec::new(), String::new(), inside.chars());
+    let mut parts = Vec::new();
+    let mut part = String::new();
+    let mut letters = inside.chars();
     loop {
         match letters.next()? {
             '"' => break,

@@ -26,7 +26,8 @@ impl<'de> Visitor<'de> for ObjectVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let (mut fields, mut names) = (Vec::new(), HashSet::new());
+        let mut fields = Vec::new();
+        let mut names = HashSet::new();
         while let Some((name, Unique(value))) = map.next_entry::<String, Unique>()? {
             if !names.insert(name.clone()) {
                 return Err(Error::custom(format_args!("duplicate field `{name}`; remove one")));

@@ -99,7 +99,8 @@ fn duplicates(tasks: &[FileTask], positions: &BTreeMap<&str, Vec<usize>>) -> Vec
 /// The dependencies of each task, as positions in the file.
 fn needs(tasks: &[FileTask]) -> Result<Vec<Positions>, Vec<Problem>> {
     let positions = positions(tasks);
-    let (mut needs, mut problems) = (Vec::new(), duplicates(tasks, &positions));
+    let mut needs = Vec::new();
+    let mut problems = duplicates(tasks, &positions);
     for task in tasks {
         let mut found = Vec::new();
         for need in &task.after {

@@ -8,7 +8,7 @@ use tripod_text::text_file::{self, TextFileError};
 use super::error::{FieldError, Problem};
 use super::hint::suggest;
 use super::syntax::Field;
-use super::vars::{self, Resolver, Scope, Table, inherited};
+use super::vars::{self, Resolver, Scope, VariableValues, inherited};
 use super::{dotenv, value};
 
 pub(super) const KEYS: [&str; 4] = ["vars", "dotenv", "env", "stop_on_error"];
@@ -18,9 +18,9 @@ const DOTENV_BYTES_MAX: u64 = 8 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Preamble {
-    pub(super) vars: Table,
+    pub(super) vars: VariableValues,
     /// The variables of `dotenv` and `env`.
-    pub(super) env: Table,
+    pub(super) env: VariableValues,
     pub(super) dotenv_files: Vec<String>,
     /// Whether a script ends at its first command that fails.
     pub(super) stops_on_error: bool,
@@ -34,11 +34,11 @@ impl Preamble {
     /// The first invalid field.
     pub(super) fn read(fields: &[Field], given: &[(String, String)]) -> Result<Self, Problem> {
         let [vars, dotenv, env, stop_on_error] = KEYS.map(|name| FileKey::find(name, fields));
-        let written_vars: Table = vars.parse(value::variables)?.into_iter().collect();
-        let written_env: Table = env.parse(value::variables)?.into_iter().collect();
+        let written_vars: VariableValues = vars.parse(value::variables)?.into_iter().collect();
+        let written_env: VariableValues = env.parse(value::variables)?.into_iter().collect();
         check_given(given, &written_vars).map_err(|error| vars.problem(error))?;
         let written = [&written_vars, &written_env];
-        let mut loaded = Table::new();
+        let mut loaded = VariableValues::new();
         let mut dotenv_files = Vec::new();
         for path in dotenv.parse(value::texts)? {
             let outer = |name: &str| loaded.get(name).cloned().or_else(|| inherited(name));
@@ -62,7 +62,7 @@ impl Preamble {
     }
 }
 
-fn check_given(given: &[(String, String)], vars: &Table) -> Result<(), FieldError> {
+fn check_given(given: &[(String, String)], vars: &VariableValues) -> Result<(), FieldError> {
     let Some((name, _)) = given.iter().find(|(name, _)| !vars.contains_key(name)) else {
         return Ok(());
     };
@@ -75,7 +75,7 @@ fn check_given(given: &[(String, String)], vars: &Table) -> Result<(), FieldErro
 }
 
 /// A missing file is no error: secrets are in a file on one machine, and in the environment on another.
-fn add_dotenv(path: &str, variables: &mut Table) -> Result<(), FieldError> {
+fn add_dotenv(path: &str, variables: &mut VariableValues) -> Result<(), FieldError> {
     match text_file::read(Path::new(path), DOTENV_BYTES_MAX) {
         Ok(text) => dotenv::read(&text, variables, inherited)
             .map_err(|problem| FieldError::Dotenv { path: path.to_owned(), problem }),

@@ -52,7 +52,8 @@ pub(super) fn parts<'a>(
     text: &'a str,
     find: &mut Find<'_>,
 ) -> Result<Vec<ExpandedPart<'a>>, ExpandError> {
-    let (mut parts, mut rest) = (Vec::new(), text);
+    let mut parts = Vec::new();
+    let mut rest = text;
     let plain = |text: &str| ExpandedPart { text: text.to_owned(), name: None };
     while let Some((before, after)) = rest.split_once('$') {
         parts.push(plain(before));

@@ -166,7 +166,8 @@ impl FileTask {
         scope: Scope<'_>,
         context: FileContext<'_>,
     ) -> Vec<Problem> {
-        let (mut problems, mut own_env) = (Vec::new(), Pairs::new());
+        let mut problems = Vec::new();
+        let mut own_env = Pairs::new();
         // The other fields see the variables of `env`, and the command of `ready` runs in `directory`.
         let mut fields: Vec<_> = entry.fields.iter().collect();
         fields.sort_by_key(|field| (field.name != "env", field.name == "ready"));

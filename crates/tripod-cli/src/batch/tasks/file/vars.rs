@@ -13,7 +13,7 @@ use super::reference::{self, DEPTH_MAX, ExpandError, Form};
 use super::value::{Pairs, is_in_name};
 
 /// Values by name.
-pub(super) type Table = BTreeMap<String, String>;
+pub(super) type VariableValues = BTreeMap<String, String>;
 
 /// The value of a variable in the environment of this process.
 pub(super) fn inherited(name: &str) -> Option<String> {
@@ -35,8 +35,8 @@ pub(super) enum Key {
 
 /// Expands the entries of `vars` and of an `env` on demand, since they may refer to each other.
 pub(super) struct Resolver<'a> {
-    vars: &'a Table,
-    env: &'a Table,
+    vars: &'a VariableValues,
+    env: &'a VariableValues,
     /// Looks up a name that is in neither table.
     outer: &'a dyn Fn(&str) -> Option<String>,
     done: BTreeMap<(Key, String), String>,
@@ -47,7 +47,7 @@ pub(super) struct Resolver<'a> {
 impl<'a> Resolver<'a> {
     /// The values of `given` are taken literally, in place of those of `vars`.
     pub(super) fn new(
-        [vars, env]: [&'a Table; 2],
+        [vars, env]: [&'a VariableValues; 2],
         given: &[(String, String)],
         outer: &'a dyn Fn(&str) -> Option<String>,
     ) -> Self {
@@ -56,7 +56,7 @@ impl<'a> Resolver<'a> {
     }
 
     /// All entries of one table.
-    pub(super) fn table(&mut self, key: Key) -> Result<Table, ExpandError> {
+    pub(super) fn table(&mut self, key: Key) -> Result<VariableValues, ExpandError> {
         let names = self.written(key).keys();
         names.map(|name| Ok((name.clone(), self.entry(key, name)?))).collect()
     }
@@ -65,7 +65,7 @@ impl<'a> Resolver<'a> {
         reference::expand(text, &mut |name, form| self.find(name, form))
     }
 
-    fn written(&self, key: Key) -> &'a Table {
+    fn written(&self, key: Key) -> &'a VariableValues {
         match key {
             Key::Vars => self.vars,
             Key::Env => self.env,
@@ -92,7 +92,8 @@ impl<'a> Resolver<'a> {
     /// `PATH = "bin:$PATH"` is never meant as plain text.
     fn find(&mut self, name: &str, form: Form) -> Result<Option<String>, ExpandError> {
         let from = self.open.last();
-        let (key, is_self) = (from.map(|from| from.0), from.is_some_and(|from| from.1 == name));
+        let key = from.map(|from| from.0);
+        let is_self = from.is_some_and(|from| from.1 == name);
         let outer = (self.outer)(name);
         let is_in_env = key == Some(Key::Env);
         if form == Form::Bare && !(is_self && is_in_env) {
@@ -113,10 +114,10 @@ impl<'a> Resolver<'a> {
 pub(super) struct Scope<'a> {
     /// The task's values from the matrix.
     pub(super) combination: &'a [(String, String)],
-    pub(super) vars: &'a Table,
+    pub(super) vars: &'a VariableValues,
     pub(super) own_env: &'a [(String, String)],
     /// The variables of `env` and `dotenv` of the file.
-    pub(super) env: &'a Table,
+    pub(super) env: &'a VariableValues,
 }
 
 impl Scope<'_> {
@@ -148,7 +149,8 @@ impl Scope<'_> {
 
     /// Replaces the variables in the `env` of a task.
     pub(super) fn fill_env(&self, written: Pairs) -> Result<Pairs, ExpandError> {
-        let (none, env) = (Table::new(), written.iter().cloned().collect());
+        let none = VariableValues::new();
+        let env = written.iter().cloned().collect();
         let outer = |name: &str| self.find(name, Form::Braced);
         let mut resolver = Resolver::new([&none, &env], &[], &outer);
         let fill = |(name, _): (String, _)| Ok((name.clone(), resolver.entry(Key::Env, &name)?));
@@ -161,7 +163,7 @@ impl Scope<'_> {
         let words = script.split(|letter| !is_in_name(letter));
         let names = words.chain(self.combination.iter().map(|(name, _)| name.as_str()));
         let found = names.filter_map(|name| self.var(name).map(|value| (name.to_owned(), value)));
-        found.collect::<Table>().into_iter().collect()
+        found.collect::<VariableValues>().into_iter().collect()
     }
 }
 

@@ -142,7 +142,8 @@ fn of_file(now: SystemTime, path: &Path, known: Option<&Digest>) -> io::Result<F
         Some(known) => known.sha256.clone(),
         None => of_contents(path)?,
     };
-    let (mode, link) = (Some(metadata.mode() & 0o7777), target.as_deref().map(name_of));
+    let mode = Some(metadata.mode() & 0o7777);
+    let link = target.as_deref().map(name_of);
     Ok(FileState {
         digest: Digest { sha256, mode, link, stamp },
         inode: Some(Inode::of(&metadata)),
@@ -150,8 +151,8 @@ fn of_file(now: SystemTime, path: &Path, known: Option<&Digest>) -> io::Result<F
 }
 
 fn of_contents(path: &Path) -> io::Result<String> {
-    let (mut file, mut hash) =
-        (BufReader::with_capacity(READ_BYTES, File::open(path)?), Sha256::new());
+    let mut file = BufReader::with_capacity(READ_BYTES, File::open(path)?);
+    let mut hash = Sha256::new();
     while let bytes @ [_, ..] = file.fill_buf()? {
         hash.update(bytes);
         let len = bytes.len();
@@ -182,12 +183,14 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("file");
         fs::write(&path, "one").unwrap();
-        let (now, later) = (fs::metadata(&path).unwrap().modified().unwrap(), SystemTime::now());
+        let now = fs::metadata(&path).unwrap().modified().unwrap();
+        let later = SystemTime::now();
         let later = later + 10 * SETTLED_AFTER;
         let read = |now, known: &Digest| of_file(now, &path, Some(known)).unwrap().digest.sha256;
         let marked =
             |at| Digest { sha256: "known".into(), ..of_file(at, &path, None).unwrap().digest };
-        let (fresh, settled) = (marked(now), marked(later));
+        let fresh = marked(now);
+        let settled = marked(later);
         assert_eq!([read(now, &fresh), read(later, &fresh)], [(); 2].map(|()| of_bytes(b"one")));
         assert_eq!(read(later, &settled), "known");
         fs::write(&path, "other").unwrap();

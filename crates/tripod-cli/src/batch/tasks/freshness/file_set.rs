@@ -155,7 +155,8 @@ impl Pattern {
 
 /// Expands `*.{c,h}` to `*.c` and `*.h`; `None` if there are too many.
 fn alternatives(pattern: &str) -> Option<Vec<String>> {
-    let (mut open, mut done) = (vec![pattern.to_owned()], Vec::new());
+    let mut open = vec![pattern.to_owned()];
+    let mut done = Vec::new();
     while let Some(pattern) = open.pop() {
         let innermost = pattern.rmatch_indices('{').find_map(|(at, _)| {
             let (inside, after) = pattern[at + 1..].split_once('}')?;

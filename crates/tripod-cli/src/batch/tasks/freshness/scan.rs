@@ -84,7 +84,8 @@ impl TaskScan {
     /// Why the task is not up to date. If it `has_succeeded` since its dependencies last ran, they
     /// need no fingerprints.
     pub(super) fn changes(&self, old: &TaskRecord, has_succeeded: bool) -> Vec<Change> {
-        let (new, mut changes) = (&self.record, Vec::new());
+        let new = &self.record;
+        let mut changes = Vec::new();
         if old.command_sha256 != new.command_sha256 {
             changes.push(ChangeKind::Command.into());
         }
@@ -191,7 +192,8 @@ fn fingerprints(tasks: &[&TrackedNode]) -> Vec<(OsString, OsString)> {
 /// A value that has not changed keeps the hash that is `known`, and so its salt.
 fn hashes(values: &[(OsString, OsString)], known: Option<&Hashes>) -> Hashes {
     let hash = |pair: &(OsString, OsString)| {
-        let (name, pair) = (pair.0.to_string_lossy(), std::slice::from_ref(pair));
+        let name = pair.0.to_string_lossy();
+        let pair = std::slice::from_ref(pair);
         let known = known.and_then(|known| known.get(&*name)).cloned();
         let known = known.filter(|hash| variables::is_of(Some(hash), pair));
         (name.into(), known.or_else(|| variables::hash(pair)).unwrap_or_default())

@@ -100,7 +100,8 @@ fn separator(word: &OsString) -> Option<(bool, bool)> {
 pub(crate) fn split_lists(command: &mut Vec<OsString>) -> Vec<ListSpec> {
     let start = command.iter().position(|word| separator(word).is_some()).unwrap_or(command.len());
     let mut lists: Vec<ListSpec> = Vec::new();
-    let (mut has_files, mut links) = (false, false);
+    let mut has_files = false;
+    let mut links = false;
     for word in command.split_off(start) {
         if let Some((files, is_linked)) = separator(&word) {
             (has_files, links) = (files, is_linked);

@@ -50,7 +50,8 @@ impl Top {
 
     /// Whether `a` is removed before `b`.
     fn goes_before(&self, a: usize, b: usize) -> bool {
-        let (a, b) = (self.heap[a].value, self.heap[b].value);
+        let a = self.heap[a].value;
+        let b = self.heap[b].value;
         a.is_nan() || self.beats(b, a)
     }
 

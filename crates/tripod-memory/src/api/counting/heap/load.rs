@@ -57,7 +57,8 @@ impl HeapLoad {
 
     /// Measures the budget and those above it.
     pub fn now(&self) -> Load {
-        let (engine, limit_bytes) = (self.budget.engine(), self.limit_bytes());
+        let engine = self.budget.engine();
+        let limit_bytes = self.limit_bytes();
         let heaps = &engine.housekeeping.heaps;
         let mut load = Load {
             limit_bytes,

@@ -11,7 +11,7 @@ use super::LeaseId;
 
 /// The leases of one manager, with contents of type `B`.
 #[derive(Debug)]
-pub(crate) struct Table<B> {
+pub(crate) struct LeaseTable<B> {
     /// Distinguishes the IDs of this table from those of others.
     number: u32,
     places: Vec<LeaseEntry<B>>,
@@ -44,7 +44,7 @@ pub(crate) enum Refusal {
     OtherTable,
 }
 
-impl<B> Table<B> {
+impl<B> LeaseTable<B> {
     pub(crate) fn new(number: u32) -> Self {
         Self { number, places: Vec::new(), free: Vec::new(), ends: BTreeSet::new(), count: 0 }
     }
@@ -165,8 +165,8 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn table() -> (Table<&'static str>, Instant) {
-        (Table::new(1), Instant::now())
+    fn table() -> (LeaseTable<&'static str>, Instant) {
+        (LeaseTable::new(1), Instant::now())
     }
 
     #[test]
@@ -205,7 +205,8 @@ mod tests {
     #[test]
     fn a_lease_that_expires_in_use_ends_when_its_content_is_put_back() {
         let (mut table, start) = table();
-        let (collected, found) = (table.begin(start, SECOND, "a"), table.begin(start, SECOND, "b"));
+        let collected = table.begin(start, SECOND, "a");
+        let found = table.begin(start, SECOND, "b");
         assert_eq!((table.take(start, collected), table.take(start, found)), (Ok("a"), Ok("b")));
         assert_eq!(table.end(start, found), Err(Refusal::InUse));
         let end = start + SECOND;
@@ -232,7 +233,7 @@ mod tests {
     fn an_id_of_another_table_is_detected() {
         let (mut table, start) = table();
         table.begin(start, SECOND, "mine");
-        let other = Table::new(2).begin(start, SECOND, "other");
+        let other = LeaseTable::new(2).begin(start, SECOND, "other");
         assert_eq!(table.take(start, other), Err(Refusal::OtherTable));
         assert_eq!(table.clear(), ["mine"]);
         assert_eq!(table.count(), 0);
@@ -251,7 +252,7 @@ mod tests {
             steps in proptest::collection::vec((0_u8..5, 0_usize..50, 1_u64..20), 1..200),
         ) {
             let mut now = Instant::now();
-            let mut table = Table::new(0);
+            let mut table = LeaseTable::new(0);
             let mut all: Vec<(LeaseId, Option<Instant>)> = Vec::new();
             for (step, which, ticks) in steps {
                 let ttl = Duration::from_secs(ticks);

@@ -41,7 +41,8 @@ fn no_byte_of_a_file_can_be_changed_or_missing() {
 #[test]
 fn a_password_is_needed_and_hides_the_seeds() {
     let keyring = Keyring::generate(5).unwrap();
-    let (plain, hidden) = (written(&keyring, None), written(&keyring, Some("right")));
+    let plain = written(&keyring, None);
+    let hidden = written(&keyring, Some("right"));
     assert!(matches!(read(&hidden, "wrong"), Err(KeyFileError::Wrong)));
     let seed = &keyring.newest().identity.seed.expose()[..];
     let has_seed = |file: &[u8]| file.windows(seed.len()).any(|part| part == seed);
@@ -61,7 +62,8 @@ fn a_file_cannot_require_unlimited_work() {
 
 #[test]
 fn parameters_above_the_limits_are_not_written() {
-    let (keyring, password) = (Keyring::generate(5).unwrap(), password("a"));
+    let keyring = Keyring::generate(5).unwrap();
+    let password = password("a");
     for (memory_kib, passes) in [(1 << 30, 1), ((1 << 20) + 1, 1), (1 << 20, 5), (8, u32::MAX)] {
         let kdf_params = KdfParams { memory_kib, passes, lanes: 1 };
         let mut file = Vec::new();
@@ -100,7 +102,8 @@ fn a_full_keyring_refuses_keys() {
 #[cfg_attr(not(target_os = "linux"), ignore = "it reads /proc")]
 fn sealing_and_opening_leave_no_key_on_the_stack() {
     let memory = MemoryManager::builder().build().unwrap();
-    let (key, plain) = (Key::generate(0).unwrap(), fresh(109));
+    let key = Key::generate(0).unwrap();
+    let plain = fresh(109);
     let mut envelope = Vec::new();
     let sealing = left_by(|| {
         let sealer = Sealer::new([key.identity.recipient()]).unwrap().signed_by(&key.signer);

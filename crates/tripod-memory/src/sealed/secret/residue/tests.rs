@@ -15,7 +15,8 @@ const DEPTH: usize = 192 << 10;
 
 /// The stack below the frame that called `work`, after it has returned.
 pub(crate) fn left_by(work: impl FnOnce() + Send) -> Vec<u8> {
-    let (end, is_read) = (AtomicU64::new(0), AtomicBool::new(false));
+    let end = AtomicU64::new(0);
+    let is_read = AtomicBool::new(false);
     thread::scope(|scope| {
         let thread = thread::Builder::new().stack_size(4 * DEPTH);
         let stand_still = || {
@@ -66,7 +67,8 @@ fn a_careless_copy_is_found_unless_the_stack_is_wiped() {
         let copy: [u8; 256] = secret.try_into().expect("it has as many bytes");
         black_box(&copy);
     }
-    let (left, wiped) = (fresh(256), fresh(256));
+    let left = fresh(256);
+    let wiped = fresh(256);
     assert!(has_any_of(&left_by(|| copy(&left)), &left));
     assert!(!has_any_of(&left_by(|| without_residue::<4096, _>(|| copy(&wiped))), &wiped));
 }
@@ -80,7 +82,8 @@ fn vector_registers_are_cleared() {
     }
     // One block fills two registers that a function need not preserve, makes the call, and reads them.
     let after = |call: extern "C" fn()| {
-        let (mut low, mut high) = (7.0_f64, 7.0_f64);
+        let mut low = 7.0_f64;
+        let mut high = 7.0_f64;
         // SAFETY: it calls a C function, and declares all that such a function may change.
         unsafe {
             #[cfg(target_arch = "x86_64")]

@@ -24,7 +24,8 @@ impl Model {
         if let Some(queue) = names.find(|name| self.queue(name).is_none()).cloned() {
             return refused(Refusal::UnknownQueue { queue });
         }
-        let (charged_at, queue) = (self.now, self.queue_mut(name).unwrap());
+        let charged_at = self.now;
+        let queue = self.queue_mut(name).unwrap();
         let old = std::mem::replace(&mut queue.policy, policy.clone());
         if !old.fair {
             queue.ledger = Ledger { charged_at, ..Ledger::default() };
@@ -54,7 +55,8 @@ impl Model {
     }
 
     fn charge_all(&mut self, queue: &Arc<str>) -> &mut Ledger {
-        let (now, running) = (self.now, self.keys(queue, TaskState::is_leased));
+        let now = self.now;
+        let running = self.keys(queue, TaskState::is_leased);
         let ledger = &mut self.queue_mut(queue).unwrap().ledger;
         let passed = now.since(std::mem::replace(&mut ledger.charged_at, now));
         running.iter().for_each(|key| ledger.charge(key, passed.as_millis() as u64));
