@@ -6,7 +6,7 @@
 
 use std::path::Path;
 
-/// The value, if it is short.
+/// The value of the extended attribute `name`, if it has at most 32 bytes.
 pub(crate) fn read(path: &Path, name: &str) -> Option<String> {
     on_linux! {
         let mut value = [0; 32];
@@ -16,7 +16,7 @@ pub(crate) fn read(path: &Path, name: &str) -> Option<String> {
     None
 }
 
-/// Sets it to 1, if that is allowed.
+/// Sets the extended attribute `name` to 1. Errors are ignored.
 pub(crate) fn mark(path: &Path, name: &str) {
     on_linux!(let _ = rustix::fs::setxattr(path, name, b"1", rustix::fs::XattrFlags::empty()));
 }
@@ -33,7 +33,7 @@ pub(crate) fn may_have_access_list(path: &Path) -> bool {
     }
 }
 
-/// `_PC_ACL_EXTENDED` in pathconf(2); true if it is unknown.
+/// Whether the file system supports access control lists (`_PC_ACL_EXTENDED` in pathconf(2)); true if that is unknown.
 #[cfg(target_os = "freebsd")]
 #[allow(unsafe_code, reason = "`rustix` has no pathconf")]
 fn allows_access_lists(path: &Path) -> bool {

@@ -1,7 +1,8 @@
 //! Locks on single bytes of a file, which need not exist.
 //!
-//! They belong to the open file description (fcntl(2)): a forked process shares them, and the kernel releases them when
-//! the last one has ended. FreeBSD lacks such locks, and uses a file for each. Nothing here waits.
+//! The locks belong to the open file description (fcntl(2)). A forked process shares them, and the kernel releases them
+//! when the last process that shares them has ended. FreeBSD lacks such locks, so there each lock is a file. No call in
+//! this module waits.
 
 use std::fs::File;
 use std::io;
@@ -20,12 +21,12 @@ pub struct ByteLocks {
 
 #[derive(Debug)]
 enum Kind {
-    /// By this command of fcntl.
+    /// Locks on byte ranges, which are set with this fcntl command.
     Ranges(libc::c_int),
     Files(LockFiles),
 }
 
-/// The command for locks of an open file description, where there is one.
+/// The fcntl command for locks that belong to an open file description, if the system has such locks.
 fn of_description() -> Option<libc::c_int> {
     cfg_select! {
         target_os = "freebsd" => None,
@@ -34,7 +35,8 @@ fn of_description() -> Option<libc::c_int> {
 }
 
 impl ByteLocks {
-    /// Where locks need files, those are in `folder`, and their names begin with `prefix`.
+    /// Wraps `file`. On a system that needs a file for each lock, the lock files are in `folder`, and their names begin
+    /// with `prefix`.
     pub fn new(file: File, folder: &File, prefix: &'static str) -> io::Result<Self> {
         let kind = match of_description() {
             Some(command) => Kind::Ranges(command),
@@ -43,7 +45,8 @@ impl ByteLocks {
         Ok(Self { file, kind })
     }
 
-    /// For a process that opens the file only once, and shares no locks with a fork. They cost no descriptors on any system.
+    /// Wraps `file` for a process that opens it only once and shares no locks with a fork. These locks need no extra
+    /// descriptors on any system.
     pub fn of_process(file: File) -> Self {
         Self { file, kind: Kind::Ranges(of_description().unwrap_or(libc::F_SETLK)) }
     }
@@ -52,7 +55,7 @@ impl ByteLocks {
         &self.file
     }
 
-    /// Returns false if another description has the lock.
+    /// Tries to lock `byte`. Returns false if another open file description holds the lock.
     ///
     /// # Errors
     /// Those of the system, such as on a file system without locks.
@@ -63,7 +66,7 @@ impl ByteLocks {
         }
     }
 
-    /// If this fails, the lock lasts until the file is closed.
+    /// Unlocks `byte`. If that fails, the lock lasts until the file is closed.
     pub fn unlock(&self, byte: usize) {
         match &self.kind {
             Kind::Files(files) => files.unlock(&self.file, byte),
@@ -71,7 +74,8 @@ impl ByteLocks {
         }
     }
 
-    /// Runs `work` with all bytes locked, unless another description has one. This one must have none.
+    /// Runs `work` with all bytes locked, or does nothing if another open file description holds a lock. `self` must
+    /// hold no lock when this is called.
     pub fn while_alone(&self, work: impl FnOnce()) {
         const TO_THE_END: usize = 0;
         let Kind::Ranges(command) = &self.kind else {

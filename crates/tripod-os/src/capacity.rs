@@ -13,7 +13,7 @@ use crate::kernel_file;
 /// other programs.
 const DEFAULT_BUDGET_PERCENT: u64 = 80;
 
-/// How the name of the slice ends that has the scopes of all callers.
+/// The suffix of the name of the systemd slice that contains the scopes of all callers of Tripod.
 pub(crate) const COMMON_SLICE: &str = "-tripod.slice";
 
 /// The number of processors that this process may use; 1 if unknown.
@@ -35,7 +35,7 @@ pub fn machine_available_bytes() -> Option<u64> {
     kernel_file::kibibytes(&kernel_file::read("/proc/meminfo").ok()?, "MemAvailable:")
 }
 
-/// The default budget when so much memory is available.
+/// The default budget for a machine with `available_bytes` of available memory.
 pub fn default_budget_of(available_bytes: u64) -> u64 {
     available_bytes / 100 * DEFAULT_BUDGET_PERCENT
 }
@@ -47,7 +47,8 @@ pub struct Memory {
     groups: Vec<Cgroup>,
     /// The inode of the control group with the lowest limit.
     tightest: Option<u64>,
-    /// The groups of version 2 whose stalls count; empty for those of the machine.
+    /// The control groups (version 2) whose memory stalls are watched. If it is empty, the stalls of the whole machine
+    /// are watched.
     watched: Vec<Cgroup>,
 }
 
@@ -76,7 +77,7 @@ impl Memory {
         }
     }
 
-    /// Also counts the stalls of the group of version 2 in `directory`.
+    /// Also watches the memory stalls of the control group (version 2) in `directory`.
     pub fn watch(&mut self, directory: &Path) {
         self.watched.push(Cgroup { version: Version::V2, directory: directory.to_owned() });
     }
@@ -120,7 +121,7 @@ pub fn own_memory_bytes() -> Option<u64> {
     Some(available_memory_bytes()?.min(left.unwrap_or(u64::MAX)))
 }
 
-/// What a machine has, besides its available memory.
+/// The total memory of a machine, and the reserves that do not count as available memory.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Machine {
     pub total_bytes: u64,
@@ -142,7 +143,7 @@ impl Machine {
             row.and_then(|row| row.rsplit(' ').next()?.parse::<u64>().ok()).unwrap_or(0)
         };
         let free_swap_bytes = if cfg!(target_os = "macos") {
-            // macOS adds swap until the disk is full. As much as the machine has memory counts.
+            // macOS adds swap until the disk is full. Assume that swap can grow to the size of the memory.
             total_bytes.saturating_sub(memory_by_sysinfo()?.used_swap())
         } else {
             free_swap_bytes()
@@ -154,7 +155,7 @@ impl Machine {
         })
     }
 
-    /// What programs can still get once the available memory is gone.
+    /// The memory that programs can still get from swap and the ZFS cache once the available memory is used up.
     pub fn spare_bytes(self) -> u64 {
         self.free_swap_bytes.saturating_add(self.hidden_cache_bytes)
     }
@@ -175,8 +176,8 @@ fn memory_by_sysinfo() -> Option<sysinfo::System> {
     (system.total_memory().max(system.available_memory()) > 0).then_some(system)
 }
 
-/// The memory that neither programs nor the kernel hold. What `sysinfo` calls available includes the active pages of
-/// programs on macOS, and lacks the cache of ZFS on FreeBSD.
+/// The memory that neither programs nor the kernel hold. The available memory of `sysinfo` is not used, because it
+/// includes the active pages of programs on macOS, and lacks the cache of ZFS on FreeBSD.
 fn unused_bytes(system: &sysinfo::System) -> u64 {
     // These pages have to be written to swap before they are free, but `sysinfo` does not count them as used.
     let dirty_pages: u32 = cfg_select! {
@@ -187,21 +188,23 @@ fn unused_bytes(system: &sysinfo::System) -> u64 {
     system.total_memory().saturating_sub(system.used_memory() + dirty_bytes)
 }
 
-/// Whether `group` is the slice of all callers.
+/// Whether `group` is the systemd slice that all callers of Tripod share, whose limit is the machine-wide ceiling.
 pub(crate) fn has_ceiling(group: &Path) -> bool {
     group.to_str().is_some_and(|path| path.ends_with(COMMON_SLICE))
 }
 
-/// The limits of `group`. Those of a command of Tripod follow its use, so they say nothing about what it can get.
+/// The limits of `group`. The group of a Tripod command counts as unlimited: its limits follow its current use, so they
+/// do not show how much it can get.
 fn limits(group: &Cgroup) -> Limits {
     let parent = group.directory.parent().and_then(|parent| parent.file_name()?.to_str());
     let is_command = parent.is_some_and(|name| name.starts_with(RUN_PREFIX));
     if is_command { Limits { hard_bytes: None, soft_bytes: None } } else { group.limits() }
 }
 
-/// The lowest limit of a group and its ancestors, and the inode of the outermost one that sets it.
+/// The lowest limit among a group and its ancestors, and the inode of the outermost group that sets this limit.
 fn tightest(path: &CgroupPath) -> Option<(u64, u64)> {
-    // The ceiling stands for the machine, with its swap. It is no container with a budget of its own.
+    // Skip the shared slice. Its ceiling represents the whole machine with its swap, not a container with a budget of
+    // its own.
     let groups = path.levels().filter(|group| !has_ceiling(&group.directory));
     let limits = groups.filter_map(|group| Some((limits(&group).lowest_bytes()?, group.directory)));
     let (limit_bytes, directory) = limits.min()?;

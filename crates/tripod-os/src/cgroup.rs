@@ -14,7 +14,7 @@ pub use pressure::Psi;
 
 mod pressure;
 
-/// The name of the group of a run of Tripod, before its process ID.
+/// The prefix of the name of a run's control group. The process ID of the run follows it.
 #[cfg(feature = "program")]
 pub(crate) const RUN_PREFIX: &str = "tripod-run-";
 
@@ -55,7 +55,7 @@ pub struct Limits {
 pub struct Caches {
     /// Pages of files that were not used recently.
     pub inactive_bytes: u64,
-    /// All that /proc/meminfo counts as available. It can fill most of a group that has read many files.
+    /// All caches that /proc/meminfo would count as available. They can fill most of a group that has read many files.
     pub all_bytes: u64,
 }
 
@@ -67,7 +67,7 @@ pub fn own_names(root: &Path) -> Option<String> {
 impl CgroupPath {
     /// The possible locations of the group of this process.
     pub fn own() -> Vec<Self> {
-        // A run asks five times at its start, and the list of mounts is slow to read.
+        // A run calls this five times at its start, and the list of mounts is slow to read, so the list is cached.
         static MOUNTS: std::sync::OnceLock<String> = std::sync::OnceLock::new();
         let read =
             || kernel_file::read("/proc/self/mountinfo").map(|text| MOUNTS.get_or_init(|| text));
@@ -135,7 +135,8 @@ impl Cgroup {
         Caches { inactive_bytes: value(&keys[0]), all_bytes }
     }
 
-    /// What the kernel keeps for the group and cannot reclaim, above all the buffers of sockets. Version 1 does not tell.
+    /// The kernel memory of the group that cannot be reclaimed, above all socket buffers. It is 0 in version 1, which
+    /// does not report it.
     pub fn kernel_bytes(&self) -> u64 {
         let text = kernel_file::read(self.directory.join("memory.stat")).unwrap_or_default();
         let keys = ["sock", "slab_unreclaimable", "pagetables", "kernel_stack"];

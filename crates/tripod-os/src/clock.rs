@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// The time since some moment, such as the boot. Nobody can set this clock.
+/// The time since some moment, such as the boot. This clock cannot be set.
 pub fn now() -> Duration {
     Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default()
 }
@@ -12,6 +12,6 @@ pub fn now() -> Duration {
 /// As [`now`], but the time in which the machine sleeps counts too.
 pub fn with_sleep() -> Duration {
     on_linux!(return Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default());
-    // On macOS, that clock goes on during sleep (clock_gettime(3)).
+    // On macOS, the monotonic clock keeps running during sleep (clock_gettime(3)).
     now()
 }

@@ -28,14 +28,14 @@ pub fn read_exact_at(file: &File, bytes: &mut [u8], offset: u64) -> io::Result<(
     if is_full { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
 }
 
-/// The position of the file may move.
+/// Writes all of `bytes` at `offset`. The position of the file may move.
 pub fn write_all_at(file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
     let written =
         repeat(bytes.len(), |done| write_some(file, &bytes[done..], offset + done as u64))?;
     if written == bytes.len() { Ok(()) } else { Err(io::ErrorKind::WriteZero.into()) }
 }
 
-/// Calls `transfer` with the bytes done so far, until they are `len` or it transfers none.
+/// Calls `transfer` with the number of bytes done so far, until `len` bytes are done or a call transfers nothing.
 fn repeat(len: usize, mut transfer: impl FnMut(usize) -> io::Result<usize>) -> io::Result<usize> {
     let mut done = 0;
     while done < len {
@@ -59,8 +59,9 @@ pub fn sync_data(file: &File) -> io::Result<()> {
     file.sync_data().or_else(|error| sync_if_unsupported(file, error))
 }
 
-/// On macOS the standard library asks for `F_FULLFSYNC`, which a file system need not know. Only then is `fsync` tried:
-/// after a failed write, it could report success for pages that are lost.
+/// Falls back to `fsync` if `error` means that the file system does not support `F_FULLFSYNC`, which the standard
+/// library uses on macOS. Other errors are returned: after a failed write, `fsync` could report success for pages that
+/// are lost.
 #[cfg_attr(not(unix), allow(unused_variables, reason = "there is one way to sync"))]
 fn sync_if_unsupported(file: &File, error: io::Error) -> io::Result<()> {
     #[cfg(unix)]
@@ -92,11 +93,11 @@ pub fn reserve(file: &File, len: u64) -> io::Result<()> {
 #[derive(Clone, Copy, Debug)]
 pub struct Capacity {
     pub total_bytes: u64,
-    /// What ordinary users have left.
+    /// The space that is left for ordinary users.
     pub free_bytes: u64,
 }
 
-/// The size of the file system that has `path`; `None` if it does not tell, and on systems other than Unix.
+/// The size of the file system that contains `path`; `None` if it reports no size, and on systems other than Unix.
 #[cfg(any(feature = "disk", feature = "program"))]
 #[cfg_attr(any(miri, not(unix)), allow(unused_variables, reason = "it does not tell"))]
 pub fn capacity(path: &std::path::Path) -> Option<Capacity> {
@@ -112,7 +113,8 @@ pub fn capacity(path: &std::path::Path) -> Option<Capacity> {
     }
 }
 
-/// Removes the clean pages of `file` from the page cache of Linux, which calls pages clean after their write has failed.
+/// Removes the clean pages of `file` from the page cache of Linux. Linux also marks a page as clean after writing it to
+/// disk has failed.
 #[cfg(feature = "disk")]
 #[cfg_attr(
     any(miri, not(target_os = "linux")),

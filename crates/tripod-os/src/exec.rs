@@ -51,8 +51,9 @@ pub fn raise_niceness(least: i32) {
     let _ = setpriority_process(None, niceness().max(least));
 }
 
-/// Sets the name and the arguments by which `ps` shows this process and `pkill` finds it. They are cut to the length of
-/// its real arguments, which it cannot read afterwards. Must be called while the process has a single thread.
+/// Sets the name and the arguments by which `ps` shows this process and `pkill` finds it. The title is cut to the
+/// length of the real arguments, and overwrites them, so the process cannot read them afterwards. Must be called while
+/// the process has a single thread.
 #[allow(unsafe_code, reason = "`rustix` has prctl only with another feature")]
 pub fn set_own_title(name: &CStr, words: &[OsString]) {
     on_linux! {
@@ -107,7 +108,7 @@ pub fn executable(pid: i32) -> Option<PathBuf> {
     fs::read_link(format!("/proc/{pid}/exe")).ok()
 }
 
-/// Opens the program of this process; on Linux, even if its path has another one by now.
+/// Opens the executable of this process. On Linux, this works even if the file at its path has been replaced.
 pub fn open_own_program() -> io::Result<std::fs::File> {
     if crate::portable::is_selected() {
         return fs::File::open(env::current_exe()?);

@@ -1,8 +1,9 @@
 //! A monotonic clock for hot paths: the processor's counter where that is steady, which is cheaper than the system's
 //! clock.
 //!
-//! Nobody waits for its calibration. It begins as the system's clock, and changes to the counter once that has had the
-//! same rate in two intervals. One would not do: the machine may have slept in it, or the thread between two readings.
+//! No caller waits for the calibration. The clock begins as the system's clock, and changes to the counter once the
+//! counter has had the same rate in two intervals. One interval is not enough: the machine may have slept during it, or
+//! the thread may have been suspended between reading the two clocks.
 #![allow(unsafe_code, reason = "only an instruction reads the counter")]
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,15 +11,17 @@ use std::sync::{LazyLock, Mutex};
 use std::time::Instant;
 
 const INTERVAL_NS_MIN: u64 = 10_000_000;
-/// The rates of two intervals may differ by one part in so many.
+/// The rates of two intervals agree if they differ by at most the rate divided by this number.
 const AGREEMENT: u64 = 50_000;
-/// A rate is nanoseconds per tick, with so many bits after the point.
+/// A rate is nanoseconds per tick, as a fixed-point number with this many fractional bits.
 const FRACTION_BITS: u32 = 32;
 
-/// Aligned, since every thread reads it and its neighbours may be written.
+/// Converts ticks to nanoseconds. It has a cache line of its own, since every thread reads it and neighbouring data may
+/// be written.
 #[repr(align(128))]
 struct Scale {
-    /// 0 while the system's clock counts. It publishes the next two, which are written once.
+    /// Nanoseconds per tick; 0 while the system's clock is in use. Storing it publishes `base_ticks` and `base_ns`,
+    /// which are written once.
     rate: AtomicU64,
     base_ticks: AtomicU64,
     base_ns: AtomicU64,

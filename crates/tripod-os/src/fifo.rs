@@ -1,7 +1,8 @@
 //! Named pipes in a directory that other users may be able to write, and waiting for pipes.
 //!
-//! Only on Linux does the writing end of a named pipe tell what the pipe holds, or that its reader has gone. See
-//! `fifo_ioctl` and `filt_vnode_common` in XNU, and `pipe_ioctl` and `pipe_poll` in FreeBSD. So ask a [`ReadingEnd`].
+//! Only on Linux can the writing end of a named pipe report how many bytes the pipe holds, or that its reader has gone.
+//! See `fifo_ioctl` and `filt_vnode_common` in XNU, and `pipe_ioctl` and `pipe_poll` in FreeBSD. So inspect a pipe
+//! through a [`ReadingEnd`].
 #![allow(unsafe_code, reason = "`rustix` has no pselect, and no mkfifo on macOS")]
 
 use std::ffi::CString;
@@ -20,7 +21,7 @@ use rustix::io::{FdFlags, fcntl_setfd};
 use crate::private;
 use crate::signal::SignalSet;
 
-/// How often to look for a blocked signal during a wait that it cannot end.
+/// How often to check for a blocked signal during a wait that the signal cannot interrupt.
 pub(crate) const SIGNAL_DELAY_MAX: Duration = Duration::from_millis(20);
 
 /// An end of a pipe that is open only for reading, to look at the pipe. It counts as a reader while it exists.
@@ -94,12 +95,13 @@ pub fn inheritable_ends(pipe: &File) -> io::Result<[File; 2]> {
     Ok([open(true)?, open(false)?])
 }
 
-/// Sets the modification time of a named pipe, and writes to it. On FreeBSD, a write alone leaves that time (`pipe_stat`).
+/// Sets the modification time of a named pipe, and writes to it. On FreeBSD, a write alone does not update that time
+/// (`pipe_stat`).
 pub fn write_with_time(mut pipe: &File, bytes: &[u8]) -> io::Result<usize> {
     if bytes.is_empty() {
         return Ok(0);
     }
-    // In this form, the permission to write is enough.
+    // Setting both times to `UTIME_NOW` needs only write permission, not ownership.
     let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
     let _ = futimens(pipe, &Timestamps { last_access: now, last_modification: now });
     pipe.write(bytes)

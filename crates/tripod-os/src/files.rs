@@ -1,4 +1,4 @@
-//! What the standard library does not offer for open files.
+//! Operations on open files that the standard library does not offer.
 
 use std::fs::{File, FileType};
 use std::io;
@@ -38,7 +38,8 @@ pub fn nameless() -> io::Result<File> {
     })
 }
 
-/// Reads a [`nameless`] file from its beginning, whatever its other readers do. Outside Linux that takes a copy.
+/// Returns a new handle that reads a [`nameless`] file from its beginning, independently of other readers. Outside
+/// Linux the file is copied for this.
 pub fn reopen(file: &File) -> io::Result<File> {
     on_linux!(return File::open(crate::private::path_of(file)));
     let copy = nameless()?;
@@ -54,7 +55,8 @@ pub fn reopen(file: &File) -> io::Result<File> {
 /// The permissions that new files of this process do not get.
 pub fn umask() -> Option<u32> {
     if crate::portable::is_selected() {
-        // The call tells only by changing them. A file that another thread creates meanwhile becomes private.
+        // umask(2) returns the mask only when it sets a new one. A file that another thread creates meanwhile becomes
+        // private.
         let mask = rustix::process::umask(Mode::RWXG | Mode::RWXO);
         rustix::process::umask(mask);
         return Some(mask.bits() as _);
@@ -72,7 +74,7 @@ pub fn is_disk_full(file: &File) -> bool {
     free_bytes(file) == Some(0)
 }
 
-/// The space that ordinary users have left on the file system of `file`; `None` if it does not tell.
+/// The space that ordinary users have left on the file system of `file`; `None` if the file system reports no size.
 pub fn free_bytes(file: &File) -> Option<u64> {
     let disk = fstatvfs(file).ok().filter(|disk| disk.f_blocks > 0)?;
     Some(disk.f_bavail.saturating_mul(disk.f_frsize))
@@ -97,7 +99,8 @@ pub fn touch(file: &File) -> io::Result<()> {
     Ok(rustix::fs::futimens(file, &times)?)
 }
 
-/// Whether the file system has no locks, as Lustre without the option `flock`, or NFS without its lock daemon.
+/// Whether `error` means that the file system has no locks, like Lustre without the option `flock`, or NFS without its
+/// lock daemon.
 pub fn lacks_locks(error: &io::Error) -> bool {
     let codes = [libc::ENOLCK, libc::ENOSYS, libc::EOPNOTSUPP, libc::ENOTSUP];
     error.raw_os_error().is_some_and(|code| codes.contains(&code))
@@ -108,12 +111,12 @@ pub fn lock_if_possible(file: &File) -> io::Result<()> {
     file.lock().or_else(|error| if lacks_locks(&error) { Ok(()) } else { Err(error) })
 }
 
-/// Makes reads and writes fail instead of waiting, for all who share the open file.
+/// Makes reads and writes fail instead of waiting, for all processes that share the open file.
 pub fn set_nonblocking(descriptor: impl AsFd) -> io::Result<()> {
     Ok(rustix::io::ioctl_fionbio(descriptor, true)?)
 }
 
-/// Lets this process have `count` files open, or as many as it may.
+/// Raises this process's limit on open files to `count`, or to the hard limit if that is lower.
 pub fn raise_open_limit(count: u64) {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);

@@ -25,7 +25,7 @@ pub struct HiddenInput<'a> {
 }
 
 impl<'a> HiddenInput<'a> {
-    /// Shows `prompt`, which must be printable.
+    /// Turns the echo off and shows `prompt`, which must be printable.
     pub fn ask(mut terminal: &'a File, prompt: &str) -> io::Result<Self> {
         let signals = HeldSignals { previous_mask: SignalSet::of(HELD).block() };
         let before = tcgetattr(terminal)?;

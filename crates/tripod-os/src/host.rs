@@ -1,4 +1,4 @@
-//! What identifies this machine, and its current boot.
+//! The name of this machine, its system, and the ID of its current boot.
 #![allow(unsafe_code, reason = "system calls that fill a buffer")]
 
 use std::io;
@@ -33,7 +33,7 @@ pub fn name() -> String {
     }
 }
 
-/// What `uname -sm` prints where this program can run.
+/// The output of `uname -sm` on the systems on which this build can run.
 pub fn system() -> String {
     match (std::env::consts::OS, std::env::consts::ARCH) {
         ("macos", "aarch64") => "Darwin arm64".to_owned(),
@@ -56,7 +56,8 @@ pub fn boot_id() -> io::Result<String> {
     }
 }
 
-/// When Windows wrote this key of the registry, which it never stores and builds at each boot.
+/// The time at which Windows wrote the registry key `HARDWARE\DESCRIPTION`. Windows builds this key at each boot, so
+/// the time identifies the boot.
 #[cfg(windows)]
 fn hardware_described_at() -> io::Result<u64> {
     use std::ptr::null_mut;
@@ -96,7 +97,7 @@ fn text_of(bytes: &[u8]) -> String {
     std::ffi::CStr::from_bytes_until_nul(bytes).unwrap_or_default().to_string_lossy().into_owned()
 }
 
-/// A value of the kernel, followed by zeroes.
+/// Reads the kernel value `name`, padded with zeroes to `BYTES`.
 #[cfg(any(target_os = "macos", target_os = "freebsd"))]
 pub(crate) fn sysctl<const BYTES: usize>(name: &str) -> io::Result<[u8; BYTES]> {
     let name = std::ffi::CString::new(name)?;

@@ -7,16 +7,17 @@ use std::path::Path;
 /// How much of a file is read. The longest is the list of mounts on a machine with many containers.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// Like [`std::fs::read_to_string`], which takes up to ten system calls for a file that reports no size.
+/// Like [`std::fs::read_to_string`], but cheaper: that function takes up to ten system calls for a file that reports no
+/// size.
 pub(crate) fn read(path: impl AsRef<Path>) -> io::Result<String> {
-    // So a test of the portable code does not get by with them.
+    // Hide /proc and /sys from the portable code, so that its tests on Linux cannot pass by reading them.
     if crate::portable::is_selected()
         && ["/proc", "/sys"].iter().any(|top| path.as_ref().starts_with(top))
     {
         return Err(io::ErrorKind::NotFound.into());
     }
     let mut bytes = Vec::with_capacity(4096);
-    // `take` also hides the size, which is not worth asking for.
+    // `take` also keeps `read_to_end` from asking for the file's size, which would waste system calls.
     File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
     // Paths and the names of processes can be any bytes.
     Ok(String::from_utf8(bytes)

@@ -20,8 +20,8 @@ pub fn sockets() -> usize {
     count_groups("package_cpus_list")
 }
 
-/// The number of threads that run, are ready to run, or wait for a disk; 0 if that is unknown. Outside Linux it is
-/// the load average of the last minute, and this thread.
+/// The number of threads that run, are ready to run, or wait for a disk; 0 if that is unknown. Outside Linux it is the
+/// load average of the last minute, plus one for this thread.
 pub fn busy_threads() -> u64 {
     if crate::portable::is_selected() {
         return sysinfo::System::load_average().map_or(0, |load| load.one as u64 + 1);
@@ -34,7 +34,8 @@ pub fn swapped_pages() -> [u64; 2] {
     counters("/proc/vmstat", ["pswpin", "pswpout"])
 }
 
-/// Each hardware thread has a file called `list` that names the threads of its group.
+/// Counts the cores or sockets. Each hardware thread has a topology file named `list` that names all threads of its
+/// core or socket, so this counts the distinct contents.
 fn count_groups(list: &str) -> usize {
     let threads = fs::read_dir("/sys/devices/system/cpu").into_iter().flatten().flatten();
     let lists =

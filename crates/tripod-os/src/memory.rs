@@ -63,7 +63,8 @@ pub fn own_anonymous_bytes(root: &Path) -> Option<u64> {
     anonymous_bytes(&root.join("proc/self/statm"))
 }
 
-/// The same from the real `/proc`. It allocates nothing, so an allocator may call it.
+/// The resident memory of this process without files and shared memory, from the real `/proc`. It allocates nothing, so
+/// an allocator may call it.
 pub fn own_resident_bytes() -> Option<u64> {
     anonymous_bytes(Path::new("/proc/self/statm"))
 }

@@ -22,13 +22,13 @@ pub fn is_local(address: SocketAddr) -> bool {
     }
 }
 
-/// Makes the system close a connection whose other end accepts no data for this long, where it can.
+/// Makes the system close a connection whose other end accepts no data for this long, on Linux only.
 #[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "only Linux has the option"))]
 pub fn limit_stall(connection: &impl AsFd, timeout: Duration) {
     on_linux!(let _ = socket2::SockRef::from(connection).set_tcp_user_timeout(Some(timeout)));
 }
 
-/// Limits the data that the system accepts for a connection before it can send them, where it can.
+/// Limits the data that the system accepts for a connection before it can send them, on Linux only.
 #[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "only Linux has the option"))]
 pub fn limit_unsent(connection: &impl AsFd, bytes: u32) {
     on_linux!(let _ = socket2::SockRef::from(connection).set_tcp_notsent_lowat(bytes));

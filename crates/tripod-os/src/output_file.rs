@@ -24,7 +24,7 @@ const STDOUT: i32 = 1;
 /// devices and open files such as `/dev/stdout` are written directly.
 #[derive(Debug)]
 pub struct Output {
-    /// With all links resolved, so that they are not replaced.
+    /// The path of the output, with all symbolic links resolved, so that the target is replaced and not the link.
     path: PathBuf,
     file: Destination,
     replaces: bool,
@@ -55,7 +55,8 @@ impl Output {
         Self::open(path, FILE_MODE, Some(0o666))
     }
 
-    /// An existing file is replaced by one with at most `kept_mode`; without that, it is an error.
+    /// Opens the output. A new file gets `new_mode`. An existing file is replaced by a file with at most `kept_mode`,
+    /// or is an error if `kept_mode` is `None`.
     fn open(path: &Path, new_mode: u32, kept_mode: Option<u32>) -> io::Result<Self> {
         if let Some(descriptor) = Descriptor::at(path) {
             return Ok(Self::direct(path, descriptor.writer()?));
@@ -179,7 +180,7 @@ pub fn is_stdout(path: &Path) -> bool {
 
 /// Resolves all links in `path`, even if the file does not exist yet.
 fn resolve_links(path: &Path) -> io::Result<PathBuf> {
-    // A path that cannot be read as a link is not one, or opening it reports the reason.
+    // If `read_link` fails, either the path is not a link, or opening it later reports the error.
     let mut links = links(path);
     links.find(|path| fs::read_link(path).is_err()).ok_or_else(|| Errno::LOOP.into())
 }
@@ -209,7 +210,8 @@ fn link_as(file: File, path: &Path, replaces: bool) -> io::Result<()> {
     }
 }
 
-/// [`Output::keep`] does the syncing, which a file that replaces none needs too.
+/// Renames a file that [`Output::keep`] has synced already. The sync is there because a file that replaces nothing
+/// needs it too.
 fn rename_synced(file: File, temporary: &Path, path: &Path) -> io::Result<()> {
     replace_on(&RealFileSystem, temporary, path, Durability::Unsynced, || Ok(file)).map(drop)
 }

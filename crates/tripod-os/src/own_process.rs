@@ -1,11 +1,12 @@
-//! What the system reports of this process, for its metrics.
+//! The figures that the system reports about this process, for its metrics.
 
 use std::io;
 
 #[cfg(all(target_os = "linux", not(miri)))]
 mod linux;
 
-/// A figure is `None` if the system does not report it, and a limit also if there is none.
+/// The resource use of this process. A field is `None` if the system does not report it. A limit is also `None` if it
+/// is unlimited.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Figures {
     pub processor_seconds: Option<f64>,
@@ -30,7 +31,7 @@ pub fn figures() -> Figures {
     with_limits_and_faults(by_sysinfo().unwrap_or_default().1)
 }
 
-/// The time of the start, and the figures.
+/// The start time of this process in seconds since 1970, and its figures, both from `sysinfo`.
 fn by_sysinfo() -> io::Result<(f64, Figures)> {
     use sysinfo::{ProcessRefreshKind, ProcessesToUpdate, System};
 

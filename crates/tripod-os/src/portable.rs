@@ -3,7 +3,7 @@
 //! Linux compiles the code for macOS and FreeBSD too. With the feature `portable-on-linux` and the variable
 //! `TRIPOD_PORTABLE`, it also runs it, so one build of the tests tries both. Without the feature the choice is a constant.
 
-/// Whether this process does without the calls that only Linux has.
+/// Whether this process uses the portable code instead of the calls that only Linux has.
 #[inline]
 pub fn is_selected() -> bool {
     cfg_select! {

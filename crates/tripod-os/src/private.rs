@@ -140,11 +140,12 @@ pub fn path_of(folder: &File) -> PathBuf {
     on_linux!(return link_in_proc(folder));
     let identity = |file: io::Result<Metadata>| file.ok().map(|file| (file.dev(), file.ino()));
     let is_same = |path: &PathBuf| identity(path.symlink_metadata()) == identity(folder.metadata());
-    // As in a removed directory, nothing can be found or created there.
+    // If the directory cannot be found, return a path under which nothing can be found or created, as in a removed
+    // directory.
     last_path(folder).ok().filter(is_same).unwrap_or_else(|| "/dev/fd/removed".into())
 }
 
-/// Where the system has last seen an open file.
+/// The last path that the system knows for an open file.
 pub(crate) fn last_path(file: &File) -> io::Result<PathBuf> {
     cfg_select! {
         target_os = "macos" => Ok(rustix::fs::getpath(file)?.into_string().map_err(io::Error::other)?.into()),
@@ -158,7 +159,8 @@ fn link_in_proc(file: &impl std::os::fd::AsRawFd) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
-/// `F_KINFO` in fcntl(2). It finds any directory, but other files only while their names are cached.
+/// The path of an open file, by `F_KINFO` in fcntl(2). That finds any directory, but other files only while their names
+/// are cached.
 #[cfg(target_os = "freebsd")]
 #[allow(unsafe_code, reason = "`rustix` lacks this command")]
 fn cached_path(file: &impl std::os::fd::AsRawFd) -> io::Result<PathBuf> {
@@ -183,8 +185,8 @@ pub fn create_folders(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(path)
 }
 
-/// Opens a file in a directory where other users may have created files: neither links nor files of
-/// other users. A file that `options` create is private.
+/// Opens a file in a directory where other users may have created files. It refuses links and files of other users. A
+/// file that `options` create is private.
 ///
 /// # Errors
 /// Besides those of the system, [`PermissionDenied`](io::ErrorKind::PermissionDenied) if it belongs

@@ -1,12 +1,11 @@
 //! Child processes: how they are supervised, started, reaped, measured and stopped.
 //!
-//! `tripod map` and `tripod serve` are two processes. The user starts the **supervisor**, which
-//! forks the **runner process**; that one does all the work. Both are child subreapers, so a
-//! process that loses its parent becomes a child of the runner process, or of the supervisor once
-//! the runner process is gone, but never of init. If one of the two dies, even by `kill -9`, the
-//! other one kills every process below it.
-//! `PR_SET_PDEATHSIG` alone would reach only the shell of a command, not the programs that the
-//! shell runs. Other systems have no child subreapers, so the [`table`] follows orphans there.
+//! `tripod map` and `tripod serve` are two processes. The user starts the **supervisor**, which forks the **runner
+//! process**, which does all the work. Both are child subreapers, so a process that loses its parent becomes a child of
+//! the runner process, or of the supervisor once the runner process is gone, but never of init. If one of the two dies,
+//! even by `kill -9`, the other one kills every process below it. `PR_SET_PDEATHSIG` alone would reach only the shell
+//! of a command, not the programs that the shell runs. Other systems have no child subreapers, so the [`table`] follows
+//! orphans there.
 
 use std::os::unix::fs::MetadataExt;
 use std::sync::OnceLock;
@@ -44,10 +43,10 @@ pub mod thread_priority;
 pub mod tree;
 pub mod trial;
 
-/// How much later than a command this program may receive a signal that was sent to both.
+/// When a signal is sent to both a command and this program, this program may receive it up to this much later.
 pub const SIGNAL_PATIENCE: Duration = Duration::from_millis(500);
 
-/// What to tell the user if commands cannot be measured without a control group.
+/// The warning for the user if commands cannot be measured without a control group; `None` if they can.
 pub fn measuring_problem() -> Option<&'static str> {
     (!table::is_own_namespace()).then_some(if crate::portable::is_selected() {
  "cannot measure memory, because the system hides its processes; commands count with their reservations only" } else {
@@ -111,7 +110,7 @@ pub fn patience_for_success(wall_time: Duration) -> Duration {
     if supervisor::has_reached_both(libc::SIGTERM) {
         SIGNAL_PATIENCE
     } else if *IS_UNDER_SLURM.get_or_init(|| std::env::var_os("SLURM_JOB_ID").is_some()) {
-        // It costs a fiftieth of the time, in whole milliseconds.
+        // Wait a fiftieth of the command's run time, in whole milliseconds, and at most 100 ms.
         Duration::from_millis((wall_time.as_millis() / 50).min(100) as u64)
     } else {
         Duration::ZERO
@@ -126,8 +125,8 @@ pub fn is_shortage(error: &io::Error) -> bool {
 
 static SPARES_LEFTOVERS: OnceLock<()> = OnceLock::new();
 
-/// Lets the processes live on that commands leave behind, as xargs does. It holds for the whole program, so call it
-/// before the supervisor forks.
+/// Keeps the processes that commands leave behind from being killed, as xargs does. This applies to the whole program,
+/// so call it before the supervisor forks.
 pub fn spare_leftovers() {
     SPARES_LEFTOVERS.get_or_init(|| ());
 }

@@ -1,7 +1,8 @@
 //! Unix sockets by which two processes of one user find each other, given only a name.
 //!
-//! On Linux the name is abstract, so it needs no writable directory and ends with its process. Any user can take or reach
-//! such a name, so both sides must check the user of their peer. Elsewhere it is a file in a private directory.
+//! On Linux the name is abstract, so it needs no writable directory and ends with its process. Any user can take or
+//! reach such a name, so both sides must check the user of their peer. On other systems, the socket is a file in a
+//! private directory.
 
 use std::io;
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
@@ -17,7 +18,7 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Fails if another process listens under `name`.
+    /// Listens under `name`. Fails if another process does so already.
     pub fn bind(name: &str) -> io::Result<Self> {
         let address = address_of(name)?;
         if let Some(stale) = address.as_pathname().filter(|_| connect(name).is_err()) {
@@ -37,7 +38,7 @@ impl Drop for Listener {
     }
 }
 
-/// Returns a stream that does not block.
+/// Connects to the listener under `name`, and returns a stream that does not block.
 pub fn connect(name: &str) -> io::Result<UnixStream> {
     let socket = socket2::Socket::new(socket2::Domain::UNIX, socket2::Type::STREAM, None)?;
     socket.set_nonblocking(true)?;
@@ -50,7 +51,7 @@ fn address_of(name: &str) -> io::Result<SocketAddr> {
     SocketAddr::from_pathname(path_of(name)?)
 }
 
-/// An abstract name begins with a zero byte.
+/// The socket path for `name`. On Linux it is an abstract name, which begins with a zero byte.
 fn path_of(name: &str) -> io::Result<PathBuf> {
     on_linux!(return Ok(format!("\0{name}").into()));
     let folder = PathBuf::from(format!("/tmp/tripod-{}", crate::process::own_user()));

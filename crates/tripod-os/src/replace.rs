@@ -14,10 +14,10 @@ pub const PRIVATE: u32 = 0o600;
 
 const TEMPORARY_PREFIX: &str = ".tripod-";
 
-/// What a power failure soon after a replacement may leave.
+/// Which state of the file a power failure soon after a replacement may leave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// Even an empty or damaged file. Nothing is synced.
+    /// Any state, even an empty or damaged file. Nothing is synced.
     Unsynced,
     /// The old file or the new one. The contents are synced.
     OldOrNew,
@@ -25,7 +25,8 @@ pub enum Durability {
     Durable,
 }
 
-/// The names of files. The provided methods are those of the real file system; a simulated one replaces them all.
+/// The operations on file names that a replacement needs. The provided methods use the real file system; a simulated
+/// file system overrides them all.
 pub trait FileSystem {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         fs::rename(from, to)
@@ -63,7 +64,7 @@ impl Written for &Path {
     }
 }
 
-/// Creates or replaces `path` with what `write` writes. On Unix, the file gets `mode` less the umask.
+/// Creates or replaces `path` with the contents that `write` produces. On Unix, the file gets `mode` less the umask.
 ///
 /// A link at `path` is replaced, not followed. Of several callers at once, the last one wins.
 #[cfg_attr(not(unix), allow(unused_variables, reason = "there is no mode"))]
@@ -104,9 +105,9 @@ pub fn replace_on<W: Written>(
     Ok(file)
 }
 
-/// A name that nobody else uses or can guess.
+/// A path for a temporary file beside `path`, with a random name that other processes cannot guess.
 pub(crate) fn temporary_beside(path: &Path) -> PathBuf {
-    // A forked process has the random keys of its parent.
+    // Hash the process ID, because a forked process has the same random keys as its parent.
     let random = RandomState::new().hash_one(std::process::id());
     path.with_file_name(format!("{TEMPORARY_PREFIX}{random:016x}.tmp"))
 }

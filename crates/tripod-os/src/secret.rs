@@ -1,9 +1,8 @@
 //! Reads files with secrets: keys, passwords and tokens.
 //!
-//! A file that other users can write is refused, because they may have replaced the secret. A file
-//! that they can only read is accepted, since scripts depend on that, and the caller reports it.
-//! Descriptors such as `/dev/fd/3` and pipes are not checked: the process that started this one has
-//! opened them.
+//! A file that other users can write is refused, because they may have replaced the secret. A file that other users can
+//! only read is accepted, since scripts depend on that, but the caller warns about it. Descriptors such as `/dev/fd/3`
+//! and pipes are not checked: the process that started this one has opened them.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind};

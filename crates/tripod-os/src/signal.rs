@@ -21,8 +21,8 @@ fn bit(signal: i32) -> u64 {
     1_u64.rotate_left(signal.cast_unsigned())
 }
 
-/// Removes the handlers of all [`Action`]s, as an exec would, and discards their pending signals: a child gets those of
-/// the terminal until it has left the process group. It writes to no memory but its stack.
+/// Removes the handlers of all [`Action`]s, as an exec would, and discards their pending signals: a child gets the
+/// terminal's signals until it has left the process group. It writes to no memory but its stack.
 #[cfg(target_os = "linux")]
 pub(crate) fn reset_handlers() {
     let handled = HANDLED.load(Ordering::SeqCst);
@@ -64,7 +64,7 @@ pub(crate) fn is_pending(signal: i32) -> bool {
     unsafe { libc::sigpending(&raw mut set) == 0 && libc::sigismember(&raw const set, signal) == 1 }
 }
 
-/// What a signal does.
+/// The action that a process takes when a signal arrives.
 pub(crate) struct Action(libc::sigaction);
 
 impl Action {
@@ -83,7 +83,8 @@ impl Action {
         Self(action)
     }
 
-    /// Returns the previous action. SIGKILL and SIGSTOP keep theirs.
+    /// Sets this action for `signal`, and returns the previous action. The actions of SIGKILL and SIGSTOP cannot be
+    /// changed.
     pub(crate) fn install(&self, signal: i32) -> Self {
         if ![libc::SIG_DFL, libc::SIG_IGN].contains(&self.0.sa_sigaction) {
             HANDLED.fetch_or(bit(signal), Ordering::SeqCst);

@@ -43,8 +43,8 @@ pub fn default_path() -> PathBuf {
     folder.join("tripod.sock")
 }
 
-/// Where a client looks for a server: at the [default path](default_path), or, if there is none and the client has no
-/// `$XDG_RUNTIME_DIR`, as under cron, at that of the user's logins.
+/// Where a client looks for a server. That is normally the [default path](default_path). If no socket is there and the
+/// client has no `$XDG_RUNTIME_DIR`, as under cron, it uses the socket under `/run/user/UID`, if that exists.
 pub fn client_path() -> PathBuf {
     let path = default_path();
     let user = rustix::process::getuid().as_raw();
@@ -56,7 +56,7 @@ pub fn client_path() -> PathBuf {
 /// A socket that a server listens on.
 #[derive(Debug)]
 pub struct BoundSocket {
-    /// Does not block.
+    /// The listening socket, in non-blocking mode.
     pub listener: UnixListener,
     pub name: SocketName,
 }

@@ -17,14 +17,15 @@ use std::time::{Duration, Instant};
 
 use rustix::process::geteuid;
 
-/// How long systemd may take to answer. Its programs would wait for a minute and a half.
+/// How long systemd may take to answer. Without this limit, `systemctl` and `busctl` would wait for a minute and a
+/// half.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The systemd that a unit belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Manager {
     System,
-    /// That of this user.
+    /// The user's own manager (`systemd --user`).
     User,
 }
 
@@ -63,8 +64,8 @@ pub(crate) fn show(manager: Manager, unit: &str, properties: &[&str]) -> io::Res
 /// Asks the user's manager to move this process into a new, delegated scope, which it does a moment after the reply.
 /// A property is a name, a D-Bus signature and the words of a value, as in busctl(1).
 ///
-/// With `new_slice`, that slice is created too, with these properties and for as long as it has scopes. That fails if it
-/// exists, and the name of the scope is then used up.
+/// With `new_slice`, that slice is created too, with the given properties, and lives as long as it has scopes. The call
+/// fails if the slice exists already, and the name of the scope cannot be used again then.
 pub(crate) fn start_scope(
     name: &str,
     properties: &[Vec<String>],

@@ -5,17 +5,17 @@ use std::path::PathBuf;
 
 use crate::private;
 
-/// For settings.
+/// The directory for Tripod's settings.
 pub fn config() -> Option<PathBuf> {
     directory("XDG_CONFIG_HOME", ".config")
 }
 
-/// For data that programs write, such as what was learned.
+/// The directory for data that Tripod writes, such as learned estimates.
 pub fn data() -> Option<PathBuf> {
     if is_of_another_user() { None } else { directory("XDG_DATA_HOME", ".local/share") }
 }
 
-/// For what should last, but matters less than data, such as logs.
+/// The directory for files that should last, but matter less than data, such as logs.
 pub fn state() -> Option<PathBuf> {
     if is_of_another_user() { None } else { directory("XDG_STATE_HOME", ".local/state") }
 }

@@ -11,9 +11,9 @@ pub struct WriteWatch(Source);
 
 #[derive(Debug)]
 enum Source {
-    /// `/dev/null` passes nothing on.
+    /// The stream is `/dev/null`, so writes have no effect.
     Nothing,
-    /// Children share the position in an inherited file.
+    /// The stream is a regular file, whose position the children share.
     Position(File),
     /// The kernel's notices of writes (inotify(7)), and how many have been read.
     Notices(File, u64),
@@ -25,8 +25,8 @@ impl WriteWatch {
         Self(source(stream).unwrap_or(Source::Unknown))
     }
 
-    /// A number that changes whenever something was written. `None` where the system does not tell: for a socket, and
-    /// outside Linux also for a pipe or terminal.
+    /// A number that changes whenever something was written. `None` where the system does not report writes: for a
+    /// socket, and outside Linux also for a pipe or terminal.
     pub fn mark(&mut self) -> Option<u64> {
         match &mut self.0 {
             Source::Nothing => Some(0),

@@ -20,7 +20,7 @@ pub fn sync_directory(path: &Path) -> io::Result<()> {
     super::sync_all(&File::open(path)?)
 }
 
-/// Whether a file system has answered that it does not know a request.
+/// Whether `error` means that the file system does not support the request.
 pub(super) fn is_unsupported(error: &io::Error) -> bool {
     let codes = [libc::ENOTSUP, libc::EOPNOTSUPP, libc::ENOTTY, libc::EINVAL];
     error.raw_os_error().is_some_and(|code| codes.contains(&code))

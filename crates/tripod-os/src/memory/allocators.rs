@@ -1,7 +1,8 @@
 //! Makes the allocators of the process return their free pages to the system.
 //!
-//! glibc keeps such pages for ever, mimalloc for a second and jemalloc for ten, each apart for several threads. The program
-//! chooses its allocator, so the linker says which ones there are: it resolves a weak reference to a missing symbol as null.
+//! glibc keeps free pages for ever, mimalloc for a second and jemalloc for ten seconds, and each keeps separate pages
+//! for different threads. The program chooses its allocator, so weak references find out which allocators are linked:
+//! the linker resolves a weak reference to a missing symbol as null.
 
 /// Returns the free pages of glibc's allocator, mimalloc and jemalloc. It does nothing outside Linux, where no control group
 /// counts them.
@@ -125,7 +126,8 @@ mod linked {
 
     pub(super) fn trim() {
         collect();
-        // mimalloc gives freed memory to the sparse pages of other threads, from where no later trim gets it back.
+        // Make mimalloc purge without delay from now on. Otherwise it gives freed memory to the sparse pages of other
+        // threads, from where no later trim gets it back.
         if let Some(set_option) = weak!("mi_option_set" as SetOption) {
             static EAGER: Once = Once::new();
             EAGER.call_once(|| {

@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 
 use super::page_bytes;
 
-/// Linux 6.1; not in every C library's bindings.
+/// Exists since Linux 6.1. The bindings of some C libraries lack it.
 const MADV_COLLAPSE: c_int = 25;
 
 const MEMBARRIER_QUERY: c_int = 0;
@@ -31,7 +31,8 @@ pub(super) unsafe fn advise(base: NonNull<u8>, len: usize, advice: c_int) -> boo
     }
 }
 
-/// Moves a mapping over `base`, or else unmaps it.
+/// Moves the mapping at `from` so that it replaces the range at `base`. If that fails, the mapping at `from` is
+/// unmapped.
 ///
 /// # Safety
 /// Both ranges are mapped, and nothing refers to them.

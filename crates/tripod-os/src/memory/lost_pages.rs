@@ -13,7 +13,8 @@ use std::sync::atomic::{AtomicPtr, AtomicUsize, Ordering, compiler_fence};
 #[cfg(all(target_os = "linux", not(miri)))]
 mod handler;
 
-/// The highest number of members in a stripe. Further pages are replaced, but not reported.
+/// How many replaced pages are remembered, which is the highest number of members in a stripe. Further pages are
+/// replaced, but not reported.
 const REMEMBERED: usize = 34;
 
 /// The memory of a pool, as the handler needs it.
@@ -59,7 +60,7 @@ pub struct Watch<'a>(PhantomData<&'a Watched>);
 impl Drop for Watch<'_> {
     #[inline]
     fn drop(&mut self) {
-        // As above: no copy may be moved after this.
+        // The handler runs on this thread, so it is enough that the compiler moves no copy after this point.
         compiler_fence(Ordering::SeqCst);
         WATCHED.with(|watched| watched.store(null_mut(), Ordering::Relaxed));
     }

@@ -1,4 +1,5 @@
-//! Calls that their callers can do without. They do nothing on systems other than Linux, and under Miri.
+//! Optional calls on memory: callers also work without their effect. They do nothing on systems other than Linux, and
+//! under Miri.
 #![cfg_attr(
     any(miri, not(target_os = "linux")),
     allow(unused_variables, reason = "they do nothing")

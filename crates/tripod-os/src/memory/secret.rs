@@ -41,7 +41,7 @@ impl FailedCall {
         Self { call, code }
     }
 
-    /// The latest call of this thread.
+    /// The error of `call`, which must be the latest system call of this thread.
     #[cfg(not(miri))]
     fn last(call: &'static str) -> Self {
         let code = std::io::Error::last_os_error().raw_os_error();
@@ -49,7 +49,7 @@ impl FailedCall {
     }
 }
 
-/// Why areas are part of core dumps, if they are.
+/// The reason why secret areas appear in core dumps on this system; `None` if they are left out.
 pub fn exposure_to_dumps() -> Option<FailedCall> {
     let is_exposed = crate::portable::is_selected() && !cfg!(target_os = "freebsd");
     is_exposed.then(|| FailedCall::missing("keeping pages out of core dumps"))

@@ -18,7 +18,7 @@ fn layout(len: usize) -> Layout {
 }
 
 pub fn map(len: usize) -> Option<NonNull<u8>> {
-    // Miri would end the process where the system refuses, so a tebibyte is refused here.
+    // Miri would end the process instead of refusing an allocation, so more than a tebibyte is refused here.
     if !is_mappable(len) || len > 1 << 40 {
         return None;
     }

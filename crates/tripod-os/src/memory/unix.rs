@@ -9,7 +9,7 @@ use std::ptr::{self, NonNull};
 use super::{PAGE_BYTES_MIN, REGION_ALIGN, is_mappable, page_bytes};
 
 pub(super) const READ_WRITE: c_int = libc::PROT_READ | libc::PROT_WRITE;
-/// Zeroed memory of this process alone. Only Linux would set swap aside for it.
+/// The flags for zeroed, private memory. Only Linux would reserve swap for it, and needs `MAP_NORESERVE`.
 pub(super) const ANONYMOUS: c_int = cfg_select! {
     target_os = "linux" => libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE,
     _ => libc::MAP_PRIVATE | libc::MAP_ANONYMOUS,
@@ -141,7 +141,8 @@ pub fn resident_bytes(base: NonNull<u8>, len: usize) -> Option<u64> {
 
 /// Maps `len` bytes of a file, starting at `offset`, in place of all but the first page of a mapping.
 ///
-/// Returns where they begin, which is `base` on Unix. On Windows the mapping moves, and its first page is then empty.
+/// Returns the address of the file's bytes, which is `base` on Unix. On Windows the mapping moves, and its first page
+/// is then empty.
 ///
 /// With `shared`, writes go to the file; otherwise they stay private. Touching memory beyond the end of the file
 /// raises SIGBUS. [`unmap`] of the whole mapping also unmaps the file.

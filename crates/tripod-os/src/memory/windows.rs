@@ -17,12 +17,13 @@ pub use views::{map_file, sync_file};
 
 mod views;
 
-/// Windows has this size on x86 and on ARM.
+/// The page size of Windows is the same on x86 and on ARM.
 pub(super) fn system_page_bytes() -> usize {
     PAGE_BYTES_MIN
 }
 
-/// The addresses around the mapping stay reserved and inaccessible, at least a page on each side.
+/// Maps `len` zeroed bytes. The addresses around the mapping stay reserved and inaccessible, at least a page on each
+/// side.
 pub fn map(len: usize) -> Option<NonNull<u8>> {
     if !is_mappable(len) {
         return None;
@@ -36,7 +37,7 @@ pub fn map(len: usize) -> Option<NonNull<u8>> {
     None
 }
 
-/// Returns an aligned address within a new reservation, never its first.
+/// Reserves address space, and returns an aligned address within it that is never the start of the reservation.
 fn reserve(len: usize) -> Option<NonNull<u8>> {
     let around = len + REGION_ALIGN + PAGE_BYTES_MIN;
     // SAFETY: the system chooses addresses that nothing uses.

@@ -1,4 +1,4 @@
-//! What `/proc` reports of this process; the formats are documented in proc(5).
+//! Reads the figures of this process from `/proc`. The formats are documented in proc(5).
 //!
 //! The parsers return `None` for invalid input.
 
@@ -13,7 +13,7 @@ struct Stat {
     user_ticks: u64,
     system_ticks: u64,
     threads: u64,
-    /// Since system boot.
+    /// The start time of the process, in clock ticks since the system booted.
     start_ticks: u64,
     virtual_bytes: u64,
     resident_pages: u64,
@@ -80,7 +80,7 @@ fn open_fds() -> io::Result<u64> {
         return Ok(count);
     }
     let listed = std::fs::read_dir("/proc/self/fd")?.count() as u64;
-    // One of them belongs to the listing itself.
+    // One of the descriptors belongs to the directory listing itself.
     Ok(listed.saturating_sub(1))
 }
 

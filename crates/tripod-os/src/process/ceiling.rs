@@ -1,19 +1,19 @@
 //! The ceiling: a limit in the kernel that keeps commands from taking the last memory of the machine.
 //!
-//! Other programs grow and shrink, so each caller of Tripod renews it from the same figures.
+//! Other programs grow and shrink, so each caller of Tripod recomputes the ceiling from the same figures.
 
 use std::path::Path;
 
 use super::cgroup::{read_number, resident_bytes};
 use crate::capacity::{self, Machine};
 
-/// What stays available to other programs, of the memory that they leave to commands. With less, the kernel drops the
-/// code of running programs, and the desktop stalls.
+/// The memory that the ceiling keeps free for other programs, out of the `capacity_bytes` that commands use or could
+/// get. With less, the kernel drops the code of running programs, and the desktop stalls.
 fn reserve_bytes(capacity_bytes: u64) -> u64 {
     (capacity_bytes / 20).clamp(16 << 20, 2 << 30)
 }
 
-/// The ceiling that `group` should have now; `None` if the kernel does not tell.
+/// The ceiling that `group` should have now; `None` if the kernel does not report the figures.
 pub(super) fn due_bytes(group: &Path) -> Option<u64> {
     let machine = Machine::read()?;
     let available_bytes = capacity::machine_available_bytes()? + machine.hidden_cache_bytes;

@@ -25,10 +25,12 @@ use crate::kernel_file;
 
 /// How long killed processes may take to leave the groups of a run.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
-/// How much memory one write moves to swap, after which a resumed command is left alone.
+/// How much memory one write to `memory.reclaim` moves to swap. Between two writes, the swapping stops if the command
+/// was resumed.
 const RECLAIM_STEP_BYTES: u64 = 16 << 20;
 
-/// The groups of this process's commands. They are killed and removed when this and all of them are dropped.
+/// The control groups of this process's commands. Their processes are killed and the groups are removed once this value
+/// and every `CommandGroup` are dropped.
 #[derive(Debug, Clone)]
 pub struct CommandGroups(Arc<RunGroup>);
 
@@ -48,10 +50,10 @@ struct Pool {
     created: u64,
     /// The empty groups.
     free: Vec<PathBuf>,
-    /// Empty groups that are charged for files which their commands have left in a tmpfs. A later command could remove
-    /// those, and its own use would then seem smaller.
+    /// Empty groups that are still charged for files which their commands have left in a tmpfs. They are not reused: a
+    /// later command could remove the files, and its own use would then seem smaller.
     retired: Vec<PathBuf>,
-    /// The size of those files.
+    /// The total size of the tmpfs files that are charged to the retired groups.
     left_bytes: u64,
     /// How much of the limit is for mapped files that the commands keep reading.
     mapped_bytes: u64,
@@ -66,7 +68,7 @@ struct Pool {
 pub struct CommandGroup {
     run: Arc<RunGroup>,
     directory: PathBuf,
-    /// The figures that earlier commands have left.
+    /// The counters of the group before this command started. A reused group keeps the counts of earlier commands.
     before: Counters,
     run_hits_before: u64,
     /// The values of `memory.high` and `memory.max`.
@@ -134,7 +136,8 @@ impl CommandGroups {
         subtree.common_slice().or(limit_bytes.is_none().then_some(directory))
     }
 
-    /// The slice is Tripod's own. A call to systemd for each change would cost a process and a file.
+    /// Writes the current ceiling directly to `memory.max`, which is allowed because the slice is Tripod's own. A call
+    /// to systemd for each change would cost a process and a file.
     fn renew_ceiling(&self) {
         if let Some(group) = self.ceiling_group()
             && let Some(bytes) = ceiling::due_bytes(group)
@@ -145,8 +148,8 @@ impl CommandGroups {
         }
     }
 
-    /// Raises the limit by the mapped files of the commands if those do not fit beside them, since they are no memory
-    /// that a command needs. The kernel would otherwise drop and read their pages over and over.
+    /// Raises the run's limit by the size of the commands' mapped files if the kernel keeps dropping those pages and
+    /// reading them again. Mapped files do not count as memory that a command needs.
     fn make_room_for_mapped_files(&self) {
         let memory = kernel_file::read(self.0.directory.join("memory.stat")).unwrap_or_default();
         let value = |key| stat(&memory, key).unwrap_or(0);
@@ -221,8 +224,8 @@ impl RunGroup {
         self.pool.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Frees the retired groups whose files are gone, and raises the limit by the files of the others: those are no
-    /// longer the memory of a command.
+    /// Frees the retired groups whose tmpfs files are gone. Raises the run's limit by the size of the files that
+    /// remain, since they no longer count as the memory of a command.
     fn review(&self, pool: &mut Pool) -> io::Result<()> {
         pool.left_bytes = 0;
         for directory in std::mem::take(&mut pool.retired) {
@@ -284,7 +287,8 @@ impl CommandGroup {
         self.run.limit_hits() > self.run_hits_before
     }
 
-    /// The hard limit, if the command has needed more than that. Alone, it may reach the limit of its run first.
+    /// The hard limit, if the command has needed more memory than the limit allows. A command that runs alone may reach
+    /// the limit of its run before its own.
     pub(super) fn exceeded_bytes(&self) -> Option<u64> {
         let limit_bytes = self.limits_bytes[1].min(self.run.limit_bytes.unwrap_or(u64::MAX));
         let is_alone = || {
@@ -297,7 +301,8 @@ impl CommandGroup {
             .filter(|it| *it < u64::MAX)
     }
 
-    /// Lets the command use `room_bytes` more before the kernel slows it down, and then before it is killed.
+    /// Lets the command use `room_bytes[0]` more before the kernel slows it down, and `room_bytes[1]` more before the
+    /// kernel kills it.
     ///
     /// The limits lie above the current charge of the group, so its caches stay and the write does not block.
     pub(super) fn allow(&mut self, room_bytes: [u64; 2]) {
@@ -314,10 +319,10 @@ impl CommandGroup {
         }
     }
 
-    /// Those of `pids` that have moved to a group elsewhere, as `systemd-run --scope` does.
+    /// The processes among `pids` that have moved to a group elsewhere, as `systemd-run --scope` does.
     pub(super) fn outside(&self, pids: &[i32]) -> Vec<i32> {
         let members = processes_in(&self.directory);
-        // The names of the run and of the command, which are also in the paths of groups that the command has made.
+        // The path ending `RUN/COMMAND`. The paths of subgroups that the command has made contain it too.
         let own: PathBuf =
             self.directory.iter().skip(self.run.subtree.directory.iter().count()).collect();
         let is_elsewhere = |path: PathBuf| !path.ancestors().any(|group| group.ends_with(&own));
@@ -405,11 +410,11 @@ impl CommandGroup {
 impl Drop for CommandGroup {
     fn drop(&mut self) {
         if self.is_populated() {
-            // It is removed with the group of the run.
+            // The group is removed later, together with the group of the run.
             return self.kill();
         }
         subgroups(&self.directory).for_each(|group| drop(remove_tree(&group)));
-        // The command may have changed these too.
+        // Reset the limits and the freezer, which the command itself may have changed too.
         let is_reset = self.write("memory.high", "max")
             & self.write("memory.max", "max")
             & self.set_frozen(false);
@@ -445,7 +450,7 @@ pub(super) fn processes_in(directory: &Path) -> Vec<i32> {
     list.lines().filter_map(|line| line.parse().ok()).collect()
 }
 
-/// The process may have ended, so errors are ignored.
+/// Moves a process into the group at `directory`. The process may have ended, so errors are ignored.
 pub(super) fn move_process(pid: i32, directory: &Path) {
     let _ = fs::write(directory.join("cgroup.procs"), pid.to_string());
 }
@@ -493,7 +498,8 @@ fn kill(directory: &Path) {
     }
 }
 
-/// Removes the groups of runs that were killed. Processes that are still in them go on, even if they were paused.
+/// Removes the groups of runs that were killed. Processes that are still in them keep running, even if they were
+/// paused.
 fn remove_leftovers(parent: &Path) {
     for directory in subgroups(parent) {
         let name = directory.file_name().and_then(|name| name.to_str()?.strip_prefix(RUN_PREFIX));

@@ -1,5 +1,5 @@
-//! The daemons that work for a command, such as Gradle's or sccache: those that an earlier command has left behind, and
-//! to which this one has a connection. Only Linux tells.
+//! Finds the daemons that work for a command, such as Gradle's or sccache. Such a daemon was left behind by an earlier
+//! command, and the current command has a connection to it. This works only on Linux.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -20,21 +20,23 @@ const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(2);
 pub struct Daemons {
     serving: Vec<Daemon>,
     search_due: Option<Instant>,
-    /// The least that each daemon has held since the command began. That memory is taken with or without the command.
+    /// The least memory that each daemon has held since the command began, by process ID. The daemon uses that much
+    /// with or without the command.
     idle_bytes: BTreeMap<i32, u64>,
 }
 
 #[derive(Debug)]
 struct Daemon {
     pid: i32,
-    /// Its connections to this command, and to all processes but its own.
+    /// The number of the daemon's connections to this command. `all_clients` counts its connections to all processes
+    /// but its own.
     own_clients: u64,
     all_clients: u64,
 }
 
 impl Daemons {
-    /// How much the daemons that serve the processes `clients` have grown since the first call. Several commands divide
-    /// that by their connections.
+    /// How much the daemons that serve the processes `clients` have grown since the first call. If a daemon serves
+    /// several commands, each is charged in proportion to its connections.
     pub fn measure(&mut self, clients: &[i32], is_left_behind: impl Fn(i32) -> bool) -> u64 {
         let now = Instant::now();
         if !crate::portable::is_selected() && self.search_due.is_none_or(|due| now >= due) {
@@ -56,7 +58,8 @@ impl Daemons {
         self.serving.iter().map(part_bytes).sum()
     }
 
-    /// Kills their largest process: Gradle's daemon itself, but only the compiler of sccache.
+    /// Kills the largest process of the serving daemons. For Gradle that is the daemon itself, but for sccache only the
+    /// compiler.
     pub fn kill_largest(&self) {
         if let Some(pid) = self.pids().max_by_key(|pid| table::used_bytes_of(&[*pid]).unwrap_or(0))
         {
@@ -64,7 +67,7 @@ impl Daemons {
         }
     }
 
-    /// Makes them ordinary programs again.
+    /// Forgets the serving daemons, and stops making them preferred victims of the kernel's OOM killer.
     pub fn release(&mut self) {
         self.serving.drain(..).for_each(|daemon| oom::spare(family(daemon.pid).pids));
     }
@@ -74,9 +77,10 @@ impl Daemons {
     }
 
     fn search(&mut self, clients: &[i32], is_left_behind: impl Fn(i32) -> bool) -> Vec<Daemon> {
-        // Agents give their commands sockets for standard input and output.
+        // Skip the standard streams, because coding agents give their commands sockets for standard input and output.
         let own_sockets = sockets_of(clients, 3);
-        // The first search also learns the sizes: a daemon grows as soon as it is asked, before a search can find it.
+        // The first search runs even without sockets, to record the idle sizes: a daemon grows as soon as it gets a
+        // request, before a search can find the connection.
         if own_sockets.is_empty() && self.search_due.is_some() {
             return Vec::new();
         }
@@ -116,7 +120,7 @@ fn left_behind(clients: &[i32], is_left_behind: impl Fn(i32) -> bool) -> Vec<i32
 
 fn family(root: i32) -> Processes {
     let mut processes = Processes::default();
-    // What was read before an error is a lower bound.
+    // After an error, the processes that were read so far still give a lower bound.
     let _ = processes.add_tree(root);
     processes
 }

@@ -10,7 +10,7 @@
 //!    caller's memory is limited, its scopes share a slice with that limit. Tripod's first process stays behind, so the
 //!    commands end if the caller's unit is killed.
 //!
-//! A service is never left, because it may have rules that a scope cannot have.
+//! Tripod never moves commands out of a service, because the service may have rules that a scope cannot have.
 
 use std::fs::{self, File};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
@@ -27,7 +27,8 @@ use crate::cgroup::{CgroupPath, RUN_PREFIX, Version};
 use crate::systemd::{self, Manager};
 use crate::{clock, kernel_file};
 
-/// The group for the processes that were in the delegated one: a group with a controller for its children can have none.
+/// The subgroup into which the processes of the delegated group move. A group that enables a controller for its
+/// children must have no processes itself.
 const LEAF: &str = "tripod-leaf";
 /// How the names of Tripod's scopes begin.
 pub(super) const SCOPE_PREFIX: &str = "tripod-";
@@ -40,15 +41,18 @@ const COPIED_LIMITS: [(&str, &str); 4] = [
     ("memory.swap.max", "MemorySwapMax"),
     ("pids.max", "TasksMax"),
 ];
-/// The limits that runtimes such as the JVM and Go's look for in their own group only: the controller, and its file.
+/// The limits that are repeated in each command's group, because runtimes such as the JVM and Go's look only at their
+/// own group. Each entry is a controller and its file.
 const SHOWN_LIMITS: [(&str, &str); 2] = [("memory", "memory.max"), ("cpu", "cpu.max")];
-/// With these, systemd ends a whole unit when the kernel kills one command at its cap.
+/// The settings with which systemd ends a whole unit when the kernel kills one command at its cap.
 const ENDS_WHOLE: [&str; 2] = ["OOMPolicy=stop", "OOMPolicy=kill"];
-/// With these, Tripod's groups can outlive a restart, and the kernel then refuses the unit's new process.
+/// The settings with which Tripod's groups can outlive a restart of the unit. The kernel then refuses the unit's new
+/// process.
 const LEAVES_PROCESSES: [&str; 2] = ["KillMode=process", "KillMode=none"];
-/// Limits that a scope does not get.
+/// The limits that cannot be copied to a scope, so commands must not leave a unit that has one.
 const BINDING_LIMITS: [&str; 2] = ["cpuset.cpus", "io.max"];
-/// systemd sets `TasksMax=` everywhere, to thousands. A lower one was chosen by somebody.
+/// systemd sets `TasksMax=` to thousands on every unit by default. A value below this constant counts as a deliberate
+/// limit.
 const DEFAULT_TASKS_MIN: u64 = 1024;
 /// Rules that the system's manager enforces by BPF programs, which no file shows.
 const BPF_RULES: [&str; 7] = [
@@ -60,7 +64,7 @@ const BPF_RULES: [&str; 7] = [
     "RestrictNetworkInterfaces",
     "SocketBindDeny",
 ];
-/// How systemd shows those of them that are not set, other than by an empty value.
+/// How systemd shows the BPF rules that are not set, in the cases where it does not show an empty value.
 const BPF_DEFAULTS: [&str; 2] = ["DevicePolicy=auto", "RestrictNetworkInterfaces=~"];
 const MOVE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -91,9 +95,9 @@ pub struct Subtree {
     pub(super) directory: PathBuf,
     /// Whether it is a scope that was made for this process.
     pub is_own_scope: bool,
-    /// Its limit for memory, if it has one.
+    /// The group's `memory.max`, if it has one.
     pub(super) limit_bytes: Option<u64>,
-    /// Those of [`SHOWN_LIMITS`] that it has: the controller, the file and its value.
+    /// The limits among [`SHOWN_LIMITS`] that are set on this group, each as the controller, the file and its value.
     shown: Vec<(&'static str, &'static str, String)>,
 }
 
@@ -147,7 +151,8 @@ impl Subtree {
         }
     }
 
-    /// The slice in which the scopes of all callers are, if this is such a scope.
+    /// The slice that contains the scopes of all callers; `None` unless this group is a scope that Tripod has
+    /// requested.
     pub(super) fn common_slice(&self) -> Option<&Path> {
         let mut above = self.directory.ancestors().filter(|_| self.is_own_scope);
         above.find(|group| has_ceiling(group))
@@ -251,8 +256,8 @@ impl Unit {
     fn may_have_groups(&self, mount: &Path, caller: &Path) -> Result<bool, NoDelegation> {
         let directory = mount.join(&self.path);
         let is_marked = |name| attributes::read(&directory, name).is_some();
-        // The system's manager marks a delegated group (since version 251), and hands it over to the unit's user. That
-        // of a user may do neither.
+        // The system's manager marks a delegated group (since version 251), and makes the unit's user its owner. A
+        // user's manager may do neither.
         let is_handed_over = self.manager == Manager::System
             && own_user() != 0
             && directory.metadata().is_ok_and(|it| it.uid() == own_user());
@@ -283,9 +288,10 @@ impl Unit {
         }
     }
 
-    /// Moves this process from the unit's `directory` to a new scope, and returns the directory of that.
+    /// Moves this process from the unit's `directory` to a new scope, and returns the directory of the scope.
     fn leave(&self, directory: &Path) -> Result<PathBuf, NoDelegation> {
-        // At its limit for memory, the kernel kills a command, and the user's systemd then ends the whole terminal.
+        // A terminal with a memory limit is at risk: at the limit, the kernel kills a command, and the user's systemd
+        // then ends the whole terminal.
         let is_at_risk =
             self.manager == Manager::User && read_number(directory, "memory.max").is_some();
         let limit = binding_limit(directory, is_at_risk);
@@ -346,8 +352,9 @@ impl Unit {
     }
 }
 
-/// The nearest slice of the user's manager above a `unit` that commands have to stay in: one that the user has chosen, or
-/// that has limits. Desktops also make a slice for each terminal program, and those would each get a ceiling.
+/// The nearest slice of the user's manager above `unit` that commands have to stay in, because the user has chosen it
+/// or because it has limits. The slices that desktops make for each terminal program are skipped, or each of them would
+/// get its own ceiling.
 fn binding_slice(unit: &Path) -> Option<&str> {
     let named =
         unit.ancestors().skip(1).map_while(|group| Some((group, group.file_name()?.to_str()?)));
@@ -367,7 +374,8 @@ fn shared_slice(parent: &str, caller: impl Hash) -> String {
     format!("{}-{hash:x}.slice", parent.trim_end_matches(".slice"))
 }
 
-/// Keeps this process's unit alive for as long as `pid`, a daemon in a scope of Tripod, would have done so itself.
+/// Keeps this process's unit alive while the daemon `pid` runs in a scope of Tripod. The daemon would have kept the
+/// unit alive itself if it had stayed there.
 ///
 /// When the last login of a user has no process left, systemd stops the user's manager with all its scopes. So a forked
 /// process stays here until the scope is empty. Must be called while the process has a single thread.
@@ -391,8 +399,9 @@ pub fn stay_for_scope_of(pid: i32) {
     }
 }
 
-/// The first limit of the group in `directory` that keeps commands from leaving it. A copy of those for processors and
-/// tasks holds beside the original, so it is made only for a caller that `is_at_risk`.
+/// The first limit of the group in `directory` that keeps commands from leaving it. A limit on processors or tasks
+/// counts too, since a copy in the scope would double the allowance. Such a copy is accepted only for a caller that
+/// `is_at_risk`.
 fn binding_limit(directory: &Path, is_at_risk: bool) -> Option<String> {
     let is_set = |file: &&str| {
         let limit = kernel_file::read(directory.join(file)).unwrap_or_default();
@@ -420,7 +429,7 @@ fn own_path() -> Option<CgroupPath> {
 }
 
 fn move_all(from: &Path, to: &Path) {
-    // A process of another PID namespace is listed as 0, which would mean this one.
+    // A process of another PID namespace is listed as 0, and writing 0 would move this process instead.
     processes_in(from).into_iter().filter(|pid| *pid != 0).for_each(|pid| move_process(pid, to));
 }
 

@@ -1,8 +1,8 @@
 //! Gives a thread its own table of file descriptors, so that other threads cannot exhaust it: the
 //! limit of open files holds for each table.
 //!
-//! Descriptors that are open at that moment stay open in its table, with the same numbers, until
-//! the thread ends. It does not see those that other threads open or close later.
+//! Descriptors that are open at the time of the call stay open in the thread's table, with the same numbers, until the
+//! thread ends. The thread does not notice when other threads open or close descriptors later.
 #![allow(unsafe_code, reason = "unsharing descriptors is not offered by a safe crate")]
 
 use std::io;

@@ -22,7 +22,7 @@ pub fn end_with(status: ExitStatus) -> ExitCode {
 
 /// Raises `signal` in this process with its default action. Returns if that does not end it.
 pub fn raise_default(signal: i32) {
-    // A core of this process would replace that of the command.
+    // Disable core dumps: a dump of this process would overwrite the dump of the command.
     let _ = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) });
     let previous = signal::reset(signal);
     signal::send(super::own_id(), signal);

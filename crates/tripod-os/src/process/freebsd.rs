@@ -1,5 +1,5 @@
-//! What the program needs of FreeBSD 13.1 or later beyond POSIX and `sysinfo`. No test on Linux runs it, so each function
-//! names the part of the system that it relies on.
+//! The calls that the program needs on FreeBSD 13.1 or later, beyond POSIX and `sysinfo`. No test on Linux runs this
+//! module, so each function names the part of the system that it relies on.
 #![allow(unsafe_code, reason = "no well-kept crate offers these calls")]
 
 use std::{io, ptr};
@@ -67,13 +67,14 @@ pub(crate) fn pipe_ends(pid: i32) -> impl Iterator<Item = PipeEnd> {
     })
 }
 
-/// `pipe_fill_kinfo` in `sys_pipe.c`, which does not tell it for a named pipe.
+/// How many bytes wait in a pipe of process `pid`. Relies on `pipe_fill_kinfo` in `sys_pipe.c`, which does not report
+/// this for a named pipe.
 pub(crate) fn unread_bytes(pid: i32, descriptor: i32) -> Option<u64> {
     let info = descriptors(pid)?.into_iter().find(|info| info.descriptor == descriptor)?;
     (info.kind == libc::KF_TYPE_PIPE).then_some(info.unread_bytes.into())
 }
 
-/// `kern.proc.filedesc` gives records of varying length.
+/// The open descriptors of `pid`, from the sysctl `kern.proc.filedesc`, whose records vary in length.
 fn descriptors(pid: i32) -> Option<Vec<DescriptorInfo>> {
     let name = [libc::CTL_KERN, libc::KERN_PROC, libc::KERN_PROC_FILEDESC, pid];
     let fill = |start: *mut u8, mut len| {
@@ -96,7 +97,8 @@ fn descriptors(pid: i32) -> Option<Vec<DescriptorInfo>> {
     Some(all)
 }
 
-/// setproctitle(3), since the kernel keeps a copy of the arguments.
+/// Sets the process title with setproctitle(3). Overwriting the arguments would not work, since the kernel keeps a
+/// copy.
 pub(crate) fn set_title(title: &[u8]) {
     let words = title.iter().map(|&byte| if byte == 0 { b' ' } else { byte });
     let title = Vec::from_iter(words.chain([0]));

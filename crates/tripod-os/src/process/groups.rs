@@ -1,7 +1,7 @@
 //! The process group and the session of a process.
 //!
-//! Their leaders may be outside this namespace of processes, as after `unshare` or `nsenter`. The kernel then gives
-//! the number 0, which the functions of `rustix` assume never to see.
+//! The leader of a group or session may be outside this PID namespace, as after `unshare` or `nsenter`. The kernel then
+//! returns the ID 0, which the functions of `rustix` assume never happens.
 
 #![allow(unsafe_code, reason = "two system calls without pointers")]
 
@@ -10,7 +10,7 @@ use std::os::fd::AsFd;
 use rustix::process::{Pid, test_kill_process_group};
 use rustix::termios::tcgetpgrp;
 
-/// `None` if the process is gone, or the group has no number here.
+/// The process group of `pid`; `None` if the process is gone, or the group has no ID in this PID namespace.
 pub fn group_of(pid: i32) -> Option<i32> {
     // SAFETY: it takes and returns a number.
     Some(unsafe { libc::getpgid(pid) }).filter(|group| *group > 0)
@@ -25,18 +25,18 @@ pub fn has_members(group: i32) -> bool {
     Pid::from_raw(group).is_some_and(|group| test_kill_process_group(group).is_ok())
 }
 
-/// `None` if the process is gone, or the session has no number here.
+/// The session of `pid`; `None` if the process is gone, or the session has no ID in this PID namespace.
 pub(super) fn session_of(pid: i32) -> Option<i32> {
     // SAFETY: it takes and returns a number.
     Some(unsafe { libc::getsid(pid) }).filter(|session| *session > 0)
 }
 
-/// Whether a process lives in another session than this one.
+/// Whether `pid` is in a different session than this process.
 pub fn has_left_session(pid: i32) -> bool {
     session_of(pid).is_some_and(|theirs| Some(theirs) != session_of(0))
 }
 
-/// Whether the group of this process may read a terminal; `None` if that cannot be told.
+/// Whether the group of this process may read a terminal; `None` if that is unknown.
 pub fn is_in_foreground(terminal: impl AsFd) -> Option<bool> {
     tcgetpgrp(terminal).ok().map(|foreground| Some(foreground.as_raw_pid()) == own_group())
 }

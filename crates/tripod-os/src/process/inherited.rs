@@ -1,4 +1,5 @@
-//! What this process got from its caller and has changed since, so that a program can start as it would without it.
+//! The signal actions and descriptors that this process inherited from its caller. They are restored for a command, so
+//! that it starts as it would without Tripod.
 //!
 //! Before `main`, the Rust runtime ignores SIGPIPE and opens `/dev/null` for closed standard streams. So the state is
 //! read earlier, by a function that the C library calls.
@@ -65,8 +66,8 @@ pub(super) fn restore() {
     }
 }
 
-/// Gives up the descriptors above standard error that a child has inherited, so that the other end of a pipe, and those who
-/// wait for an `flock`, see when the child closes them.
+/// Closes this process's copies of the descriptors above standard error that a child has inherited. Then the other end
+/// of a pipe, or a process that waits for an `flock`, notices when the child closes them.
 pub fn release_descriptors() {
     let mut all: Vec<_> = OTHERS.map(|fd| libc::pollfd { fd, events: 0, revents: 0 }).collect();
     // SAFETY: the list is valid for its length. One call finds the closed descriptors, faster than `/proc` does.
@@ -92,7 +93,8 @@ pub fn release_descriptors() {
     }
 }
 
-/// A record lock of the caller stays with this process, and ends when it closes any descriptor of that file.
+/// Whether the file may have a POSIX record lock. Such a file must stay open: this process keeps the caller's record
+/// locks, and loses one when it closes any descriptor of the locked file.
 #[cfg(not(target_os = "freebsd"))]
 fn may_have_record_lock(descriptor: RawFd) -> bool {
     // SAFETY: all zeroes is a valid value of this plain C struct, and means the whole file.
@@ -103,13 +105,13 @@ fn may_have_record_lock(descriptor: RawFd) -> bool {
     lock.l_type != libc::F_UNLCK as libc::c_short
 }
 
-/// FreeBSD does not tell a process about its own locks.
+/// Always true, because FreeBSD does not report a process's own locks to it.
 #[cfg(target_os = "freebsd")]
 fn may_have_record_lock(_: RawFd) -> bool {
     true
 }
 
-/// Negative if the descriptor is closed.
+/// The flags of `descriptor`; negative if it is closed.
 pub(super) fn flags_of(descriptor: RawFd) -> i32 {
     // SAFETY: the call touches no memory.
     unsafe { libc::fcntl(descriptor, libc::F_GETFD) }

@@ -17,7 +17,8 @@ pub struct JobTerminal {
 }
 
 impl JobTerminal {
-    /// `None` if no standard stream is a terminal. The caller may still have one, and read it key by key itself.
+    /// Opens the controlling terminal; `None` if no standard stream is a terminal. In that case the caller may still
+    /// have a terminal, and may itself be reading it key by key.
     pub fn open() -> Option<Self> {
         let is_used =
             io::stdin().is_terminal() || io::stdout().is_terminal() || io::stderr().is_terminal();
@@ -30,12 +31,14 @@ impl JobTerminal {
         let is_raw = || {
             tcgetattr(&self.file).is_ok_and(|modes| !modes.local_modes.contains(LocalModes::ICANON))
         };
-        // A shell among its processes would take a pause for Ctrl-Z.
+        // If a process of the command leads the foreground group, the command may contain a shell, which would mistake
+        // a pause for Ctrl-Z.
         pids.contains(&foreground) || (Some(foreground) == own_group() && is_raw())
     }
 
-    /// Lends the terminal to a `command` that has made a process group of its own, as `timeout` does. Started by the
-    /// shell itself, it would have led the job already. Returns whether the terminal was lent.
+    /// Lends the terminal to a `command` that has made a process group of its own, as `timeout` does. If the shell had
+    /// started the command directly, its group would be in the foreground already. Returns whether the terminal was
+    /// lent.
     pub fn lend(&mut self, command: i32) -> bool {
         let may = group_of(command) == Some(command) && is_in_foreground(&self.file) == Some(true);
         let is_lent = may && self.give_to(command);

@@ -1,4 +1,5 @@
-//! Starts a program: as the caller of this process would have, in its place or as a child, or with streams of its own.
+//! Starts a program. It can replace this process, or run as a child with the streams of this process's caller or with
+//! streams of its own.
 #![allow(unsafe_code, reason = "code between fork and exec")]
 
 use std::ffi::{OsStr, OsString};
@@ -21,18 +22,18 @@ pub struct Call<'a> {
     pub words: &'a [OsString],
     /// Its `argv[0]`, if that is not the first word.
     pub name: Option<&'a OsStr>,
-    /// What it gets besides the environment of this process.
+    /// The variables that the program gets in addition to the environment of this process.
     pub variables: Vec<(OsString, OsString)>,
 }
 
 /// A program to start with streams of its own.
 #[derive(Debug)]
 pub struct Redirected {
-    /// These three are as in a [`Call`].
+    /// `words`, `name` and `variables` have the same meaning as in a [`Call`].
     pub words: Vec<OsString>,
     pub name: OsString,
     pub variables: Vec<(OsString, OsString)>,
-    /// Variables of this process that it does not inherit.
+    /// Variables of this process that the program does not inherit.
     pub withheld: &'static [&'static str],
     pub directory: Option<PathBuf>,
     /// `None` for empty input.
@@ -44,7 +45,7 @@ pub struct Redirected {
 }
 
 impl Redirected {
-    /// Starts it in a new process group, and returns its ID. Blocks until the child executes the program.
+    /// Starts the program in a new process group, and returns its ID. Blocks until the child executes the program.
     pub fn spawn(self) -> io::Result<i32> {
         // `execvpe` would search the PATH of this process.
         on_linux!(if !self.variables.iter().any(|(name, _)| name == "PATH") {
@@ -53,7 +54,8 @@ impl Redirected {
         id_of(self.into_command().process_group(0).spawn())
     }
 
-    /// For a caller that has more to set up. It starts more slowly.
+    /// Converts this to a standard `Command`, for a caller that has more to set up. That starts more slowly than
+    /// `spawn`.
     pub fn into_command(self) -> Command {
         let Self { words, name, variables, .. } = self;
         let mut command = command(Call { words: &words, name: Some(&name), variables: Vec::new() });
@@ -74,7 +76,7 @@ impl Redirected {
     }
 }
 
-/// The ID of a child that something else waits for.
+/// The process ID of a spawned child. The handle is dropped, because other code waits for the child.
 pub fn id_of(child: io::Result<std::process::Child>) -> io::Result<i32> {
     Ok(child?.id().cast_signed())
 }
@@ -85,7 +87,8 @@ pub fn replace(call: Call<'_>) -> io::Error {
     error
 }
 
-/// Has the shell run a script without a `#!` line, as the `execvp` of each C library but musl does.
+/// Calls `start`, and retries with `/bin/sh` if the program is a script without a `#!` line. The `execvp` of every C
+/// library but musl does the same.
 pub(super) fn or_as_script<T>(
     call: Call<'_>,
     start: impl Fn(Call<'_>) -> io::Result<T>,

@@ -1,7 +1,8 @@
 //! Keeps the pipes and sockets of this process from leaking into its children.
 //!
-//! macOS takes two calls to create one and to mark it close-on-exec. A child that another thread starts between them
-//! would keep it open, and its reader would see no end. So a child marks all that the caller has not passed in.
+//! macOS takes two calls to create a pipe or socket and to mark it close-on-exec. A child that another thread starts
+//! between the calls would keep it open, and its reader would never see the end. So each child marks all descriptors as
+//! close-on-exec, except for those that this process inherited from its caller.
 #![allow(unsafe_code, reason = "code between fork and exec")]
 
 use std::ops::Range;
@@ -12,17 +13,18 @@ use std::sync::OnceLock;
 
 use super::inherited::flags_of;
 
-/// The descriptors above standard error that were open at the start. It is set only where others can leak.
+/// The descriptors above standard error that were open at the start. It is set only on systems where other descriptors
+/// can leak.
 static OF_CALLER: OnceLock<Vec<RawFd>> = OnceLock::new();
 
-/// Must be called before this program opens a file.
+/// Records the descriptors that this process has inherited. Must be called before this program opens a file.
 pub(super) fn note_descriptors_of_caller() {
     if crate::portable::is_selected() && !cfg!(target_os = "freebsd") {
         OF_CALLER.get_or_init(|| numbers().filter(|number| flags_of(*number) == 0).collect());
     }
 }
 
-/// Prepares a command that starts while other threads run.
+/// Makes sure that `command` inherits no descriptor by accident, although other threads run while it starts.
 pub fn prevent(command: &mut Command) {
     if let Some(kept) = OF_CALLER.get() {
         pass_only(kept.clone(), command);
@@ -41,7 +43,7 @@ fn pass_only(kept: Vec<RawFd>, command: &mut Command) {
     unsafe { command.pre_exec(mark_others) };
 }
 
-/// The numbers above standard error that may be open. Outside macOS, only tests ask.
+/// The descriptor numbers above standard error that may be open. Outside macOS, only tests call this.
 fn numbers() -> Range<RawFd> {
     cfg_select! {
         target_os = "macos" => 3..super::macos::own_descriptor_slots(),

@@ -1,5 +1,5 @@
-//! What the program needs of macOS beyond POSIX and `sysinfo`. No test on Linux runs it, so each function names the
-//! part of Apple's kernel, XNU, that it relies on.
+//! The calls that the program needs on macOS, beyond POSIX and `sysinfo`. No test on Linux runs this module, so each
+//! function names the part of Apple's kernel, XNU, that it relies on.
 #![allow(unsafe_code, reason = "the crate `libproc` cannot be built without Apple's SDK")]
 
 use std::ffi::{c_int, c_void};
@@ -18,19 +18,19 @@ struct DescriptorInfo {
     open_flags: u32,
     _rest_of_file: [u32; 5],
     stat: libc::vinfo_stat,
-    /// Of this end and of the other, which is 0 once that is closed.
+    /// The handles of this end and of the other end. The second is 0 once the other end is closed.
     handles: [u64; 2],
     _rest_of_pipe: [c_int; 2],
 }
 
-/// `proc_listpids` in `proc_info.c`.
+/// The IDs of all processes. Relies on `proc_listpids` in `proc_info.c`.
 pub(crate) fn all_pids() -> io::Result<Vec<i32>> {
     const PROC_ALL_PIDS: u32 = 1;
     // SAFETY: the call writes at most that many bytes of integers.
     unsafe { list(|start, bytes| libc::proc_listpids(PROC_ALL_PIDS, 0, start, bytes)) }
 }
 
-/// `proc_pidinfo` gives this for processes of other users too.
+/// The parent of `pid`. `proc_pidinfo` reports it for processes of other users too.
 pub(crate) fn parent(pid: i32) -> Option<i32> {
     // SAFETY: the call writes at most that many bytes of a plain C struct.
     let info: libc::proc_bsdshortinfo = unsafe {
@@ -41,7 +41,8 @@ pub(crate) fn parent(pid: i32) -> Option<i32> {
     Some(info.pbsi_ppid.cast_signed())
 }
 
-/// The figure of Activity Monitor: with compressed memory, and without clean pages of files (`proc_pid_rusage`).
+/// The memory of `pid` as Activity Monitor shows it: with compressed memory, and without clean pages of files
+/// (`proc_pid_rusage`).
 pub(crate) fn footprint_bytes(pid: i32) -> Option<u64> {
     // SAFETY: the call writes the plain C struct of that version.
     let usage: libc::rusage_info_v2 = unsafe {
@@ -50,7 +51,7 @@ pub(crate) fn footprint_bytes(pid: i32) -> Option<u64> {
     Some(usage.ri_phys_footprint)
 }
 
-/// `proc_pidfdlist` in `proc_info.c`.
+/// The pipe ends that `pid` has open. Relies on `proc_pidfdlist` in `proc_info.c`.
 pub(crate) fn pipe_ends(pid: i32) -> impl Iterator<Item = PipeEnd> {
     // SAFETY: the call writes at most that many bytes of plain C structs.
     let all = unsafe {
@@ -68,13 +69,13 @@ pub(crate) fn own_descriptor_slots() -> c_int {
     bytes / size_of::<libc::proc_fdinfo>() as c_int
 }
 
-/// `proc_pidfdinfo` refuses a descriptor of another kind.
+/// The details of a descriptor of `pid`; `None` if it is not of this `kind`, since `proc_pidfdinfo` then refuses.
 fn descriptor_info(pid: i32, descriptor: i32, kind: c_int) -> Option<DescriptorInfo> {
     // SAFETY: the call writes at most that many bytes of a plain C struct.
     unsafe { one(|start, bytes| libc::proc_pidfdinfo(pid, descriptor, kind, start, bytes) > 0) }
 }
 
-/// `fill_pipeinfo` in `sys_pipe.c`.
+/// How many bytes wait in a pipe of process `pid`. Relies on `fill_pipeinfo` in `sys_pipe.c`.
 pub(crate) fn unread_bytes(pid: i32, descriptor: i32) -> Option<u64> {
     Some(descriptor_info(pid, descriptor, PROC_PIDFDPIPEINFO)?.stat.vst_size.cast_unsigned())
 }
@@ -104,7 +105,8 @@ unsafe fn one<T>(fill: impl FnOnce(*mut c_void, c_int) -> bool) -> Option<T> {
     fill((&raw mut value).cast(), size_of::<T>() as c_int).then_some(value)
 }
 
-/// `fill` returns how many bytes it has written, or without a buffer how many it needs.
+/// Reads a list from the kernel. `fill` returns how many bytes it has written, or how many it needs if its buffer is
+/// null.
 ///
 /// # Safety
 /// Any bytes must be a valid `T`.

@@ -1,4 +1,4 @@
-//! The kernel's OOM killer: whom it chooses, and whether it has struck.
+//! The kernel's OOM killer: which process it chooses, and whether it has killed one.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -9,15 +9,17 @@ use crate::cgroup::{CgroupPath, Version, stat};
 use crate::kernel_file;
 use crate::signal::SIGKILL;
 
-/// How long after a kill the end of a command is put down to it.
+/// If a command dies of SIGKILL within this time after an OOM kill, the OOM killer is taken to be the cause.
 const KILL_EXPLAINS_FOR: Duration = Duration::from_secs(2);
 
 /// How much sooner than an ordinary process the kernel chooses a command (proc_pid_oom_score_adj(5)).
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Preference {
-    /// Before any ordinary process, however large that is: the command runs again.
+    /// The command is killed before any ordinary process, however large. That is acceptable because the command is run
+    /// again.
     Always,
-    /// Before any that has less than half of the memory. The kill is final, and cannot save the machine from a larger one.
+    /// The command is killed before any ordinary process that has less than half of the memory. It is not run again,
+    /// and killing it would not save the machine from a larger process.
     BySize,
 }
 
@@ -30,7 +32,7 @@ impl Preference {
     }
 }
 
-/// Makes `pid` and its future children an early choice of the kernel. That needs no privilege.
+/// Makes `pid` and its future children preferred victims of the OOM killer. That needs no privilege.
 pub(super) fn prefer(pid: i32, preference: Preference) {
     if crate::portable::is_selected() {
         return;
@@ -58,7 +60,7 @@ pub(super) fn spare(pids: Vec<i32>) {
     }
 }
 
-/// Counts the kills among the processes of this control group, for commands that have no group of their own.
+/// Counts the OOM kills among the processes of this control group, for commands that have no group of their own.
 #[derive(Debug)]
 pub struct KillCounter {
     file: PathBuf,
@@ -79,7 +81,8 @@ impl KillCounter {
         Self { file, kills, last_kill: None }
     }
 
-    /// Reads the count. Call it about once a second, so that an old kill explains no later end.
+    /// Reads the count. Call it about once a second, so that an old kill is not mistaken for the cause of a later
+    /// death.
     pub fn update(&mut self, now: Instant) {
         if let Some(kills) = read(&self.file).filter(|kills| *kills > self.kills) {
             (self.kills, self.last_kill) = (kills, Some(now));

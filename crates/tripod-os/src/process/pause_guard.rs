@@ -1,7 +1,8 @@
 //! Continues a paused command if this process is killed.
 //!
-//! SIGKILL to a process group ends all of Tripod's processes at once, but not those of the command that have left the
-//! group. They would stay stopped for ever, with their locks. So a process in a session of its own waits for that end.
+//! SIGKILL to a process group ends all of Tripod's processes at once, but not the command's processes that have left
+//! the group. They would stay stopped for ever, with their locks. So a guard process in a session of its own waits for
+//! Tripod to die, and then continues them.
 #![allow(unsafe_code, reason = "fork is not offered by a safe crate")]
 
 use std::fs::File;
@@ -14,7 +15,7 @@ use crate::signal::{self, SIGCONT};
 #[derive(Debug)]
 pub struct PauseGuard {
     line: PipeWriter,
-    /// The processes that it continues, and itself.
+    /// The processes that the guard continues, and the guard itself.
     pids: Vec<i32>,
 }
 
@@ -44,7 +45,7 @@ impl PauseGuard {
         }
     }
 
-    /// Whether it knows all processes that `tree` has now.
+    /// Whether the guard knows all processes that `tree` has now.
     pub fn covers(&self, tree: &Tree) -> bool {
         tree.pids().iter().all(|pid| self.pids.contains(pid))
     }

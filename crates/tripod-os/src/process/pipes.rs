@@ -15,13 +15,13 @@ use linux::{pipe_ends, unread_bytes};
 #[cfg(target_os = "linux")]
 mod linux;
 
-/// Enlarges a pipe that carries much, so that its two sides wake each other less often. The system may refuse.
+/// Enlarges a pipe that carries much data, so that its two sides wake each other less often. The system may refuse.
 #[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "only Linux has the option"))]
 pub fn enlarge(pipe: impl AsFd) {
     on_linux!(let _ = rustix::pipe::fcntl_setpipe_size(pipe, 1 << 20));
 }
 
-/// The inode of `end` if it is a pipe. Both ends have the same.
+/// The inode of `end` if it is a pipe. Both ends have the same inode.
 #[cfg(target_os = "linux")]
 pub fn inode(end: impl AsFd) -> Option<u64> {
     let stat = rustix::fs::fstat(end).ok()?;
@@ -33,7 +33,7 @@ pub fn inode(end: impl std::os::fd::AsRawFd) -> Option<u64> {
     Some(pipe_ends(super::own_id()).find(|it| it.descriptor == end.as_raw_fd())?.pipe.1)
 }
 
-/// The ends that some processes hold.
+/// The pipe ends that a set of processes holds open.
 #[derive(Debug, Default)]
 pub struct Ends {
     pub read: BTreeMap<Pipe, ReadEnd>,
@@ -44,13 +44,13 @@ pub struct Ends {
 pub struct ReadEnd {
     pid: i32,
     descriptor: i32,
-    /// Whether it is the standard input of the first process, or has a name. A shell also opens pipes for a moment, as
-    /// for `$(...)`.
+    /// Whether the pipe counts as input of the command: it is the standard input of the first process, or a named pipe.
+    /// Other pipes do not count, since a shell also opens them for a moment, as for `$(...)`.
     pub is_input: bool,
 }
 
 impl Ends {
-    /// Processes that have ended, or belong to another user, have none.
+    /// The pipe ends of `pids`. Processes that have ended, or belong to another user, contribute none.
     pub fn of(pids: &[i32]) -> Self {
         let mut ends = Self::default();
         for (index, pid) in pids.iter().enumerate() {

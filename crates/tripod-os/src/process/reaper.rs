@@ -16,7 +16,7 @@ use rustix::process::{
     wait, waitpid,
 };
 
-/// macOS counts `ru_maxrss` in bytes (getrusage(2)).
+/// How many units of `ru_maxrss` make a KiB: macOS counts in bytes, other systems in KiB (getrusage(2)).
 const PEAK_UNITS_PER_KIB: libc::c_long = if cfg!(target_os = "macos") { 1024 } else { 1 };
 
 /// How a child ended, and the resources that it and its reaped descendants used.
@@ -25,9 +25,8 @@ pub struct Exit {
     pub status: ExitStatus,
     pub user_time: Duration,
     pub system_time: Duration,
-    /// The largest resident set of a single process in the tree, in bytes. `None` unless it is larger
-    /// than that of this process: the kernel includes the time before exec, when the child was a
-    /// copy of this process.
+    /// The largest resident set of a single process in the tree, in bytes. `None` unless it is larger than the peak of
+    /// this process: the kernel includes the time before exec, when the child was a copy of this process.
     pub process_peak_bytes: Option<u64>,
     /// Whether processes were left in its group when it was reaped.
     pub leaves_group: bool,
@@ -46,7 +45,7 @@ pub enum ExitStatus {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Leftovers {
     Killed,
-    /// The caller decides.
+    /// The processes stay alive, and the caller decides what to do with them.
     Spared,
 }
 
@@ -96,7 +95,7 @@ impl fmt::Debug for KnownChild {
 }
 
 impl Reaper {
-    /// Starts the thread that waits.
+    /// Starts the thread that waits for children.
     ///
     /// # Errors
     /// If the system refuses a thread.
@@ -164,10 +163,11 @@ impl Registry {
         }
     }
 
-    /// The known children, once it is clear whether `pid` is one of them or an adopted orphan.
+    /// Locks the table of children, after waiting until it is clear whether `pid` is a known child or an adopted
+    /// orphan.
     fn children_with(&self, pid: i32) -> MutexGuard<'_, Children> {
         let newest_start = self.lock().starts;
-        // It may be the child of an unfinished start, but not of one that began later.
+        // `pid` may come from an unfinished start, but not from a start that began after this call.
         let is_unclear = |children: &mut Children| {
             let may_become_known = children.starting.first().is_some_and(|s| *s <= newest_start);
             !children.known.contains_key(&pid) && may_become_known
@@ -180,7 +180,7 @@ impl Registry {
     fn on_stop(&self, pid: i32, signal: i32) {
         if self.stops_with_children.load(Ordering::Relaxed) {
             if matches!(signal, libc::SIGTSTP | libc::SIGTTIN | libc::SIGTTOU) {
-                // The supervisor, which then suspends this process and itself.
+                // Signal the supervisor, which then suspends this process and itself.
                 let _ = getppid().map(|supervisor| kill_process(supervisor, Signal::TSTP));
             }
             return;
@@ -190,7 +190,8 @@ impl Registry {
         }
         let mut children = self.children_with(pid);
         if let (Some(known), Some(group)) = (children.known.get_mut(&pid), Pid::from_raw(pid)) {
-            // Without a group of its own, it was stopped with this process, and goes on with it.
+            // A child without a process group of its own is not killed: it was stopped together with this process, and
+            // continues with it.
             known.wanted_terminal = kill_process_group(group, Signal::KILL).is_ok();
         }
     }
@@ -239,11 +240,11 @@ pub fn wait_for(pid: i32) {
     let _ = waitpid(Pid::from_raw(pid), WaitOptions::empty());
 }
 
-/// What the reaper's thread has learned of a child.
+/// A change of a child that the reaper's thread has seen, with the child's process ID.
 #[derive(Debug)]
 enum Change {
     Ended(i32),
-    /// By this signal. It may be continued.
+    /// The child was stopped by the signal in the second field. It may be continued later.
     Stopped(i32, i32),
 }
 
@@ -256,7 +257,7 @@ fn wait_for_any_change() -> io::Result<Change> {
     if info.si_code != libc::CLD_STOPPED {
         return Ok(Change::Ended(pid));
     }
-    // Or it would be reported again. It may have been continued or killed in the meantime.
+    // Consume the stop, or it would be reported again. The child may have been continued or killed in the meantime.
     let id = pid as libc::id_t;
     let _ = wait_id(libc::P_PID, id, libc::WSTOPPED | libc::WNOHANG);
     Ok(Change::Stopped(pid, status))
@@ -293,8 +294,9 @@ fn wait4(pid: i32) -> Option<Exit> {
     })
 }
 
-/// The peak of a child, unless it may be that of this process. The kernel sums both up in batches for each processor, so
-/// its figures for the same memory differ a little.
+/// The peak memory of a child; `None` if the figure may be the peak of this process, from before the child's exec. The
+/// comparison has a margin, because the kernel counts pages in batches for each processor, so two figures for the same
+/// memory differ a little.
 fn program_peak_bytes(child_kibibytes: libc::c_long, own_kibibytes: libc::c_long) -> Option<u64> {
     const ERROR_KIBIBYTES: libc::c_long = 4 << 10;
     (child_kibibytes > own_kibibytes + ERROR_KIBIBYTES)

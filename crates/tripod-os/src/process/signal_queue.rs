@@ -19,7 +19,8 @@ use crate::signal::{self, Action, SignalSet};
 
 const NO_SENDER: i32 = -1;
 
-/// Who has sent each signal that was caught and not yet taken. One thread uses them, so Relaxed.
+/// For each signal number, the process ID of the sender if the signal was caught and not yet taken. Only one thread
+/// uses the array, so Relaxed is enough.
 static SENDERS: [AtomicI32; 129] = [const { AtomicI32::new(NO_SENDER) }; _];
 
 /// All signals of this process. After a fork, each process reads its own.
@@ -34,7 +35,7 @@ pub struct SignalQueue {
 }
 
 impl SignalQueue {
-    /// Must be called while the process has a single thread.
+    /// Blocks all signals and queues them from now on. Must be called while the process has a single thread.
     pub fn take_all() -> io::Result<Self> {
         // If the caller has ignored SIGCHLD, the end of a child would not be reported.
         signal::reset(libc::SIGCHLD);

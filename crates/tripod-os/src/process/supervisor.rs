@@ -1,9 +1,9 @@
 //! The supervisor: forks the runner process, forwards signals to it, and outlives it.
 //!
-//! The runner process acts on signals only from the supervisor, as bytes on a pipe. The terminal
-//! sends Ctrl-C to both processes, but `kill` signals only the supervisor; with the pipe, each
-//! signal counts once. When the supervisor dies, the pipe closes. The runner process only records the
-//! signals that reach it directly: they were meant for more than this program.
+//! The runner process acts on signals only from the supervisor, as bytes on a pipe. The terminal sends Ctrl-C to both
+//! processes, but `kill` signals only the supervisor; with the pipe, each signal counts once. When the supervisor dies,
+//! the pipe closes. The runner process only records the signals that reach it directly: such signals were sent to a
+//! whole process group or job.
 #![allow(unsafe_code, reason = "fork, signal actions and wait are not offered by a safe crate")]
 
 use std::fs::File;
@@ -27,10 +27,11 @@ const FORWARDED: [libc::c_int; 5] =
 /// A bit for each signal that the runner process has received directly.
 static RECEIVED: AtomicU32 = AtomicU32::new(0);
 
-/// How long the children of a runner process that was killed may go on.
+/// How long the children of a killed runner process may keep running before the supervisor kills them.
 static PATIENCE: OnceLock<Duration> = OnceLock::new();
 
-/// Gives them `time` to end by themselves, since they clean up on other machines. Call it before [`split`].
+/// If the runner process is killed, gives its children `time` to end by themselves, since they clean up on other
+/// machines. Call it before [`split`].
 pub fn let_children_finish(time: Duration) {
     PATIENCE.get_or_init(|| time);
 }
@@ -72,7 +73,7 @@ pub fn split() -> io::Result<Role> {
                 tracing::warn!(%error,
                     "background processes of commands are not killed when the commands end");
             }
-            // Once there are more threads, the kernel takes some 10 ms for this.
+            // Register the memory barrier now. Once there are more threads, the kernel takes some 10 ms for it.
             #[cfg(feature = "memory")]
             crate::memory::register_barrier();
             Ok(Role::Runner(read_end))
@@ -165,8 +166,8 @@ pub fn become_subreaper() -> io::Result<()> {
     table::marks::begin()
 }
 
-/// Closes standard input and output, so that other programs see them close when the child that has
-/// them does.
+/// Redirects standard input and output to `/dev/null`. Only the child then holds the original streams, so other
+/// programs see them close when the child closes them.
 pub fn detach_stdio() {
     if let Ok(null) = File::options().read(true).write(true).open("/dev/null") {
         let _ = rustix::stdio::dup2_stdin(null.as_fd());
@@ -184,8 +185,8 @@ pub(super) fn become_daemon() {
     }
 }
 
-/// Kills the processes that the runner process left behind, and returns its exit code. If it has ended by
-/// SIGINT, which it does after Ctrl-C, so does this process.
+/// Kills the processes that the runner process left behind, and returns its exit code. If the runner process has ended
+/// by SIGINT, as it does after Ctrl-C, this process ends by SIGINT too.
 fn finish(status: libc::c_int) -> ExitCode {
     let is_orderly = !libc::WIFSIGNALED(status) || libc::WTERMSIG(status) == libc::SIGINT;
     let deadline =

@@ -69,15 +69,15 @@ pub struct Processes {
     /// The memory that they need: resident or in swap, without mapped files. Pages that several of them share count
     /// for each, so this is an upper bound.
     pub used_bytes: u64,
-    /// The part of that which may be counted several times: the memory of forks, and shared memory.
+    /// The part of `used_bytes` that may be counted several times: the memory of forks, and shared memory.
     pub(super) maybe_shared_bytes: u64,
-    /// The most that one of them has resident of mapped files.
+    /// The largest resident size of mapped files in any one of the processes.
     pub(super) file_bytes_max: u64,
     /// The processes, the root first.
     pub pids: Vec<i32>,
-    /// Whether any of them is stopped by a signal.
+    /// Whether any of the processes is stopped by a signal.
     pub has_stopped: bool,
-    /// Whether any of them runs, or waits for a processor or a disk.
+    /// Whether any of the processes runs, or waits for a processor or a disk.
     pub has_busy: bool,
     processor_time: Duration,
 }
@@ -138,7 +138,8 @@ impl Processes {
         Ok(())
     }
 
-    /// Whether all sleep, and one of them until it gets a file lock. False if the system does not tell.
+    /// Whether all processes sleep, and at least one of them waits for a file lock. False if the system does not report
+    /// it.
     pub(super) fn wait_for_lock(&self) -> bool {
         let all_sleep = !self.has_busy && !self.has_stopped;
         all_sleep && !is_portable() && self.pids.iter().any(|pid| procfs::waits_for_lock(*pid))
@@ -168,7 +169,7 @@ impl Processes {
             }
             sum += match procfs::read_proportional(*pid)? {
                 Some(bytes) => bytes,
-                // A process of another user, as below `sudo`, tells only its whole size.
+                // For a process of another user, as below `sudo`, only the whole size can be read.
                 None => read_usage(*pid, stat)?.needed_bytes,
             };
         }
@@ -216,7 +217,7 @@ pub fn own_children() -> io::Result<Vec<i32>> {
     own_children_except(|_| false)
 }
 
-/// As [`own_children`], but reads nothing about those that are known.
+/// As [`own_children`], but skips the children for which `is_known` returns true, and reads nothing about them.
 pub fn own_children_except(is_known: impl Fn(i32) -> bool) -> io::Result<Vec<i32>> {
     if is_portable() {
         snapshot::scan()?;
@@ -234,7 +235,7 @@ pub fn own_children_except(is_known: impl Fn(i32) -> bool) -> io::Result<Vec<i32
     Ok(alive)
 }
 
-/// Whether this process may have adopted an orphan. Linux gives those to the first thread, so this reads one file.
+/// Whether this process may have adopted an orphan. Linux gives orphans to the first thread, so this reads one file.
 pub fn may_have_adopted() -> bool {
     if is_portable() {
         return snapshot::scan().is_err() || !snapshot::adopted().is_empty();
@@ -242,7 +243,7 @@ pub fn may_have_adopted() -> bool {
     procfs::main_thread_has_children().unwrap_or(true)
 }
 
-/// Whether `pid` ignores SIGINT, as a process does that a script has started with `&`. Only Linux tells.
+/// Whether `pid` ignores SIGINT, as a process does that a script has started with `&`. `None` outside Linux.
 pub fn ignores_interrupt(pid: i32) -> Option<bool> {
     let status = kernel_file::read(format!("/proc/{pid}/status")).unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
@@ -250,7 +251,8 @@ pub fn ignores_interrupt(pid: i32) -> Option<bool> {
     (!is_portable()).then(|| mask.is_some_and(|mask| mask & (1 << (libc::SIGINT - 1)) != 0))
 }
 
-/// How far the resident memory of `pid` is below its peak, which then begins anew (proc_pid_clear_refs(5)). Only Linux tells.
+/// How far the resident memory of `pid` is below its peak. The call resets the peak (proc_pid_clear_refs(5)). `None`
+/// outside Linux, or if nothing was freed.
 pub(super) fn take_freed_bytes(pid: i32) -> Option<u64> {
     let status =
         kernel_file::read(format!("/proc/{pid}/status")).ok().filter(|_| !is_portable())?;
@@ -283,12 +285,12 @@ pub fn is_alive(pid: i32) -> bool {
     current_stat(pid).is_some_and(|stat| !stat.is_zombie)
 }
 
-/// Whether the first thread of `pid` has begun to exit. Only Linux tells.
+/// Whether the first thread of `pid` has begun to exit. Always false outside Linux.
 pub fn is_exiting(pid: i32) -> bool {
     !is_portable() && current_stat(pid).is_some_and(|stat| stat.is_exiting)
 }
 
-/// When `pid` was created, in clock ticks since the boot. Only Linux tells.
+/// When `pid` was created, in clock ticks since the boot. `None` outside Linux.
 pub fn start_tick(pid: i32) -> Option<u64> {
     if is_portable() { None } else { procfs::read_start_tick(pid) }
 }
@@ -303,8 +305,8 @@ pub fn is_ancestor(pid: i32) -> bool {
     ancestors(own_id()).any(|ancestor| ancestor == pid)
 }
 
-/// Whether the process `pid` has `file` open. False if Linux does not tell, as for that of another user.
-/// Other systems are only asked whether the process lives.
+/// Whether the process `pid` has `file` open. False if Linux hides its descriptors, as for a process of another user.
+/// On other systems, this only checks whether the process is alive.
 pub fn has_open(pid: i32, file: &fs::File) -> bool {
     if is_portable() {
         return is_alive(pid);
@@ -318,7 +320,7 @@ pub fn has_open(pid: i32, file: &fs::File) -> bool {
         .any(|it| it == wanted)
 }
 
-/// The parent of `pid`, the parent of that, and so on.
+/// The parent of `pid`, its grandparent, and so on.
 pub fn ancestors(pid: i32) -> impl Iterator<Item = i32> {
     let parent = |pid: &i32| Some(current_stat(*pid).filter(|_| *pid > 0)?.parent);
     std::iter::successors(Some(pid), parent).skip(1)
@@ -364,7 +366,7 @@ fn wait_while_parent_runs(pid: i32, deadline: Instant) {
     }
 }
 
-/// Neither waits for a child nor reaps it.
+/// The options of `waitid` that neither wait for a child nor reap it.
 const ONLY_LOOK: WaitIdOptions =
     WaitIdOptions::EXITED.union(WaitIdOptions::NOHANG).union(WaitIdOptions::NOWAIT);
 
@@ -383,14 +385,14 @@ pub(super) fn all_pids() -> io::Result<Vec<i32>> {
     Ok(entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect())
 }
 
-/// How many descendants do not sleep, where their threads cannot be seen.
+/// How many descendant processes are busy or stopped. It is for systems that do not show threads.
 pub(super) fn busy_descendants() -> usize {
     let _ = snapshot::scan();
     snapshot::descendants(|stat| stat.is_busy || stat.is_stopped).len()
 }
 
-/// The living processes below this one, found by one pass over all. That is slower than
-/// following children, but needs no kernel option and misses no stopped process.
+/// The living processes below this one, found by one pass over all processes. That is slower than following children,
+/// but needs no kernel option and misses no stopped process.
 pub(super) fn own_descendants() -> Vec<i32> {
     if is_portable() {
         return snapshot::scan()
@@ -427,7 +429,7 @@ pub fn environment_variable(pid: i32, name: &str) -> Option<String> {
     variable_in(&environment(pid)?, name)
 }
 
-/// The initial environment of `pid`, which is empty if it is hidden. `None` if Linux tells that an exec is replacing it.
+/// The initial environment of `pid`, which is empty if it is hidden. `None` on Linux while an exec is replacing it.
 fn environment(pid: i32) -> Option<Vec<u8>> {
     if !is_portable() {
         return procfs::read_environment(pid);
@@ -452,7 +454,7 @@ fn append_children(pid: i32, threads: u64, children: &mut Vec<i32>) -> io::Resul
     procfs::append_children(pid, threads, children)
 }
 
-/// For a descendant, it may be as of the last scan.
+/// The state of `pid`. In the portable code, the state of a descendant may date from the last scan.
 fn read_stat(pid: i32) -> io::Result<Option<Stat>> {
     if is_portable() { Ok(snapshot::row(pid).map(|row| row.stat)) } else { procfs::read_stat(pid) }
 }

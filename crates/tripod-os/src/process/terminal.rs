@@ -15,7 +15,7 @@ use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetpgrp, tcsetattr}
 use super::groups::{is_in_foreground, own_group};
 use crate::signal::SignalSet;
 
-/// Whether this process has a controlling terminal. It loses that when the terminal hangs up.
+/// Whether this process has a controlling terminal. It loses the terminal when the terminal hangs up.
 pub fn is_present() -> bool {
     File::open("/dev/tty").map_or_else(|error| super::is_shortage(&error), |_| true)
 }
@@ -24,7 +24,7 @@ pub fn is_present() -> bool {
 #[derive(Debug)]
 pub struct Terminal {
     file: File,
-    /// Its settings, such as whether it shows what is typed, from before the commands.
+    /// The terminal's settings, such as echo, as they were before the first command.
     settings: Option<Termios>,
     /// The foreground process group when the user suspended the run.
     suspended: Mutex<Option<Pid>>,
@@ -66,10 +66,11 @@ impl Terminal {
         }
     }
 
-    /// Undoes the settings of a command that has failed, which may have asked for a password.
+    /// Restores the terminal's settings after a command has failed. The command may have turned the echo off to ask for
+    /// a password.
     pub fn restore(&self) {
         if let Some(settings) = &self.settings {
-            // A terminal that is gone needs none.
+            // An error means that the terminal is gone, and then it needs no settings.
             let _ = tcsetattr(&self.file, OptionalActions::Drain, settings);
         }
     }
@@ -83,7 +84,7 @@ impl Terminal {
         self.take_back();
     }
 
-    /// Gives the terminal to the command that was suspended, unless the run goes on in the background.
+    /// Gives the terminal to the command that was suspended, unless the run continues in the background.
     pub fn resume(&self) {
         let is_ours = is_in_foreground(&self.file) == Some(true);
         if let Some(reader) = self.lock().take().filter(|_| is_ours) {

@@ -24,9 +24,11 @@ const SHARED_VALID_FOR: Duration = Duration::from_millis(100);
 
 /// How long a command is paused before its memory goes to swap. Most pauses end sooner, by a kill or with more room.
 const SWAP_OUT_AFTER: Duration = Duration::from_secs(1);
-/// The least room that the kernel gives a command above its use. With none, it could not run until its next measurement.
+/// The least room that the kernel gives a command above its current use. Without any room, the command could not run
+/// until its next measurement.
 const KERNEL_ROOM_BYTES_MIN: u64 = 8 << 20;
-/// Mapped files up to this size are left in the kernel's figure for a peak, which is too inexact to subtract them.
+/// Mapped files up to this size are not subtracted from the kernel's figure for a peak, because that figure is too
+/// inexact.
 const LIBRARIES_BYTES_MAX: u64 = 16 << 20;
 /// After a count of shared pages, the next one waits this many times as long as it took.
 const COUNT_PAUSE_FACTOR: u32 = 20;
@@ -38,24 +40,24 @@ pub struct Tree {
     group: Option<CommandGroup>,
     /// The process group that has outlived the first process.
     process_group: Option<i32>,
-    /// As of the last measurement.
+    /// The processes that the last measurement found.
     processes: Processes,
-    /// Those of them that have left the control group.
+    /// The processes that have left the control group.
     escaped: Vec<i32>,
-    /// The most that one process has had resident of mapped files.
+    /// The largest resident size of mapped files that any one process has had.
     file_bytes_max: u64,
     shared: SharedPages,
     used_bytes: u64,
     /// The part of `used_bytes` that is certain, however pages are shared.
     confirmed_bytes: u64,
-    /// The highest of those.
+    /// The highest value of `confirmed_bytes` so far.
     peak_bytes: u64,
     limit_bytes: u64,
     growth_rate: GrowthRate,
     demand: Demand,
     /// When the tree was last measured or resumed.
     measured: Instant,
-    /// When its last pause began.
+    /// When the tree's last pause began.
     paused: Instant,
     run_state: RunState,
 }
@@ -64,11 +66,13 @@ pub struct Tree {
 #[derive(Debug)]
 struct Roots {
     first: Option<i32>,
-    /// `None` for all other children, except that daemons are only measured: see [`Tree::of_all_children`].
+    /// The adopted orphans of the command. `None` means that all other children of this process belong to the tree, and
+    /// that daemons among them are only measured: see [`Tree::of_all_children`].
     orphans: Option<Vec<i32>>,
 }
 
-/// Spaces the counts of shared pages, so that they take a small part of a processor however many trees there are.
+/// Limits how often shared pages are counted, so that counting takes a small part of a processor however many trees
+/// there are.
 #[derive(Debug, Default)]
 pub struct SharedPageCounter {
     due: Option<Instant>,
@@ -78,14 +82,15 @@ pub struct SharedPageCounter {
 #[derive(Debug, Default)]
 struct SharedPages {
     bytes: u64,
-    /// The processes at that time, in ascending order.
+    /// The processes at the time of the count, in ascending order.
     pids: Vec<i32>,
-    /// `None` once the count is outdated.
+    /// When the count was made; `None` once it is outdated.
     counted: Option<Instant>,
 }
 
 impl Tree {
-    /// One of several commands of this process. It is empty until it has a [first process](Self::set_first).
+    /// Creates the tree for one of several commands of this process. It is empty until it has a [first
+    /// process](Self::set_first).
     pub fn new(group: Option<CommandGroup>, now: Instant) -> Self {
         Self {
             roots: Roots { first: None, orphans: Some(Vec::new()) },
@@ -107,8 +112,9 @@ impl Tree {
         }
     }
 
-    /// The only command of this process, which began as `first`. Its daemons, which have left their parent and their
-    /// session, count but are neither paused nor killed: other commands may use them, as builds do with sccache.
+    /// Creates the tree for the only command of this process, which began as `first`. Its daemons, which have left
+    /// their parent and their session, are measured but neither paused nor killed: other commands may use them, as
+    /// builds do with sccache.
     pub fn of_all_children(first: i32, group: Option<CommandGroup>, now: Instant) -> Self {
         Self { roots: Roots { first: Some(first), orphans: None }, ..Self::new(group, now) }
     }
@@ -133,7 +139,8 @@ impl Tree {
     /// # Errors
     /// If the system lacks a resource. The earlier measurement stays valid.
     pub fn measure(&mut self, now: Instant) -> io::Result<()> {
-        // Until its exec, the first process shows the memory of this one. The kernel ends `vfork` a moment before that.
+        // Until its exec, the first process shows the memory of this process. It can be seen in that state, because
+        // `vfork` returns a moment before the exec is complete.
         if self.peak_bytes == 0 && self.roots.first.is_some_and(table::is_fork) {
             return Ok(());
         }
@@ -216,7 +223,8 @@ impl Tree {
         self.used_bytes
     }
 
-    /// As [`used_bytes`](Self::used_bytes), but new forks make it too low instead.
+    /// As [`used_bytes`](Self::used_bytes), but as a lower bound: until the next count of shared pages, new forks may
+    /// make it too low.
     pub fn confirmed_bytes(&self) -> u64 {
         self.confirmed_bytes
     }
@@ -231,7 +239,7 @@ impl Tree {
         self.peak_bytes.max(largest_process_bytes.saturating_sub(file_bytes)).max(exceeded_bytes)
     }
 
-    /// Measures a command that goes on, and returns the most that it has needed since the last call.
+    /// Measures a command that is still running, and returns its peak memory since the last call.
     pub fn take_peak_bytes(&mut self, now: Instant) -> u64 {
         // After an error the earlier measurement stays valid.
         let _ = self.measure(now);
@@ -244,7 +252,7 @@ impl Tree {
             .max(self.confirmed_bytes + freed_bytes.unwrap_or(0).saturating_sub(unmapped_bytes))
     }
 
-    /// Takes the command for one that may grow fast from now on, as at its start.
+    /// Assumes that the command may grow fast from now on, as at its start.
     pub fn expect_growth(&mut self, now: Instant) {
         (self.growth_rate, self.measured) = (GrowthRate::FRESH, now);
     }
@@ -254,7 +262,8 @@ impl Tree {
         self.group.as_ref().map(CommandGroup::was_killed_for_memory)
     }
 
-    /// Whether the command has needed more than its [hard limit](Self::limit_by_kernel), or that of its run.
+    /// Whether the command has needed more than its [hard limit](Self::limit_by_kernel), or more than the limit of its
+    /// run.
     pub fn has_hit_limit(&self) -> bool {
         self.group
             .as_ref()
@@ -267,7 +276,7 @@ impl Tree {
         of_group.unwrap_or_default().max(self.processes.processor_time())
     }
 
-    /// The processor time so far, and the time for which the command was starved.
+    /// The processor time so far, plus the time in which the command wanted a processor and did not get one.
     pub fn wanted_time(&self) -> Duration {
         self.demand.time
     }
@@ -296,7 +305,8 @@ impl Tree {
         self.processes.has_stopped
     }
 
-    /// Sets how much the command may use. The owner enforces that by measuring in [time](Self::time_to_limit).
+    /// Sets how much memory the command may use. The owner enforces the limit by measuring again within the [time to
+    /// the limit](Self::time_to_limit).
     pub fn limit(&mut self, bytes: u64) {
         self.limit_bytes = bytes;
     }
@@ -408,7 +418,7 @@ impl Tree {
     pub fn release(&mut self) {
         if let Some(group) = &mut self.group {
             group.set_frozen(false);
-            // They may fork meanwhile.
+            // The processes may fork while they are moved, so repeat until the group is empty.
             for _ in 0..100 {
                 group.release(&group.pids());
                 if !group.is_populated() {
@@ -445,7 +455,8 @@ impl Tree {
         let is_pause = signal == Signal::STOP;
         let daemons = if is_pause { self.release_daemons() } else { Vec::new() };
         if self.group.as_mut().is_some_and(|group| group.set_frozen(is_pause)) && is_pause {
-            // A shell with job control would see a signal, so only those get one that the freezer does not reach.
+            // A shell with job control would notice SIGSTOP, so only the processes that have escaped the freezer get
+            // the signal.
             for pid in self.escaped.iter().filter(|pid| !daemons.contains(pid)) {
                 signal::send(*pid, signal.as_raw());
             }
@@ -500,8 +511,9 @@ impl Roots {
 }
 
 impl SharedPageCounter {
-    /// Counts the shared pages of one of the measured `trees`, if that is due: the one that has waited longest. Counts are
-    /// repeated because a write to a shared page copies it without changing the size of any process.
+    /// Counts the shared pages of one of the measured `trees`, if a count is due. It chooses the tree whose last count
+    /// is oldest. Counts are repeated because a write to a shared page copies it without changing the size of any
+    /// process.
     pub fn count_one<'a>(&mut self, trees: impl Iterator<Item = &'a mut Tree>) {
         let now = Instant::now();
         if self.due.is_some_and(|due| now < due) {

@@ -1,4 +1,4 @@
-//! Finds out what works on this machine, by doing it to a small process.
+//! Tests whether measuring, pausing and limiting work on this machine, by trying them on a small process.
 #![allow(
     unsafe_code,
     reason = "the process of the trial maps memory, and ends without destructors"
@@ -13,15 +13,15 @@ use super::{reaper, supervisor};
 use crate::signal::{self, SIGKILL};
 
 const MIB: usize = 1 << 20;
-/// The process keeps this much.
+/// How much memory the trial process keeps.
 const HELD_MIB: usize = 4;
-/// The limit of its control group, and how much it touches there.
+/// The memory limit of the trial process's control group. The process touches `TOUCHED_MIB` there, which is more.
 pub const LIMIT_MIB: usize = 16;
 pub const TOUCHED_MIB: usize = 32;
 /// The kernel updates the figures of a control group at least every two seconds.
 const SEEN_WITHIN: Duration = Duration::from_secs(5);
 
-/// What has worked.
+/// Which steps of the trial have worked.
 #[derive(Debug, Clone, Copy)]
 pub struct Findings {
     pub was_measured: bool,

@@ -24,7 +24,7 @@ pub fn catch(signals: &[i32]) -> io::Result<OwnedFd> {
 
 extern "C" fn write_number(signal: i32, _: *mut libc::siginfo_t, _: *mut libc::c_void) {
     if let Some((_, writer)) = PIPE.get() {
-        // The pipe is full only if nobody listens any more.
+        // The pipe is full only if its reader has stopped reading.
         let _ = rustix::io::write(writer, &[signal as u8]);
     }
 }

@@ -13,7 +13,7 @@ impl Watched {
         if !(self.start..self.end).contains(&page) || !put_empty_page(page) {
             return false;
         }
-        // Two threads may have found it at the same time.
+        // Two threads may have found the lost page at the same time.
         let note = |place: &AtomicUsize| {
             let noted = place.compare_exchange(0, page, Ordering::Relaxed, Ordering::Relaxed);
             noted.map_or_else(|other| other == page, |_| true)

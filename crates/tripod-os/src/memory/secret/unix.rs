@@ -21,7 +21,8 @@ fn whole(len: usize) -> usize {
     before() + len + page_bytes()
 }
 
-/// The value of the markers of this process. Where the kernel does not wipe them in a child, the child changes this.
+/// The value that a valid marker has in this process. On systems whose kernel does not wipe the markers in a forked
+/// child, the child increments this value instead.
 static HERE: AtomicU32 = AtomicU32::new(1);
 
 /// Secret pages between guard pages. `start` is the address of the marker page before them.
@@ -114,7 +115,8 @@ impl Area {
         Ok(())
     }
 
-    /// The descriptor is closed at the end of the function; the mapping remains.
+    /// Backs the secret pages with `memfd_secret`. The descriptor is closed at the end of the function; the mapping
+    /// remains.
     #[cfg(target_os = "linux")]
     fn map_secret_memory(&self) -> Result<(), FailedCall> {
         use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
@@ -158,7 +160,7 @@ impl Area {
         Ok(())
     }
 
-    /// Only for the end of the area, when nothing refers to the pages.
+    /// Unmaps the whole area. Call it only when the area is discarded, and nothing refers to its pages.
     fn unmap(&mut self) {
         let whole = whole(self.len);
         // SAFETY: the range belongs to this area, which ends here.

@@ -18,7 +18,7 @@ use windows_sys::Win32::System::Memory::{
 use super::{PAGE_BYTES_MIN, region_at, reserve, unmap};
 
 const VIEW_ALIGN: usize = 64 << 10;
-/// Another thread may take the addresses that were just found to be free.
+/// How often to try to place a view. Another thread may take the addresses that were just found to be free.
 const TRIES_MAX: usize = 1000;
 
 /// # Safety

@@ -17,7 +17,7 @@ const ESTABLISHED: u32 = 1 << 1;
 const UDIAG_SHOW_PEER: u32 = 4;
 const UNIX_DIAG_PEER: u16 = 2;
 
-/// For the inode of each socket, that of its other end.
+/// Maps the inode of each connected socket to the inode of its other end.
 pub(super) fn peers() -> HashMap<u32, u32> {
     // A kernel can lack the module `unix_diag`.
     tcp_peers().into_iter().chain(unix_peers().unwrap_or_default()).collect()
@@ -60,7 +60,7 @@ fn unix_peers() -> io::Result<Vec<(u32, u32)>> {
 
     let mut pairs = Vec::new();
     let mut answer = vec![0; 32 << 10];
-    // The kernel prepares each part of its answer while the one before is read.
+    // The kernel prepares the next part of its answer while the previous part is read, so no read has to wait.
     while let Ok(len @ 1..) = kernel.read(&mut answer) {
         let mut rest = &answer[..len];
         while let Some(len @ 1..) = field(rest, 0).map(u32::from_ne_bytes)
@@ -73,7 +73,8 @@ fn unix_peers() -> io::Result<Vec<(u32, u32)>> {
     Ok(pairs)
 }
 
-/// The two inodes in a `nlmsghdr`, a `unix_diag_msg` and its first attribute.
+/// The inodes of a socket and its peer, from a message that consists of a `nlmsghdr`, a `unix_diag_msg` and its first
+/// attribute.
 fn parse_message(message: &[u8]) -> Option<(u32, u32)> {
     let kinds = [field(message, 4)?, field(message, 34)?].map(u16::from_ne_bytes);
     let inodes = [field(message, 20)?, field(message, 36)?].map(u32::from_ne_bytes);

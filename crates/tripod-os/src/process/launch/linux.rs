@@ -1,8 +1,8 @@
 //! Starts children that borrow the parent's memory until they execute their program.
 //!
-//! [`std::process::Command`] can enter a control group, or ask for a death with the parent, only after a fork, which
-//! copies this process. Without those it uses `posix_spawn`, after copying and sorting the environment. That of glibc
-//! then maps a stack, and makes two system calls for each of 64 signals.
+//! [`std::process::Command`] can enter a control group, or ask to be killed when the parent dies, only after a fork,
+//! which copies this process. Otherwise it uses `posix_spawn`, after copying and sorting the environment. glibc's
+//! `posix_spawn` then maps a stack, and makes two system calls for each of 64 signals.
 #![allow(unsafe_code, reason = "clone and exec are not offered by a safe crate")]
 
 use std::ffi::{CString, OsStr, OsString, c_char, c_int, c_void};
@@ -19,14 +19,15 @@ use super::{Call, Redirected};
 use crate::process::{cgroup, inherited};
 use crate::signal::{self, SignalSet};
 
-/// The names of the variables of this process, and their entries. Only the portable code sets one.
+/// The environment of this process, as pairs of a name and its `NAME=VALUE` entry. It is read once, since only the
+/// portable code sets a variable later.
 static ENVIRONMENT: LazyLock<Vec<(OsString, CString)>> = LazyLock::new(|| {
     let with_entry =
         |(name, value): (OsString, OsString)| entry(&name, &value).ok().map(|entry| (name, entry));
     env::vars_os().filter_map(with_entry).collect()
 });
 
-/// What the child needs, prepared by the parent because the child must not allocate.
+/// The arguments for the child's exec. The parent prepares them, because the child must not allocate.
 struct ExecRequest<'a> {
     program: CString,
     words: Vec<*const c_char>,
@@ -41,11 +42,11 @@ pub(crate) fn spawn(call: Call<'_>, mask: SignalSet, group: Option<&File>) -> io
     let parent = crate::process::own_id();
     let prepare = || {
         let _ = set_parent_process_death_signal(Some(Signal::KILL));
-        // If that fails, the command is measured as one that has left its group.
+        // If entering the control group fails, the command is measured like a process that has left its group.
         let _ = group.map(cgroup::enter);
         inherited::restore();
         mask.set_as_mask();
-        // The parent may have died before the kernel knew what to do then.
+        // The parent may have died before the death signal was set.
         let is_alive = getppid().is_some_and(|now| now.as_raw_pid() == parent);
         if is_alive { Ok(()) } else { Err(io::ErrorKind::Interrupted.into()) }
     };
@@ -61,7 +62,7 @@ pub(super) fn spawn_redirected(child: Redirected) -> io::Result<i32> {
     let stdin = stdin.map_or_else(|| File::open("/dev/null"), Ok)?;
     let mask = SignalSet::of(signal::numbers()).block();
     let prepare = || {
-        // None of these is a standard stream itself: Rust opens those before `main`.
+        // None of these descriptors is 0, 1 or 2 itself, because Rust opens the standard streams before `main`.
         dup2_stdin(stdin.as_fd())?;
         dup2_stdout(stdout.as_fd())?;
         dup2_stderr(stderr.as_fd())?;

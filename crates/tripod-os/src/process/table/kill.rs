@@ -23,11 +23,11 @@ static INHERITED: OnceLock<Inherited> = OnceLock::new();
 /// The children that a program inherits from the shell that executes it, as in `tripod map > >(sort)` or
 /// `helper & exec tripod serve`.
 struct Inherited {
-    /// The process that has them; its forks do not.
+    /// The process that inherited the children. Its forks do not have them.
     heir: i32,
-    /// They and their descendants at the start.
+    /// The inherited children, and their descendants at the start of this process.
     pids: HashSet<i32>,
-    /// The name and value of a variable that only the other descendants get.
+    /// The name and value of an environment variable that marks the descendants which this process has started itself.
     variable: &'static [String; 2],
 }
 
@@ -71,8 +71,8 @@ pub fn kill_all_but_daemons(first: Option<i32>) {
     });
 }
 
-/// As [`kill_all_descendants`], but also spares the daemons that inherited children have started. Those look like
-/// commands that hide their environment, so this is for when the commands should have ended anyway.
+/// As [`kill_all_descendants`], but also spares the daemons that inherited children have started. Such a daemon cannot
+/// be told from a command that hides its environment, so use this only when all commands should have ended anyway.
 pub(crate) fn kill_known_descendants() -> usize {
     match inherited() {
         Some(Inherited { variable: [name, value], .. }) => {
@@ -90,10 +90,10 @@ fn lineage(pid: i32) -> impl Iterator<Item = i32> {
 /// Describes processes by the environment with which they were started.
 #[derive(Debug, Clone, Copy)]
 pub struct Mark<'a> {
-    /// One of these variables has a word that begins with `prefix`.
+    /// A process matches if one of these variables contains a word that begins with `prefix`.
     pub names: &'a [&'a str],
     pub prefix: &'a str,
-    /// A limit for the [`start_tick`] of the processes.
+    /// If set, a process matches only if its [`start_tick`] is lower than this.
     pub started_before: Option<u64>,
 }
 
@@ -123,8 +123,8 @@ pub fn kill_marked(mark: Mark<'_>) -> usize {
     killed
 }
 
-/// Kills what `find` returns until that is `None`, and returns the number of processes. A process may fork during a
-/// scan, so each round finds those that the last one missed.
+/// Kills the processes that `find` returns, in rounds, until it returns `None`. Returns the number of killed processes.
+/// A process may fork during a scan, so each round finds the processes that the previous round missed.
 fn kill_in_rounds(mut find: impl FnMut() -> Option<Vec<i32>>) -> usize {
     let start = Instant::now();
     let mut killed = HashSet::new();
@@ -148,9 +148,9 @@ fn kill_in_rounds(mut find: impl FnMut() -> Option<Vec<i32>>) -> usize {
 #[derive(Debug, Default)]
 struct Family {
     living: HashSet<i32>,
-    /// The process groups of which one of them was the leader.
+    /// The process groups that a process of the family leads or has led.
     groups: HashSet<i32>,
-    /// The root of a tree that does not belong to them.
+    /// The root of a tree of processes that is never added to the family.
     spared: Option<i32>,
 }
 

@@ -1,8 +1,8 @@
 //! Recognises an orphan as a descendant of this process, where no process can be a child subreaper.
 //!
-//! Descendants inherit a variable. But a command can drop it, and macOS hides the environment of its own programs. So the
-//! IDs of descendants are noted too, which name their process groups. A fork shares both with its parent, so that can
-//! find the commands after the fork is killed.
+//! Descendants inherit a variable. But a command can drop it, and macOS hides the environment of its own programs. So
+//! the IDs of descendants are noted too, since they are also the IDs of their process groups. A fork shares the
+//! variable and the noted IDs with its parent, so the parent can find the commands after the fork is killed.
 #![allow(unsafe_code, reason = "changes the environment, and maps shared memory")]
 
 use std::collections::BTreeSet;
@@ -20,9 +20,10 @@ static MARKS: OnceLock<Marks> = OnceLock::new();
 
 struct Marks {
     variable: &'static [String; 2],
-    /// By process ID. Relaxed, since the other process reads them only after this one has ended.
+    /// Whether a process is a noted descendant, indexed by process ID, in memory that forks share. Relaxed is enough,
+    /// since the other process reads the flags only after this one has ended.
     is_noted: &'static [AtomicBool],
-    /// Those that this process has noted.
+    /// The IDs that this process itself has noted.
     noted: Mutex<BTreeSet<i32>>,
 }
 

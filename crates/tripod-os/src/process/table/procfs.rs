@@ -17,7 +17,7 @@ const PF_EXITING: u64 = 0x4;
 const PF_FORKNOEXEC: u64 = 0x40;
 
 /// Whether two processes have one address space, as from `vfork` until the child executes a program. Both then report
-/// all of it as their own. False if the kernel does not tell.
+/// all of it as their own. False if the kernel does not report it.
 #[cfg(target_os = "linux")]
 #[allow(unsafe_code, reason = "kcmp is not offered by a safe crate")]
 pub(super) fn have_same_memory(one: i32, other: i32) -> bool {
@@ -72,7 +72,8 @@ pub(super) fn append_children_of_thread(
     Ok(())
 }
 
-/// The file stays open, since this is asked after every command.
+/// Whether the first thread of this process has children. The file in /proc stays open, since this is called after
+/// every command.
 pub(super) fn main_thread_has_children() -> io::Result<bool> {
     static LIST: Mutex<Option<(i32, File)>> = Mutex::new(None);
     let pid = crate::process::own_id();
@@ -84,7 +85,7 @@ pub(super) fn main_thread_has_children() -> io::Result<bool> {
     list.as_ref().map_or(Ok(false), |(_, file)| Ok(file.read_at(&mut [0], 0)? > 0))
 }
 
-/// The contents; `None` if the process or the file is gone, or access is denied for good.
+/// The result of a read in /proc; `None` if the process or the file is gone, or access is denied for good.
 ///
 /// # Errors
 /// If the system lacks a resource, which says nothing about the process.
@@ -174,7 +175,8 @@ fn read_at_once(path: &Path) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Whether the process with this line of proc_pid_stat(5) has an environment by now, or is still loading its program.
+/// Whether an empty environment was read only because of an exec: by this line of proc_pid_stat(5), the process is
+/// still loading its program, or has an environment by now.
 fn expects_environment(line: &[u8]) -> bool {
     let [size, code_start, environment_start, environment_end] =
         [23, 26, 50, 51].map(|number| stat_fields(line)?.nth(number - 3));

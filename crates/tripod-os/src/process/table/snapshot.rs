@@ -1,8 +1,8 @@
 //! Reads processes with `sysinfo`, where there is no /proc, and follows the descendants of this process.
 //!
 //! Reading all processes of a Mac is too slow for each measurement. So a scan lists their IDs, and reads only the
-//! descendants and those that are new. A descendant whose parent has ended is shown as a child of this process, as it
-//! would be under a child subreaper. One that lost its parent before any scan is recognised by its [marks].
+//! descendants and new processes. A descendant whose parent has ended is shown as a child of this process, as it would
+//! be under a child subreaper. A descendant that lost its parent before any scan is recognised by its [marks].
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -17,12 +17,13 @@ use super::{Stat, marks};
 use crate::process::groups::group_of;
 use crate::process::own_id;
 
-/// A scan serves measurements for this many times as long as it took.
+/// A scan is reused for measurements for this many times as long as it took.
 const REUSE_FACTOR: u32 = 2;
 const REUSED_FOR_MAX: Duration = Duration::from_millis(10);
-/// How long a new orphan is examined. It shows no marks in the middle of an exec.
+/// How long scans keep checking whether a new orphan is a descendant. One check is not enough, since a process shows no
+/// marks in the middle of an exec.
 const DOUBTFUL_FOR: Duration = Duration::from_secs(1);
-/// After this long without a scan, the ID of a stranger may have been reused.
+/// After this long without a scan, the ID of a process that was known not to be a descendant may have been reused.
 const STRANGERS_KNOWN_FOR: Duration = Duration::from_secs(5);
 /// macOS shows a sleeping process as running, so it is busy only if it has used a processor within this time.
 const BUSY_FOR: Duration = Duration::from_millis(250);
@@ -33,7 +34,8 @@ static SNAPSHOT: Mutex<Option<Snapshot>> = Mutex::new(None);
 pub(super) struct Row {
     pub(super) stat: Stat,
     pub(super) used_bytes: u64,
-    /// In seconds since 1970, or 0 if the system does not tell. It shows that an ID was reused.
+    /// When the process started, in seconds since 1970, or 0 if that is unknown. A different value shows that the ID
+    /// was reused.
     started: u64,
     /// The part of the processor time that ended children have used.
     reaped_time: Duration,
@@ -43,30 +45,30 @@ pub(super) struct Row {
 
 #[derive(Debug)]
 struct Snapshot {
-    /// The process that has made it; a fork needs its own.
+    /// The process that has made the snapshot. A fork needs a snapshot of its own.
     owner: i32,
     started: u64,
     /// The processes that may get the orphans of this one.
     reapers: HashSet<i32>,
     descendants: HashMap<i32, Row>,
     strangers: HashSet<i32>,
-    /// The processes that may be either, and when they were first seen.
+    /// The processes that may or may not be descendants, and when each was first seen.
     doubtful: HashMap<i32, Instant>,
     valid_until: Instant,
 }
 
-/// Any process; `None` if it has ended or is hidden.
+/// The row of any process, taken from the last scan for a descendant; `None` if the process has ended or is hidden.
 pub(super) fn row(pid: i32) -> Option<Row> {
     let known = lock().as_ref().and_then(|snapshot| snapshot.descendants.get(&pid).copied());
     known.or_else(|| current_row(pid))
 }
 
-/// As [`row`], but neither from the last scan nor adopted.
+/// As [`row`], but always read from the system now, and with the real parent even for an adopted orphan.
 pub(super) fn current_row(pid: i32) -> Option<Row> {
     read_rows(&[pid]).remove(&pid)
 }
 
-/// The descendants of the last scan that are wanted.
+/// The descendants in the last scan for which `is_wanted` returns true, in ascending order.
 pub(super) fn descendants(is_wanted: impl Fn(&Stat) -> bool) -> Vec<i32> {
     let snapshot = lock();
     let all = snapshot.iter().flat_map(|snapshot| &snapshot.descendants);
@@ -165,7 +167,7 @@ impl Snapshot {
                 false
             }
             Some(_) => true,
-            // It keeps its figures if only the reading has failed.
+            // A process that still exists keeps its old figures, since only the reading has failed.
             None => group_of(*pid).is_none(),
         };
         let ended = HashMap::<i32, Row>::from_iter(self.descendants.extract_if(has_ended));

@@ -1,10 +1,12 @@
-//! How long a command has wanted a processor. One that other programs starve gets little processor time, but is not idle.
+//! How long a command has wanted a processor. A command that other programs starve gets little processor time, but is
+//! not idle.
 
 use std::time::Duration;
 
-/// A command counts as starved once so many measurements in a row have found it busy. A loop that polls is seldom so.
+/// A command counts as starved once this many measurements in a row have found it busy, although it got little
+/// processor time. A loop that sleeps and polls is seldom found busy that often.
 const BUSY_IN_A_ROW_MIN: u8 = 3;
-/// How often all threads of a command that seems to sleep are looked at.
+/// How often to check all threads of a command that seems to sleep.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]

@@ -11,7 +11,8 @@
 
 use crate::signal::Signal;
 
-/// How often SIGCONT is sent with all processes of the command in reach.
+/// After SIGCONT has reached all processes this many times, the command counts as running, even if a process is still
+/// stopped.
 const SENT_TO_ALL_MAX: u8 = 3;
 
 /// The intended state of a command, and whether it is confirmed.
