@@ -1,6 +1,7 @@
 //! The part of this machine that Slurm has given to the job around this process.
 //!
-//! Not every site enforces it by control groups and affinity. Some poll, and kill a job that uses more.
+//! Not every site enforces the allocation with control groups and CPU affinity. Some sites poll instead, and kill a
+//! job that uses too much.
 
 use std::env;
 use std::io::read_to_string;
@@ -18,20 +19,22 @@ pub fn array_task() -> Option<u64> {
     env::var(ARRAY_TASK).ok()?.parse().ok()
 }
 
-/// The processors that commands may use: those of the allocation, or else of this process.
+/// The number of processors that commands may use: all that this process has, limited by the Slurm allocation if
+/// there is one.
 pub fn processors() -> NonZeroUsize {
     let own = capacity::processors();
     Allocation::own().processors.map_or(own, |given| given.min(own))
 }
 
-/// What a job has on this node. Nothing is known outside of one, and on the login node.
+/// The resources that a Slurm job has on this node. All are unknown outside a job, and on the login node.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Allocation {
     processors: Option<NonZeroUsize>,
     memory_bytes: Option<u64>,
     /// How many tasks share the node.
     tasks: u64,
-    /// How many other nodes the job has, if this is its script and not a step.
+    /// The number of other nodes in the job, if this process belongs to the job's batch script. It is 0 within a job
+    /// step.
     pub other_nodes: u64,
 }
 
@@ -49,7 +52,7 @@ impl Allocation {
     }
 
     fn of(variable: impl Fn(&str) -> Option<String>) -> Self {
-        // A list such as `4(x2),3` begins with the highest number. A memory of 0 means that of the whole node.
+        // A list such as `4(x2),3` begins with the highest number. A memory of 0 means all memory of the node.
         let number = |name: &str| {
             let text = variable(name)?;
             text.split(['(', ',']).next()?.parse::<u64>().ok().filter(|number| *number > 0)
@@ -71,19 +74,21 @@ impl Allocation {
     }
 }
 
-/// No variable has the memory in a job that `srun` has made, or after `--mem=0`.
+/// Asks `scontrol` for the job's memory. No environment variable gives the memory in a job that `srun` created, or
+/// after `--mem=0`.
 fn ask_for_memory() -> Option<u64> {
     let mut scontrol = Command::new("scontrol");
     scontrol.args(["--details", "show", "job"]).arg(env::var_os("SLURM_JOB_ID")?);
     let mut child =
         scontrol.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().ok()?;
     let details = child.stdout.take().map(read_to_string);
-    // The reaper may have been faster.
+    // The wait can fail, because the reaper thread may have collected the child first.
     let _ = child.wait();
     least_memory_bytes(&details?.ok()?)
 }
 
-/// The least memory that the job has on a node. Where Slurm does not allot memory, it shows 0 or 1 MiB.
+/// The smallest amount of memory that the job has on any node. Where Slurm does not allot memory, it shows 0 or 1
+/// MiB, which is ignored.
 fn least_memory_bytes(details: &str) -> Option<u64> {
     let nodes = details.lines().filter(|line| line.trim_start().starts_with("Nodes="));
     let sizes = nodes

@@ -7,13 +7,14 @@ use tripod_os::process::cgroup::{CommandGroup, CommandGroups};
 use crate::ledger::Member;
 use crate::rules::Entry;
 
-/// A command that is known to need less time and memory than this gets no group. To enter one can take 20 ms.
+/// A command that is known to need less time and memory than this gets no control group, because entering a group can
+/// take 20 ms.
 const TRIVIAL: (Duration, u64) = (Duration::from_millis(250), 64 << 20);
 
-/// Creates the groups for the commands of `member`, if the settings and the system allow them. The member's budget
-/// stays that of the group in which it was started. No other thread may reap children meanwhile.
+/// Creates the control groups for the commands of `member`, if the settings and the system allow them. The member
+/// keeps the budget of the group in which it was started. No other thread may reap children during this call.
 pub fn create(member: &mut Member, limit_bytes: Option<u64>) -> Option<CommandGroups> {
-    // The viewer has to find that group before this process leaves it.
+    // The viewer has to find the original control group before this process leaves it.
     member.viewer().readings();
     let created =
         member.viewer().settings().uses_cgroups.then(|| CommandGroups::create(limit_bytes))?;
@@ -28,9 +29,10 @@ pub fn is_worthwhile(entry: &Entry) -> bool {
         || entry.expected.is_none_or(|expected| expected >= TRIVIAL.0)
 }
 
-/// The group for a command. It runs without one if the system refuses, for example beyond `cgroup.max.descendants`.
+/// Takes a control group for a command. The command runs without a group if the system refuses, for example beyond
+/// `cgroup.max.descendants`.
 pub fn take(groups: &CommandGroups, entry: &Entry) -> Option<CommandGroup> {
-    // A command that runs again has no use for its other processes once the kernel has killed one.
+    // If the command can be run again, all its processes should end as soon as the kernel kills one of them.
     let taken = is_worthwhile(entry).then(|| groups.take(entry.may_rerun))?;
     taken.inspect_err(|error| tracing::debug!(%error, "measuring by /proc")).ok()
 }

@@ -35,10 +35,11 @@ mod tests;
 const NAME: &str = "learned";
 /// The maximum number of results to add to the file; more would hardly improve the estimates.
 const MEASUREMENTS_MAX: usize = 10_000;
-/// `tripod why` shows the estimates from this number of commands on.
+/// `tripod why` shows the estimates once at least this many commands have been measured.
 const SHOWN_FROM_RUNS: u32 = 4;
 
-/// While commands are shorter on average, new forecasts for all that wait would cost more than a better order gains.
+/// If commands are shorter than this on average, renewing the forecasts of all waiting commands costs more than a better
+/// order gains.
 const SHORT: Duration = Duration::from_millis(3);
 
 /// A command that has ended.
@@ -57,7 +58,7 @@ pub struct Learning {
     file: Option<PathBuf>,
     measurements: Vec<Measurement>,
     count: u32,
-    /// The time of all commands together.
+    /// The total run time of all measured commands.
     ran: Duration,
 }
 
@@ -81,14 +82,14 @@ pub struct Kind {
 impl Kind {
     pub fn of(words: &[OsString]) -> Self {
         let words: Vec<_> = words.iter().map(|word| word.to_string_lossy()).collect();
-        // For `LC_ALL=C /usr/bin/sort -u {} | ...`, that is `sort`.
+        // For `LC_ALL=C /usr/bin/sort -u {} | ...`, the program is `sort`.
         let mut names = words.iter().flat_map(|word| word.split_whitespace());
         let program = names.find(|word| !word.contains('=')).unwrap_or_default();
         let program = program.rsplit('/').next().unwrap_or_default().to_owned();
         Self { text: words.join("\0").into(), program }
     }
 
-    /// The kind of a command line without a template: those of one program are similar.
+    /// The kind of a command line without a template: all lines that run the same program count as similar.
     pub fn of_line(line: &OsStr) -> Arc<str> {
         Self::of(&[line.to_owned()]).program.into()
     }
@@ -156,7 +157,8 @@ impl Learning {
         }
     }
 
-    /// For example `xz: 0.1 s + 1.3 s/MiB, 48 MiB + 11 MiB/MiB`, if there are enough results.
+    /// Describes the estimates for `kind`, if there are enough results. For example:
+    /// `xz: 0.1 s + 1.3 s/MiB, 48 MiB + 11 MiB/MiB`.
     pub fn describe(&self, kind: &Kind) -> Option<String> {
         let growth = self.learner.growth(&kind.text);
         let forecast =
@@ -176,8 +178,8 @@ impl Learning {
     }
 }
 
-/// What `share` and `work` reserve for a command with this peak. One that may be killed when it needs more gets a wide margin, 10 %
-/// and 50 MiB, as in a [`Forecast`]. One that is at worst paused gets 3 %.
+/// The memory that `share` and `work` reserve for a command with this peak. A command that may be killed when it needs more
+/// gets a wide margin, 10 % and 50 MiB, as in a [`Forecast`]. A command that can only be paused gets 3 %.
 pub fn with_margin(peak_bytes: u64, may_be_killed: bool) -> u64 {
     peak_bytes.saturating_add(if may_be_killed {
         peak_bytes / 10 + (50 << 20)
@@ -231,7 +233,7 @@ fn profile(kind: &Arc<str>, size_bytes: Option<u64>) -> TaskProfile {
     }
 }
 
-/// The forecast for empty input, unless it is negligible.
+/// Formats the forecast for an empty input, such as `0.1 s + `. Returns an empty string if the value is negligible.
 fn base(at_zero: f64, unit: &str) -> String {
     match at_zero {
         small if small < 0.05 => String::new(),

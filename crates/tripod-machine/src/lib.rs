@@ -2,7 +2,7 @@
 //!
 //! - [`rules`] decides which command starts, is paused or is killed. It is pure. [`tuning`] has its numbers.
 //! - [`ledger`] is the file through which the processes of a machine show each other their commands.
-//! - [`estimates`] learns what commands need, and [`resources`] names things such as GPUs.
+//! - [`estimates`] learns how much memory and time commands need, and [`resources`] names things such as GPUs.
 //!
 //! Two drivers measure commands and carry out the decisions: `tripod-share` for one command, `tripod-runner` for many.
 #![allow(

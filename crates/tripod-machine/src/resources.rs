@@ -1,8 +1,8 @@
-//! Resources with names, such as `gpu` or `licence`: which there are, and what a command uses.
+//! Resources with names, such as `gpu` or `licence`: which resources exist, and which units a command uses.
 //!
-//! A resource consists of numbered units, and a unit belongs to one command at a time. The parts of that command can
-//! divide its units among themselves in the same way, one level deeper. A lock is a resource with one unit, which needs
-//! no settings.
+//! A resource consists of numbered units, and a unit belongs to one command at a time. The commands nested in that command
+//! can divide its units among themselves in the same way, one level deeper. A lock is a resource with one unit, which
+//! needs no settings.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -10,10 +10,10 @@ use std::ffi::OsString;
 use std::fmt;
 use std::str::FromStr;
 
-/// The most units of a resource: the bits of [`Use::units`].
+/// The maximum number of units of a resource, which is the number of bits in [`Use::units`].
 pub(crate) const UNITS_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 16;
-/// How the name of a lock begins. No resource of the settings has such a name.
+/// The prefix of every lock's name. No resource in the settings can have this prefix.
 const LOCK: &str = "lock:";
 const CUDA: &str = "CUDA_VISIBLE_DEVICES";
 
@@ -65,7 +65,8 @@ impl Name {
         name
     }
 
-    /// The variables that tell a command its units, and the depth at which it has them.
+    /// The names of the two environment variables that tell a command its units, and the nesting depth at which it holds
+    /// them.
     fn variables(self) -> [String; 2] {
         let name = if self.is_lock() {
             format!("LOCK_{:032X}", u128::from_be_bytes(self.0))
@@ -91,7 +92,7 @@ impl fmt::Display for Name {
     }
 }
 
-/// `gpu=2`, or `gpu` for one.
+/// A request for units of a resource, written as `gpu=2`, or as `gpu` for one unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Request {
     name: Name,
@@ -144,7 +145,7 @@ pub struct Use {
 }
 
 impl Use {
-    /// Uses with the same key compete.
+    /// Identifies the resource and the nesting depth. Uses with the same key compete for units.
     pub(crate) fn key(&self) -> (Name, u8) {
         (self.name, self.depth)
     }
@@ -173,7 +174,7 @@ impl Uses {
         self.iter().next().is_none()
     }
 
-    /// A resource of which the `others` leave too little.
+    /// The name of a requested resource of which the `others` leave too few units, if any.
     pub fn lacking_beside<'a>(&self, others: impl Iterator<Item = &'a Self>) -> Option<Name> {
         let held: Vec<&Use> = others.flat_map(Self::iter).collect();
         let taken = |wanted: &Use| {
@@ -193,7 +194,7 @@ impl Uses {
 pub struct Resources(pub(crate) BTreeMap<Name, Vec<String>>);
 
 impl Resources {
-    /// Checks requests against the resources of the machine. Of two for the same resource, the last counts.
+    /// Checks requests against the resources of the machine. If two requests name the same resource, the last one counts.
     pub(crate) fn uses(
         &self,
         requests: &[Request],
@@ -257,7 +258,7 @@ impl Resources {
             }
             let values = [list, used.depth.to_string()].map(OsString::from);
             let both = used.name.variables().map(OsString::from).into_iter().zip(values);
-            // The unit of a lock has no name.
+            // The unit of a lock has no name, so a lock gets only the variable for the depth.
             variables.extend(both.skip(usize::from(used.name.is_lock())));
         }
         variables

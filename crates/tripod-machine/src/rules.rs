@@ -1,8 +1,9 @@
-//! Which command starts, is paused, or is killed to run again. All of it is pure.
+//! Decides which command starts, is paused, or is killed to run again. All functions here are pure.
 //!
-//! **[`bank`] is the rule for memory.** It decides for all commands of a run or a server: within their own budget, the one
-//! of all callers, and the memory that other programs leave. [`accounts`] gives it the run's commands with their
-//! estimates, [`single`] the one command of `tripod share`, and [`rivals`] those of other callers.
+//! **[`bank`] is the rule for memory.** It keeps the commands of a run or a server within three bounds: their own budget,
+//! the budget that all callers share, and the memory that other programs leave. [`accounts`] supplies the run's commands
+//! with their estimates, [`single`] supplies the one command of `tripod share`, and [`rivals`] supplies the commands of
+//! other callers.
 //!
 //! The other modules work on the [entries](Entry) of the ledger, and on [readings](Readings) of the machine. [`queue`]
 //! lets callers take turns at the budgets that they share ([`pool`]), and at resources.
@@ -63,8 +64,8 @@ impl LedgerView {
         self.entries.iter().filter(|entry| !entry.is_holder())
     }
 
-    /// The entries that `member` has to write next. It must read the ledger again after each step, until none is left.
-    /// Without `may_claim`, it makes no new claims, so that the steps end.
+    /// The entries that `member` has to write next. The member must read the ledger again after each step, until a step
+    /// returns no entries. Without `may_claim`, it makes no new claims, so that the steps end.
     pub fn step(&self, member: u64, may_claim: bool) -> Vec<Entry> {
         let own = || self.entries.iter().filter(move |entry| entry.member == member);
         let mut next: Vec<Entry> = own().filter_map(|entry| self.conclude_claim(entry)).collect();

@@ -8,13 +8,15 @@ const MIB: u64 = 1 << 20;
 
 // Estimates
 
-/// What a command of an unknown kind is expected to need before any has shown its size. Four always start at once, and
-/// on a machine with ordinary memory for its processors, all jobs do.
+/// The first guess of the memory that a command of an unknown kind needs, before any such command has shown its size.
+/// With this guess four commands always start at once. On a machine with an ordinary amount of memory for each processor,
+/// all jobs start.
 pub(crate) fn first_guess_bytes(budget_bytes: u64) -> u64 {
     guessed_size_bytes_max(budget_bytes).min(512 * MIB)
 }
 
-/// So four unknown commands are always expected to fit.
+/// The largest size that is expected on a guess. It is a quarter of the budget, so that four unknown commands are always
+/// expected to fit.
 pub(crate) fn guessed_size_bytes_max(budget_bytes: u64) -> u64 {
     budget_bytes / 4
 }
@@ -23,13 +25,13 @@ pub(crate) fn guessed_size_bytes_max(budget_bytes: u64) -> u64 {
 /// jobs within three seconds.
 pub(crate) const GUESS_HALF_LIFE: Duration = Duration::from_millis(500);
 
-/// A command that is larger than anything known may exceed it by this many times as much in the end. With a lower
+/// A command that has exceeded its claim is assumed to end up exceeding it by this many times as much. With a lower
 /// factor, commands that grow together fill the budget before the oldest is done.
 pub(crate) const SURPRISE_FACTOR: u64 = 8;
 
 /// The most that a command claims on a guess: three quarters of the budget while it grows, and half once it has settled,
-/// since it may still peak at its end. The rest keeps other commands at work. Behind a budget that is not strict, the
-/// machine has one of those quarters.
+/// since it may still peak at its end. The rest keeps other commands at work. If the budget is not strict, the claim is a
+/// quarter less, because the machine's other memory can cover that quarter.
 pub(crate) fn guessed_claim_bytes_max(
     budget_bytes: u64,
     is_strict: bool,
@@ -39,35 +41,38 @@ pub(crate) fn guessed_claim_bytes_max(
     budget_bytes / 4 * if is_strict { quarters } else { quarters - 1 }
 }
 
-/// The most that a command of `share` claims while it does not grow. The longer it has run, the less a surprise is
-/// likely: the factor falls from eight at the age of 4 seconds to two at 15.
+/// The most that a command of `share` claims while it does not grow. The longer it has run, the less likely sudden growth
+/// is: the factor falls from eight at the age of 4 seconds to two at 15.
 pub(crate) fn settled_claim_bytes(held_bytes: u64, age: Duration) -> u64 {
     (held_bytes * 30 / age.as_secs().max(1)).max(2 * held_bytes)
 }
 
-/// What has to be free for a start. Where peaks vary, that is up to a fifth less than expected: the command may be a
-/// small one, and if not, another has often ended before it needs the rest.
+/// The memory that has to be free for a command to start. If peaks vary, this is up to a fifth less than the expected
+/// size. The command may turn out small, and if it does not, another command has often ended before the rest is needed.
 pub(crate) fn needed_to_start_bytes(expected_bytes: u64, claim_bytes: u64) -> u64 {
     let spread_bytes = claim_bytes.saturating_sub(with_room_for_noise(expected_bytes));
     (expected_bytes - spread_bytes.min(expected_bytes / 5)).max(1)
 }
 
-/// A command that is still growing may set a new record for its kind: by as much as the old one exceeds what is expected,
-/// and at most by a quarter. So commands of one size can fill the budget.
+/// Adds a margin to the highest peak of a kind, since a command that is still growing may exceed that record. The margin
+/// equals the distance from the expected size to the record, and is at most a quarter of the record. So commands that are
+/// all of one size can fill the budget.
 pub(crate) fn with_room_for_a_record(record_bytes: u64, expected_bytes: u64) -> u64 {
     with_room_for_noise(record_bytes)
         .max(record_bytes + (record_bytes - expected_bytes).min(record_bytes / 4))
 }
 
-/// Two runs of the very same command differ by a few percent, through the allocator and the timing of threads.
+/// Adds 5 % to `bytes`. Two runs of the very same command differ by a few percent, because of the allocator and the
+/// timing of threads.
 pub(crate) fn with_room_for_noise(bytes: u64) -> u64 {
     bytes + bytes / 20
 }
 
-/// A killed command was cut short at an unknown point, on average halfway.
+/// A killed command is rerun with this multiple of its last size. It was cut short at an unknown point, on average
+/// halfway.
 pub const RERUN_FACTOR: u64 = 2;
 
-/// After so many kills a command gets the whole budget. It fails if that is not enough.
+/// After this many kills a command gets the whole budget. It fails if that is not enough.
 pub const KILLS_BEFORE_RUNNING_ALONE: u32 = 2;
 
 /// How many peaks are kept: enough to recognise each command of a large run, in a file of 512 KiB.
@@ -76,13 +81,15 @@ pub(crate) const REMEMBERED_PEAKS: usize = 16_384;
 /// How many of the latest peaks of a kind predict a new input. So an outlier raises the claims only for a while.
 pub(crate) const COMPARED_PEAKS: usize = 64;
 
-/// The expected size is levelled by so many of the latest peaks, so that it follows a sorted list.
+/// The level of the expected size is taken from this many of the latest peaks, so that it keeps up with a list that is
+/// sorted by size.
 pub(crate) const RECENT_PEAKS: usize = 8;
 
-/// The sizes of inputs count if they explain this part of the variance of the peaks. Less may be chance.
+/// Input sizes are used for estimates only if they explain at least this share of the variance of the peaks. A smaller
+/// share may be chance.
 pub(crate) const EXPLAINED_MIN: f64 = 0.5;
 
-/// Peaks say nothing about an input that is more than this many times as large as theirs.
+/// Known peaks give no estimate for an input that is more than this many times as large as the largest known input.
 pub(crate) const EXTRAPOLATION_MAX: f64 = 2.0;
 
 /// Below this size, asking the ledger or storing a peak takes about as long as the command may run.
@@ -90,18 +97,19 @@ pub const NEGLIGIBLE_BYTES: u64 = 16 * MIB;
 
 // What a running command does
 
-/// A command of this size has grown once it is larger than the result. Less is the noise of its allocator.
+/// The size above which a command of `bytes` counts as having grown. A smaller increase is noise from its allocator.
 pub(crate) fn grown_from(bytes: u64) -> u64 {
     bytes + (bytes / 64).max(MIB)
 }
 
-/// At which age a command has settled, if it last grew at the age `grew_until`. One that grows slowly has longer gaps,
-/// and any may wait a tenth of a second for a processor.
+/// The age at which a command counts as settled, if it last grew at the age `grew_until`. A command that grows slowly has
+/// longer gaps between its steps, and any command may wait a tenth of a second for a processor.
 pub(crate) fn settled_at(grew_until: Duration) -> Duration {
     grew_until + grew_until / 4 + Duration::from_millis(100)
 }
 
-/// A command works if it wants a processor for one of so many parts of the time. A loop that polls and sleeps wants less.
+/// A command counts as working if it wants a processor for at least `1 / WORKING_PARTS` of the time. A loop that polls
+/// and sleeps wants less.
 pub(crate) const WORKING_PARTS: u32 = 5;
 
 /// A longer gap between two measurements means that the whole run was stopped, as by Ctrl-Z.
@@ -110,24 +118,29 @@ pub(crate) const GAP_MAX: Duration = Duration::from_secs(1);
 /// After this time without work a command is idle. Waits for a disk or a request are shorter.
 pub(crate) const IDLE_AFTER: Duration = Duration::from_secs(10);
 
-/// After this time without work, nobody waits for a command any more. It is long, because a kill may follow.
+/// After this time without work, a command counts as lasting, and no other command waits for it. The time is long,
+/// because a kill may follow.
 pub(crate) const LASTING_AFTER: Duration = Duration::from_secs(120);
 
-/// After this time without growth, no room is kept even for a busy command. It may be spinning on a paused one.
+/// After this time without growth, no room is kept even for a busy command. It may be spinning while it waits for a
+/// paused command.
 pub(crate) const CLAIM_LASTS: Duration = Duration::from_secs(600);
 
-/// None of these three times ends before a command has run this many times as long as it usually does.
+/// A command counts as working until it has run this many times as long as usual. Only then do `IDLE_AFTER`,
+/// `LASTING_AFTER` and `CLAIM_LASTS` apply.
 pub(crate) const OVERDUE_FACTOR: u32 = 2;
 
 // Budgets
 
-/// The end of a budget, where growth is paused. A command can take this much before its pause arrives.
+/// The last part of a budget, in which growing commands are paused. A command can take this much memory before its pause
+/// takes effect.
 pub(crate) fn cushion_bytes(budget_bytes: u64) -> u64 {
     (budget_bytes / 16).min(16 * MIB)
 }
 
-/// What a command of `share` may take without room, while so many `callers` are ahead of it. It shrinks with their
-/// number, so that eight commands take a sixth of the budget in this way, and fifty less than a third.
+/// How much memory a command of `share` may take without having room, while `callers` other callers are ahead of it. The
+/// amount shrinks as their number grows. Eight commands take a sixth of the budget in this way, and fifty take less than
+/// a third.
 pub(crate) fn allowance_bytes(budget_bytes: u64, callers: u64) -> u64 {
     (budget_bytes / 16 / callers.max(1)).max(NEGLIGIBLE_BYTES)
 }
@@ -135,7 +148,7 @@ pub(crate) fn allowance_bytes(budget_bytes: u64, callers: u64) -> u64 {
 /// How much a killed command may still take to remove its partial output. It has to fit into the cushion.
 pub const CLEAN_UP_BYTES: u64 = 4 * MIB;
 
-/// How long it may take for that. The other commands stay paused meanwhile.
+/// How long a killed command may take to remove its partial output. The other commands stay paused meanwhile.
 pub const CLEAN_UP_TIME: Duration = Duration::from_secs(1);
 
 /// How much output that waits for its turn may stay in memory. The rest goes to files.
@@ -143,8 +156,8 @@ pub fn output_bytes_max(budget_bytes: u64) -> u64 {
     budget_bytes / 16
 }
 
-/// What stays available to other programs on a machine with this budget: a tenth of its memory. Less than 32 MiB would
-/// not help them, and 4 GiB are enough to react in time.
+/// How much memory stays available to other programs on a machine with this budget: a tenth of its memory. Less than 32
+/// MiB would not help them, and 4 GiB are enough to react in time.
 pub fn floor_bytes(budget_bytes: u64) -> u64 {
     (budget_bytes / 8).clamp(32 * MIB, 4096 * MIB)
 }

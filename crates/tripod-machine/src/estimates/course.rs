@@ -4,32 +4,33 @@ use std::time::Duration;
 
 use crate::tuning;
 
-/// Whether others can count on the end of a command.
+/// Whether other commands can expect a command to end.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Activity {
     #[default]
     Working,
-    /// It may be waiting for a paused command, so no room is kept for its growth.
+    /// The command may be waiting for a paused command, so no room is kept for its growth.
     Idle,
-    /// It may never end, so no paused command waits for it either.
+    /// The command may never end, so no room is kept for its growth and no paused command waits for it.
     Lasting,
-    /// It has ended or was killed, and its memory is about to be free.
+    /// The command has ended or was killed, and its memory is about to be free.
     Ending,
 }
 
 /// One measurement of a command.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Observation {
-    /// How long it has run in all, without pauses.
+    /// The command's total run time, not counting pauses.
     pub ran: Duration,
     pub used_bytes: u64,
-    /// The part of that which is certain: pages that new forks share may have been counted twice.
+    /// The part of `used_bytes` that is certain. The rest may be pages that newly forked processes share, counted
+    /// twice.
     pub confirmed_bytes: u64,
-    /// Its processor time in all.
+    /// The command's total processor time.
     pub processor_time: Duration,
-    /// Whether it runs, or waits for a processor or a disk. A starved command gets little processor time.
+    /// Whether the command runs, or waits for a processor or a disk. A starved command gets little processor time.
     pub is_busy: bool,
-    /// Whether it waits for a file lock, which a paused command may hold.
+    /// Whether the command waits for a file lock, which a paused command may hold.
     pub waits_for_lock: bool,
 }
 
@@ -45,12 +46,12 @@ impl Observation {
 pub struct Course {
     pub(crate) last: Observation,
     pub(crate) peak_bytes: u64,
-    /// When it last became notably larger than ever before, and its size then.
+    /// When the command last grew notably beyond its earlier peak. `grown_to_bytes` is the size that it reached then.
     grew_until: Duration,
     grown_to_bytes: u64,
-    /// Its size when it was last allowed to grow on, or less if it has shrunk since.
+    /// The command's size when it was last allowed to keep growing, or less if it has shrunk since.
     granted_bytes: u64,
-    /// The time since it has grown, less the time that its work makes up for.
+    /// How long the command has been idle since it last grew. Time spent working reduces this value.
     rested: Duration,
 }
 
@@ -73,7 +74,7 @@ impl Course {
         }
     }
 
-    /// Whether it has grown since that was last [granted](Self::grant).
+    /// Whether the command has grown since its size was last [granted](Self::grant).
     pub(crate) fn is_growing(&self) -> bool {
         self.last.used_bytes > tuning::grown_from(self.granted_bytes)
     }
@@ -84,12 +85,12 @@ impl Course {
         }
     }
 
-    /// Whether it seems to have reached its peak.
+    /// Whether the command seems to have reached its peak.
     pub(crate) fn has_settled(&self) -> bool {
         self.last.ran > tuning::settled_at(self.grew_until)
     }
 
-    /// Commands of its kind take the time `usual`.
+    /// Classifies the command as working, idle or lasting. `usual` is the normal duration of commands of its kind.
     pub(crate) fn activity(&self, usual: Option<Duration>) -> Activity {
         let ran = self.last.ran;
         if self.last.waits_for_lock {

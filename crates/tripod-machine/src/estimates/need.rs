@@ -1,4 +1,5 @@
-//! What a command will need, from what was known before its start and from what it and its kind show while they run.
+//! Estimates the memory that a command will need. The estimate combines the knowledge from before its start with
+//! measurements of the command and of other running commands of its kind.
 
 use std::time::Duration;
 
@@ -10,13 +11,13 @@ use crate::tuning;
 /// The memory that a command will need.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Estimate {
-    /// Its likely peak.
+    /// The command's likely peak.
     pub expected_bytes: u64,
-    /// The most that it may plausibly need.
+    /// The most memory that the command may plausibly need.
     pub claim_bytes: u64,
 }
 
-/// What is known of a command without watching it.
+/// The knowledge about a command's memory before the command is measured.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Prior {
@@ -26,29 +27,31 @@ pub enum Prior {
     Given(u64),
     /// The very same command has run before.
     Repeated(Estimate),
-    /// Others of its kind have ended.
+    /// Other commands of the same kind have ended.
     Similar(Estimate),
 }
 
-/// The memory in which a command runs. Guesses are parts of it.
+/// The memory budgets within which a command runs. Guesses are fractions of these budgets.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Space {
-    /// The budget of the run, and whether a command is killed beyond it.
+    /// The budget of the run. `is_strict` says whether a command is killed for exceeding it.
     pub(crate) budget_bytes: u64,
     pub(crate) is_strict: bool,
-    /// The same, or less if the machine has less.
+    /// The smallest of the budgets that apply: the run's, or the machine's if that is less.
     pub(crate) tightest_bytes: u64,
 }
 
-/// What the running commands of one kind show. Small commands end first, so the ended ones alone would mislead.
+/// A summary of the running commands of one kind. Small commands end first, so the ended commands alone would give
+/// too low an estimate.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct Peers {
-    /// The longest time that an unknown one has run.
+    /// The longest time that a command of unknown size has run.
     watched: Duration,
-    /// How far they are heading beyond their expected sizes. Each counts by the time that it has run.
+    /// The sum of the amounts by which the commands seem set to exceed their expected sizes, each weighted by its run
+    /// time.
     excess_byte_seconds: f64,
     seconds: f64,
-    /// The most that one has used beyond its expected size.
+    /// The largest amount by which any of the commands has exceeded its expected size.
     excess_bytes_max: u64,
 }
 
@@ -57,7 +60,8 @@ impl Estimate {
         Self { expected_bytes: bytes, claim_bytes: bytes }
     }
 
-    /// The peak of a command, or the size that it may reach if it has exceeded this claim.
+    /// Returns `peak_bytes` if it is within the claim. Otherwise returns the larger size that the command may go on
+    /// to reach.
     pub(crate) fn extrapolate(self, peak_bytes: u64) -> u64 {
         let surprise_bytes = peak_bytes.saturating_sub(self.claim_bytes);
         peak_bytes + surprise_bytes * (tuning::SURPRISE_FACTOR - 1)
@@ -102,7 +106,7 @@ impl Prior {
         }
     }
 
-    /// The prior of a command that was killed for memory so many times, last at `peak_bytes`.
+    /// The prior of a command that was killed for memory `kills` times, most recently at a size of `peak_bytes`.
     pub fn after_kills(self, kills: u32, peak_bytes: u64) -> Self {
         let claim_bytes = self.known().unwrap_or_default().claim_bytes;
         match claim_bytes.max(peak_bytes * tuning::RERUN_FACTOR) {
@@ -114,7 +118,8 @@ impl Prior {
         }
     }
 
-    /// The prior of a killed command, once its kind has turned out to be as `newer` says.
+    /// Raises the prior of a killed command to the claim of `newer`, the latest prior for its kind, if that claim is
+    /// larger.
     pub(crate) fn raised_to(self, newer: Self) -> Self {
         let [own, newer] = [self, newer].map(|it| it.known().unwrap_or_default().claim_bytes);
         if newer > own { Self::Repeated(Estimate::exactly(newer)) } else { self }
@@ -128,7 +133,7 @@ impl Prior {
         let peers = if matches!(self, Self::Given(_)) { &Peers::default() } else { peers };
         let has_settled = course.has_settled();
 
-        // What was measured counts in full.
+        // Measured sizes count in full.
         let measured_bytes = known_bytes.max(course.peak_bytes);
         let record_bytes =
             known.claim_bytes.max(known_bytes + peers.excess_bytes_max).min(budget_bytes);

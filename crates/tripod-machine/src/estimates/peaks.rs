@@ -1,4 +1,4 @@
-//! The peaks of ended commands, and what they say about the next command of their kind.
+//! The memory peaks of ended commands, and the estimate that they give for the next command of the same kind.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -7,18 +7,18 @@ use serde::{Deserialize, Serialize};
 use super::{Estimate, Prior};
 use crate::tuning;
 
-/// What is known of a command before it runs. The texts are [hashed](hash), since they are stored.
+/// The facts known about a command before it runs. The texts are [hashed](hash), since they are stored.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Features {
-    /// Its template.
+    /// The hash of the command's template.
     pub kind: u64,
-    /// Its arguments; 0 if they do not tell it from others.
+    /// The hash of the command's arguments; 0 if they do not distinguish it from other commands.
     pub arguments: u64,
-    /// The size of the files that it names, or of its standard input; 0 if there are none.
+    /// The size of the files that the command names, or of its standard input; 0 if there are none.
     pub input_bytes: u64,
 }
 
-/// A command that has ended.
+/// The memory peak of a command that has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Peak {
     pub features: Features,
@@ -30,9 +30,9 @@ pub struct Peak {
 pub struct Peaks {
     /// The oldest first.
     all: VecDeque<Peak>,
-    /// How many of the last ones are not stored yet.
+    /// How many peaks at the end of `all` are not stored yet.
     unsaved: usize,
-    /// A summary of `all` for each kind that was asked for.
+    /// A summary of `all` for each kind that has been looked up.
     kinds: HashMap<u64, KindOfPeaks>,
 }
 
@@ -42,11 +42,12 @@ struct KindOfPeaks {
     repeated: HashMap<Features, [u64; 2]>,
     /// The input size and the peak of the latest commands.
     points: VecDeque<(f64, f64)>,
-    /// It is fitted when it is needed.
+    /// The line fitted through `points`. It is computed on demand.
     line: Option<Line>,
 }
 
-/// Peaks over the sizes of inputs, by least squares. It is level if the sizes explain little.
+/// A least-squares line that gives the peak for an input size. The line is flat if the input sizes explain little of
+/// the variation.
 #[derive(Debug, Clone, Copy)]
 struct Line {
     at_zero: f64,
@@ -56,7 +57,7 @@ struct Line {
     largest_input: f64,
 }
 
-/// FNV-1a, which is the same in every release.
+/// Hashes `bytes` with FNV-1a, which gives the same result in every release.
 pub fn hash(bytes: &[u8]) -> u64 {
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, step)
@@ -77,7 +78,7 @@ impl Peaks {
         self.unsaved = self.all.len().min(self.unsaved + 1);
     }
 
-    /// `None` if no command of this kind has ended.
+    /// The prior for a command with these `features`; `None` if no command of its kind has ended.
     pub fn prior(&mut self, features: Features) -> Option<Prior> {
         let kind = self.kind(features.kind);
         if let Some(&[latest, earlier]) = kind.repeated.get(&features) {
@@ -89,7 +90,7 @@ impl Peaks {
         Some(line.prior(features.input_bytes as f64))
     }
 
-    /// The peaks since the last call, of the kinds whose memory matters.
+    /// Takes the peaks that were added since the last call. Kinds that never use much memory are left out.
     pub fn take_unsaved(&mut self) -> Vec<Peak> {
         let large = self.all.iter().filter(|peak| peak.bytes >= tuning::NEGLIGIBLE_BYTES);
         let kinds: std::collections::BTreeSet<u64> = large.map(|peak| peak.features.kind).collect();
@@ -136,7 +137,8 @@ impl Line {
         }
         let explains =
             of_both > 0.0 && of_both * of_both >= tuning::EXPLAINED_MIN * of_inputs * of_peaks;
-        // Inputs of nearly one size can give any slope, but an empty input needs no less than nothing.
+        // Inputs of nearly equal size can give any slope. Limit the slope so that an empty input does not get a
+        // negative peak.
         let slope = if explains { (of_both / of_inputs).min(mean_peak / mean_input) } else { 0.0 };
         let recent = points.iter().rev().take(tuning::RECENT_PEAKS);
         let recent_count = recent.len() as f64;

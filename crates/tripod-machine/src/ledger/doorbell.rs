@@ -1,10 +1,10 @@
-//! How a member that waits is woken: it has a named pipe, to which others write a byte.
+//! Wakes waiting members. Each waiting member has a named pipe, its doorbell, to which other members write a byte.
 //!
-//! The pipe also tells others about the member. It has no reader once the member has stopped waiting or has ended. And
-//! a byte that stays in it shows that the member is stopped, as by Ctrl-Z.
+//! The pipe also shows the member's state. It has no reader once the member has stopped waiting or has ended. A byte
+//! that stays unread shows that the member is stopped, for example by Ctrl-Z.
 //!
-//! Only Linux wakes a writer when the reader has gone. Elsewhere the member also holds a pipe that stays empty, its
-//! presence, and the member behind it waits for the end of that pipe.
+//! Only Linux wakes the writer of a pipe when the reader has gone. On other systems the member also holds a second
+//! pipe that stays empty, called its presence. The next member in the queue waits for that pipe to close.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -16,7 +16,8 @@ use tripod_os::portable;
 
 use super::store::{MemberFile, Store};
 
-/// A member that does not answer for this long keeps its place in the queue, but holds up nobody.
+/// A member that does not answer for this long keeps its place in the queue, but no longer delays the members behind
+/// it.
 const ABSENT_AFTER: Duration = Duration::from_secs(2);
 
 /// The doorbell of this member: a pipe beside the ledger, and one beside its mirror.
@@ -37,13 +38,13 @@ impl Doorbell {
         Ok(Self { pipes, _presence: presence })
     }
 
-    /// Returns whether it has rung.
+    /// Reads the pending rings, and returns whether there were any.
     pub(super) fn answer(&self) -> bool {
         let has_rung = |mut pipe: &File| pipe.read(&mut [0; 4096]).is_ok_and(|len| len > 0);
         self.pipes.iter().filter(|pipe| has_rung(pipe)).count() > 0
     }
 
-    /// Waits until it rings, the member `ahead` stops waiting, or `timeout` has passed.
+    /// Waits until the doorbell rings, the member `ahead` stops waiting, or `timeout` has passed.
     pub(super) fn wait(&self, ahead: Option<&RemoteDoorbell>, timeout: Duration) {
         let of_ahead = if portable::is_selected() {
             ahead.and_then(|door| door.presence.as_ref()).map(AsFd::as_fd)
@@ -64,7 +65,7 @@ pub(super) struct RemoteDoorbell {
 }
 
 impl RemoteDoorbell {
-    /// `None` if the member does not wait.
+    /// Opens the doorbell of `member`; `None` if that member is not waiting.
     pub(super) fn of(store: &Store, member: u64) -> Option<Self> {
         let presence =
             portable::is_selected().then(|| watch_presence(store, member).ok()).flatten();
@@ -73,7 +74,7 @@ impl RemoteDoorbell {
     }
 
     pub(super) fn ring(&self) {
-        // The modification time of the pipe has to remain that of the first unanswered ring.
+        // The modification time of the pipe has to remain the time of the first unanswered ring.
         if !self.is_ringing() {
             let _ = fifo::write_with_time(&self.pipe, b"!");
         }
@@ -92,8 +93,8 @@ impl RemoteDoorbell {
     }
 }
 
-/// A reader is told of the end of a pipe only if it has seen a writer. The member may just have left, so this
-/// process is a writer for a moment.
+/// Opens the presence pipe of `member`. A reader sees the end of a pipe only if the pipe has had a writer. The member
+/// may just have left, so this process acts as a writer for a moment.
 fn watch_presence(store: &Store, member: u64) -> io::Result<ReadingEnd> {
     ReadingEnd::of(&fifo::open_no_link(&store.path(member, MemberFile::Presence), true)?)
 }

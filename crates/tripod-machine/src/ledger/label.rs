@@ -1,4 +1,5 @@
-//! What a member runs, and where. It is in a file of its own that only its user can read, never in the ledger.
+//! A member's command line and working directory. They are kept in a separate file that only the member's user can
+//! read, never in the ledger.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -9,7 +10,7 @@ use tripod_os::private;
 
 use super::store::{MemberFile, Store};
 
-/// The most characters of each part.
+/// The maximum number of characters in each field of a label.
 const CHARACTERS_MAX: usize = 1000;
 const FILE_BYTES_MAX: u64 = 1 << 14;
 
@@ -35,7 +36,7 @@ impl Label {
         file.write_all(&serde_json::to_vec(self)?)
     }
 
-    /// `None` if it is another user's.
+    /// Reads the label of `member`; `None` if it cannot be read or belongs to another user.
     pub(super) fn read(store: &Store, member: u64) -> Option<Self> {
         let file = private::open_plain(&store.path(member, MemberFile::Label)).ok()?;
         private::is_own(&file.metadata().ok()?).then_some(())?;

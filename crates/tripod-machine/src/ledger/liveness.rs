@@ -1,4 +1,5 @@
-//! Every command ends that would end alone: the real rules and measurements, on a simulated machine and clock.
+//! Tests that every command that would end on its own also ends under the rules. The test uses the real rules and
+//! measurements, on a simulated machine and clock.
 //!
 //! All sequences of up to three [programs](Program) of a list are run, with the members' turns in both orders. The machine
 //! has the memory for all of them, but the budget does not. `rules::model` covers the steps within a turn.
@@ -13,22 +14,23 @@ use crate::rules::{Entry, LedgerView, Readings, State};
 
 const MIB: u64 = 1 << 20;
 const BUDGET_MIB: u64 = 1600;
-/// Each of three commands may be waited for until it is lasting.
+/// The time within which all commands must end. It allows for waiting on each of three commands until that command counts
+/// as lasting.
 const ENDS_WITHIN: Duration = Duration::from_secs(3600);
 /// The time between two rounds of turns: short after a change, and long while nothing happens.
 const TICK_MIN: Duration = Duration::from_secs(1);
 const TICK_MAX: Duration = Duration::from_secs(256);
-/// A program reaches its size in so many rounds, and can end after the next.
+/// A program reaches its size in this many rounds, and can end after one more.
 const GROWING_ROUNDS: u64 = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum End {
-    /// It ends when its work is done.
+    /// The program ends when its work is done.
     Itself,
     Never,
-    /// It ends only when the next program has done its work, as the writer of a pipe or a loop that polls.
+    /// The program ends only when the next program has done its work, like the writer of a pipe or a loop that polls.
     AfterNext,
-    /// It ends, and another like it comes at once. Two of them overlap.
+    /// The program ends, and an identical program replaces it at once. Two such programs run at a time.
     Replaced,
 }
 
@@ -37,9 +39,9 @@ struct Program {
     end: End,
     need_mib: u64,
     size_mib: u64,
-    /// The percentage of a processor that it uses after its work.
+    /// The percentage of a processor that the program uses after its work.
     resting_percent: u32,
-    /// What else its member writes in the entry.
+    /// Sets further fields of the program's ledger entry.
     options: fn(&mut Entry),
 }
 
@@ -82,10 +84,10 @@ const OTHERS: [Program; 9] = [
 struct Command {
     program: Program,
     own: OwnEntry,
-    /// For a started command of `share`.
+    /// The state of the memory rule, for a command of `share` that has started.
     single: Option<Single>,
     killed_bytes: u64,
-    /// In how many rounds it has run.
+    /// The number of rounds in which the command has run.
     rounds: u64,
     processor_time: Duration,
     has_ended: bool,
@@ -105,7 +107,7 @@ impl Command {
         };
         (program.options)(&mut entry);
         if program.need_mib == 0 && entry.has_cap {
-            // A small command of a run does not ask.
+            // A small command of a run starts without waiting in the ledger's queue.
             (entry.state, entry.started, entry.active) = (State::Running, arrived, arrived);
         }
         let own = OwnEntry::new(entry);
@@ -176,7 +178,8 @@ impl Machine {
         }
     }
 
-    /// Runs a command for a `tick`, and takes its turn. Returns whether that was progress of one that has to end.
+    /// Runs a command for a `tick`, and takes its turn. Returns whether the command made progress. Programs that are
+    /// replaced for ever do not count.
     fn advance(&mut self, at: usize, tick: Duration) -> bool {
         let is_next_done = self
             .commands
@@ -201,8 +204,8 @@ impl Machine {
         end != End::Replaced && (has_worked || command.own.entry.state != state)
     }
 
-    /// Runs the `programs`, which come one after the other. Returns whether all have ended that can, and the most memory
-    /// that they have used.
+    /// Runs the `programs`, which arrive one after the other. Returns whether all programs that can end have ended, and
+    /// their highest total memory use.
     fn run(programs: &[Program], is_reversed: bool) -> (bool, u64) {
         let mut machine = Self { commands: Vec::new(), now: PLENTY.now };
         let twins = programs.iter().filter(|program| program.end == End::Replaced);

@@ -1,6 +1,6 @@
 //! Taking part in the ledger: a member writes its entries, reads those of the others, and applies the rules.
 //!
-//! Doing that once is a **turn**. Nothing happens between turns, so a member takes one every 100 ms while it has a
+//! One such cycle is a **turn**. Nothing happens between turns, so a member takes a turn every 100 ms while it has a
 //! running command. Of the members that only wait, the first ones take a turn now and then, and wake the others. A
 //! member has the file open only while it has entries.
 
@@ -25,7 +25,7 @@ use crate::rules::{Entry, LedgerView, Readings, State};
 const POLL_EVERY: Duration = Duration::from_millis(500);
 /// After this many steps, a member leaves further claims to its next turn.
 const CLAIMING_STEPS_MAX: usize = 6;
-/// A small command creates the mirror only after this time, so that a short one does not pay for it.
+/// A small command creates the mirror only after this time, so that short commands avoid the cost.
 const MIRRORED_AFTER: Duration = Duration::from_millis(100);
 const MIRRORED_BYTES_MIN: u64 = 64 << 20;
 
@@ -60,7 +60,7 @@ impl Member {
         self.viewer.memory.watch(directory);
     }
 
-    /// Adds a command, or replaces the one with its number. Others see it after the next turn.
+    /// Adds a command, or replaces the command with the same number. Other members see it after the next turn.
     pub fn add(&mut self, entry: Entry) {
         let user = process::own_user();
         let pid = std::process::id();
@@ -86,7 +86,8 @@ impl Member {
         self.own.values().map(|own| &own.entry)
     }
 
-    /// The variables that tell a command its resources, and that it is accounted for.
+    /// The environment variables that tell a command which resources it has, and that the ledger already accounts for
+    /// it.
     pub fn variables(&self, number: u64) -> Vec<(OsString, OsString)> {
         let settings = self.viewer.settings();
         let mut variables = self
@@ -174,7 +175,8 @@ impl Member {
         unreachable!("without claims, the steps end")
     }
 
-    /// Marks the own entries that are missing from the `entries` in the file, so that they are written again.
+    /// Marks this member's entries that are missing from `entries`, the contents of the file, so that they are written
+    /// again.
     fn notice_damage(&mut self, entries: &[Entry]) {
         let own = entries.iter().filter(|entry| entry.member == self.id);
         let found: BTreeSet<u64> = own.map(|entry| entry.number).collect();
@@ -193,14 +195,15 @@ impl Member {
         self.viewer.read(last_waiting.as_ref())
     }
 
-    /// The entries of other members as they were read, with this member's current ones.
+    /// Builds a view of the ledger from the other members' `entries` as they were read, and this member's current
+    /// entries.
     fn ledger(&self, mut entries: Vec<Entry>, readings: Readings) -> LedgerView {
         entries.retain(|entry| entry.member != self.id);
         entries.extend(self.entries());
         self.viewer.without_absent(entries, readings)
     }
 
-    /// Opens the ledger, a new one if somebody has removed it, and locks a record for each entry.
+    /// Opens the ledger and locks a record for each entry. Creates a new ledger if the file has been removed.
     fn lock_records(&mut self) -> io::Result<()> {
         let mut is_new = false;
         'open: loop {
@@ -225,7 +228,8 @@ impl Member {
         }
     }
 
-    /// Opens the mirror, a new one if somebody has removed it.
+    /// Opens the mirror, or reopens it if its file has been removed. Only a command that is large, long or uses a
+    /// resource creates the mirror.
     fn join_mirror(&mut self) {
         if self.viewer.mirror.as_ref().is_some_and(|mirror| !mirror.store.is_gone()) {
             return;
@@ -274,11 +278,11 @@ impl Member {
         let Some(doorbell) = &self.doorbell else { return };
         let ahead: Vec<&Entry> =
             ledger.waiters().take_while(|entry| entry.member != self.id).collect();
-        // Each member watches the nearest living one ahead, so it notices at once when it moves up.
+        // Each member watches the nearest living member ahead of it, so it notices at once when it moves up.
         let door = ahead.iter().rev().find_map(|entry| self.viewer.door(entry.member));
         let position =
             if door.is_some() { u32::try_from(ahead.len()).unwrap_or(u32::MAX) } else { 1 };
-        // The ledger may be large, and the wait long.
+        // Free the view before sleeping, because it may be large and the wait may be long.
         drop(ledger);
         doorbell.wait(
             door.as_ref(),

@@ -1,9 +1,9 @@
-//! A second ledger in `/dev/shm`, through which members meet that do not see the same `/tmp`, such as a service with
+//! A second ledger in `/dev/shm`. It connects members that do not see the same `/tmp`, such as a service with
 //! `PrivateTmp`.
 //!
-//! The first ledger stays in `/tmp`, where members of `bb1ed0f` are. A member writes its entries in both, and reads from
-//! the mirror those of members that are not in its first ledger. So the protocol is the same. A member that cannot use the
-//! mirror goes on without it.
+//! The main ledger stays in `/tmp`, because older releases have no mirror. A member writes its entries to both files. From
+//! the mirror it reads only the entries of members that are missing from its main ledger, so the protocol is unchanged. A
+//! member that cannot use the mirror continues without it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,7 +14,7 @@ use crate::rules::Entry;
 #[derive(Debug)]
 pub(super) struct Mirror {
     pub(super) store: Store,
-    /// The slot of each own command, and the entry that was last written there.
+    /// The slot of each of this member's commands, and the entry that was last written there.
     records: BTreeMap<u64, (usize, Option<Entry>)>,
 }
 

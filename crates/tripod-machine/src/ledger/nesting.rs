@@ -1,9 +1,11 @@
 //! Whether this process is a part of a command that the ledger accounts for.
 //!
-//! Such a process must not ask for memory: it would be counted twice, and could wait for the command that waits for it.
-//! A variable tells it so. Programs such as tox drop variables, so it also looks for its ancestors in the ledger.
+//! Such a process must not ask for memory. It would be counted twice, and could wait for the enclosing command, which
+//! in turn waits for it. An environment variable tells the process that it is nested. Programs such as tox drop
+//! variables, so the process also looks for its ancestors in the ledger.
 //!
-//! Runs of many commands would each take the whole budget then. So those within one command have a ledger of their own.
+//! Without any accounting, each nested run of many commands would take the whole budget. So the runs within one command
+//! share a ledger of their own.
 
 use std::ffi::OsString;
 
@@ -14,7 +16,7 @@ use super::store::{self, MemberFile, Store};
 use crate::resources::Use;
 use crate::rules::{Entry, LedgerView};
 
-/// Holds the ID and the namespace of the process that measures the command.
+/// The environment variable that holds the ID and the PID namespace of the process that measures the enclosing command.
 const VARIABLE: &str = "TRIPOD_SHARED";
 
 /// The variable for the commands that this process measures.
@@ -22,18 +24,18 @@ pub(super) fn variable() -> (OsString, OsString) {
     (VARIABLE.into(), format!("{}:{}", std::process::id(), own_namespace()).into())
 }
 
-/// Whether the variable names a command around this process.
+/// Whether the environment variable names a command that encloses this process.
 pub(super) fn is_told() -> bool {
     // A daemon, such as tmux, keeps the variable after the command has ended. A sandbox hides its ancestors.
     told().is_some_and(|(pid, is_visible)| !is_visible || table::is_ancestor(pid))
 }
 
-/// The process in the variable, and whether it is of this namespace.
+/// The process ID in the environment variable, and whether that process is in this process's namespace.
 fn told() -> Option<(i32, bool)> {
     parse(&std::env::var(VARIABLE).ok()?)
 }
 
-/// Whether the process `pid` was a part of a command that has ended, so that nobody measures it any more.
+/// Whether the process `pid` was a part of a command that has ended, so that no member measures it any more.
 pub fn is_left_behind(pid: i32) -> bool {
     let told = table::environment_variable(pid, VARIABLE).and_then(|value| parse(&value));
     told.is_some_and(|(watcher, is_visible)| {
@@ -46,7 +48,7 @@ fn parse(value: &str) -> Option<(i32, bool)> {
     Some((pid.parse().ok()?, namespace == own_namespace().to_string()))
 }
 
-/// Where the runs within the nearest command around this process meet; `None` if that command has no entry.
+/// The directory of the ledger for the runs within the nearest enclosing command; `None` if that command has no entry.
 pub(super) fn directory_of_runs(outermost: &Directory) -> Option<Directory> {
     let mut directory = outermost.clone();
     let mut nearest = None;
@@ -57,7 +59,8 @@ pub(super) fn directory_of_runs(outermost: &Directory) -> Option<Directory> {
         (directory, nearest) =
             (Directory::Nested(directory.path().join(name)), Some(outer.pid.cast_signed()));
     }
-    // A member may leave the measuring to its child. A run that is nearer has yet to enter the command.
+    // The variable may name a child of the member, since a member can leave the measuring to its child. If it names any
+    // other process, a nearer run has not yet added the enclosing command to its ledger.
     let nearest = nearest?;
     let is_nearest = |(pid, _)| pid == nearest || table::ancestors(pid).next() == Some(nearest);
     told().is_none_or(is_nearest).then_some(directory)
@@ -74,7 +77,7 @@ fn enclosing_in(directory: &Directory) -> Option<Vec<Entry>> {
     let holders = store.read().ok()?.into_iter().map(|(_, entry)| entry).filter(Entry::is_holder);
     let holders: Vec<Entry> = holders.collect();
     holders.first()?;
-    // The ID in an entry may be of another namespace, or of a member that has ended.
+    // The ID in an entry may belong to another namespace, or to a member that has ended.
     let is_member = |pid: &i32| {
         holders.iter().any(|entry| entry.pid == pid.cast_unsigned()) && store.is_open_in(*pid)
     };
@@ -83,8 +86,8 @@ fn enclosing_in(directory: &Directory) -> Option<Vec<Entry>> {
     Some(holders.into_iter().filter(|entry| members.contains(&entry.pid)).collect())
 }
 
-/// Whether `waiter` can never get one of its locks or resources: the holder has a part that waits, perhaps by way of
-/// others, for one that a command around `waiter` has.
+/// Whether `waiter` can never get one of its locks or resources. This happens if a process nested in the holder waits,
+/// directly or through other commands, for a resource that a command enclosing `waiter` holds.
 pub fn is_deadlocked(ledger: &LedgerView, waiter: &Entry) -> bool {
     let is_within = |part: &Entry, whole: &Entry| {
         // The commands of a run cannot be told apart by their process.
@@ -101,7 +104,7 @@ pub fn is_deadlocked(ledger: &LedgerView, waiter: &Entry) -> bool {
     if !waiter.is_nested {
         return false;
     }
-    // The commands that cannot go on before `waiter` does.
+    // The commands that cannot continue until `waiter` does.
     let mut stuck = vec![waiter];
     for next in 0.. {
         let Some(&part) = stuck.get(next) else { break };

@@ -7,20 +7,20 @@ use crate::rules::{Entry, State};
 
 /// A peak is remembered for one to two of these periods.
 const PEAK_PERIOD: Duration = Duration::from_secs(30);
-/// After this time, what a command of a run has used replaces the guess of its need.
+/// After this time, the measured use of a run's command replaces the guess of its need.
 const GUESS_LASTS: Duration = Duration::from_secs(30);
 /// A command counts as active each time it has used this much processor time within one [`WORK_PERIOD`]. A server that
 /// only looks for work, or a loop that polls and sleeps, needs less.
 const WORK_MIN: Duration = Duration::from_millis(300);
 const WORK_PERIOD: Duration = Duration::from_secs(3);
-/// A command counts as growing for this long after its highest use has risen by one of so many parts of the budget.
+/// A command counts as growing for this long after its highest use has risen by the budget divided by `GROWTH_STEPS`.
 const GROWTH_LASTS: Duration = Duration::from_secs(2);
 const GROWTH_STEPS: u64 = 1024;
 
 #[derive(Debug)]
 pub(super) struct OwnEntry {
     pub(super) entry: Entry,
-    /// The slot of its record in the file, and the entry that was last written there.
+    /// The slot of the entry's record in the file, and the entry that was last written there.
     pub(super) record: Option<(usize, Option<Entry>)>,
     /// The start of the current period, and the peak within it.
     period: (Duration, u64),
@@ -52,7 +52,7 @@ impl OwnEntry {
         processor_time: Option<Duration>,
     ) {
         let entry = &mut self.entry;
-        // A paused command shows nothing of what it needs.
+        // The use of a paused command says nothing about its need, so its peak does not expire.
         if entry.state == State::Running && now > self.period.0 + PEAK_PERIOD {
             entry.peak_bytes = self.period.1;
             self.period = (now, 0);
@@ -73,7 +73,8 @@ impl OwnEntry {
         }
     }
 
-    /// A paused command counts as active and growing, since it would be without the pause.
+    /// Updates whether the command is growing. A paused command counts as active and growing, because it would be both
+    /// without the pause.
     fn observe_growth(&mut self, now: Duration) {
         let entry = &mut self.entry;
         let (since, bytes) = self.grown.get_or_insert((now, 0));

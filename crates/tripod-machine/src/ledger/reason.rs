@@ -10,7 +10,7 @@ use tripod_text::units::{Elapsed, Size};
 use super::Viewer;
 use crate::rules::{Entry, LedgerView, MACHINE, WaitCause};
 
-/// The most characters of a command in a message.
+/// The maximum number of characters of a command line that a message shows.
 const COMMAND_WIDTH_MAX: usize = 40;
 
 /// Why a command waits, for whom, and for how long.
@@ -87,7 +87,7 @@ impl Reason {
         Self { obstacle, blockers, left, need_bytes: entry.share_bytes() }
     }
 
-    /// For example `2.0 GiB (1.1 GiB free)`, to follow "waits for".
+    /// Describes what the command waits for, as the text after "waits for". For example: `2.0 GiB (1.1 GiB free)`.
     fn what(&self) -> String {
         let need = Size(self.need_bytes);
         match self.obstacle {
@@ -102,7 +102,8 @@ impl Reason {
         }
     }
 
-    /// For example ``waits about 40.0 s for 2.0 GiB (1.1 GiB free), behind `make` in kernel and 2 more``.
+    /// Describes the wait in one line, for example ``waits about 40.0 s for 2.0 GiB (1.1 GiB free), behind `make` in
+    /// kernel and 2 more``.
     pub fn describe(&self, viewer: &Viewer) -> String {
         let time = self.left.map(|left| format!(" about {}", Elapsed(left))).unwrap_or_default();
         let whom = match &self.blockers[..] {
@@ -124,7 +125,8 @@ pub fn describe_yield(viewer: &Viewer, ledger: &LedgerView, entry: &Entry) -> St
     format!("at {}{whom}", Size(entry.used_bytes))
 }
 
-/// How much `holder` is in the way of `entry`. One of the same control group takes from both of its budgets.
+/// A sort key for how much `holder` is in the way of `entry`. A holder in the same control group ranks higher, because
+/// it takes from both of `entry`'s budgets.
 fn weight(holder: &Entry, entry: &Entry) -> impl Ord + use<> {
     (holder.counts_in(entry.group), holder.held_bytes())
 }

@@ -17,8 +17,8 @@
 //! 252  u32     checksum of the bytes before
 //! ```
 //!
-//! Members of `bb1ed0f` ignore the bytes from 243 to 251 and the last flag, and write 0 there. With the default
-//! directory, members also write their records to `/dev/shm/tripod-share-UID.mirror/ledger-1`, in the same format.
+//! Older releases lack the fields in bytes 243 to 251 and the last flag: they ignore them, and write 0 there. With the
+//! default directory, members also write their records to `/dev/shm/tripod-share-UID.mirror/ledger-1`, in the same format.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ const CHECKSUM_AT: usize = RECORD_BYTES - 4;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum RecordState {
     Empty,
-    /// It was read while it was written, or it is damaged.
+    /// The record was read while it was being written, or is damaged.
     Torn,
     Whole,
 }
@@ -64,7 +64,8 @@ impl Entry {
             self.is_growing,
         ];
         let flags = flags.iter().rev().fold(0, |bits, flag| bits << 1 | u8::from(*flag));
-        // Nothing is rounded: a member that saw its own entry otherwise than the rest could wait for one that waits for it.
+        // Times are not rounded. If a member saw its own entry differently from the other members, two members could wait
+        // for each other.
         let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         let mut bytes = vec![self.state as u8, self.priority as u8, flags];
         bytes.extend(
@@ -93,7 +94,8 @@ impl Entry {
         record
     }
 
-    /// Reads a [whole](RecordState::Whole) record. Another user may have written it, so no number can make a sum overflow.
+    /// Reads a [whole](RecordState::Whole) record. Another user may have written it, so sizes are capped to keep sums from
+    /// overflowing.
     pub(super) fn decode(record: &[u8; RECORD_BYTES]) -> Option<Self> {
         const STATES: [State; 5] =
             [State::Waiting, State::Claiming, State::Running, State::Paused, State::Evicted];

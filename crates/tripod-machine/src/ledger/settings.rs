@@ -1,7 +1,7 @@
 //! The settings of the ledger: the table `[share]` of the user's and the machine's file, and variables.
 //!
-//! The variables count most, then the machine's file, since all its users have to agree. The file of a project has no
-//! say about the machine.
+//! Environment variables take precedence. The machine's file comes next, since all users of the machine have to agree. A
+//! project's file cannot change these settings.
 
 use std::env;
 use std::num::NonZeroUsize;
@@ -66,9 +66,9 @@ pub enum InvalidSetting {
 pub enum Directory {
     /// The user's own directory, which exists only while it is used.
     Own(PathBuf),
-    /// A directory from the settings. Whoever may write in it can be a member.
+    /// A directory from the settings. Any user who may write in it can be a member.
     Given(PathBuf),
-    /// That of the runs within one command. It is private, and lies in the directory of that command's ledger.
+    /// The directory for the runs within one command. It is private, and is inside the directory of that command's ledger.
     Nested(PathBuf),
 }
 
@@ -90,13 +90,14 @@ impl Directory {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// Whether the memory and the jobs of this process's commands count. They do not if sharing is switched off, or if
-    /// this process is a part of another command. Resources are shared in any case.
+    /// Whether the memory and the jobs of this process's commands count in the ledger. They do not count if sharing is
+    /// switched off, or if this process is a part of another command. Resources are shared in any case.
     pub accounts: bool,
     /// Whether memory and jobs are shared at all.
     pub is_enabled: bool,
     is_nested: bool,
-    /// The resources of the commands around this process, if no variable tells of them.
+    /// The resources that the enclosing commands hold. Filled only if no environment variable says that this process is
+    /// nested.
     enclosing: Vec<Use>,
     pub directory: Directory,
     pub budget_bytes: Option<u64>,
@@ -165,14 +166,16 @@ impl Settings {
         Ok(settings)
     }
 
-    /// The settings by which the runs within one command share its budget; `None` if there is no such command.
+    /// The settings with which the runs within the enclosing command share its budget; `None` if there is no enclosing
+    /// command.
     pub fn of_nested_runs(&self) -> Option<Self> {
         let directory = (self.is_enabled && self.is_nested)
             .then(|| nesting::directory_of_runs(&self.directory))??;
         Some(Self { accounts: true, directory, ..self.clone() })
     }
 
-    /// The settings of a process that has outlived the command around it, as a daemon does; `None` until then.
+    /// The settings of a process that has outlived the command around it, as a daemon does; `None` if the process is not
+    /// nested, or is still enclosed.
     pub fn after_enclosing_command(&self) -> Option<Self> {
         let has_left = self.is_enabled
             && self.is_nested
@@ -181,8 +184,7 @@ impl Settings {
         has_left.then(|| Self { accounts: true, is_nested: false, ..self.clone() })
     }
 
-    /// Checks requests against the resources that there are. A nested command chooses among the units that its parent
-    /// holds.
+    /// Checks requests against the available resources. A nested command chooses among the units that its parent holds.
     pub fn uses(&self, requests: &[Request]) -> Result<Uses, ResourceError> {
         let mut uses = self.resources.uses(requests, self.is_nested)?;
         for used in uses.0.iter_mut().filter(|used| used.depth == 0) {
@@ -269,7 +271,7 @@ impl Settings {
     }
 }
 
-/// Parses a size that is not too small for any command.
+/// Parses an amount of memory, and rejects an amount that is too small for any command.
 pub fn parse_memory(text: &str) -> Result<u64, SizeError> {
     let bytes = parse_size(text)?;
     if bytes < BUDGET_BYTES_MIN { Err(SizeError::TooSmall(bytes)) } else { Ok(bytes) }

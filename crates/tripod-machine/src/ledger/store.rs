@@ -5,10 +5,10 @@
 //! `member-ID.nested` with the ledger of the runs within its commands; ID is 16 hexadecimal digits. Users who may write
 //! in the directory can use the ledger and the doorbells, and the rest is private.
 //!
-//! Record `n` belongs to whoever has a lock on byte `n` of the file. The locks are those of an open file description
-//! (fcntl(2)): a forked process shares them, and the kernel releases them when the last one has ended. The last member
-//! locks the whole file and removes it, so a member checks that the file still has a name once it has a lock. On
-//! FreeBSD each lock is a file, `member-N.lock`.
+//! Record `n` belongs to the member that has a lock on byte `n` of the file. The locks are open file description locks
+//! (fcntl(2)): forked processes share them, and the kernel releases them when the last of these processes has ended.
+//! The last member locks the whole file and removes it, so a member checks that the file still has a name once it has a
+//! lock. On FreeBSD each lock is a file, `member-N.lock`.
 //!
 //! Other users may be able to write in the directory. So no link is followed, and the file is not mapped.
 
@@ -31,7 +31,7 @@ use crate::rules::Entry;
 
 /// The name of the file, with the version of the format.
 const FILE: &str = "ledger-1";
-/// How the names of all other files begin.
+/// The prefix of the names of all other files in the directory.
 const PREFIX: &str = "member-";
 const RECORDS_MAX: usize = 1 << 16;
 /// How often to try, and how long to wait, while another member writes a record or removes the file.
@@ -56,14 +56,14 @@ pub(super) struct Store {
     locks: ByteLocks,
     /// The mode of files that all members write: open to the users who may write in the directory.
     shared_mode: u32,
-    /// The records that are locked through this description.
+    /// The records that are locked through this store's open file description.
     own: BTreeSet<usize>,
 }
 
 impl Store {
     /// Opens the ledger, or creates it.
     pub(super) fn open(directory: &Directory) -> io::Result<Self> {
-        // The last member may remove the file and the directory at any point of this.
+        // The last member may remove the file and the directory at any moment, so retry.
         let tries = (0..TRIES_MAX).map(|_| Self::create(directory));
         let is_race = |error: &io::Error| {
             matches!(error.kind(), ErrorKind::NotFound | ErrorKind::AlreadyExists)
@@ -200,15 +200,16 @@ impl Store {
         Ok(bytes)
     }
 
-    /// Empties a record that nobody has locked, and returns whether it was unlocked. If the record was `member`'s, the
-    /// files of that member are removed as well.
+    /// Empties the record in `slot` if no member has locked it, and returns whether it was unlocked. If the record
+    /// belonged to `member`, also removes that member's files.
     pub(super) fn sweep(&mut self, slot: usize, member: Option<u64>) -> io::Result<bool> {
         if self.own.contains(&slot) || !self.locks.lock(slot)? {
             return Ok(false);
         }
         let mut record = [0; RECORD_BYTES];
         let read = self.locks.file().read_exact_at(&mut record, (slot * RECORD_BYTES) as u64);
-        // A member that lives has emptied the record itself, and may have others.
+        // A living member empties its record itself, and may still have other records. So remove its files only if the
+        // record was left filled.
         let left = read.ok().and_then(|()| Entry::decode(&record)).map(|entry| entry.member);
         if let Some(member) = member.filter(|member| left == Some(*member)) {
             self.remove_files(member);
@@ -226,12 +227,13 @@ impl Store {
         let _ = fs::remove_dir_all(self.path(member, MemberFile::Nested));
     }
 
-    /// A path that only this process can use, and that nobody can redirect.
+    /// The path of a member's file, through this process's handle of the directory. Only this process can use the path,
+    /// and no other can redirect it.
     pub(super) fn path(&self, member: u64, kind: MemberFile) -> PathBuf {
         private::path_of(&self.folder).join(name(member, kind))
     }
 
-    /// A path for other processes.
+    /// The path of a member's file in a form that other processes can use.
     pub(super) fn public_path(&self, member: u64, kind: MemberFile) -> PathBuf {
         self.directory.path().join(name(member, kind))
     }
@@ -288,7 +290,7 @@ fn own_folder(opened: Result<PrivateFolder, NotPrivate>) -> io::Result<File> {
     })
 }
 
-/// Reading and writing, for each class of users that may write in `folder`.
+/// The file mode that grants reading and writing to each class of users that may write in `folder`.
 fn shared_mode(folder: &File) -> io::Result<u32> {
     let writers = folder.metadata()?.mode() & 0o222;
     Ok(private::FILE_MODE | writers | writers << 1)

@@ -1,4 +1,4 @@
-//! Reading the ledger: which entries count, and whom to wake.
+//! Reads the ledger, and decides which entries count and which members to wake.
 //!
 //! To check every member would make a long queue expensive. So a reader checks only the members whose end or absence
 //! matters to it: the holders, the front of the queue, and the member just ahead of itself.
@@ -17,7 +17,7 @@ use super::store::Store;
 use super::{Settings, now};
 use crate::rules::{Entry, LedgerView, MACHINE, Readings};
 
-/// How many waiting members a turn wakes at most. Each of them does the same for the next.
+/// How many waiting members a turn wakes at most. Each woken member then wakes further members.
 const WOKEN_MAX: usize = 8;
 /// How many entries make up the front of the queue. If the first member is stopped, the second notices.
 const FRONT: usize = 2;
@@ -26,7 +26,7 @@ const FRONT: usize = 2;
 #[derive(Debug)]
 pub struct Viewer {
     settings: Settings,
-    /// Found on first use, which the shortest commands never reach.
+    /// The source of memory readings. It is found on first use, so the shortest commands avoid the cost.
     pub(super) memory: LazyLock<Memory>,
     processors: LazyLock<NonZeroUsize>,
     pub(super) store: Option<Store>,
@@ -82,12 +82,13 @@ impl Viewer {
         self.view(|viewer, ledger, _| viewer.budget_bytes(ledger.entries(), ledger.readings()))
     }
 
-    /// What the member of `entry` runs, unless it is another user's.
+    /// The command and directory of the member of `entry`; `None` if the member belongs to another user.
     pub fn label(&self, entry: &Entry) -> Option<Label> {
         self.stores().find_map(|store| Label::read(store, entry.member))
     }
 
-    /// The budget of this control group: the largest that one of its members has found, but at most that of the machine.
+    /// The budget of this control group: the largest budget that any of its members has found, but at most the machine's
+    /// budget.
     pub fn budget_bytes(&self, entries: &[Entry], readings: Readings) -> u64 {
         let machine_bytes = self.machine_budget_bytes(entries, readings);
         let is_given_and_fits =
@@ -102,7 +103,7 @@ impl Viewer {
             .min(machine_bytes)
     }
 
-    /// The budget of the machine: the one in the settings, or else the largest that a member has found.
+    /// The budget of the machine: the value in the settings, or else the largest budget that any member has found.
     pub(super) fn machine_budget_bytes(&self, entries: &[Entry], readings: Readings) -> u64 {
         self.settings.budget_bytes.unwrap_or_else(|| {
             let own_bytes = capacity::default_budget_of(readings.machine_available_bytes);
@@ -123,7 +124,7 @@ impl Viewer {
         }
     }
 
-    /// Opens the mirror if there is one, or if the caller `creates` it.
+    /// Opens the mirror. If it does not exist, creates it only if `creates` is set.
     pub(super) fn open_mirror(&mut self, creates: bool) {
         let store = self.settings.directory.mirror().and_then(|directory| {
             if creates {
@@ -140,7 +141,7 @@ impl Viewer {
         self.store.iter().chain(self.mirror.as_ref().map(|mirror| &mirror.store))
     }
 
-    /// The entries that `read` finds in the ledger, and those of other members in the mirror.
+    /// The entries that `read` finds in the ledger, plus the mirror's entries for members that are not in the ledger.
     fn read_both(
         &mut self,
         read: impl Fn(&mut Store) -> io::Result<Vec<Entry>>,

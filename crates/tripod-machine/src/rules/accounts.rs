@@ -16,11 +16,11 @@ use crate::estimates::{
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Request {
     pub features: Features,
-    /// What was known of its size when it was submitted.
+    /// The knowledge about the command's size at the time of submission.
     pub prior: Prior,
-    /// Whether the peaks of its kind replace that prior, as more commands end.
+    /// Whether `prior` is updated from the peaks of the command's kind, as more commands end.
     pub follows_peaks: bool,
-    /// Whether it was killed before, so that they can only raise it.
+    /// Whether the command was killed before. If so, new peaks can raise its prior but not lower it.
     pub is_rerun: bool,
     pub usual_duration: Option<Duration>,
     pub priority: Priority,
@@ -32,12 +32,12 @@ pub struct Request {
 pub enum Stage {
     #[default]
     Waiting,
-    /// It has its memory, but may still wait for other callers or for a resource.
+    /// The command has its memory, but may still wait for other callers or for a resource.
     Admitted,
     Running,
-    /// It is a warm process between two tasks.
+    /// The command is a warm process between two tasks.
     Resting,
-    /// It has ended or was killed, and may still have processes.
+    /// The command has ended or was killed, and may still have processes.
     Ending,
 }
 
@@ -45,7 +45,7 @@ pub enum Stage {
 pub struct Account {
     pub request: Request,
     pub stage: Stage,
-    /// As of the last decision.
+    /// The command's memory estimate, as of the last decision.
     pub estimate: Estimate,
     arrival: u64,
     started: Option<Duration>,
@@ -59,21 +59,22 @@ pub struct Rival {
     pub command: Command,
 }
 
-/// What bounds the commands of a run.
+/// The limits that apply to the commands of a run.
 #[derive(Debug, Clone, Copy)]
 pub struct Bounds<'a> {
-    /// The first is the budget of the run.
+    /// The memory pools. The first pool is the budget of the run.
     pub pools: &'a [Pool],
     pub rivals: &'a [Rival],
     pub jobs: usize,
     pub is_stalled: bool,
 }
 
-/// A decision, by the numbers of the commands.
+/// A decision of the rule, with each command identified by its number.
 #[derive(Debug, Default)]
 pub struct Orders {
     pub verdicts: BTreeMap<u64, Verdict>,
-    /// In the order of the queue. Those that may start are [admitted](Stage::Admitted) now.
+    /// The answer for each waiting command, in the order of the queue. The commands that may start are already
+    /// [admitted](Stage::Admitted).
     pub starts: Vec<(u64, Result<(), Wait>)>,
 }
 
@@ -96,7 +97,7 @@ impl Account {
         self.course.observe(observation);
     }
 
-    /// Records that the command runs on at its present size.
+    /// Records that the command may continue at its present size.
     pub fn grant(&mut self) {
         self.course.grant();
     }
@@ -105,7 +106,8 @@ impl Account {
         self.course.last.used_bytes
     }
 
-    /// What users see as reserved: its given or expected size, or its use if that is more.
+    /// The memory that users see as reserved: the command's given or expected size, or its current use if that is
+    /// more.
     pub fn reserved_bytes(&self) -> u64 {
         match self.request.prior {
             Prior::Given(bytes) => bytes.max(self.used_bytes()),
@@ -203,7 +205,7 @@ impl Accounts {
     }
 }
 
-/// Sorts commands that come with their numbers and their times of start.
+/// Sorts commands by priority, start time and arrival. Returns their numbers and the commands as two parallel lists.
 fn by_seniority(
     mut all: Vec<(Option<u64>, Duration, Command)>,
 ) -> (Vec<Option<u64>>, Vec<Command>) {

@@ -1,8 +1,8 @@
 //! The rule for memory: which command starts, grows, is paused or is killed. `docs/guide/memory.md` has it in words.
 //!
 //! It is the banker's algorithm, with [estimates](Estimate) as claims and seniority as the order of ends. A command may
-//! grow while each senior one can still reach its claim, once those senior to that one have ended. So the margin for a
-//! wrong estimate is held once, and not by every command.
+//! grow as long as every more senior command can still reach its claim, assuming that commands end in order of
+//! seniority. So the margin for a wrong estimate is held once, and not by every command.
 //!
 //! [`decide`] has no state. Its caller measures the commands, carries out the verdicts, and asks again.
 
@@ -27,29 +27,31 @@ mod tests;
 pub struct Command {
     pub scope: Scope,
     pub priority: Priority,
-    /// Its position in the order in which commands have asked to start.
+    /// The command's position in the order in which commands have asked to start.
     pub arrival: u64,
     pub used_bytes: u64,
     pub estimate: Estimate,
-    /// Whether the user has given its size, and it has not exceeded that.
+    /// Whether the user has given the command's size, and the command has not exceeded that size.
     pub keeps_given_size: bool,
-    /// Whether it asks for more memory: it has just grown, or is paused.
+    /// Whether the command asks for more memory: it has just grown, or is paused.
     pub is_growing: bool,
     pub activity: Activity,
-    /// Only its own caller can pause a command, so for another caller's this says whether it is paused.
+    /// Whether the command can be paused. Only its own caller can pause a command, so for another caller's command this
+    /// field says whether it is paused now.
     pub may_pause: bool,
-    /// Whether it can run again after a kill.
+    /// Whether the command can run again after a kill.
     pub may_rerun: bool,
-    /// A service takes no job, and ends only after the commands that use it.
+    /// Whether the command is a service. A service does not count against the number of jobs, and ends only after the
+    /// commands that use it.
     pub is_service: bool,
 }
 
-/// Whose command it is. Each scope includes those before it.
+/// Which caller a command belongs to. As the scope of a pool, each variant includes the variants before it.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scope {
     #[default]
     Run,
-    /// Of another caller in the same control group.
+    /// The command belongs to another caller in the same control group.
     Group,
     Machine,
 }
@@ -61,7 +63,7 @@ pub struct Pool {
     pub scope: Scope,
     /// Commands wait and are paused to stay within this.
     pub budget_bytes: u64,
-    /// Beyond this, a command is killed; `u64::MAX` for never.
+    /// If the pool's use exceeds this limit, a command is killed. `u64::MAX` means that none is ever killed.
     pub limit_bytes: u64,
 }
 
@@ -81,9 +83,9 @@ pub enum Bound {
 #[derive(Debug, Clone, Copy)]
 pub struct Situation<'a> {
     pub pools: &'a [Pool],
-    /// By seniority: the highest priority first, and then the oldest.
+    /// The running commands, by seniority: the highest priority first, and then the oldest.
     pub running: &'a [Command],
-    /// By priority, and then by arrival.
+    /// The waiting commands, ordered by priority and then by arrival.
     pub waiting: &'a [Command],
     pub jobs: usize,
     /// Whether the programs of the machine stall for memory, however much seems free.
@@ -93,11 +95,11 @@ pub struct Situation<'a> {
 /// What happens to a running command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// It runs, and could grow by this much if no other did.
+    /// The command runs, and could grow by `room_bytes` if no other command grew.
     Run {
         room_bytes: u64,
     },
-    /// It runs although it has no room, because a pause would not end.
+    /// The command keeps running although it has no room, because it cannot be paused or its pause would never end.
     Overrun(Bound),
     Pause(Bound),
     Kill(Bound),
@@ -183,19 +185,20 @@ impl Pool {
         self.members(running).map(|(_, command)| command.used_bytes).sum()
     }
 
-    /// How much each command may grow, and last how much a new one may.
+    /// How much each running command may grow. One more element at the end says how much a new command may grow.
     fn rooms(&self, running: &[Command]) -> Vec<u64> {
         let mut rooms = vec![u64::MAX; running.len()];
         let cushion_bytes = tuning::cushion_bytes(self.budget_bytes);
-        // What stays in use when the commands visited so far have ended.
+        // The memory that stays in use after the commands visited so far have ended.
         let mut staying_bytes = self.used_bytes(running);
         let free_bytes = self.budget_bytes.saturating_sub(staying_bytes);
-        // What they leave if all reach their expected sizes now, and if each reaches its claim in its turn.
+        // The memory that the visited commands leave: first if all reach their expected sizes now, second if each
+        // reaches its claim in its turn.
         let mut beside_expected_bytes = free_bytes;
         let mut beside_claims_bytes = u64::MAX;
         for (index, command) in self.members(running) {
             let lacking_bytes = command.reserved_bytes() - command.used_bytes;
-            // Only a command that is expected to stop in time may use the cushion.
+            // Only a command that is expected to stop growing within the free memory may use the cushion.
             let planned_bytes = if lacking_bytes <= free_bytes { lacking_bytes } else { 0 };
             let room_bytes = free_bytes.saturating_sub(cushion_bytes).max(planned_bytes);
             rooms[index] = room_bytes.min(beside_expected_bytes).min(beside_claims_bytes);
@@ -213,10 +216,10 @@ impl Pool {
         rooms
     }
 
-    /// Whether the command at the position `paused` can wait for the end of another.
+    /// Whether the paused command at index `paused` can expect another command of this pool to end and free memory.
     fn will_free_memory_for(&self, paused: usize, all: &[Command], verdicts: &[Verdict]) -> bool {
         self.members(all).any(|(index, other)| {
-            // The junior commands of other callers may follow each other without end.
+            // Junior commands of other callers do not count, because new ones may keep arriving for ever.
             let runs = other.scope == Scope::Run && !matches!(verdicts[index], Verdict::Pause(_));
             let ends = match other.activity {
                 Activity::Working | Activity::Ending => true,
@@ -231,7 +234,8 @@ impl Pool {
     fn victim(&self, running: &[Command], verdicts: &[Verdict]) -> Option<usize> {
         let members = || self.members(running).filter(|(_, command)| command.used_bytes > 0);
         let used_bytes = self.used_bytes(running);
-        // The kernel may hold the limit too, and knows no priorities. So the kill comes a little earlier.
+        // The kernel may enforce the same limit, and it ignores priorities. So kill a command a little before the limit
+        // is reached.
         let is_at_limit =
             used_bytes + tuning::cushion_bytes(self.budget_bytes) / 2 > self.limit_bytes;
         if !is_at_limit || members().any(|(_, command)| command.activity == Activity::Ending) {
@@ -247,7 +251,7 @@ impl Pool {
         let oldest = members().find(|(_, it)| it.activity != Activity::Lasting).map(|(at, _)| at);
         let oldest = oldest.or(members().next().map(|(index, _)| index));
         let is_promised = |it: &Command| self.bound != Bound::Machine && it.keeps_given_size;
-        // The largest frees most, so that the fewest are killed.
+        // Among otherwise equal candidates, kill the largest. It frees the most memory, so fewer commands are killed.
         let (index, victim) = members().min_by_key(|(index, it)| {
             let is_oldest = Some(*index) == oldest;
             (

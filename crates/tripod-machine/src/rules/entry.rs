@@ -15,12 +15,12 @@ use tripod_model::Priority;
 
 use crate::resources::Uses;
 
-/// Where a command stands.
+/// The state of a command in the ledger.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum State {
     #[default]
     Waiting = 1,
-    /// The command has taken its share, and has yet to check that no other has taken it too.
+    /// The command has taken its share, and has yet to check that no other command has taken the same memory.
     Claiming,
     Running,
     Paused,
@@ -47,9 +47,9 @@ pub struct Entry {
     pub active: Duration,
     /// How long the command is expected to run.
     pub expected: Option<Duration>,
-    /// The budget of its group, or of the machine if that is less.
+    /// The budget of the command's control group, or the machine's budget if that is less.
     pub budget_bytes: u64,
-    /// The budget of the machine, rounded up; 0 from a member of `bb1ed0f`.
+    /// The budget of the machine, rounded up; 0 if the member is of an older release that did not record it.
     pub machine_budget_mib: u32,
     pub need_bytes: u64,
     /// The most that the command has used recently.
@@ -70,7 +70,8 @@ pub struct Entry {
     /// The pipes that are its standard input and output, by the last bits of their inodes; 0 for none.
     pub input_pipe: u16,
     pub output_pipe: u16,
-    /// How many processors it keeps busy without tokens: as learned, until that is measured.
+    /// How many processors the command keeps busy, not counting jobs that have a token. This is the learned value
+    /// until a measurement replaces it.
     pub load: u8,
     /// How many jobs the command may run besides the first.
     pub tokens: u16,
@@ -92,7 +93,7 @@ pub struct EntryId {
     pub number: u64,
 }
 
-/// The part of a budget that even the largest command leaves to small ones, such as editors.
+/// The part of a budget that even the largest command leaves to small commands, such as editors.
 pub(super) fn kept_for_small_bytes(budget_bytes: u64) -> u64 {
     budget_bytes / 16
 }
@@ -102,7 +103,7 @@ impl Entry {
         EntryId { member: self.member, number: self.number }
     }
 
-    /// Whether the command holds its share, as all but waiting ones do.
+    /// Whether the command holds its share of memory, which it does in every state except waiting.
     pub fn is_holder(&self) -> bool {
         self.state != State::Waiting
     }
@@ -142,7 +143,7 @@ impl Entry {
         (Reverse(self.priority), self.arrived, self.id())
     }
 
-    /// The need of the command, judged by what it has used.
+    /// Estimates the command's need as one and a half times its recent peak.
     pub(crate) fn observed_need_bytes(&self) -> u64 {
         self.peak_bytes + self.peak_bytes / 2
     }

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use super::{Entry, EntryId, LedgerView, State};
 
-/// How many waiting commands get a forecast: its cost grows with the square.
+/// How many waiting commands get a forecast. The cost of a forecast grows with the square of this number.
 const WAITERS_MAX: usize = 64;
 
 impl LedgerView {
-    /// The start of each waiting command that does not depend on one whose duration is unknown or exceeded.
+    /// The expected start time of each waiting command. A command is left out if it waits for a command whose
+    /// duration is unknown or already exceeded.
     pub fn starts(&self) -> BTreeMap<EntryId, Duration> {
         let entries = self.holders().chain(self.waiters().take(WAITERS_MAX)).copied().collect();
         let mut future = Self::new(entries, self.readings);

@@ -1,7 +1,7 @@
-//! The protocol under all orders of its members' steps, with the real rules.
+//! A model check of the ledger's protocol, over all orders of its members' steps, with the real rules.
 //!
-//! A member reads the records one by one, so what it sees need never have been true at once. It may be killed before
-//! any step. Its record then stays until another member reads it and finds no lock.
+//! A member reads the records one by one, so it may see a combination of records that never existed at one moment. A
+//! member may be killed before any step. Its record then stays until another member reads it and finds no lock.
 
 use stateright::{Checker, Model, Property};
 
@@ -10,16 +10,16 @@ use super::{Entry, LedgerView, Readings, State};
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Participant {
-    /// Its entry, which it may not have written yet; `None` once it has ended.
+    /// The member's entry, which it may not have written yet; `None` once the member has ended.
     own: Option<Entry>,
     record: Option<Entry>,
-    /// The other records that it has read in this step.
+    /// The records of other members that this member has read in this step.
     seen: Vec<Option<Entry>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Action {
-    /// Reads a record, or writes after the last.
+    /// The member reads one record, or writes its own entry if it has read all records.
     Step(usize),
     Kill(usize),
 }
@@ -49,7 +49,7 @@ impl Protocol {
         Some(())
     }
 
-    /// Whether turns alone lead to a state in which a command runs, if any is left.
+    /// Whether further turns, without any kill, lead to a state in which a command runs or all members have ended.
     fn goes_on(&self, members: &[Participant]) -> bool {
         let mut members = members.to_vec();
         for at in (0..members.len()).cycle().take(3 * members.len()) {
@@ -123,7 +123,7 @@ fn check(jobs: u16, entries: &[Entry]) {
 
 #[test]
 fn memory_is_neither_doubled_nor_lost() {
-    // Only the budget of the machine keeps the first two apart.
+    // Only the budget of the machine keeps the first two commands from running together.
     check(8, &[Entry { group: 7, ..waits(1, 900) }, waits(2, 900), waits(3, 700)]);
 }
 

@@ -1,12 +1,13 @@
-//! The budgets that bind a command: that of the machine, and that of its control group if the group limits memory.
+//! The budgets that limit a command: the machine's budget, and the budget of its control group if the group limits
+//! memory.
 
 use super::readings::Supply;
 use super::{Entry, LedgerView};
 
-/// Stands for the machine where a control group is expected.
+/// The control group ID that stands for the whole machine.
 pub(crate) const MACHINE: u64 = 0;
 
-/// A budget, and the commands that share it: those of a control `group`, or all of the [`MACHINE`].
+/// A budget, and the commands that share it: the commands of a control `group`, or all commands of the [`MACHINE`].
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Pool {
     pub(super) group: u64,
@@ -31,8 +32,8 @@ impl Entry {
         }
     }
 
-    /// Whether the member follows the rules of `bb1ed0f`: only the budget of its group binds it, and it waits for
-    /// holders however long they last.
+    /// Whether the entry was written by an older release, which recorded no machine budget. Only the budget of its
+    /// group limits such a member, and it waits for holders however long they run.
     pub(super) fn has_earlier_rules(&self) -> bool {
         self.machine_budget_mib == 0
     }
@@ -59,8 +60,8 @@ impl LedgerView {
         entry.pools().map(unused).fold(u64::MAX, u64::min)
     }
 
-    /// Whether `pool` does not bind `entry`: it is a part of another command, or of a run that has the pool to itself.
-    /// The cap of such a run may be larger than the budget.
+    /// Whether `entry` is exempt from the budget of `pool`. It is exempt if it is nested in another command, or
+    /// belongs to a run that has the pool to itself. The cap of such a run may be larger than the budget.
     pub(super) fn is_exempt(&self, entry: &Entry, pool: Pool) -> bool {
         let is_rival = |other: &Entry| other.member != entry.member && other.counts_in(pool.group);
         entry.is_nested || (entry.has_cap && !self.entries.iter().any(is_rival))

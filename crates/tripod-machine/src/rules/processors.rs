@@ -1,4 +1,5 @@
-//! Who waits for processors: a command that is known to need them for long, while those ahead of it use all.
+//! Decides which commands wait for processors. A command waits if it is known to need them for a long time, and the
+//! commands ahead of it use all of them.
 //!
 //! Commands that take turns end no later than if they all ran at once, and most of them sooner. Short and unknown
 //! commands never wait. Jobs that have a [token](super::tokens) do not count, since they are divided anyway.
@@ -14,15 +15,15 @@ const BUSY_MIN: f64 = 0.1;
 /// A command that is expected to end sooner does not wait.
 pub const LONG_MIN: Duration = Duration::from_secs(2);
 
-/// The [load](Entry::load) of a command that has used so much processor time within `elapsed`. A busy one
-/// counts as a whole processor, since others may have taken the rest of it.
+/// The [load](Entry::load) of a command that has used `processor_time` within `elapsed`. A busy command counts as at
+/// least one whole processor, since other programs may have taken the rest of that processor's time.
 pub fn load_of(processor_time: Duration, elapsed: Duration) -> u8 {
     let processors = processor_time.div_duration_f64(elapsed);
     if processors >= BUSY_MIN { processors.round().max(1.0) as u8 } else { 0 }
 }
 
-/// The least niceness of a shared command, so that the programs of the desktop come first. Beside one that is busy, it
-/// gets a quarter of a processor: with much less it would count as idle.
+/// The minimum niceness of a shared command, so that desktop programs come first. Beside a busy program, the command
+/// still gets a quarter of a processor. With much less it would count as idle.
 pub fn niceness(priority: Priority) -> Option<i32> {
     (priority <= Priority::Normal).then_some(5)
 }
@@ -50,7 +51,8 @@ impl LedgerView {
     }
 }
 
-/// A run has a number of jobs of its own, and replaces each command that ends.
+/// Whether the command takes turns at the processors. The commands of a run do not, because a run has its own number
+/// of jobs and replaces each command that ends. Nested commands do not either.
 fn takes_turns(entry: &Entry) -> bool {
     !entry.has_cap && !entry.is_nested
 }

@@ -1,8 +1,8 @@
 //! Which commands are worth waiting for.
 //!
-//! A server never ends, and a command may itself wait for one that is queued or paused: on a pipe, for a lock, or by
-//! polling. The rules cannot see that. So **a command waits or is paused for the budget only behind one that is expected
-//! to end**, and each command is expected to end only for a limited time. After that it is *lasting*.
+//! A server never ends, and a command may itself wait for a queued or paused command: on a pipe, for a lock, or by
+//! polling. The rules cannot see such waits. So **a command waits or is paused for the budget only behind a command that
+//! is expected to end**, and each command is expected to end only for a limited time. After that it is *lasting*.
 
 use std::time::Duration;
 
@@ -10,11 +10,12 @@ use super::{Entry, EntryId, LedgerView, State};
 
 /// A command that has not been active for this long is idle.
 pub(super) const IDLE_AFTER: Duration = Duration::from_secs(30);
-/// A command with a pipe to another one is idle sooner, because it probably waits for that one.
+/// A command with a pipe to another command counts as idle after this shorter time, because it probably waits for the
+/// other command.
 const IDLE_IN_PIPELINE_AFTER: Duration = Duration::from_secs(2);
 /// An active command is expected to end within this time, or within twice its learned duration if that is more.
 const LASTING_AFTER: Duration = Duration::from_secs(600);
-/// How many commands of a pipeline are followed. Named pipes can form a circle.
+/// The maximum number of pipeline stages to follow. A limit is needed because named pipes can form a cycle.
 const STAGES_MAX: usize = 16;
 
 impl Entry {
@@ -27,8 +28,8 @@ impl Entry {
         self.writes_to(other) || other.writes_to(self)
     }
 
-    /// Whether the command starts whatever others hold, as the small ones of a run and the unknown ones of `share` do.
-    /// There may always be another.
+    /// Whether the command starts regardless of the memory that others hold. Small commands of a run do, and so do
+    /// commands of `share` whose size is unknown. Such commands can keep arriving for ever.
     pub(super) fn starts_unasked(&self) -> bool {
         if self.has_cap { self.need_bytes == 0 } else { self.is_guess }
     }
@@ -40,7 +41,7 @@ impl Entry {
 }
 
 impl LedgerView {
-    /// Whether a holder does next to nothing. That includes a paused one whose member is stopped.
+    /// Whether a holder does almost no work. A paused command whose member is stopped also counts as idle.
     pub(super) fn is_idle(&self, entry: &Entry) -> bool {
         let rested = self.readings.now.saturating_sub(entry.active);
         let is_joined = |other: &Entry| entry.is_joined_to(other);
@@ -50,7 +51,8 @@ impl LedgerView {
             || (rested > IDLE_IN_PIPELINE_AFTER && self.entries.iter().any(is_joined))
     }
 
-    /// Whether a holder is expected to end. One that grows has to end or to stop growing, since memory is finite.
+    /// Whether a holder is expected to end. A growing command always counts, because it has to end or to stop growing,
+    /// since memory is finite.
     pub(super) fn is_ending(&self, entry: &Entry) -> bool {
         let patience = LASTING_AFTER.max(2 * entry.expected.unwrap_or_default());
         !self.is_idle(entry) && (entry.is_growing || self.readings.now <= entry.started + patience)

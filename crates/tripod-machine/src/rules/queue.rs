@@ -1,10 +1,10 @@
-//! Who starts next: by priority, then by arrival.
+//! Decides which waiting command starts next: by priority, then by arrival.
 //!
-//! A command may overtake the first one that waits for memory, but only with memory that the first can do without. So
-//! the first starts at the latest when all commands that were ahead of it, and those that have overtaken it by then, have
-//! ended or are [lasting](super::progress). Beside lasting commands it starts even beyond the budget, if the machine has
-//! the memory. Otherwise it may wait for ever, and others overtake it freely. No command overtakes with a resource that an
-//! earlier one waits for.
+//! A later command may overtake the first command that waits for memory, but only with memory that the first does not need.
+//! So the first command starts at the latest when all commands that were ahead of it, and all that have overtaken it by
+//! then, have ended or are [lasting](super::progress). If only lasting commands remain, it starts even beyond the budget,
+//! provided that the machine has the memory. If the machine does not, the command may wait for ever, and others overtake it
+//! freely. No command may take a resource that an earlier command waits for.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,13 +18,13 @@ use crate::tuning::NEGLIGIBLE_BYTES;
 /// Within this time, lasting commands give up the memory that they have not used.
 const RELEASED_WITHIN: Duration = Duration::from_secs(1);
 
-/// After this time, a command has waited long enough for others to give up what they only keep for later.
+/// Once a command has waited this long, other members should give up memory that they only keep for later.
 const PRESSES_AFTER: Duration = Duration::from_secs(2);
 
 /// Why a command waits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WaitCause {
-    /// Others hold too much of the budget.
+    /// Other commands hold too much of the budget.
     Memory {
         free_bytes: u64,
     },
@@ -34,9 +34,9 @@ pub enum WaitCause {
     },
     /// Memory is free, but the programs of the machine stall for it.
     Stalls,
-    /// The command would delay one that is ahead of it.
+    /// The command would delay another command that is ahead of it.
     Queue,
-    /// The commands ahead of it use all processors.
+    /// The commands ahead of this command use all processors.
     Processors,
     Resource(Name),
 }
@@ -50,7 +50,7 @@ struct PoolMemory {
     is_active: bool,
     /// The holders that are expected to end and free memory.
     ending: Vec<Entry>,
-    /// How much later commands may take without delaying the first one that waits; `None` until one waits.
+    /// How much later commands may take without delaying the first waiting command; `None` until a command has to wait.
     spare_bytes: Option<u64>,
 }
 
@@ -58,7 +58,7 @@ struct PoolMemory {
 struct Pass<'a> {
     ledger: &'a LedgerView,
     pools: BTreeMap<u64, PoolMemory>,
-    /// The claims so far that need processors.
+    /// The claims made so far in this pass by commands that keep processors busy.
     claims: Vec<Entry>,
     taken: BTreeMap<(Name, u8), u64>,
     awaited: BTreeSet<(Name, u8)>,
@@ -69,7 +69,7 @@ impl LedgerView {
     pub fn queue(&self) -> impl Iterator<Item = (&Entry, Result<Entry, WaitCause>)> {
         let mut taken = BTreeMap::new();
         for used in self.holders().flat_map(|holder| holder.uses.iter()) {
-            // A nested command can outlive the one around it, and its units stay taken for the outer levels too.
+            // A nested command can outlive the command that encloses it, and its units stay taken for the outer levels too.
             for depth in 0..=used.depth {
                 *taken.entry((used.name, depth)).or_default() |= used.units;
             }
@@ -104,7 +104,7 @@ impl LedgerView {
         too_large.map(|entry| Entry { need_bytes: entry.observed_need_bytes(), ..*entry }).collect()
     }
 
-    /// Whether a command of another member than this one lacks memory, or runs beyond the budget.
+    /// Whether a command of any member other than `member` lacks memory, or runs beyond the budget.
     pub fn presses_on(&self, member: u64) -> bool {
         let Some(own) = self.holders().find(|entry| entry.member == member) else { return false };
         let lacks = |entry: &Entry, pool: Pool, memory: &PoolMemory| {
@@ -122,7 +122,7 @@ impl LedgerView {
         })
     }
 
-    /// Whether other members are at work, with at least the priority of `entry`, and leave no room for it.
+    /// Whether other members have active commands with at least the priority of `entry`, and leave no room for `entry`.
     pub fn crowds_out(&self, entry: &Entry) -> bool {
         let is_at_work = |other: &Entry| {
             !other.is_service()
@@ -211,19 +211,19 @@ impl Pass<'_> {
 }
 
 impl PoolMemory {
-    /// The need with which `entry` can start now, or why it cannot. A run that is alone, and the small commands of any run,
-    /// never get here.
+    /// Returns the need in bytes with which `entry` can start now, or the reason why it cannot. This is never called for a
+    /// run that is alone, or for the small commands of any run.
     fn admit(&self, entry: &Entry, pool: Pool, ledger: &LedgerView) -> Result<u64, WaitCause> {
         let supply = ledger.supply(pool);
         let free_bytes = self.free_bytes(pool);
         if entry.starts_unasked() && entry.need_bytes == 0 {
-            // Each may take a little before its pause, so hundreds at once have to take turns.
+            // Each such command may take a little memory before it is paused, so hundreds of them must not start at once.
             let unasked = self.ending.iter().filter(|other| other.starts_unasked()).count() as u64;
             let is_crowded = unasked * NEGLIGIBLE_BYTES > supply.available_bytes / 2;
             return if is_crowded { Err(WaitCause::Stalls) } else { Ok(0) };
         }
         let machine_free_bytes = supply.room_bytes(self.unallocated_bytes);
-        // There may always be another of these, so nobody waits for their memory.
+        // Commands that start without asking can keep arriving for ever, so no command waits for their memory.
         let is_unasked = |other: &Entry| other.starts_unasked() && other.has_overtaken(entry);
         let unasked_bytes: u64 =
             self.ending.iter().filter(|it| is_unasked(it)).map(Entry::held_bytes).sum();
@@ -256,7 +256,7 @@ impl PoolMemory {
             || (has_waited && self.fits_machine(entry, pool, ledger))
     }
 
-    /// Whether the memory that is really there is enough for `entry`, once only lasting holders are left.
+    /// Whether the machine's real free memory is enough for `entry`, once only lasting holders are left.
     fn fits_machine(&self, entry: &Entry, pool: Pool, ledger: &LedgerView) -> bool {
         let mut supply = ledger.supply(pool);
         supply.available_bytes = supply.available_bytes.saturating_add(self.ending_bytes());
@@ -267,7 +267,7 @@ impl PoolMemory {
         };
         let least_bytes =
             if entry.is_guess { kept_for_small_bytes(entry.budget_bytes) } else { u64::MAX };
-        // Others must not count on a start that may never happen, and they cannot measure a foreign group.
+        // Other members must not count on a start that may never happen, and they cannot measure another control group.
         let is_certain =
             [MACHINE, ledger.readings.group].contains(&pool.group) && !entry.has_earlier_rules();
         is_certain && entry.share_bytes().min(least_bytes) <= room_bytes
@@ -279,8 +279,9 @@ impl PoolMemory {
             || self.fits_machine(entry, pool, ledger)
     }
 
-    /// Limits what later commands may take, if `entry` is the first that waits. If it `waits_here` only for commands that
-    /// have overtaken it, no more may follow them.
+    /// Limits the memory that later commands may take, if `entry` is the first waiting command. `waits_here` says that this
+    /// pool is the obstacle. If `entry` waits here only for commands that have overtaken it, no further command may
+    /// overtake it.
     fn protect_if_first(
         &mut self,
         entry: &Entry,

@@ -9,7 +9,7 @@ use crate::estimates::{Activity, Estimate};
 use crate::tuning;
 
 impl LedgerView {
-    /// The running commands of all members but this one.
+    /// The running commands of all members except `member`.
     pub fn rivals_of(&self, member: u64) -> Vec<Rival> {
         let others = self.holders_in(MACHINE).filter(|entry| entry.member != member);
         others
@@ -17,7 +17,8 @@ impl LedgerView {
             .collect()
     }
 
-    /// The budgets that `member` shares with others. Only the one of `strict_bytes` is worth a kill.
+    /// The budgets that `member` shares with other members. A command is killed only if their use exceeds
+    /// `strict_bytes`, and never if that is `None`.
     pub fn shared_pools(&self, member: u64, strict_bytes: Option<u64>) -> Vec<Pool> {
         let Some(own) = self.holders().find(|entry| entry.member == member) else {
             return Vec::new();
@@ -32,7 +33,8 @@ impl LedgerView {
     }
 
     pub(super) fn as_rival(&self, entry: &Entry) -> Command {
-        // A run keeps room for its own claims, and no guess is worth room for a command that sleeps.
+        // Add no margin for a run's command, since the run keeps room for its own claims. Add none for a sleeping
+        // command either.
         let sleeps = !entry.is_growing && self.readings.now > entry.active + tuning::IDLE_AFTER;
         let estimate = if entry.has_cap || sleeps {
             Estimate::exactly(entry.held_bytes())

@@ -1,7 +1,9 @@
-//! The one command of `tripod share` under [the rule](super::bank), as [`accounts`](super::accounts) has those of a run.
+//! Applies [the rule](super::bank) to the one command of `tripod share`, as [`accounts`](super::accounts) does for the
+//! commands of a run.
 //!
-//! Two things differ from a run. Somebody waits for this command, so it may grow [a little](LedgerView::allowance_bytes)
-//! without room. And it cannot run again, so it is ended only if it is about to take the last memory of the machine.
+//! Two things differ from a run. A user is waiting for this command, so it may grow [a
+//! little](LedgerView::allowance_bytes) without room. And it cannot run again, so it is ended only if it is about to
+//! take the last memory of the machine.
 
 use tripod_os::capacity::{self, Machine};
 
@@ -13,15 +15,15 @@ use crate::tuning;
 #[cfg(test)]
 mod tests;
 
-/// What the rule remembers of the command.
+/// The state that the rule keeps for the command between decisions.
 #[derive(Debug, Default)]
 pub struct Single {
-    /// What the queue has set aside for it.
+    /// The memory that the queue set aside for the command at its start.
     reserved_bytes: u64,
-    /// Its size when it was last killed; 0 in its first run.
+    /// The command's size when it was last killed; 0 in its first run.
     killed_bytes: u64,
     course: Course,
-    /// Its size when it last had room and did not grow, or less if it has shrunk since.
+    /// The command's size when it last had room and did not grow, or less if it has shrunk since.
     settled_bytes: u64,
 }
 
@@ -35,7 +37,8 @@ impl Single {
         self.settled_bytes = self.settled_bytes.min(observation.used_bytes);
     }
 
-    /// Whether a command that can run again may be killed for that. Each run gets further, so the kills have an end.
+    /// Whether the command may be killed in order to run again later. It must first grow well beyond its size at the
+    /// last kill, so the number of kills is finite.
     pub fn may_be_killed(&self) -> bool {
         self.course.last.used_bytes > tuning::RERUN_FACTOR * self.killed_bytes
     }
@@ -71,7 +74,8 @@ impl Single {
         for pool in &mut pools {
             pool.limit_bytes = pool.budget_bytes;
         }
-        // A budget never takes back what it has given. Only the machine can lack it.
+        // No budget limits a command that stays within its reservation and cannot be rerun. Only a shortage on the
+        // machine does.
         if own.used_bytes <= self.reserved_bytes && !own.may_rerun {
             pools.clear();
         }
@@ -81,7 +85,7 @@ impl Single {
 }
 
 impl LedgerView {
-    /// How much the command of `own` may start with or grow by, whatever the others hold.
+    /// How much memory the command of `own` may start with or grow by, regardless of how much other commands hold.
     pub fn allowance_bytes(&self, own: &Entry) -> u64 {
         if self.is_short() {
             return tuning::NEGLIGIBLE_BYTES;
@@ -93,7 +97,7 @@ impl LedgerView {
         tuning::allowance_bytes(own.budget_bytes, callers.len() as u64)
     }
 
-    /// Whether commands have begun to use what should stay available to other programs.
+    /// Whether commands have begun to use the memory that should stay available to other programs.
     pub fn is_short(&self) -> bool {
         self.readings.available_bytes < self.floor_bytes()
     }
@@ -103,7 +107,7 @@ impl LedgerView {
     pub fn is_runaway(&self, own: &Entry, machine: Machine) -> bool {
         let group = self.readings.group;
         let left_bytes = self.readings.available_bytes.saturating_add(machine.spare_bytes());
-        // A kill that loses no result goes first.
+        // If another command can be killed and rerun, that kill comes first, because it loses no result.
         let makes_way = |it: &Entry| {
             it.state == State::Evicted
                 || (it.may_rerun
@@ -130,7 +134,8 @@ impl LedgerView {
                 // The commands of a pipeline cannot end without each other.
                 rival.activity = Activity::Lasting;
             } else if is_short && rival.activity == Activity::Lasting && !self.is_idle(other) {
-                // A long wait is better than the kill that would follow.
+                // Memory is short, so wait even for a lasting command. A long wait is better than the kill that would
+                // follow otherwise.
                 rival.activity = Activity::Working;
             }
             rival
@@ -176,13 +181,14 @@ impl LedgerView {
     }
 }
 
-/// If all commands use less, other programs have caused the shortage, and a kill would not end it.
+/// The least total use of all commands that justifies a kill. If they use less, other programs have caused the shortage,
+/// and a kill would not end it.
 fn worth_a_kill_bytes(own: &Entry) -> u64 {
     tuning::floor_bytes(own.budget_bytes)
 }
 
 impl Verdict {
-    /// The state in which this leaves a command.
+    /// The state of a command after this verdict.
     pub fn state(self) -> State {
         match self {
             Self::Run { .. } | Self::Overrun(_) => State::Running,

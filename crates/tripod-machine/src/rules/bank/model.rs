@@ -1,7 +1,8 @@
-//! The rule under all orders in which three commands arrive, grow and end.
+//! A model check of the rule, over all orders in which three commands arrive, grow and end.
 //!
-//! A command asks before each unit that it takes, so the model leaves out growth between two measurements. The
-//! [simulator](super::simulator) has that. Each step makes progress and kills are counted, so no run is endless.
+//! A command asks before each unit of memory that it takes, so the model leaves out growth between two measurements.
+//! The [simulator](super::simulator) covers that growth. Each step makes progress and kills are counted, so no run is
+//! endless.
 
 use std::cmp::Reverse;
 
@@ -14,7 +15,7 @@ use crate::estimates::{Estimate, Prior};
 use crate::tuning::KILLS_BEFORE_RUNNING_ALONE;
 
 const BUDGET: u64 = 5;
-/// The peak, the expected size and the claim. The last two claim too little.
+/// The peak, the expected size and the claim of each program. The last two programs claim too little.
 const PROGRAMS: [[u64; 3]; 5] = [[2, 2, 2], [3, 1, 3], [4, 1, 5], [3, 1, 1], [5, 1, 2]];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -22,7 +23,8 @@ struct Process {
     arrival: u64,
     program: [u64; 3],
     priority: Priority,
-    /// Whether it can only end while no other runs, as one that waits for their lock.
+    /// Whether the process can end only while no other runs, like a process that waits for a lock that the others
+    /// hold.
     ends_last: bool,
     used: u64,
     asks: bool,
@@ -72,7 +74,7 @@ impl Run {
         }
     }
 
-    /// Carries out what the rule decides, until that changes nothing.
+    /// Carries out the rule's decisions, until a decision changes nothing.
     fn obey(&mut self) {
         self.running.sort_by_key(|it| Reverse(it.priority));
         self.waiting.sort_by_key(|it| (Reverse(it.priority), it.arrival));

@@ -16,17 +16,18 @@ mod workload;
 
 const MIB: f64 = (1 << 20) as f64;
 const STEP_SECONDS_MIN: f64 = 0.001;
-/// Steps are as short as the runner's at first. Later ones are longer, to save time.
+/// The longest step during the `FIRST_SECONDS`, which matches the runner's, and the longest step afterwards, which is
+/// longer to save time.
 const STEP_SECONDS_MAX: [f64; 2] = [0.1, 1.0];
 const FIRST_SECONDS: f64 = 5.0;
-/// How many commands wait beyond the jobs.
+/// How many more commands are submitted than there are jobs.
 const AHEAD: usize = 2;
 
 #[derive(Debug, Clone, Copy)]
 struct Process {
     program: Program,
     features: Features,
-    /// How long it has run.
+    /// How long the process has run.
     seconds: f64,
     kills: u32,
 }
@@ -169,11 +170,12 @@ impl Simulation {
     }
 }
 
-/// Budgets as multiples of the largest command, and jobs.
+/// The simulated machines. Each has a budget, as a multiple of the largest command, and a number of jobs.
 const MACHINES: [(f64, usize); 8] =
     [(1.2, 2), (1.2, 16), (2.1, 2), (3.0, 16), (4.5, 128), (10.0, 16), (50.0, 8), (50.0, 128)];
 
-/// Runs these sizes in each shape on each machine, beside the `-P` that is safe for the largest command.
+/// Simulates these sizes in each shape on each machine, and compares the result with a fixed `-P` that is safe for the
+/// largest command.
 #[allow(clippy::print_stdout, reason = "the figures are for whoever changes a number of the rule")]
 fn compare_with_safe_jobs(sizes: Sizes) {
     let shapes = [Shape::AtOnce, Shape::Slowly, Shape::AtTheEnd];

@@ -4,7 +4,7 @@ use super::{Bound, Command, Pool, Scope, Situation, Verdict, Wait};
 use crate::estimates::Estimate;
 use crate::tuning;
 
-/// What a pool has left for new commands.
+/// The memory that a pool has left for new commands.
 struct Vacancy<'a> {
     pool: &'a Pool,
     unreserved_bytes: u64,
@@ -37,7 +37,8 @@ impl<'a> Vacancy<'a> {
         self.unreserved_bytes = self.unreserved_bytes.saturating_sub(new.estimate.expected_bytes);
     }
 
-    /// Leaves later commands only the memory that the `first` in the queue can do without.
+    /// Keeps memory for `first`, the first command that has to wait. Later commands may take only the memory that
+    /// `first` does not need.
     fn keep_for(&mut self, first: &Command, running: &[Command]) {
         let overtakers = running.iter().filter(|it| it.arrival > first.arrival && !it.is_service);
         let taken_bytes: u64 = overtakers.chain([first]).map(Command::reserved_bytes).sum();
