@@ -32,7 +32,7 @@ const KEYS_MAX: usize = 10_000;
 pub struct Forecast {
     /// The mean duration.
     pub duration: Duration,
-    /// Half of the similar tasks ran no longer than this.
+    /// The median duration: half of the similar tasks ran no longer than this.
     pub p50: Duration,
     /// 95 of 100 similar tasks ran no longer than this.
     pub p95: Duration,
@@ -92,7 +92,7 @@ impl Default for Learner {
     }
 }
 
-/// What [`Learner::open`] found at its path.
+/// Whether [`Learner::open`] found a file at its path, and whether the file was intact.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Opened {
@@ -164,7 +164,8 @@ impl Learner {
             let durations = &stats.durations;
             Some((durations, durations.forecast(profile)?.1))
         })?;
-        // Tasks of other kinds do not count: the peak of the largest of all would be reserved for the smallest.
+        // The memory forecast ignores tasks of other kinds. Otherwise the smallest task would get a reservation as
+        // large as the peak of the largest task.
         let of_kind = profile.keys()[..=profile::OF_KIND].to_vec();
         let peaks = || of_kind.iter().filter_map(|key| Some(&table.get(*key)?.peaks));
         let within = |q| Duration::from_nanos(durations.quantile_ns(q));
@@ -179,7 +180,8 @@ impl Learner {
         })
     }
 
-    /// Returns whether any task of a kind has ended. Forecasts for other kinds are based on all tasks.
+    /// Returns whether any task of a kind has ended. The forecast for a kind that is not known yet is based on all
+    /// tasks.
     ///
     /// # Examples
     /// ```
@@ -204,7 +206,8 @@ impl Learner {
         self.ask(profile, Durations::mean_s)
     }
 
-    /// Asks the most specific group of similar tasks that has an answer, in seconds.
+    /// Puts `question` to each group of similar tasks, the most specific group first. Returns the first answer,
+    /// converted from seconds to nanoseconds.
     fn ask(
         &self,
         profile: &TaskProfile,
@@ -265,7 +268,8 @@ impl Learner {
         let mut table = self.table();
         let keys = profile.keys();
         for (index, key) in keys.into_iter().enumerate() {
-            // Groups are equal if the profile lacks the field that distinguishes them.
+            // Two keys are equal if the profile lacks the field that distinguishes their groups. Such a group is
+            // updated only once.
             if !keys[..index].contains(&key) {
                 note(table.get_mut(key));
             }

@@ -1,4 +1,4 @@
-//! Numbers to bytes and back, little endian; each struct lists its fields once, for both directions.
+//! Converts numbers to little-endian bytes and back. Each struct lists its fields once, for both directions.
 
 pub(super) trait Codec {
     fn bytes(&mut self, bytes: &mut [u8]);
@@ -28,14 +28,14 @@ pub(super) trait Codec {
     }
 }
 
-/// Appends to the bytes.
+/// Encodes: appends each value to the vector.
 impl Codec for Vec<u8> {
     fn bytes(&mut self, bytes: &mut [u8]) {
         self.extend_from_slice(bytes);
     }
 }
 
-/// Reads from the remaining bytes, and returns zeros after their end.
+/// Decodes: reads each value from the front of the slice. Bytes beyond the end of the slice are read as zeros.
 impl Codec for &[u8] {
     fn bytes(&mut self, bytes: &mut [u8]) {
         let (read, rest) = self.split_at(bytes.len().min(self.len()));

@@ -3,11 +3,11 @@
 
 use super::codec::Codec;
 
-/// Smaller deviations are ignored, in standard deviations.
+/// This many standard deviations are subtracted from each deviation, so that small deviations are ignored.
 const SLACK: f32 = 0.5;
 /// The sum of deviations that counts as a change. It is reached by chance once in some thousand tasks.
 const ALARM: f32 = 8.0;
-/// How many tasks define the normal duration.
+/// How many tasks must have ended before a change of their normal duration can be detected.
 const COUNT_MIN: u32 = 10;
 const COUNT_MAX: u32 = 200;
 

@@ -16,21 +16,22 @@ pub(super) enum Estimator {
     /// The mean with more weight for recent tasks.
     Recent,
     LastTwo,
-    /// The estimate of the submitter, corrected by the errors of earlier estimates.
+    /// The submitter's estimate, corrected by the errors of earlier estimates.
     Estimate,
-    /// By the size of the input.
+    /// A linear regression of the duration on the size of the input.
     Size,
 }
 
 const ESTIMATORS: [Estimator; 5] =
     [Estimator::Mean, Estimator::Recent, Estimator::LastTwo, Estimator::Estimate, Estimator::Size];
 
-/// From this many tasks on, another estimator than the mean can be used.
+/// A group needs this many tasks before an estimator other than the mean can be used.
 const TRIAL: u32 = 20;
-/// Its error must be less than this share of the mean's error. With 0.9 instead of 0.5 the order became worse on half
-/// of the traces: an estimator that is often a little closer does not distinguish long from short tasks better.
+/// An estimator replaces the mean only if its error is less than this share of the mean's error. With 0.9 instead of
+/// 0.5, tasks were ordered worse on half of the traces: an estimator that is often a little closer is no better at
+/// telling long tasks from short ones.
 const LEAD: f32 = 0.5;
-/// The weight of the latest task in the recent mean, and in the error of an estimator.
+/// The weight of the latest task in the recent mean. `ERROR` is the latest task's weight in the error of an estimator.
 const RECENT: f64 = 0.3;
 const ERROR: f32 = 0.05;
 

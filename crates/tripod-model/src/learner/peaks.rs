@@ -5,7 +5,7 @@ use super::profile::TaskProfile;
 use super::regression::Regression;
 use crate::magnitude::Spread;
 
-/// Added to a reservation, along with a tenth of the highest peak.
+/// A safety margin. A forecast that is not based on the input size is the highest peak, plus a tenth, plus these bytes.
 const SPARE_BYTES: u64 = 50 << 20;
 /// The share of the tasks for which a forecast by size must be sufficient.
 const ENOUGH: f64 = 0.98;
@@ -41,7 +41,8 @@ impl Peaks {
             let missing_bytes = self.missing.quantile(ENOUGH);
             bytes + bytes / 10 + missing_bytes
         });
-        // A larger input than ever before may need more than any did.
+        // The forecast by size is not capped at the highest peak, because a larger input may need more memory than any
+        // earlier task.
         Some(by_size.unwrap_or(for_any))
     }
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 /// The features of a task that are known before it runs.
 ///
-/// A [`Learner`](super::Learner) first compares it with tasks of the same kind, tenant and shape. If there are none,
-/// it uses the same kind and tenant, then the same kind and shape, then the same kind, and finally all tasks.
+/// A [`Learner`](super::Learner) first compares the task with tasks of the same kind, tenant and shape. If there are
+/// none, it uses the same kind and tenant, then the same kind and shape, then the same kind, and finally all tasks.
 ///
 /// # Examples
 /// ```
@@ -27,7 +27,7 @@ pub struct TaskProfile {
 
 /// How many groups a task belongs to.
 pub(super) const LEVELS: usize = 5;
-/// The index of the group of its kind.
+/// The position of the group "all tasks of the same kind" among the keys of a task.
 pub(super) const OF_KIND: usize = 3;
 
 impl TaskProfile {
@@ -61,7 +61,8 @@ impl TaskProfile {
         self
     }
 
-    /// Sets an estimate of the duration by the submitter; default: none. A constant factor in its error is corrected.
+    /// Sets the submitter's estimate of the duration; default: none. If estimates are always off by the same factor,
+    /// the learner corrects them.
     ///
     /// # Examples
     /// ```

@@ -2,7 +2,7 @@
 
 use super::codec::Codec;
 
-/// How many points count. Older ones fade.
+/// The most points that the sums represent. Beyond this number, older points lose weight.
 const POINTS_MAX: f64 = 1000.0;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -48,8 +48,8 @@ impl Regression {
         }
     }
 
-    /// A limit up to which the line says something: far beyond the values of `x` that were seen, and
-    /// more than twice the largest.
+    /// Returns the largest `x` to which the line may be extrapolated. This limit is at least twice the largest `x` that
+    /// was seen, and usually far beyond it.
     pub(super) fn reach(&self) -> f64 {
         // No single value exceeds the root of the sum of squares.
         2.0 * self.xx.sqrt()
