@@ -6,14 +6,14 @@ use std::os::fd::{AsFd, BorrowedFd};
 use tripod_os::process::reaper::ExitStatus;
 use tripod_os::process::supervisor;
 
-/// What the two processes tell each other.
+/// A message between the proxy and the watcher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Message {
     /// From the proxy: it has received this signal.
     Received(i32),
     /// From the watcher: the command was stopped by this signal.
     Stopped(i32),
-    /// From the proxy: it was stopped likewise, and runs again.
+    /// From the proxy: it has stopped itself in answer to `Stopped`, and now runs again.
     Continued,
     Ended(ExitStatus),
 }
@@ -32,7 +32,8 @@ pub(super) enum Forked {
     Child(Channel),
 }
 
-/// Must be called while the process has a single thread.
+/// Forks this process, and connects parent and child by a channel. Must be called while the process has a single
+/// thread.
 pub(super) fn fork() -> io::Result<Forked> {
     let down = io::pipe()?;
     let up = io::pipe()?;
@@ -52,7 +53,7 @@ impl Channel {
             Message::Ended(ExitStatus::Signal(signal)) => [3, byte(signal)],
             Message::Ended(ExitStatus::Code(code)) => [4, code],
         };
-        // The end of the other process is noticed by reading.
+        // A write error is ignored: if the other process has ended, `receive` notices that.
         let _ = (&self.outgoing).write_all(&bytes);
     }
 

@@ -1,6 +1,7 @@
 //! The user's latest commands, for `tripod share ls --ended`: how long each has waited, and what it has used.
 //!
-//! A command appends its line of JSON in one write, so it needs no lock. A full file replaces the one before it.
+//! A command appends its line of JSON in one write, so it needs no lock. When the file is full, it is renamed and
+//! replaces the previous full file.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -43,7 +44,7 @@ struct Record {
     ended: Ended,
 }
 
-/// The earlier file and the current one.
+/// The paths of the previous full file and of the current file.
 fn files() -> Option<[PathBuf; 2]> {
     let folder = user_dirs::data()?;
     Some(["share-ended.1.jsonl", "share-ended.jsonl"].map(|name| folder.join(name)))

@@ -1,7 +1,7 @@
-//! What a command is expected to need, judged by the earlier [runs] of the most similar commands.
+//! Estimates the memory and time that a command needs, from the earlier [runs] of the most similar commands.
 //!
-//! Those are, in this order: the same words in the same directory; the same words at the same place of another worktree of
-//! the repository; the same program and verb there.
+//! From most to least similar, these are: the same words in the same directory; the same words at the same place in
+//! another worktree of the repository; the same program and verb at that place.
 
 use std::ffi::OsString;
 use std::io;
@@ -22,21 +22,22 @@ mod runs;
 
 pub(super) use identity::is_query;
 
-/// A run that is shorter and smaller than this is not worth a write to the disk, if that was expected.
+/// A run below both this duration and this size is not saved if the command's own earlier runs were trivial too. It is
+/// not worth a write to the disk.
 const TRIVIAL: (Duration, u64) = (Duration::from_millis(500), 64 << 20);
 /// In its own directory, a command is judged by this many complete runs. A new worktree has to build everything, so all
 /// stored runs count there.
 const RECENT_RUNS: usize = 8;
-/// A run no longer counts once a complete one is this much younger.
+/// A run no longer counts if it ended this long before the latest complete run.
 const FADES_AFTER: Duration = Duration::from_hours(30 * 24);
 
-/// What a run has used.
+/// The time and memory that a run has used.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Usage {
-    /// Its time without its pauses.
+    /// How long the command ran, without its pauses.
     pub(super) ran: Duration,
     pub(super) peak_bytes: u64,
-    /// Zero if it was not measured.
+    /// The processor time of the run; zero if it was not measured.
     pub(super) processor_time: Duration,
 }
 
@@ -44,7 +45,7 @@ pub(super) struct Usage {
 struct Expectation {
     peak_bytes: Option<u64>,
     duration: Option<Duration>,
-    /// The processor time of the runs in which it was measured, and how long they took.
+    /// The total processor time and the total duration of the runs whose processor time was measured.
     work: (Duration, Duration),
     /// Where the peak comes from.
     need: Need,
@@ -55,9 +56,9 @@ struct Expectation {
 #[derive(Debug)]
 pub(super) struct Estimate {
     identity: Identity,
-    /// `None` if nothing is to be learned.
+    /// The file of earlier runs; `None` with `--no-learn`, or if the user has no data directory.
     file: Option<RunFile>,
-    /// What an earlier version has learned, until it is copied to the file.
+    /// A run that an earlier version of Tripod has stored in its own format. It is copied to `file` with the next run.
     inherited: Option<Run>,
     expected: Expectation,
 }
@@ -74,7 +75,7 @@ impl Estimate {
         Self { expected: Expectation::of(&identity, &runs), identity, file, inherited }
     }
 
-    /// `None` if no similar command has run.
+    /// The memory to reserve, including a margin; `None` if no similar command has run.
     pub(super) fn memory_bytes(&self, may_be_killed: bool) -> Option<u64> {
         Some(estimates::with_margin(self.expected.peak_bytes?, may_be_killed))
     }
@@ -92,7 +93,7 @@ impl Estimate {
         self.expected.load()
     }
 
-    /// Learns from a run. `was_signalled` says that it was asked to end.
+    /// Learns from a run. `was_signalled` says that the command was asked to end.
     pub(super) fn learn(&self, status: ExitStatus, was_signalled: bool, used: Usage) {
         let Usage { ran, peak_bytes, processor_time } = used;
         // `timeout` and shells report the end of their program by these codes.
@@ -112,7 +113,8 @@ impl Estimate {
 }
 
 impl Expectation {
-    /// A short command that has once run on a busy machine seems long, so its processor time decides.
+    /// How many processors the command keeps busy; 0 if it is short or unknown. Whether it is short is judged by its
+    /// processor time, because a short command that once ran on a busy machine has a long duration.
     fn load(&self) -> u8 {
         let (processor_time, ran) = self.work;
         let is_short = |usual: Duration| {
@@ -126,7 +128,7 @@ impl Expectation {
         }
     }
 
-    /// `runs` begin with the oldest.
+    /// Computes the expectation from `runs`, which are ordered from oldest to newest.
     fn of(identity: &Identity, runs: &[Run]) -> Self {
         let mut expected = Self::default();
         for likeness in [3, 2, 1] {
@@ -140,7 +142,8 @@ impl Expectation {
                 if has_faded || (is_own && complete.len() == RECENT_RUNS) {
                     break;
                 }
-                // A runaway that was mended since must not go on reserving the machine.
+                // Ignore a killed run if a complete run came after it: a runaway that was fixed since must not keep
+                // reserving the whole machine.
                 let is_outdated =
                     run.outcome == Outcome::Killed && likeness > 1 && !complete.is_empty();
                 // Zero stands for a peak that was not measured.
@@ -156,7 +159,7 @@ impl Expectation {
             }
             if let Ok(count @ 1..) = u32::try_from(complete.len()) {
                 let total: Duration = complete.iter().map(|run| run.ran).sum();
-                // Other arguments say little about the time.
+                // Runs with other arguments say little about the duration.
                 let duration = (likeness > 1).then(|| total / count);
                 let measured = || complete.iter().filter(|run| !run.processor_time.is_zero());
                 let work = (
@@ -170,8 +173,8 @@ impl Expectation {
     }
 }
 
-/// Forgets the runs of this repository or directory: those with the program and verb of `words`, or all without any.
-/// Returns their number.
+/// Forgets the runs in this repository or directory that have the program and verb of `words`, or all its runs if
+/// `words` is empty. Returns how many runs were removed.
 pub(super) fn forget(words: &[OsString]) -> io::Result<usize> {
     let mark = new_run(Identity::of(words), Outcome::Forgotten);
     let Some(file) = RunFile::of(&mark.identity) else { return Ok(0) };
@@ -205,8 +208,9 @@ fn new_run(identity: Identity, outcome: Outcome) -> Run {
     }
 }
 
-/// What commit bb1ed0f has learned. Its kind is the directory and the words, with NUL between them, and the name of its
-/// file is the checksum of the kind modulo 64.
+/// Reads the estimate for this command from the older file format, which has no single runs. There, the key of a
+/// command (its kind) is the directory and the words, joined by NUL. The name of the file is the checksum of the key
+/// modulo 64.
 fn inherited_run(words: &[OsString], identity: Identity) -> Option<Run> {
     let directory = std::env::current_dir().unwrap_or_default().into_os_string();
     let words: Vec<_> =

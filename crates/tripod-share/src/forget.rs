@@ -1,4 +1,4 @@
-//! `tripod share forget`: drops what was learned.
+//! `tripod share forget`: removes the learned estimates.
 
 use std::ffi::OsString;
 use std::io;

@@ -1,7 +1,9 @@
-//! Tells signals for the whole process group, which the command has received itself, from those for the proxy alone.
+//! Distinguishes signals to the whole process group from signals to the proxy alone. The command has received the first
+//! kind itself, so only the second kind has to be passed on.
 //!
-//! The watcher is in that group, so it is a witness. But `pidof` finds proxy and watcher without the command. So a
-//! request to end is never dropped: it is passed on late, when the command has had time to clean up.
+//! The watcher is in the same process group, so a signal that it also receives was probably sent to the group. But
+//! `kill $(pidof ...)` reaches the proxy and the watcher without the command. So a request to end is never dropped: it
+//! is passed on late, when the command has had time to clean up.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -11,16 +13,17 @@ use tripod_os::signal::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN, SIGT
 /// How long a command is left alone after a signal, so that it can clean up and end.
 pub(super) const SIGNAL_GRACE: Duration = Duration::from_secs(10);
 const OF_TERMINAL: [i32; 6] = [SIGINT, SIGQUIT, SIGTSTP, SIGTTIN, SIGTTOU, SIGWINCH];
-/// A second one of these ends a shell in the middle of its trap.
+/// The signals with which supervisors end a job. They must not be passed on at once, because a second delivery ends a
+/// shell in the middle of its trap.
 const OF_SUPERVISORS: [i32; 2] = [SIGHUP, SIGTERM];
 /// Within this time, the proxy reports a signal that both processes have received.
 const REPORTED_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct GroupSignals {
-    /// When the watcher has last received each.
+    /// When the watcher last received each signal.
     witnessed: BTreeMap<i32, Instant>,
-    /// When to pass each on after all.
+    /// For each signal that was held back, when to pass it on after all.
     withheld: BTreeMap<i32, Instant>,
 }
 
@@ -31,14 +34,15 @@ impl GroupSignals {
         }
     }
 
-    /// Whether the group may be about to get a signal: `timeout` sends it to its child first, and `pkill` to one process
-    /// after the other.
+    /// Whether the whole group may be about to get `signal`, which only the proxy has received so far. `timeout`
+    /// signals its child before the group, and `pkill` signals one process after the other.
     pub(super) fn may_follow(&self, signal: i32) -> bool {
         (OF_SUPERVISORS.contains(&signal) || signal == SIGINT)
             && !self.witnessed.contains_key(&signal)
     }
 
-    /// Whether a signal that the proxy reports has gone to the group. It may report both signals of `timeout`.
+    /// Whether a signal that the proxy reports was sent to the whole group. `timeout` sends SIGTERM twice, to its child
+    /// and to the group, and the proxy may report both.
     pub(super) fn was_to_group(&mut self, now: Instant, signal: i32) -> bool {
         self.witnessed.retain(|_, time| now < *time + REPORTED_WITHIN);
         if OF_TERMINAL.contains(&signal) {

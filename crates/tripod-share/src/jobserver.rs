@@ -4,7 +4,8 @@
 //! Each command has a pipe of its own, and the ledger says how many tokens belong to it. In one pipe for all, the tokens
 //! of a killed build would be lost for good. A client does not ask for tokens, so an empty pipe counts as a request.
 //!
-//! Only a [client] gets a jobserver. Other commands get fixed [limits], if the user asks for them.
+//! Only a command that qualifies as a [client] gets a jobserver. Other commands get fixed [limits], if the user asks
+//! for them.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -31,34 +32,36 @@ mod sleepers;
 type Variables = Vec<(OsString, OsString)>;
 
 const MAKE_VARIABLE: &str = "MAKEFLAGS";
-/// How long a token may lie in the pipe while another command wants it.
+/// How long a token may stay unused in the pipe while another command wants it.
 const UNUSED_FOR: Duration = Duration::from_millis(50);
-/// A command that has left its tokens unused is offered none for a while. The time doubles, within these bounds.
+/// A command that has left its tokens unused is offered no tokens for a while. This rest doubles each time, from
+/// `REST_MIN` up to `REST_MAX`.
 const REST_MIN: Duration = Duration::from_millis(500);
 const REST_MAX: Duration = Duration::from_secs(8);
 
 #[derive(Debug)]
 pub(super) struct Jobserver {
     pipe: File,
-    /// Tells how many tokens are in the pipe.
+    /// A reading end of the pipe, used to count the tokens in it.
     gauge: fifo::ReadingEnd,
     /// The ends that the client inherits, unless it opens the pipe by its path.
     _inherited: Option<[File; 2]>,
-    /// How many tokens are in the pipe or with jobs.
+    /// How many tokens are in the pipe or held by jobs.
     issued: u16,
     /// How many tokens the command may have.
     allowed: u16,
-    /// How many of the issued tokens, and of the allowed ones, make up for [sleeping jobs](sleepers).
+    /// How many of the issued tokens are extra tokens for [sleeping jobs](sleepers). `extra_allowed` is the same part
+    /// of the allowed tokens.
     extra_issued: u16,
     extra_allowed: u16,
     sleepers: Sleepers,
-    /// Make puts a token back after each job, but cargo keeps it for the next.
+    /// Whether the client is make. Make puts a token back after each job, but cargo keeps it for the next job.
     is_make: bool,
-    /// When tokens were last put in.
+    /// When tokens were last written to the pipe.
     offered: Instant,
     /// Until when the command asks for no tokens.
     resting_until: Instant,
-    /// How long its next rest is.
+    /// How long the command will ask for no tokens the next time that it leaves tokens unused.
     next_rest: Duration,
 }
 
@@ -137,7 +140,8 @@ impl Jobserver {
         Some((jobserver, client.variables(&address)))
     }
 
-    /// Writes in `entry` what the command has and wants, before a turn.
+    /// Records in `entry` how many tokens the command has, and whether it wants more. Call it before a turn in the
+    /// ledger.
     pub(super) fn report(&mut self, entry: &mut Entry) {
         let granted = self.issued - self.extra_issued;
         let unused = self.unused().min(granted);
@@ -145,7 +149,7 @@ impl Jobserver {
             self.next_rest = REST_MIN;
         }
         if granted - unused > entry.tokens.saturating_sub(entry.tokens_unused) {
-            // A job has started, even if it uses no processor here.
+            // A job has taken a token, so the command is active, even if that job uses no processor on this machine.
             entry.active = ledger::now();
         }
         (entry.tokens, entry.tokens_unused) = (granted, unused);
@@ -154,11 +158,11 @@ impl Jobserver {
             && Instant::now() >= self.resting_until;
     }
 
-    /// Puts in or takes out tokens, after a turn.
+    /// Adds tokens to the pipe or removes them, as the ledger has decided. Call it after a turn.
     pub(super) fn follow(&mut self, ledger: &LedgerView, entry: &Entry) {
         let now = Instant::now();
         self.allow_for_sleepers(entry, now);
-        // At the limit of the command, a token of the ledger replaces an extra one.
+        // When the command is at its limit of jobs, a token from the ledger replaces an extra token.
         let room = entry.tokens_max.saturating_sub(entry.tokens);
         self.extra_allowed = self.extra_allowed.min(room);
         let wanted = entry.tokens + self.extra_issued.max(self.extra_allowed).min(room);
@@ -204,7 +208,7 @@ impl Jobserver {
         (self.issued > self.allowed).then_some(&self.pipe)
     }
 
-    /// Takes out the tokens that are owed, as far as they are in the pipe.
+    /// Removes the tokens that the command has beyond its allowance, as far as they are in the pipe.
     pub(super) fn collect(&mut self) {
         let mut owed = vec![0; self.issued.saturating_sub(self.allowed).into()];
         if !owed.is_empty() {

@@ -52,7 +52,7 @@ pub use list::Listing;
 pub use shims::inspect::{Shim, ShimState, installed_shims};
 pub use shims::shell_word;
 
-/// Exit codes: `EX_TEMPFAIL` of sysexits.h, and those of `env` and `timeout`.
+/// Exit codes: `EX_TEMPFAIL` of sysexits.h, and the codes of `env` and `timeout`.
 const EXIT_WAIT_TIMED_OUT: u8 = 75;
 const EXIT_OWN_FAILURE: u8 = 125;
 const EXIT_CANNOT_RUN: u8 = 126;
@@ -177,9 +177,9 @@ enum Verb {
 struct Invocation {
     words: Vec<OsString>,
     surroundings: Surroundings,
-    /// What the command asks of the ledger.
+    /// The command's request to the ledger.
     entry: Entry,
-    /// The sizes of `--mem` and `--max-mem`.
+    /// The size given with `--mem`. `limit_bytes` is the size given with `--max-mem`.
     given_bytes: Option<u64>,
     limit_bytes: Option<u64>,
     /// The number of jobs that the caller has asked for.
@@ -187,7 +187,7 @@ struct Invocation {
     estimate: Estimate,
     notices: Notices,
     patience: Patience,
-    /// What is known so far for the list of ended commands.
+    /// The record for the list of ended commands, filled in as far as it is known.
     ended: Ended,
 }
 
@@ -230,7 +230,8 @@ pub fn main(program: clap::Command, arguments: impl IntoIterator<Item = OsString
     let program = program.no_binary_name(true).max_term_width(100);
     let mut arguments = Vec::from_iter(arguments);
     shims::expand_script_call(&mut arguments);
-    // These lines have no verb, and defining the verbs would delay their command.
+    // A command line that begins with `--` or `--shim` has no verb. Parse it without defining the verbs, which would
+    // delay the command.
     if arguments.first().is_some_and(|first| first == "--" || first == "--shim")
         && let Ok(matches) =
             CommandArgs::augment_args(program.clone()).try_get_matches_from(&arguments)
@@ -238,7 +239,8 @@ pub fn main(program: clap::Command, arguments: impl IntoIterator<Item = OsString
     {
         return run(ShareArgs { verb: None, command });
     }
-    // With options before the verb, the program `install` would copy one tool over the other.
+    // Move the verb `install` in front of its option. Otherwise the line would run the system's program `install`,
+    // which would copy one tool over the other.
     let mut before_command = arguments.iter().take_while(|word| *word != "--");
     if let Some(at) = before_command.position(|word| word == "install")
         && matches!(&arguments[..at], [option, _] if option == "--max-wait" || option == "--shims")
@@ -256,8 +258,8 @@ pub fn main(program: clap::Command, arguments: impl IntoIterator<Item = OsString
     run(args.unwrap_or_else(|error| printable::usage_error(error).exit()))
 }
 
-/// Whether the first word is the name of a verb but means a program, as in `tripod share install -m 755 a b`. Such lines
-/// are older than these verbs.
+/// Whether the first word is the name of a verb but means a program, as in `tripod share install -m 755 a b`. Such
+/// command lines worked before these verbs existed, and must keep working.
 fn names_program(arguments: &[OsString], is_refused_by_verb: bool) -> bool {
     let Some((first, rest)) = arguments.split_first() else { return false };
     let copies_file =
@@ -267,7 +269,8 @@ fn names_program(arguments: &[OsString], is_refused_by_verb: bool) -> bool {
             .filter_map(|word| word.to_str()?.split('=').next())
             .any(|word| ["--shims", "--max-wait"].contains(&word))
     };
-    // Every machine has a program `install`, so its arguments decide. A program with one of the other names always runs.
+    // Every machine has a program `install`, so its arguments decide. If `PATH` has a program named `uninstall` or
+    // `forget`, that program runs.
     let is_for_program = match first.to_str() {
         Some("install") => (is_refused_by_verb || copies_file()) && !shims::are_tools(rest),
         name => matches!(name, Some("uninstall" | "forget")),
@@ -309,7 +312,8 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
     let mut notices = Notices::new(args.json, args.quiet);
     let mut patience = Patience::new(args.max_wait);
     let admitted = if need == Need::Learned && !args.json && watch::ends_before_first_turn(&entry) {
-        // The files of the ledger would take longer than the command. If it does last, its first turn enters it there.
+        // Start without asking the ledger, since using its files would take longer than the command. If the command
+        // runs longer than expected, its first turn adds it to the ledger.
         let started = entry.arrived;
         member.add(Entry { state: State::Running, started, active: started, ..entry });
         Ok(())
@@ -339,7 +343,8 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
             ended.save();
             ExitCode::from(EXIT_WAIT_TIMED_OUT)
         }
-        // A build should not fail because of the ledger. But nobody else can hand out resources, or hold a limit.
+        // A build should not fail because the ledger is unusable, so run it unwatched. That is not possible for a
+        // command with resources, locks or `--max-mem`.
         Err(NotAdmitted::LedgerUnusable) if may_run_unwatched => {
             replace_with(args.words, &surroundings, args.jobs, &repeats)
         }
@@ -347,7 +352,7 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
     })
 }
 
-/// What the command asks the ledger for, and where that size comes from.
+/// The command's entry for the ledger, and the source of the memory size in it.
 fn request(args: &CommandArgs, estimate: &Estimate, uses: Uses) -> (Entry, Need) {
     let need_bytes = args.mem.or_else(|| estimate.memory_bytes(args.rerun)).unwrap_or(0);
     let need = if args.mem.is_some() { Need::Given } else { estimate.need() };
@@ -367,7 +372,8 @@ fn request(args: &CommandArgs, estimate: &Estimate, uses: Uses) -> (Entry, Need)
     (entry, need)
 }
 
-/// Puts the real program in the words of a shim, and refuses a command that keeps calling itself.
+/// If the caller is a shim, replaces the first word with the path of the real program. Refuses a command that keeps
+/// calling itself.
 fn find_program(args: &mut CommandArgs, repeats: &Repeats) -> Result<Surroundings, Failure> {
     let program = &mut args.words[0];
     let name = program.display().to_string();

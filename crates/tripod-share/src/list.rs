@@ -1,4 +1,4 @@
-//! `tripod share ls`: who runs, who waits, why, and until when.
+//! `tripod share ls`: which commands run, which wait, why, and until when.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -67,12 +67,12 @@ struct Row {
     reason: Option<Reason>,
 }
 
-/// What there is for the commands of this control group, and how much is taken.
+/// The budget for the commands of this control group, and how much of it is taken.
 struct BudgetTotals {
     budget_bytes: u64,
     reserved_bytes: u64,
     used_bytes: u64,
-    /// Taken and total.
+    /// The number of running jobs, and the number of processors that they share.
     jobs: (u32, u16),
     resources: BTreeMap<String, (u32, usize)>,
 }

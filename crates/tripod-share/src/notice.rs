@@ -1,4 +1,4 @@
-//! What `tripod share` tells its caller on standard error, as text or as JSON (`docs/formats/share.md`).
+//! The messages of `tripod share` to its caller on standard error, as text or as JSON (`docs/formats/share.md`).
 //!
 //! A command that starts at once and is never paused causes no text at all.
 
@@ -56,7 +56,7 @@ impl Notices {
         self.form != NoticeFormat::Quiet && (!self.has_told || self.has_line)
     }
 
-    /// On a terminal, the line is kept up to date, and removed when the command starts.
+    /// Reports why the command waits. On a terminal, the line is kept up to date, and removed when the command starts.
     pub(super) fn waiting(&mut self, viewer: &Viewer, reason: &Reason) {
         let has_told = std::mem::replace(&mut self.has_told, true);
         if self.form == NoticeFormat::Text && is_on_screen() {
@@ -240,7 +240,7 @@ pub(super) fn reason_fields(reason: &Reason) -> Value {
 fn write_record(event: &str, fields: Value) {
     let rest = fields.to_string();
     let rest = rest.strip_prefix('{').unwrap_or_default();
-    // In one piece, since the command writes there as well.
+    // Write the line in one call, since the command writes to standard error as well.
     let line = format!("{{\"v\":{VERSION},\"type\":\"share\",\"event\":\"{event}\",{rest}\n");
     let _ = io::stderr().write_all(line.as_bytes());
 }

@@ -1,5 +1,5 @@
-//! The process that the caller knows. It passes signals on, and stops and ends exactly as the command does, so that a
-//! shell sees no difference.
+//! The proxy: the process that the caller has started. It passes signals on, and stops and ends exactly as the command
+//! does, so that a shell sees no difference.
 
 use std::os::fd::AsFd;
 use std::process::ExitCode;
@@ -14,7 +14,7 @@ use tripod_text::console::say;
 use super::channel::{self, Channel, Forked, Message};
 use super::{COMMAND, EXIT_OWN_FAILURE, Invocation, watch};
 
-/// Runs the command of `member`, which has its share.
+/// Runs the command of `member`, which the ledger has admitted.
 pub(super) fn run(mut member: Member, invocation: Invocation) -> ExitCode {
     // A failure only matters after a `kill -9` of the watcher.
     let _ = supervisor::become_subreaper();
@@ -52,7 +52,8 @@ pub(super) fn run(mut member: Member, invocation: Invocation) -> ExitCode {
 fn relay(signals: &SignalQueue, channel: &Channel, watcher: i32) -> Option<ExitStatus> {
     let pass_on_signals = || {
         while let Some((signal, sender)) = signals.pop() {
-            // SIGCONT from the watcher, or SIGPIPE from a write to it after its end.
+            // Do not pass on Tripod's own signals: SIGCONT from the watcher, or SIGPIPE from a write to the watcher
+            // after it has ended.
             let is_own = [watcher, own_id()].contains(&sender);
             if signal != SIGCHLD && !is_own {
                 channel.send(Message::Received(signal));
@@ -68,7 +69,8 @@ fn relay(signals: &SignalQueue, channel: &Channel, watcher: i32) -> Option<ExitS
         match channel.receive()? {
             Message::Stopped(signal) => {
                 ending::raise_default(signal);
-                // SIGCONT goes first, or the watcher would stop this process again for a command that is still stopped.
+                // Pass SIGCONT on before answering. Otherwise the watcher would see a command that is still stopped,
+                // and stop this process again.
                 pass_on_signals();
                 channel.send(Message::Continued);
             }

@@ -1,13 +1,15 @@
 //! Runners, such as `npx` and `uv run`: tools whose arguments name another program.
 //!
-//! That program is usually a build or a test. But runners also start applications: agents, their servers, and shells. Shared as
-//! one command, an agent would be paused or killed for the memory of its builds, and they would not wait for each other.
+//! That program is usually a build or a test. But runners also start applications: agents, their servers, and shells.
+//! If an agent ran as one shared command, it would be paused or killed for the memory of its builds, and those builds
+//! would not wait for each other.
 
 use std::env;
 use std::ffi::OsString;
 use std::path::Path;
 
-/// Agents and their like, which a project may also have among its dependencies.
+/// Coding agents and similar applications. They count as applications even if the project has them among its
+/// dependencies.
 const AGENTS: [&str; 10] = [
     "aider",
     "claude",
@@ -54,11 +56,11 @@ enum Source {
     NodePackage,
     /// Always outside the project.
     Tool,
-    /// In a file, as the interpreter in its `#!` line.
+    /// The program is a script file, and the runner is the interpreter in its `#!` line.
     Script,
 }
 
-/// What a runner is asked to run.
+/// The program that a runner is asked to run.
 #[derive(Debug)]
 struct Target<'a> {
     source: Source,
@@ -128,7 +130,7 @@ pub(super) fn name_of(program: &str) -> &str {
     program.rsplit('/').next().unwrap_or(program)
 }
 
-/// `@scope/name` for `@scope/name@1.2`.
+/// Removes the version from a package name: `@scope/name@1.2` becomes `@scope/name`.
 fn without_version(package: &str) -> &str {
     package.rfind('@').filter(|at| *at > 0).map_or(package, |at| &package[..at])
 }

@@ -23,7 +23,7 @@ use tripod_text::units::DurationError;
 pub(super) mod inspect;
 
 /// The tools that get a shim unless others are named. Python gets none: scripts and services store the path of their
-/// interpreter, and with another `PATH` that of a shim would silently lead to another Python.
+/// interpreter, and under another `PATH` the stored path of a shim would silently lead to another Python.
 const TOOLS: [&str; 17] = [
     "bun", "bunx", "cargo", "cmake", "ctest", "go", "gradle", "make", "mvn", "ninja", "npm", "npx",
     "pnpm", "pytest", "tox", "uv", "yarn",
@@ -32,9 +32,9 @@ const TOOLS: [&str; 17] = [
 const MARK: &str = "# Written by `tripod share install`.";
 /// The argument in the first line of a shim, which `=TIME` of `--max-wait` may follow.
 const SCRIPT_OPTION: &str = "--shim-script";
-/// Linux before 5.1 cuts the first line of a script off here.
+/// Linux before 5.1 truncates the `#!` line of a script at this length.
 const FIRST_LINE_BYTES_MAX: usize = 127;
-/// How the shims begin that users have written by the guide of earlier versions.
+/// The beginnings of the shims that users wrote by hand, following the guide of earlier versions.
 const EARLIER_HEADS: [&str; 2] = [
     "#!/bin/sh\nexec tripod share --max-wait 10m -- \"",
     "#!/bin/sh\nexec tripod-share --max-wait 10m -- \"",
@@ -168,8 +168,9 @@ pub(super) fn uninstall(args: &UninstallArgs) -> VerbResult {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The program that the shim of `tool` stands for: the next one in `PATH`. That may lead back to the shim, if other programs
-/// keep its directory in `PATH`. Since a tool may also restart itself, a script gets two tries before the program after it is chosen.
+/// Finds the real program for the shim of `tool`: the next match in `PATH`. That program may be a wrapper that calls
+/// the shim again, if the shim's directory is still in its `PATH`. A tool may also just restart itself, so a script is
+/// tried twice before the next match is chosen.
 pub(super) fn find_tool(tool: &OsStr, repeats: &Repeats) -> Option<PathBuf> {
     let mut found = in_path(tool).map(|path| (is_shim(&path), path));
     let before: Vec<_> = found.by_ref().take_while(|(is_shim, _)| !is_shim).collect();
@@ -183,17 +184,18 @@ pub(super) fn find_tool(tool: &OsStr, repeats: &Repeats) -> Option<PathBuf> {
     Some(chosen)
 }
 
-/// How a command sees itself and its `PATH`.
+/// The `argv[0]` and the `PATH` with which a command is started.
 #[derive(Debug, Default, Clone)]
 pub(super) struct Surroundings {
-    /// Its `argv[0]`, if that is not its path.
+    /// The command's `argv[0]`, if that differs from its path.
     pub(super) name: Option<OsString>,
     path: Option<OsString>,
 }
 
 impl Surroundings {
-    /// The tool of a shim runs as if there were no shims: they are not in its `PATH`, and it is called by its name. So a
-    /// wrapper such as ccache finds the next tool, and `$(MAKE)` is `make`. What it starts is a part of it anyway.
+    /// The tool of a shim runs as if there were no shims: they are not in its `PATH`, and it is called by its name. So
+    /// a wrapper such as ccache finds the next tool, and `$(MAKE)` is `make`. The programs that the tool starts need no
+    /// shims, since they count as part of its command.
     pub(super) fn of_tool(name: &OsStr, program: &Path) -> Self {
         let path = path_without_shims(|folder| is_shim(&folder.join(name)));
         // A program that looks for itself in `PATH`, as gcc does, must not find a shim.
@@ -203,7 +205,8 @@ impl Surroundings {
         Self { name: finds_itself.then(|| name.to_owned()), path }
     }
 
-    /// CMake stores the path of make or ninja in the build directory, which would break when the shims are removed.
+    /// The surroundings of a program that was not called through a shim. Only CMake gets a `PATH` without shims: it
+    /// stores the path of make or ninja in the build directory, which would break when the shims are removed.
     pub(super) fn of_program(program: &OsStr) -> Self {
         let is_cmake = Path::new(program).file_name().is_some_and(|name| name == "cmake");
         Self { name: None, path: is_cmake.then(|| path_without_shims(|_| true)).flatten() }
@@ -214,7 +217,7 @@ impl Surroundings {
     }
 }
 
-/// `PATH` without those of the `suspected` directories that have nothing but shims.
+/// `PATH` without the directories that are `suspected` and contain only shims.
 fn path_without_shims(suspected: impl Fn(&Path) -> bool) -> Option<OsString> {
     let has_only_shims = |folder: &PathBuf| {
         let mut programs = programs_in(folder).peekable();
@@ -233,7 +236,8 @@ pub(super) fn are_tools(words: &[OsString]) -> bool {
     !words.is_empty() && words.iter().all(is_tool)
 }
 
-/// If the kernel has started this program as the interpreter of a shim, turns its `arguments` into the usual ones.
+/// If the kernel has started this program as the interpreter of a shim, rewrites `arguments` as
+/// `--shim [--max-wait=TIME] -- TOOL ...`.
 pub(super) fn expand_script_call(arguments: &mut Vec<OsString>) {
     let [option, script, ..] = &arguments[..] else { return };
     let Some(rest) = option.to_str().and_then(|option| option.strip_prefix(SCRIPT_OPTION)) else {
@@ -251,7 +255,8 @@ pub(super) fn in_path(name: &OsStr) -> impl Iterator<Item = PathBuf> {
 
 fn find_in<'a>(path: &OsStr, name: &'a OsStr) -> impl Iterator<Item = PathBuf> + use<'a> {
     let folders: Vec<PathBuf> = env::split_paths(path).collect();
-    // An empty entry is the working directory, and a path without a slash would be looked up again.
+    // An empty entry of `PATH` means the working directory. Begin with `./`, because a path without a slash would be
+    // looked up in `PATH` again.
     let paths = folders.into_iter().map(move |folder| Path::new(".").join(folder).join(name));
     paths.filter(|path| is_program(path))
 }
@@ -273,7 +278,8 @@ fn is_compiler(tool: &str) -> bool {
     name.rsplit('-').next().is_some_and(|name| NAMES.contains(&name))
 }
 
-/// How often the same command has already come back to `share`: in this process, or for a shim also in its ancestors.
+/// How often the same command has already called `share` again: in this process, or for a shim also in its ancestors.
+/// It detects endless loops.
 #[derive(Debug)]
 pub(super) struct Repeats {
     /// A hash of the process ID, the directory and the words.
@@ -295,7 +301,7 @@ impl Repeats {
         Self { key, count: count.unwrap_or(0) }
     }
 
-    /// The variable for the program that replaces this process.
+    /// The environment variable that passes the count, plus one, to the program that replaces this process.
     pub(super) fn variable(&self) -> (OsString, OsString) {
         (Self::VARIABLE.into(), format!("{:x}:{}", self.key, self.count + 1).into())
     }
@@ -370,7 +376,8 @@ fn lasting_path(program: &Path) -> PathBuf {
         .unwrap_or_else(|| program.to_owned())
 }
 
-/// Replaces the file as a whole, because a shell may be reading it. An empty script would succeed without running its tool.
+/// Replaces the file as a whole, because a shell may be reading it. The contents are synced, because an empty script
+/// after a power failure would succeed without running its tool.
 fn write_script(path: &Path, script: &[u8]) -> io::Result<()> {
     replace_file(path, 0o755, Durability::OldOrNew, |file| file.write_all(script))
 }

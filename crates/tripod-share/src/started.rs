@@ -1,4 +1,4 @@
-//! A started command, and who keeps it from running: the ledger, the user or the terminal.
+//! A started command, and the reasons that can keep it from running: the ledger, the user or the terminal.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -23,10 +23,10 @@ pub(super) struct StartedCommand {
     pub(super) pid: i32,
     pub(super) tree: Tree,
     pub(super) account: Single,
-    /// Whether the last turn has found it to be a runaway.
+    /// Whether the last turn has found the command to be a runaway, which is about to take the machine's last memory.
     pub(super) seemed_runaway: bool,
     pub(super) daemons: Daemons,
-    /// The most that it has used together with the daemons that work for it.
+    /// The peak memory of the command together with the daemons that work for it.
     joint_peak_bytes: u64,
     pub(super) jobserver: Option<Jobserver>,
     terminal: Option<JobTerminal>,
@@ -36,12 +36,13 @@ pub(super) struct StartedCommand {
     guard: Option<PauseGuard>,
     /// Since when the user has stopped the command.
     pub(super) suspended: Option<Instant>,
-    /// How long the command was stopped for either reason.
+    /// How long the command was paused by the ledger or stopped by the user, in total.
     stopped_for: Duration,
     /// When the command was asked to end.
     pub(super) signalled: Option<Instant>,
     shared_pages: SharedPageCounter,
-    /// For a command without a control group. It is opened at the first measurement, which a short command never has.
+    /// Detects OOM kills for a command without a control group. The counter is opened at the first measurement, which a
+    /// short command never has.
     kernel_kills: Option<KillCounter>,
 }
 
@@ -73,7 +74,7 @@ impl StartedCommand {
         }
     }
 
-    /// Measures the command, and returns what it uses together with the daemons that work for it.
+    /// Measures the command, and returns the memory that it uses together with the daemons that work for it.
     ///
     /// # Errors
     /// If the system lacks a resource.
@@ -91,7 +92,7 @@ impl StartedCommand {
         Ok(used_bytes)
     }
 
-    /// The most that the ended command has needed.
+    /// The peak memory of the ended command.
     pub(super) fn peak_bytes(&self) -> u64 {
         self.tree.peak_bytes(reaper::largest_child_bytes()).max(self.joint_peak_bytes)
     }
@@ -101,8 +102,9 @@ impl StartedCommand {
         (self.paused.unwrap_or_else(Instant::now) - self.started).saturating_sub(self.stopped_for)
     }
 
-    /// Lets the kernel hold the command to its part of the `room_bytes` that the rule gives it, until the next turn
-    /// decides. It is held only for a senior command, and killed only if it may run again.
+    /// Sets kernel limits that hold the command to its part of `room_bytes`, the room that the rule gives it, until the
+    /// next turn. Limits apply only while a command with higher seniority is running. The kernel may kill the command
+    /// only if the command may run again.
     pub(super) fn limit_by_kernel(&mut self, ledger: &LedgerView, entry: &Entry, room_bytes: u64) {
         let has_senior = ledger.holders().any(|other| other.seniority() < entry.seniority());
         let growing = ledger.holders().filter(|other| other.is_growing && other.id() != entry.id());
@@ -129,7 +131,7 @@ impl StartedCommand {
 
     /// Kills the command without its daemons, and waits until it has ended.
     pub(super) fn kill(mut self) {
-        // The limit is for processes in an uninterruptible sleep.
+        // Give up after about five seconds, since a process in an uninterruptible sleep cannot be killed.
         for _ in 0..5000 {
             self.tree.kill();
             if !self.tree.has_processes_to_kill() {
@@ -142,7 +144,7 @@ impl StartedCommand {
     /// Kills the command for good, and its daemons too if they have most of its memory.
     pub(super) fn kill_for_memory(&mut self) {
         let used_bytes = self.tree.confirmed_bytes();
-        // The search for all processes takes time, in which the command must not grow.
+        // Pause first: the search for all processes takes time, and the command must not grow meanwhile.
         self.tree.pause(Instant::now());
         self.paused = None;
         table::kill_all_but_daemons(Some(self.pid));
@@ -157,7 +159,8 @@ impl StartedCommand {
         self.paused.is_some()
     }
 
-    /// Pauses the command, again at each turn, since `fg` continues it. Returns whether the pause begins now.
+    /// Pauses the command. Call it again at each turn, since `fg` continues the command. Returns whether the pause
+    /// begins now.
     pub(super) fn pause(&mut self) -> bool {
         let now = Instant::now();
         let begins = self.paused.is_none();
@@ -172,7 +175,7 @@ impl StartedCommand {
         begins
     }
 
-    /// Lets the command go on, unless the user has stopped it. Returns the length of the pause if that ends now.
+    /// Resumes the command, unless the user has stopped it. Returns the length of the pause if a pause ends now.
     pub(super) fn resume(&mut self) -> Option<Duration> {
         if self.suspended.is_none() {
             self.tree.resume(Instant::now());

@@ -9,7 +9,7 @@ use tripod_machine::rules::{Entry, LedgerView, WaitCause};
 use super::COMMAND;
 use super::notice::Notices;
 
-/// Why the command has no share. The user has been told.
+/// Why the command was not admitted. The reason has already been printed.
 #[derive(Debug)]
 pub(super) enum NotAdmitted {
     GaveUp,
@@ -21,9 +21,9 @@ pub(super) enum NotAdmitted {
 pub(super) enum Need {
     Given,
     Learned,
-    /// It was learned from a run that a signal has ended.
+    /// The size was learned from a run that a signal has ended.
     CutShort,
-    /// It is that of a command with other arguments, or 0.
+    /// The size comes from a command with other arguments, or is 0.
     #[default]
     Guessed,
 }
@@ -33,7 +33,7 @@ impl Need {
     fn can_do_without(self, ledger: &LedgerView, entry: &Entry) -> bool {
         let is_optional = match self {
             Self::Given => false,
-            // That was a runaway, and this run may try its mend.
+            // The earlier run was a runaway. This run may be testing a fix, so it should not wait for the whole budget.
             Self::CutShort if entry.need_bytes > entry.budget_bytes => true,
             Self::Learned | Self::CutShort => entry.need_bytes <= ledger.allowance_bytes(entry),
             Self::Guessed => true,
@@ -48,12 +48,12 @@ impl Need {
     }
 }
 
-/// What is left of `--max-wait`.
+/// Tracks how much of `--max-wait` is left.
 #[derive(Debug)]
 pub(super) struct Patience {
     max_wait: Duration,
     waited: Duration,
-    /// Since when the command is held up, as far as that is not yet in `waited`.
+    /// The start of the waiting time that has not been added to `waited` yet; `None` while the command runs.
     since: Option<Instant>,
 }
 
@@ -62,7 +62,7 @@ impl Patience {
         Self { max_wait: max_wait.unwrap_or(Duration::MAX), waited: Duration::ZERO, since: None }
     }
 
-    /// Records whether the command waits or is paused from `now` on. If so, returns for how long it still may.
+    /// Records whether the command waits or is paused from `now` on. If so, returns how much of `--max-wait` is left.
     pub(super) fn count(&mut self, is_held_up: bool, now: Instant) -> Option<Duration> {
         self.waited += self.since.map_or(Duration::ZERO, |since| now - since);
         self.since = is_held_up.then_some(now);
@@ -104,7 +104,8 @@ pub(super) fn until_admitted(
         if left.is_zero() {
             let reason = Reason::of_member(&ledger, member.id());
             if reason.as_ref().is_some_and(|reason| reason.obstacle == WaitCause::Processors) {
-                // Without its turn on the processors, a command is only slower.
+                // Do not give up only for lack of processors: start anyway, since the command then merely runs more
+                // slowly.
                 member.entry_mut(COMMAND).expect("it waits").load = 0;
                 continue;
             }

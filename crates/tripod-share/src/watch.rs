@@ -1,7 +1,8 @@
-//! The watcher: starts the command, measures it, takes its turns in the ledger, and does what that decides.
+//! The watcher: starts the command, measures it, takes its turns in the ledger, and carries out the decisions.
 //!
-//! It blocks all signals, so it goes on while the job is stopped by Ctrl-Z. It is a child subreaper, so processes that
-//! lose their parent still count. Those that outlive the command are left alone, as they would be without Tripod.
+//! It blocks all signals, so it keeps running while the job is stopped by Ctrl-Z. It is a child subreaper, so processes
+//! that lose their parent still count. Processes that outlive the command are left alone, as they would be without
+//! Tripod.
 
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
@@ -31,7 +32,7 @@ mod turn;
 
 /// The signals that ask a command to end.
 const ENDING: [i32; 4] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM];
-/// How long to wait for a signal to the group that may follow one to the proxy.
+/// After a signal to the proxy, how long to wait for the same signal to arrive for the whole group.
 const FOLLOWS_WITHIN: Duration = Duration::from_millis(50);
 
 struct Watcher {
@@ -55,7 +56,7 @@ struct Watcher {
     killed_bytes: u64,
 }
 
-/// Whether the command is expected to be over before anybody measures it, and has nothing to wait for.
+/// Whether the command is expected to be over before its first measurement, and has nothing to wait for.
 pub(super) fn ends_before_first_turn(entry: &Entry) -> bool {
     entry.expected.is_some_and(|time| time < TURN_EVERY_MIN)
         && entry.need_bytes <= tuning::NEGLIGIBLE_BYTES
@@ -71,7 +72,8 @@ pub(super) fn run(
     proxy: i32,
 ) {
     let _ = supervisor::become_subreaper();
-    // So `pkill` finds this process only with the command, as a signal to the whole group does.
+    // Name this process after the command. `pkill` then matches it only together with the command, like a signal to the
+    // whole group.
     tripod_os::exec::set_own_title(c"(budget)", &invocation.words);
     if let Some(least) = processors::niceness(invocation.entry.priority) {
         tripod_os::exec::raise_niceness(least);
@@ -182,7 +184,7 @@ impl Watcher {
             Some(Message::Received(signal)) => return self.pass_on(signal),
             Some(_) => self.is_proxy_stopped = false,
             None => {
-                // The proxy was killed, which was meant for the command.
+                // The proxy was killed. The signal was meant for the command, so kill the command too.
                 table::kill_all_but_daemons(self.started.as_ref().map(|it| it.pid));
                 self.is_proxy_stopped = false;
                 return Some(ExitStatus::Signal(SIGKILL));
@@ -250,8 +252,8 @@ impl Watcher {
             match event {
                 ChildEvent::Stopped { signal: SIGSTOP } if started.is_paused() => {}
                 ChildEvent::Stopped { signal } => {
-                    // If the command was stopped before, it has run since, as after `bg`. The kernel has then
-                    // replaced the report of that with this one.
+                    // If the command was stopped before, it has run since, as after `bg`. The kernel has then replaced
+                    // the report of that continuation with the report of this stop.
                     started.end_suspension();
                     let wants_terminal = [SIGTTIN, SIGTTOU].contains(&signal);
                     if !(wants_terminal && started.lend_terminal()) {

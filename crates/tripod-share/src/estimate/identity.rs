@@ -1,4 +1,5 @@
-//! What makes commands similar: the repository, the place in it, the program with its verb, and the other words.
+//! The identity by which similar commands are found: the repository, the place in it, the program with its verb, and
+//! the other words.
 
 use std::ffi::OsString;
 use std::fs;
@@ -8,7 +9,7 @@ use crate::runner::name_of;
 
 /// Programs whose first argument only selects a part of the same work.
 const WITHOUT_VERBS: [&str; 6] = ["ctest", "jest", "mypy", "py.test", "pytest", "rspec"];
-/// Verbs that are followed by the name of what they run.
+/// Verbs that are followed by the name of the script or program to run.
 const RUNNING_VERBS: [&str; 4] = ["exec", "run", "run-script", "x"];
 
 /// Hashes of a command, from the most general to the most specific.
@@ -75,8 +76,8 @@ pub(crate) fn is_query(words: &[OsString]) -> bool {
     )
 }
 
-/// Such as `cargo test`, `npm run build`, `python3 train.py` or `sh` with its script. Options, numbers and assignments are
-/// no verbs.
+/// The program and its verb, such as `cargo test`, `npm run build`, `python3 train.py` or `sh` with its script.
+/// Options, numbers and assignments do not count as verbs.
 fn program_and_verb(words: &[String]) -> Vec<&str> {
     let is_operand = |word: &&str| {
         let is_setting = word.contains('=') && !word.contains(' ');

@@ -1,8 +1,8 @@
 //! The files of earlier runs. All runs of a project are in one file, so a start reads only one.
 //!
 //! `~/.local/share/tripod/learned-share/NN.runs` has the runs of the projects whose hash is `NN` modulo 64: the bytes
-//! `TRIPODR1`, up to 1024 runs with the oldest first, and a CRC-32C of all that. A damaged file counts as empty. Numbers
-//! are little-endian, and a run is nine of 64 bits:
+//! `TRIPODR1`, up to 1024 runs with the oldest first, and a CRC-32C of all that. A damaged file counts as empty.
+//! Numbers are little-endian, and a run consists of nine 64-bit fields:
 //!
 //! | field | content |
 //! |---|---|
@@ -10,7 +10,8 @@
 //! | 5 | 0 for a complete run, 1 for a killed one, 2 for a mark of `forget` |
 //! | 6 to 9 | the end since 1970, the duration, the peak in bytes, and the processor time; times are in milliseconds |
 //!
-//! The files `NN` are those of `bb1ed0f`. They count for a command that has neither a run nor a mark here.
+//! The files named only `NN` have an older format, without single runs. They are used for a command that has neither a
+//! run nor a mark in the `.runs` file.
 
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -27,16 +28,17 @@ use super::identity::Identity;
 const MAGIC: &[u8; 8] = b"TRIPODR1";
 const FILES: u64 = 64;
 const FIELDS: usize = 9;
-/// How many runs are kept of one command in one directory, and how many in a file.
+/// How many runs are kept of one command in one directory. `RUNS_MAX` limits the runs in a whole file.
 const RUNS_OF_COMMAND_MAX: usize = 32;
 const RUNS_MAX: usize = 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outcome {
     Complete = 0,
-    /// The run might have needed more.
+    /// The run was ended early, so it might have needed more memory.
     Killed = 1,
-    /// No run, but the mark of `tripod share forget`. It hides what an earlier version has learned.
+    /// Not a run, but a mark that `tripod share forget` has left. It hides the estimates in the files of the older
+    /// format.
     Forgotten = 2,
 }
 
@@ -44,11 +46,11 @@ pub(super) enum Outcome {
 pub(super) struct Run {
     pub(super) identity: Identity,
     pub(super) outcome: Outcome,
-    /// Since 1970.
+    /// When the run ended, as the time since 1970.
     pub(super) ended: Duration,
     pub(super) ran: Duration,
     pub(super) peak_bytes: u64,
-    /// Zero if it was not measured.
+    /// The processor time of the run; zero if it was not measured.
     pub(super) processor_time: Duration,
 }
 
@@ -73,12 +75,12 @@ impl RunFile {
         Some(Self(folder()?.join(format!("{:02}.runs", identity.project % FILES))))
     }
 
-    /// The oldest run comes first. A damaged file counts as empty.
+    /// Reads the runs, oldest first. A damaged file counts as empty.
     pub(super) fn read(&self) -> Vec<Run> {
         fs::read(&self.0).ok().and_then(|bytes| decode(&bytes)).unwrap_or_default()
     }
 
-    /// Changes the runs, and drops the oldest if there are too many. Callers take turns.
+    /// Changes the runs, and drops the oldest if there are too many. A lock file keeps concurrent callers apart.
     pub(super) fn update(&self, change: impl FnOnce(&mut Vec<Run>)) -> io::Result<()> {
         private::create_folders(self.0.parent().unwrap_or(&self.0))?;
         let lock = private::open_own(

@@ -1,4 +1,5 @@
-//! The limit of jobs that cargo has from its variable and its configuration. With a jobserver, cargo ignores it.
+//! Reads cargo's limit of jobs from its variable and its configuration files. Cargo ignores that limit when it has a
+//! jobserver.
 
 use std::env;
 use std::num::NonZeroUsize;
@@ -12,7 +13,7 @@ use tripod_text::text_file;
 pub(super) const JOBS_VARIABLE: &str = "CARGO_BUILD_JOBS";
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// The texts of the files that cargo reads in the working directory, the one that counts most first.
+/// The texts of the configuration files that cargo would read in the working directory, in order of precedence.
 #[derive(Debug)]
 pub(super) struct Configuration(Vec<String>);
 
@@ -28,7 +29,7 @@ impl Configuration {
         Self(texts.collect())
     }
 
-    /// The limit that the user has set. One that cannot be understood counts as one job.
+    /// The limit that the user has set. A value that cannot be parsed counts as one job.
     pub(super) fn jobs(&self) -> Option<NonZeroUsize> {
         let text = env::var(JOBS_VARIABLE).ok().or_else(|| self.get(&["build", "jobs"]))?;
         let processors = capacity::processors();

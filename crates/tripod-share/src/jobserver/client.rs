@@ -2,7 +2,8 @@
 //!
 //! All programs below a command see its jobserver, and no form suits all: make before 4.4 fails on a named pipe, Python
 //! and Node close descriptors, and a Makefile that was never run in parallel may fail if it is. So only make and cargo
-//! get one, where they would create one themselves, and in the same form. The programs below see what they always see.
+//! get a jobserver, and only where they would create one themselves, in the same form. The programs below them then see
+//! no difference.
 
 use std::env;
 use std::ffi::OsString;
@@ -30,12 +31,12 @@ pub(super) enum Tool {
 }
 
 impl Tool {
-    /// The tool that `words` run, if each `-j` before `--` is its own.
+    /// The tool that `words` run; `None` unless each `-j` before `--` is sure to be that tool's number of jobs.
     pub(super) fn of(words: &[OsString]) -> Option<Self> {
         let builds = |verb: &str| CARGO_BUILDS.contains(&verb) || CARGO_TESTS.contains(&verb);
         match Path::new(words.first()?).file_name()?.to_str()? {
             "make" | "gmake" => Some(Self::Make),
-            // The tools of ninja have options of their own.
+            // The subtools of ninja (`-t`) have options of their own.
             "ninja" => {
                 words.iter().all(|word| !word.as_bytes().starts_with(b"-t")).then_some(Self::Ninja)
             }
@@ -44,7 +45,8 @@ impl Tool {
         }
     }
 
-    /// The words without the number of jobs, and that number. `None` if it may be there in an unknown form.
+    /// Splits the number of jobs off the command line, and returns the remaining words and the number. `None` if the
+    /// line may contain a number of jobs in an unknown form.
     pub(super) fn split_jobs(
         self,
         words: &[OsString],
@@ -55,12 +57,12 @@ impl Tool {
     }
 }
 
-/// How a client is told of its jobserver.
+/// The form in which the jobserver is passed to a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Form {
     MakeWithPath,
     MakeWithDescriptors,
-    /// Before 4.2, such as the 3.81 of macOS.
+    /// GNU make before 4.2, such as version 3.81 on macOS.
     OldMake,
     Cargo,
 }
@@ -73,12 +75,13 @@ pub(super) struct Client {
     pub(super) words: Vec<OsString>,
     /// The most jobs that it may run; at least two.
     pub(super) jobs: NonZeroUsize,
-    /// Whether the words or the caller have set that limit.
+    /// Whether the limit of `jobs` comes from the command line or from `tripod share -j`.
     is_given: bool,
 }
 
 impl Client {
-    /// `asked` is the limit of `tripod share -j`. Without any limit, cargo runs a job for each of the `processors`.
+    /// Returns the client for `words`, if the command can use a jobserver. `asked` is the limit of `tripod share -j`.
+    /// Without any limit, cargo runs a job for each of the `processors`.
     pub(super) fn of(
         words: &[OsString],
         asked: Option<NonZeroUsize>,
@@ -96,7 +99,7 @@ impl Client {
                     Some(limit(configuration.jobs()).unwrap_or_else(processors)).filter(several)?;
                 (jobs, is_plain_build(&words, &configuration).then_some(Form::Cargo)?)
             }
-            // It knows only the named pipe, and would pass that on to every make below it.
+            // Ninja supports only a named pipe, and would pass it on to every make below it, where old versions fail.
             Tool::Ninja => return None,
         };
         Some(Self { form, words, jobs, is_given: of_words.or(asked).is_some() })
@@ -107,7 +110,7 @@ impl Client {
         let (jobs, option) = match self.form {
             Form::Cargo => return self.variables_of_cargo(address),
             Form::MakeWithPath | Form::MakeWithDescriptors => (self.jobs, "--jobserver-auth"),
-            // With a number, it would leave the jobserver.
+            // If `-j` had a number, an old make would stop using the jobserver.
             Form::OldMake => (flags::UNLIMITED, "--jobserver-fds"),
         };
         vec![(MAKE_VARIABLE.into(), make_flags().with(jobs, Some(format!("{option}={address}"))))]
@@ -130,7 +133,7 @@ fn cargo_verb(words: &[OsString]) -> Option<&str> {
     words[1..].iter().find(|word| !matches!(word.as_bytes().first(), Some(b'+' | b'-')))?.to_str()
 }
 
-/// Whether cargo runs nothing but the build, and reads no configuration but this one.
+/// Whether cargo runs nothing but the build, and reads no configuration other than `configuration`.
 fn is_plain_build(words: &[OsString], configuration: &Configuration) -> bool {
     let words_text: Vec<_> = words.iter().map(|word| word.to_string_lossy()).collect();
     let has = |option: &str| words_text.iter().any(|word| word.starts_with(option));
@@ -186,7 +189,7 @@ fn makefile_sets_jobs(words: &[OsString]) -> bool {
     if names.is_empty() {
         names = vec!["GNUmakefile", "makefile", "Makefile"];
     }
-    // A pipe can be read only once.
+    // Read only regular files: if the Makefile is a pipe, reading it here would leave nothing for make.
     let files = names.into_iter().map(|name| directory.join(name)).filter(|path| path.is_file());
     files.filter_map(|path| std::fs::read(path).ok()).any(|bytes| {
         String::from_utf8_lossy(&bytes).lines().filter_map(|line| line.split_once('=')).any(

@@ -5,12 +5,12 @@ use std::num::NonZeroUsize;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-/// What `-j` without a number means to make.
+/// The number of jobs that stands for make's `-j` without a number.
 pub(super) const UNLIMITED: NonZeroUsize = NonZeroUsize::MAX;
 /// The short options of make that take no value.
 const MAKE_SWITCHES: &str = "BdeikLnpqrRsStw";
 
-/// Whether `flags` name a jobserver, other than a pipe that is gone with the command that had it.
+/// Whether `flags` name a jobserver. A named pipe that no longer exists does not count: its command has ended.
 pub(super) fn have_jobserver(flags: &OsStr) -> bool {
     let flags = flags.to_string_lossy();
     let mut named =
@@ -21,7 +21,7 @@ pub(super) fn have_jobserver(flags: &OsStr) -> bool {
     })
 }
 
-/// Whether all clients read `path` as it is.
+/// Whether `path` can be written in `MAKEFLAGS` without escaping, so that all clients read it correctly.
 pub(super) fn can_name(path: &Path) -> bool {
     path.to_str().is_some_and(|path| {
         !path.contains(|letter: char| letter.is_whitespace() || "\\$#".contains(letter))
@@ -31,7 +31,7 @@ pub(super) fn can_name(path: &Path) -> bool {
 /// The value of `MAKEFLAGS`, taken apart.
 #[derive(Debug)]
 pub(super) struct MakeFlags {
-    /// All but the number of jobs and an old jobserver.
+    /// All flags except for the number of jobs and the options of an earlier jobserver.
     words: Vec<OsString>,
     pub(super) jobs: Option<NonZeroUsize>,
 }

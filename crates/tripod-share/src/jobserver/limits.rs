@@ -1,4 +1,4 @@
-//! Fixed numbers of jobs and threads, for programs without a jobserver. They never raise what the user has set.
+//! Fixed numbers of jobs and threads, for programs without a jobserver. They never raise a limit that the user has set.
 
 use std::env;
 use std::ffi::OsString;
@@ -9,7 +9,7 @@ use super::client::{Tool, make_flags};
 use super::{MAKE_VARIABLE, Variables, is_inherited};
 
 const CMAKE_VARIABLE: &str = "CMAKE_BUILD_PARALLEL_LEVEL";
-/// The variables of programs that otherwise use all processors. OpenBLAS and MKL follow the one of OpenMP.
+/// The variables of programs that otherwise use all processors. OpenBLAS and MKL follow the variable of OpenMP.
 const THREAD_VARIABLES: [&str; 5] = [
     "GOMAXPROCS",
     "OMP_NUM_THREADS",

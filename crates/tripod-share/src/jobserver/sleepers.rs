@@ -3,11 +3,12 @@
 //! A job such as a server holds its token and uses no processor, and it may be waiting for a job that has no token yet. So
 //! a command gets extra tokens, which the ledger does not count, while it keeps fewer processors busy than it may.
 //!
-//! A job can also wait by spinning, as the ranks of MPI do. So make gets another token whenever no job has ended for long.
+//! A job can also wait by spinning, as the ranks of MPI do. So make gets another token whenever no job has ended for a
+//! long time.
 
 use std::time::{Duration, Instant, SystemTime};
 
-/// After this time without a token coming back, the jobs may be waiting for one that has not started.
+/// After this time without a token coming back, the jobs may be waiting for a job that has not started.
 const STALLED_AFTER: Duration = Duration::from_secs(20);
 const SAMPLE_EVERY: Duration = Duration::from_millis(90);
 /// A decision takes this many samples, and ignores the two highest.
@@ -18,12 +19,12 @@ pub(super) struct Sleepers {
     /// The numbers of busy threads since the last decision.
     samples: Vec<usize>,
     sampled: Option<Instant>,
-    /// When the pipe was last written, and when that was first seen.
+    /// The last modification time of the pipe, and when this process first saw that time.
     written: Option<(SystemTime, Instant)>,
 }
 
 impl Sleepers {
-    /// Whether the jobs stand still, given when the pipe was last `written`.
+    /// Whether no token has come back for `STALLED_AFTER`. `written` is the modification time of the pipe.
     pub(super) fn are_stalled(&mut self, now: Instant, written: SystemTime) -> bool {
         self.written.take_if(|(known, _)| *known != written);
         now >= self.written.get_or_insert((written, now)).1 + STALLED_AFTER
@@ -43,7 +44,8 @@ impl Sleepers {
     }
 }
 
-/// How many extra tokens a command should have, which has `extra` of them besides the `granted` jobs of the ledger.
+/// How many extra tokens a command should have. It now has `extra` extra tokens, the ledger has `granted` it this many
+/// jobs, and `busy` of its threads are busy.
 pub(super) fn extra_tokens(extra: u16, granted: u16, busy: u16) -> u16 {
     let extra = if busy == 0 { extra.saturating_mul(2) } else { extra };
     extra.saturating_add(granted).saturating_sub(busy)

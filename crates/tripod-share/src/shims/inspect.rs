@@ -13,9 +13,9 @@ use super::{Place, TOOLS, head_of, in_path, is_program, is_shim, programs_in};
 pub struct Shim {
     /// The directory of the shim.
     pub directory: PathBuf,
-    /// Its file name.
+    /// The file name of the shim, which is the name of its tool.
     pub tool: String,
-    /// Whether it works.
+    /// Whether the shim works.
     pub state: ShimState,
 }
 
@@ -28,7 +28,7 @@ pub enum ShimState {
     Broken(PathBuf),
     /// `PATH` lacks the directory of the shim.
     NotInPath,
-    /// This directory has the tool, and comes first in `PATH`.
+    /// This other directory has the tool, and comes before the shim in `PATH`.
     HiddenBy(PathBuf),
     /// `PATH` has only the shim.
     ToolMissing,
@@ -57,7 +57,8 @@ pub fn installed_shims() -> Vec<Shim> {
     shims
 }
 
-/// Shims have a directory of their own, so there is no need to read every program in `PATH`.
+/// Whether `folder` contains shims. It checks only one program and the usual tools: shims have a directory of their
+/// own, so there is no need to read every program in `PATH`.
 fn has_shims(folder: &Path) -> bool {
     let usual = TOOLS.iter().map(|tool| folder.join(tool));
     programs_in(folder).take(1).chain(usual).any(|file| is_shim(&file))

@@ -21,7 +21,7 @@ use crate::{COMMAND, EXIT_WAIT_TIMED_OUT, Invocation};
 pub(super) const TURN_EVERY_MIN: Duration = Duration::from_millis(10);
 const TURN_EVERY_MAX: Duration = Duration::from_millis(100);
 const TURN_WHILE_SHORT: Duration = Duration::from_millis(1);
-/// How often the ceiling follows the other programs of the machine.
+/// How often the ceiling is adjusted to the memory use of the machine's other programs.
 const RENEW_EVERY: Duration = Duration::from_millis(500);
 /// This many processes of the machine are expected to grow into the free budget at once.
 const GROWING_PROCESSES: u64 = 4;
@@ -52,7 +52,7 @@ impl Watcher {
             }
             Err(error) => tracing::warn!(%error, "cannot use the ledger"),
         }
-        // Nothing is known of the others, so nothing keeps the command paused.
+        // Without the ledger nothing is known about other commands, so there is no reason to keep this command paused.
         self.resume();
         None
     }
@@ -80,7 +80,7 @@ impl Watcher {
         }
     }
 
-    /// Asks the rule, and does what it decides. Returns how the command has ended if it fails to start again.
+    /// Asks the rule, and carries out its verdict. Returns how the command has ended if it fails to start again.
     fn apply_decisions(&mut self, ledger: &LedgerView) -> Option<ExitStatus> {
         let entry = *self.entry();
         let Some(started) = &mut self.started else {
@@ -107,11 +107,12 @@ impl Watcher {
         self.invocation.notices.check_budget(&entry, entry.used_bytes);
         let own = self.member.entry_mut(COMMAND).expect("the command has an entry until it ends");
         if own.need_bytes == 0 && own.used_bytes > ledger.allowance_bytes(own) {
-            // It has started without its reservation, and turns out to be no mere question.
+            // The command has started without its reservation, but turns out to need real memory. Ask for the
+            // reservation after all.
             own.need_bytes = self.invocation.entry.need_bytes;
         }
         if std::mem::replace(&mut own.state, verdict.state()) != own.state {
-            // The other callers have to know at once.
+            // Take the next turn at once, so that the other members of the ledger see the new state.
             self.turn_due = Instant::now();
         }
         match own.state {
@@ -142,7 +143,8 @@ impl Watcher {
         let is_runaway = ledger.is_short()
             && self.invocation.given_bytes.is_none_or(|bytes| entry.used_bytes > bytes)
             && Machine::read().is_some_and(|machine| ledger.is_runaway(&entry, machine));
-        // A turn reads the machine before the ledger, and the real runaway may have ended in between.
+        // Kill only if two turns in a row agree. A turn reads the machine's memory before the ledger, and the real
+        // runaway may have ended in between.
         let is_confirmed = std::mem::replace(&mut started.seemed_runaway, is_runaway) && is_runaway;
         is_confirmed.then(|| {
             if entry.used_bytes / 2 > started.tree.confirmed_bytes() {
@@ -156,8 +158,8 @@ impl Watcher {
         })
     }
 
-    /// Counts pauses, and waits to run again, for `--max-wait`. When that is used up, a waiting command gives up. A paused
-    /// one continues and is not paused again, because ending it would lose its work.
+    /// Counts pauses, and the time spent waiting to run again, against `--max-wait`. When that is used up, a waiting
+    /// command gives up. A paused command is resumed and not paused again, because ending it would lose its work.
     fn enforce_max_wait(&mut self, ledger: &LedgerView) -> Option<ExitStatus> {
         let is_paused =
             |started: &StartedCommand| started.is_paused() && started.suspended.is_none();
@@ -186,8 +188,8 @@ impl Watcher {
         self.invocation.notices.evicted(self.member.viewer(), ledger, entry);
     }
 
-    /// Says so if the system has killed the command for memory. Returns whether the command runs again, which it does
-    /// if the caller allows that and more memory can be reserved.
+    /// Prints a notice if the system has killed the command for memory. Returns whether the command runs again, which
+    /// it does if the caller allows that and more memory can be reserved.
     pub(super) fn reruns_after(&mut self, status: ExitStatus) -> bool {
         let entry = *self.entry();
         let Some(started) = &mut self.started else { return false };
