@@ -1,4 +1,5 @@
-//! How much a task adds to the memory of its process: what its hints say, or else the [peaks](Peaks) of its kind.
+//! Estimates how much memory a task adds to its process, from the task's hints, or else from the earlier [peaks](Peaks)
+//! of its kind.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
@@ -16,22 +17,24 @@ use tripod_text::units::parse_size;
 
 use crate::rules::Need;
 
-/// How many killed tasks to remember. Other workers may have finished them.
+/// How many killed tasks to remember. A limit is needed because other workers may finish such tasks, and their entries
+/// would then stay.
 const KILLED_MAX: usize = 10_000;
-/// A longer payload is the input itself, and a shorter one may name files.
+/// A payload above this size counts as the input itself. A shorter payload is searched for the names of input files.
 const SHORT_PAYLOAD_BYTES: usize = 4 << 10;
 const NAMED_FILES_MAX: usize = 8;
 
-/// What is known of a task before it runs.
+/// The facts about a task that are known before it runs.
 #[derive(Debug, Clone)]
 pub(crate) struct Traits {
     pub(crate) kind: String,
-    /// What it leaves in its process: the model that it names, or else whatever its kind loads.
+    /// The key for the memory that the task leaves loaded in its process: the model that the task names, or else its
+    /// kind.
     pub(crate) load: String,
     pub(crate) names_model: bool,
-    /// The size in its hint.
+    /// The memory that the task's hint asks for.
     pub(crate) given_bytes: Option<u64>,
-    /// `None` if these stand for any task of the kind.
+    /// The task's ID; `None` if these traits stand for any task of the kind.
     task: Option<u64>,
     features: Features,
     has_timeout: bool,
@@ -41,18 +44,18 @@ pub(crate) struct Traits {
 pub(crate) struct Estimates {
     program: Arc<str>,
     budget_bytes: u64,
-    /// It fits its lines when it is asked.
+    /// The learned peaks. They are in a `RefCell` because a query fits their regression lines lazily.
     peaks: RefCell<Peaks>,
     kinds: HashMap<String, KindOfTasks>,
-    /// How often each task was killed for memory, and how much it had then.
+    /// For each task ID, how often the task was killed for memory, and how much memory it had the last time.
     killed: BTreeMap<u64, (u32, u64)>,
 }
 
 #[derive(Debug)]
 struct KindOfTasks {
-    /// The next task is taken to be like the last.
+    /// The traits of the last task of this kind that has ended. The next task is assumed to be similar.
     usual: Traits,
-    /// The highest peak that is stored, also by releases that stored no other.
+    /// The highest stored peak of this kind. Earlier releases stored only this figure.
     record_bytes: Option<u64>,
 }
 
@@ -67,7 +70,7 @@ impl Estimates {
         }
     }
 
-    /// Begins with what earlier workers have learned about a kind.
+    /// Loads the estimates that earlier workers have stored for `kind`.
     pub(crate) fn recall(&mut self, kind: &str, learning: &Learning) {
         let record_bytes =
             learning.forecast(&self.name(kind), None).and_then(|it| it.memory_peak_bytes);
@@ -107,7 +110,7 @@ impl Estimates {
         traits
     }
 
-    /// Those of the next task of a kind that was [recalled](Self::recall).
+    /// The expected traits of the next task of `kind`; `None` unless the kind was [recalled](Self::recall).
     pub(crate) fn usual(&self, kind: &str) -> Option<&Traits> {
         Some(&self.kinds.get(kind)?.usual)
     }
@@ -117,7 +120,7 @@ impl Estimates {
         let (kills, had_bytes) = killed.copied().unwrap_or_default();
         let prior = self.prior(traits).after_kills(kills, had_bytes);
         let estimate = prior.known().map(|known| match prior {
-            // Such a task is killed instead of paused, so its margin has to be its own.
+            // A task with a timeout is killed instead of paused, so its own reservation has to include the margin.
             Prior::Similar(_) | Prior::Repeated(_) if traits.has_timeout && kills == 0 => {
                 Estimate::exactly(with_margin(known.claim_bytes, true))
             }
@@ -140,7 +143,7 @@ impl Estimates {
         }
         let mut peaks = self.peaks.borrow_mut();
         let kind = self.kinds.get(&traits.kind);
-        // A model that has never been loaded is taken to be like the last one.
+        // A model that has never been loaded is assumed to need as much as the last task of the kind.
         let learned = peaks.prior(traits.features).or_else(|| peaks.prior(kind?.usual.features));
         let record = kind.and_then(|kind| kind.record_bytes).map(Estimate::exactly);
         learned.or(record.map(Prior::Similar)).unwrap_or_default()
@@ -170,7 +173,7 @@ impl Estimates {
         })
     }
 
-    /// The peaks that later workers do not know yet.
+    /// Takes the peaks that have not been saved for later workers yet.
     pub(crate) fn take_unsaved(&mut self) -> Vec<Peak> {
         self.peaks.get_mut().take_unsaved()
     }

@@ -4,7 +4,7 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `worker` | the loop that joins the others |
+//! | `worker` | the loop that joins the other modules |
 //! | `rules` | decides which task fits into which process |
 //! | `estimates` | says what a task needs, by its hints and by the peaks of its kind |
 //! | `code` | notices a deploy |
@@ -41,13 +41,13 @@ pub struct Options {
     pub client: Client,
     /// The program and its arguments; not empty.
     pub words: Vec<OsString>,
-    /// What it gets besides the environment of this process.
+    /// The variables that the program gets in addition to the environment of this process.
     pub variables: Vec<(OsString, OsString)>,
     pub limits: Limits,
     pub ledger: ledger::Settings,
     /// Whether to use and update the estimates of earlier workers.
     pub remembers: bool,
-    /// How long tasks may go on after a signal.
+    /// How long tasks may keep running after a signal.
     pub drain: Duration,
     pub lease: Duration,
 }

@@ -1,7 +1,7 @@
 //! A process of the user's program, and the socket that is its standard input.
 //!
-//! Unlike a further descriptor, standard input passes through `npm`, `uv` and shell scripts. Standard output stays free
-//! for whatever the program prints.
+//! Unlike an additional descriptor, standard input passes through `npm`, `uv` and shell scripts. Standard output stays
+//! free for whatever the program prints.
 
 use std::io;
 use std::net::Shutdown;
@@ -35,7 +35,7 @@ pub(crate) enum ProcessEvent {
     Line(Result<Message, Failure>),
     /// Plain text from a process that crashes.
     LastWords(String),
-    /// It comes after all lines.
+    /// The process has ended. This event comes after all its lines.
     Ended {
         result: Result<Finished<Inherited>, NoResult>,
         has_read_all: bool,
@@ -49,7 +49,7 @@ pub(crate) struct Channel {
     unwritten: Arc<AtomicUsize>,
 }
 
-/// The output of a process goes straight to that of the worker.
+/// Lets a process write directly to the worker's standard output and standard error.
 #[derive(Debug)]
 pub(crate) struct Inherited;
 
@@ -74,7 +74,7 @@ impl Starter for Inherited {
 }
 
 impl Channel {
-    /// Starts a process with this reservation.
+    /// Starts a process with a reservation of `bytes`.
     pub(crate) fn open(
         runner: &mut Runner,
         options: &Options,
@@ -109,7 +109,8 @@ impl Channel {
                 read = &mut read => (ended.await, Ok(read)),
                 result = &mut ended => (result, tokio::time::timeout(LAST_LINES_WITHIN, read).await),
             };
-            // Linux resets a socket that is closed with unread data.
+            // A read error means that the process has not read all its input: Linux resets a socket that is closed with
+            // unread data.
             tell(ProcessEvent::Ended { result, has_read_all: !matches!(read, Ok(Err(_))) });
         });
         Ok(Self { socket, lines, unwritten })
@@ -120,12 +121,12 @@ impl Channel {
         let _ = self.lines.send(protocol::line(message));
     }
 
-    /// False if the process had gone before a line could reach it.
+    /// Whether all lines have been written to the socket. False if the process had gone before a line could reach it.
     pub(crate) fn has_written_all(&self) -> bool {
         self.unwritten.load(Ordering::Relaxed) == 0
     }
 
-    /// Lets the process read the end of its input. It can still write.
+    /// Closes the input of the process, so that it reads end-of-file. The process can still write.
     pub(crate) fn close(&self) {
         let _ = self.socket.shutdown(Shutdown::Write);
     }

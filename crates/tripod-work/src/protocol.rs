@@ -9,7 +9,8 @@ use crate::code::Code;
 
 /// The variable that tells a program the version of the protocol.
 const VERSION: (&str, &str) = ("TRIPOD_WORK", "1");
-/// The fields of `ready` that were added since. Earlier workers refuse them.
+/// The variable that lists the fields of `ready` which were added after version 1. A program must check it, because
+/// earlier workers refuse those fields.
 const FIELDS: (&str, &str) = ("TRIPOD_WORK_FIELDS", "code,last_words");
 pub(crate) const VARIABLES: [(&str, &str); 2] = [VERSION, FIELDS];
 pub(crate) const LINE_BYTES_MAX: usize = tripod_api::limits::BODY_BYTES_MAX;
@@ -47,7 +48,7 @@ pub(crate) struct Ready {
     pub(crate) last_words: bool,
 }
 
-/// The tasks for which a process has code.
+/// The queues and the kinds of tasks that a process can handle.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Abilities {
     pub(crate) queues: BTreeSet<String>,
@@ -109,7 +110,8 @@ pub(crate) fn parse(line: &[u8]) -> Result<Option<Message>, Failure> {
     }
 }
 
-/// Writes a line. Payloads keep the line breaks of their authors, and some readers also break lines at those of Unicode.
+/// Serializes `value` as one line. Line breaks are removed or escaped: raw payloads may contain them, and some readers
+/// also split lines at Unicode line separators.
 pub(crate) fn line(value: &impl Serialize) -> String {
     let text = serde_json::to_string(value).expect("all keys are strings");
     let breaks = [

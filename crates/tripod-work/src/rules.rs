@@ -1,8 +1,9 @@
 //! Which task fits into which process, and which process has to go. No clock, lock or I/O.
 //!
-//! A process reserves what it uses, plus the need of its task. **Every task fits once no other runs**, with the whole
-//! budget and a fresh process if necessary. Smaller tasks overtake one that waits only while that does not delay it, or
-//! while older ones are in its way anyhow. So is a model that was loaded before, until its time slice ends.
+//! A process reserves the memory that it uses, plus the need of its task. **Every task fits once no other runs**, with
+//! the whole budget and a fresh process if necessary. Smaller tasks may overtake a waiting task only if that does not
+//! delay it, or while older tasks block it anyway. A model that was loaded earlier blocks it in the same way, until the
+//! model's time slice ends.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -10,21 +11,23 @@ use std::collections::HashMap;
 use tripod_machine::estimates::with_margin;
 use tripod_runner::{Limits, RESERVATION_BYTES_MIN, SMALL_BYTES};
 
-/// What a task adds to the memory of a fresh process.
+/// The memory that a task adds to a fresh process.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Need<'a> {
     pub(crate) kind: &'a str,
-    /// What it leaves in its process, as a key of [`Kept`].
+    /// The key in [`Kept`] for the memory that the task leaves in its process.
     pub(crate) load: &'a str,
-    /// Its expected size; `None` for an equal share of the budget.
+    /// The task's expected memory; `None` means an equal share of the budget.
     pub(crate) bytes: Option<u64>,
-    /// How much more it may plausibly need. The rule for commands keeps that room once, for the oldest.
+    /// How much more than `bytes` the task may plausibly need. The rule for commands keeps such room only once, for the
+    /// oldest command.
     pub(crate) spread_bytes: u64,
-    /// Whether it was killed for memory before.
+    /// Whether the task was killed for memory before.
     pub(crate) is_rerun: bool,
 }
 
-/// What the tasks of each kind or model have left in a process: a model that they have loaded, or a heap to use again.
+/// The memory that the tasks of each kind or model have left in a process, such as a loaded model or a heap that can be
+/// reused.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Kept(HashMap<String, Left>);
 
@@ -47,9 +50,11 @@ pub(crate) enum Phase {
 pub(crate) struct ProcessSnapshot<'a> {
     pub(crate) number: u64,
     pub(crate) phase: Phase,
-    /// The position of its latest task among all that have started; 0 if it has had none.
+    /// The sequence number of the process's latest task among all tasks that this worker has started; 0 if it has had
+    /// none.
     pub(crate) turn: u64,
-    /// That of the task that has loaded its model, while the process may not be stopped for another kind.
+    /// The sequence number of the task that loaded the process's model. It is set only during the model's time slice,
+    /// in which the process may not be stopped for another kind.
     pub(crate) loaded_turn: Option<u64>,
     pub(crate) used_bytes: u64,
     pub(crate) reserved_bytes: u64,
@@ -60,7 +65,7 @@ pub(crate) struct ProcessSnapshot<'a> {
 pub(crate) struct Pool<'a> {
     pub(crate) limits: Limits,
     pub(crate) processes: Vec<ProcessSnapshot<'a>>,
-    /// What a process uses before its first task.
+    /// The memory that a process uses before its first task.
     pub(crate) fresh_bytes: u64,
     /// Whether the machine's ledger lets only small tasks start.
     pub(crate) waits_for_machine: bool,
@@ -75,15 +80,16 @@ pub(crate) enum Placement {
         used_bytes: u64,
         reservation_bytes: u64,
     },
-    /// This process has no task, and has to make room first.
+    /// Stop the process with this number first, to make room. It has no task.
     Stop(u64),
-    /// A process that is ending is in the way.
+    /// The task can start once a process that is already ending has gone.
     AfterStop,
     NoProcess,
     NoMemory,
 }
 
-/// How much the reservations of so many `processes` can still grow. Several leave a sixteenth for unforeseen growth.
+/// How much more can be reserved when `processes` processes have reserved `reserved_bytes`. With more than one process,
+/// a sixteenth of the budget stays free for unforeseen growth.
 fn room_bytes(budget_bytes: u64, reserved_bytes: u64, processes: usize) -> u64 {
     let spare_bytes = if processes > 1 { budget_bytes / 16 } else { 0 };
     (budget_bytes - spare_bytes).saturating_sub(reserved_bytes)
@@ -95,12 +101,13 @@ pub(crate) fn equal_share_bytes(limits: Limits) -> u64 {
 }
 
 impl Kept {
-    /// The most that one task has left.
+    /// The most memory that one task with this `load` has left in the process.
     pub(crate) fn of(&self, load: &str) -> u64 {
         self.0.get(load).map_or(0, |left| left.most_bytes)
     }
 
-    /// What the first task has left, and so any task in a fresh process would. Later ones leave the heap of an outlier.
+    /// The memory that the first task with this `load` has left, which any such task would also leave in a fresh
+    /// process. Later tasks are ignored, since they only add the heap of an unusually large task.
     pub(crate) fn loaded_by_first(&self, load: &str) -> u64 {
         self.0.get(load).map_or(0, |left| left.by_first_bytes)
     }
@@ -120,7 +127,8 @@ impl Kept {
         }
     }
 
-    /// Whether a process that has grown by `grown_bytes` in all keeps more with each task, and enough to matter.
+    /// Whether the process seems to leak: its total growth, `grown_bytes`, is well above the memory that single tasks
+    /// have left.
     pub(crate) fn is_leak(&self, grown_bytes: u64, limits: Limits) -> bool {
         grown_bytes
             > 2 * self.0.values().map(|left| left.most_bytes).sum::<u64>()
@@ -143,7 +151,8 @@ impl Pool<'_> {
         let busy_bytes = self.reserved_bytes(|it| it.phase == Phase::Busy);
         let fits_fresh = self.fits(self.whole_bytes(need), busy_bytes);
         let idle = self.processes.iter().filter(|process| process.phase == Phase::Idle);
-        // The process that has worked last goes first, so that others stay idle and can end.
+        // Prefer the process that needs the least additional memory, then the one that worked last, so that others stay
+        // idle and can end.
         let best = idle.min_by_key(|it| (self.more_in(it, need), Reverse(it.turn)));
         let more_bytes = best.map_or(self.more_bytes(need), |it| self.more_in(it, need));
         if (self.is_braking && busy_bytes > 0)
@@ -181,7 +190,8 @@ impl Pool<'_> {
         spare.map_or(Placement::AfterStop, ProcessSnapshot::make_room)
     }
 
-    /// Whether a task may be leased while the `awaited` one has found no room since that turn.
+    /// Whether a task with this `need` may be leased. `awaited` is a task that has found no room, with the sequence
+    /// number at which it began to wait; the new task must not delay it.
     pub(crate) fn may_lease(&self, need: Need<'_>, awaited: Option<(Need<'_>, u64)>) -> bool {
         let may_overtake = |(awaited, turn): (Need<'_>, u64)| {
             let [awaited_bytes, own_bytes] = [awaited, need].map(|it| self.whole_bytes(it));
@@ -207,7 +217,8 @@ impl Pool<'_> {
         usize::try_from(room_bytes / self.more_bytes(need)).unwrap_or(usize::MAX)
     }
 
-    /// Whether to start a process, which takes `start_bytes`, for a task with this need. Their number at most doubles.
+    /// Whether to start a process, which takes `start_bytes`, for a task with this need. The number of processes at
+    /// most doubles in one step.
     pub(crate) fn wants_process(&self, need: Need<'_>, start_bytes: u64) -> bool {
         let starting = self.count(Phase::Starting);
         let more_bytes = self.more_bytes(need);
@@ -220,7 +231,7 @@ impl Pool<'_> {
             && self.fits(start_bytes.max(self.fresh_bytes + more_bytes), promised_bytes)
     }
 
-    /// What a fresh process and its task need together.
+    /// The memory that a fresh process and its task need together.
     pub(crate) fn whole_bytes(&self, need: Need<'_>) -> u64 {
         self.fresh_bytes + self.more_bytes(need)
     }
@@ -228,7 +239,8 @@ impl Pool<'_> {
     fn more_bytes(&self, need: Need<'_>) -> u64 {
         // A process reserves a little more than it uses.
         let share_bytes = equal_share_bytes(self.limits) - equal_share_bytes(self.limits) / 16;
-        // Large imports leave little of a share, and their tasks are rarely small.
+        // Large imports leave little of an equal share, but the tasks of such programs are rarely small. So guess at
+        // least the size of the imports, up to one share.
         let least_bytes =
             if self.fresh_bytes >= SMALL_BYTES { self.fresh_bytes.min(share_bytes) } else { 0 };
         let guess_bytes = share_bytes.saturating_sub(self.fresh_bytes).max(least_bytes);
@@ -241,7 +253,7 @@ impl Pool<'_> {
         if need.is_rerun {
             bytes
         } else {
-            // Even what a process has kept is not used again to the last page.
+            // Reserve at least a twentieth, because a task never reuses all the memory that its process has kept.
             bytes.saturating_sub(kept_bytes).max(bytes / 20).max(RESERVATION_BYTES_MIN)
         }
     }

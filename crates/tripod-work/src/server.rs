@@ -19,11 +19,11 @@ mod reports;
 
 /// A cancelled task is noticed within this time.
 const HEARTBEAT_EVERY_MAX: Duration = Duration::from_secs(1);
-/// Results share a request up to this size, which is the default limit of nginx.
+/// Results are batched into one request up to this size, which is the default limit of nginx.
 const BATCH_BYTES_MAX: usize = 1 << 20;
-/// What a claim takes besides its result.
+/// The size of a claim in a request, without its result.
 const CLAIM_BYTES: usize = 128;
-/// While this much of results waits, no more tasks are leased.
+/// While this many bytes of results wait to be sent, no more tasks are leased.
 const BACKLOG_BYTES_MAX: usize = 16 << 20;
 const REQUESTS_MAX: usize = 256;
 
@@ -41,11 +41,11 @@ pub(crate) enum ServerEvent {
     Leased(u64, Result<Vec<Lease>, QueueError>),
     /// The queues that run the tasks of a key one by one, if the server has answered.
     Ordered(Option<BTreeSet<String>>),
-    /// A lease with all its outcomes.
+    /// A lease, completed with the outcomes of the task's inputs and children.
     Fetched(Claim, Result<Box<Lease>, QueueError>),
     /// The answer to the heartbeat of a process.
     Saved(Claim, Reply),
-    /// These tasks have to stop.
+    /// The leases were renewed, except for these tasks, which have to stop.
     Renewed(Vec<Claim>),
     Completed(Vec<Claim>),
     Returned(Vec<Claim>),
@@ -57,15 +57,15 @@ pub(crate) struct Server {
     requests: Requests,
     reports: Reports,
     pending: JoinSet<ServerEvent>,
-    /// Since when each task and token is held. It stays until its report has arrived.
+    /// When each lease was received, by task and token. An entry stays until its report has reached the server.
     held: BTreeMap<(u64, u64), Instant>,
     completions: VecDeque<Completion>,
     backlog_bytes: usize,
     is_completing: bool,
-    /// How many requests return tasks that did not run.
+    /// How many requests that return tasks to their queues are in flight.
     returning: usize,
     heartbeat_every: Duration,
-    /// `None` while a heartbeat is on its way.
+    /// When the next heartbeat is due; `None` while one is in flight.
     heartbeat_due: Option<Instant>,
 }
 
@@ -90,7 +90,7 @@ impl Server {
         }
     }
 
-    /// Cancel-safe.
+    /// Waits for the next request to finish; `None` if there is none. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Option<ServerEvent> {
         let joined = self.pending.join_next().await?;
         let event = joined.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
@@ -120,12 +120,12 @@ impl Server {
         }
     }
 
-    /// How many tasks the server still takes for running here.
+    /// How many tasks the server still considers to be running on this worker.
     pub(crate) fn held(&self) -> usize {
         self.held.len()
     }
 
-    /// Whether reports keep up, and the returned tasks are in their queues again.
+    /// Whether more tasks may be leased: the reports keep up, and all returned tasks are back in their queues.
     pub(crate) fn may_lease(&self) -> bool {
         self.returning == 0
             && self.backlog_bytes < BACKLOG_BYTES_MAX
@@ -168,7 +168,7 @@ impl Server {
         self.release(claims, false);
     }
 
-    /// The same for tasks that have not started, so that they use up no rate either.
+    /// Returns tasks that have not started to their queues. They use up neither an attempt nor their rate limit.
     pub(crate) fn decline(&mut self, claims: Vec<Claim>) {
         self.release(claims, true);
     }

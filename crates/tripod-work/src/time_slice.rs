@@ -1,4 +1,4 @@
-//! How long a process may keep what it has loaded, while others need the room. No clock, lock or I/O.
+//! How long a process may keep its loaded model or imports while other tasks need the memory. No clock, lock or I/O.
 //!
 //! Without this, two models that do not fit together would be loaded again for nearly every task.
 
@@ -6,18 +6,18 @@ use std::time::{Duration, Instant};
 
 use tripod::Priority;
 
-/// What no task has used for so long makes way.
+/// Loaded memory that no task has used for this long may be given up for other tasks.
 pub(crate) const UNUSED_AFTER: Duration = Duration::from_secs(1);
-/// A slice is this many times as long as the loading, within these bounds.
+/// A slice lasts this many times as long as the loading took, but between `LENGTH_MIN` and `LENGTH_MAX`.
 const LOADS: u32 = 4;
 const LENGTH_MIN: Duration = Duration::from_secs(10);
 const LENGTH_MAX: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TimeSlice {
-    /// The position of the task with which it began, among all that have started.
+    /// The sequence number of the task with which the slice began, among all tasks that the worker has started.
     pub(crate) turn: u64,
-    /// That of its latest task.
+    /// The priority of the latest task that has used the slice.
     pub(crate) priority: Priority,
     pub(crate) length: Duration,
     used: Instant,
@@ -34,7 +34,7 @@ impl TimeSlice {
         (self.priority, self.used) = (priority, now);
     }
 
-    /// Ends the slice if a task with this priority is more urgent than its last one.
+    /// Ends the slice if a task with this priority is more urgent than the last task that used the slice.
     pub(crate) fn yield_to(&mut self, priority: Priority) {
         if priority > self.priority {
             self.end = self.used;

@@ -1,6 +1,8 @@
-//! The loop of a worker. After each event it stops what is overdue, starts what fits, and asks for more.
+//! The loop of a worker. After each event it stops overdue processes, starts the tasks that fit, and asks for more
+//! tasks.
 //!
-//! [`leasing`] decides what to ask for, [`tasks`] follows a task in its process, and [`processes`] starts and ends those.
+//! [`leasing`] decides which tasks to ask for, [`tasks`] follows a task in its process, and [`processes`] starts and
+//! ends the processes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::os::fd::OwnedFd;
@@ -40,18 +42,19 @@ struct Worker {
     server: Server,
     estimates: Estimates,
     saves: JoinSet<()>,
-    /// Those of the newest process; empty until one is ready.
+    /// The queues and kinds that the newest process can handle; empty until a process is ready.
     abilities: Abilities,
     processes: BTreeMap<u64, Process>,
     events: UnboundedSender<(u64, ProcessEvent)>,
     starts: Starts,
     leasing: Leasing,
-    /// The tasks that have not started.
+    /// The leased tasks that have not started.
     waiting: VecDeque<Waiting>,
     /// How many tasks have started.
     turn: u64,
     waits_for_machine: bool,
-    /// Since when the worker leases nothing more, and how long its tasks may go on.
+    /// Set once the worker is shutting down: when it stopped leasing, and how long its tasks may keep running from then
+    /// on.
     drain: Option<(Instant, Duration)>,
     error: Option<WorkError>,
 }
@@ -128,7 +131,7 @@ impl Worker {
         })
     }
 
-    /// Returns false when the worker is done.
+    /// Takes all steps that are due. Returns false when the worker is done.
     fn advance(&mut self, now: Instant) -> bool {
         self.waits_for_machine = self.runner.waits_for_machine() || self.runner.is_turn_of_others();
         self.stop_overdue(now);
@@ -149,11 +152,11 @@ impl Worker {
             );
             return false;
         }
-        // A request that is dropped may have leased a task, which would lose an attempt.
+        // Wait for open lease requests too. If one were dropped after leasing a task, that task would lose an attempt.
         !self.processes.is_empty() || self.server.held() > 0 || self.leasing.is_asking()
     }
 
-    /// Stores what was learned, for later workers.
+    /// Stores the learned estimates, for later workers.
     fn save_estimates(&mut self) {
         let unsaved = self.runner.learning().take_unsaved(self.estimates.take_unsaved());
         self.saves.spawn_blocking(|| {
@@ -190,10 +193,10 @@ impl Worker {
         }
     }
 
-    /// `None` means that the supervisor is dead.
+    /// Handles a signal from the supervisor. `None` means that the supervisor is dead.
     fn on_signal(&mut self, signal: Option<i32>) {
         match (signal, self.drain) {
-            // The supervisor suspends itself; this process has leases to renew.
+            // Ignore Ctrl-Z. The supervisor suspends itself, but this process has to keep renewing leases.
             (Some(SIGTSTP), _) => {}
             (Some(_), None) => self.begin_drain(),
             (_, Some((since, time))) => self.drain = Some((since, time.min(since.elapsed()))),

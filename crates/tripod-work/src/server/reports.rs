@@ -9,10 +9,10 @@ use tripod_api::{Claim, ProblemKind, Retry, TaskAnswer, TaskState};
 
 use crate::protocol::{Failure, Steps};
 
-/// The server keeps less of an error.
+/// Longer error texts are cut to this size before they are sent. The server stores even less.
 const ERROR_BYTES_MAX: usize = 128 << 10;
 
-/// What the server says to a claim.
+/// The server's answer to a report about one task.
 #[derive(Debug, Clone)]
 pub(crate) enum Reply {
     Accepted,
@@ -32,7 +32,8 @@ fn first_step(steps: &Steps) -> Option<&String> {
 }
 
 impl Reports {
-    /// Returns the tasks that have to stop. Without an answer all go on, since a cluster extends leases over an outage.
+    /// Renews leases, and returns the tasks that have to stop. Without an answer all tasks continue, since a cluster
+    /// extends leases over an outage.
     pub(super) async fn renew(&self, claims: Vec<Claim>) -> Vec<Claim> {
         if claims.is_empty() {
             return claims;
@@ -56,7 +57,7 @@ impl Reports {
         let release =
             |&Claim { task, token }| Release { task, token, unstarted, ..Release::default() };
         let claims = Vec::from_iter(claims.iter().map(release));
-        // After a refusal, the leases expire.
+        // If the server refuses, the tasks return anyway when their leases expire.
         let _ = self.requests.report("release", &claims, None).await;
     }
 
@@ -64,7 +65,7 @@ impl Reports {
         let claim = |it: &Completion| Claim { task: it.task, token: it.token };
         let sent = self.requests.report("complete", &batch, None).await;
         for (completion, mut reply) in batch.iter().zip(replies(sent, batch.len())) {
-            // One result can have spoilt the whole request.
+            // One bad result can make the server refuse the whole batch, so send this result again alone.
             if batch.len() > 1 && matches!(reply, Reply::Refused(_)) {
                 reply = self.tell("complete", completion).await;
             }
@@ -84,7 +85,8 @@ impl Reports {
 
     pub(super) async fn release(&self, release: Release) {
         let step = release.children.keys().next().or(first_step(&release.steps));
-        // A 404 or 409 can be about the queue of a child. If it is about the lease, the failure has no effect.
+        // Treat every error as a refusal, since a 404 or 409 can be about the queue of a child. If it is about the
+        // lease instead, reporting the failure has no effect.
         let sent = self.requests.report("release", std::slice::from_ref(&release), None).await;
         let reply = sent.map_or_else(Reply::refused, |_| Reply::Accepted);
         if let Reply::Refused(failure) = reply.naming(step, "the wait") {
@@ -109,7 +111,8 @@ impl Reports {
                 .map(|at| error.floor_char_boundary(at));
             error.replace_range(start..end, "");
         }
-        // Python ends a traceback with the exception, and other languages indent what follows it.
+        // Summarize the error by its last line without an indent. Python ends a traceback with the exception, and other
+        // languages indent the stack that follows the exception.
         let summary = error.lines().rfind(|line| line.starts_with(|c: char| !c.is_whitespace()));
         let what = if outgrew_bytes.is_some() { "too large for this worker" } else { "failed" };
         tracing::warn!(task, error = format!("{:.300}", summary.unwrap_or_default()), "{what}");
@@ -160,7 +163,7 @@ impl Reply {
         Self::Refused(Failure { retry, ..Failure::new(error.to_string()) })
     }
 
-    /// Makes a refusal say what was refused.
+    /// Adds to the error of a refusal which thing could not be saved: `step`, or else `otherwise`.
     fn naming(mut self, step: Option<&String>, otherwise: &str) -> Self {
         if let Self::Refused(Failure { error, .. }) = &mut self
             && !error.starts_with("cannot save")

@@ -1,8 +1,8 @@
 //! Which kinds to ask for, and how many tasks.
 //!
 //! A request names only the kinds that fit. So that small tasks cannot starve large ones, a request now and then names
-//! all kinds. If its task does not fit, it goes back at once, and the worker makes room for it. Where the tasks of a
-//! key run one by one, users count on their order, so every request names all kinds.
+//! all kinds. If its task does not fit, it goes back at once, and the worker makes room for it. In queues where the
+//! tasks of a key run one by one, users count on the order of tasks, so there every request names all kinds.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -16,13 +16,13 @@ use crate::WorkError;
 use crate::estimates::Traits;
 use crate::rules::{Need, Phase};
 
-/// How long a request waits for a task. It is never dropped, so a worker takes that long to stop.
+/// How long a lease request waits for a task. A request is never dropped, so a worker may take that long to stop.
 const WAIT_MS: u64 = 1_000;
 const REQUESTS_MAX: usize = 4;
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 /// How long tasks may overtake kinds that do not fit, before the worker looks at the head of the queue.
 const OVERTAKING_LASTS: Duration = Duration::from_secs(1);
-/// As many tasks are leased ahead as have begun and ended within this time.
+/// The worker leases as many tasks in advance as have begun and ended within this much of the recent past.
 pub(super) const AHEAD_TIME: Duration = Duration::from_millis(50);
 const READ_QUEUES_EVERY: Duration = Duration::from_secs(5);
 const AHEAD_MAX: usize = 256;
@@ -31,13 +31,14 @@ const AHEAD_MAX: usize = 256;
 pub(super) struct Leasing {
     asked: BTreeMap<u64, Asked>,
     requests: u64,
-    /// The tasks that went back for lack of memory, at most one of each kind. Room is kept for the first.
+    /// The tasks that went back for lack of memory, at most one of each kind. Room is kept for the first task in the
+    /// list.
     awaited: Vec<Awaited>,
     overtaken_since: Option<Instant>,
     short_ends: VecDeque<Instant>,
-    /// Set while the server does not answer.
+    /// When to try leasing again; set only while the server does not answer.
     retry_due: Option<Instant>,
-    /// The queues in which no kind may overtake; `None` until the server has told.
+    /// The queues in which no kind may overtake; `None` until the server has listed them.
     pub(super) ordered: Option<BTreeSet<String>>,
     queues_due: Option<Instant>,
 }
@@ -52,7 +53,8 @@ struct Asked {
 struct Awaited {
     traits: Traits,
     priority: Priority,
-    /// How many tasks had started, and how many requests were sent, when it went back.
+    /// How many tasks had started when this task went back to its queue. `requests` is the number of lease requests at
+    /// that time.
     turn: u64,
     requests: u64,
 }
@@ -104,7 +106,7 @@ impl Worker {
         })
     }
 
-    /// The task for which room is kept, and since which turn.
+    /// The need of the task for which room is kept, and how many tasks had started when it went back.
     pub(super) fn first_awaited(&self) -> Option<(Need<'_>, u64)> {
         self.leasing.awaited.first().map(|it| (self.estimates.need(&it.traits), it.turn))
     }
@@ -121,7 +123,8 @@ impl Worker {
         }
         let Some((kinds, tasks)) = self.wanted(now) else { return };
         let leasing = &mut self.leasing;
-        // If another worker has taken an awaited task, its room should not stay empty.
+        // Do not wait at the server for an awaited task: if another worker has taken it, the room kept for it should
+        // not stay empty.
         let is_urgent = leasing.awaited.iter().any(|awaited| kinds.contains(&awaited.traits.kind));
         let request = LeaseRequest {
             queues: self.abilities.queues.iter().cloned().collect(),

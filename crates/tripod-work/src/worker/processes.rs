@@ -21,10 +21,11 @@ use crate::time_slice::{TimeSlice, UNUSED_AFTER};
 
 /// All idle processes but one end after this time.
 const IDLE_LASTS: Duration = Duration::from_secs(60);
-/// When to say that the first process is not ready, and when to give a process up.
+/// After this time, the worker warns that its first process is not ready yet. After `READY_WITHIN`, any process that is
+/// not ready is stopped.
 const SLOW_START: Duration = Duration::from_secs(10);
 const READY_WITHIN: Duration = Duration::from_secs(600);
-/// After so many failed starts in a row, a worker without processes gives up.
+/// After this many failed starts in a row, a worker without processes gives up.
 const FAILURES_MAX: u32 = 5;
 const RESTART_AFTER: Duration = Duration::from_millis(100);
 const LAST_WORDS_BYTES_MAX: usize = 32 << 10;
@@ -33,49 +34,51 @@ const LAST_WORDS_BYTES_MAX: usize = 32 << 10;
 pub(super) struct Process {
     pub(super) channel: Channel,
     pub(super) phase: Phase,
-    /// The beginning of that phase.
+    /// When the current phase began.
     pub(super) since: Instant,
     pub(super) task: Option<Task>,
     /// See [`ProcessSnapshot::turn`].
     pub(super) turn: u64,
     pub(super) kept: Kept,
     code: Code,
-    /// What it has written while it crashed.
+    /// The plain text that the process wrote to the socket while it crashed.
     last_words: String,
-    /// Whether it was started beside others, and so at the lowest priority.
+    /// Whether the process was started while other processes existed, and so with low priority.
     is_extra: bool,
-    /// Its reservation at the start.
+    /// The memory that was reserved for the process at its start.
     start_bytes: u64,
-    /// Whether it has ended a task.
+    /// Whether the process has finished at least one task.
     pub(super) is_warm: bool,
-    /// What it used when it last became idle.
+    /// The memory that the process used when it last became idle.
     pub(super) used_bytes: u64,
-    /// Begins after the task that leaves the process large, and again with each model.
+    /// The time for which the process may keep its memory. A slice begins after the task that leaves the process large,
+    /// and again whenever a model is loaded.
     pub(super) slice: Option<TimeSlice>,
-    /// Whether it is idle, and still has the share of the machine's budget for a task.
+    /// Whether the idle process keeps the share of the machine's budget that it needs for a task.
     pub(super) keeps_share: bool,
-    /// Whether it gets no further task.
+    /// Whether the process gets no further task, and ends once it is idle.
     pub(super) is_outdated: bool,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Starts {
     count: u64,
-    /// What the last process used when it was ready, and at most before that.
+    /// The memory that the last process used when it became ready. `peak_bytes` is its peak during the start.
     pub(super) fresh_bytes: u64,
     peak_bytes: u64,
-    /// How long it took to be ready.
+    /// How long the last process took to become ready.
     pub(super) took: Duration,
-    /// Whether large imports have made way, so that the first process starts only for a task.
+    /// Whether a process with large imports was stopped to free memory. The next process then starts only when there is
+    /// a task for it.
     is_on_demand: bool,
-    /// How many have failed since a task last ended.
+    /// How many starts have failed since a task last ended.
     pub(super) failures: u32,
     due: Option<Instant>,
     has_warned: bool,
 }
 
 impl Process {
-    /// Whether it was started for a task, and has not had one.
+    /// Whether the process was started on demand for a task, and has not run a task yet.
     fn awaits_task(&self) -> bool {
         self.keeps_share && !self.is_warm
     }
@@ -84,7 +87,8 @@ impl Process {
         self.awaits_task() && bytes < self.start_bytes + SMALL_BYTES
     }
 
-    /// Whether tasks with this load need what makes the process large: their model, or else its imports.
+    /// Whether tasks with this `load` use the memory that makes the process large: their model, or the imports if the
+    /// process has no model.
     pub(super) fn is_loaded_for(&self, load: &str) -> bool {
         self.kept.of(load) >= SMALL_BYTES || !self.kept.has_model()
     }
@@ -129,7 +133,7 @@ impl Worker {
         }
     }
 
-    /// Whether the worker leases without a process.
+    /// Whether the worker has no process, and starts one only after it has leased a task.
     pub(super) fn is_dormant(&self) -> bool {
         self.starts.is_on_demand && self.processes.is_empty()
     }
@@ -142,7 +146,8 @@ impl Worker {
             if self.runner.is_turn_of_others() {
                 return None;
             }
-            // If they asked twice, two workers could each hold their imports, and wait for the rest.
+            // Reserve for the imports and the task in one step. With two steps, two workers could each hold their
+            // imports, and wait for the rest for ever.
             let bytes = bytes.max(pool.whole_bytes(self.first_awaited()?.0));
             return Some((
                 bytes.min(self.options.limits.budget_bytes),
@@ -152,7 +157,7 @@ impl Worker {
         if self.processes.is_empty() {
             return Some((bytes, Priority::Normal));
         }
-        // Until it has a task, it makes way for those that have one.
+        // An additional process gets low priority, so that it yields to processes with a task until it has one itself.
         let is_wanted =
             pool.count(Phase::Busy) > 0 && self.needs().any(|need| pool.wants_process(need, bytes));
         is_wanted.then_some((bytes, Priority::Low))
@@ -234,7 +239,7 @@ impl Worker {
             let server = self.options.client.address();
             let Abilities { queues, kinds } = &abilities;
             tracing::info!(%server, ?queues, kinds = kinds.len(), jobs = limits.jobs, budget = %Size(limits.budget_bytes), "working");
-            // The program has changed on disk.
+            // Different queues or kinds mean that the program has changed on disk, so the other processes are outdated.
             for (&other, process) in &mut self.processes {
                 process.is_outdated |= other != number && process.phase != Phase::Starting;
             }
@@ -244,7 +249,8 @@ impl Worker {
         self.retire_older_code(number);
     }
 
-    /// Where a process that has become ready and another have different code, the one that started first gets no more tasks.
+    /// Compares the code of the newly ready process `number` with the code of each other process. If two differ, the
+    /// process that started first gets no more tasks.
     fn retire_older_code(&mut self, number: u64) {
         let code = &self.processes[&number].code;
         let others =
@@ -260,7 +266,7 @@ impl Worker {
         }
     }
 
-    /// Frees what idle processes hold of the machine's budget, unless they are about to use it.
+    /// Frees the part of the machine's budget that idle processes hold, unless they are about to use it.
     pub(super) fn make_way(&mut self, now: Instant) {
         let expects_task = self.first_awaited().is_some() && !self.waits_for_machine;
         let mut in_the_way = Vec::new();
@@ -274,7 +280,8 @@ impl Worker {
             }
             let has_had_slice = process.is_warm && process.lasting_slice(now).is_none();
             let for_others = self.runner.is_pressed() && (is_unused || has_had_slice);
-            // The ledger counts on the end of a holder, so a request must not wait for long beside an idle one.
+            // The ledger expects every holder of memory to end. So this worker's own request must not wait for long
+            // behind one of its idle processes.
             let for_own_task = self.waits_for_machine && is_unused;
             if process.used_bytes >= SMALL_BYTES && (for_others || for_own_task) {
                 self.starts.is_on_demand = self.starts.fresh_bytes >= SMALL_BYTES;
@@ -325,8 +332,8 @@ impl Worker {
         overdue.into_iter().for_each(|(number, failure)| self.stop(number, failure));
     }
 
-    /// The time for a start does not run while the process waits for memory. An extra one could wait for ever, so it is
-    /// given up once no other is left.
+    /// Keeps the time limit for a start from running while the process still waits for memory. An extra process could
+    /// wait for ever, so it is stopped once no idle or busy process is left.
     pub(super) fn watch_starts(&mut self) {
         let running = self.runner.monitor().running();
         let is_alone =
@@ -385,13 +392,14 @@ impl Worker {
         if let Some(bytes) = evicted_at_bytes {
             self.starts.is_on_demand = self.starts.fresh_bytes >= SMALL_BYTES;
             if process.phase == Phase::Starting {
-                // The next one waits for room.
+                // Raise the reservation for a start, so that the next process waits until there is room.
                 self.starts.peak_bytes =
                     self.starts.peak_bytes.max(bytes + bytes / 2).min(budget_bytes);
             }
         }
         let has_read_all = has_read_all && process.channel.has_written_all();
-        // systemd sends its signal to every process.
+        // A process that got SIGTERM together with the worker was stopped on purpose: systemd sends its signal to every
+        // process.
         let was_stopped = process.phase == Phase::Ending || has_reached_both(SIGTERM);
         match (process.task, killed) {
             (Some(Task { claim, failure: Some(failure), .. }), _) => {
@@ -401,7 +409,7 @@ impl Worker {
                 self.on_outgrown(&task, killed, is_evicted, reason)
             }
             (Some(task), None) if !was_stopped && (has_read_all || task.has_begun) => {
-                // Indented, since the last line without an indent sums up an error.
+                // Indent the stack, since the last line without an indent is taken as the summary of an error.
                 let stack = process.last_words.replace('\n', "\n  ");
                 let error = format!("its process has ended: {reason}\n  {stack}");
                 let failure = Failure::new(error.trim_end().to_owned());
@@ -418,7 +426,9 @@ impl Worker {
         }
     }
 
-    /// The task goes back with its steps, and its time limit begins anew. It `is_evicted` if the machine lacked memory.
+    /// Handles a task that was killed for memory. It goes back to its queue with its steps, and its time limit begins
+    /// again. It fails instead if this was a rerun with the whole budget. `is_evicted` means that it was killed because
+    /// the machine lacked memory.
     fn on_outgrown(
         &mut self,
         task: &Task,

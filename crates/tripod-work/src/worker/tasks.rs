@@ -19,10 +19,10 @@ use crate::rules::{Phase, Placement};
 use crate::server::{Reply, Report};
 use crate::time_slice::{TimeSlice, UNUSED_AFTER};
 
-/// A task that has not started by then goes back, since another worker may be free.
+/// A leased task that has not started within this time goes back to its queue, since another worker may be free.
 const START_WITHIN: Duration = Duration::from_millis(250);
-/// How long a task that is too large stays out of reach. A request waits for a second, so this worker's will then be the
-/// youngest, and the server prefers any other.
+/// How long a task that is too large for this worker is delayed when it goes back. A lease request waits for one
+/// second, so by then this worker's request is the youngest, and the server prefers any other worker.
 const TOO_LARGE_PAUSE: Duration = Duration::from_millis(2_100);
 
 #[derive(Debug)]
@@ -30,17 +30,18 @@ pub(super) struct Task {
     pub(super) claim: Claim,
     pub(super) traits: Traits,
     pub(super) memory: Assignment,
-    /// When it was leased, and its time limit.
+    /// When the task was leased, and its time limit.
     pub(super) timeout: Option<(Instant, Duration)>,
-    /// How it ends, whatever its process says.
+    /// If set, the task ends with this failure, whatever its process reports.
     pub(super) failure: Option<Failure>,
-    /// Whether it was killed for memory before.
+    /// Whether the task was killed for memory before.
     pub(super) is_rerun: bool,
-    /// Whether the process has sent a line about it.
+    /// Whether the process has sent a line about the task.
     pub(super) has_begun: bool,
     /// Set while a heartbeat waits for its answer. Later lines wait here, so that all are answered in order.
     later: Option<Vec<Message>>,
-    /// Whether such tasks lose nothing if they are leased ahead, even if the worker dies then.
+    /// Whether tasks like this one can safely be leased in advance: they have another attempt if the worker dies, and
+    /// no short time limit.
     may_wait: bool,
 }
 
@@ -97,8 +98,8 @@ impl Worker {
         }
     }
 
-    /// Whether the task names a model that is not loaded, while another one has its time slice. A request names only
-    /// kinds, so the tasks for the loaded model can be reached only if this one steps aside.
+    /// Whether the task names a model that is not loaded, while another model has its time slice. A request names only
+    /// kinds, so the tasks for the loaded model can be reached only if this task is put off.
     fn is_turn_of_another_model(&self, traits: &Traits, now: Instant) -> bool {
         let has_own = |process: &Process| process.kept.of(&traits.load) >= SMALL_BYTES;
         let has_slice =
@@ -109,7 +110,8 @@ impl Worker {
             && self.processes.values().any(has_slice)
     }
 
-    /// Returns a task that is known to exceed `--mem`, and says whether it was one.
+    /// Hands a task back to the server if it is known to need more than `--mem`, so that a larger worker can take it.
+    /// Returns whether it did so.
     pub(super) fn leaves_to_larger(&mut self, lease: &Lease, traits: &Traits) -> bool {
         let Some(budget_bytes) = self.options.limits.strict_bytes() else { return false };
         if let Some(bytes) = traits.given_bytes.filter(|bytes| *bytes > budget_bytes) {
@@ -132,7 +134,7 @@ impl Worker {
         true
     }
 
-    /// Returns a task to the end of its queue, without using an attempt.
+    /// Returns a task to its queue with a delay of `time`, without using up an attempt.
     fn put_off(&mut self, claim: Claim, time: Duration) {
         let wait = Wait { delay_ms: Some(whole_ms(time)), ..Wait::default() };
         self.server.report(claim, Report::Release(wait), None);
@@ -267,7 +269,8 @@ impl Worker {
         process.is_warm = true;
         let [grown_bytes, kept_bytes] = [usage.peak_bytes, usage.used_bytes]
             .map(|it| it.saturating_sub(task.memory.used_bytes));
-        // A fresh process would also have to allocate what this one has kept.
+        // Add the memory that the process had already loaded for this task, since a fresh process would have to
+        // allocate it too.
         let held_bytes = task.memory.used_bytes.saturating_sub(self.starts.fresh_bytes);
         let needed_bytes =
             grown_bytes + process.kept.loaded_by_first(&task.traits.load).min(held_bytes);
@@ -286,7 +289,8 @@ impl Worker {
         {
             slice.note_use(task.memory.priority, now);
         }
-        // Others would gain little from the rest of the share, and the next task would have to queue behind them.
+        // Keep the whole share if the idle process still uses half of its peak. Other commands would gain little from
+        // the rest, and the next task would have to queue behind them.
         process.keeps_share =
             process.lasting_slice(now).is_some() && 2 * usage.used_bytes >= usage.peak_bytes;
         if !process.keeps_share {
