@@ -1,11 +1,10 @@
 //! The bounds of classic buckets, and the search for the bucket of a value.
 //!
-//! Positive floats have the same order as their bits. So the highest bits of a value select a
-//! *slice* of the range. Slices are so narrow that each contains at most one bound. A table has a
-//! number for each slice which, added to a value, replaces its highest bits by the count of bounds
-//! below the slice. The lower bits carry over exactly if the value is above the slice's own bound.
-//! So a search takes one load and no branch. If bounds are too close to each other for a small
-//! table, binary search is used.
+//! Positive floats have the same order as their bits. So the highest bits of a value select a *slice* of the range.
+//! Slices are so narrow that each contains at most one bound. A table has one number for each slice. Adding that number
+//! to a value replaces the value's highest bits by the count of bounds below the slice. The lower bits carry over
+//! exactly if the value is above the slice's own bound. So a search takes one load and no branch. If bounds are too
+//! close to each other for a small table, binary search is used.
 
 /// The maximum number of slices: the table takes eight bytes for each, per family.
 const SLICES_MAX: u64 = 4096;
@@ -19,13 +18,14 @@ pub(crate) struct Bounds {
 
 #[derive(Debug, Clone, Default)]
 struct Slices {
-    /// The highest value of the first bucket, and the lowest of the last.
+    /// The highest value of the first bucket, and the lowest value of the last bucket. A search clamps its value to
+    /// this range.
     range: (f64, f64),
-    /// The number of bits below those that select a slice.
+    /// The number of low bits of a value that do not take part in selecting its slice.
     shift: u32,
     /// The highest bits of the first slice.
     first: u64,
-    /// The table; empty if there is none.
+    /// For each slice, the number that a search adds to the bits of a value. Empty if binary search is used instead.
     addends: Box<[u64]>,
 }
 
@@ -55,7 +55,7 @@ impl Bounds {
     #[inline]
     pub(crate) fn bucket_of(&self, value: f64) -> usize {
         let Slices { range: (low, high), shift, first, ref addends } = self.slices;
-        // One instruction each, which `max` and `min` are not.
+        // Each of these comparisons compiles to one instruction. `max` and `min` need more.
         let clamped = if value > low { value } else { low };
         let bits = if clamped < high { clamped } else { high }.to_bits();
         match addends.get(((bits >> shift) - first) as usize) {
@@ -69,7 +69,7 @@ impl Bounds {
 }
 
 impl Slices {
-    /// `None` if a bound is not positive, or the table would be too long.
+    /// Builds the search table. Returns `None` if a bound is not positive, or the table would be too long.
     fn new(bounds: &[f64]) -> Option<Self> {
         const MANTISSA_BITS: u32 = 52;
         let range = (*bounds.first().filter(|first| **first > 0.0)?, bounds.last()?.next_up());

@@ -31,7 +31,7 @@ mod model;
 mod sums;
 
 pub(crate) use backing::{Backing, ChunkRef};
-pub(crate) use block::{BLOCK_HEAD, Block, Remains};
+pub(crate) use block::{BLOCK_HEAD, Block, RecoveredBlock};
 pub(crate) use chunk::CHUNK_CELLS;
 pub(crate) use group::FloatTotal;
 pub(crate) use mapping::{Extent, PAGE_BYTES};
@@ -82,7 +82,7 @@ impl Slot {
 /// All cells of one collector.
 #[derive(Debug, Default)]
 pub(crate) struct Cells {
-    /// Sorted by number.
+    /// The groups, sorted by their numbers.
     groups: RwLock<Vec<Arc<Group>>>,
     free: Mutex<Free>,
     backing: Option<Arc<dyn Backing>>,
@@ -163,7 +163,7 @@ impl Cells {
         });
     }
 
-    /// Marks those cells of a block at `first` that hold an `f64`.
+    /// Marks cells as holding an `f64`. `cells` gives their offsets from the slot `first`.
     pub(crate) fn mark_floats(&self, first: Slot, cells: impl Iterator<Item = usize>) {
         self.group(first).mark_floats(cells.map(|cell| first.cell() + cell));
     }
@@ -176,7 +176,7 @@ impl Cells {
         }
     }
 
-    /// As [`add`](Self::add), if [`try_add`] failed.
+    /// The slow path of [`add`](Self::add), used after [`try_add`] has failed.
     #[cold]
     pub(crate) fn add_slowly(&self, slot: Slot, amount: u64) {
         self.with_new(slot, |chunk| chunk.add(slot.cell(), amount));
@@ -230,7 +230,7 @@ impl Cells {
 
 /// Adds to the integer at `slot`, if the calling thread has a chunk there.
 ///
-/// It needs no reference to the collector, so the fast path touches only the cell.
+/// This function needs no reference to the collector, so the fast path touches only the cell.
 #[inline(always)]
 pub(crate) fn try_add(slot: Slot, amount: u64) -> bool {
     local::with_chunk(slot.group(), |chunk| chunk.add(slot.cell(), amount))

@@ -113,9 +113,9 @@ impl MetricsCollectorBuilder {
         self
     }
 
-    /// Sets whether OpenMetrics pages contain a line `_created` for each series but gauges; default: no.
+    /// Sets whether OpenMetrics pages contain a `_created` line for each series that is not a gauge; default: no.
     ///
-    /// Prometheus stores each of them as a series of its own, and uses them only if it was started with
+    /// Prometheus stores each of these lines as a series of its own, and uses them only if it was started with
     /// `--enable-feature=created-timestamp-zero-ingestion`.
     pub fn created_lines(mut self, are_wanted: bool) -> Self {
         self.shows_created = are_wanted;
@@ -563,7 +563,8 @@ impl MetricsCollector {
         Ok(set)
     }
 
-    /// Exports the number of overflows of the family, once there is one.
+    /// Exports how many look-ups went beyond the series limit of this family. The count appears after the first
+    /// overflow.
     fn watch_overflow(&self, set: &Arc<SeriesSet>) {
         let Some(overflowed) = self.inner.overflowed.get() else { return };
         let Definition { label_names, has_free_labels, series_max, .. } = &set.definition;
@@ -596,12 +597,13 @@ impl std::fmt::Debug for MetricsCollector {
 #[derive(Default)]
 struct Registry {
     families: BTreeMap<String, Arc<SeriesSet>>,
-    /// The family of each line name that an export may contain, in any format.
+    /// Maps each line name that an export may contain, in any format, to the family that exports it.
     lines: BTreeMap<String, Arc<SeriesSet>>,
 }
 
 impl Registry {
-    /// Returns the existing family that equals `set`, or inserts `set`; and whether it is new.
+    /// Returns the existing family that equals `set`, or inserts `set` and returns it. The flag is true if `set` was
+    /// inserted.
     fn find_or_insert(
         &mut self,
         set: Arc<SeriesSet>,

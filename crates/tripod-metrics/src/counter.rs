@@ -41,7 +41,7 @@ impl Counter {
 
     /// Adds one.
     ///
-    /// It does not return the number, which would have to be added up over all threads.
+    /// It does not return the new total, because the total would have to be added up over all threads.
     #[inline]
     pub fn inc(&self) {
         self.add(1);
@@ -62,7 +62,7 @@ impl Counter {
 
     /// Adds `events` and stores `labels` as the exemplar of the series, such as a trace ID.
     ///
-    /// The OpenMetrics and protobuf formats include the newest one. This takes a lock.
+    /// The OpenMetrics and protobuf formats include the newest exemplar. This takes a lock.
     ///
     /// # Errors
     /// [`ExemplarError`] if the labels are invalid; the events are counted anyway.

@@ -30,9 +30,10 @@ pub(crate) enum Shape {
     FloatCounter,
     /// See [`Gauge`](crate::Gauge).
     Gauge,
-    /// See [`Histogram`](crate::Histogram); checked bounds are finite and ascend strictly.
+    /// A histogram with fixed bounds; see [`Histogram`](crate::Histogram). After validation, the bounds are finite and
+    /// strictly ascending.
     Classic(Arc<Bounds>),
-    /// See [`Histogram`](crate::Histogram); a schema from 0 to 5.
+    /// A histogram with exponential buckets, of a schema from 0 to 5; see [`Histogram`](crate::Histogram).
     Exponential(u8),
     /// See [`Summary`](crate::Summary).
     Summary(Arc<SummaryShape>),
@@ -41,9 +42,9 @@ pub(crate) enum Shape {
 /// The quantiles and windows of a summary.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct SummaryShape {
-    /// From 0 to 1, ascending.
+    /// The quantiles to export, each from 0 to 1, in ascending order.
     pub(crate) quantiles: Vec<f64>,
-    /// Ascending; the page shows the first.
+    /// The lengths of the sliding windows, in ascending order. The page shows the quantiles of the longest window.
     pub(crate) windows: Vec<Duration>,
 }
 
@@ -69,7 +70,7 @@ pub(crate) struct Definition {
     pub(crate) shape: Shape,
     pub(crate) name: String,
     pub(crate) help: String,
-    /// The last part of the name, if declared.
+    /// The unit, if one was declared. The name must end in it.
     pub(crate) unit: Option<String>,
     pub(crate) label_names: Vec<String>,
     /// Whether each series has its own label names instead of the declared ones.
@@ -152,7 +153,7 @@ impl Definition {
         }
     }
 
-    /// Creates the error that `self` was refused because of `existing`.
+    /// Creates the error that says `self` was refused because it conflicts with `existing`.
     pub(crate) fn conflict(&self, existing: &Self, clash: ConflictKind) -> RegisterError {
         RegisterError::Conflict {
             name: self.name.clone(),
@@ -211,15 +212,16 @@ pub(crate) fn check_labels<'a>(labels: impl Iterator<Item = &'a str>) -> Result<
     Ok(())
 }
 
-/// `le` and `quantile` are refused in every family, because promtool also reports them outside of
-/// histograms and summaries.
+/// Whether `label` is allowed as a label name. `le` and `quantile` are refused in every family, because promtool also
+/// reports them outside of histograms and summaries.
 pub(crate) fn is_label_name(label: &str) -> bool {
     let is_reserved =
         label.starts_with("__") || ["le", "quantile", OVERFLOW_LABEL].contains(&label);
     is_name(label) && !is_reserved
 }
 
-/// Colons are legal in metric names but reserved for recording rules, so they are refused.
+/// Whether `name` has only ASCII letters, digits and `_`, and does not begin with a digit. Colons are legal in metric
+/// names but reserved for recording rules, so they are refused.
 pub(crate) fn is_name(name: &str) -> bool {
     let mut bytes = name.bytes();
     bytes.next().is_some_and(|first| first == b'_' || first.is_ascii_alphabetic())
@@ -230,7 +232,7 @@ fn is_counter_name(name: &str) -> bool {
     name.strip_suffix("_total").is_some_and(|subject| !subject.is_empty())
 }
 
-/// Returns the finite bounds, without the implied +Inf at the end.
+/// Returns the finite bounds, without the implied +Inf at the end. Returns `None` if the bounds are invalid.
 fn checked_bounds(bounds: &[f64]) -> Option<&[f64]> {
     let finite = match bounds {
         [finite @ .., f64::INFINITY] => finite,

@@ -1,7 +1,7 @@
 //! Errors of registering a family and of looking up a series.
 //!
-//! This crate writes out what its errors say: a macro for that would be a fifth of the time that a program needs to
-//! build it alone.
+//! This crate implements `Display` and `Error` by hand. A derive macro would account for a fifth of the build time of a
+//! program that uses only this crate.
 
 use std::error::Error;
 use std::fmt;
@@ -144,7 +144,7 @@ impl Error for RegisterError {}
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConflictKind {
-    /// One is, say, a counter and the other a gauge.
+    /// Their types differ: for example, one is a counter and the other a gauge.
     Type,
     /// Their label names differ, or the order of the names.
     Labels,
@@ -156,8 +156,8 @@ pub enum ConflictKind {
     Help,
     /// Their units differ.
     Unit,
-    /// Both would export a line of the same name: a histogram `x` has lines `x_bucket`, `x_sum` and
-    /// `x_count`, and a counter `x_total` is called `x` in OpenMetrics.
+    /// Both families would export a line of the same name: a histogram `x` has lines `x_bucket`, `x_sum` and `x_count`,
+    /// and a counter `x_total` is called `x` in OpenMetrics.
     Lines,
 }
 

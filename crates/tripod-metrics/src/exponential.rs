@@ -33,9 +33,10 @@ pub(crate) struct Exponential {
     cells: Arc<Cells>,
     positive: Pages,
     negative: OnceLock<Pages>,
-    /// Counts zeros, as a page with one bucket.
+    /// The block that counts zeros. It is laid out like a page with one bucket.
     zero: OnceLock<Slot>,
-    /// Set before the series is shared, if its collector resumes.
+    /// The link to the files from which the next process resumes. It is set before the series is shared, and only if
+    /// the collector stores its values in files.
     kept: OnceLock<Box<Kept>>,
 }
 
@@ -108,7 +109,7 @@ impl Exponential {
         }
     }
 
-    /// Zeros and negative values.
+    /// Records a value that is negative or counts as zero.
     #[cold]
     fn observe_rare(&self, value: f64, summand: f64) {
         if value > -Scale::SMALLEST {
@@ -127,7 +128,7 @@ impl Exponential {
         }
         let made = self.make_block(self.scale.page_buckets());
         let entry = &pages.0[page];
-        // Pairs with the load of `count` on other threads, which may write there immediately.
+        // Pairs with the load of `count` on other threads, which may write to the new page immediately.
         match entry.compare_exchange(0, made.to_raw() + 1, Ordering::AcqRel, Ordering::Acquire) {
             Ok(_) => made,
             Err(other) => {
@@ -137,8 +138,8 @@ impl Exponential {
         }
     }
 
-    /// As [`make_page`](Self::make_page), but one thread at a time, so that the page is recorded in
-    /// the file before it is used, and only the page that is used is recorded.
+    /// Creates a page of a series that is stored in a file. Unlike in [`make_page`](Self::make_page), only one thread
+    /// at a time does so. The page is thus recorded in the file before it is used, and no unused duplicate is recorded.
     fn make_kept_page(&self, kept: &KeptSeries, pages: &Pages, side: Side, page: usize) -> Slot {
         let _making = kept.making();
         if let Some(made) = pages.get(page) {
@@ -177,7 +178,7 @@ impl Exponential {
         blocks.iter().map(place).collect()
     }
 
-    /// Records the positions of further blocks in the file. The series must not be shared yet.
+    /// Makes the series record in the file where its later blocks are. The series must not be shared yet.
     pub(crate) fn keep(&self, series: KeptSeries) {
         self.kept.get_or_init(|| Box::new(Kept { series, is_gone: AtomicBool::new(false) }));
     }

@@ -22,7 +22,7 @@
 //! - two facade metrics never share a series. If two metric or label names map to the same one, or
 //!   a name is used with two types, the second is refused: its handle does nothing, and
 //!   `tripod_metrics_facade_refused_total` counts it with the reason;
-//! - a handle stays valid: what is recorded through it is exported, however long it was idle;
+//! - a handle stays valid: values recorded through the handle are exported, however long it was idle;
 //! - `counter!("x", "a" => "b").increment(1)` takes no lock and allocates nothing once the calling
 //!   thread has used `x{a="b"}` (the macro itself allocates for label values that are not
 //!   literals).
@@ -75,7 +75,7 @@ use crate::sync::{Mutex, lock};
 /// The help text of a metric without a description.
 pub const DEFAULT_HELP: &str = "Recorded through the metrics facade, without a description.";
 
-/// What a facade name refers to; each name has one kind.
+/// The type of metric that a facade name refers to. Each name has one type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Kind {
     Counter,
@@ -203,7 +203,8 @@ impl FacadeRecorderBuilder {
             registry: Mutex::default(),
             raising: Arc::default(),
         };
-        // A counter that first appears with a count shows no increase.
+        // Start each counter at 0. If a counter first appears with a count above 0, queries show no increase for that
+        // count.
         Refusal::ALL.into_iter().for_each(|refusal| recorder.count(refusal, 0));
         Ok(recorder)
     }
@@ -225,7 +226,7 @@ impl Error for InstallError {}
 impl FacadeRecorder {
     /// Returns a builder of a recorder that writes to `collector`.
     ///
-    /// A [`RegisterError::Conflict`] with a family of the facade names the place of this call.
+    /// A [`RegisterError::Conflict`] with a family of the facade gives the source location of this call.
     #[track_caller]
     pub fn builder(collector: &MetricsCollector) -> FacadeRecorderBuilder {
         let options = Options {
@@ -264,7 +265,7 @@ impl FacadeRecorder {
             Some(_) => self.collector.shared().maintenances.load(Ordering::Relaxed),
             None => 0,
         };
-        let asked = cache::Asked { recorder: self.id, kind, key, moment };
+        let asked = cache::LookUp { recorder: self.id, kind, key, moment };
         cache::find(asked).unwrap_or_else(|| {
             let handle = self.make(kind, key);
             cache::remember(asked, handle.clone());

@@ -87,13 +87,12 @@ impl<M: Metric> FamilyBuilder<M> {
 
     /// Removes series that have not changed for this long; default: never.
     ///
-    /// A series is not removed while a handle to it exists, nor if it is observed. If gauges of the family
-    /// are counted up and down, they are removed only at 0. A removed series
-    /// that is used again starts at 0, with a new creation time. Each page, snapshot, tick of a
-    /// [`Sampler`](crate::Sampler) and [`MetricsCollector::maintain`] removes idle series; the time
-    /// counts from the first of them that saw the last change. Look-ups by values take a few
-    /// nanoseconds longer in such a family. The timeout is not part of a family's identity: the
-    /// first registration sets it.
+    /// A series is not removed while a handle to it exists, nor if it is observed. If gauges of the family are counted
+    /// up and down, they are removed only at 0. A removed series that is used again starts at 0, with a new creation
+    /// time. Each page, snapshot, tick of a [`Sampler`](crate::Sampler) and [`MetricsCollector::maintain`] removes idle
+    /// series; the time counts from the first of these events that saw the last change. Look-ups by values take a few
+    /// nanoseconds longer in such a family. The timeout is not part of a family's identity: the first registration sets
+    /// it.
     pub fn idle_timeout(mut self, timeout: Duration) -> Self {
         self.definition.idle_timeout = Some(timeout);
         self
@@ -151,8 +150,8 @@ impl FamilyBuilder<Histogram> {
 }
 
 impl FamilyBuilder<Timer> {
-    /// Sets the upper bounds of the buckets in seconds; default:
-    /// [`DEFAULT_BUCKETS`](crate::DEFAULT_BUCKETS). The rules are those for histograms.
+    /// Sets the upper bounds of the buckets in seconds; default: [`DEFAULT_BUCKETS`](crate::DEFAULT_BUCKETS). The
+    /// bounds follow the same rules as the bounds of a histogram.
     pub fn buckets(mut self, upper_bounds: impl Into<Vec<f64>>) -> Self {
         self.definition.shape = Shape::classic(upper_bounds.into());
         self
@@ -249,8 +248,9 @@ impl<M: Metric> Family<M> {
 
     /// Removes the series with these label values if it is observed; returns whether it was.
     ///
-    /// For something that is gone, such as a connection. Any gauge can be [removed](Family::remove). Other series end with
-    /// [`idle_timeout`](FamilyBuilder::idle_timeout), since a thread may still write to them.
+    /// Use this when the observed thing is gone, such as a closed connection. Any gauge can be
+    /// [removed](Family::remove). Other series end with [`idle_timeout`](FamilyBuilder::idle_timeout), since a thread
+    /// may still write to them.
     ///
     /// # Examples
     /// ```
@@ -311,7 +311,7 @@ impl Family<Counter> {
     /// [`Family<Gauge>::observe`](Family::<Gauge>::observe).
     ///
     /// # Errors
-    /// As there.
+    /// The same errors as for observing a gauge.
     pub fn observe(
         &self,
         values: &[&str],
@@ -342,7 +342,7 @@ impl Family<FloatCounter> {
     /// from that export.
     ///
     /// # Errors
-    /// As there.
+    /// The same errors as for observing a counter.
     pub fn observe(
         &self,
         values: &[&str],
@@ -487,7 +487,7 @@ impl<M> std::fmt::Debug for Family<M> {
     }
 }
 
-/// The labels of a timer: the declared ones and `outcome`.
+/// Adds the label `outcome`, which every timer has, after the declared labels.
 pub(crate) fn with_outcome(mut definition: Definition) -> Definition {
     definition.label_names.push(OUTCOME_LABEL.to_owned());
     definition

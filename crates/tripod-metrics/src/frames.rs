@@ -1,7 +1,7 @@
 //! The frames of the live stream: how they are written and read.
 //!
-//! This module uses nothing of the rest of the crate. So the page in the browser decodes frames with the same source,
-//! without what needs an operating system.
+//! This module uses nothing from the rest of the crate, and needs no operating system. So the dashboard can include the
+//! same source to decode frames in the browser.
 
 mod decoder;
 mod encoder;
@@ -39,7 +39,7 @@ const VERSION: u8 = 1;
 /// The type of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum FrameKind {
-    /// Contains everything, and can be applied at any time.
+    /// Contains the whole state, and can be applied at any time.
     Key,
     /// Contains the changes since the previous frame, and can only be applied after that one.
     Delta,
@@ -49,9 +49,9 @@ pub enum FrameKind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Frame {
-    /// Its type.
+    /// Whether this is a key frame or a delta frame.
     pub kind: FrameKind,
-    /// The tick whose state it produces.
+    /// The number of the tick. After applying the frame, a decoder has the state of that tick.
     pub sequence: u64,
     /// The bytes to send, as one message.
     pub bytes: Vec<u8>,

@@ -29,9 +29,9 @@ pub const DEFAULT_BUCKETS: [f64; 11] =
 /// An observation never waits. It allocates only when a thread first updates a group of series, or
 /// when a value needs new exponential buckets.
 ///
-/// NaN is dropped and counted in `tripod_metrics_observations_dropped_total` of the same collector.
-/// An infinite value is counted, and left out of the sum, which it would make useless for good.
-/// Negative values are counted and lower the sum.
+/// NaN is dropped and counted in `tripod_metrics_observations_dropped_total` of the same collector. An infinite value
+/// is counted but left out of the sum, because the sum would otherwise stay infinite for ever. Negative values are
+/// counted and lower the sum.
 ///
 /// # Examples
 /// ```
@@ -83,8 +83,7 @@ impl Histogram {
 
     /// Records one value and stores `labels` as the exemplar of its bucket, such as a trace ID.
     ///
-    /// The OpenMetrics and protobuf formats include the newest one of each bucket. This takes a
-    /// lock.
+    /// The OpenMetrics and protobuf formats include the newest exemplar of each bucket. This takes a lock.
     ///
     /// # Errors
     /// [`ExemplarError`] if the labels are invalid; the value is recorded anyway.
@@ -163,7 +162,8 @@ pub(crate) fn observe_exponential(shared: &Shared, series: &Exponential, value: 
     series.observe(value, summand);
 }
 
-/// What a value adds to the sum: nothing if it is infinite. `None` for NaN, which is dropped.
+/// Returns the amount that `value` adds to the sum, which is 0 for an infinite value. Returns `None` for NaN, and
+/// counts it as dropped.
 #[inline]
 fn summand(shared: &Shared, value: f64) -> Option<f64> {
     if value.is_finite() {
@@ -209,8 +209,8 @@ pub(crate) fn exponential_snapshot(series: &Exponential) -> ExponentialSnapshot 
     snapshot
 }
 
-/// Classic buckets for formats without exponential ones: a bound at each positive and negative
-/// power of two from the smallest to the largest value, so later exports only add bounds.
+/// Converts exponential buckets to classic buckets, for formats that have no exponential ones. There is a bound at each
+/// positive and negative power of two from the smallest to the largest value, so later exports only add bounds.
 pub(crate) fn by_powers_of_two(distribution: &Distribution, schema: i8) -> HistogramSnapshot {
     let exponent = |index: i32| match u32::try_from(schema) {
         Ok(schema) => (index + (1 << schema) - 1) >> schema,
@@ -218,8 +218,8 @@ pub(crate) fn by_powers_of_two(distribution: &Distribution, schema: i8) -> Histo
     };
     let mut buckets: Vec<(f64, u64)> = Vec::new();
     let mut count = 0;
-    // A bucket from -2^e up to the next power includes -2^e but not its upper bound, so that bound
-    // covers exactly its values.
+    // A negative bucket includes its lower end, -2^e, but not its upper end. The upper end is used as the classic
+    // bound, because all values of the bucket are below it.
     for (index, own) in distribution.negative.iter().rev() {
         count += own;
         push(&mut buckets, -f64::from(exponent(*index) - 1).exp2(), count);

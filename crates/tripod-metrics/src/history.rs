@@ -44,7 +44,7 @@ use crate::samples::{Part, Sample};
 use crate::scan::{Columns, Reader, Scan};
 use crate::snapshot::Kind;
 
-/// The series that says that the process was there.
+/// The name of the series that is 1 at every tick, which shows when the process was running.
 const UP: &str = "up";
 
 /// The minimum interval between log messages about the same problem.
@@ -126,7 +126,7 @@ pub(crate) struct Recorder {
     store: Arc<Store>,
     constant_labels: Vec<(String, String)>,
     columns: Columns<ColumnId>,
-    /// The series `up`, if the program has none of its own.
+    /// The column of the series `up`. `None` before the first tick, and if the program has a family of that name.
     up: Option<ColumnId>,
     logged: Option<SystemTime>,
     // Reused for its capacity.
@@ -141,7 +141,7 @@ struct NextRow<'a> {
 }
 
 impl Recorder {
-    /// Also exports the store's own metrics in `collector`.
+    /// Creates a recorder that writes to `store`. Also exports the store's own metrics in `collector`.
     pub(crate) fn new(collector: &MetricsCollector, store: Arc<Store>) -> Self {
         if let Err(error) = show_stats(collector, &store) {
             tracing::warn!(%error, "cannot register the metrics of the history");
@@ -158,7 +158,7 @@ impl Recorder {
         self.row.clear();
         self.columns
             .follow(scan, &mut NextRow { store: &self.store, values: &mut self.row, now_ms });
-        // As a Prometheus has it for each target, unless the program has a family of this name.
+        // Record the series `up`, as Prometheus does for each target, unless the program has a family of this name.
         let has_own = scan.families.iter().any(|family| family.set.definition.name == UP);
         if has_own {
             self.retire_up(now_ms);
@@ -206,7 +206,7 @@ impl Recorder {
         }
     }
 
-    /// Logs an error, at most once a minute; the store counts every one.
+    /// Logs an error, at most once a minute; the store counts every error.
     fn log(&mut self, now: SystemTime, error: &dyn std::error::Error) {
         if is_due(self.logged, now) {
             self.logged = Some(now);

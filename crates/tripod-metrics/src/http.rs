@@ -63,7 +63,7 @@ async fn serve(
     }
 }
 
-/// Answers a `GET` request for the page; `headers` are those of the request.
+/// Answers a `GET` request for the page; `headers` are the request's headers.
 ///
 /// The status is 200, 500 if an observer of the collector panics, or 503 if the runtime shuts down.
 /// The response uses hyper's types, so any server based on hyper can send it. If the future is
@@ -143,8 +143,8 @@ impl Choice {
             write_page(self.format, collector, &mut page)?;
             return Ok(page);
         }
-        // The fastest level: 100,000 counters, 5.3 MB, take 19 ms and shrink to 22 %. Level 3 takes
-        // 32 ms for 14 %; higher levels take twice as long without shrinking them further.
+        // Use the fastest level. It compresses a page of 100,000 counters (5.3 MB) to 22 % in 19 ms. Level 3 takes 32
+        // ms for 14 %; higher levels take twice as long without shrinking them further.
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
         write_page(self.format, collector, &mut encoder)?;
         encoder.finish()
@@ -173,7 +173,7 @@ impl<W: Write> fmt::Write for Utf8<'_, W> {
     }
 }
 
-/// The values of all headers of this name, as one list, without those that are not text.
+/// Joins the values of all headers of this name with commas. Values that are not text are skipped.
 fn joined(headers: &HeaderMap, name: &HeaderName) -> Option<String> {
     let values: Vec<&str> =
         headers.get_all(name).iter().filter_map(|value| value.to_str().ok()).collect();

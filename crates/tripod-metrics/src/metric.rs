@@ -22,7 +22,8 @@ impl Metric for Histogram {}
 impl Metric for Summary {}
 impl Metric for Timer {}
 
-/// Where a metric is looked up. It keeps the type of the family's series out of the trait.
+/// The family in which a metric is looked up. This wrapper keeps the private type `SeriesSet` out of the trait's
+/// signature.
 #[derive(Debug, Clone, Copy)]
 pub struct Access<'a>(pub(crate) &'a Arc<SeriesSet>);
 
@@ -37,7 +38,8 @@ pub trait Sealed: Clone + Send + Sync + 'static {
         Self: Sized;
 }
 
-/// For types whose metric is one series; `make` wraps it if it has the right type.
+/// Finds or creates a metric that consists of one series. `make` wraps the series in a handle, or returns `None` if the
+/// series has the wrong type.
 fn find_one<M>(
     family: Access<'_>,
     values: &[&str],

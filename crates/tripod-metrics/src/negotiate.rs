@@ -48,7 +48,7 @@ impl Format {
             Self::Protobuf if is("application/vnd.google.protobuf") => {
                 let proto = parameter("proto", &["io.prometheus.client.MetricFamily"])?;
                 let encoding = parameter("encoding", &["delimited"])?;
-                // Without these parameters, it could be another message or framing.
+                // Without these parameters, the client could mean another message type or framing.
                 (proto + encoding == 2).then_some(4)
             }
             _ => None,
@@ -107,7 +107,8 @@ pub fn accepts_gzip(accept_encoding: Option<&str>) -> bool {
     quality.is_some_and(|quality| quality > 0)
 }
 
-/// The quality of the most specific match, in thousandths; of equally specific ones, the highest.
+/// The quality of the most specific matching element, in thousandths. If several are equally specific, the highest
+/// quality applies.
 fn quality_of(
     elements: &[Element<'_>],
     closeness: impl Fn(&Element<'_>) -> Option<u8>,
@@ -122,7 +123,7 @@ fn quality_of(
 struct Element<'a> {
     name: &'a str,
     parameters: Vec<(&'a str, &'a str)>,
-    /// In thousandths.
+    /// The element's `q` value, in thousandths.
     quality: u16,
 }
 
@@ -161,7 +162,7 @@ fn element(text: &str) -> Option<Element<'_>> {
     Some(element)
 }
 
-/// Splits at a separator outside of quotes. Both are ASCII, so the parts are valid UTF-8.
+/// Splits at a separator outside of quotes. The separator and the quotes are ASCII, so the parts are valid UTF-8.
 fn split_unquoted(text: &str, separator: u8) -> impl Iterator<Item = &str> {
     let mut rest = Some(text);
     std::iter::from_fn(move || {

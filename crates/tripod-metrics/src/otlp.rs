@@ -47,7 +47,7 @@ pub const EXPONENTIAL_BUCKETS_MAX: i32 = 160;
 /// The headers required in each request.
 pub const HEADERS: [(&str, &str); 1] = [("Content-Type", "application/x-protobuf")];
 
-/// Counts since the start, not since the last report.
+/// The OTLP code for values that count from the start of the series, not from the last report.
 const TEMPORALITY_CUMULATIVE: u64 = 2;
 
 /// Sends snapshots to an OTLP receiver.
@@ -151,7 +151,7 @@ fn cut_into_requests(snapshot: &Snapshot) -> Vec<Vec<Metric<'_>>> {
     requests
 }
 
-/// The field of a `Metric` message for such values.
+/// The number of the field in a `Metric` message that holds values of this type.
 fn shape(value: &Value) -> u32 {
     match value {
         Value::Gauge(_) => 5,

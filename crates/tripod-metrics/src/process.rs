@@ -34,8 +34,7 @@ use crate::collector::MetricsCollector;
 use crate::error::{LabelError, RegisterError};
 use crate::sync::{Mutex, lock};
 
-/// How long a reading is reused: longer than an export takes, but shorter than the time between
-/// two.
+/// How long a reading is reused: longer than an export takes, but shorter than the time between two exports.
 pub const AGE_MAX: Duration = Duration::from_millis(100);
 
 /// Why the process metrics could not be registered.
@@ -148,7 +147,7 @@ const GAUGES: [GaugeRow; 7] = [
     ("process_threads", "Threads of the process.", |_, reading| Some(reading.threads? as f64)),
 ];
 
-/// One counter of page faults.
+/// A counter of page faults: its name, its help text, and its value in a reading.
 type FaultsRow = (&'static str, &'static str, fn(Figures) -> Option<u64>);
 
 const FAULTS: [FaultsRow; 2] = [

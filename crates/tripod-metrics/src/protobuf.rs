@@ -18,8 +18,7 @@ pub const PROTOBUF_CONTENT_TYPE: &str = "application/vnd.google.protobuf; \
                                          proto=io.prometheus.client.MetricFamily; \
                                          encoding=delimited";
 
-/// The maximum number of buckets of a native histogram. One with more is written at a lower
-/// resolution.
+/// The maximum number of buckets of a native histogram. A histogram with more buckets is written at a lower resolution.
 pub const NATIVE_BUCKETS_MAX: usize = 160;
 
 /// Writes all families of a snapshot.

@@ -1,4 +1,4 @@
-//! What all pushes share: a bounded queue of request bodies with retries, and a transport.
+//! The parts that OTLP and remote-write share: a bounded queue of request bodies with retries, and a transport.
 //!
 //! Snapshots are encoded and queued, so a push does not wait for the network. [`Pusher::step`]
 //! sends one body, on any thread. Undelivered bodies stay in the queue; when it is full, the oldest

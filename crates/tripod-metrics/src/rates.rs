@@ -12,7 +12,7 @@ use crate::sync::Arc;
 
 /// The increase of each counter between two ticks.
 ///
-/// They include the counts and sums of histograms and summaries, named with `_count` and `_sum`.
+/// The rates include the counts and sums of histograms and summaries, named with `_count` and `_sum`.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct Rates {
@@ -20,7 +20,7 @@ pub struct Rates {
     pub time: SystemTime,
     /// The time between the two ticks; zero for the first tick, which has no rates.
     pub span: Duration,
-    /// The series that exist at both ticks and still do, in the order of the families.
+    /// The series that existed at both ticks and have not been removed since, in the order of the families.
     pub series: Vec<SeriesRate>,
 }
 
@@ -39,12 +39,13 @@ pub struct SeriesRate {
     pub per_second: f64,
 }
 
-/// The numbers of the last two ticks. What they have in common is named only when somebody asks.
+/// Keeps the numbers of the last two ticks. The rates are computed, and their names looked up, only when a caller asks
+/// for them.
 #[derive(Debug, Default)]
 pub(crate) struct RateMeter {
     before: Option<Scan>,
     latest: Option<Scan>,
-    /// Of these two ticks.
+    /// The rates between these two ticks, once they have been computed.
     rates: Option<Arc<Rates>>,
 }
 
@@ -54,7 +55,7 @@ impl RateMeter {
         self.rates = None;
     }
 
-    /// The increases between the last two ticks. `constant_labels` are those of the collector.
+    /// The increases between the last two ticks. `constant_labels` are the collector's constant labels.
     pub(crate) fn rates(&mut self, constant_labels: &[(String, String)]) -> Arc<Rates> {
         let Self { before, latest, rates } = self;
         let compare = || compare(before.as_ref(), latest.as_ref(), constant_labels);
@@ -97,7 +98,7 @@ fn compare_family(
     for (id, samples) in latest.iter() {
         while earlier.next_if(|(other, _)| other.position < id.position).is_some() {}
         let Some((_, earlier)) = earlier.next_if(|(other, _)| *other == id) else { continue };
-        // It may have been removed since.
+        // The series may have been removed since the scan.
         let Some(own_labels) = latest.set.labels(id) else { continue };
         let labels = [constant_labels, &own_labels].concat();
         for Sample { part, number } in samples.iter().filter(|sample| sample.part.label().is_none())
@@ -114,7 +115,8 @@ fn compare_family(
     }
 }
 
-/// Exact for two integers, even above 2^53.
+/// The increase from `last` to `now`, or `now` itself if the series restarted. Two integers are subtracted exactly,
+/// even above 2^53.
 fn delta(last: Number, now: Number) -> f64 {
     match (last, now) {
         (Number::Whole(last), Number::Whole(now)) => now.checked_sub(last).unwrap_or(now) as f64,

@@ -41,7 +41,7 @@ pub const HEADERS: [(&str, &str); 3] = [
     ("X-Prometheus-Remote-Write-Version", "0.1.0"),
 ];
 
-/// The NaN for an actual value.
+/// The bits of the NaN that is sent when a value really is NaN. They differ from the bits of the stale marker.
 const NAN_BITS: u64 = 0x7ff8_0000_0000_0001;
 
 /// The NaN that marks a series as stale.
@@ -121,7 +121,7 @@ pub fn encode(snapshot: &Snapshot) -> Vec<Vec<u8>> {
 /// The series of the last snapshot, by their encoded labels.
 #[derive(Debug, Default)]
 struct Sent {
-    /// With the last round that included the series.
+    /// Maps the encoded labels of each series to the last round that included it. Each snapshot is one round.
     rounds: HashMap<Box<[u8]>, u64>,
     round: u64,
 }
@@ -186,7 +186,7 @@ impl Batches {
         });
     }
 
-    /// Marks the series of the previous round that this one does not include as stale.
+    /// Marks series as stale if they were in the previous round but are missing from this round.
     fn mark_ended(&mut self) {
         let round = self.sent.round;
         let ended = self.sent.rounds.extract_if(|_, last| *last != round);
@@ -203,7 +203,7 @@ impl Batches {
         self.series_count = 0;
         let request = std::mem::take(&mut self.current);
         let body = snap::raw::Encoder::new().compress_vec(&request);
-        // It fails only beyond 4 GiB, which the labels of 2,000 series would have to fill.
+        // Compression fails only for more than 4 GiB, and a request holds at most 2,000 series.
         self.bodies.extend(body.ok());
     }
 
@@ -236,7 +236,7 @@ fn write_series(batches: &mut Batches, name: &str, series: &SeriesSnapshot) {
         let labels = sorted(pairs(&series.labels).chain(named));
         let exemplar = exemplar_of(series, suffix, &mut bucket_index);
         batches.add(&labels, |series| {
-            write_sample(series, without_meaning(number.as_f64()), time_ms);
+            write_sample(series, with_ordinary_nan(number.as_f64()), time_ms);
             write_exemplars(series, exemplar);
         });
     });
@@ -262,14 +262,15 @@ fn pairs(labels: &[(String, String)]) -> impl Iterator<Item = (&str, &str)> {
     labels.iter().map(|(name, value)| (name.as_str(), value.as_str()))
 }
 
-/// Sorted by name, as the receiver requires.
+/// Sorts labels by name, as the receiver requires.
 fn sorted<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<(&'a str, &'a str)> {
     let mut labels: Vec<_> = labels.collect();
     labels.sort_unstable();
     labels
 }
 
-/// An empty value means that there is no such label, and the specification forbids it.
+/// Writes the labels that have a value. An empty value means that there is no such label, and the specification forbids
+/// sending it.
 fn write_labels(message: &mut Message<'_>, labels: &[(&str, &str)]) {
     for (name, value) in labels.iter().filter(|(_, value)| !value.is_empty()) {
         message.message(1, |message| {
@@ -294,7 +295,7 @@ fn write_exemplars<'a>(
         let labels = sorted(pairs(&exemplar.labels));
         series.message(3, |message| {
             write_labels(message, &labels);
-            message.double(2, without_meaning(exemplar.value));
+            message.double(2, with_ordinary_nan(exemplar.value));
             message.int(3, unix_ms(exemplar.time));
         });
     }
@@ -302,7 +303,7 @@ fn write_exemplars<'a>(
 
 fn write_native(message: &mut Message<'_>, histogram: &ExponentialSnapshot, time_ms: i64) {
     message.uint(1, histogram.count);
-    message.double(3, without_meaning(histogram.sum));
+    message.double(3, with_ordinary_nan(histogram.sum));
     message.sint(4, histogram.schema.into());
     message.double(5, histogram.zero_threshold);
     message.uint(6, histogram.zero_count);
@@ -319,7 +320,8 @@ fn write_native(message: &mut Message<'_>, histogram: &ExponentialSnapshot, time
     message.int(15, time_ms);
 }
 
-fn without_meaning(value: f64) -> f64 {
+/// Replaces any NaN by the ordinary NaN, so that the receiver cannot mistake a value for the stale marker.
+fn with_ordinary_nan(value: f64) -> f64 {
     if value.is_nan() { f64::from_bits(NAN_BITS) } else { value }
 }
 

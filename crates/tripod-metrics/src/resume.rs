@@ -76,14 +76,14 @@ pub enum Start {
     OtherLabels,
     /// From zero: the files have an unknown format version.
     OtherVersion {
-        /// That version.
+        /// The format version that the files have.
         version: u32,
     },
     /// From zero: the files are copies, so their values may be older than the last exported ones.
     Copied,
     /// From zero: the files are damaged.
     Damaged {
-        /// What is wrong with them.
+        /// What is wrong with the files.
         what: String,
         /// The new path of the series file; the cells file is next to it.
         kept_as: PathBuf,

@@ -10,7 +10,7 @@
 //! | `tokio_worker_busy_seconds_total` | counter | time that a worker was not parked |
 //! | `tokio_worker_parks_total` | counter | how often a worker was parked because it had no work |
 //!
-//! All have a label `runtime`. Those of workers also have a label `worker`, a number from 0.
+//! All have a label `runtime`. The worker metrics also have a label `worker`, a number from 0.
 //!
 //! Metrics that tokio provides only with `tokio_unstable` (poll times, steals, local queues,
 //! blocking threads) are omitted. So are the worker metrics on platforms without 64-bit atomics.

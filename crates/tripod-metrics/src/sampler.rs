@@ -1,8 +1,8 @@
 //! The thread that samples a collector.
 //!
 //! Each tick, it maintains the collector, reads its numbers and passes them on: to the rates and, if enabled, the
-//! history. Subscribers of the live stream get frames, which need a snapshot. It is the only part that waits; everything
-//! it calls receives the time as an argument.
+//! history. Subscribers of the live stream get frames, which need a snapshot. This thread is the only part that waits;
+//! everything that it calls receives the time as an argument.
 
 use std::io;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -53,15 +53,15 @@ pub struct SamplerBuilder {
 /// ```
 #[derive(Debug)]
 pub struct Sampler {
-    followers: Arc<Followers>,
-    /// Each order is for a frame now; without a sender the thread ends.
+    followers: Arc<TickConsumers>,
+    /// A message on this channel asks the thread to make a frame at once. Dropping the sender ends the thread.
     orders: Option<Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
-/// Whoever needs the numbers of each tick.
+/// The consumers of each tick's numbers: the live stream, the rates and the history.
 #[derive(Debug)]
-struct Followers {
+struct TickConsumers {
     collector: MetricsCollector,
     live: Arc<Live>,
     rates: Mutex<RateMeter>,
@@ -104,7 +104,7 @@ impl SamplerBuilder {
     /// If an observer panics. A later panic ends the thread.
     pub fn start(self) -> io::Result<Sampler> {
         let interval = self.interval;
-        let followers = Arc::new(Followers::new(self));
+        let followers = Arc::new(TickConsumers::new(self));
         followers.tick();
         let (orders, ordered) = channel();
         let told = Arc::clone(&followers);
@@ -116,7 +116,7 @@ impl SamplerBuilder {
             let mut wait = interval;
             loop {
                 let order = ordered.recv_timeout(wait);
-                // One frame is for all who wait.
+                // One frame serves all waiting subscribers, so further requests are discarded.
                 while ordered.try_recv().is_ok() {}
                 match order {
                     Ok(()) if Instant::now() < due => {
@@ -163,7 +163,8 @@ impl Sampler {
         subscriber
     }
 
-    /// Subscribes without waiting for the first frame. Also returns whether it is yet to be made.
+    /// Subscribes without waiting for the first frame. The returned flag is true if the sampler's thread has yet to
+    /// make that frame.
     pub(crate) fn subscribe_soon(&self) -> (Subscriber, bool) {
         let (subscriber, needs_tick) = self.followers.live.subscribe();
         let orders = self.orders.as_ref().filter(|_| needs_tick);
@@ -178,7 +179,7 @@ impl Sampler {
     }
 }
 
-impl Followers {
+impl TickConsumers {
     fn new(builder: SamplerBuilder) -> Self {
         let collector = builder.collector;
         #[cfg(feature = "history")]
@@ -235,7 +236,7 @@ impl Followers {
     }
 }
 
-struct EndOnDrop(Arc<Followers>);
+struct EndOnDrop(Arc<TickConsumers>);
 
 impl Drop for EndOnDrop {
     fn drop(&mut self) {

@@ -19,7 +19,7 @@ pub(crate) struct Sample {
     pub(crate) number: Number,
 }
 
-/// What distinguishes a number from the others of its series.
+/// Which part of its series a number is, such as a bucket or the sum.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Part {
     /// The value of a counter or gauge.
@@ -32,7 +32,7 @@ pub(crate) enum Part {
 }
 
 impl Part {
-    /// What follows the name of the family.
+    /// The suffix that this part adds to the name of the family.
     pub(crate) fn suffix(self) -> &'static str {
         match self {
             Self::Value | Self::Quantile(_) => "",
@@ -42,7 +42,7 @@ impl Part {
         }
     }
 
-    /// The name of the label that it adds, and its value as a number.
+    /// The name of the label that this part adds to the series, and the label's value as a number.
     pub(crate) fn label(self) -> Option<(&'static str, f64)> {
         match self {
             Self::Bucket(bound) => Some(("le", bound)),
@@ -51,7 +51,8 @@ impl Part {
         }
     }
 
-    /// The same with the value as text, which is written to `text`.
+    /// The name of the label that this part adds to the series, and the label's value as text. `text` is the buffer for
+    /// the value.
     pub(crate) fn label_text(self, text: &mut String) -> Option<(&'static str, &str)> {
         let (name, value) = self.label()?;
         text.clear();
@@ -99,7 +100,7 @@ fn for_each_quantile(summary: &SummarySnapshot, mut each: impl FnMut(Sample)) {
     each_total(summary.sum, summary.count, each);
 }
 
-/// The sum and the number of all values.
+/// Calls `each` with the sum of all values, and then with their count.
 pub(crate) fn each_total(sum: f64, count: u64, mut each: impl FnMut(Sample)) {
     each(Sample { part: Part::Sum, number: Number::Float(sum) });
     each(Sample { part: Part::Count, number: Number::Whole(count) });

@@ -1,7 +1,7 @@
 //! The numbers of all series at one moment, without their names.
 //!
 //! A [`Sampler`](crate::Sampler) reads them at every tick, so this has to be cheap. Names are looked up for new series
-//! only, or when somebody asks.
+//! only, or when a caller asks for rates.
 
 mod columns;
 
@@ -18,7 +18,7 @@ pub(crate) use columns::{Columns, Reader};
 #[derive(Debug)]
 pub(crate) struct Scan {
     pub(crate) time: SystemTime,
-    /// Sorted by name, also those without series.
+    /// All families, sorted by name, including families without series.
     pub(crate) families: Vec<FamilyScan>,
 }
 
@@ -26,7 +26,7 @@ pub(crate) struct Scan {
 #[derive(Debug)]
 pub(crate) struct FamilyScan {
     pub(crate) set: Arc<SeriesSet>,
-    /// Each series, and the end of its samples.
+    /// The ID of each series, and the index in `samples` at which its samples end.
     series: Vec<(SeriesId, usize)>,
     samples: Vec<Sample>,
 }
@@ -34,7 +34,7 @@ pub(crate) struct FamilyScan {
 /// Which numbers to read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Extent {
-    /// Those of counters, and the sums and counts of histograms and summaries.
+    /// Only the values of counters, and the sums and counts of histograms and summaries.
     Cumulative,
     All,
 }
@@ -84,7 +84,7 @@ fn read(
     mut each: impl FnMut(Sample),
 ) {
     if let (Extent::Cumulative, ValueView::Cell(Cell::Summary(summary))) = (extent, &view.value) {
-        // Quantiles take far longer than everything else.
+        // Skip the quantiles, which take far longer to compute than everything else.
         let state = summary.distribution.read();
         return samples::each_total(state.sum, state.count(), each);
     }

@@ -49,7 +49,8 @@ pub(crate) struct SeriesSet {
     generation: AtomicU64,
     /// The number of look-ups that returned the overflow series.
     overflowed: AtomicU64,
-    /// Whether anything was added to one of its gauges. It is set a whole idle timeout before it matters, so it is Relaxed.
+    /// Whether a gauge of this family was ever counted up or down, rather than only set. The flag is set a whole idle
+    /// timeout before it matters, so `Relaxed` is enough.
     is_summed: AtomicBool,
     /// Held while idle series are removed.
     expiring: Mutex<()>,
@@ -60,11 +61,11 @@ pub(crate) struct SeriesSet {
 pub(crate) struct Held {
     pub(crate) set: Arc<SeriesSet>,
     pub(crate) position: u32,
-    /// Tells its series from a later one at that position, after a gauge was removed.
+    /// Distinguishes the held series from a later series at the same position. A gauge can be removed while it is held.
     birth: u32,
 }
 
-/// Identifies a series within its family, also after it was removed.
+/// Identifies a series within its family, even after the series was removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SeriesId {
     pub(crate) position: u32,
@@ -74,7 +75,7 @@ pub(crate) struct SeriesId {
 /// One series, for exports and snapshots.
 pub(crate) struct SeriesView<'a> {
     pub(crate) id: SeriesId,
-    /// As [`write_pair`] writes them, without constant labels.
+    /// The labels as [`write_pair`] writes them, without the constant labels.
     pub(crate) labels: &'a str,
     pub(crate) created_ms: u64,
     pub(crate) value: ValueView<'a>,
@@ -103,7 +104,7 @@ impl SeriesSet {
         }
     }
 
-    /// Differs from that of any other family of the process.
+    /// An ID that no other family in the process has.
     pub(crate) fn id(&self) -> u64 {
         self.id
     }
@@ -118,7 +119,7 @@ impl SeriesSet {
         self.overflowed.load(Ordering::Relaxed)
     }
 
-    /// Runs `record` on the cell of the series with these values, creating it if necessary.
+    /// Runs `write` on the cell of the series with these values, creating it if necessary.
     ///
     /// Takes no lock and allocates nothing if the thread has cached the series.
     #[inline]
@@ -145,7 +146,7 @@ impl SeriesSet {
         let text = self.text(values);
         self.with_series(&text, |table, position, is_overflow| {
             let cell = table.cell(position).ok_or_else(|| self.observed(values))?.to_owned();
-            // Under the lock, so that the series is not removed in the meantime.
+            // Write under the lock, so that the series is not removed in the meantime.
             write(&cell);
             if !is_overflow {
                 let generation = self.generation.load(Ordering::Acquire);
@@ -194,7 +195,7 @@ impl SeriesSet {
                 return action(&table, position, false);
             }
         }
-        // Before taking the lock, since the clock is user code.
+        // Read the clock before taking the lock, since the clock is user code.
         let now_ms = self.shared.now_ms();
         let mut table = write(&self.table);
         let (position, is_overflow) = self.find_or_insert(&mut table, text, now_ms);
@@ -250,11 +251,12 @@ impl SeriesSet {
         }
         let text = self.text(values);
         let removed = write(&self.table).remove_observed(&text);
-        // Only now, since its destructor is user code.
+        // The observer is dropped only now, after the lock was released, since its destructor is user code.
         removed.is_some()
     }
 
-    /// Removes a gauge that is set by hand. Handles and caches own its cell, so a late write does no harm.
+    /// Removes a gauge that is not observed, and returns whether there was one. Handles and caches share ownership of
+    /// its cell, so a late write does no harm.
     pub(crate) fn remove_gauge(&self, values: &[&str]) -> bool {
         if self.check_count(values).is_err() {
             return false;
@@ -330,7 +332,8 @@ impl SeriesSet {
         Some(parse_pairs(row.text))
     }
 
-    /// Calls `show` with the labels, without constant ones, and the exemplars of each series that has any.
+    /// Calls `show` for each series that has exemplars, with the series' labels and exemplars. Constant labels are left
+    /// out.
     #[cfg(feature = "promql")]
     pub(crate) fn for_each_exemplars(
         &self,
@@ -417,7 +420,7 @@ impl Held {
 
 impl Drop for Held {
     fn drop(&mut self) {
-        self.if_present(SeriesTable::let_go);
+        self.if_present(SeriesTable::release_hold);
     }
 }
 

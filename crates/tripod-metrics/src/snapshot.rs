@@ -51,7 +51,7 @@ pub struct SeriesSnapshot {
     pub created: SystemTime,
     /// Its value.
     pub value: Value,
-    /// The newest exemplar of a counter; histograms have theirs in `value`.
+    /// The newest exemplar of a counter; the exemplars of a histogram are in `value`.
     pub exemplar: Option<Exemplar>,
 }
 
@@ -92,9 +92,9 @@ pub struct HistogramSnapshot {
 
 /// The state of a histogram with exponential buckets.
 ///
-/// The buckets are those of a Prometheus native histogram: with the base `b` = 2^(2^-`schema`), the
-/// positive bucket `i` counts values in (b^(i-1), b^i], the negative one values in [-b^i,
-/// -b^(i-1)). The snapshot is as consistent as a [`HistogramSnapshot`].
+/// The buckets are the same as in a Prometheus native histogram. With the base `b` = 2^(2^-`schema`), the positive
+/// bucket `i` counts values in (b^(i-1), b^i], and the negative bucket `i` counts values in [-b^i, -b^(i-1)). The
+/// snapshot is as consistent as a [`HistogramSnapshot`].
 #[derive(Debug, Clone, PartialEq, Default)]
 #[non_exhaustive]
 pub struct ExponentialSnapshot {
@@ -102,12 +102,12 @@ pub struct ExponentialSnapshot {
     pub schema: i8,
     /// Values with an absolute value up to this count as zero.
     pub zero_threshold: f64,
-    /// The number of such values.
+    /// The number of values that count as zero.
     pub zero_count: u64,
-    /// Bucket indices and numbers of values, not cumulative, ascending by index, without empty
-    /// buckets.
+    /// The buckets of positive values: the index of each bucket and its count, in ascending order of index. The counts
+    /// are not cumulative, and empty buckets are left out.
     pub positive: Vec<(i32, u64)>,
-    /// The same for negative values, by the index of their absolute value.
+    /// The buckets of negative values, in the same form as `positive`. The index is computed from the absolute value.
     pub negative: Vec<(i32, u64)>,
     /// The number of values.
     pub count: u64,

@@ -16,11 +16,10 @@
 //! uses no clock, threads or I/O, so the decoder compiles to WebAssembly.
 //!
 //! # Format, version 1
-//! A frame begins with `TS`, the version (1 byte), its kind (1 byte: 0 key, 1 delta), the epoch and
-//! the sequence number of the tick (varints), and its time (signed varint). A delta frame applies
-//! only to the state of the same epoch after the tick before. Over HTTP, each frame follows its
-//! length (`u32`, little-endian). `docs/formats.md` defines varints; a *list* is a varint count and
-//! its items, and a *symbol* is a list of bytes in UTF-8.
+//! A frame begins with `TS`, the version (1 byte), its kind (1 byte: 0 key, 1 delta), the epoch and the sequence number
+//! of the tick (varints), and its time (signed varint). A delta frame applies only to the state of the same epoch after
+//! the tick before. Over HTTP, each frame is preceded by its length (`u32`, little-endian). `docs/formats.md` defines
+//! varints; a *list* is a varint count and its items, and a *symbol* is a list of bytes in UTF-8.
 //!
 //! A key frame continues with lists of symbols, of *families*, and of slots by series ID from 0:
 //! each is a *series*, or a 0 byte for a hole. A delta frame continues with five lists: the *gaps*
@@ -30,7 +29,7 @@
 //!
 //! | part | form |
 //! |---|---|
-//! | *family* | indices of the symbols of name and help; that of the unit plus 1, or 0; a byte: 0 counter, 1 gauge, 2 histogram, 3 summary |
+//! | *family* | indices of the symbols of name and help; index of the unit's symbol plus 1, or 0; a byte: 0 counter, 1 gauge, 2 histogram, 3 summary |
 //! | *series* | index of the family plus 1; a list of labels, each the indices of name and value; the byte 0 and a varint, or 1 and an `f64` (little-endian) |
 //! | *gap* | varint: the distance from the ID before, minus 1; the first counts from -1 |
 //! | *change* of an integer | signed varint: the difference, modulo 2^64 |

@@ -11,7 +11,7 @@ use crate::histogram::Histogram;
 
 /// The label for the outcome of the measured work.
 pub(crate) const OUTCOME_LABEL: &str = "outcome";
-/// The values of that label.
+/// The values of the label `outcome`.
 pub(crate) const OUTCOMES: [&str; 2] = ["completed", "cancelled"];
 
 /// Measures durations in a histogram of seconds.
@@ -144,7 +144,7 @@ impl Drop for TimerGuard<'_> {
 pin_project_lite::pin_project! {
     /// A future whose duration is recorded. Created by [`Timer::timed`].
     ///
-    /// It may be dropped at any time; after the first poll that is recorded as cancelled.
+    /// It may be dropped at any time; a drop between the first poll and completion is recorded as cancelled.
     #[must_use = "futures do nothing unless polled"]
     pub struct Timed<F> {
         #[pin]
@@ -184,7 +184,7 @@ impl<F> std::fmt::Debug for Timed<F> {
     }
 }
 
-/// Returns 0 if the clock went back when the thread moved to another processor.
+/// The nanoseconds since `started`. Returns 0 if the clock went back when the thread moved to another processor.
 #[inline]
 fn nanoseconds_since(started: u64) -> u64 {
     now_ns().saturating_sub(started)

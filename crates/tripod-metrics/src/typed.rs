@@ -1,6 +1,6 @@
 //! Families whose labels are a type, so that series are found by index instead of by text.
 //!
-//! The macro for such types is declarative, so that no program has to build a procedural one.
+//! The macro for such types is declarative, so that no program has to compile a procedural macro.
 
 use std::sync::OnceLock;
 
@@ -176,7 +176,7 @@ macro_rules! label_strings {
         $visibility struct $name(u16);
 
         impl $name {
-            /// The value of all strings that came when no place was left.
+            /// The value that stands for every string that was interned after all places were taken.
             $visibility const OTHER: Self = Self(0);
 
             /// Returns the value of this text, or [`OTHER`](Self::OTHER) if all places are taken.

@@ -23,18 +23,18 @@ impl Message<'_> {
         varint::put(self.out, u64::from(field) << 3 | wire_type);
     }
 
-    /// A `uint32`, `uint64`, enum or, if it is not negative, `int64`.
+    /// Writes a `uint32`, a `uint64`, an enum, or an `int64` that is not negative.
     pub(crate) fn uint(&mut self, field: u32, value: u64) {
         self.tag(field, VARINT);
         varint::put(self.out, value);
     }
 
-    /// An `int32` or `int64`.
+    /// Writes an `int32` or `int64`.
     pub(crate) fn int(&mut self, field: u32, value: i64) {
         self.uint(field, value as u64);
     }
 
-    /// A `sint32` or `sint64`.
+    /// Writes a `sint32` or `sint64`.
     pub(crate) fn sint(&mut self, field: u32, value: i64) {
         self.uint(field, zigzag(value));
     }
@@ -43,7 +43,7 @@ impl Message<'_> {
         self.fixed64(field, value.to_bits());
     }
 
-    /// A `fixed64` or, by its bits, `sfixed64`.
+    /// Writes a `fixed64`, or the bits of an `sfixed64`.
     pub(crate) fn fixed64(&mut self, field: u32, value: u64) {
         self.tag(field, FIXED64);
         self.out.extend_from_slice(&value.to_le_bytes());
@@ -65,25 +65,25 @@ impl Message<'_> {
         self.out.extend_from_slice(fields);
     }
 
-    /// A nested message.
+    /// Writes a nested message.
     pub(crate) fn message(&mut self, field: u32, write: impl FnOnce(&mut Message<'_>)) {
         self.tag(field, LENGTH_DELIMITED);
         put_delimited(self.out, write);
     }
 
-    /// Repeated `sint32` or `sint64`; nothing if there are none.
+    /// Writes a repeated `sint32` or `sint64` field. Writes nothing if `values` is empty.
     pub(crate) fn packed_sint(&mut self, field: u32, values: &[i64]) {
         self.packed(field, values, |out, value| varint::put(out, zigzag(*value)));
     }
 
-    /// Repeated `double`, `fixed64` or the like.
+    /// Writes a packed repeated field, such as of `double` or `fixed64`. `put` encodes one value.
     pub(crate) fn packed<T>(&mut self, field: u32, values: &[T], put: impl Fn(&mut Vec<u8>, &T)) {
         if !values.is_empty() {
             self.message(field, |message| values.iter().for_each(|value| put(message.out, value)));
         }
     }
 
-    /// A `google.protobuf.Timestamp`.
+    /// Writes a `google.protobuf.Timestamp`.
     pub(crate) fn timestamp(&mut self, field: u32, time: SystemTime) {
         let nanos = unix_nanos(time);
         self.message(field, |message| {

@@ -8,7 +8,7 @@
 //! The writer never waits. A reader waits at most for one update, which takes a few instructions
 //! unless the writing thread is preempted; so it yields after some attempts.
 //!
-//! With the block in a mapped file, a writer may be killed during an update. [`Remains`] repairs
+//! With the block in a mapped file, a writer may be killed during an update. [`RecoveredBlock`] repairs
 //! that: the sequence is twice the number of values, which tells whether the count was raised, and
 //! the new sum was stored in the block beforehand. This relies only on the order of stores within
 //! one thread, so compiler fences suffice.
@@ -34,8 +34,8 @@ impl<'a> Block<'a> {
         Self { chunk, first }
     }
 
-    /// The cells that hold sums. Updates alternate between them, because an addition must wait for
-    /// the previous one to the same cell. That takes 3.3 ns on Zen 4, the rest of an update 2 ns.
+    /// The cells that hold sums. Updates alternate between them, because an addition must wait for the previous one to
+    /// the same cell. That wait takes 3.3 ns on Zen 4, while the rest of an update takes 2 ns.
     pub(crate) const SUMS: Range<usize> = 1..3;
     /// The cell for the next value of a sum. Only valid while the sequence is odd.
     pub(crate) const NEXT_SUM: usize = 3;
@@ -51,14 +51,15 @@ impl<'a> Block<'a> {
         let sum = &cells[Self::SUMS.start + (before / 2 % 2) as usize];
         let total = (f64::from_bits(sum.load(Ordering::Relaxed)) + value).to_bits();
         cells[Self::NEXT_SUM].store(total, Ordering::Relaxed);
-        // A recovery that finds an odd number in a file also finds the next sum.
+        // The next sum is stored first. A process that recovers the file and finds an odd sequence number therefore
+        // also finds the next sum.
         compiler_fence(Ordering::Release);
         sequence.store(before.wrapping_add(1), Ordering::Relaxed);
         // Pairs with the acquire fence of `try_read`: a reader that sees one of the stores below
         // also sees the odd number.
         fence(Ordering::Release);
         count.store(count.load(Ordering::Relaxed).wrapping_add(1), Ordering::Relaxed);
-        // The count before the sum: if the count was not raised, the sum is unchanged.
+        // The count is stored before the sum. So if a killed writer had not raised the count, the sum is unchanged too.
         compiler_fence(Ordering::Release);
         sum.store(total, Ordering::Relaxed);
         // Pairs with the first load of `try_read`.
@@ -99,14 +100,14 @@ impl<'a> Block<'a> {
 
 /// The cells of a block as its writer left them, possibly during an update.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Remains<'a> {
+pub(crate) struct RecoveredBlock<'a> {
     pub(crate) sums: [f64; 2],
     pub(crate) counts: &'a [u64],
 }
 
-impl<'a> Remains<'a> {
-    /// Completes an interrupted update if its count was raised, and discards it otherwise. Returns
-    /// `None` if the cells are inconsistent, so they cannot be those of a block.
+impl<'a> RecoveredBlock<'a> {
+    /// Completes an interrupted update if its count was raised, and discards it otherwise. Returns `None` if the cells
+    /// are inconsistent, which means that they are not a valid block.
     pub(crate) fn of(cells: &'a [u64]) -> Option<Self> {
         let (head, counts) = cells.split_at_checked(BLOCK_HEAD)?;
         let sequence = head[0];
@@ -183,7 +184,7 @@ mod tests {
 
             let seen: Vec<(f64, u64)> = states
                 .iter()
-                .map(|cells| Remains::of(cells).expect("each state is recoverable"))
+                .map(|cells| RecoveredBlock::of(cells).expect("each state is recoverable"))
                 .map(|remains| (remains.sums.iter().sum(), remains.counts.iter().sum()))
                 .collect();
             let before = seen[0];
@@ -196,8 +197,8 @@ mod tests {
     fn cells_that_contradict_each_other_are_no_block() {
         for [sequence, first, second] in [[2, 0, 0], [2, 1, 1], [3, 0, 0], [3, 2, 1]] {
             let cells = [sequence, 0, 0, 0, first, second];
-            assert_eq!(Remains::of(&cells), None, "{cells:?}");
+            assert_eq!(RecoveredBlock::of(&cells), None, "{cells:?}");
         }
-        assert_eq!(Remains::of(&[0, 0, 0]), None);
+        assert_eq!(RecoveredBlock::of(&[0, 0, 0]), None);
     }
 }

@@ -45,19 +45,20 @@ impl Chunk {
         self.cell(cell).load(Ordering::Relaxed)
     }
 
-    /// Only for the owner of the chunk, or under the group's lock if it has none.
+    /// Stores `value` in a cell. Only the owner of the chunk may call this. If the chunk has no owner, the caller must
+    /// hold the group's lock.
     #[inline]
     pub(super) fn set(&self, cell: usize, value: u64) {
         self.cell(cell).store(value, Ordering::Relaxed);
     }
 
-    /// Only for the owner, as [`set`](Self::set).
+    /// Adds to the integer in a cell. The rule for callers is the same as for [`set`](Self::set).
     #[inline]
     pub(super) fn add(&self, cell: usize, amount: u64) {
         self.set(cell, self.get(cell).wrapping_add(amount));
     }
 
-    /// Only for the owner, as [`set`](Self::set).
+    /// Adds to the `f64` in a cell. The rule for callers is the same as for [`set`](Self::set).
     #[inline]
     pub(super) fn add_float(&self, cell: usize, amount: f64) {
         self.set(cell, (f64::from_bits(self.get(cell)) + amount).to_bits());

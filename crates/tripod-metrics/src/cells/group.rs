@@ -55,7 +55,7 @@ impl Group {
         self.ended.load(Ordering::Acquire)
     }
 
-    /// Makes the calling thread the owner of a chunk: one without an owner, or a new one.
+    /// Makes the calling thread the owner of a chunk: an existing chunk that has no owner, or else a new chunk.
     pub(crate) fn adopt(&self) -> ChunkRef {
         let mut inner = lock(&self.inner);
         let member = self.unowned(&mut inner);
@@ -120,7 +120,8 @@ impl Group {
         let inner = lock(&self.inner);
         let mut sum = FloatTotal::default();
         for chunk in inner.chunks() {
-            // One by one: adding them up here would round twice.
+            // Each sum of the block goes into the total separately. Adding the two sums to each other first would round
+            // twice.
             Block::at(chunk, first).read(buckets, scratch).into_iter().for_each(|own| sum.add(own));
         }
         sum.value()
@@ -206,7 +207,7 @@ pub(crate) struct FloatTotal {
 
 impl FloatTotal {
     pub(crate) fn add(&mut self, number: f64) {
-        self.lost += lost_by_adding(self.sum, number);
+        self.lost += rounding_error(self.sum, number);
         self.sum += number;
     }
 
@@ -218,7 +219,7 @@ impl FloatTotal {
 }
 
 /// The exact rounding error of `a + b` (D. Knuth, The Art of Computer Programming 2, 4.2.2).
-fn lost_by_adding(a: f64, b: f64) -> f64 {
+fn rounding_error(a: f64, b: f64) -> f64 {
     let sum = a + b;
     let own = sum - b;
     (a - own) + (b - (sum - own))
@@ -227,7 +228,7 @@ fn lost_by_adding(a: f64, b: f64) -> f64 {
 /// Adds, rounding up: a total must not decrease when two chunks are merged.
 fn add_upwards(a: f64, b: f64) -> f64 {
     let sum = a + b;
-    if lost_by_adding(a, b) > 0.0 { sum.next_up() } else { sum }
+    if rounding_error(a, b) > 0.0 { sum.next_up() } else { sum }
 }
 
 #[cfg(test)]
@@ -294,7 +295,7 @@ mod tests {
         chunks.iter().for_each(|chunk| group.release(chunk));
         assert_eq!(lock(&group.inner).members.len(), 1);
         assert_eq!(group.sum_float(CELL), 4.5);
-        // The thread adopts it with its values.
+        // The thread adopts the released chunk with its values.
         group.adopt().add_float(CELL, 0.5);
         assert_eq!(lock(&group.inner).members.len(), 1);
         assert_eq!(group.sum_float(CELL), 5.0);

@@ -29,7 +29,7 @@ thread_local! {
     static OWNED: RefCell<Owned> = const { RefCell::new(Owned::new()) };
 }
 
-/// The owner of what the table points to.
+/// Owns this thread's chunks, and the list of pointers that `TABLE` refers to.
 struct Owned {
     chunks: Vec<(Arc<Group>, ChunkRef)>,
     /// A pointer for each group number, or null.
@@ -67,17 +67,18 @@ pub(super) fn with_chunk(group: usize, write: impl FnOnce(&Chunk)) -> bool {
 pub(super) fn adopt(group: &Arc<Group>) -> Option<ChunkRef> {
     OWNED
         .try_with(|owned| {
-            // Fails if the allocator called below records metrics itself; then there is no chunk
-            // for it yet.
+            // The borrow fails if this call is nested: the code below allocates, and the allocator may record metrics
+            // itself. The nested call then gets no chunk.
             let mut owned = owned.try_borrow_mut().ok()?;
-            owned.let_go_of_ended();
+            owned.free_ended_chunks();
             let chunk = group.adopt();
             owned.chunks.push((Arc::clone(group), chunk.clone()));
             // Clear the table while its entries may move.
             publish(&[]);
             let number = group.number() as usize;
             if owned.entries.len() <= number {
-                // This frees the old storage, and a global allocator may use the table.
+                // Resizing frees the old list of pointers, and a global allocator that records metrics may read the
+                // table meanwhile.
                 publish(&[]);
                 owned.entries.resize(number + 1, ptr::null());
             }
@@ -103,7 +104,7 @@ impl Owned {
     }
 
     /// Frees the chunks of dropped collectors.
-    fn let_go_of_ended(&mut self) {
+    fn free_ended_chunks(&mut self) {
         let Self { chunks, entries, .. } = self;
         chunks.retain(|(group, _)| {
             let has_ended = group.has_ended();
@@ -124,7 +125,7 @@ impl Drop for Owned {
     }
 }
 
-/// With few steps, so that Miri and ThreadSanitizer finish in reasonable time.
+/// These tests take few steps, so that Miri and ThreadSanitizer finish in reasonable time.
 #[cfg(test)]
 #[cfg(not(loom))]
 mod tests {
@@ -210,7 +211,7 @@ mod tests {
                 drop(own);
                 written.wait();
                 dropped.wait();
-                // Looking for a chunk in the second collector releases those of the first.
+                // Looking for a chunk in the second collector releases the chunks of the first collector.
                 let second = Cells::default();
                 let (number, block) = number_and_block(&second);
                 write(&second, number, block);
@@ -243,7 +244,7 @@ mod tests {
         for _ in 0..2 {
             let cells = Arc::clone(&cells);
             let thread = thread::spawn(move || {
-                // One is registered before the thread has a chunk, the other after.
+                // One writer is registered before the thread has a chunk, the other writer afterwards.
                 EARLY.set(Some(Late(Arc::clone(&cells), number, block)));
                 write(&cells, number, block);
                 LATE.set(Some(Late(cells, number, block)));

@@ -13,7 +13,7 @@ use crate::sync::Arc;
 #[test]
 fn a_chunk_that_changes_hands_keeps_every_increment() {
     let mut model = loom::model::Builder::new();
-    // Without a bound it takes more than a minute. Four preemptions, besides the switches at
+    // Without a bound on preemptions, this test takes more than a minute. Four preemptions, besides the switches at
     // contended locks, reach every order in which three threads can start, write and end.
     model.preemption_bound = Some(4);
     model.check(|| {
@@ -110,7 +110,7 @@ fn a_block_is_never_seen_half_changed() {
     });
 }
 
-/// Provides chunks as a file does.
+/// A stand-in for a mapped file: a group that has a backing keeps the chunks of ended threads instead of merging them.
 #[derive(Debug)]
 struct File;
 

@@ -8,11 +8,11 @@ use crate::frames::varint::{put, unzigzag, zigzag};
 /// Indices are ascending, and no bucket is empty.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct Distribution {
-    /// Values that count as 0.
+    /// The number of values that count as 0.
     pub(crate) zero: u64,
-    /// By bucket index.
+    /// The index and count of each bucket of positive values.
     pub(crate) positive: Vec<(i32, u64)>,
-    /// By the bucket index of the absolute value.
+    /// The index and count of each bucket of negative values. The index is computed from the absolute value.
     pub(crate) negative: Vec<(i32, u64)>,
     /// The total of the values.
     pub(crate) sum: f64,
@@ -146,7 +146,7 @@ fn unpack_side(bytes: &mut impl Iterator<Item = u8>) -> Vec<(i32, u64)> {
     buckets
 }
 
-/// Reads a number written by [`put`]; the bytes never come from outside.
+/// Reads a number written by [`put`]. The bytes never come from outside the process, so they are not validated.
 fn get(bytes: &mut impl Iterator<Item = u8>) -> u64 {
     let mut number = 0;
     for (place, byte) in bytes.take(10).enumerate() {

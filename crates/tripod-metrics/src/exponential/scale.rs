@@ -9,9 +9,9 @@
 
 use std::sync::OnceLock;
 
-/// Values up to 2 to the power of this have their own buckets.
+/// The exponent of the largest value that has a bucket of its own: 2^64.
 pub(crate) const EXPONENT_MAX: i32 = 64;
-/// Values from 2 to the power of this have their own buckets.
+/// The exponent of the smallest value that has a bucket of its own: 2^-64.
 pub(crate) const EXPONENT_MIN: i32 = -64;
 
 const MANTISSA_BITS: u32 = 52;
@@ -70,7 +70,8 @@ impl Scale {
         let mut slices = [Slice::default(); 1 << SLICE_BITS];
         for (place, slice) in slices.iter_mut().enumerate() {
             let first = place as u64 * slice_width;
-            // The bounds 1 to n-1 lie within the doubling; skip those up to `first`.
+            // The bounds 1 to n-1 are inside the doubling. Count the bounds that are at or below `first`, the start of
+            // this slice.
             let passed = (1..per_doubling).filter(|bucket| bound(*bucket) <= first).count();
             let next = (passed + 1 < per_doubling).then(|| bound(passed + 1));
             *slice = Slice { threshold: next.unwrap_or(u64::MAX), bucket: passed as u64 };
@@ -126,7 +127,7 @@ impl Scale {
         within.exp2() * f64::from(index.div_euclid(n)).exp2()
     }
 
-    /// The value of a bucket with the smallest maximum relative error.
+    /// The value that represents a bucket: it has the smallest worst-case relative error for the values in the bucket.
     pub(crate) fn middle(&self, index: i32) -> f64 {
         let low = self.bound(index - 1);
         let high = self.bound(index);

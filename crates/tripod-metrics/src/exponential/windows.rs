@@ -23,10 +23,10 @@ const LONGEST_MS: u64 = 1 << 50;
 /// The recent past of one series.
 #[derive(Debug)]
 pub(crate) struct Windows {
-    /// The state at the end of the newest span.
+    /// The state of the series at the end of the newest span.
     last: Packed,
     last_ms: u64,
-    /// One per window, ascending.
+    /// One level for each window, from the shortest window to the longest.
     levels: Vec<Level>,
 }
 
@@ -35,7 +35,7 @@ pub(crate) struct Windows {
 struct Level {
     span_ms: u64,
     spans_max: usize,
-    /// Newest first.
+    /// The complete spans, newest first.
     spans: VecDeque<Packed>,
     /// Values from the shorter window that do not fill a span yet.
     filling: Packed,
@@ -93,7 +93,8 @@ impl Windows {
         self.push(0, newest);
     }
 
-    /// Adds a span to the level at this index, and passes what leaves it to the next level.
+    /// Adds a span to the level at this index, and passes the span that drops out of this level, if any, to the next
+    /// level.
     fn push(&mut self, place: usize, span: Distribution) {
         let mut arriving = Some((span, 0));
         for level in &mut self.levels[place..] {
@@ -129,7 +130,7 @@ impl Windows {
         self.within_each(state).nth(window).unwrap_or_default()
     }
 
-    /// The values within each window, shortest first; each includes those of the previous window.
+    /// The values within each window, shortest first; each includes the values of the previous window.
     pub(crate) fn within_each(
         &self,
         state: &Distribution,
@@ -154,8 +155,8 @@ impl Windows {
 }
 
 impl Level {
-    /// Adds a span of the previous level (`ms` long) or a whole span of this one (`ms` is 0);
-    /// returns what leaves the level.
+    /// Adds a span of the previous level (`ms` long) or a whole span of this level (`ms` is 0). If the oldest span then
+    /// drops out of the level, returns that span and its length.
     fn push(&mut self, span: Distribution, ms: u64) -> Option<(Distribution, u64)> {
         if ms > 0 {
             let mut filling = self.filling.unpack();

@@ -17,20 +17,21 @@ const ENTRIES_MAX: usize = 16_384;
 /// The maximum number of recorders per thread; most programs have one.
 const RECORDERS_MAX: usize = 8;
 
-/// A look-up.
+/// The arguments of a look-up in the cache.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Asked<'a> {
+pub(super) struct LookUp<'a> {
     pub(super) recorder: u64,
     pub(super) kind: Kind,
     pub(super) key: &'a Key,
-    /// Increases at every maintenance.
+    /// The number of times that the collector has looked for idle series. When it changes, the cache drops unused
+    /// entries.
     pub(super) moment: u64,
 }
 
 #[derive(Debug)]
 struct Entry {
     key: Key,
-    /// The round of the last use.
+    /// The cache's `round` when this entry was last used.
     used: u64,
     handle: Handle,
 }
@@ -42,7 +43,7 @@ struct Cache {
     entries: HashTable<Entry>,
     /// The `moment` of the last look-up.
     moment: u64,
-    /// How often old entries were dropped.
+    /// The number of sweeps so far. A sweep drops the entries that were not used since the previous sweep.
     round: u64,
 }
 
@@ -52,7 +53,7 @@ thread_local! {
 
 /// Returns the cached handle of this thread, or `None` if there is none or the thread is ending.
 #[inline]
-pub(super) fn find(asked: Asked<'_>) -> Option<Handle> {
+pub(super) fn find(asked: LookUp<'_>) -> Option<Handle> {
     // Dropped entries outlive the borrow: they may hold the last reference to a collector, whose
     // drop runs user code.
     let mut forgotten = Vec::new();
@@ -69,8 +70,8 @@ pub(super) fn find(asked: Asked<'_>) -> Option<Handle> {
 }
 
 /// Caches a handle for the next look-up.
-pub(super) fn remember(asked: Asked<'_>, handle: Handle) {
-    let Asked { recorder, key, moment, .. } = asked;
+pub(super) fn remember(asked: LookUp<'_>, handle: Handle) {
+    let LookUp { recorder, key, moment, .. } = asked;
     let remember = |caches: &RefCell<Vec<Cache>>| {
         let mut caches = caches.try_borrow_mut().ok()?;
         let known = caches.iter().position(|cache| cache.recorder == recorder);
@@ -95,7 +96,7 @@ impl Cache {
         Some(entry.handle.clone())
     }
 
-    /// Returns the entries removed to make room.
+    /// Inserts an entry, and returns the entries that were removed to make room.
     fn insert(&mut self, key: Key, handle: Handle) -> Vec<Entry> {
         let mut forgotten = Vec::new();
         if self.entries.len() >= ENTRIES_MAX {
@@ -120,8 +121,8 @@ impl Cache {
     }
 }
 
-/// The hash of the facade, which does not depend on the order of labels. Its high bits are weak,
-/// and the table uses some of them.
+/// Hashes a key by mixing the facade's own hash, which does not depend on the order of labels. The mixing is needed
+/// because the high bits of the facade's hash are weak, and the table uses some of them.
 #[inline]
 fn hash(key: &Key) -> u64 {
     let product = u128::from(key.get_hash()) * 0x9e37_79b9_7f4a_7c15;

@@ -3,10 +3,10 @@
 use super::Kind;
 use crate::definition::is_label_name;
 
-/// The ending of a counter.
+/// The suffix of a counter's name.
 const TOTAL: &str = "_total";
 
-/// The name of a family.
+/// Converts the facade's name of a metric into a valid family name.
 pub(super) fn family_name(kind: Kind, facade_name: &str) -> String {
     let mut name = plain(facade_name);
     let subject = name.strip_suffix(TOTAL).map(str::len);
@@ -21,7 +21,7 @@ pub(super) fn family_name(kind: Kind, facade_name: &str) -> String {
     name
 }
 
-/// The name of a label.
+/// Converts the facade's name of a label into a valid label name that no constant label uses.
 pub(super) fn label_name(facade_name: &str, constant_labels: &[(String, String)]) -> String {
     let mut name = plain(facade_name);
     while !is_label_name(&name) || constant_labels.iter().any(|(constant, _)| *constant == name) {

@@ -1,6 +1,6 @@
 //! Maps facade names to families.
 //!
-//! The recorder protects it with a lock. It is used when a thread first meets a key.
+//! The recorder protects the registry with a lock. A thread uses the registry when a key is not in its own cache.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -54,9 +54,9 @@ impl Refusal {
 
 #[derive(Debug, Default)]
 pub(super) struct Registry {
-    /// By facade name.
+    /// The type, description and family of each facade name.
     names: HashMap<KeyName, Name>,
-    /// The facade name of each family name.
+    /// Maps each family name to the facade name that it was converted from.
     origins: HashMap<String, KeyName>,
 }
 
@@ -76,7 +76,7 @@ struct Description {
 #[derive(Debug)]
 struct Family {
     set: Arc<SeriesSet>,
-    /// The facade label name of each label name.
+    /// Maps each exported label name to the facade's label name that it was converted from.
     labels: HashMap<String, String>,
 }
 
@@ -154,7 +154,8 @@ impl Registry {
 }
 
 impl Family {
-    /// Assigns a label name to a facade label, unless another one has it.
+    /// Reserves the exported label `name` for the facade's label `facade_name`. Fails if another facade label has that
+    /// name, or if the family has too many label names.
     fn own_label(&mut self, name: String, facade_name: &str) -> Result<String, Refusal> {
         match self.labels.get(&name) {
             Some(owner) if owner == facade_name => Ok(name),
@@ -168,7 +169,8 @@ impl Family {
     }
 }
 
-/// If the name does not end in the unit, the unit goes into the help text.
+/// Returns the help text and the unit of a family. If the name does not end in the unit, the unit goes into the help
+/// text instead.
 fn help_and_unit(description: Option<&Description>, name: &str) -> (String, Option<String>) {
     let text = description.map_or("", |description| description.text.trim());
     let mut help = if text.is_empty() { DEFAULT_HELP } else { text }.to_owned();

@@ -33,7 +33,7 @@ pub enum DecodeError {
     Malformed {
         /// The position in the frame.
         offset: usize,
-        /// What is wrong at that position.
+        /// What is wrong with the frame at `offset`.
         problem: &'static str,
     },
 }

@@ -69,7 +69,7 @@ pub struct Encoder {
     ids_end: u32,
     added: Vec<(u32, Row)>,
     retired: BTreeSet<u32>,
-    /// Series to remove that are themselves still in `added`.
+    /// Series that were retired while still in `added`. The next tick adds them, and the tick after it removes them.
     retired_later: BTreeSet<u32>,
     /// The number of series removed since the last search for unused symbols.
     retired_count: usize,
@@ -227,15 +227,15 @@ impl Encoder {
                 changed.push((id, std::mem::replace(&mut row.value, value)));
             }
         }
-        // The sort is stable, so the oldest of several values stays, to be compared with the new
-        // one.
+        // The sort is stable. So if a series changed several times, its oldest value is kept and compared with its
+        // newest.
         changed.sort_by_key(|(id, _)| *id);
         changed.dedup_by_key(|(id, _)| *id);
         let rows = self.table.rows();
         let value_now =
             |id: u32| rows[id as usize].as_ref().map_or(Number::Whole(0), |row| row.value);
         changed.retain(|(id, old)| added.binary_search(id).is_err() && *old != value_now(*id));
-        let retyped = changed.iter().filter(|(id, old)| !old.is_like(value_now(*id)));
+        let retyped = changed.iter().filter(|(id, old)| !old.has_same_type(value_now(*id)));
         let retyped: Vec<u32> = retyped.map(|(id, _)| *id).collect();
         if !retyped.is_empty() {
             changed.retain(|(id, _)| retyped.binary_search(id).is_err());

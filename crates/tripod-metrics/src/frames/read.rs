@@ -56,7 +56,7 @@ impl<'a> Reader<'a> {
         Err(self.malformed("a number of more than 64 bits"))
     }
 
-    /// A number below `limit`.
+    /// Reads a number, which must be below `limit`.
     pub(super) fn index(
         &mut self,
         limit: usize,
@@ -69,7 +69,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The number of items that follow, each of at least one byte.
+    /// Reads the number of items that follow. Each item takes at least one byte, so the number cannot exceed the bytes
+    /// that are left.
     pub(super) fn count(&mut self) -> Result<usize, Malformed> {
         let count = self.varint()?;
         match usize::try_from(count) {

@@ -1,4 +1,4 @@
-//! The queue of one subscriber: at most two frames, however slow it is.
+//! The queue of one subscriber: it holds at most two frames, however slow the subscriber is.
 
 use std::collections::VecDeque;
 
@@ -12,16 +12,16 @@ pub const QUEUED_FRAMES_MAX: usize = 2;
 pub enum Offered {
     /// It was queued.
     Queued,
-    /// It was dropped: the subscriber will get a key frame, which includes it.
+    /// The frame was dropped. The subscriber will get a key frame instead, which includes the frame's changes.
     Skipped,
 }
 
 /// What to send to a subscriber that is ready for more.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Take<B> {
-    /// Nothing until the next tick.
+    /// There is nothing to send until the next tick.
     Nothing,
-    /// This frame.
+    /// Send this frame.
     Frame(B),
     /// A key frame, to be created now with [`Encoder::key_frame`](super::Encoder::key_frame).
     ///
@@ -96,7 +96,7 @@ impl<B> Subscription<B> {
         self.waiting.pop_front().map_or(Take::Nothing, Take::Frame)
     }
 
-    /// Makes the next frame a key frame, for a subscriber that has lost one.
+    /// Makes the next frame a key frame, for a subscriber that has lost a frame.
     pub fn restart(&mut self) {
         self.skipped_count += self.waiting.len() as u64;
         self.waiting.clear();

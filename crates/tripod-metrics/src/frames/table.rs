@@ -27,7 +27,7 @@ pub struct SeriesView<'a> {
     pub id: u32,
     /// The family of the series.
     pub family: FamilyInfo<'a>,
-    /// Its value.
+    /// The value of the series.
     pub value: Number,
     table: &'a FrameDictionary,
     labels: &'a [(u32, u32)],
@@ -123,7 +123,7 @@ impl FrameDictionary {
         Ok(self.families.len() as u32 - 1)
     }
 
-    /// By ID; `None` is a series that has ended.
+    /// The series, indexed by ID. `None` marks the ID of a series that has ended.
     pub(super) fn rows(&self) -> &[Option<Row>] {
         &self.rows
     }

@@ -33,7 +33,8 @@ pub(super) fn write(point: &mut Message<'_>, series: &SeriesSnapshot, time_nanos
     }
 }
 
-/// Exact as an integer; above 2^63 it must be a double.
+/// Writes a counter's value as an exact integer. OTLP's integers are signed, so a value of 2^63 or more is written as a
+/// double.
 fn write_count(point: &mut Message<'_>, count: u64) {
     if count <= i64::MAX as u64 {
         point.fixed64(6, count);
@@ -61,7 +62,8 @@ fn write_histogram(point: &mut Message<'_>, histogram: &HistogramSnapshot) {
     }
 }
 
-/// The specification wants no sum of negative values, since receivers take it for a counter.
+/// Writes the sum of a histogram, unless it includes negative values. The specification asks for that, since receivers
+/// treat the sum as a counter.
 fn write_sum(point: &mut Message<'_>, sum: f64, has_negative: bool) {
     if !has_negative && sum >= 0.0 {
         point.double(5, sum);

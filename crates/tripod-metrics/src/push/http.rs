@@ -69,8 +69,9 @@ impl Transport for HttpTransport {
     }
 }
 
-/// The delay in a `Retry-After` header: seconds, or a date (RFC 9110, 10.2.3), which counts from the time of the
-/// response by the receiver's own clock if it is known.
+/// Parses the delay in a `Retry-After` header, which gives seconds or a date (RFC 9110, 10.2.3). A date is compared
+/// with the response's `Date` header, so that the receiver's own clock is used. Without that header, it is compared
+/// with `now`.
 fn retry_after(text: &str, date: Option<&str>, now: SystemTime) -> Option<Duration> {
     let text = text.trim();
     if let Ok(seconds) = text.parse() {

@@ -15,19 +15,19 @@ pub enum Step {
     Idle,
     /// Nothing was sent, because the last attempt failed and its delay is not over.
     Waiting {
-        /// When to call it again.
+        /// When to call `step` again.
         until: Instant,
     },
     /// One body was delivered. There may be more.
     Delivered,
     /// An attempt failed; it will be retried.
     Failed {
-        /// Why.
+        /// Why the attempt failed.
         error: PushError,
     },
     /// The receiver refused a body permanently, so it was dropped. There may be more.
     Rejected {
-        /// Why.
+        /// Why the body was refused.
         error: PushError,
     },
 }

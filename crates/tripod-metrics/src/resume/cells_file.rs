@@ -17,8 +17,7 @@ use crate::sync::Arc;
 /// The file name, to which the generation is appended.
 pub(super) const NAME: &str = "tripod-metrics.cells.";
 
-/// The minimum and maximum number of pages to add at once, in between a share of the existing
-/// pages.
+/// The minimum and maximum number of pages to add at once. Between these limits, each step doubles the file.
 const STEP_MIN: u32 = 8;
 const STEP_MAX: u32 = 256;
 
@@ -27,7 +26,7 @@ const STEP_MAX: u32 = 256;
 pub(super) struct CellsFile {
     file: File,
     pages: u32,
-    /// The newest pages, the number of the first, and how many of them are in use.
+    /// The pages that were mapped last, the number of the first of them, and how many of them are in use.
     newest: Option<(Arc<Extent>, u32, u32)>,
 }
 

@@ -79,7 +79,7 @@ pub(super) fn open(
         .map_err(failed("write", &directory.join(series_file::NAME)))?;
     for (_, path) in old.iter().filter(|(_, path)| path.exists()) {
         match fs::remove_file(path) {
-            // A thread of this process may still have it mapped. The next start tries again.
+            // A thread of this process may still have the file mapped. The next start tries again.
             Err(_) if cfg!(windows) => {}
             removed => removed.map_err(failed("remove", path))?,
         }
@@ -94,7 +94,7 @@ fn take_lock(directory: &Path) -> Result<File, ResumeError> {
     let mut options = File::options();
     let file = options.read(true).write(true).create(true).truncate(false).open(&path);
     let mut file = file.map_err(failed("open", &path))?;
-    match lock_soon(&file) {
+    match lock_with_retries(&file) {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => {
             let mut text = String::new();
@@ -111,7 +111,7 @@ fn take_lock(directory: &Path) -> Result<File, ResumeError> {
 
 /// Locks a file. A process that was killed holds its locks for as long as the kernel needs to free its memory, so
 /// this waits for up to a second.
-fn lock_soon(file: &File) -> Result<(), TryLockError> {
+fn lock_with_retries(file: &File) -> Result<(), TryLockError> {
     for _ in 0..100 {
         match file.try_lock() {
             Err(TryLockError::WouldBlock) => thread::sleep(Duration::from_millis(10)),
@@ -121,7 +121,7 @@ fn lock_soon(file: &File) -> Result<(), TryLockError> {
     file.try_lock()
 }
 
-/// Reads the existing files; uncertain data is discarded.
+/// Reads the files of the previous process. Data that may be wrong or outdated is discarded.
 pub(super) fn find(directory: &Path, boot: Boot, constant: &str) -> Result<Found, ResumeError> {
     let path = directory.join(series_file::NAME);
     let Some((bytes, inode)) = series_file::read(&path).map_err(failed("read", &path))? else {
@@ -150,7 +150,7 @@ pub(super) fn find(directory: &Path, boot: Boot, constant: &str) -> Result<Found
     settle(directory, header, records, constant)
 }
 
-/// Combines records and cells.
+/// Reads the records of the series file, and fills in their values from the cells file.
 fn settle(
     directory: &Path,
     header: Header,

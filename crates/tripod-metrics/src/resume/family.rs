@@ -31,8 +31,8 @@ impl KeptFamily {
         Self { persistent: Arc::clone(persistent), name: name.to_owned(), layout, ids: Vec::new() }
     }
 
-    /// Records a new series that is not shared yet. `place` stores the values of the previous
-    /// process in the cells, if there are any, and returns the positions of all blocks.
+    /// Records a new series that is not shared yet. The callback `place` receives the values that the previous process
+    /// left, if any. It stores them in the cells, and returns the positions of all blocks.
     ///
     /// Returns the time of creation of the series.
     pub(crate) fn enrol(
@@ -55,7 +55,8 @@ impl KeptFamily {
         created_ms
     }
 
-    /// Records that a name now belongs to values that do not continue, such as those of gauges.
+    /// Records that this family's name now belongs to series that are not resumed, such as gauges. Recovered values
+    /// under that name are discarded.
     pub(crate) fn supersede(&self, text: &str) {
         drop(self.persistent.take(&self.name, &self.layout, text));
     }

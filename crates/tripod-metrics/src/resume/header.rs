@@ -1,4 +1,4 @@
-//! The first page of the series file: its origin, and the end of the valid records.
+//! The first page of the series file: it says which boot and process wrote the file, and where the valid records end.
 //!
 //! The first part is written once, with a checksum. Two words after it change while the file is in
 //! use, each with a single store: [`COMMITTED`] is the end of the records, and [`VOID`] marks the
@@ -27,7 +27,7 @@ pub(super) const VOID: usize = 9;
 
 const MAGIC: [u8; 8] = *b"TRPDCTRS";
 const VERSION: u32 = 1;
-const SIGNED: usize = 60;
+const CHECKSUMMED_BYTES: usize = 60;
 const CHECKSUM_BITS: u32 = 24;
 
 /// Identifies a boot of the operating system.
@@ -60,7 +60,7 @@ pub(super) struct Header {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NoHeader {
     Damaged,
-    /// It has an unknown version.
+    /// The page has this unknown format version.
     Version(u32),
 }
 
@@ -84,8 +84,8 @@ impl Page {
         page[32..40].copy_from_slice(&generation.to_le_bytes());
         page[40..48].copy_from_slice(&own_inode.to_le_bytes());
         page[48..56].copy_from_slice(&cells_inode.to_le_bytes());
-        let checksum = crc32c::crc32c(&page[..SIGNED]);
-        page[SIGNED..64].copy_from_slice(&checksum.to_le_bytes());
+        let checksum = crc32c::crc32c(&page[..CHECKSUMMED_BYTES]);
+        page[CHECKSUMMED_BYTES..64].copy_from_slice(&checksum.to_le_bytes());
         page[COMMITTED * 8..][..8].copy_from_slice(&committed(self.end).to_ne_bytes());
         page[VOID * 8..][..8].copy_from_slice(&void(self.is_void).to_ne_bytes());
         page
@@ -95,7 +95,7 @@ impl Page {
         let page: &[u8; PAGE_BYTES] = page.first_chunk().ok_or(NoHeader::Damaged)?;
         let word = |at: usize| std::array::from_fn::<u8, 8, _>(|byte| page[at + byte]);
         let half = |at: usize| u32::from_le_bytes(std::array::from_fn(|byte| page[at + byte]));
-        if page[..8] != MAGIC || crc32c::crc32c(&page[..SIGNED]) != half(SIGNED) {
+        if page[..8] != MAGIC || crc32c::crc32c(&page[..CHECKSUMMED_BYTES]) != half(CHECKSUMMED_BYTES) {
             return Err(NoHeader::Damaged);
         }
         let version = half(8);
@@ -113,7 +113,7 @@ impl Page {
     }
 }
 
-/// The word for records that end at `end`: 40 bits of it, and 24 bits of their checksum.
+/// Encodes `end`, the end of the records, as one word: 40 bits hold `end`, and 24 bits hold its checksum.
 pub(super) fn committed(end: u64) -> u64 {
     let checksum = crc32c::crc32c(&end.to_le_bytes());
     end << CHECKSUM_BITS | u64::from(checksum) & ((1 << CHECKSUM_BITS) - 1)
@@ -162,7 +162,7 @@ mod tests {
                     }
                     Err(error) => assert_eq!(error, NoHeader::Damaged),
                 }
-                // Beyond the header, one change is enough, since none is detected there.
+                // Beyond the header, one change is enough, since no change is detected there.
                 if place >= 80 {
                     break;
                 }
@@ -174,8 +174,8 @@ mod tests {
     fn another_version_is_known_as_one() {
         let mut page = PAGE.write();
         page[8] = 2;
-        let checksum = crc32c::crc32c(&page[..SIGNED]);
-        page[SIGNED..64].copy_from_slice(&checksum.to_le_bytes());
+        let checksum = crc32c::crc32c(&page[..CHECKSUMMED_BYTES]);
+        page[CHECKSUMMED_BYTES..64].copy_from_slice(&checksum.to_le_bytes());
         assert_eq!(Page::read(&page), Err(NoHeader::Version(2)));
     }
 

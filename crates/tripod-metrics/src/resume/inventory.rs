@@ -7,12 +7,12 @@ use std::io;
 
 use super::layout::{self, Numbers};
 use super::record::{Record, Torn, ValuesAt};
-use crate::cells::{BLOCK_HEAD, Block, CHUNK_CELLS, FloatTotal, Remains, Slot};
+use crate::cells::{BLOCK_HEAD, Block, CHUNK_CELLS, FloatTotal, RecoveredBlock, Slot};
 
 /// The number of successive processes that may leave a series unregistered before it is deleted.
 const ABSENT_MAX: u8 = 2;
 
-/// Everything that is counted in a directory.
+/// All families and series that the files of a directory describe.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Inventory {
     pub(super) constant: String,
@@ -34,7 +34,7 @@ pub(super) struct Series {
     absent: u8,
     pub(super) created_ms: u64,
     pub(super) text: String,
-    /// By block key.
+    /// Where the values of each block are, by block key.
     pub(super) blocks: BTreeMap<u32, ValuesAt>,
 }
 
@@ -70,7 +70,7 @@ impl From<Torn> for Unusable {
     }
 }
 
-/// A block of cells with its owner.
+/// A block in the cells file, with the series that it belongs to.
 struct Located {
     slot: Slot,
     numbers: Numbers,
@@ -106,7 +106,7 @@ impl Inventory {
                     self.series.insert(id, Series { family, absent, created_ms, text, blocks });
                 }
             }
-            // It refers to a removed series, so it is ignored.
+            // A block of a series that was removed is ignored.
             Record::Block { series, key, place } => {
                 if let Some(series) = self.series.get_mut(&series) {
                     series.blocks.insert(key, place);
@@ -149,8 +149,8 @@ impl Inventory {
         out
     }
 
-    /// Copies all values from the cells, whose pages `page` reads, so that the inventory no longer
-    /// refers to cells. Deletes series that have long been unregistered.
+    /// Copies all values from the cells file into the inventory, so that the inventory no longer refers to cells.
+    /// `page` reads one page of that file. Also deletes the series that several processes in a row have not registered.
     pub(super) fn settle(
         &mut self,
         mut page: impl FnMut(u32) -> io::Result<[u64; CHUNK_CELLS]>,
@@ -208,7 +208,8 @@ impl Inventory {
         Err(Unusable::Contradiction("two series share a cell"))
     }
 
-    /// A process that registered nothing is ignored, since it ended during startup.
+    /// Counts one more absence for each series that the previous process did not register, and resets the count of the
+    /// others. A process that registered nothing is ignored, since it ended during startup.
     fn count_absent(&mut self, located: &[Located]) {
         if located.is_empty() {
             return;
@@ -238,9 +239,9 @@ fn total(
             Ok(vec![sum.to_bits()])
         }
         Numbers::Block { counts } => {
-            let blocks: Option<Vec<Remains<'_>>> = chunks
+            let blocks: Option<Vec<RecoveredBlock<'_>>> = chunks
                 .iter()
-                .map(|chunk| Remains::of(&chunk[cell..][..BLOCK_HEAD + counts]))
+                .map(|chunk| RecoveredBlock::of(&chunk[cell..][..BLOCK_HEAD + counts]))
                 .collect();
             let blocks =
                 blocks.ok_or(Unusable::Contradiction("the counts of a block are inconsistent"))?;
@@ -257,7 +258,7 @@ fn total(
     }
 }
 
-/// The total as a reader would compute it.
+/// Adds up floats in the same way as a reader of the live cells does.
 fn total_of(numbers: impl Iterator<Item = f64>) -> f64 {
     let mut total = FloatTotal::default();
     numbers.for_each(|number| total.add(number));
@@ -365,7 +366,7 @@ mod tests {
             series(1, 0, ""),
             family(1, "x_total", FLOAT_COUNTER),
             series(2, 1, ""),
-            // It belongs to the old family, so it is dropped.
+            // This series belongs to the old family, so it is dropped.
             series(3, 0, "late"),
         ];
         assert_eq!(inventory(records).series.into_keys().collect::<Vec<_>>(), [2]);
@@ -380,7 +381,7 @@ mod tests {
             series(2, 1, ""),
             block(1, 0),
         ]);
-        // What the following processes register; the first ends during startup.
+        // The blocks that each following process registers. The first process ends during startup.
         let registered = [vec![], vec![block(2, 0)], vec![block(1, 0)]];
         let mut left = Vec::new();
         for records in registered.into_iter().chain(vec![vec![block(1, 0)]; 2]) {

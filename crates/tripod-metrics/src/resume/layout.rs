@@ -58,7 +58,8 @@ pub(super) fn of(shape: &Shape) -> Vec<u8> {
     }
 }
 
-/// Everything that determines the bucket and page of a value.
+/// The layout of exponential buckets: `kind`, then every parameter of the scale that determines the bucket and page of
+/// a value.
 fn scaled(kind: u8, scale: &Scale) -> Vec<u8> {
     let bytes = [scale.per_doubling() as u8, scale.page_buckets() as u8];
     let pages = (scale.pages() as u16).to_le_bytes();

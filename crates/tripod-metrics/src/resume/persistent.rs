@@ -2,8 +2,8 @@
 //!
 //! A process may be killed after any store, so the order of operations matters:
 //! - a page is assigned to a group before a thread stores in it;
-//! - the previous values of a resumed series are stored in its cells before the record that says
-//!   so, and remain in the file until then;
+//! - the previous values of a resumed series are stored in its cells before the record that points to those cells is
+//!   written, and the values remain in the series file until then;
 //! - a series is recorded as removed before its cells are cleared, and therefore before another
 //!   series uses them.
 //!
@@ -75,7 +75,7 @@ pub(super) struct RecoveredSeries {
     pub(super) blocks: Vec<(u32, Vec<u64>)>,
 }
 
-/// What is known of a series when it is registered.
+/// The result of `take` for a series that is being registered: the ID of its family, and its recovered values, if any.
 #[derive(Debug)]
 pub(super) struct Taken {
     family: u32,
@@ -83,7 +83,8 @@ pub(super) struct Taken {
 }
 
 impl PersistentCells {
-    /// `inventory` describes the content of the series file, and must not refer to cells.
+    /// Creates the persistent cells from open files. `inventory` describes the content of the series file, and must not
+    /// refer to cells.
     pub(super) fn new(
         directory: PathBuf,
         inventory: Inventory,
@@ -119,8 +120,8 @@ impl PersistentCells {
         }
     }
 
-    /// Called when the collector is dropped. Threads that still own chunks keep these and the
-    /// files, but the directory is free for the next collector.
+    /// Called when the collector is dropped. Unlocks the directory for the next collector. Threads that still own
+    /// chunks keep those chunks and the files alive.
     pub(crate) fn end(&self) {
         lock(&self.journal).lock = None;
     }
@@ -232,7 +233,7 @@ impl Files {
     fn append(&mut self, directory: &std::path::Path, records: &[u8]) -> io::Result<()> {
         self.series.append(records)?;
         if self.series.length() >= self.rewrite_at {
-            // If there is no space for that, records are still appended to the old file.
+            // If there is no space for the rewritten file, records are still appended to the old file.
             let _rewritten = self.rewrite(directory);
             self.rewrite_at = rewrite_at(self.series.length());
         }

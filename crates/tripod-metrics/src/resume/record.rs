@@ -13,13 +13,13 @@ const FRAME: usize = 8;
 pub(super) enum Record {
     /// The constant labels of the collector, in exposition format. Always the first record.
     Constant(String),
-    /// A family. It replaces one of the same name, including all its series.
+    /// A family. It replaces any earlier family of the same name, and all series of that family.
     Family { id: u32, name: String, layout: Vec<u8> },
-    /// A series, until its number is [`Gone`](Self::Gone).
+    /// A series. It exists until a [`Gone`](Self::Gone) record names its ID.
     Series {
         id: u64,
         family: u32,
-        /// The number of successive processes that did not register it.
+        /// The number of successive processes that did not register the series.
         absent: u8,
         created_ms: u64,
         /// The labels in exposition format.

@@ -19,7 +19,8 @@ impl FileSystem for MappedFiles {
     }
 }
 
-/// After a kill during this, `path` is one of the two files once [`finish`] has run.
+/// Renames `new` to `path`. If the process is killed meanwhile, `path` is either the old or the new file once
+/// [`finish`] has run.
 pub(super) fn replace(new: &Path, path: &Path) -> io::Result<()> {
     match fs::rename(new, path) {
         Err(_) if cfg!(windows) && path.exists() => {}
@@ -34,7 +35,7 @@ pub(super) fn replace(new: &Path, path: &Path) -> io::Result<()> {
 /// Completes a replacement that was interrupted, and removes replaced files that are no longer mapped.
 pub(super) fn finish(new: &Path, path: &Path) {
     if !path.exists() && replaced(path).next().is_some() {
-        // Without it, counting starts from zero.
+        // If this rename fails, there is no series file, and counting starts from zero.
         let _ = fs::rename(new, path);
     }
     remove_replaced(path);

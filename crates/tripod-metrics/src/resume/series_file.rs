@@ -38,7 +38,7 @@ impl Written for SeriesFile {
 impl SeriesFile {
     /// Writes a complete file that atomically replaces the existing one.
     ///
-    /// The inode of the file itself in `header` is filled in.
+    /// This function sets the field `own_inode` of `header` to the inode of the new file.
     pub(super) fn create(directory: &Path, header: Header, records: &[u8]) -> io::Result<Self> {
         let new = directory.join(NEW_NAME);
         let write = || Self::write(&new, header, records);

@@ -1,4 +1,5 @@
-//! Matches the numbers of one scan after the other with the columns of a reader: the history, or the live stream.
+//! Assigns the numbers of each successive scan to the columns of a reader. The reader is the history or the live
+//! stream.
 //!
 //! Names and labels are looked up only for new series.
 
@@ -31,7 +32,7 @@ pub(crate) trait Reader {
 #[derive(Debug)]
 pub(crate) struct Columns<C> {
     constant_labels: Vec<(String, String)>,
-    /// The series of each family, by its ID and in order of their positions.
+    /// The known series of each family, by the family's ID. The series are in order of their positions.
     families: HashMap<u64, Vec<Known<C>>>,
 }
 
@@ -61,7 +62,7 @@ impl<C: Copy> Columns<C> {
 
     fn follow_family(&mut self, family: &FamilyScan, reader: &mut impl Reader<Column = C>) {
         let known = self.families.entry(family.set.id()).or_default();
-        // First, since another series may have the same labels now.
+        // Retire ended series first, since a new series may have the same labels now.
         retire_ended(known, family, reader);
         if known.len() < family.len() {
             let mut old = std::mem::take(known).into_iter().peekable();
@@ -85,7 +86,7 @@ impl<C: Copy> Columns<C> {
     }
 }
 
-/// Ends those of the `known` series that are not in the scan of their family.
+/// Retires the columns of each `known` series that is missing from the scan of its family, and forgets that series.
 fn retire_ended<R: Reader>(known: &mut Vec<Known<R::Column>>, family: &FamilyScan, reader: &mut R) {
     let mut series = family.iter().map(|(id, _)| id).peekable();
     known.retain(|own| {
@@ -99,8 +100,8 @@ fn retire_ended<R: Reader>(known: &mut Vec<Known<R::Column>>, family: &FamilySca
 }
 
 impl<C: Copy> Known<C> {
-    /// Gives each sample a column, up to the first that is refused. An exponential histogram gets further buckets as it
-    /// grows.
+    /// Gives each sample a column, and stops at the first sample that the reader refuses. The samples of a series can
+    /// change: an exponential histogram gets further buckets as it grows.
     fn register(
         &mut self,
         family: &Definition,

@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use self::key::{Key, Remembered};
 use super::values::OwnedCell;
 
-/// The number of sets; a label set belongs to one by its hash.
+/// The number of sets in a cache. The hash of the label values selects the set.
 const SETS: usize = 128;
 /// The number of entries per set; with 16 bytes for each, a set is a cache line.
 const WAYS: usize = 4;
@@ -67,7 +67,7 @@ struct Entry {
 
 /// Runs `write` on the cell of these values if this thread has cached it.
 ///
-/// Otherwise returns `write`.
+/// If the cell is not cached, returns `write` as the error, without having called it.
 #[inline]
 pub(super) fn with_remembered<F: FnOnce(&OwnedCell)>(
     family: Family<'_>,
@@ -83,7 +83,7 @@ pub(super) fn with_remembered<F: FnOnce(&OwnedCell)>(
             fence(Ordering::SeqCst);
         }
         let is_right = family.generation.load(Ordering::Acquire) == entry.generation;
-        // A removal must not happen here; yielding makes tests find it if it does.
+        // The series must not be removed at this point. Yielding here makes it likely that tests notice such a removal.
         #[cfg(all(test, not(loom)))]
         if family.removes {
             std::thread::yield_now();
@@ -118,7 +118,7 @@ pub(super) fn remember(family: u64, generation: u64, values: &[&str], cell: Owne
 ///
 /// Must be called after the new generation has begun. Retries briefly; returns false if a thread
 /// was preempted while writing.
-pub(super) fn is_nobody_busy() -> bool {
+pub(super) fn no_thread_is_writing() -> bool {
     const TRIES: u32 = 100;
     // Pairs with the fence of `with_remembered`.
     fence(Ordering::SeqCst);

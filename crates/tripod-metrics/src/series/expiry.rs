@@ -31,10 +31,10 @@ impl SeriesSet {
     fn expire_each(&self, now_ms: u64, removed: impl FnMut(u64)) {
         let Some(timeout) = self.definition.idle_timeout else { return };
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-        // One removal at a time: a series marked by another one after our check of the flags may
-        // still be written to.
+        // Only one thread removes series at a time. Otherwise another thread could mark a series after our check of the
+        // busy flags, and we could remove that series while it is still being written to.
         let _alone = lock(&self.expiring);
-        if self.mark_idle(now_ms, timeout_ms) && cache::is_nobody_busy() {
+        if self.mark_idle(now_ms, timeout_ms) && cache::no_thread_is_writing() {
             self.remove_marked(now_ms, removed);
         }
     }
@@ -51,7 +51,8 @@ impl SeriesSet {
             // If the clock went back, the wait restarts, since the idle time is unknown.
             let since_ms = if is_changed { now_ms } else { idle.since_ms.min(now_ms) };
             let is_over = now_ms - since_ms >= timeout_ms;
-            // The next change of a sum would start from 0 again.
+            // A gauge that is counted up and down is kept unless it is 0. If it were removed, its next change would
+            // start from 0 again.
             let is_open_sum =
                 self.is_summed.load(Ordering::Relaxed) && f64::from_bits(fingerprint) != 0.0;
             let is_retiring = is_over && !is_open_sum && !is_changed && !table.is_held(position);
@@ -145,7 +146,7 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_millis(10);
     const INCREMENTS: u64 = if cfg!(miri) { 60 } else { 30_000 };
 
-    /// Each call of its clock returns a time that is one timeout later.
+    /// A collector whose clock advances by one idle timeout at every reading.
     fn hasty() -> (MetricsCollector, Family<Counter>) {
         let now_ms = AtomicU64::new(0);
         let step_ms = TIMEOUT.as_millis() as u64;
@@ -193,7 +194,7 @@ mod tests {
                     n
                 })
             });
-            // Two, since a sampler and the user may call it concurrently.
+            // Two threads remove series, since a sampler and the user may do so concurrently.
             scope.spawn(remove);
             scope.spawn(remove);
             let written = writers.into_iter().map(|writer| writer.join().unwrap()).sum();
@@ -217,7 +218,7 @@ mod tests {
         open.add(&["a"], 2.0).unwrap();
         by_handle.with(&["a"]).unwrap().inc();
         level.set(&["a"], 2.0).unwrap();
-        // A removal is put off while any thread records, also one of another test.
+        // A removal is put off while any thread records, even a thread of another test.
         assert!((0..10_000).any(|_| !later().contains("level{")));
         open.add(&["a"], -1.0).unwrap();
         assert!(

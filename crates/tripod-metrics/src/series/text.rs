@@ -8,7 +8,7 @@ const BLOCK_BYTES: usize = 16 * 1024;
 pub(super) struct TextRef {
     block: u32,
     start: u16,
-    /// Only for texts that share a block; a text alone in its block ends where the block does.
+    /// The length of a text that shares its block. `u16::MAX` marks a long text that fills a block of its own.
     len: u16,
 }
 

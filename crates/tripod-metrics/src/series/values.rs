@@ -13,7 +13,7 @@ use crate::sync::{Arc, AtomicU64, Mutex, lock};
 /// The cells of one series.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Cell<'a> {
-    /// Of a counter, or of a histogram with classic buckets.
+    /// The first slot of a counter, or of a histogram with classic buckets.
     Slot(Slot),
     /// The bits of a gauge.
     Gauge(&'a Arc<AtomicU64>),
@@ -56,8 +56,8 @@ impl WindowedSummary {
         Self { distribution, windows: Mutex::new(Windows::new(windows, now_ms)) }
     }
 
-    /// Restores the values of a previous process, as recorded before all windows, and returns their
-    /// positions.
+    /// Restores the values of a previous process, and returns their positions. These values count as older than all
+    /// windows.
     fn resume(&self, blocks: &[(u32, Vec<u64>)]) -> Vec<(u32, Slot)> {
         let places = self.distribution.resume(blocks);
         lock(&self.windows).begin_at(&self.distribution.read());
@@ -99,13 +99,13 @@ pub(super) struct Column {
     shared: Arc<Shared>,
     shape: Shape,
     stored: Stored,
-    /// `None` if the collector does not resume.
+    /// Records this family's series for the next process. `None` if the collector does not store its values in files.
     kept: Option<KeptFamily>,
 }
 
 #[derive(Debug)]
 enum Stored {
-    /// Raw slots.
+    /// The first slot of each series, as a raw number.
     Slots(Pages<u32>),
     Gauges(Pages<Arc<AtomicU64>>),
     Exponentials(Pages<Arc<Exponential>>),
@@ -212,16 +212,16 @@ impl Column {
 
     /// Frees the cells of a position. No thread may write to them any more.
     pub(super) fn clear(&mut self, position: u32) {
-        // First, since freed cells are cleared.
+        // Record the removal first, because freeing the cells sets them to 0.
         self.disown(position);
         match &self.stored {
             Stored::Slots(slots) => {
                 let slot = Slot::from_raw(*slots.get(position));
                 self.shared.cells.free(slot, width(&self.shape));
             }
-            // Freed with the last reference: this one, or those in the caches of threads.
+            // A gauge's cell is freed with its last reference, which is in this column or in the cache of a thread.
             Stored::Gauges(_) => {}
-            // Empty values stay there until the position is reused.
+            // Replace the series by an empty one, which stays there until the position is reused.
             Stored::Exponentials(_) | Stored::Summaries(_) => self.renew(position, 0),
         }
     }

@@ -9,8 +9,8 @@ use crate::wire::unix_ms;
 
 /// An [`Encoder`] for whole snapshots, which detects added, changed and removed series itself.
 ///
-/// A histogram becomes the same series as in the text format, an exponential one a series for each
-/// bucket that is not empty.
+/// A histogram becomes the same series as in the text format. The buckets of an exponential histogram are merged to
+/// powers of two.
 ///
 /// # Examples
 /// ```
@@ -139,7 +139,7 @@ impl Feed {
     }
 }
 
-/// Joins name and labels with their lengths, so that two keys are equal only if all of them are.
+/// Joins name and labels with their lengths, so that two keys are equal only if the name and all labels are equal.
 fn write_key<'a>(
     key: &mut Vec<u8>,
     name: &str,

@@ -1,4 +1,4 @@
-//! The history of a collector as a Prometheus would have it that scrapes the process.
+//! Presents the history of a collector as if a Prometheus server had scraped the process.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,7 @@ use crate::number::{write_canonical, write_float};
 
 const JOB: &str = "job";
 const INSTANCE: &str = "instance";
-/// Their values are numbers, which Prometheus writes in a form of its own.
+/// The labels whose values are numbers. Prometheus rewrites these values in its canonical form, such as `1.0` for `1`.
 const NUMBERS: [&str; 2] = ["le", "quantile"];
 
 /// A source of series with the labels of a scraped target.
@@ -48,7 +48,8 @@ impl Target {
         Labels::new(added.into_iter().chain(own).map(|(name, value)| (name, value.into_owned())))
     }
 
-    /// Asks the store with the matchers that mean the same there, and returns the others.
+    /// Queries the store with the matchers that can be applied to the stored labels. Returns the result and the
+    /// remaining matchers, which the caller must apply to the labels as scraped.
     fn ask<T>(
         &self,
         matchers: &[Matcher],
@@ -59,14 +60,16 @@ impl Target {
             [JOB, INSTANCE].contains(&matcher.name()) || NUMBERS.contains(&matcher.name())
         };
         let (changed, mut same): (Vec<_>, Vec<_>) = matchers.iter().cloned().partition(is_changed);
-        // So that one bucket of a histogram can be read without all others.
-        same.extend(changed.iter().filter_map(in_either_form));
+        // Let the store filter by `le` and `quantile` too, so that one bucket of a histogram can be read without all
+        // the others.
+        same.extend(changed.iter().filter_map(matcher_for_all_forms));
         Ok((ask(&store, &same)?, changed))
     }
 }
 
-/// What selects the series with a certain number in the store, where it may be written in several forms.
-fn in_either_form(matcher: &Matcher) -> Option<Matcher> {
+/// Turns a matcher such as `le="1"` into a regular expression that matches each way in which the store may have written
+/// the number. Returns `None` for any other matcher.
+fn matcher_for_all_forms(matcher: &Matcher) -> Option<Matcher> {
     let value = matcher.equal_value().filter(|_| NUMBERS.contains(&matcher.name()))?;
     value.parse::<f64>().ok()?;
     let forms = [value.into(), rewritten(value, write_float), rewritten(value, write_canonical)];
@@ -91,7 +94,7 @@ fn is_wanted(labels: &Labels, matchers: &[Matcher]) -> bool {
     })
 }
 
-/// Writes a number in another form; any other text stays.
+/// If `value` is a number, formats it again with `write`. Any other text is returned unchanged.
 fn rewritten(value: &str, write: fn(&mut String, f64)) -> Cow<'_, str> {
     let Ok(number) = value.parse::<f64>() else { return Cow::Borrowed(value) };
     let mut text = String::new();
@@ -127,8 +130,8 @@ impl Source for Target {
     }
 }
 
-/// Sorts series by their labels, and joins those that differ in the store only, such as before and after the program
-/// got a constant label.
+/// Sorts series by their labels, and merges series whose labels differ in the store but are equal as scraped. That
+/// happens, for example, when the program gets a constant label `job` with the value that it had by default.
 fn joined(series: Vec<SeriesPoints>) -> Vec<SeriesPoints> {
     let mut by_labels: BTreeMap<Labels, Vec<Point>> = BTreeMap::new();
     for SeriesPoints { labels, points } in series {

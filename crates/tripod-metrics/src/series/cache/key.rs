@@ -5,7 +5,7 @@
 //! comparisons. Longer ones are compared byte by byte.
 
 /// The maximum number of values whose words are stored inline.
-const FEW: usize = 4;
+const INLINE_VALUES_MAX: usize = 4;
 /// The maximum length of a text that two words can hold.
 const SHORT_BYTES: usize = 16;
 /// An odd number with well-mixed bits: the fraction of the golden ratio.
@@ -20,12 +20,12 @@ pub(super) struct Key {
     is_short: bool,
 }
 
-/// The words of up to [`FEW`] values, and the lengths of the values.
+/// The words of up to [`INLINE_VALUES_MAX`] values, and the lengths of the values.
 #[derive(Debug, Clone, Copy)]
 struct Words {
     /// The number of values, then a byte for each length.
     lengths: u64,
-    ends: [[u64; 2]; FEW],
+    ends: [[u64; 2]; INLINE_VALUES_MAX],
 }
 
 /// Cached label values.
@@ -37,7 +37,7 @@ pub(super) struct Remembered {
 }
 
 impl Words {
-    /// Whether the words of the first `count` values are equal, or all words if there are fewer.
+    /// Whether both have the same lengths, and the same words for their first `count` values.
     #[inline]
     fn are(&self, other: &Self, count: usize) -> bool {
         let pairs = self.ends.iter().zip(&other.ends).take(count);
@@ -49,8 +49,8 @@ impl Words {
 impl Key {
     #[inline]
     pub(super) fn new(seed: u64, values: &[&str]) -> Self {
-        let mut words = Words { lengths: values.len() as u64, ends: [[0; 2]; FEW] };
-        let mut is_short = values.len() <= FEW;
+        let mut words = Words { lengths: values.len() as u64, ends: [[0; 2]; INLINE_VALUES_MAX] };
+        let mut is_short = values.len() <= INLINE_VALUES_MAX;
         let mut hash = seed;
         for (place, value) in values.iter().enumerate() {
             let bytes = value.as_bytes();
@@ -73,7 +73,7 @@ impl Key {
         self.hash
     }
 
-    /// Whether `values`, of which this is the key, are the cached ones.
+    /// Whether `values` equal the cached values in `other`. `self` must be the key of `values`.
     #[inline]
     pub(super) fn is(&self, other: &Remembered, values: &[&str]) -> bool {
         self.words.are(&other.words, values.len())
