@@ -12,9 +12,8 @@
 //! | `/api/v1/rules`, `/api/v1/alerts` | GET, POST | always empty: there are none |
 //! | `/api/v1/status/buildinfo` | GET | the compatible version of Prometheus |
 //!
-//! JSON, errors and status codes match those of Prometheus 2.42 (a test compares them). Queries run
-//! on blocking threads, with limits on their number and duration. If the client disconnects, its
-//! query is cancelled.
+//! JSON, errors and status codes are the same as in Prometheus 2.42 (a test compares them). Queries run on blocking
+//! threads, with limits on their number and duration. If the client disconnects, its query is cancelled.
 //!
 //! There is no authentication. Anyone who can connect can query everything in the source, so bind
 //! it to a loopback address or add a layer that authenticates.
@@ -86,14 +85,14 @@ pub struct Metadata {
 pub struct SeriesExemplars {
     /// The labels of the series.
     pub labels: Labels,
-    /// Its exemplars, oldest first.
+    /// The exemplars of the series, oldest first.
     pub exemplars: Vec<Exemplar>,
 }
 
 /// An example observation, with labels that lead to details, such as a trace ID.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Exemplar {
-    /// Its own labels.
+    /// The labels of the exemplar itself, such as a trace ID.
     pub labels: Labels,
     /// The observed value.
     pub value: f64,
@@ -101,7 +100,7 @@ pub struct Exemplar {
     pub time_ms: i64,
 }
 
-/// The data of the routes; cheap to clone.
+/// The state that the routes share: the source of series, the query engine and its limits. Cheap to clone.
 #[derive(Clone)]
 pub struct Api {
     source: Arc<dyn Source>,
@@ -149,7 +148,7 @@ impl Api {
         self
     }
 
-    /// Sets the source of exemplars, which is called on each request and returns all that there are.
+    /// Sets the source of exemplars, which is called on each request and returns all exemplars.
     #[must_use]
     pub fn with_exemplars(
         mut self,

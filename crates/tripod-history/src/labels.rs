@@ -20,7 +20,7 @@ pub const NAME_LABEL: &str = "__name__";
 pub struct Labels(Box<[(Box<str>, Box<str>)]>);
 
 impl Labels {
-    /// Sorts labels by name; the last one of each name applies.
+    /// Creates a label set, sorted by name. If a name occurs several times, its last value applies.
     pub fn new<N: Into<Box<str>>, V: Into<Box<str>>>(
         labels: impl IntoIterator<Item = (N, V)>,
     ) -> Self {
@@ -55,7 +55,7 @@ impl Labels {
         self.0.is_empty()
     }
 
-    /// Estimates their memory, when they are shared.
+    /// Estimates the memory of these labels when they are stored in an `Arc`.
     pub(crate) fn memory_bytes(&self) -> usize {
         const ALLOCATION_BYTES: usize = 32;
         let text = |text: &str| size_of::<Box<str>>() + ALLOCATION_BYTES + text.len();
@@ -64,7 +64,7 @@ impl Labels {
     }
 }
 
-/// In PromQL syntax: `name{label="value"}`, with escaped values.
+/// Formats the labels in PromQL syntax: `name{label="value"}`, with escaped values.
 impl std::fmt::Display for Labels {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(self.name().unwrap_or_default())?;

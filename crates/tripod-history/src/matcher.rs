@@ -101,7 +101,7 @@ impl Matcher {
         }
     }
 
-    /// Whether a value matches; an empty one means a missing label.
+    /// Whether a value matches; an empty value stands for a missing label.
     #[must_use]
     pub fn matches_value(&self, value: &str) -> bool {
         match &self.test {

@@ -28,7 +28,7 @@ pub struct Point {
 pub struct SeriesPoints {
     /// The labels of the series.
     pub labels: Labels,
-    /// Its points.
+    /// The points of the series.
     pub points: Vec<Point>,
 }
 

@@ -21,11 +21,11 @@
 //! footer: length of the file (u64), checksum of the header again (u32), "TSIH"
 //! ```
 //!
-//! The index has the number of symbols, and each as its length and UTF-8. For each column follow
-//! its kind (a byte: 0 cumulative, 1 gauge), the number of its labels, the symbols of each name and
-//! value, the length of its data, and their checksum (`u32`). Other numbers of the index are
-//! varints. The data of a column are its [`Presence`] and its [values](super::column). A series
-//! that ended and began again within the block has two columns.
+//! The index begins with the number of symbols, followed by each symbol as its length and its UTF-8 bytes. Then comes
+//! an entry for each column, with its kind (a byte: 0 cumulative, 1 gauge), the number of its labels, the symbols of
+//! each name and value, the length of its data, and the checksum of the data (`u32`). Other numbers of the index are
+//! varints. The data of a column are its [`Presence`] and its [values](super::column). A series that ended and began
+//! again within the block has two columns.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -42,26 +42,27 @@ const FOOTER_MAGIC: [u8; 4] = *b"TSIH";
 pub(crate) const VERSION: u16 = 1;
 const HEADER_BYTES: usize = 96;
 const FOOTER_BYTES: usize = 16;
-/// The prefix of every version: magic, version, length and checksum of the header.
+/// The length of the prefix that all format versions share: magic bytes, version, and the length and checksum of the
+/// header.
 const PREFIX_BYTES: usize = 16;
 
 /// Why a block cannot be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BlockError {
-    /// It has a newer format version.
+    /// The block has a newer format version.
     #[error("it has format version {version}, but only versions up to {VERSION} are supported")]
     Newer {
-        /// Its version.
+        /// The format version of the block.
         version: u16,
     },
-    /// It does not begin with the magic bytes of a block.
+    /// The file does not begin with the magic bytes of a block.
     #[error("it is not a block file")]
     NoBlock,
     /// A part has the wrong checksum.
     #[error("the checksum of its {0} is wrong")]
     Checksum(&'static str),
-    /// It cannot be decoded, although no checksum is wrong.
+    /// The block cannot be decoded, although no checksum is wrong.
     #[error("it cannot be decoded: {0}")]
     Malformed(#[from] CodecError),
 }
@@ -73,7 +74,7 @@ const fn malformed(what: &'static str) -> BlockError {
 /// The metadata of a block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Descriptor {
-    /// The nominal distance between rows.
+    /// The nominal time between two rows.
     pub(crate) step_ms: u64,
     /// The number of the block within its tier; a merged block has the numbers of its first and
     /// last part.
@@ -108,7 +109,7 @@ impl Extent {
         Ok((presence, values))
     }
 
-    /// Decodes only the rows.
+    /// Decodes only which rows of a column have a value.
     pub(crate) fn presence(&self, bytes: &[u8], rows: usize) -> Result<Presence, BlockError> {
         Ok(Presence::read(&mut self.checked(bytes)?, rows)?)
     }
@@ -122,7 +123,7 @@ impl Extent {
     }
 }
 
-/// A fuzzer cannot guess checksums, so all are accepted while fuzzing.
+/// Checks `bytes` against their checksum. A fuzzer cannot guess checksums, so every checksum is accepted while fuzzing.
 fn verify(bytes: &[u8], crc: u32, part: &'static str) -> Result<(), BlockError> {
     if cfg!(fuzzing) || crc32c::crc32c(bytes) == crc {
         Ok(())
@@ -223,14 +224,14 @@ impl BlockWriter {
     }
 }
 
-/// The fixed part at the beginning.
+/// The header of a block, which has a fixed length.
 struct Header {
     descriptor: Descriptor,
     rows: u32,
     columns: u32,
-    /// Of index, times and data.
+    /// The lengths in bytes of the index, the times and the column data.
     lengths: [u64; 3],
-    /// Of index and times.
+    /// The checksums of the index and of the times.
     checksums: [u32; 2],
 }
 
@@ -375,7 +376,7 @@ fn read_index(index: &[u8], columns: usize, data_start: u64) -> Result<Index, Bl
         let text = std::str::from_utf8(reader.bytes(len)?);
         symbols.push(text.map_err(|_| CodecError::Malformed("text that is not UTF-8"))?);
     }
-    // Each has at least a kind, a number of labels, a data length and a checksum.
+    // Each column's entry takes at least 7 bytes: a kind, a number of labels, a data length and a checksum.
     if columns == 0 || columns > reader.left() / 7 {
         return Err(CodecError::Short.into());
     }
@@ -425,7 +426,7 @@ pub struct BlockSummary {
     pub points: u64,
 }
 
-/// Verifies a block file, decodes every value and counts them.
+/// Verifies a block file, decodes all its values and counts them.
 ///
 /// # Errors
 /// [`BlockError`] if the file is invalid.

@@ -5,11 +5,10 @@
 //! finite, or -0.0) are stored separately as exceptions, so that a stale marker at the end of an
 //! integer counter does not turn the column into floats.
 //!
-//! Columns of at least [`PCO_VALUES_MIN`] values are compressed by `pco`. For shorter ones, its
-//! setup time of 2.5 µs per column and its metadata cost too much. They are stored as deltas or
-//! XORs in whole bytes, which takes a tenth of the time. Such short blocks are soon merged. The
-//! order of differences is chosen here, because letting `pco` try them takes most of the time.
-//! Bytes per value:
+//! Columns of at least [`PCO_VALUES_MIN`] values are compressed by `pco`. For shorter columns, its setup time of 2.5 µs
+//! per column and its metadata cost too much. Short columns are stored as deltas or XORs in whole bytes, which takes a
+//! tenth of the time. Such short blocks are soon merged. This module chooses how many times to take differences,
+//! because letting `pco` try each choice would take most of the encoding time. The table shows the bytes per value:
 //!
 //! | values in a column | 60 | 240 | 900 |
 //! |---|---|---|---|
@@ -18,15 +17,15 @@
 //! | histogram sum in seconds | 6.75 | 6.17 | 5.77 |
 //!
 //! # Format
-//! A column is a tag, the exceptions if bit 7 of the tag is set, and the values. Exceptions are
-//! their number, and for each the distance from the place of the one before (varints) and an `f64`
-//! that replaces the value there.
+//! A column is a tag, the exceptions if bit 7 of the tag is set, and the values. The exceptions begin with their number
+//! (a varint). Each exception then has its distance from the previous exception's position (a varint), and an `f64`
+//! that replaces the value at its position.
 //!
 //! | tag | values |
 //! |---|---|
 //! | 0, 1 | one signed varint, or one `f64`, for all rows |
 //! | 2 | signed varints: each integer minus the one before |
-//! | 3 | the bits of each float XOR those of the one before: a byte with the number of leading zero bytes (upper half) and of the bytes that follow (lower half), then those, most significant first |
+//! | 3 | each float's bits XOR the previous float's bits: a byte with the number of leading zero bytes (upper half) and of stored bytes (lower half), then the stored bytes, most significant first |
 //! | 4, 5 | `i64` or `f64` as a wrapped `pco` chunk: header, chunk metadata and one page |
 
 use pco::wrapped::{FileCompressor, FileDecompressor};
@@ -139,7 +138,8 @@ impl ColumnEncoder {
         self.plain = plain;
     }
 
-    /// Encodes values, preceded by the exceptions in `odd`, if any.
+    /// Encodes `values`. If `odd` is given, it holds the original values, and the exceptions among them are written
+    /// first.
     fn encode_plain(&mut self, values: &[f64], odd: Option<&[f64]>, out: &mut Vec<u8>) {
         let start = out.len();
         if self.fill_whole(values) {
@@ -162,7 +162,7 @@ impl ColumnEncoder {
         put_xors(values, out);
     }
 
-    /// Converts the values to integers, if all of them are.
+    /// Converts the values to integers in `self.whole`. Returns false if any value is not an integer.
     fn fill_whole(&mut self, values: &[f64]) -> bool {
         self.whole.clear();
         let fits = |value: &f64| is_whole(*value) && !is_exception(*value);
@@ -171,7 +171,7 @@ impl ColumnEncoder {
     }
 }
 
-/// Starts a column.
+/// Starts a column: writes its tag, and the exceptions among the values in `odd`, if given.
 fn open(kind: u8, odd: Option<&[f64]>, out: &mut Vec<u8>) {
     out.push(if odd.is_some() { kind | EXCEPTIONS } else { kind });
     if let Some(values) = odd {
@@ -189,8 +189,8 @@ fn constant(value: f64, out: &mut Vec<u8>) {
     }
 }
 
-/// Copies values and replaces exceptions by values that compress well: the previous one, or for a
-/// growing counter the extrapolated one.
+/// Copies `values` to `plain`, and replaces each exception by a value that compresses well. That is the previous value,
+/// or an extrapolated value if the series is a growing counter.
 fn fill_exceptions(values: &[f64], plain: &mut Vec<f64>) {
     let usual = || values.iter().copied().filter(|value| !is_exception(*value));
     let is_counter = usual().all(is_whole) && usual().is_sorted();
@@ -251,8 +251,8 @@ fn deltas(reader: &mut Reader<'_>, len: usize) -> Result<Vec<f64>, CodecError> {
     Ok(values)
 }
 
-/// Writes the changed bits of each value: a byte with the numbers of zero bytes at the front and of
-/// stored bytes, then the stored ones.
+/// Writes each value as the XOR with the previous value, without the zero bytes at both ends. One byte gives the number
+/// of leading zero bytes and the number of stored bytes. The stored bytes follow.
 fn put_xors(values: &[f64], out: &mut Vec<u8>) {
     let mut before = 0;
     for value in values {
@@ -303,7 +303,7 @@ fn put_pco<T: pco::data_types::Number>(numbers: &[T], values: &[f64], out: &mut 
 
 /// Chooses the number of delta passes that leaves the smallest mean deviation.
 ///
-/// `pco` can choose itself by trying each. That takes four times as long as all other steps, and
+/// `pco` could choose the number itself, by trying each one. That takes four times as long as all other steps, and
 /// saves nothing on typical series.
 fn deltas_for(values: &[f64]) -> DeltaSpec {
     let plain = deviation(values.iter().copied());

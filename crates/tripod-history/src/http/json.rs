@@ -61,7 +61,7 @@ pub(super) fn series_exemplars(out: &mut String, series: &SeriesExemplars) {
     out.push('}');
 }
 
-/// Writes a list of anything.
+/// Writes a JSON array. `write` writes one item.
 pub(super) fn list<T>(
     out: &mut String,
     items: impl IntoIterator<Item = T>,

@@ -1,4 +1,4 @@
-//! Series, labels, metadata and the version.
+//! The routes that look up series, labels, metadata and the version.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,10 +15,10 @@ use crate::promql::{QueryError, is_label_name, series_selector};
 /// The compatible version of Prometheus. Grafana uses it to decide which features are available.
 const PROMETHEUS_VERSION: &str = "2.42.0";
 
-/// The maximum time range of a request to a source, in milliseconds around 1970.
-const ALWAYS_MS: i64 = 1 << 53;
+/// The start and end of a request default to this many milliseconds before and after 1970, which covers all times.
+const TIME_LIMIT_MS: i64 = 1 << 53;
 
-/// The requested times, by default all.
+/// The start and end of the requested time range. By default, the range covers all times.
 pub(super) fn span(parameters: &Parameters) -> Result<(i64, i64), Failure> {
     let moment = |name: &str, default_ms| match parameters.get(name) {
         "" => Ok(default_ms),
@@ -26,18 +26,18 @@ pub(super) fn span(parameters: &Parameters) -> Result<(i64, i64), Failure> {
             Failure::bad_data(format!("Invalid time value for '{name}': {error}")).about(name)
         }),
     };
-    Ok((moment("start", -ALWAYS_MS)?, moment("end", ALWAYS_MS)?))
+    Ok((moment("start", -TIME_LIMIT_MS)?, moment("end", TIME_LIMIT_MS)?))
 }
 
-/// The requested series.
-struct Meant {
-    /// Series that match any of these; all series if empty.
+/// The selectors and the time range with which a request selects series.
+struct SeriesRequest {
+    /// A series is selected if it matches any of these selectors. An empty list selects all series.
     selectors: Vec<Vec<Matcher>>,
     start_ms: i64,
     end_ms: i64,
 }
 
-impl Meant {
+impl SeriesRequest {
     fn new(parameters: &Parameters) -> Result<Self, Failure> {
         let (start_ms, end_ms) = span(parameters)?;
         let selectors = parameters.all("match[]").map(series_selector);
@@ -62,7 +62,7 @@ pub(super) async fn series(State(api): State<Api>, request: Request) -> Answer {
     if parameters.all("match[]").next().is_none() {
         return Err(Failure::bad_data("no match[] parameter provided"));
     }
-    let meant = Meant::new(&parameters)?;
+    let meant = SeriesRequest::new(&parameters)?;
     let timeout = api.timeout;
     let work = move |api: Api| {
         let mut out = String::new();
@@ -73,7 +73,7 @@ pub(super) async fn series(State(api): State<Api>, request: Request) -> Answer {
 }
 
 pub(super) async fn labels(State(api): State<Api>, request: Request) -> Answer {
-    let meant = Meant::new(&Parameters::of(request).await?)?;
+    let meant = SeriesRequest::new(&Parameters::of(request).await?)?;
     let timeout = api.timeout;
     let work = move |api: Api| {
         let found = meant.labels(&api)?;
@@ -91,7 +91,7 @@ pub(super) async fn label_values(
     if !is_label_name(&name) {
         return Err(Failure::bad_data(format!("invalid label name: {name:?}")));
     }
-    let meant = Meant::new(&Parameters::of(request).await?)?;
+    let meant = SeriesRequest::new(&Parameters::of(request).await?)?;
     let timeout = api.timeout;
     let work = move |api: Api| {
         let found = meant.labels(&api)?;
@@ -131,12 +131,12 @@ pub(super) async fn metadata(State(api): State<Api>, request: Request) -> Answer
     Ok(Data(serde_json::Value::from(limited).to_string()))
 }
 
-/// There are no rules, but Grafana asks.
+/// Answers with an empty list of rules. There are never any rules, but Grafana asks for them.
 pub(super) async fn rules() -> Answer {
     Ok(Data(r#"{"groups":[]}"#.to_owned()))
 }
 
-/// There are no alerts either.
+/// Answers with an empty list of alerts. There are never any alerts.
 pub(super) async fn alerts() -> Answer {
     Ok(Data(r#"{"alerts":[]}"#.to_owned()))
 }

@@ -1,4 +1,4 @@
-//! Queries.
+//! The routes that run queries.
 
 use std::time::Duration;
 
@@ -81,7 +81,7 @@ pub(super) async fn exemplars(State(api): State<Api>, request: Request) -> Answe
     api.run(timeout, work).await
 }
 
-/// The time limit of the query: the requested one, up to the maximum.
+/// The time limit of the query: the limit that the request asks for, but at most the API's own limit.
 fn timeout(api: &Api, parameters: &Parameters) -> Result<Duration, Failure> {
     let text = parameters.get("timeout");
     if text.is_empty() {

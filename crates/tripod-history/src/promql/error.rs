@@ -65,14 +65,14 @@ pub enum QueryError {
     ManyToMany {
         /// The labels of the match group.
         group: Labels,
-        /// "left" or "right".
+        /// The side that has the duplicates: "left" or "right".
         side: &'static str,
-        /// One of the two.
+        /// The labels of one of the duplicate series.
         one: Labels,
-        /// The other.
+        /// The labels of another of the duplicate series.
         other: Labels,
     },
-    /// Several series match one on the other side, but the query does not allow that.
+    /// Several series match the same series on the other side, but the query has no `group_left` or `group_right`.
     #[error(
         "multiple matches for labels: many-to-one matching must be explicit (group_left/group_right)"
     )]

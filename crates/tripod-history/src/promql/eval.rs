@@ -25,7 +25,7 @@ use crate::source::{Point, Source};
 pub(super) struct Grid {
     pub(super) start_ms: i64,
     pub(super) end_ms: i64,
-    /// At least 1.
+    /// The time between two steps, at least 1 ms.
     pub(super) step_ms: i64,
 }
 
@@ -93,7 +93,7 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// The number at each step.
+    /// Evaluates a scalar expression, and returns its value at each step.
     fn scalar(&mut self, plan: &Scalar, grid: Grid) -> Result<Vec<f64>, QueryError> {
         self.check_stop()?;
         Ok(match plan {
@@ -112,7 +112,7 @@ impl<'a> Evaluation<'a> {
         })
     }
 
-    /// The values at each step.
+    /// Evaluates a vector expression, and returns the values of its series at each step.
     fn vector(&mut self, plan: &Vector, grid: Grid) -> Result<Matrix, QueryError> {
         self.check_stop()?;
         let held = self.held;
@@ -210,7 +210,7 @@ impl<'a> Evaluation<'a> {
         Ok(builder.finish())
     }
 
-    /// A series without labels.
+    /// Creates a series without labels, which has one of `values` at each step.
     fn constant(&self, values: Vec<f64>, grid: Grid) -> Series {
         let points = grid.times().zip(values).map(|(time_ms, value)| Point { time_ms, value });
         Series { labels: Rc::new(Labels::default()), points: points.collect() }
@@ -231,7 +231,7 @@ impl<'a> Evaluation<'a> {
         self.stop.map_or(Ok(()), Stop::check)
     }
 
-    /// Refuses a grid that exceeds the limit with a single series.
+    /// Refuses a grid with so many steps that a single series would exceed the limit on samples.
     fn check_size(&self, grid: Grid) -> Result<(), QueryError> {
         if grid.steps() > self.limits.samples_max {
             return Err(QueryError::TooManySamples { limit: self.limits.samples_max });
@@ -239,7 +239,8 @@ impl<'a> Evaluation<'a> {
         Ok(())
     }
 
-    /// Counts points as in memory until the node ends.
+    /// Adds `points` to the number of points in memory, until the current node is evaluated. Fails if that exceeds the
+    /// limit.
     fn hold(&mut self, points: usize) -> Result<(), QueryError> {
         self.held += points;
         if self.held > self.limits.samples_max {

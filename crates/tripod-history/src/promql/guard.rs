@@ -1,8 +1,8 @@
 //! Checks the text of a query before it is parsed.
 //!
-//! Accepted queries are so short and shallow that parsing, evaluating and dropping them, which are
-//! all recursive, need less than 2 MiB of stack. It also refuses durations that the parser
-//! misreads: it panics on `x[1e300]` and reads `[5000000000ms]` as zero.
+//! Accepted queries are so short and shallow that parsing, evaluating and dropping them, which are all recursive, need
+//! less than 2 MiB of stack. The check also refuses durations that the parser misreads: the parser panics on `x[1e300]`
+//! and reads `[5000000000ms]` as zero.
 //!
 //! This only recognises strings, comments, brackets, words and numbers; an accepted text may still
 //! be an invalid query.
@@ -49,11 +49,12 @@ impl Scan<'_> {
                 self.at += 1;
             }
             b'0'..=b'9' | b'.' => self.number(false)?,
-            // In a subquery; elsewhere it is part of a word.
+            // Within square brackets, a colon separates the range and the step of a subquery. Elsewhere it is part of a
+            // word.
             b':' if self.open.last() == Some(&b'[') => self.at += 1,
             b'a'..=b'z' | b'A'..=b'Z' | b'_' | b':' => self.word()?,
             b'+' | b'-' | b'*' | b'/' | b'%' | b'^' | b'<' | b'>' | b'=' | b'!' => {
-                // `==`, `!=`, `<=` and `>=` count as one.
+                // `==`, `!=`, `<=` and `>=` each count as one operator.
                 let two = b"=!<>".contains(&byte) && self.text.get(self.at + 1) == Some(&b'=');
                 self.at += if two { 2 } else { 1 };
                 self.count_operator()?;
@@ -76,7 +77,7 @@ impl Scan<'_> {
     }
 
     fn count_operator(&mut self) -> Result<(), QueryError> {
-        // Between braces they compare labels and add no nesting.
+        // Operators between braces compare labels and add no nesting.
         if self.open.last() != Some(&b'{') {
             self.operators += 1;
         }

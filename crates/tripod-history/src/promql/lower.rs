@@ -28,8 +28,8 @@ use super::plan::{
 use crate::labels::NAME_LABEL;
 use crate::matcher::{MatchOp, Matcher};
 
-/// The maximum number of levels in a plan. All queries that pass the guard stay below it, except
-/// nested subqueries. A level takes up to 6 KiB of stack in an unoptimised build.
+/// The maximum number of levels in a plan. All queries that pass the guard stay below this limit, except nested
+/// subqueries. A level takes up to 6 KiB of stack in an unoptimised build.
 const DEPTH_MAX: usize = 200;
 
 /// The maximum time and duration, about 285,000 years.
@@ -41,7 +41,7 @@ pub(super) const TIME_MAX_MS: i64 = 1 << 53;
 /// [`QueryError::Parse`] or [`QueryError::TooComplex`].
 pub(super) fn plan(query: &str) -> Result<Plan, QueryError> {
     guard::check(query)?;
-    know_older_functions();
+    register_older_functions();
     let expr = promql_parser::parser::parse(query).map_err(QueryError::parse)?;
     let lower = Lower { depth: 0 };
     match expr.value_type() {
@@ -70,7 +70,7 @@ pub(crate) fn series_selector(text: &str) -> Result<Vec<Matcher>, QueryError> {
 /// The conditions of every selector in a query.
 ///
 /// # Errors
-/// Those of [`plan`].
+/// The same errors as [`plan`].
 #[cfg(feature = "http")]
 pub(crate) fn selectors(query: &str) -> Result<Vec<Vec<Matcher>>, QueryError> {
     struct Collect(Vec<Vec<Matcher>>);
@@ -95,7 +95,7 @@ pub(crate) fn selectors(query: &str) -> Result<Vec<Vec<Matcher>>, QueryError> {
 }
 
 /// Registers functions of Prometheus 2.42 that later versions have renamed.
-fn know_older_functions() {
+fn register_older_functions() {
     static DONE: OnceLock<()> = OnceLock::new();
     DONE.get_or_init(|| {
         let arguments = vec![ValueType::Matrix, ValueType::Scalar, ValueType::Scalar];

@@ -29,7 +29,7 @@ impl Sum {
         if self.total.is_infinite() { self.total } else { self.value() }
     }
 
-    /// Whether the sum without compensation is infinite, with the sign given by `positive`.
+    /// If the sum without compensation is infinite, returns whether it is positive. Returns `None` otherwise.
     fn infinite(self) -> Option<bool> {
         self.total.is_infinite().then_some(self.total > 0.0)
     }

@@ -10,7 +10,7 @@ use crate::source::Point;
 /// The points of one series in a time window.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Window<'a> {
-    /// Ascending in time, at least one.
+    /// The points, in ascending order of time. There is at least one.
     pub(super) points: &'a [Point],
     pub(super) start_ms: i64,
     pub(super) end_ms: i64,
@@ -214,7 +214,7 @@ fn line(points: &[Point], origin_ms: i64) -> Line {
 /// Double exponential smoothing; returns the smoothed value at the end of the window.
 fn holt_winters(points: &[Point], smoothing: f64, trend: f64) -> Result<Option<f64>, QueryError> {
     for (what, factor) in [("smoothing", smoothing), ("trend", trend)] {
-        // This form lets NaN pass, as in Prometheus.
+        // Written this way, the condition lets NaN pass, as in Prometheus.
         if factor <= 0.0 || factor >= 1.0 {
             let message = format!("invalid {what} factor, expected 0 < factor < 1, got {factor}");
             return Err(QueryError::argument("holt_winters", message));
@@ -240,7 +240,7 @@ fn count_pairs(points: &[Point], counts: impl Fn(f64, f64) -> bool) -> f64 {
     points.windows(2).filter(|pair| counts(pair[0].value, pair[1].value)).count() as f64
 }
 
-/// The value that beats all others; any value beats NaN.
+/// The minimum or maximum of the points: the value that wins every comparison by `beats`. Any number wins against NaN.
 fn extreme(points: &[Point], beats: impl Fn(f64, f64) -> bool) -> f64 {
     points.iter().map(|point| point.value).fold(f64::NAN, |best, value| {
         if best.is_nan() || beats(value, best) { value } else { best }

@@ -86,7 +86,8 @@ pub(super) struct LabelReplace {
     pub(super) to: String,
     pub(super) replacement: String,
     pub(super) from: String,
-    /// As written, and compiled; an invalid pattern is an error when the query runs.
+    /// The pattern as it was written. `regex` is its compiled form, or `None` if it is invalid, which is an error when
+    /// the query runs.
     pub(super) pattern: String,
     pub(super) regex: Option<Regex>,
 }
@@ -229,6 +230,6 @@ pub(super) enum Cardinality {
     OneToOne,
     /// `group_left`, with the labels to copy from the "one" side.
     ManyToOne(Vec<String>),
-    /// `group_right`.
+    /// `group_right`, with the labels to copy from the "one" side.
     OneToMany(Vec<String>),
 }

@@ -15,7 +15,7 @@ use crate::source::Point;
 #[derive(Debug, Clone)]
 pub(super) struct Series {
     pub(super) labels: Rc<Labels>,
-    /// Ascending in time.
+    /// The points, in ascending order of time.
     pub(super) points: Vec<Point>,
 }
 
@@ -130,7 +130,7 @@ pub(super) fn kept(labels: &Labels, keep: impl Fn(&str) -> bool) -> Labels {
     Labels::new(labels.iter().filter(|(name, _)| keep(name)))
 }
 
-/// All labels, with one changed; an empty value removes it.
+/// Returns a copy of `labels` in which `name` has this value. An empty value removes the label.
 pub(super) fn with(labels: &Labels, name: &str, value: &str) -> Labels {
     Labels::new(labels.iter().chain([(name, value)]))
 }

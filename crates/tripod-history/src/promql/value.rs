@@ -6,9 +6,9 @@ use crate::source::{Point, SeriesPoints};
 /// A series in the result of an instant query.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Sample {
-    /// Which series.
+    /// The labels of the series.
     pub labels: Labels,
-    /// Its value, with the time of the query, not that of the original point.
+    /// The value of the series. The point has the time of the query, not the time at which the value was recorded.
     pub point: Point,
 }
 
@@ -25,7 +25,7 @@ pub enum QueryValue {
         /// The string.
         value: String,
     },
-    /// A value for each series, in the order of the query, such as that of `sort`.
+    /// A value for each series, in the order that the query produces, for example with `sort`.
     Vector(Vec<Sample>),
     /// Points for each series. The result of a range query is sorted by labels.
     Matrix(Vec<SeriesPoints>),

@@ -17,21 +17,22 @@ use crate::codec::{BlockError, ColumnEncoder, Presence};
 
 /// The number of slots gathered from the rows at once: a cache line of values.
 const TILE: usize = 8;
-/// If fewer bytes are between two columns, they are read too instead of skipped.
+/// If two wanted columns are at most this many bytes apart, one read fetches both and the bytes between them.
 const READ_GAP: u64 = 16 << 10;
 
 #[derive(Debug)]
 pub(super) struct Block {
     pub(super) descriptor: Descriptor,
     pub(super) times: Box<[i64]>,
-    /// The times for which it answers: those of its descriptor without holes.
+    /// The time ranges for which queries use this block: the range in its descriptor, minus any long gaps between its
+    /// rows.
     pub(super) covers: Box<[Span]>,
     pub(super) series: Arc<[Column]>,
     extents: Box<[Extent]>,
     body: Mutex<Body>,
-    /// The length of its file.
+    /// The length of the block's file.
     pub(super) bytes: u64,
-    /// The memory of the labels of series that end in it, which only blocks keep alive.
+    /// The memory of the labels of the series that end in this block. Only blocks keep those labels alive.
     ended_bytes: usize,
     /// Set by a reader that detects damage; the next `maintain` sets the file aside. No other data
     /// depends on it, so `Relaxed` is enough.
@@ -47,8 +48,8 @@ enum Body {
 /// Why the values of a block could not be read.
 #[derive(Debug)]
 pub(super) enum ReadError {
-    /// The block is damaged, or its file is gone. If the file was merged or has expired in the
-    /// meantime, no tier contains the block any more, and the flag has no effect.
+    /// The block is damaged, or its file is gone. If the file was merged or has expired in the meantime, no tier
+    /// contains the block any more, so marking it as damaged has no effect.
     Damaged,
     /// The file cannot be read.
     Io(PathBuf, std::io::Error),
@@ -138,7 +139,7 @@ impl Block {
         }
     }
 
-    /// Shares the list of series with another block if it is equal, which is usually the case.
+    /// Shares the list of series with `other` if both lists are equal, which is usually the case.
     pub(super) fn share_series(&mut self, other: &Self) {
         let same = self.series.len() == other.series.len()
             && self
@@ -151,7 +152,7 @@ impl Block {
         }
     }
 
-    /// The name of its file.
+    /// The name of the block's file.
     pub(super) fn file_name(&self) -> String {
         let Descriptor { step_ms, sequence_first, sequence_last, .. } = self.descriptor;
         format!("{step_ms}-{sequence_first:012}-{sequence_last:012}.block")
@@ -162,19 +163,19 @@ impl Block {
         Span::new(self.times[0], self.times[self.times.len() - 1])
     }
 
-    /// Whether both answer for some time.
+    /// Whether the time ranges that the two blocks cover overlap.
     pub(super) fn overlaps(&self, other: &Self) -> bool {
         let is_common = |own: &Span| other.covers.iter().any(|span| own.overlaps(*span));
         self.covers.iter().any(is_common)
     }
 
-    /// Its order of precedence; the last block wins.
+    /// The sort key that decides between overlapping blocks: the block with the higher key takes precedence.
     pub(super) fn rank(&self) -> (u64, usize) {
         let Descriptor { sequence_first, sequence_last, .. } = self.descriptor;
         (sequence_last, (sequence_last - sequence_first) as usize)
     }
 
-    /// Whether another block was merged into this one.
+    /// Whether `other` was merged into this block.
     pub(super) fn contains(&self, other: &Self) -> bool {
         let own = self.descriptor;
         let other = other.descriptor;
@@ -185,7 +186,7 @@ impl Block {
                 != (other.sequence_first, other.sequence_last)
     }
 
-    /// Its bytes, if they are not in a file.
+    /// The bytes of the block, if they are still in memory rather than in a file.
     pub(super) fn memory(&self) -> Option<Arc<[u8]>> {
         match &*lock(&self.body) {
             Body::Memory(bytes) => Some(Arc::clone(bytes)),
@@ -200,7 +201,7 @@ impl Block {
         }
     }
 
-    /// The memory for its bytes and ended series, while it is not in a file.
+    /// The memory that the block's bytes and the labels of its ended series take. It is 0 once the block is in a file.
     pub(super) fn memory_bytes(&self) -> usize {
         self.memory().map_or(0, |bytes| bytes.len() + self.ended_bytes)
     }
@@ -291,7 +292,7 @@ impl Block {
         Ok(Loaded { block: self, start, bytes: self.bytes_at(disk, start..last.range().end)? })
     }
 
-    /// Converts the block back into rows, without those up to `after_ms`.
+    /// Converts the block back into rows. Only the rows after `after_ms` are returned.
     pub(super) fn rows(&self, disk: &dyn Disk, after_ms: i64) -> Result<Rows, ReadError> {
         let first = self.times.partition_point(|time| *time <= after_ms);
         let mut entries: Vec<Vec<(u32, f64)>> = vec![Vec::new(); self.times.len() - first];
@@ -331,8 +332,8 @@ impl Loaded<'_> {
     }
 }
 
-/// Transposes a few adjacent slots of all rows, starting at `first`. `places` is for
-/// [`Row::get_next`].
+/// Copies the values of a few adjacent slots, starting at `first`, from all rows into `tile`, which has one column per
+/// slot. `places` holds each row's search position for [`Row::get_next`].
 fn gather(
     rows: &[Arc<Row>],
     places: &mut [usize],

@@ -5,8 +5,8 @@ use std::time::Duration;
 /// One resolution of the history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Tier {
-    /// The distance between its points. For the finest tier it is only nominal: every appended tick
-    /// is kept there.
+    /// The time between two points of this tier. For the finest tier it is only nominal: every appended tick is kept
+    /// there.
     pub step: Duration,
     /// The retention of points, which may be exceeded by the length of a block.
     pub keep: Duration,
@@ -32,7 +32,7 @@ pub struct StoreConfig {
     /// How often new ticks are written to a block, and with a directory to a file. A crash loses at
     /// most this much. Default: 60 s.
     pub flush_interval: Duration,
-    /// The minimum number of rows for merging small blocks into a large one. Default: 240.
+    /// Small adjacent blocks are merged into one when they have at least this many rows together. Default: 240.
     pub merge_rows: usize,
     /// The maximum size of all files; the oldest are removed first. Default: 256 MiB.
     pub disk_bytes_max: u64,
@@ -72,15 +72,15 @@ pub enum ConfigError {
     Step {
         /// The index of the tier, from 0.
         tier: usize,
-        /// Its step.
+        /// The step of the tier.
         step: Duration,
     },
-    /// The retention of a tier is too short to derive the next one from it.
+    /// The retention of a tier is too short to derive the next tier from it.
     #[error("tier {tier} keeps points for {keep:?}; it needs at least {needed:?}")]
     Keep {
         /// The index of the tier, from 0.
         tier: usize,
-        /// Its retention.
+        /// The retention of the tier.
         keep: Duration,
         /// The required retention: four steps of the next tier, or four flush intervals if that is
         /// more.

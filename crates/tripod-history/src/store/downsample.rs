@@ -3,8 +3,8 @@
 //! Time is divided into intervals that end at multiples of the step, so a point at exactly such a
 //! time is the last of its interval. These points are kept, with their original value and time:
 //! - of each series, the last point of each interval, and a stale marker after it;
-//! - of a cumulative series, also its first point, the points before and after each reset, and
-//!   those around a marker. So the increase between any two kept points is preserved.
+//! - of a cumulative series, also its first point, the points before and after each reset, and the points around a
+//!   marker. So the increase between any two kept points is preserved.
 //!
 //! The rows of an interval are complete when a row of another interval arrives.
 
@@ -25,7 +25,7 @@ pub(super) struct Downsampler {
     table: RowLayout,
     slots: HashMap<usize, u32>,
     free: Vec<u32>,
-    /// The number of calls of [`Downsampler::drain`], to detect series that have ended.
+    /// The number of calls of [`Downsampler::drain`], which is used to detect series that have ended.
     drains: u64,
     /// Points of this interval that are certain to be kept.
     kept: Vec<(i64, u32, f64)>,
@@ -49,7 +49,7 @@ impl State {
         Self { kind, last: None, last_kept: true, marker_ms: None, ended: false, drains }
     }
 
-    /// Takes a point, and passes those to `keep` that are certain to be kept.
+    /// Takes the next point of the series. Calls `keep` for each point that is now certain to be kept.
     fn push(&mut self, time_ms: i64, value: f64, mut keep: impl FnMut(i64, f64)) {
         if is_stale(value) {
             if self.last.is_some_and(|(last_ms, _)| last_ms == time_ms) && !self.ended {
@@ -111,7 +111,7 @@ impl Downsampler {
         }
     }
 
-    /// The whole intervals that contain rows from `first_ms` to `last_ms`.
+    /// The time range of the whole intervals that contain the rows from `first_ms` to `last_ms`.
     pub(super) fn covers(step_ms: i64, first_ms: i64, last_ms: i64) -> Span {
         let end = |time_ms| interval(step_ms, time_ms).saturating_add(1).saturating_mul(step_ms);
         Span::new(
@@ -148,7 +148,7 @@ impl Downsampler {
         }
     }
 
-    /// Maps the slots of a table to slots here; `u32::MAX` for empty ones.
+    /// Maps each slot of `table` to this downsampler's slot for the same series. An empty slot maps to `u32::MAX`.
     fn slots_of(&mut self, table: &RowLayout) -> Vec<u32> {
         table.iter().map(|column| column.as_ref().map_or(u32::MAX, |own| self.slot(own))).collect()
     }
@@ -192,7 +192,7 @@ impl Downsampler {
         self.out.extend(rows.map(Arc::new));
     }
 
-    /// The whole intervals of the rows that were fed and not drained.
+    /// The time ranges, in whole intervals, of the rows that were fed to this downsampler but not yet drained.
     pub(super) fn pending(&self) -> Vec<Span> {
         let closed = without_holes(self.out.iter().map(|row| row.time_ms), self.step_ms);
         let closed = closed.iter().map(|span| Self::covers(self.step_ms, span.from_ms, span.to_ms));
@@ -224,7 +224,7 @@ impl Downsampler {
         rows
     }
 
-    /// Frees the slots of series without points since the drain before last.
+    /// Frees the slots of series that have not been fed to this downsampler during the last few drains.
     fn forget_ended(&mut self) {
         let gone = |state: &State| {
             state.drains + 2 < self.drains && state.last_kept && state.marker_ms.is_none()

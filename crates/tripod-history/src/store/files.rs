@@ -15,7 +15,7 @@ use super::open::{Finding, LOCK_NAME, set_aside};
 use super::{Store, lock, merge, read, write};
 
 impl Store {
-    /// Retries to lock the directory if that failed when it was opened.
+    /// Tries again to lock the directory, if locking failed when the store was opened.
     pub(super) fn take_lock(&self, pipeline: &mut Pipeline) -> Result<(), FlushError> {
         let Some(dir) = self.dir.as_ref().filter(|_| pipeline.dir_lock.is_none()) else {
             return Ok(());
@@ -167,7 +167,8 @@ impl Store {
         self.remove(&gone, None);
     }
 
-    /// The blocks that would provide the times of `gone` now, with points from before the clock was set back.
+    /// The older blocks that the blocks in `gone` hide, because they were recorded for the same times before the clock
+    /// was set back. Their points would reappear if only `gone` were removed.
     fn hidden_by(&self, gone: &[Arc<Block>]) -> Vec<Arc<Block>> {
         let is_gone = |block: &Arc<Block>| gone.iter().any(|other| Arc::ptr_eq(block, other));
         let mut hidden = Vec::new();

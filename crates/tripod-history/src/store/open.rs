@@ -23,7 +23,7 @@ use crate::codec::block::{Parsed, VERSION};
 use crate::source::is_stale;
 
 pub(super) const LOCK_NAME: &str = "lock";
-/// Longer than any file.
+/// A range that is longer than any file, for reading a whole file.
 const WHOLE: std::ops::Range<u64> = 0..u64::MAX;
 
 /// A problem with a file, which the store ignores.
@@ -69,7 +69,7 @@ pub enum OpenError {
     Newer {
         /// The first such file.
         path: PathBuf,
-        /// Its version.
+        /// The format version of that file.
         version: u16,
     },
     /// The directory cannot be read.
@@ -97,7 +97,7 @@ pub(super) struct Opened {
 
 /// Series that the previous process did not end, because it was killed.
 pub(super) struct Unended {
-    /// The time of its last row.
+    /// The time of the last row that the previous process flushed.
     pub(super) last_ms: i64,
     pub(super) columns: Vec<Column>,
 }
@@ -139,7 +139,7 @@ pub(super) fn open(
     let sequences =
         tiers.all.iter().map(|tier_blocks| next_sequence(tier_blocks) + ahead).collect();
     let downsamplers = derive_again(&mut tiers, config, disk);
-    // Without the lock, the other process may still be at it.
+    // Without the lock, another process may still be recording these series, so they must not be ended.
     let unended = dir_lock.as_ref().and_then(|_| unended(&tiers, disk, now_ms));
     Ok(Opened { tiers, catalog, downsamplers, sequences, unended, dir_lock, findings, damaged })
 }
@@ -158,15 +158,14 @@ pub(super) fn downsamplers(tiers: &Tiers) -> Vec<Downsampler> {
     tiers.all.iter().skip(1).map(|tier_blocks| Downsampler::new(tier_blocks.step_ms)).collect()
 }
 
-/// Locks the directory. It is not an error if it is not writable, since its history can still be
-/// read.
+/// Locks the directory. A directory that is not writable is not an error, since its history can still be read.
 fn lock_dir(
     dir: &Path,
     disk: &dyn Disk,
     findings: &mut Vec<Finding>,
 ) -> Result<Option<Lock>, OpenError> {
     let locked = match disk.create_dir(dir) {
-        Ok(()) => lock_soon(disk, &dir.join(LOCK_NAME)),
+        Ok(()) => lock_with_retries(disk, &dir.join(LOCK_NAME)),
         Err(error) => Err(TryLockError::Error(error)),
     };
     match locked {
@@ -183,7 +182,7 @@ fn lock_dir(
 
 /// Locks a file. A process that was killed holds its locks for as long as the kernel needs to free its memory, so
 /// this waits for up to a second.
-fn lock_soon(disk: &dyn Disk, path: &Path) -> Result<Lock, TryLockError> {
+fn lock_with_retries(disk: &dyn Disk, path: &Path) -> Result<Lock, TryLockError> {
     for _ in 0..100 {
         match disk.lock(path) {
             Err(TryLockError::WouldBlock) => thread::sleep(Duration::from_millis(10)),
@@ -246,8 +245,8 @@ pub(super) fn set_aside(disk: &dyn Disk, path: &Path, why: String) -> Finding {
     Finding { path: path.to_owned(), set_aside, why }
 }
 
-/// Adds a block to the coarsest tier whose step is not larger; the tiers may have been
-/// reconfigured.
+/// Adds a block to the coarsest tier whose step is at most the block's step. The steps need not be equal, because the
+/// tiers may have been reconfigured.
 fn add_to_tier(tiers: &mut Tiers, block: Block) {
     let step_ms = i64::try_from(block.descriptor.step_ms).unwrap_or(i64::MAX);
     let tier =
@@ -263,7 +262,7 @@ fn remove_merged(tiers: &mut Tiers, disk: Option<&dyn Disk>) {
         tier_blocks.blocks.retain(|block| {
             let merged = all.iter().any(|other| other.contains(block));
             if merged && let (Some(disk), Some(path)) = (disk, block.file()) {
-                // If this fails, the next opening removes it.
+                // If this fails, the file is removed when the store is next opened.
                 let _ = disk.remove(&path);
             }
             !merged
@@ -285,7 +284,7 @@ fn next_sequence(tier_blocks: &TierBlocks) -> u64 {
     tier_blocks.blocks.iter().map(|block| block.descriptor.sequence_last + 1).max().unwrap_or(1)
 }
 
-/// Feeds each tier the rows that only the finer one has.
+/// Feeds each tier's downsampler the rows of the next finer tier that are newer than the tier's own last block.
 fn derive_again(tiers: &mut Tiers, config: &StoreConfig, disk: &dyn Disk) -> Vec<Downsampler> {
     let mut downsamplers = downsamplers(tiers);
     for tier in 1..config.tiers.len() {
@@ -303,10 +302,10 @@ fn derive_again(tiers: &mut Tiers, config: &StoreConfig, disk: &dyn Disk) -> Vec
     downsamplers
 }
 
-/// The series in the newest block whose last point is no stale marker.
+/// The series in the newest block whose last point is not a stale marker.
 ///
-/// There are none if the clock was set back before: markers would join what follows them, and hide all that was
-/// recorded for the time in between.
+/// Returns `None` if the clock was set back earlier, so that another block has later points. Markers would then form
+/// one time range with the rows that follow them, and hide everything that was recorded for the time in between.
 fn unended(tiers: &Tiers, disk: &dyn Disk, now_ms: i64) -> Option<Unended> {
     let block = tiers.all.iter().find_map(|tier_blocks| tier_blocks.blocks.last())?;
     let last_ms = block.span().to_ms;
@@ -325,7 +324,8 @@ fn unended(tiers: &Tiers, disk: &dyn Disk, now_ms: i64) -> Option<Unended> {
     read.ok().map(|()| Unended { last_ms: block.span().to_ms, columns })
 }
 
-/// The last blocks without a jump back in time, and without those before `after_ms`.
+/// The longest run of blocks at the end of a tier in which time never jumps back. Blocks that end at or before
+/// `after_ms` are left out.
 fn newest_stretch(tier_blocks: &TierBlocks, after_ms: i64) -> &[Arc<Block>] {
     let blocks = &tier_blocks.blocks;
     let mut first = blocks.len();

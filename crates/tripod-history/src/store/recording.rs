@@ -25,7 +25,7 @@ const JUMP_MS: i64 = 60_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AppendError {
-    /// The time is not later than that of the newest tick.
+    /// The time of the tick is not later than the time of the newest tick.
     #[error("the tick at {time_ms} ms is not later than the previous one, at {newest_ms} ms")]
     NotAfter {
         /// The time of the tick.
@@ -37,7 +37,7 @@ pub enum AppendError {
     /// slow.
     #[error("ticks that are not in a block yet take {bytes} bytes; the limit is {limit_bytes}")]
     OverMemory {
-        /// Their memory.
+        /// The memory that these rows take.
         bytes: usize,
         /// The configured `memory_bytes_max`.
         limit_bytes: usize,
@@ -62,7 +62,8 @@ pub(super) struct Recording {
     free: Vec<u32>,
     limbo: Vec<u32>,
     rows: Vec<Arc<Row>>,
-    /// The stale markers of series retired since the newest tick; their time is later.
+    /// The stale markers of the series that were retired since the newest tick. The markers have a later time than that
+    /// tick.
     markers: Option<Markers>,
     rows_bytes: usize,
     /// The time of the newest row, even if that is already in a block.
@@ -176,8 +177,8 @@ impl Recording {
             return Err(AppendError::OverMemory { bytes, limit_bytes });
         }
         let Some(newest_ms) = self.newest_ms else { return Ok(()) };
-        // A marker is later than the newest row; if a tick comes first, the marker is moved, not
-        // lost.
+        // Waiting markers have a time after the newest row. If this tick is earlier than that time, the markers are
+        // moved to the time of the tick, so they are not lost.
         if time_ms > newest_ms {
             if let Some(markers) = &mut self.markers {
                 markers.time_ms = markers.time_ms.min(time_ms);
@@ -233,7 +234,7 @@ impl Recording {
         if with_markers && let Some(markers) = self.markers.take() {
             self.push(markers.row(self.table.len()));
         }
-        // Slots with pending markers must stay in limbo for longer.
+        // A retired slot whose marker is not in a row yet must stay in `limbo`.
         let waiting = self.markers.as_ref().map_or(0, |markers| markers.entries.len());
         let rows = Rows { table: Arc::clone(&self.table), rows: self.rows.clone() };
         (rows, Mark { rows: self.rows.len(), limbo: self.limbo.len() - waiting })

@@ -15,7 +15,7 @@ pub(super) struct Row {
 enum Cells {
     /// A value for every slot from 0, with a bitmap of the valid ones; `None` if all are valid.
     Dense { values: Box<[f64]>, present: Option<Box<[u64]>> },
-    /// By slot.
+    /// Only the slots that have a value, with their values, sorted by slot.
     Sparse(Box<[(u32, f64)]>),
 }
 

@@ -66,8 +66,8 @@ impl Source for Store {
 }
 
 impl Store {
-    /// Plans and reads until no block is missing. Each retry has at least one block less, so this
-    /// terminates.
+    /// Plans which blocks to read, and reads them. If a block turns out to be missing or damaged, it plans again. Each
+    /// retry has at least one block less, so this terminates.
     fn gather<T>(
         &self,
         start_ms: i64,
@@ -90,7 +90,7 @@ impl Store {
     }
 }
 
-/// The selected columns of a list, with the index of each one's series in the result.
+/// The selected columns of a block: the index of each column, and the index of its series in the result.
 type Wanted = Rc<[(u32, usize)]>;
 
 struct ColumnSelection<'a> {
@@ -98,9 +98,10 @@ struct ColumnSelection<'a> {
     points_max: usize,
     points: usize,
     series: Vec<(Arc<Labels>, Vec<Point>)>,
-    /// By [`Column::key`]; the labels stay alive as long as the blocks.
+    /// Each series' index in `series`, or `None` if it does not match, by [`Column::key`]. The keys stay valid because
+    /// the blocks keep the labels alive.
     known: HashMap<usize, Option<usize>>,
-    /// By the address of the list of series, which nearly all blocks share.
+    /// The selected columns for each list of series, by the address of the list. Nearly all blocks share one list.
     lists: HashMap<*const Column, Wanted>,
 }
 
@@ -176,7 +177,7 @@ impl<'a> ColumnSelection<'a> {
     ) -> Result<(), GatherError> {
         let wanted = self.wanted(block);
         let taken: Vec<bool> = block.times.iter().map(|time| piece.takes(*time)).collect();
-        // Assumes series without gaps, so it may refuse a result that would just fit, but never
+        // This count assumes that no series has gaps. So the query may refuse a result that would just fit, but never
         // reads more than the limit.
         self.count(wanted.len() * taken.iter().filter(|taken| **taken).count())?;
         let columns: Vec<u32> = wanted.iter().map(|(column, _)| *column).collect();
@@ -191,7 +192,8 @@ impl<'a> ColumnSelection<'a> {
         Ok(())
     }
 
-    /// Like [`ColumnSelection::points_of`], with at most one point per series.
+    /// Finds the series that have a point in `piece`. Unlike [`ColumnSelection::points_of`], it decodes no values from
+    /// a block, and stores one placeholder point for each series that it finds there.
     fn presence_of(&mut self, disk: &dyn Disk, piece: &Piece) -> Result<(), GatherError> {
         let Points::Block(block) = &piece.points else { return self.points_of(disk, piece) };
         let wanted = self.wanted(block);

@@ -26,10 +26,12 @@ impl Span {
     }
 }
 
-/// The shortest time without points that older ones may fill: the clock may have jumped over what they cover.
+/// A gap between rows that is longer than this is a hole, which older blocks may fill. The clock may have jumped over
+/// the times that those blocks cover.
 const HOLE_MS: i64 = 600_000;
 
-/// The spans of times that follow each other, with steps of `step_ms` or less.
+/// Groups `times` into ranges. A new range begins where time goes back, or after a gap that is longer than both
+/// `HOLE_MS` and four times `step_ms`.
 pub(super) fn without_holes(times: impl IntoIterator<Item = i64>, step_ms: i64) -> Vec<Span> {
     let hole_ms = HOLE_MS.max(step_ms.saturating_mul(4));
     let mut spans: Vec<Span> = Vec::new();
@@ -72,7 +74,7 @@ impl Open {
         taken
     }
 
-    /// Adds parts that were taken before.
+    /// Puts back parts that were taken before, so that they again have no source.
     pub(super) fn give_back(&mut self, taken: Vec<Span>) {
         if !taken.is_empty() {
             self.0.extend(taken);

@@ -39,7 +39,7 @@ pub struct StoreStats {
     pub remove_failures: u64,
 }
 
-/// Counters outside of the recording.
+/// The counters of maintenance. The counters of appending are in the `Recording`.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Counts {
     pub(super) blocks_written: u64,

@@ -82,15 +82,16 @@ impl Tiers {
         pieces
     }
 
-    /// Notes rows that have become blocks of the next finer tier, and are about to be fed to this one.
+    /// Records the times of `rows` as pending in `tier`. The rows have become blocks of the next finer tier, and are
+    /// about to be fed to this tier's downsampler.
     pub(super) fn note_pending(&mut self, tier: usize, rows: &Rows) {
         if let Some(tier_blocks) = self.all.get_mut(tier) {
             tier_blocks.pending.extend(spans_of(&rows.rows));
         }
     }
 
-    /// Times that finer tiers have recorded since the last block of this one. If the clock was set back, older
-    /// blocks cover them, too, but have the points of before.
+    /// The time ranges that finer tiers have recorded since the last block of `tier`. If the clock was set back, older
+    /// blocks cover these times too, but with outdated points.
     fn newer_than_blocks<'a>(
         &'a self,
         tier: usize,
@@ -102,7 +103,7 @@ impl Tiers {
     }
 }
 
-/// The times of rows in the order in which they were recorded.
+/// The time ranges that `rows` cover, in the order in which the rows were recorded.
 fn spans_of(rows: &[Arc<Row>]) -> Vec<Span> {
     without_holes(rows.iter().map(|row| row.time_ms), 0)
 }

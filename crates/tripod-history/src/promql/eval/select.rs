@@ -181,7 +181,8 @@ impl Evaluation<'_> {
     fn windows(&mut self, range: &Range, grid: Grid) -> Result<Windows, QueryError> {
         match range {
             Range::Select { selector, range_ms } => {
-                // A quarter of the window, so that it contains points even at a lower resolution.
+                // Ask for points at most a quarter of the window apart, so that each window contains points even at a
+                // lower resolution.
                 let hint_ms = if grid.is_moment() { 0 } else { grid.step_ms.min(*range_ms) / 4 };
                 let read = self.read(selector, *range_ms, hint_ms, grid)?;
                 let fresh = read.into_iter().map(|SeriesPoints { labels, mut points }| {
@@ -198,7 +199,7 @@ impl Evaluation<'_> {
         }
     }
 
-    /// The values of a vector on its own grid: multiples of its step since 1970.
+    /// Evaluates a subquery on its own grid, whose times are the multiples of its step since 1970.
     fn subquery(
         &mut self,
         of: &Vector,

@@ -120,7 +120,7 @@ fn unknown(name: &str) -> QueryError {
 
 /// The labels with an exact value in a selector, for the series that `absent` creates.
 ///
-/// A second condition on the same label removes it, as in Prometheus.
+/// A second condition on the same label removes that label from the result, as in Prometheus.
 fn expected_labels(selector: &Selector) -> Labels {
     let mut labels = BTreeMap::new();
     let mut seen = BTreeSet::new();
