@@ -1,8 +1,8 @@
-//! The dashboard of Tripod: a page that shows in a browser what goes on in a process.
+//! The dashboard of Tripod: a web page that shows the activity of a process.
 //!
-//! [`router`] serves its files. The page asks the server that it came from for the rest, by addresses relative to its
-//! own, and leaves out what that server does not have. So it works below any path, and shows only the metrics of a
-//! service without a task server.
+//! [`router`] serves the page's files. The page requests its data from the server that it came from, by relative
+//! addresses, so it works below any path. It leaves out the features that the server does not have. For a service
+//! without a task server, it shows only the metrics.
 //!
 //! The files in `dist` are made by `cargo xtask web` from `crates/tripod-web`. They are stored compressed, and contain
 //! no reference to another site.
@@ -69,23 +69,25 @@ const FILES: [File; 5] = [
     },
 ];
 
-/// The page may load and ask nothing but its own server, and no other page may embed it.
+/// The content security policy. The page may load files and data only from its own server, and no other page may embed
+/// it.
 const POLICY: &str = "default-src 'none'; script-src 'self' 'wasm-unsafe-eval'; style-src 'self'; img-src 'self'; \
                       connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// What a process offers besides live metrics. The page asks for nothing else.
+/// The features that a process offers besides live metrics. The page sends requests only for these features.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Host {
-    /// The API of a task server, below `/v1`.
+    /// Whether the process serves the API of a task server, below `/v1`.
     pub has_tasks: bool,
-    /// A run of commands, at `/v1/run`.
+    /// Whether the process serves the state of a run of commands, at `/v1/run`.
     pub has_run: bool,
-    /// The query API of Prometheus, below `/api/v1`.
+    /// Whether the process serves the query API of Prometheus, below `/api/v1`.
     pub has_queries: bool,
 }
 
 impl Host {
-    /// Describes it to the page, which sees by `page` that it is outdated after an upgrade.
+    /// Describes the host to the page, as JSON. The field `page` is a checksum of the page's files, by which an open
+    /// page notices that it is outdated after an upgrade.
     fn to_json(self) -> String {
         let Self { has_tasks, has_run, has_queries } = self;
         let page = FILES.iter().fold(0, |all, file| all ^ file.checksum());
@@ -133,7 +135,8 @@ impl File {
         response
     }
 
-    /// Identifies the content: a gzip file ends with its checksum and length.
+    /// A number that identifies the file's content: the last 8 bytes of the gzip data, which hold its checksum and
+    /// length.
     fn checksum(&self) -> u64 {
         let end = self.gzip.last_chunk::<8>().expect("a gzip file has a trailer");
         u64::from_le_bytes(*end)

@@ -1,63 +1,69 @@
-//! What the user can do.
+//! The actions that a user can trigger on the page.
 
 use tripod_api::{BulkAction, TaskQuery, TaskState};
 
-/// What a click, a key or an input means.
+/// The action that a click, a key press or an input triggers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
-    /// Types a token, and keeps it for longer than this tab.
+    /// Updates the token that is being typed into the token form.
     TypeToken,
+    /// Sets whether the browser remembers the token after this tab is closed.
     RememberToken,
+    /// Signs in with the typed token.
     SendToken,
     /// Forgets the token.
     SignOut,
-    /// Loads the page of a newer server.
+    /// Reloads the page, to get the version that the server has now.
     Reload,
-    /// Connects at once.
+    /// Tries to connect to the live stream at once, without waiting for the next retry.
     Reconnect,
-    /// Shows UTC, or local time.
+    /// Switches between UTC and local time.
     SwitchZone,
-    /// Stops what is shown from changing, or lets it go on.
+    /// Pauses or resumes the updates of the page.
     SwitchPause,
-    /// Changes the filter of the list of tasks.
+    /// Filters the list of tasks by a queue.
     FilterQueue,
+    /// Filters the list of tasks by a kind.
     FilterKind,
-    /// Searches for the text that is typed.
+    /// Searches the tasks for the typed text.
     SearchTasks,
-    /// Lists the tasks that match now.
+    /// Replaces the list with the tasks that match its filter now.
     ShowNew,
     ShowMore,
     Select(u64),
     SelectAll,
-    /// Changes tasks, after a question if it cannot be undone or there are many.
+    /// Changes tasks. The user must confirm first if the change cannot be undone or may affect many tasks.
     Change(Change, Target),
-    /// Answers the question.
+    /// Confirms the open dialog.
     Confirm,
-    /// Types into a field of the dialog.
+    /// Updates the text of the dialog's field with this index.
     Type(usize),
     CloseDialog,
-    /// Stops a change of many tasks after its current part.
+    /// Stops a change of many tasks after its current batch.
     StopBulk,
     CloseBulk,
-    /// Changes a queue or a schedule, by the last part of the route, such as `pause`.
+    /// Changes the state of the named queue. The second field is the last part of the route, such as `pause`.
     SwitchQueue(String, &'static str),
+    /// Pauses or resumes the named schedule. The second field is the last part of the route.
     SwitchSchedule(String, &'static str),
     EditRules(String),
     RunSchedule(String),
     RemoveSchedule(String),
-    /// Types and sends a query, or takes this one.
+    /// Updates the PromQL query that is being typed.
     TypeQuery,
+    /// Runs the typed query.
     SendQuery,
+    /// Replaces the typed query with this query, and runs it.
     TakeQuery(String),
     SetMinutes(u32),
-    /// Lists the metrics or kinds with the text that is typed.
+    /// Lists only the metrics or kinds that contain the typed text.
     SearchNames,
     Copy(String),
     CloseNotice,
 }
 
 impl Action {
-    /// Whether it ends work, loses data or turns tasks away.
+    /// Whether this action ends work, loses data or makes a queue refuse tasks.
     pub(crate) fn is_destructive(&self) -> bool {
         match self {
             Self::Change(change, _) => change.is_destructive(),
@@ -81,15 +87,15 @@ pub(crate) enum Change {
 pub(crate) enum Target {
     One(u64),
     Selected,
-    /// All that match a query, and how many the page shows.
+    /// All tasks that match a query, and the number of such tasks that the page shows.
     Matching(Box<TaskQuery>, u64),
 }
 
 impl Change {
     pub(crate) const ALL: [Self; 4] = [Self::Retry, Self::StartNow, Self::Cancel, Self::Delete];
 
-    /// The same for the API.
-    pub(crate) const fn of_api(self) -> BulkAction {
+    /// The action of the HTTP API that makes this change.
+    pub(crate) const fn to_bulk_action(self) -> BulkAction {
         match self {
             Self::Cancel => BulkAction::Cancel,
             Self::Retry => BulkAction::Retry,
@@ -98,7 +104,7 @@ impl Change {
         }
     }
 
-    /// The text of its button: "Retry 47 tasks"; `tasks` can be empty.
+    /// The text of the button for this change, such as "Retry 47 tasks". `tasks` may be empty.
     pub(crate) fn label(self, tasks: &str) -> String {
         let (verb, rest) = match self {
             Self::Cancel => ("Cancel", ""),
@@ -113,12 +119,12 @@ impl Change {
             .join(" ")
     }
 
-    /// Whether it ends work or loses data.
+    /// Whether this change ends work or loses data.
     pub(crate) const fn is_destructive(self) -> bool {
         matches!(self, Self::Cancel | Self::Delete)
     }
 
-    /// What has happened to the tasks.
+    /// The words that report this change once it is done, such as "cancelled".
     pub(crate) const fn done(self) -> &'static str {
         match self {
             Self::Cancel => "cancelled",
@@ -128,23 +134,24 @@ impl Change {
         }
     }
 
-    /// The states of the tasks that it is meant for, unless the user chooses others: who has cancelled a task does not
-    /// want it back with the failed ones.
+    /// The states of the tasks that this change applies to, unless the user chooses other states. Retry applies only to
+    /// dead tasks by default: a user who has cancelled a task does not want it retried along with the failed tasks.
     pub(crate) fn default_states(self) -> Vec<TaskState> {
         match self {
             Self::Retry => vec![TaskState::Dead],
-            _ => self.of_api().states(),
+            _ => self.to_bulk_action().states(),
         }
     }
 
-    /// The states that tasks must still have when they are changed, if they were `shown` in these. A task that waits may
-    /// start and still be cancelled, but a dead one that has succeeded meanwhile is not the one to delete.
+    /// The states that tasks must still have when the change is made. `shown` holds the states in which the user saw
+    /// them. A waiting task that has started meanwhile may still be cancelled. But a dead task that has succeeded
+    /// meanwhile must not be deleted.
     pub(crate) fn required_states(self, shown: &[TaskState]) -> Vec<TaskState> {
         let is_any = matches!(self, Self::Cancel | Self::StartNow);
-        self.of_api().states().into_iter().filter(|state| is_any || shown.contains(state)).collect()
+        self.to_bulk_action().states().into_iter().filter(|state| is_any || shown.contains(state)).collect()
     }
 
     pub(crate) fn applies_to(self, state: TaskState) -> bool {
-        self.of_api().states().contains(&state)
+        self.to_bulk_action().states().contains(&state)
     }
 }

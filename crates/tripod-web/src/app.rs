@@ -1,6 +1,7 @@
-//! The state of the page, and how it changes with what happens.
+//! The state of the page, and how events change it.
 //!
-//! Nothing here knows the browser: events come in by methods, and [`App::turn`] gives requests and changes of the page.
+//! Nothing here depends on the browser. Events arrive as method calls, and [`App::turn`] returns the requests to send
+//! and the changes to make to the page.
 
 mod act;
 pub(crate) mod ask;
@@ -27,22 +28,22 @@ use ask::{Data, Outbox};
 use follow::CommandOutput;
 use pause::Pause;
 
-/// The streams of the page: the live metrics, and the output of a command.
+/// The IDs of the page's two streams: the live metrics, and the output of a command.
 const METRICS: u32 = 0;
 const OUTPUT: u32 = 1;
 
-/// The beginning of an address that signs in.
+/// The prefix of an address that carries a sign-in code.
 const CODE: &str = "#code=";
-/// The same for the token of a run.
+/// The prefix of an address that carries the token of a run.
 const TOKEN: &str = "#token=";
 
-/// How long a notice stays.
+/// How long a notice stays on the page.
 const NOTICE_MS: f64 = 8_000.0;
 
-/// What the browser has to do.
+/// The work that one turn hands to the browser.
 #[derive(Debug, Default, Serialize)]
 struct Output {
-    /// Changes of the page.
+    /// The changes to make to the page's elements.
     changes: Vec<tree::Change>,
     effects: Vec<Effect>,
 }
@@ -57,13 +58,14 @@ enum Effect {
         body: Option<String>,
         token: Option<String>,
     },
-    /// A `GET` that outlasts outages, and whose answer all tabs with this token share. It replaces the previous one.
+    /// A `GET` request that is kept up across outages. All tabs with this token share its answer. It replaces the
+    /// previous `Wait` request.
     Wait {
         request: u32,
         path: &'static str,
         token: String,
     },
-    /// Gives up a request, so that the server stops working on it.
+    /// Aborts a request, so that the server stops working on it.
     Abort {
         request: u32,
     },
@@ -76,21 +78,23 @@ enum Effect {
     Close {
         stream: u32,
     },
-    /// Changes the address; `is_new` if Back should lead here.
+    /// Changes the address. If `is_new` is true, the browser adds an entry to its history, so that Back returns to the
+    /// current page.
     Go {
         place: String,
         is_new: bool,
     },
-    /// Keeps the token for this tab, or for longer.
+    /// Stores the token for this tab. If `is_lasting` is true, the browser also remembers it after the tab is closed.
     Keep {
         token: String,
         is_lasting: bool,
     },
-    /// Forgets this token, but not one that another tab has kept since. That one goes to [`App::fall_back`].
+    /// Forgets this token. If another tab has stored a different token since, the browser keeps that token and passes
+    /// it to [`App::fall_back`].
     Forget {
         token: String,
     },
-    /// Signs out all tabs of this server, each by [`App::sign_out`].
+    /// Signs out all tabs of this server. The browser calls [`App::sign_out`] in each tab.
     SignOut,
     Copy {
         text: String,
@@ -100,13 +104,13 @@ enum Effect {
     },
 }
 
-/// The token that the user types.
+/// The state of the form into which the user types a token.
 #[derive(Debug, Default)]
 pub(crate) struct TokenForm {
     pub(crate) is_needed: bool,
     pub(crate) draft: String,
     pub(crate) is_lasting: bool,
-    /// The token to remember once the server has accepted it. A mistyped one must not replace a good one.
+    /// The token to remember once the server has accepted it. A mistyped token must not replace a valid token.
     on_trial: Option<String>,
 }
 
@@ -115,7 +119,7 @@ pub(crate) struct TokenForm {
 pub struct App {
     pub(crate) now_ms: f64,
     pub(crate) place: Place,
-    /// The last place that was not a single task.
+    /// The last place that was not the page of a single task. The list of tasks keeps this place's filter.
     listed: Place,
     pub(crate) zone: Zone,
     pause: Option<Pause>,
@@ -124,31 +128,33 @@ pub struct App {
     pub(crate) data: Data,
     pub(crate) token: TokenForm,
     pub(crate) selected: Vec<u64>,
-    /// The change whose tasks a request finds, before its dialog opens.
+    /// The change that the user has chosen, and the ID of the request that finds its tasks. The dialog opens when the
+    /// answer arrives.
     pub(crate) intent: Option<(u32, Intent)>,
     pub(crate) dialog: Option<Dialog>,
     pub(crate) bulk: Option<Bulk>,
-    /// A short message, and when it was made.
+    /// A short message to the user, and the time at which it appeared.
     pub(crate) notice: Option<(String, f64)>,
     pub(crate) output: Option<CommandOutput>,
     /// The query that is being typed.
     pub(crate) draft: String,
     /// Where the pointer is on a plot, in thousandths of its width. All plots of a page show that time.
     pub(crate) pointer: Option<u32>,
-    /// The request for the token of somebody who has opened a link of `tripod dashboard`.
+    /// The ID of the request that exchanges the code in a link from `tripod dashboard` for a token.
     signing_in: Option<u32>,
-    /// The request behind the last click, and what to say if it succeeds.
+    /// The ID of the request that the last click sent, and the notice to show if it succeeds.
     asked: Option<(u32, String)>,
-    /// Identifies the files that this page was loaded from.
+    /// The checksum of the files that this page was loaded from, as the server first reported it.
     own_page: Option<String>,
-    /// How far the clock of the server is ahead.
+    /// How far the server's clock is ahead of the browser's clock.
     ahead_ms: f64,
     outbox: Outbox,
     tree: Tree,
 }
 
 impl App {
-    /// Creates the page; `offset` tells the minutes between UTC and local time at a time in milliseconds since 1970.
+    /// Creates the page. `offset` returns the minutes between UTC and local time, for a time in milliseconds since
+    /// 1970.
     #[must_use]
     pub fn new(offset: fn(f64) -> i32) -> Self {
         Self {
@@ -178,7 +184,7 @@ impl App {
         }
     }
 
-    /// Begins at an address, perhaps with a token that the browser has kept.
+    /// Starts the page at `address`, with the token that the browser has stored, if any.
     pub fn start(&mut self, now_ms: f64, address: &str, token: Option<&str>) {
         (self.now_ms, self.outbox.token) = (now_ms, token.map(str::to_owned));
         self.go_to(address);
@@ -204,7 +210,7 @@ impl App {
         self.refresh();
     }
 
-    /// Does what the user wants: the action of a node, with its value.
+    /// Runs the action of the node that the user has clicked or typed into. `value` is the node's current value.
     pub fn act_on(&mut self, node: u32, value: String) {
         if let Some(action) = self.tree.action(node) {
             self.act(action.clone(), value);
@@ -212,18 +218,19 @@ impl App {
         self.refresh();
     }
 
-    /// Goes on without a token, since the user has signed out in this tab or another.
+    /// Continues without a token, since the user has signed out in this tab or another.
     pub fn sign_out(&mut self) {
         if self.outbox.replace_token(None).is_some() {
             self.restart();
-            // It must not go on with the rights of whoever signs in next.
+            // A running change of many tasks must not continue with the rights of the next user who signs in.
             self.bulk.iter_mut().for_each(Bulk::stop);
             self.notify("You are signed out");
             self.refresh();
         }
     }
 
-    /// Goes on with the token that the browser remembers, as a reload would, after another was refused.
+    /// Continues with the token that the browser remembers, after the server has refused another token. A reload would
+    /// do the same.
     pub fn fall_back(&mut self, token: String) {
         self.outbox.replace_token(Some(token));
         self.restart();
@@ -231,14 +238,15 @@ impl App {
         self.refresh();
     }
 
-    /// Takes the answer to a request; the status is 0 if there was none.
+    /// Handles the answer to a request. The status is 0 if no answer arrived.
     pub fn answer(&mut self, request: u32, status: u16, body: &str, took_ms: f64) {
         let is_in_pause = self.is_paused();
         self.take(&Answer { request, status, body: body.to_owned(), took_ms, is_in_pause });
         self.refresh();
     }
 
-    /// Notes where the pointer is on a plot, in thousandths of its width; below 0 if it is on none.
+    /// Notes where the pointer is on a plot, in thousandths of the plot's width. A negative `place` means that it is
+    /// not on any plot.
     pub fn point(&mut self, place: i32) {
         self.pointer = place.try_into().ok();
     }
@@ -251,7 +259,7 @@ impl App {
         }
     }
 
-    /// Notes whether anybody can see the page.
+    /// Notes whether the page is visible to the user.
     pub fn set_visible(&mut self, now_ms: f64, is_visible: bool) {
         self.link.set_visible(is_visible);
         if self.now_ms > 0.0 {
@@ -259,13 +267,13 @@ impl App {
         }
     }
 
-    /// Notes whether other windows need the connections of this one.
+    /// Notes whether this window has to give up its connections, because other windows need them.
     pub fn set_crowded_out(&mut self, is_crowded_out: bool) {
         self.link.is_crowded_out = is_crowded_out;
         self.refresh();
     }
 
-    /// Takes bytes of a stream.
+    /// Handles the next bytes of a stream.
     pub fn take_chunk(&mut self, stream: u32, chunk: &[u8]) {
         if self.outbox.replaces(stream) {
             return;
@@ -279,7 +287,7 @@ impl App {
         }
         let is_back = self.live.is_new() && self.live.time_ms() != 0;
         match self.live.take(chunk) {
-            Ok(false) => self.link.hear(self.now_ms, false),
+            Ok(false) => self.link.note_bytes(self.now_ms, false),
             Ok(true) => self.take_frame(is_back),
             Err(_) => {
                 self.outbox.effects.push(Effect::Close { stream });
@@ -290,11 +298,11 @@ impl App {
     }
 
     fn take_frame(&mut self, is_back: bool) {
-        self.link.hear(self.now_ms, true);
+        self.link.note_bytes(self.now_ms, true);
         self.note_token_accepted();
         self.ahead_ms = self.live.time_ms() as f64 - self.now_ms;
         if is_back {
-            // It may be another process, even of another version.
+            // After a reconnect, the server may be another process, even of another version.
             self.data.host.expire();
             self.data.access.expire();
             self.data.earlier.expire();
@@ -304,7 +312,7 @@ impl App {
         self.refresh();
     }
 
-    /// Returns what the browser has to do, as JSON: changes of the page, and other effects.
+    /// Returns the work for the browser as JSON: the changes to the page, and other effects such as requests.
     #[must_use]
     pub fn turn(&mut self) -> Vec<u8> {
         let rows = pages::followed(self);
@@ -314,12 +322,13 @@ impl App {
         to_json(&output).into_bytes()
     }
 
-    /// The time at the server, as the page shows it. Ages and estimates count from it.
+    /// The server's time as the page shows it, which stands still while updates are paused. Ages and estimates count
+    /// from this time.
     pub(crate) fn server_ms(&self) -> u64 {
         self.pause.map_or_else(|| self.server_now_ms(), |pause| pause.shown_ms)
     }
 
-    /// The time at the server, which the clock of this machine may not know.
+    /// The current time at the server, which may differ from the browser's clock.
     fn server_now_ms(&self) -> u64 {
         match self.link.is_live(self.now_ms) {
             true => self.live.time_ms().unsigned_abs(),
@@ -327,7 +336,7 @@ impl App {
         }
     }
 
-    /// What the user may do; nothing while that is unknown, or the server does not answer.
+    /// The rights of the user. There are none while the rights are unknown, or while the server does not answer.
     pub(crate) fn access(&self) -> Access {
         self.data
             .access
@@ -337,7 +346,7 @@ impl App {
             .unwrap_or_default()
     }
 
-    /// Whether there are tasks here, and not only metrics.
+    /// Whether the process is a task server, rather than offering only metrics.
     pub(crate) fn has_tasks(&self) -> bool {
         self.data.host.value().is_some_and(|host| host.has_tasks)
     }
@@ -350,7 +359,7 @@ impl App {
         self.outbox.token.is_some()
     }
 
-    /// Whether the server has another page by now.
+    /// Whether the server now has a different version of the page than the one that is loaded.
     pub(crate) fn is_outdated(&self) -> bool {
         self.data.host.value().is_some_and(|host| self.own_page.as_ref() != Some(&host.page))
     }
@@ -361,7 +370,7 @@ impl App {
     }
 
     fn go(&mut self, place: Place) {
-        // A visit to a task leaves the list as it is, for the way back.
+        // Opening a single task leaves the list unchanged, so that the user finds it again on going back.
         if !matches!(place, Place::Task(_)) {
             if !place.has_same_tasks(&self.listed) {
                 self.selected.clear();
@@ -390,21 +399,23 @@ impl App {
         self.data.query = Fetched::default();
     }
 
-    /// Changes the address, which leads to [`go`](Self::go).
-    fn lead(&mut self, place: &Place) {
+    /// Asks the browser to change the address. The browser reports the new address, which then leads to
+    /// [`go`](Self::go).
+    fn navigate_to(&mut self, place: &Place) {
         let is_new = !place.is_like(&self.place);
         self.outbox.effects.push(Effect::Go { place: place.address(), is_new });
     }
 
     fn sign_in(&mut self, code: &str) {
         let body = to_json(&SignIn { code: code.to_owned() });
-        // A proxy may refuse any request with the token that the link is to replace.
+        // Send this request without the old token. The link is meant to replace that token, and a proxy may refuse
+        // every request that carries it.
         let token = self.outbox.token.take();
         self.signing_in = Some(self.outbox.send("POST", "v1/access/tokens", Some(body)));
         self.outbox.token = token;
     }
 
-    /// Replaces an address with a secret, which nobody should keep or send on.
+    /// Replaces an address that contains a secret, so that the user does not bookmark or share the secret.
     fn hide_address(&mut self) {
         let place = Place::default().address();
         self.outbox.effects.push(Effect::Go { place, is_new: false });
@@ -424,12 +435,12 @@ impl App {
         }
     }
 
-    /// Closes the dialog, and keeps one from opening whose tasks are being counted.
+    /// Closes the dialog. If the tasks for a dialog are still being counted, that dialog will not open.
     fn drop_dialog(&mut self) {
         (self.intent, self.dialog) = (None, None);
     }
 
-    /// Begins anew, as after the page was opened.
+    /// Resets the data and the connection, as if the page had just been opened.
     fn restart(&mut self) {
         self.token = TokenForm { is_lasting: self.token.is_lasting, ..TokenForm::default() };
         self.data = Data::default();
@@ -438,7 +449,8 @@ impl App {
         self.catch_up();
     }
 
-    /// Goes on without a token that is of no use, and asks for one if that is not possible either.
+    /// Handles a request that the server refused as unauthorized. If the page has a token, it forgets the token and
+    /// tries again without one. Otherwise it asks the user for a token.
     fn need_token(&mut self) {
         if let Some(token) = self.outbox.replace_token(None) {
             self.outbox.effects.push(Effect::Forget { token });
@@ -494,7 +506,7 @@ impl App {
         }
         if self.bulk.as_mut().is_some_and(|bulk| bulk.take(answer)) {
             self.catch_up();
-            if let Some(bulk) = self.bulk.take_if(|bulk| bulk.is_plain()) {
+            if let Some(bulk) = self.bulk.take_if(|bulk| bulk.is_complete_success()) {
                 self.notify(bulk.report());
                 self.data.expire();
                 self.data.renew_list();
@@ -505,7 +517,7 @@ impl App {
         }
         if let Some((_, done)) = self.asked.take_if(|(request, _)| *request == answer.request) {
             let notice = answer.problem().map_or(done, |problem| match problem.status {
-                // The last two come from a proxy that has got no answer.
+                // Status 502 and 504 come from a proxy that got no answer from the server.
                 0 | 502 | 504 => format!("{}; it may have made the change", problem.detail),
                 _ => problem.detail,
             });
@@ -520,7 +532,8 @@ impl App {
         }
     }
 
-    /// Does what is due: requests, connections, the next part of a change.
+    /// Does the work that is due: sends requests, opens or closes streams, and sends the next batch of a change of many
+    /// tasks.
     fn refresh(&mut self) {
         if self.token.is_needed || self.signing_in.is_some() {
             return;

@@ -1,7 +1,7 @@
-//! A change of many tasks, in parts that each take the server a moment.
+//! A change of many tasks, sent in batches that the server can each handle quickly.
 //!
-//! The tasks are fixed before the user is asked. Each part carries their query, so the server leaves out those that have
-//! stopped matching.
+//! The list of tasks is fixed before the user confirms the change. Each batch carries the query that selected them, so
+//! the server skips tasks that no longer match it.
 
 use tripod_api::{TaskAnswers, TaskQuery};
 
@@ -11,7 +11,7 @@ use crate::format::{count, many};
 use crate::json::to_json;
 
 /// How many tasks to change with one request.
-const PART: usize = 1_000;
+const BATCH_TASKS_MAX: usize = 1_000;
 
 /// The progress of a change.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub(crate) struct Bulk {
     sent: usize,
     done: u64,
     refused: u64,
-    /// Why the first of those was refused, or the request failed.
+    /// Why the first refused task was refused, or why the request failed.
     problem: Option<String>,
     request: Option<u32>,
     is_over: bool,
@@ -51,18 +51,18 @@ impl Bulk {
         self.tasks.len() as u64
     }
 
-    /// The path and body of the next request; `None` if one is under way, or at the end.
+    /// The path and body of the next request. `None` if a request is under way, or if the change is over.
     pub(crate) fn next_request(&mut self, request: u32) -> Option<(String, String)> {
         if self.is_over || self.request.is_some() {
             return None;
         }
         self.request = Some(request);
-        let path = format!("v1/tasks/{}?{}", self.change.of_api().name(), self.query);
+        let path = format!("v1/tasks/{}?{}", self.change.to_bulk_action().name(), self.query);
         Some((path, format!(r#"{{"tasks":{}}}"#, to_json(&self.part()))))
     }
 
     fn part(&self) -> &[u64] {
-        &self.tasks[self.sent..self.tasks.len().min(self.sent + PART)]
+        &self.tasks[self.sent..self.tasks.len().min(self.sent + BATCH_TASKS_MAX)]
     }
 
     /// Takes an answer if it is for this change; returns whether it was.
@@ -99,17 +99,17 @@ impl Bulk {
         self.is_over && self.request.is_none()
     }
 
-    /// Whether a short message says it all.
-    pub(crate) fn is_plain(&self) -> bool {
+    /// Whether the change is over and has changed every task that was sent, so that a short notice is enough.
+    pub(crate) fn is_complete_success(&self) -> bool {
         self.is_over() && self.problem.is_none() && self.done == self.sent as u64
     }
 
-    /// How far it is, from 0 to 1.
+    /// The progress of the change, from 0 to 1.
     pub(crate) fn share(&self) -> f64 {
         self.sent as f64 / self.tasks.len().max(1) as f64
     }
 
-    /// What it has done: "4,198 tasks retried, 12 not: …".
+    /// A report of the change so far, such as "4,198 tasks retried, 12 not: …".
     pub(crate) fn report(&self) -> String {
         let mut report = format!("{} {}", many(self.done, "task"), self.change.done());
         let changed = (self.sent as u64).saturating_sub(self.done + self.refused);

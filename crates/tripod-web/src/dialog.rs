@@ -1,4 +1,4 @@
-//! Questions before something that cannot be undone, or that concerns many tasks.
+//! Dialogs that ask for confirmation before an action that cannot be undone, or that affects many tasks.
 
 use tripod_api::{Filter, Preview, Queue, TaskQuery};
 
@@ -7,29 +7,29 @@ use crate::bulk::Bulk;
 use crate::format::{count, many};
 use crate::rules::{self, Edit};
 
-/// From this number of tasks on, the number has to be typed before they are deleted.
-const TYPED_FROM: u64 = 1_000;
+/// To delete at least this many tasks, the user has to type their number.
+const TYPED_CONFIRMATION_MIN: u64 = 1_000;
 
-/// A question, and what follows if the user agrees.
+/// A question to the user, and the order that is carried out if the user agrees.
 #[derive(Debug)]
 pub(crate) struct Dialog {
     pub(crate) title: String,
     pub(crate) lines: Vec<String>,
-    /// The text of the button.
+    /// The text of the button that confirms the dialog.
     pub(crate) button: String,
     pub(crate) is_destructive: bool,
     pub(crate) fields: Vec<Field>,
     pub(crate) order: Order,
 }
 
-/// Something to type.
+/// An input field of a dialog.
 #[derive(Debug)]
 pub(crate) struct Field {
     pub(crate) label: String,
     pub(crate) typed: String,
 }
 
-/// What a dialog asks for.
+/// The action that follows when the user confirms a dialog.
 #[derive(Debug)]
 pub(crate) enum Order {
     Change(Bulk),
@@ -37,19 +37,19 @@ pub(crate) enum Order {
     RemoveSchedule(String),
 }
 
-/// A change that the user has chosen, while the server finds its tasks.
+/// A change that the user has chosen. It is kept here while the server finds the tasks that it would affect.
 #[derive(Debug)]
 pub(crate) struct Intent {
     pub(crate) change: Change,
     pub(crate) target: Target,
-    /// What the tasks have to match.
+    /// The query that the tasks have to match.
     pub(crate) query: TaskQuery,
-    /// The number of tasks on the button.
+    /// The number of tasks that the clicked button showed.
     pub(crate) shown: u64,
 }
 
 impl Dialog {
-    /// Asks about the tasks of `preview`, and no others.
+    /// Creates the dialog that confirms a change of exactly the tasks in `preview`.
     pub(crate) fn change(
         Intent { change, target, query, shown }: Intent,
         preview: Preview,
@@ -69,10 +69,10 @@ impl Dialog {
                 count(shown)
             ));
         }
-        lines.extend(preview.warnings(change.of_api(), |tasks| many(tasks.into(), "task")));
+        lines.extend(preview.warnings(change.to_bulk_action(), |tasks| many(tasks.into(), "task")));
         let tasks = many(total, "task");
         let label = format!("Type {} to go on", count(total));
-        let is_typed = change == Change::Delete && total >= TYPED_FROM;
+        let is_typed = change == Change::Delete && total >= TYPED_CONFIRMATION_MIN;
         Self {
             title: change.label(&tasks) + "?",
             lines,
@@ -111,7 +111,7 @@ impl Dialog {
         }
     }
 
-    /// Whether the user may agree.
+    /// Whether the fields are filled in correctly, so that the user may confirm the dialog.
     pub(crate) fn is_ready(&self) -> bool {
         match (&self.order, self.fields.first()) {
             (Order::Change(bulk), Some(field)) => {
@@ -121,7 +121,7 @@ impl Dialog {
         }
     }
 
-    /// How to correct what was typed.
+    /// If a field has invalid text, a hint on how to correct it.
     pub(crate) fn mistake(&self) -> Option<&'static str> {
         let Order::EditRules(edit) = &self.order else { return None };
         rules::read(&edit.shown, &self.fields).err()
@@ -134,7 +134,7 @@ impl Dialog {
     }
 }
 
-/// A filter as a phrase.
+/// Describes a filter in words, such as "dead, in the queue mail".
 fn in_words(TaskQuery { filter, text, error, .. }: &TaskQuery) -> String {
     let Filter { queue, states, kind, labels, added_from, added_before, limit: _, cursor: _ } =
         filter;

@@ -4,31 +4,33 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tripod_api::{Problem, ProblemKind};
 
-/// How often to ask at most while the numbers of tasks change.
+/// The shortest time between two requests for the same data, even while the numbers of tasks keep changing.
 const PAUSE_MS: f64 = 2_000.0;
-/// How often to ask although nothing seems to have changed.
+/// After this time, data is requested again even if nothing seems to have changed.
 const AGE_MAX_MS: f64 = 30_000.0;
-/// A page asks so rarely that its answers take the server no more than a hundredth of the time.
-const PAUSE_PER_MS: f64 = 100.0;
+/// The pause between requests, as a multiple of the time that the last answer took. So a page takes at most about a
+/// hundredth of the server's time with each kind of request.
+const PAUSE_PER_ANSWER_TIME: f64 = 100.0;
 
-/// The last answer to a question that is asked again and again.
+/// The last answer to a repeated request. A *question* is a text that identifies the requested data, usually the
+/// request's path.
 #[derive(Debug)]
 pub(crate) struct Fetched<T> {
     value: Option<T>,
     state: State,
 }
 
-/// All but the value, so that there is one code for all types.
+/// Everything in a `Fetched` except the value. It is not generic, so its code is compiled once for all types of values.
 #[derive(Debug, Default)]
 struct State {
-    /// What the value is the answer to.
+    /// The question that the stored value answers.
     answered: String,
     problem: Option<Problem>,
-    /// What was asked last.
+    /// The question that was asked last.
     question: String,
     /// The request that is under way.
     request: Option<u32>,
-    /// Whether that request only updates what is shown.
+    /// Whether the request under way only refreshes a value that is already shown.
     is_update: bool,
     asked_ms: f64,
     took_ms: f64,
@@ -47,13 +49,14 @@ impl State {
             return true;
         }
         let age_ms = now_ms - self.asked_ms;
-        let pause_ms = (PAUSE_PER_MS * self.took_ms).clamp(PAUSE_MS, AGE_MAX_MS);
+        let pause_ms = (PAUSE_PER_ANSWER_TIME * self.took_ms).clamp(PAUSE_MS, AGE_MAX_MS);
         self.request.is_none()
             && age_ms >= pause_ms
             && (self.stamp != stamp || age_ms >= AGE_MAX_MS || self.problem.is_some())
     }
 
-    /// Notes an answer; returns whether it is the one that was waited for, and still wanted.
+    /// Notes an answer. Returns true if it answers the request under way and is still wanted. A mere refresh is not
+    /// wanted while updates are paused.
     fn take(&mut self, answer: &Answer) -> bool {
         if self.request != Some(answer.request) {
             return false;
@@ -64,7 +67,7 @@ impl State {
         }
         let is_wanted = !(self.is_update && answer.is_in_pause);
         if !is_wanted {
-            // It is due as soon as the pause ends.
+            // Make the request due as soon as the user resumes updates.
             self.asked_ms = f64::NEG_INFINITY;
         }
         is_wanted
@@ -72,22 +75,22 @@ impl State {
 }
 
 impl<T: DeserializeOwned> Fetched<T> {
-    /// Whether this is another question than the last one.
+    /// Whether `question` differs from the question that was asked last.
     pub(crate) fn is_new(&self, question: &str) -> bool {
         self.state.question != question
     }
 
-    /// Whether to ask now. `stamp` changes with what the answer depends on.
+    /// Whether to send the request now. The caller changes `stamp` whenever the answer may have changed.
     pub(crate) fn is_due(&self, question: &str, now_ms: f64, stamp: u64) -> bool {
         self.state.is_due(question, now_ms, stamp)
     }
 
-    /// Whether the last request is older than this tick, and has its answer.
+    /// Whether the last request has been answered, and was sent at an earlier tick than `now_ms`.
     pub(crate) fn is_older_than(&self, now_ms: f64) -> bool {
         self.state.request.is_none() && self.state.asked_ms.total_cmp(&now_ms).is_ne()
     }
 
-    /// Notes a request.
+    /// Notes that a request for `question` was sent.
     pub(crate) fn ask(&mut self, question: &str, request: u32, now_ms: f64, stamp: u64) {
         self.state.is_update = !self.is_new(question) && self.state.answered == question;
         question.clone_into(&mut self.state.question);
@@ -95,7 +98,8 @@ impl<T: DeserializeOwned> Fetched<T> {
             (Some(request), now_ms, stamp);
     }
 
-    /// Whether there is an answer that will not change, or will be one.
+    /// Whether there is no need to repeat the request: it has been sent, and has not failed in a way that a retry could
+    /// mend.
     pub(crate) fn is_settled(&self) -> bool {
         !self.state.question.is_empty()
             && self.problem().is_none_or(|problem| (400..500).contains(&problem.status))
@@ -121,17 +125,17 @@ impl<T: DeserializeOwned> Fetched<T> {
         true
     }
 
-    /// The last answer, perhaps to another question.
+    /// The value of the last answer, which may belong to an earlier question.
     pub(crate) fn value(&self) -> Option<&T> {
         self.value.as_ref()
     }
 
-    /// The answer to this question.
+    /// The value of the last answer, if it belongs to `question`.
     pub(crate) fn answer_to(&self, question: &str) -> Option<&T> {
         self.value().filter(|_| self.state.answered == question)
     }
 
-    /// Why there is no newer value.
+    /// Why the last request failed, if it did.
     pub(crate) fn problem(&self) -> Option<&Problem> {
         self.state.problem.as_ref()
     }
@@ -146,38 +150,39 @@ impl<T: DeserializeOwned> Fetched<T> {
         self.value.take()
     }
 
-    /// Makes it due now, and ignores an answer that is under way. The value stays until the next one is there.
+    /// Makes the request due now, and ignores an answer that is under way. The old value stays until the new value
+    /// arrives.
     pub(crate) fn expire(&mut self) {
         self.state.question.clear();
         self.state.request = None;
     }
 }
 
-/// Why a route of Prometheus has refused a query.
+/// The body with which the Prometheus query API refuses a query.
 #[derive(Deserialize)]
 struct QueryError {
     error: String,
 }
 
-/// An answer, or status 0 if there was none.
+/// The answer to a request. Its status is 0 if the server did not answer.
 #[derive(Clone, Debug)]
 pub(crate) struct Answer {
     pub(crate) request: u32,
     pub(crate) status: u16,
     pub(crate) body: String,
     pub(crate) took_ms: f64,
-    /// Whether it has come while the user has paused updates.
+    /// Whether the answer arrived while the user had paused updates.
     pub(crate) is_in_pause: bool,
 }
 
 impl Answer {
     /// Why the request has failed, if it has.
     pub(crate) fn problem(&self) -> Option<Problem> {
-        // A change may be answered without a body.
+        // Only the status counts here, since a successful change may be answered without a body.
         (!(200..300).contains(&self.status)).then(|| self.refusal())
     }
 
-    /// Reads the body, or why there is none.
+    /// Parses the body of a successful answer, or returns why the request failed.
     pub(crate) fn read<T: DeserializeOwned>(&self) -> Result<T, Problem> {
         if !(200..300).contains(&self.status) {
             return Err(self.refusal());
@@ -193,7 +198,7 @@ impl Answer {
         serde_json::from_str(&self.body).unwrap_or_else(|_| {
             match serde_json::from_str(&self.body) {
                 Ok(QueryError { error }) => other(self.status, &error),
-                // That of a proxy in front of the server.
+                // The body is in neither of our formats, so it probably comes from a proxy in front of the server.
                 Err(_) => {
                     other(self.status, &format!("the server answers with status {}", self.status))
                 }
@@ -225,7 +230,7 @@ mod tests {
         fetched.ask("a", 1, 1_000.0, 0);
         assert!(!fetched.is_due("a", 9_000.0, 1), "it is under way");
         assert!(fetched.take(&answer(1, 200, "7")));
-        // It took 30 ms, so the next is 3 s later, if something has changed.
+        // The answer took 30 ms, so the next request is due 3 s later, if something has changed.
         let due = [(3_900.0, 1), (4_100.0, 0), (4_100.0, 1), (31_100.0, 0)];
         let due = due.map(|(now_ms, stamp)| fetched.is_due("a", now_ms, stamp));
         assert_eq!(due, [false, false, true, true]);

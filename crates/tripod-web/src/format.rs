@@ -2,7 +2,7 @@
 
 use tripod_api::Time;
 
-/// What a text is when there is no value.
+/// The text that is shown in place of a missing value.
 pub(crate) const NONE: &str = "–";
 
 /// A whole number with separators: 1,204.
@@ -18,7 +18,7 @@ pub(crate) fn count(number: u64) -> String {
     text
 }
 
-/// "1 task", "2 tasks".
+/// A number with a noun in the singular or plural: "1 task", "2 tasks".
 pub(crate) fn many(number: u64, one: &str) -> String {
     let ending = if number == 1 { "" } else { "s" };
     format!("{} {one}{ending}", count(number))
@@ -118,10 +118,10 @@ pub(crate) fn distance(ms: u64, now_ms: u64) -> String {
     }
 }
 
-/// Tells the time as the user wants it.
+/// Formats times in the time zone that the user has chosen: UTC or local time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Zone {
-    /// Minutes to add to UTC at a time in milliseconds since 1970.
+    /// Returns the minutes to add to UTC to get local time, for a time in milliseconds since 1970.
     pub(crate) offset: fn(f64) -> i32,
     pub(crate) is_utc: bool,
 }
@@ -139,7 +139,7 @@ impl Zone {
         self.local(ms).to_string()[11..19].to_owned()
     }
 
-    /// The time as if it were UTC, to be written without its zone.
+    /// Shifts a time by the zone's offset, so that it shows local time when it is formatted as UTC.
     fn local(self, ms: u64) -> Time {
         let minutes = if self.is_utc { 0 } else { (self.offset)(ms as f64) };
         Time::from_ms(ms.saturating_add_signed(i64::from(minutes) * 60_000))

@@ -14,12 +14,12 @@ unsafe extern "C" {
 
 struct Page {
     app: App,
-    /// What the browser passes in, and what it reads.
+    /// The bytes that the browser passes in for a call, or reads after it.
     buffer: Vec<u8>,
 }
 
 impl Page {
-    /// The texts in the buffer: one of `length` bytes, and the rest. The browser encodes them as UTF-8.
+    /// Splits the buffer into two texts: the first `length` bytes, and the rest. The browser encodes them as UTF-8.
     fn texts(&mut self, length: usize) -> (String, String) {
         let rest = self.buffer.split_off(length);
         let text = |bytes| String::from_utf8(bytes).expect("TextEncoder writes UTF-8");
@@ -48,14 +48,15 @@ macro_rules! exports {
 }
 
 exports! {
-    /// Returns where to write `length` bytes for the next call.
+    /// Resizes the buffer to `length` bytes, and returns its address. The browser writes the input of its next call
+    /// there.
     fn buffer(page, length: usize) -> *mut u8 {
         page.buffer.clear();
         page.buffer.resize(length, 0);
         page.buffer.as_mut_ptr()
     }
 
-    /// Begins; the buffer has the address, and the token if there is one.
+    /// Starts the page. The buffer holds the address, followed by the token if there is one.
     fn start(page, now_ms: f64, address_length: usize) {
         let (address, token) = page.texts(address_length);
         page.app.start(now_ms, &address, Some(&*token).filter(|token| !token.is_empty()));
@@ -72,18 +73,18 @@ exports! {
         page.app.go_to(&address);
     }
 
-    /// Does what the user wants of a node; the buffer has its value.
+    /// Runs the action of the node that the user has clicked or typed into. The buffer holds the node's value.
     fn act_on(page, node: u32) {
         let (value, _) = page.texts(page.buffer.len());
         page.app.act_on(node, value);
     }
 
-    /// Goes on without a token.
+    /// Signs out, and continues without a token.
     fn sign_out(page) {
         page.app.sign_out();
     }
 
-    /// Goes on with the remembered token in the buffer.
+    /// Continues with the token that the browser remembers, which is in the buffer.
     fn fall_back(page) {
         let (token, _) = page.texts(page.buffer.len());
         page.app.fall_back(token);
@@ -110,17 +111,17 @@ exports! {
         page.app.end_stream(stream, status as u16);
     }
 
-    /// Notes whether anybody can see the page.
+    /// Notes whether the page is visible to the user.
     fn set_visible(page, now_ms: f64, is_visible: u32) {
         page.app.set_visible(now_ms, is_visible != 0);
     }
 
-    /// Notes whether other windows need the connections of this one.
+    /// Notes whether this window has to give up its connections, because other windows need them.
     fn set_crowded_out(page, is_crowded_out: u32) {
         page.app.set_crowded_out(is_crowded_out != 0);
     }
 
-    /// Puts what the browser has to do into the buffer, as JSON, and returns its length.
+    /// Puts the work for the browser into the buffer, as JSON, and returns its length.
     fn turn(page) -> usize {
         page.buffer = page.app.turn();
         page.buffer.len()

@@ -1,16 +1,16 @@
-//! JSON for requests, and as people read it.
+//! Writes JSON for requests, and indents JSON for people to read.
 
 use serde::Serialize;
 
-/// A longer text is cut off.
+/// Indented JSON is cut off after this many bytes.
 const BYTES_MAX: usize = 64 << 10;
 
 pub(crate) fn to_json(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("requests and changes are plain data")
 }
 
-/// Gives each value a line of its own. The text has to be JSON; its numbers and strings stay as they were written,
-/// but for escapes of letters that can be seen.
+/// Indents JSON, with each value on a line of its own. `json` must be valid. Numbers and strings stay as they were
+/// written, except that `\u` escapes of visible characters are decoded.
 pub(crate) fn indented(json: &str) -> String {
     let mut text = String::new();
     let mut depth = 0_usize;
@@ -68,7 +68,8 @@ pub(crate) fn indented(json: &str) -> String {
     text
 }
 
-/// Reads an escape such as `u00fc` if it stands for a letter that can be seen; returns that, and the text behind it.
+/// Decodes an escape such as `u00fc` if it stands for a visible character. Returns that character and the text after
+/// the escape.
 fn visible(text: &str) -> Option<(char, &str)> {
     let unit =
         |from: usize| u16::from_str_radix(text.get(from..from + 5)?.strip_prefix('u')?, 16).ok();
@@ -81,7 +82,7 @@ fn visible(text: &str) -> Option<(char, &str)> {
 
 fn begin_line(text: &mut String, depth: usize) {
     text.push('\n');
-    // Deeper ones would only leave the screen.
+    // Deeper indentation would only push the text off the screen.
     text.extend(std::iter::repeat_n("  ", depth.min(40)));
 }
 

@@ -14,22 +14,24 @@ const SECONDS: &str = "tripod_queue_kind_seconds_total";
 const MEMORY: &str = "tripod_serve_kind_memory_peak_bytes";
 const START: &str = "process_start_time_seconds";
 
-/// Stands for the kinds that have no series of their own.
+/// The name that stands for all kinds that have no series of their own.
 pub(crate) const OTHERS: &str = "(others)";
 
-/// About how many periods a range has.
+/// The approximate number of periods into which a time range is divided.
 const PERIODS: f64 = 60.0;
 
-/// The path of the query, and a number that changes when it is worth asking again.
+/// Returns the path of the query, and a number that changes whenever the query is worth repeating.
 pub(crate) fn request(live: &Live, minutes: u32) -> (String, u64) {
     let now = (live.time_ms() as f64 / 1000.0).ceil();
-    // A young server would be a sliver at the right edge.
+    // With the default range, begin at the server's start. Otherwise the data of a server that has just started would
+    // fill only a sliver at the right edge.
     let start = live.series().find(|series| minutes == MINUTES && series.family.name == START);
     let age = now - start.map_or(0.0, |series| series.value.as_f64());
     let span = age.clamp(60.0, f64::from(minutes) * 60.0);
     let step = query::step(span, PERIODS);
     let [first, last] = [(now - span) / step, now / step + 1.0].map(|steps| steps.floor() * step);
-    // The last step ends in the future. The series `time` tells the steps, and its value the present.
+    // The last step ends in the future. The query adds a series with `outcome="time"`: its points mark the steps, and
+    // its value is the current time.
     let query = format!(
         "last_over_time({{__name__=~\"{LEASES}|{SECONDS}|{START}\"}}[{}s]) \
          or label_replace(max_over_time({MEMORY}[{step}s]), \"outcome\", \"memory\", \"\", \"\") \
@@ -45,9 +47,9 @@ pub(crate) fn request(live: &Live, minutes: u32) -> (String, u64) {
 pub(crate) struct Kinds {
     /// The first and the last time that was asked for, in milliseconds.
     pub(crate) range: (i64, i64),
-    /// The beginning and end of each period that the history knows.
+    /// The start and end of each period for which the history has data.
     periods: Vec<(i64, i64)>,
-    /// Those with a lease that has ended in the range, by name.
+    /// The kinds that had a lease end within the range, sorted by name.
     pub(crate) all: Vec<Kind>,
 }
 
@@ -55,20 +57,20 @@ pub(crate) struct Kinds {
 pub(crate) struct Kind {
     pub(crate) name: String,
     pub(crate) total: Work,
-    /// For each period.
+    /// The work of this kind in each period.
     parts: Vec<Work>,
 }
 
-/// The leases that have ended in some time.
+/// Statistics of the leases that ended within one time span.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Work {
     minutes: f64,
     pub(crate) succeeded: f64,
     pub(crate) failed: f64,
-    /// With those of tasks that wait, or were cancelled.
+    /// The number of all leases that ended, including the leases of tasks that now wait or were cancelled.
     pub(crate) leases: f64,
     seconds: f64,
-    /// NaN if none was reported.
+    /// The highest memory that a task reported. NaN if no task reported any.
     pub(crate) memory_peak_bytes: f64,
 }
 
@@ -80,13 +82,14 @@ impl From<QueryResult> for Kinds {
         };
         let times = points("outcome", "time");
         let [(first, now), (second, _), ..] = times[..] else { return Self::default() };
-        // If the history begins with the server, totals count from 0. If not, its first values are only a base.
+        // If the history begins with the server's start, totals count from 0. Otherwise the first values of the history
+        // serve only as the base for later increases.
         let since = points("__name__", START).first().map_or(first, |&(ms, start)| {
             let start = (start * 1000.0) as i64;
             if ms - start <= second - first + 10_000 { start.max(first) } else { ms }
         });
         let now = (now * 1000.0) as i64;
-        // A short period at the end would be a peak, so it is part of the one before.
+        // A short period at the end would show as a false peak, so it is merged into the previous period.
         let ends = times.iter().map(|(ms, _)| *ms);
         let ends = ends.filter(|ms| since < *ms && *ms < now - (second - first) / 2).chain([now]);
         let periods =
@@ -103,7 +106,7 @@ impl From<QueryResult> for Kinds {
 }
 
 impl Kinds {
-    /// From when on the history knows the range.
+    /// The time from which the history has data for the range.
     pub(crate) fn since(&self) -> i64 {
         self.periods.first().map_or(self.range.1, |(from, _)| *from)
     }
@@ -126,7 +129,7 @@ impl Kinds {
         let mut before = 0.0;
         for (ms, value) in curve.points() {
             if let Some(period) = self.periods.iter().rposition(|(from, _)| *from < ms) {
-                // A total that falls began anew.
+                // A total that falls has restarted from 0.
                 let increase = if value < before { value } else { value - before };
                 kind.parts[period].add(outcome, value, increase);
                 kind.total.add(outcome, value, increase);
@@ -164,7 +167,7 @@ impl Work {
         self.failed / self.minutes
     }
 
-    /// Not finite if there was no lease.
+    /// The mean duration of a lease. It is not finite if there was no lease.
     pub(crate) fn mean_seconds(&self) -> f64 {
         self.seconds / self.leases
     }

@@ -1,8 +1,8 @@
-//! The program of the dashboard: a page that shows what goes on in a process with Tripod.
+//! The program of the dashboard: a page that shows the activity of a process that uses Tripod.
 //!
-//! It is compiled to WebAssembly by `cargo xtask web`, and `tripod-dashboard` has the result. All of it is plain Rust
-//! that also runs in tests: [`App`] takes what the browser reports, and returns the changes of the page. Only `host`
-//! knows that there is a browser, and `static/boot.js` is its other side.
+//! It is compiled to WebAssembly by `cargo xtask web`, and `tripod-dashboard` contains the result. All of it is plain
+//! Rust that also runs in tests: [`App`] takes the browser's events, and returns the changes of the page. Only the
+//! module `host` talks to the browser, where `static/boot.js` is its counterpart.
 
 mod action;
 mod app;
@@ -26,14 +26,16 @@ mod rules;
 mod tree;
 mod view;
 
-/// The source of the library, for frames that are read as they were written.
+/// Includes the source of the frames from `tripod-metrics`, so that the page decodes them with the code that the server
+/// uses.
 #[allow(dead_code, unreachable_pub, unused_imports, reason = "the page only reads frames")]
 #[path = "../../tripod-metrics/src"]
 mod metrics {
     pub(crate) mod frames;
 }
 
-/// The source of the queue, so that a row shows the line that its error is grouped by.
+/// Includes the source that picks an error's headline from `tripod-queue`, so that a row shows the same line by which
+/// the server groups errors.
 #[allow(dead_code, unreachable_pub, reason = "the page only needs the line")]
 #[path = "../../tripod-queue/src/table/headline.rs"]
 mod headline;

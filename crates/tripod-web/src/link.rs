@@ -1,11 +1,12 @@
 //! The connection to the live stream: when to open it, when it counts as lost, and when to try again.
 
-/// A connection without a byte for so long is dead, also if the machine was asleep.
+/// A connection that delivers no byte for this long counts as lost, even if the cause is that the machine was asleep.
 const SILENCE_MAX_MS: f64 = 5_000.0;
-/// Values without a frame for so long are outdated.
+/// The shown values count as outdated if no frame has arrived for this long.
 const FRESH_MS: f64 = 3_000.0;
 const RETRY_MS: f64 = 1_000.0;
-/// A refused connection costs next to nothing, and whoever starts a server wants to see it soon.
+/// The longest pause between attempts to connect. It is short because a refused connection costs next to nothing, and a
+/// user who starts a server wants to see it soon.
 const RETRY_MAX_MS: f64 = 3_000.0;
 
 #[derive(Debug, Default)]
@@ -14,9 +15,11 @@ pub(crate) struct Link {
     /// How many attempts in a row have failed.
     failures: u32,
     last_frame_ms: Option<f64>,
-    /// A hidden page has no connection, since a browser has only six for all pages of a server.
+    /// Whether the page is hidden. A hidden page closes its connection, since a browser allows only six connections for
+    /// all pages of a server.
     is_hidden: bool,
-    /// Neither has a visible one, if other windows use them up.
+    /// Whether other windows have used up the browser's connections. The page then has no connection, even if it is
+    /// visible.
     pub(crate) is_crowded_out: bool,
 }
 
@@ -31,7 +34,7 @@ enum State {
     Lost {
         retry_ms: f64,
     },
-    /// Not wanted, since nobody looks or the server has no stream.
+    /// No connection is wanted: the server has no stream, a token is needed first, or the run has ended.
     Closed,
 }
 
@@ -43,7 +46,7 @@ pub(crate) enum Order {
 }
 
 impl Link {
-    /// Decides at least once a second.
+    /// Decides whether to open or close the connection. It must be called at least once a second.
     pub(crate) fn tick(&mut self, now_ms: f64) -> Option<Order> {
         let is_suspended = self.is_suspended();
         match self.state {
@@ -68,8 +71,8 @@ impl Link {
         Order::Open
     }
 
-    /// Notes bytes, and whether they have completed a frame.
-    pub(crate) fn hear(&mut self, now_ms: f64, has_frame: bool) {
+    /// Notes that bytes have arrived. `has_frame` is true if they completed a frame.
+    pub(crate) fn note_bytes(&mut self, now_ms: f64, has_frame: bool) {
         if let State::Open { last_byte_ms, .. } = &mut self.state {
             *last_byte_ms = now_ms;
         }
@@ -81,7 +84,7 @@ impl Link {
     /// Notes that the connection has ended, or could not be opened.
     pub(crate) fn lose(&mut self, now_ms: f64) {
         let pause_ms = (RETRY_MS * f64::from(1 << self.failures.min(5))).min(RETRY_MAX_MS);
-        // Pages that lost the same server do not return at the same moment.
+        // Vary the pause, so that pages that lost the same server do not all reconnect at the same moment.
         let jitter = 0.75 + 0.5 * (now_ms / 997.0).fract();
         self.state = State::Lost { retry_ms: now_ms + pause_ms * jitter };
         self.failures += 1;
@@ -97,7 +100,7 @@ impl Link {
         self.state = State::New;
     }
 
-    /// Whether the page has to do without streams.
+    /// Whether the page must not keep streams open, because it is hidden or other windows need the connections.
     pub(crate) fn is_suspended(&self) -> bool {
         self.is_hidden || self.is_crowded_out
     }
@@ -106,12 +109,12 @@ impl Link {
         self.is_hidden = !is_visible;
     }
 
-    /// Whether what is shown is what is.
+    /// Whether the page shows current values: a frame has arrived recently, and no connection has failed since.
     pub(crate) fn is_live(&self, now_ms: f64) -> bool {
         self.failures == 0 && self.last_frame_ms.is_some_and(|last| now_ms - last < FRESH_MS)
     }
 
-    /// Whether frames should come, but do not.
+    /// Whether frames should be arriving, but are not.
     pub(crate) fn is_lost(&self, now_ms: f64) -> bool {
         let is_due =
             matches!(self.state, State::Open { since_ms, .. } if now_ms - since_ms >= FRESH_MS);
@@ -151,7 +154,7 @@ mod tests {
         let mut link = Link::default();
         assert_eq!(link.tick(0.0), Some(Order::Open));
         assert!(!link.is_lost(100.0) && !link.is_live(100.0));
-        link.hear(1_000.0, true);
+        link.note_bytes(1_000.0, true);
         assert!(link.is_live(3_900.0) && link.is_lost(4_000.0));
     }
 
@@ -159,7 +162,7 @@ mod tests {
     fn a_hidden_page_has_no_connection_and_gets_it_back_at_once() {
         let mut link = Link::default();
         link.tick(0.0);
-        link.hear(500.0, true);
+        link.note_bytes(500.0, true);
         link.set_visible(false);
         assert_eq!(link.tick(1_000.0), Some(Order::Close));
         assert_eq!(link.tick(99_000.0), None);

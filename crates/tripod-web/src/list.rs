@@ -4,9 +4,9 @@ use tripod_api::{Task, TaskPage};
 
 #[derive(Debug, Default)]
 pub(crate) struct List {
-    /// The newest first; `None` until the first answer.
+    /// The rows, with the newest task first. `None` until the first answer.
     rows: Option<Vec<Row>>,
-    /// Whether the next answer is merged into the rows, and does not replace them.
+    /// Whether the next answer is merged into the rows, instead of replacing them.
     is_pinned: bool,
     has_more: bool,
 }
@@ -14,7 +14,7 @@ pub(crate) struct List {
 #[derive(Debug)]
 pub(crate) struct Row {
     pub(crate) task: Task,
-    /// Whether it has stopped matching the filter, so its state is unknown.
+    /// Whether the task has stopped matching the filter, so that its current state is unknown.
     pub(crate) is_gone: bool,
 }
 
@@ -27,7 +27,8 @@ impl List {
         self.has_more
     }
 
-    /// The cursor to ask for these rows with.
+    /// The cursor with which a request returns tasks from the first shown row on. `None` if the next answer will
+    /// replace the rows.
     pub(crate) fn cursor(&self) -> Option<u64> {
         self.rows()?.first().filter(|_| self.is_pinned).map(|row| row.task.id + 1)
     }
@@ -37,10 +38,12 @@ impl List {
         self.is_pinned = false;
     }
 
-    /// Takes the tasks from the cursor on, and shows up to `rows_max`.
+    /// Updates the rows from `page`, which holds the tasks from the cursor on. Rows are added at the end, up to
+    /// `rows_max` in all.
     pub(crate) fn take(&mut self, page: TaskPage, rows_max: usize) {
         let mut rows = self.rows.take().filter(|_| self.is_pinned).unwrap_or_default();
-        // The answer says nothing of rows beyond its end.
+        // Mark each row that the answer covers as gone, until its task is found below. Rows beyond the end of the
+        // answer stay as they are.
         let end = page.next.unwrap_or(0);
         rows.iter_mut().for_each(|row| row.is_gone |= row.task.id >= end);
         self.has_more = page.next.is_some();
@@ -55,7 +58,7 @@ impl List {
         (self.is_pinned, self.rows) = (!rows.is_empty(), Some(rows));
     }
 
-    /// How many of the `newest` tasks would push rows down.
+    /// How many of the `newest` tasks are missing from the list and would be inserted above an existing row.
     pub(crate) fn count_new(&self, newest: &[Task]) -> usize {
         let rows = self.rows().unwrap_or_default();
         newest

@@ -1,41 +1,42 @@
-//! The metrics of the server, as its live stream tells them.
+//! The metrics of the server, as received from its live stream.
 
 use std::collections::VecDeque;
 
 use crate::frames::{Decoder, SeriesView};
 
-/// A longer frame is no frame.
+/// A frame that claims to be longer than this is treated as a broken stream.
 const FRAME_BYTES_MAX: usize = 32 << 20;
 
 /// How much of the past to keep: 15 minutes, with a frame each second.
 const POINTS_MAX: usize = 900;
 
-/// A rate covers at least this time.
+/// The shortest time span over which a rate is computed.
 const SPAN_MIN_MS: i64 = 900;
 
-/// How many series of the page of metrics keep a past.
+/// The maximum number of series on the metrics page whose past values are kept for their trend curves.
 pub(crate) const FOLLOWED_MAX: usize = 40;
 
-/// The heap of all tasks, in a program that counts it.
+/// The name of the metric with the heap of all tasks. Only a program that counts its heap has it.
 pub(crate) const HEAP: &str = "tripod_scheduler_heap_bytes";
 
-/// The series, and the past of those that are shown.
+/// The current values of all series, and the past values of the series that are shown.
 #[derive(Debug, Default)]
 pub(crate) struct Live {
-    /// Bytes of a frame that has not arrived as a whole.
+    /// The bytes of a frame that has only partly arrived.
     bytes: Vec<u8>,
     decoder: Decoder,
     past: VecDeque<Moment>,
     followed: Vec<(u32, VecDeque<f64>)>,
-    /// The series that the totals are made of, so that sums need not look at all others.
+    /// The IDs of Tripod's own series from which the totals are computed, so that a sum need not look at all other
+    /// series.
     own: Vec<u32>,
     /// Whether the next frame is the first of a connection.
     is_new: bool,
-    /// Changes whenever numbers of tasks do.
+    /// A counter that increases whenever the numbers of tasks change, and with each new connection.
     stamp: u64,
 }
 
-/// What the page shows as curves. Counters are totals.
+/// The values that the overview draws as curves, at one time. `finished` and `failed` are running totals, not rates.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Moment {
     pub(crate) ms: i64,
@@ -44,12 +45,12 @@ pub(crate) struct Moment {
     pub(crate) memory_bytes: f64,
 }
 
-/// The stream is not what it should be, and has to be opened anew.
+/// The stream has sent an invalid frame, and has to be reopened.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Broken;
 
 impl Live {
-    /// Takes the next bytes of the stream; returns whether there was a whole frame.
+    /// Takes the next bytes of the stream; returns whether they completed a frame.
     pub(crate) fn take(&mut self, chunk: &[u8]) -> Result<bool, Broken> {
         self.bytes.extend_from_slice(chunk);
         let mut has_frame = false;
@@ -71,7 +72,7 @@ impl Live {
         Ok(has_frame)
     }
 
-    /// Prepares for another connection, which begins with all values. Until then, the last ones stay.
+    /// Prepares for a new connection, whose first frame has all values. The old values stay until that frame arrives.
     pub(crate) fn restart(&mut self) {
         self.bytes.clear();
         self.is_new = true;
@@ -128,7 +129,8 @@ impl Live {
         &self.past
     }
 
-    /// Replaces the moments that the history covers, which has no gaps where the page was not connected.
+    /// Replaces the past moments with `earlier`, as far as `earlier` reaches. These moments come from the server's
+    /// history, which has no gaps where the page was not connected.
     pub(crate) fn add_earlier(&mut self, earlier: Vec<Moment>) {
         let Some(last) = earlier.last() else { return };
         while self.past.front().is_some_and(|moment| moment.ms <= last.ms) {
@@ -143,7 +145,7 @@ impl Live {
         self.decoder.series()
     }
 
-    /// Keeps a past of these series, and of no others.
+    /// Keeps the past values of the series with these IDs, and of no other series.
     pub(crate) fn follow(&mut self, ids: &[u32]) {
         self.followed.retain(|(id, _)| ids.contains(id));
         for id in ids.iter().take(FOLLOWED_MAX) {
@@ -158,13 +160,13 @@ impl Live {
         self.followed.iter().find(|(own, _)| *own == id).map(|(_, values)| values)
     }
 
-    /// The series of one of Tripod's own names.
+    /// The series with this name, which must be one of Tripod's own metrics.
     pub(crate) fn named<'a>(&'a self, name: &'a str) -> impl Iterator<Item = SeriesView<'a>> {
         let own = self.own.iter().filter_map(|id| self.decoder.get(*id));
         own.filter(move |series| series.family.name == name)
     }
 
-    /// The sum of all series of a name whose labels fit; `None` if there is none.
+    /// The sum of the series with this name for which `fits` accepts every label. `None` if there is no such series.
     fn sum(&self, name: &str, fits: &dyn Fn(&str, &str) -> bool) -> Option<f64> {
         let fitting = self
             .named(name)
@@ -181,7 +183,8 @@ impl Live {
         self.total(name).unwrap_or_default()
     }
 
-    /// Tasks of the queues that have ended, or those of the scheduler where there are no queues.
+    /// The total of finished tasks in the queues. In a process without queues, it is the total of the scheduler's
+    /// finished tasks.
     fn finished(&self) -> f64 {
         self.total("tripod_queue_tasks_finished_total")
             .unwrap_or_else(|| self.all("tripod_scheduler_tasks_finished_total"))
@@ -199,7 +202,8 @@ impl Live {
         let of = |name, label: &'static str, wanted: &'static str| {
             self.sum(name, &|own, value| own != label || value == wanted).unwrap_or_default()
         };
-        // Commands and the heap of tasks use memory that is reserved for them.
+        // Commands and the heap of tasks use memory that the budget counts as reserved. Show that memory as used
+        // instead.
         let within = ["tripod_serve_memory_used_bytes", "tripod_map_memory_used_bytes", HEAP];
         let within_bytes: f64 = within.map(|name| self.all(name)).into_iter().sum();
         Memory {
@@ -224,7 +228,7 @@ impl Live {
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Memory {
     pub(crate) used_bytes: f64,
-    /// Besides what is used.
+    /// The memory that is reserved but not yet used.
     pub(crate) reserved_bytes: f64,
     pub(crate) budget_bytes: f64,
 }
@@ -241,14 +245,16 @@ fn push<T>(past: &mut VecDeque<T>, value: T) {
     past.push_back(value);
 }
 
-/// The increases a second between moments, each with the time of its end. A total that falls began anew.
+/// The increase of `total` per second between successive moments, each with the time of the later moment. A total that
+/// falls has restarted from 0.
 pub(crate) fn rates(past: &VecDeque<Moment>, total: fn(&Moment) -> f64) -> Vec<(i64, f64)> {
     let mut moments = past.iter();
     let Some(mut before) = moments.next() else { return Vec::new() };
     let mut rates = Vec::with_capacity(past.len());
     for after in moments {
         let span_ms = after.ms - before.ms;
-        // A page gets its first frame between two ticks. What came just before it would be a peak.
+        // A page gets its first frame between two ticks, so the next frame follows after less than a second. A rate
+        // over such a short span would show a false peak.
         if span_ms < SPAN_MIN_MS {
             continue;
         }

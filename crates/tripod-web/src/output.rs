@@ -1,13 +1,13 @@
 //! The output of a command, as it arrives.
 
-/// How much of the end to keep, in bytes.
+/// How many bytes to keep of the end of the output.
 const BYTES_MAX: usize = 256 << 10;
 
-/// Text for people: without colours and other commands for a terminal.
+/// The output as plain text, without colours and other terminal control sequences.
 #[derive(Debug, Default)]
 pub(crate) struct OutputText {
     text: String,
-    /// The beginning of a character or of a sequence of control characters.
+    /// The bytes of an incomplete character or control sequence, which wait for the next chunk.
     rest: Vec<u8>,
     is_cut: bool,
 }
@@ -34,7 +34,7 @@ impl OutputText {
             match letter {
                 '\u{1b}' => skip_sequence(&mut letters),
                 '\r' if letters.peek() == Some(&'\n') => {}
-                // A progress bar writes its line again.
+                // A carriage return discards the current line, because a progress bar is about to write it again.
                 '\r' => self.text.truncate(self.text.rfind('\n').map_or(0, |end| end + 1)),
                 '\n' | '\t' => self.text.push(letter),
                 letter if letter.is_control() => {}
@@ -52,7 +52,7 @@ impl OutputText {
         &self.text
     }
 
-    /// Whether the beginning is missing.
+    /// Whether the beginning of the output was dropped because the output is too long.
     pub(crate) fn is_cut(&self) -> bool {
         self.is_cut
     }
@@ -69,7 +69,8 @@ fn skip_sequence(letters: &mut std::iter::Peekable<std::str::Chars<'_>>) {
     }
 }
 
-/// How many bytes can be read without the next chunk: not the beginning of a character, of a sequence or of a line end.
+/// The number of leading bytes that can be processed without the next chunk. An incomplete character, control sequence
+/// or line end is left out.
 fn complete(bytes: &[u8]) -> usize {
     let tail = bytes.len().saturating_sub(32);
     if let Some(start) = bytes[tail..].iter().rposition(|byte| *byte == 0x1b) {

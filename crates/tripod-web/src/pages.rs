@@ -1,4 +1,4 @@
-//! What the user sees: a frame with the place that is shown.
+//! Builds the visible page: the header, messages and dialogs around the content of the current place.
 
 mod curves;
 mod family;
@@ -81,7 +81,7 @@ pub(crate) fn page(app: &App) -> Vec<Node> {
     page
 }
 
-/// The series that are shown with their past.
+/// The IDs of the series whose past values the current page shows.
 pub(crate) fn followed(app: &App) -> Vec<u32> {
     match &app.place {
         Place::Metrics(question) => metrics::followed(app, question),
@@ -93,7 +93,7 @@ fn place(app: &App) -> Vec<Node> {
     match &app.place {
         Place::Metrics(question) => metrics::page(app, question),
         Place::Overview(_) => overview::page(app),
-        // The others need a task server.
+        // All remaining pages need a task server.
         _ if !app.has_tasks() => {
             vec![text("p", "This process has no tasks of a server; see Metrics.").into()]
         }
@@ -140,13 +140,14 @@ fn header(app: &App) -> Element {
 }
 
 fn sign_out(app: &App) -> Option<Element> {
-    // The token may be the cause, for example if it is too long for a proxy.
+    // Also offer to sign out if the page cannot load. The token may be the cause, for example if it is too long for a
+    // proxy.
     let cannot_load = app.data.host.value().is_none() && app.data.host.problem().is_some();
     (app.has_token() && (app.has_tasks() || cannot_load))
         .then(|| button("Sign out", Action::SignOut))
 }
 
-/// Says why buttons are missing.
+/// A note that explains why buttons are missing, if the token's role does not allow all changes.
 fn role(app: &App) -> Option<Element> {
     let access = app.data.access.value()?;
     let says = match (access.submits, access.manages) {
@@ -161,7 +162,7 @@ fn needs_tasks(place: &Place) -> bool {
     !matches!(place, Place::Overview(_) | Place::Metrics(_))
 }
 
-/// Whether what is shown is what is.
+/// The indicator in the header that says whether the page is live, with the time that it shows.
 fn state(app: &App) -> Element {
     let (class, state) = match (app.is_paused(), app.link.is_live(app.now_ms)) {
         _ if app.has_ended() => ("state off", "ended"),
@@ -183,7 +184,7 @@ fn crowded_out(app: &App) -> Option<Element> {
     })
 }
 
-/// Says that the server is gone, once there was one.
+/// The banner that says that the server does not answer, while the connection is lost.
 fn warning(app: &App) -> Option<Element> {
     if app.is_paused() || app.token.is_needed || !app.link.is_lost(app.now_ms) {
         return None;
@@ -201,7 +202,7 @@ fn warning(app: &App) -> Option<Element> {
         Some(_) => format!("The run has ended, or does not answer.{last}"),
         None => format!("The server does not answer.{last}"),
     };
-    // The countdown is no news for a screen reader.
+    // Hide the countdown from screen readers, which would announce each change.
     let next = text("span", next.unwrap_or_default()).set("aria-hidden", "true");
     Some(warning.with(text("span", says)).with(next).with(button("Try now", Action::Reconnect)))
 }

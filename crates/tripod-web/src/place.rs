@@ -1,22 +1,23 @@
-//! Where the user is: the part of the address behind `#`.
+//! The place that the page shows, as given by the part of the address after `#`.
 //!
-//! Filters, queries and ranges are in it, so that an address can be sent to somebody else.
+//! Filters, queries and time ranges are part of the address, so that a user can share a link to exactly this view.
 
 use tripod_api::{Filter, TaskQuery, TaskState};
 
-/// A page with what it shows.
+/// A page of the dashboard, with its parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
-    /// With the minutes that its curves show.
+    /// The overview, with the number of minutes that its curves show.
     Overview(u32),
     Tasks(TaskQuery),
-    /// A link to tasks that cannot be read. It must not lead to all tasks, whose buttons would change them all.
+    /// A link to tasks whose filter or ID cannot be parsed. It must not fall back to the list of all tasks, because the
+    /// buttons there would change all tasks.
     Unreadable {
         address: String,
         problem: String,
     },
     Task(u64),
-    /// The kinds whose names have the text to search for.
+    /// The statistics of the kinds whose names contain the search text.
     Kinds(Question),
     Queues,
     Queue(String),
@@ -24,14 +25,14 @@ pub(crate) enum Place {
     Metrics(Question),
 }
 
-/// What the user wants to know of the metrics.
+/// The parameters of the pages for metrics and kinds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Question {
-    /// A query in PromQL, or nothing.
+    /// A query in PromQL, or an empty string.
     pub(crate) query: String,
     /// How much of the past to show.
     pub(crate) minutes: u32,
-    /// Text in the names of the metrics or kinds to list.
+    /// Only metrics or kinds that contain this text are listed.
     pub(crate) search: String,
 }
 
@@ -51,7 +52,8 @@ impl Default for Question {
 }
 
 impl Place {
-    /// Reads an address. What does not exist is the overview, since links outlive pages.
+    /// Parses an address. An unknown address leads to the overview, since a saved link may name a page that no longer
+    /// exists.
     pub(crate) fn parse(address: &str) -> Self {
         let address = address.trim_start_matches('#').trim_start_matches('/');
         let (path, query) = address.split_once('?').unwrap_or((address, ""));
@@ -103,7 +105,7 @@ impl Place {
         }
     }
 
-    /// How much of the past its curves show.
+    /// How many minutes of the past the curves of this page show.
     pub(crate) fn minutes(&self) -> u32 {
         match self {
             Self::Overview(minutes) => *minutes,
@@ -112,7 +114,7 @@ impl Place {
         }
     }
 
-    /// Whether both list the same tasks, perhaps more of them.
+    /// Whether both places list tasks with the same filter. The number of rows may differ.
     pub(crate) fn has_same_tasks(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Tasks(one), Self::Tasks(other)) => all_of(one) == all_of(other),
@@ -126,14 +128,14 @@ impl Place {
     }
 }
 
-/// A filter for all tasks that match, and not only a page of them.
+/// Removes the limit and the cursor from a query, so that it selects all matching tasks instead of one page.
 pub(crate) fn all_of(search: &TaskQuery) -> TaskQuery {
     let mut all = search.clone();
     (all.filter.limit, all.filter.cursor) = (None, None);
     all
 }
 
-/// The tasks of a queue in these states, or in any.
+/// A query for the tasks of a queue in these states. If `states` is empty, every state matches.
 pub(crate) fn in_queue(queue: &str, states: &[TaskState]) -> TaskQuery {
     Filter { queue: Some(queue.to_owned()), states: states.to_vec(), ..Filter::default() }.into()
 }

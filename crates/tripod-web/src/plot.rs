@@ -1,4 +1,4 @@
-//! Curves, as SVG. Their labels are text beside them, so that they keep their size.
+//! Draws curves as SVG. Their labels are ordinary text outside of the SVG, so that they are not stretched with it.
 
 use crate::format::{NONE, Zone, bytes, duration, number};
 use crate::view::{Element, block, element, text};
@@ -7,10 +7,10 @@ use crate::view::{Element, block, element, text};
 const WIDTH: f64 = 1000.0;
 const HEIGHT: f64 = 100.0;
 
-/// A gap between two points of more than this part of the range is left open.
+/// Two points are not joined by a line if they are further apart than this share of the time range.
 const GAP: f64 = 0.05;
 
-/// Marks a point without neighbours, which no line would show.
+/// The SVG path of a dot. It marks a point without neighbours, which no line would show.
 const DOT: &str = "m-3 0l3-1 3 1-3 1z";
 
 /// A curve with its points by time in milliseconds.
@@ -21,7 +21,7 @@ pub(crate) struct Line {
     pub(crate) points: Vec<(i64, f64)>,
 }
 
-/// Green and red are only for the curves that mean so.
+/// Whether a curve shows something good or bad. Only such curves are green or red.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Meaning {
     Neutral,
@@ -36,12 +36,12 @@ pub(crate) enum Unit {
     Seconds,
 }
 
-/// What the plots of a page share.
+/// The time axis and the pointer, which all plots of a page share.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timeline {
     pub(crate) range: (i64, i64),
     pub(crate) zone: Zone,
-    /// In thousandths of the range.
+    /// The position of the pointer, in thousandths of the time range.
     pub(crate) pointer: Option<u32>,
 }
 
@@ -56,7 +56,8 @@ impl Unit {
         }
     }
 
-    /// A level above a value that is round as it is written.
+    /// The top of the vertical axis: a level at or above `value` that is a round number when it is written in this
+    /// unit.
     fn level_above(self, value: f64) -> f64 {
         let factor = if matches!(self, Self::Bytes) { 1024.0 } else { 60.0 };
         let mut unit = 1.0;
@@ -110,7 +111,7 @@ pub(crate) fn plot(lines: &[Line], timeline: Timeline, unit: Unit) -> Element {
         .with(legend(element("figcaption"), lines, unit, None))
 }
 
-/// The time of the point that is nearest to the pointer, or that of the pointer itself in a gap.
+/// The time of the point that is nearest to the pointer. If no point is near, it is the time under the pointer itself.
 fn pointed_time(lines: &[Line], (from, to): (i64, i64), place: u32) -> i64 {
     let wanted = from + (to - from) * i64::from(place) / 1000;
     let times = lines.iter().flat_map(|line| &line.points).map(|(ms, _)| *ms);
@@ -119,7 +120,8 @@ fn pointed_time(lines: &[Line], (from, to): (i64, i64), place: u32) -> i64 {
     near.min_by_key(|ms| (ms - wanted).abs()).unwrap_or(wanted)
 }
 
-/// Adds each line with its value at a time, or else with its last one.
+/// Adds an entry for each line to `list`, with the line's value at the time `at`. Without a time, the line's last value
+/// is shown.
 fn legend(list: Element, lines: &[Line], unit: Unit, at: Option<i64>) -> Element {
     list.all(lines.iter().zip(colors(lines)).map(|(line, color)| {
         let point = line.points.iter().rfind(|(ms, _)| at.is_none_or(|at| at == *ms));
@@ -128,7 +130,8 @@ fn legend(list: Element, lines: &[Line], unit: Unit, at: Option<i64>) -> Element
     }))
 }
 
-/// The class of each line. Only the first good and the first bad one have that color, so that all differ.
+/// The CSS class that gives each line its color. Only the first good line is green and only the first bad line is red,
+/// so that all lines differ.
 fn colors(lines: &[Line]) -> impl Iterator<Item = &'static str> {
     const NEUTRAL: [&str; 12] = [
         "line1",
@@ -157,12 +160,12 @@ fn colors(lines: &[Line]) -> impl Iterator<Item = &'static str> {
     })
 }
 
-/// A curve without axes, for a row of a table: one value after the other.
+/// A small curve without axes, for a row of a table. The values are evenly spaced.
 pub(crate) fn small(values: impl Iterator<Item = f64> + Clone) -> Element {
     let finite = values.clone().filter(|value| value.is_finite());
     let low = finite.clone().fold(f64::INFINITY, f64::min);
     let high = finite.fold(f64::NEG_INFINITY, f64::max);
-    // A flat line is in the middle.
+    // If all values are equal, the line is drawn in the middle.
     let (low, high) = if high > low { (low, high) } else { (low - 1.0, low + 1.0) };
     let points: Vec<(i64, f64)> = (0..).zip(values).collect();
     let last = points.last().map_or(1, |(place, _)| (*place).max(1));
@@ -201,7 +204,7 @@ fn path(points: &[(i64, f64)], (from, to): (i64, i64), (low, high): (f64, f64)) 
     path
 }
 
-/// The next number above that is 1, 1.5, 2, 3, 5 or 7 times a power of ten.
+/// The smallest number that is at least `value` and is 1, 1.5, 2, 3, 5 or 7 times a power of ten.
 fn nice_above(value: f64) -> f64 {
     let mut power = 1.0;
     while power * 10.0 <= value {

@@ -9,7 +9,8 @@ use crate::live::Moment;
 /// How many steps to ask for, roughly.
 pub(crate) const STEPS: f64 = 300.0;
 
-/// The totals before the page was opened, as [`Moment`] has them. Only memory has a label `state`.
+/// The query for the values of a [`Moment`] before the page was opened. The filter on `state` affects only memory,
+/// since no other of these metrics has that label.
 const EARLIER: &str = "sum by (__name__, outcome) ({__name__=~\"tripod_queue_tasks_finished_total|\
                        tripod_queue_attempts_failed_total|tripod_scheduler_tasks_finished_total|\
                        tripod_memory_bytes|tripod_(serve|map)_memory_used_bytes|\
@@ -30,7 +31,7 @@ struct Matrix {
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 pub(crate) struct Curve {
     metric: BTreeMap<String, String>,
-    /// Each with its time in seconds since 1970.
+    /// Each point as its time in seconds since 1970, and its value as text.
     values: Vec<(f64, String)>,
 }
 
@@ -65,7 +66,7 @@ impl Curve {
     }
 }
 
-/// A number as Prometheus writes it.
+/// Parses a number in the form that Prometheus writes.
 fn parse(value: &str) -> f64 {
     match value {
         "+Inf" => f64::INFINITY,
@@ -75,7 +76,7 @@ fn parse(value: &str) -> f64 {
     }
 }
 
-/// The path of a query for the last minutes, and the number of its last step.
+/// Returns the path of a range query over the last `minutes`, and the number of its last step, counted from 1970.
 pub(crate) fn range(query: &str, minutes: u32, now_ms: f64) -> (String, u64) {
     let span = f64::from(minutes) * 60.0;
     let step = step(span, STEPS);
@@ -83,8 +84,9 @@ pub(crate) fn range(query: &str, minutes: u32, now_ms: f64) -> (String, u64) {
     (path(query, last * step, span, step), last as u64)
 }
 
-/// The seconds of a step, so that a span has about this many. The history keeps older points every 15 s or 5 min, and
-/// steps with now more and now fewer of them would turn a steady rate into a saw.
+/// The length of a step in seconds, chosen so that `span` has about `steps` steps. For a long span it is a multiple of
+/// 15 s or 5 min, the intervals at which the history keeps older points. Otherwise steps would contain varying numbers
+/// of points, and a steady rate would look like a sawtooth.
 pub(crate) fn step(span: f64, steps: f64) -> f64 {
     let unit = match span / steps {
         _ if span <= 900.0 => 1.0,
@@ -110,7 +112,7 @@ pub(crate) fn earlier(minutes: u32, now_ms: f64) -> (String, u64) {
     range(EARLIER, minutes, now_ms)
 }
 
-/// The answer to [`earlier`], by time.
+/// Converts the answer to [`earlier`] into moments, sorted by time.
 pub(crate) fn moments(result: &QueryResult) -> Vec<Moment> {
     let has_queues =
         result.curves().iter().any(|curve| curve.label("__name__").starts_with("tripod_queue"));
@@ -127,7 +129,7 @@ pub(crate) fn moments(result: &QueryResult) -> Vec<Moment> {
             match name {
                 "tripod_queue_tasks_finished_total" => moment.finished += value,
                 "tripod_queue_attempts_failed_total" => moment.failed += value,
-                // Commands of a server are also tasks of its scheduler.
+                // The commands of a server are also tasks of its scheduler, and must not be counted twice.
                 "tripod_scheduler_tasks_finished_total" if has_queues => {}
                 "tripod_scheduler_tasks_finished_total" => {
                     moment.finished += value;

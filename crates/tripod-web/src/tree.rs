@@ -1,4 +1,5 @@
-//! What the browser shows now, and how it becomes what it should show.
+//! Keeps a copy of the nodes that the browser shows, and computes the changes that turn them into the next version of
+//! the page.
 //!
 //! Elements that stay are changed in place, so they keep their focus, selection and scroll position.
 
@@ -47,7 +48,8 @@ pub(crate) enum Change {
     },
 }
 
-/// A list that begins with a letter for the type, since there are many.
+/// Serializes a change as a JSON array that begins with one letter for its type. The form is compact because there are
+/// many changes.
 impl Serialize for Change {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
@@ -73,7 +75,7 @@ pub(crate) struct Tree {
 struct Changes {
     list: Vec<Change>,
     free_ids: Vec<u32>,
-    /// What each node does, by its ID less one.
+    /// The action of each node, at the index of its ID minus one.
     actions: Vec<Option<Box<Action>>>,
 }
 
@@ -96,7 +98,7 @@ enum Content {
 }
 
 impl Tree {
-    /// What the node with this ID does.
+    /// The action of the node with this ID.
     pub(crate) fn action(&self, id: u32) -> Option<&Action> {
         self.changes.actions.get(id.checked_sub(1)? as usize)?.as_deref()
     }
@@ -110,7 +112,8 @@ impl Tree {
 }
 
 impl Changes {
-    /// Matches children by key, and those without one by their order.
+    /// Updates the children of `parent`. Old and new children are matched by their keys, and children without a key by
+    /// their order.
     fn update_children(&mut self, parent: u32, old: Vec<Shown>, new: Vec<Node>) -> Vec<Shown> {
         let mut keyed = HashMap::new();
         let mut others = VecDeque::new();
@@ -237,7 +240,7 @@ impl Shown {
         }
     }
 
-    /// Whether it can become `node`.
+    /// Whether this node can be updated in place to become `node`.
     fn is_like(&self, node: &Node) -> bool {
         match (&self.content, node) {
             (Content::Text(_), Node::Text(_)) => true,
@@ -256,7 +259,7 @@ mod tests {
     use super::*;
     use crate::view::{element, text};
 
-    /// The nodes of a browser, which obeys changes to the letter.
+    /// A model of the nodes in a browser, which applies each change exactly as given.
     #[derive(Debug, Default)]
     struct Browser {
         nodes: HashMap<u32, Held>,
@@ -324,7 +327,7 @@ mod tests {
         }
     }
 
-    /// As [`Browser::read`].
+    /// What [`Browser::read`] should return for a browser that shows `nodes`.
     fn expected(nodes: &[Node]) -> Vec<String> {
         let read = |node: &Node| match node {
             Node::Text(text) => format!("{text}[][]"),

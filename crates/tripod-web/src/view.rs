@@ -1,4 +1,4 @@
-//! What the page shows, as plain data: elements with attributes, and text.
+//! The content of the page as plain data: elements with attributes, and text.
 //!
 //! Text from tasks only ever becomes text or the value of an attribute, so it cannot add elements.
 
@@ -11,15 +11,16 @@ pub(crate) enum Node {
     Text(String),
 }
 
-/// An element. It is boxed because the code that moves a large value at each call would be a tenth of the program.
+/// An element. It is boxed to keep the program small: otherwise a tenth of the program would be code that moves this
+/// large value at each call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Element(pub(crate) Box<Parts>);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Parts {
-    /// Names that begin with `svg:` are those of SVG.
+    /// The tag name. A name that begins with `svg:` is an SVG element.
     pub(crate) tag: &'static str,
-    /// Identifies it among its siblings, so that it keeps its focus and its place when others come and go.
+    /// Identifies the element among its siblings, so that it keeps its focus and its place when siblings come and go.
     pub(crate) key: Option<String>,
     pub(crate) attributes: Vec<(&'static str, String)>,
     pub(crate) action: Option<Box<Action>>,
@@ -30,12 +31,12 @@ pub(crate) fn element(tag: &'static str) -> Element {
     Element(Box::new(Parts { tag, ..Parts::default() }))
 }
 
-/// An element of a class.
+/// Creates an element with a CSS class.
 pub(crate) fn block(tag: &'static str, class: &'static str) -> Element {
     element(tag).set("class", class)
 }
 
-/// An element that only has text.
+/// Creates an element that contains only text.
 pub(crate) fn text(tag: &'static str, text: impl Into<String>) -> Element {
     element(tag).text(text)
 }
@@ -65,7 +66,8 @@ impl Element {
         if is_set { self.set(name, "") } else { self }
     }
 
-    /// Does `action` when an event happens; `event` is `data-` and its name.
+    /// Triggers `action` when an event happens. `event` is the event's name with the prefix `data-`, such as
+    /// `data-click`.
     pub(crate) fn on(mut self, event: &'static str, action: Action) -> Self {
         self.0.action = Some(Box::new(action));
         self.set(event, "")

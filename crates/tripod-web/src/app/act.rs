@@ -1,4 +1,4 @@
-//! What the user does.
+//! Carries out the actions of the user.
 
 use tripod_api::{Preview, PreviewRequest, Queue, Task, TaskQuery, TaskState};
 
@@ -58,7 +58,7 @@ impl App {
             Action::SendQuery => self.set_query(self.draft.clone()),
             Action::TakeQuery(query) => self.set_query(query),
             Action::SetMinutes(minutes) if matches!(self.place, Place::Overview(_)) => {
-                self.lead(&Place::Overview(minutes));
+                self.navigate_to(&Place::Overview(minutes));
             }
             Action::SetMinutes(minutes) => self.question(|question| question.minutes = minutes),
             Action::SearchNames => self.question(|question| question.search = value),
@@ -85,7 +85,7 @@ impl App {
         if let Place::Tasks(search) = &self.place {
             let mut search = search.clone();
             change(&mut search);
-            self.lead(&Place::Tasks(search));
+            self.navigate_to(&Place::Tasks(search));
         }
     }
 
@@ -93,7 +93,7 @@ impl App {
         let mut place = self.place.clone();
         if let Place::Kinds(question) | Place::Metrics(question) = &mut place {
             change(question);
-            self.lead(&place);
+            self.navigate_to(&place);
         }
     }
 
@@ -112,7 +112,7 @@ impl App {
             if shown.iter().all(|id| self.selected.contains(id)) { Vec::new() } else { shown };
     }
 
-    /// The selected tasks that a change applies to, as far as they are shown.
+    /// The selected tasks that are shown in the list and that `change` applies to.
     pub(crate) fn selected_for(&self, change: Change) -> Vec<&Task> {
         let shown = self
             .data
@@ -124,7 +124,8 @@ impl App {
         shown.map(|row| &row.task).filter(|task| self.selected.contains(&task.id)).collect()
     }
 
-    /// Changes a task at once, or has the server find the tasks to ask about.
+    /// Starts a harmless change of one task at once. For any other change, asks the server which tasks it would affect,
+    /// so that the user can confirm it.
     fn ask_to_change(&mut self, change: Change, target: Target) {
         if self.bulk.as_ref().is_some_and(|bulk| !bulk.is_over()) {
             return self.notify("Another change is still under way; stop it, or wait for its end");
@@ -146,7 +147,7 @@ impl App {
         self.intent = Some((request, Intent { change, target, query, shown }));
     }
 
-    /// What the tasks of a target have to match, and their IDs if the user has chosen them one by one.
+    /// Returns the query that the tasks of `target` must match, and their IDs if the user has chosen them one by one.
     fn tasks_of(&self, change: Change, target: &Target) -> (TaskQuery, Option<Vec<u64>>) {
         let (mut query, tasks) = match (target, &self.place) {
             (Target::Matching(query, _), _) => return (TaskQuery::clone(query), None),
@@ -160,7 +161,8 @@ impl App {
         (query, Some(tasks.iter().map(|task| task.id).collect()))
     }
 
-    /// Asks the user, if this is the answer with the tasks of a change.
+    /// If `answer` lists the tasks for the change that the user has chosen, opens the dialog that asks for
+    /// confirmation.
     pub(super) fn take_preview(&mut self, answer: &Answer) {
         let Some((_, intent)) = self.intent.take_if(|(request, _)| *request == answer.request)
         else {
@@ -176,7 +178,7 @@ impl App {
         }
     }
 
-    /// Whether a change of one task is small enough to need no question.
+    /// Whether a change of one task is harmless enough to need no confirmation.
     fn is_harmless(&self, change: Change, id: u64) -> bool {
         match change {
             Change::Retry | Change::StartNow => true,
@@ -184,9 +186,9 @@ impl App {
                 let waiting = self.data.task(id).filter(|task| task.state == TaskState::Queued);
                 let queue = waiting.and_then(|task| self.data.queue(&task.queue));
                 let history = queue.map(|queue| queue.settings.history);
-                // So it can be retried.
+                // If the queue keeps finished tasks, the cancelled task can be retried.
                 let is_kept = history.is_some_and(|kept| kept.tasks_max > 0 && kept.age_ms > 0);
-                // Those are cancelled with it.
+                // Tasks that depend on this task would be cancelled with it.
                 let is_alone = self.data.dependents(id).is_some_and(|found| found.tasks.is_empty());
                 is_kept && is_alone
             }
@@ -194,7 +196,7 @@ impl App {
         }
     }
 
-    /// Does what a dialog has asked for.
+    /// Carries out the order of a dialog that the user has confirmed.
     fn begin(&mut self, mut dialog: Dialog) {
         match dialog.order {
             Order::Change(bulk) => {
@@ -202,7 +204,7 @@ impl App {
                 self.bulk = Some(bulk);
             }
             Order::EditRules(ref mut edit) => {
-                // A PUT replaces all settings, so it has to start from the current ones.
+                // A PUT replaces all settings, so the current settings have to be read first.
                 edit.reading = Some(self.outbox.send("GET", &queue_path(&edit.queue), None));
                 edit.refusal = None;
                 self.dialog = Some(dialog);
@@ -214,7 +216,7 @@ impl App {
         }
     }
 
-    /// Saves the edited limits, if this is the answer with the current settings of their queue.
+    /// If `answer` has the current settings of the queue that is being edited, saves the edited limits.
     pub(super) fn save_rules(&mut self, answer: &Answer) {
         const CHANGED: &str = "the limits were changed elsewhere. Check them, and save again.";
         let Some(Dialog { order: Order::EditRules(edit), fields, .. }) = &mut self.dialog else {
@@ -239,7 +241,8 @@ impl App {
         }
     }
 
-    /// Sends a request for the user, who hears that it was refused, or what it has `done`.
+    /// Sends a request for an action of the user. The page then shows the notice `done` if the request succeeds, and
+    /// otherwise the reason for its failure.
     fn send(&mut self, method: &'static str, path: &str, body: Option<String>, done: String) {
         self.asked = Some((self.outbox.send(method, path, body), done));
     }
@@ -253,7 +256,7 @@ fn queue_path(name: &str) -> String {
     format!("v1/queues/{}", segment(name))
 }
 
-/// A text as a part of a path.
+/// Percent-encodes `text` as one segment of a URL path.
 fn segment(text: &str) -> String {
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"._-".contains(byte);
     let parts = text.bytes().map(|byte| match is_plain(&byte) {

@@ -1,4 +1,4 @@
-//! What the page asks the server, and when.
+//! Decides which requests the page sends to the server, and when.
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -19,22 +19,22 @@ use crate::query::{self, QueryResult};
 pub(crate) const ROWS: u32 = 100;
 pub(crate) const ROWS_MAX: u32 = 1_000;
 
-/// What the process offers besides live metrics.
+/// The features that the process offers besides live metrics.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Host {
-    /// Identifies the files of its page.
+    /// A checksum of the page's files, as the server has them.
     pub(crate) page: String,
     pub(crate) has_tasks: bool,
     pub(crate) has_run: bool,
     pub(crate) has_queries: bool,
 }
 
-/// Answers of the server.
+/// The latest answers of the server.
 #[derive(Debug, Default)]
 pub(crate) struct Data {
     pub(crate) host: Fetched<Host>,
     pub(crate) run: Fetched<Run>,
-    /// The last state of the run, on its way to `run`.
+    /// The answer to the request that waits for the end of the run. It is moved to `run` once updates are not paused.
     pub(super) run_end: Fetched<Run>,
     pub(crate) workload: Fetched<Workload>,
     pub(crate) workers: Fetched<Workers>,
@@ -44,19 +44,19 @@ pub(crate) struct Data {
     pub(crate) incidents: Fetched<Incidents>,
     /// The dead tasks of all queues.
     pub(crate) dead: Fetched<Summary>,
-    /// The tasks of the list, on their way to it.
+    /// The latest page of tasks, until it is merged into `list`.
     pub(crate) tasks: Fetched<TaskPage>,
     pub(crate) list: List,
-    /// The tasks that a new list would begin with.
+    /// The newest matching tasks, with which the list would begin if it were renewed.
     pub(crate) newest: Fetched<TaskPage>,
-    /// All tasks that match the filter of the list, or those of the shown queue.
+    /// The summary of all tasks that match the list's filter, or of all tasks in the shown queue.
     pub(crate) summary: Fetched<Summary>,
     /// The tasks of the shown queue that workers hold.
     held: Fetched<TaskPage>,
     pub(crate) task: Fetched<Task>,
     pub(crate) failures: Fetched<FailedAttempts>,
     pub(crate) why: Fetched<Why>,
-    /// The tasks that wait for the shown one.
+    /// The tasks that depend on the shown task.
     pub(crate) dependents: Fetched<Dependents>,
     pub(crate) schedules: Fetched<ScheduleStates>,
     pub(crate) last_runs: Fetched<LastRuns>,
@@ -64,13 +64,13 @@ pub(crate) struct Data {
     pub(crate) kinds: Fetched<Kinds>,
     /// The totals of the last minutes before the page was opened.
     pub(crate) earlier: Fetched<QueryResult>,
-    /// The same for a longer range than the page keeps.
+    /// The totals from the history for a longer time range than the page keeps in memory.
     pub(crate) longer: Fetched<QueryResult>,
     pub(crate) query: Fetched<QueryResult>,
 }
 
 impl Data {
-    /// Takes an answer if it is to one of these questions.
+    /// Stores `answer` in the field whose request it answers, if there is one.
     pub(super) fn take(&mut self, answer: &Answer) {
         let _is_taken = self.access.take(answer)
             || self.host.take(answer)
@@ -98,7 +98,7 @@ impl Data {
             || self.query.take(answer);
     }
 
-    /// Makes everything that a change of tasks or queues may affect due now.
+    /// Marks all data that a change of tasks or queues may affect as outdated, so that it is requested again at once.
     pub(super) fn expire(&mut self) {
         self.queues.expire();
         self.incidents.expire();
@@ -118,12 +118,12 @@ impl Data {
         self.family.expire();
     }
 
-    /// The task with this ID, once it is there.
+    /// The task with this ID, once the server has sent it.
     pub(crate) fn task(&self, id: u64) -> Option<&Task> {
         self.task.answer_to(&task_path(id))
     }
 
-    /// Lets the list begin with the tasks that match now.
+    /// Makes the next answer replace the list with the tasks that match now.
     pub(super) fn renew_list(&mut self) {
         self.list.unpin();
         self.tasks.expire();
@@ -142,7 +142,7 @@ impl Data {
         self.failures.answer_to(&format!("{}/failures", task_path(id)))
     }
 
-    /// The numbers of the tasks that match this very filter.
+    /// The summary of the tasks that match `filter`. `None` while only the summary for another filter is known.
     pub(crate) fn summary(&self, filter: &TaskQuery) -> Option<&Summary> {
         self.summary.answer_to(&summary_path(filter))
     }
@@ -197,12 +197,13 @@ impl Outbox {
         std::mem::replace(&mut self.token, token)
     }
 
-    /// Whether a request was sent with the token of now.
+    /// Whether this request was sent with the current token.
     pub(super) fn had_token(&self, request: u32) -> bool {
         request > self.last_of_other_token
     }
 
-    /// Whether the browser has yet to open a stream anew. Until then it reports on the one before.
+    /// Whether an order to reopen `stream` has yet to reach the browser. Until it does, the browser's events belong to
+    /// the old connection.
     pub(super) fn replaces(&self, stream: u32) -> bool {
         let opens =
             |effect: &Effect| matches!(effect, Effect::Open { stream: new, .. } if *new == stream);
@@ -230,12 +231,13 @@ impl Outbox {
     }
 }
 
-/// Sends questions that are due.
+/// Sends the requests that are due.
 struct Asker<'a> {
     outbox: &'a mut Outbox,
     now_ms: f64,
     stamp: u64,
-    /// While the page is paused, hidden or disconnected, only what it has not shown yet is asked for.
+    /// Whether to request only data that the page has not requested yet. This is set while the page is paused, hidden
+    /// or disconnected.
     only_new: bool,
 }
 
@@ -244,7 +246,8 @@ impl Asker<'_> {
         self.ask_at(fetched, path, path, self.stamp);
     }
 
-    /// Asks a question whose path changes with the time.
+    /// Requests `path` if the answer is due. `question` identifies the data, because the path itself may change with
+    /// the time.
     fn ask_at<T: DeserializeOwned>(
         &mut self,
         fetched: &mut Fetched<T>,
@@ -260,12 +263,13 @@ impl Asker<'_> {
         }
     }
 
-    /// Asks for something that changes although no numbers of tasks do, once in `period_ms`.
+    /// Requests `path` once every `period_ms`. This is for data that can change while the numbers of tasks stay the
+    /// same.
     fn every<T: DeserializeOwned>(&mut self, period_ms: f64, fetched: &mut Fetched<T>, path: &str) {
         self.ask_at(fetched, path, path, (self.now_ms / period_ms) as u64 ^ self.stamp << 40);
     }
 
-    /// Asks for what a page of a task server shows.
+    /// Requests the data that the current page needs from a task server.
     fn ask_server(&mut self, data: &mut Data, place: &Place, has_commands: bool) {
         self.once(&mut data.access, "v1/access");
         if matches!(place, Place::Overview(_) | Place::Queue(_)) {
@@ -302,7 +306,7 @@ impl Asker<'_> {
             Place::Kinds(_) | Place::Metrics(_) | Place::Unreadable { .. } => return,
         }
         match place {
-            // They show limits, whose changes are not in the metrics.
+            // These pages show the limits of queues, and the metrics do not reveal a change of a limit.
             Place::Queues | Place::Queue(_) => self.every(5_000.0, &mut data.queues, "v1/queues"),
             _ => self.ask(&mut data.queues, "v1/queues"),
         }
@@ -332,7 +336,8 @@ impl Asker<'_> {
     fn ask_run(&mut self, data: &mut Data) {
         const STATE: &str = "v1/run";
         const END: &str = "v1/run/end";
-        // A run answers only for a moment after its end, which a hidden or busy page would miss.
+        // A run answers requests only for a moment after its end, and a hidden or busy page would miss that moment. So
+        // one request waits for the end.
         let end = &mut data.run_end;
         if !end.is_settled()
             && end.is_due(END, self.now_ms, 0)
@@ -345,7 +350,7 @@ impl Asker<'_> {
         }
     }
 
-    /// Asks until there is an answer.
+    /// Requests `path` until the server has answered or refused the request, and then not again.
     fn once<T: DeserializeOwned>(&mut self, fetched: &mut Fetched<T>, path: &str) {
         if !fetched.is_settled() {
             self.ask(fetched, path);
@@ -358,7 +363,7 @@ pub(super) fn rows_max(search: &TaskQuery) -> u32 {
 }
 
 impl App {
-    /// Asks for what the page shows, if it may have changed.
+    /// Requests the data that the page shows, if that data may have changed.
     pub(super) fn ask(&mut self) {
         let now_ms = self.now_ms;
         let server_ms = self.server_now_ms() as f64;
@@ -367,7 +372,7 @@ impl App {
         let mut asker = Asker { outbox, now_ms, stamp: live.stamp(), only_new };
         asker.once(&mut data.host, "dashboard/host.json");
         let Some(&Host { has_tasks, has_run, has_queries, .. }) = data.host.value() else { return };
-        // The first frame tells the time of the server.
+        // Queries wait for the first frame, which gives the server's time.
         if has_queries && live.time_ms() != 0 {
             match place {
                 Place::Overview(minutes) => {
@@ -382,7 +387,7 @@ impl App {
                     asker.ask_at(&mut data.kinds, &question.minutes.to_string(), &path, stamp);
                 }
                 Place::Metrics(question) if !question.query.is_empty() => {
-                    // The answer changes with each step of the time that it shows.
+                    // The answer changes whenever the shown time range advances by one step.
                     let (path, step) = query::range(&question.query, question.minutes, server_ms);
                     let key = format!("{} {}", question.minutes, question.query);
                     asker.ask_at(&mut data.query, &key, &path, step);

@@ -6,14 +6,15 @@ use super::{App, Effect, OUTPUT};
 use crate::output::OutputText;
 use crate::place::Place;
 
-/// How often to open output that may not be whole.
+/// How often to reopen the stream of output that may be incomplete.
 const REOPEN_MS: f64 = 2_000.0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Attempt {
     task: u64,
     number: u32,
-    /// Retry counts from 1 again, but changes this.
+    /// When the task was due to run. A manual retry counts attempts from 1 again but changes this time, which tells its
+    /// attempts from the earlier ones.
     run_at: Time,
 }
 
@@ -27,7 +28,7 @@ impl Attempt {
 pub(crate) struct CommandOutput {
     attempt: Attempt,
     opened_ms: Option<f64>,
-    /// Whether the stream goes on to the end of the command.
+    /// Whether the stream stays open until the command ends.
     follows: bool,
     pub(crate) flow: Flow,
     pub(crate) text: OutputText,
@@ -35,7 +36,7 @@ pub(crate) struct CommandOutput {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flow {
-    /// The text is that of the previous stream, until this one repeats it.
+    /// The stream is being opened. The text of the previous stream stays until the new stream sends its first bytes.
     Opening,
     Open,
     /// The stream was lost or given up before its end.
@@ -52,7 +53,7 @@ impl CommandOutput {
     }
 
     pub(super) fn end(&mut self, status: u16) {
-        // A refusal would only be repeated.
+        // A refusal counts as the end too, since another request would only be refused again.
         let has_ended = self.follows && (200..500).contains(&status);
         self.flow = if has_ended { Flow::Ended } else { Flow::Interrupted };
         self.text.finish();
@@ -64,7 +65,7 @@ impl CommandOutput {
 }
 
 impl App {
-    /// Opens the output of the shown task if it is a command, and closes that of another task or attempt.
+    /// Opens the output stream of the shown task if it is a command. Closes the stream of any other task or attempt.
     pub(super) fn follow_output(&mut self) {
         let task = match self.place {
             Place::Task(id) => self.data.task(id),
@@ -76,7 +77,7 @@ impl App {
             self.outbox.effects.push(Effect::Close { stream: OUTPUT });
         }
         let Some(task) = task else { return };
-        // A paused page reads the output of a running command once, as far as it has got.
+        // A paused page reads the output that a running command has written so far, and does not follow it.
         let follows = !self.is_paused() || task.state.is_final();
         let output = self.output.get_or_insert_with(|| CommandOutput {
             attempt: Attempt::of(task),

@@ -6,7 +6,7 @@ use super::{App, Effect, METRICS};
 pub(super) struct Pause {
     /// The time at the server that the page shows.
     pub(super) shown_ms: u64,
-    /// Whether the page waits for one frame, to show that moment instead.
+    /// Whether the page waits for one more frame, and will then show the moment of that frame instead.
     wants_frame: bool,
 }
 
@@ -26,16 +26,16 @@ impl App {
         }
     }
 
-    /// Moves a paused page to the present as a whole, so that no old numbers stand beside new ones.
+    /// Moves a paused page to the present as a whole, so that it does not mix old and new numbers.
     pub(super) fn catch_up(&mut self) {
         self.pause.iter_mut().for_each(|pause| pause.wants_frame = true);
     }
 
-    /// Stops a paused page again, after the frame that it has waited for.
+    /// Pauses the page again, after the frame that it was waiting for has arrived.
     pub(super) fn note_caught_up(&mut self) {
         if self.is_paused() {
             self.pause_at(self.server_now_ms());
-            // Any new connection renews the other data.
+            // Only this data needs to be expired here. All other data is requested again after any new connection.
             self.data.cluster.expire();
             self.data.kinds.expire();
             self.data.longer.expire();

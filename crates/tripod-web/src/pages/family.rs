@@ -1,4 +1,4 @@
-//! The family of a task as a tree: tasks, their steps, and the children of those.
+//! The family of a task as a tree: tasks, their steps, and the child tasks of each step.
 
 use tripod_api::{Relative, StepOutline, TaskState};
 
@@ -11,11 +11,11 @@ use crate::view::{Element, block, element, text};
 struct Tree<'a> {
     app: &'a App,
     relatives: &'a [Relative],
-    /// The task of the page.
+    /// The ID of the task whose page is shown.
     current: u64,
 }
 
-/// `None` for a task without parent and steps.
+/// The section with the family of a task. `None` for a task that has neither a parent nor steps.
 pub(super) fn section(app: &App, id: u64) -> Option<Element> {
     let relatives = &app.data.family(id)?.relatives;
     let top = relatives.first().filter(|top| top.parent.is_some() || !top.steps.is_empty())?;

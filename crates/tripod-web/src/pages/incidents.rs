@@ -1,4 +1,4 @@
-//! What the server says is going wrong.
+//! Shows the incidents that the server reports.
 
 use tripod_api::{Incident, IncidentKind, TaskState};
 

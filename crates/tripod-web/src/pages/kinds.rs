@@ -31,7 +31,7 @@ fn content(app: &App, kinds: &Kinds, search: &str) -> Element {
         let which = if search.is_empty() { "" } else { " of such a kind" };
         return block("p", "quiet").text(format!("No attempt{which} has ended since {since}."));
     }
-    let rows = foremost(&matching, ROWS_MAX).into_iter().map(row);
+    let rows = top_kinds(&matching, ROWS_MAX).into_iter().map(row);
     let columns =
         ["Kind", "#Succeeded", "#A minute", "#Failed attempts", "#Mean duration", "#Peak memory"];
     let choice = (matching.len() > CURVES_MAX).then(|| {
@@ -43,11 +43,12 @@ fn content(app: &App, kinds: &Kinds, search: &str) -> Element {
     element("div")
         .with(block("p", "quiet").text(format!("Since {since}.")).all(choice))
         .with(wide(table(&columns).with(element("tbody").all(rows)), "Kinds"))
-        .with(plots(app, kinds, &foremost(&matching, CURVES_MAX)))
+        .with(plots(app, kinds, &top_kinds(&matching, CURVES_MAX)))
 }
 
-/// The kinds with the most failures, then the most leases. They keep their order, and so their places and colors.
-fn foremost<'a>(kinds: &[&'a Kind], most: usize) -> Vec<&'a Kind> {
+/// Chooses up to `most` kinds: the kinds with the most failures, then with the most leases. They stay in their original
+/// order, so that they keep their places and colors.
+fn top_kinds<'a>(kinds: &[&'a Kind], most: usize) -> Vec<&'a Kind> {
     let mut chosen = Vec::<&Kind>::new();
     for kind in kinds {
         chosen.push(kind);

@@ -13,7 +13,7 @@ use crate::view::{Element, Node, block, element, text};
 
 /// How many series to list.
 const ROWS_MAX: usize = 200;
-/// How many curves a plot can tell apart.
+/// The maximum number of curves in a plot. There are no more distinct line styles.
 const CURVES_MAX: usize = 12;
 
 const EXAMPLES: [&str; 3] = [
@@ -28,7 +28,7 @@ const EXAMPLES_WITHOUT_QUEUES: [&str; 3] = [
     "tripod_memory_bytes",
 ];
 
-/// The functions and operators that most queries have.
+/// The most common functions and operators of PromQL, which are offered as completions.
 const FUNCTIONS: [&str; 8] = [
     "rate(",
     "increase(",
@@ -68,7 +68,7 @@ pub(super) fn page(app: &App, question: &Question) -> Vec<Node> {
     page
 }
 
-/// The series to keep a past of: those at the top.
+/// The IDs of the series whose past values are kept: the first rows of the table.
 pub(super) fn followed(app: &App, question: &Question) -> Vec<u32> {
     matching_rows(app, question).take(FOLLOWED_MAX).map(|series| series.id).collect()
 }
@@ -80,7 +80,7 @@ fn matching_rows<'a>(app: &'a App, question: &'a Question) -> impl Iterator<Item
 fn matching<'a>(app: &'a App, question: &'a Question) -> impl Iterator<Item = SeriesView<'a>> {
     let search = question.search.trim().as_bytes();
     app.live.series().filter(move |series| {
-        // Buckets say little by themselves, so one has to ask for them.
+        // A single bucket of a histogram says little, so buckets are listed only when the user searches.
         if search.is_empty() {
             return !series.family.name.ends_with("_bucket");
         }
@@ -114,7 +114,7 @@ fn row(app: &App, series: &SeriesView<'_>) -> Element {
         .with(element("td").all(past))
 }
 
-/// The name of a series, which draws it where there is a history.
+/// The name of a series. If the process has a history, the name is a button that plots the series.
 fn name(app: &App, series: &SeriesView<'_>) -> Node {
     let name = series.family.name;
     if !app.has_queries() {
@@ -153,7 +153,7 @@ fn query(app: &App, question: &Question) -> Element {
     section.all(answer(app, question))
 }
 
-/// The query with its last word completed, in each way.
+/// All ways to complete the last word of `draft`, each as a whole query.
 fn completions<'a>(draft: &str, names: impl Iterator<Item = &'a str>) -> Vec<String> {
     let before = draft
         .trim_end_matches(|letter: char| letter.is_ascii_alphanumeric() || "_:".contains(letter));

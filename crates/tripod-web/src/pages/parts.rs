@@ -1,4 +1,4 @@
-//! Parts that several pages have.
+//! Elements that several pages share.
 
 use tripod_api::{Problem, TaskOutline, TaskState, Time};
 
@@ -15,7 +15,7 @@ pub(super) fn button(label: &str, action: Action) -> Element {
     button.text(label).set("type", "button").on("data-click", action)
 }
 
-/// Chooses how much of the past the curves show.
+/// The buttons that choose how much of the past the curves show.
 pub(super) fn ranges(app: &App) -> Element {
     let all = [(15, "15 min"), (60, "1 h"), (360, "6 h"), (1_440, "24 h")];
     let buttons = all.into_iter().map(|(minutes, name)| {
@@ -29,7 +29,7 @@ pub(super) fn timeline(app: &App, range: (i64, i64)) -> Timeline {
     Timeline { range, zone: app.zone, pointer: app.pointer }
 }
 
-/// A field for a part of the names to list.
+/// A search field that filters the listed names.
 pub(super) fn name_search(label: &str, typed: &str) -> Element {
     let field = element("input").set("type", "search").set("value", typed);
     text("label", label).with(field.on("data-input", Action::SearchNames))
@@ -48,18 +48,18 @@ pub(super) fn meter(share: f64) -> Element {
         .set("value", format!("{share:.3}"))
 }
 
-/// Grey bars, while the first answer is on its way.
+/// Grey placeholder bars, shown while the first answer is on its way.
 pub(super) fn loading() -> Element {
     let bars = (0..4).map(|_| element("i"));
     block("div", "loading").set("role", "status").set("aria-label", "Loading").all(bars)
 }
 
-/// Why something is not shown.
+/// An error message that says why some data cannot be shown.
 pub(super) fn problem(problem: &Problem) -> Element {
     block("p", "problem").set("role", "alert").text(&problem.detail)
 }
 
-/// A time as its distance from now, with the exact one on demand.
+/// Shows a time as its distance from now. The exact time appears as a tooltip.
 pub(super) fn time(app: &App, time: Time) -> Element {
     let ms = time.as_ms();
     text("time", distance(ms, app.server_ms()))
@@ -79,7 +79,7 @@ pub(super) fn command(about: &str, line: &str) -> Element {
         .with(button("Copy", Action::Copy(line.to_owned())))
 }
 
-/// Text that may be long, and scrolls.
+/// Shows text exactly as it is, in a box that scrolls if the text is long.
 pub(super) fn verbatim(content: &str) -> Element {
     text("pre", content).set("tabindex", "0")
 }
@@ -88,7 +88,7 @@ pub(super) fn task_link(id: u64) -> Element {
     link(&id.to_string(), &Place::Task(id))
 }
 
-/// The state with a mark, so that its color is not all that tells it.
+/// The badge of a task's state. It has a symbol, so that states can be told apart without their colors.
 pub(super) fn state(state: TaskState) -> Element {
     let (class, mark) = match state {
         TaskState::Blocked | TaskState::Queued => ("badge waiting", "○"),
@@ -100,18 +100,18 @@ pub(super) fn state(state: TaskState) -> Element {
     block("span", class).with(text("i", mark).set("aria-hidden", "true")).text(state.as_str())
 }
 
-/// The head of a table. Names that begin with `#` are those of columns with numbers.
+/// A table with only its header row. A name that begins with `#` marks a column of numbers.
 pub(super) fn table(columns: &[&str]) -> Element {
     let heads = columns.iter().map(|name| match name.strip_prefix('#') {
         Some(name) => text("th", name).set("scope", "col").set("class", "number"),
-        // A column of buttons or boxes, which say themselves what they are.
+        // A column of buttons or checkboxes needs no heading, since they have their own labels.
         None if name.is_empty() => element("td"),
         None => text("th", *name).set("scope", "col"),
     });
     element("table").with(element("thead").with(element("tr").all(heads)))
 }
 
-/// Lets a wide table scroll, also by keyboard.
+/// Wraps a wide table so that it can be scrolled, with the keyboard too.
 pub(super) fn wide(table: Element, name: &str) -> Element {
     block("div", "wide")
         .set("tabindex", "0")
@@ -124,7 +124,7 @@ pub(super) fn number(value: impl Into<String>) -> Element {
     text("td", value).set("class", "number")
 }
 
-/// A number with what it is.
+/// A key figure with its name.
 pub(super) fn figure(name: &str, value: impl Into<String>) -> Element {
     element("div").with(text("dt", name)).with(text("dd", value))
 }

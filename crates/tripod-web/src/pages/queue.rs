@@ -1,4 +1,4 @@
-//! A queue: what its tasks wait for, who works on them, and its rules.
+//! The page of a queue: what its tasks wait for, which workers run them, and the queue's rules.
 
 use tripod_api::{
     COMMAND_QUEUE, Holder, Queue, Retention, Summary, Task, TaskPage, command_queue_of,
@@ -99,7 +99,7 @@ fn workers(app: &App, queue: &str) -> Element {
         0 => format!("Last request: {}.", distance(demand.asked_at.as_ms(), app.server_ms())),
         waiting => format!("{} waiting for a task now.", many(waiting.into(), "request")),
     };
-    // The server has the latest first, which would move them all the time.
+    // Sort the workers by name. The server lists the most recent worker first, so its order would keep changing.
     let mut names = Vec::<&str>::new();
     for name in &demand.workers {
         names.insert(names.partition_point(|other| *other < name.as_str()), name);
@@ -111,7 +111,7 @@ fn workers(app: &App, queue: &str) -> Element {
         .with(element("ul").all(names.map(|name| element("li").with(text("code", name)))))
 }
 
-/// What each worker holds, the task that has run longest first.
+/// The table of the tasks that workers hold. The task that has run longest comes first.
 fn held(app: &App, page: &TaskPage) -> Option<Element> {
     let mut leases = Vec::<(&Task, &Holder)>::new();
     for task in &page.tasks {

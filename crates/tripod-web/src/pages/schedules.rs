@@ -1,4 +1,4 @@
-//! Schedules, which add tasks again and again.
+//! The page of schedules, which add tasks at regular times.
 
 use tripod_api::{ScheduleState, is_command_queue};
 
@@ -68,7 +68,7 @@ fn last_run(app: &App, schedule: &str) -> Element {
     cell.with(state(task.state)).text(" ").with(added).all(error_line(task))
 }
 
-/// The next time, which unfolds to the next five.
+/// The next time of a schedule. A click on it unfolds the next five times.
 fn times(app: &App, schedule: &ScheduleState) -> Element {
     if schedule.is_paused {
         return text("em", "paused");

@@ -1,4 +1,4 @@
-//! A task: why it waits, what it is, what came of it.
+//! The page of a task: why it waits, its details, and its result.
 
 use tripod_api::{End, ReasonKind, Task};
 
@@ -26,7 +26,8 @@ pub(super) fn page(app: &App, id: u64) -> Vec<Node> {
     if may_change(app, task) {
         let is_later = task.run_at.as_ms() > app.server_ms();
         let changes = Change::ALL.into_iter().filter(|change| change.applies_to(task.state));
-        // A task that waits for anything else would not start either.
+        // Offer "Start now" only if the task waits for its start time. It would not help a task that waits for anything
+        // else.
         let changes = changes.filter(|change| *change != Change::StartNow || is_later);
         let buttons = changes.map(|change| {
             button(&change.label(""), Action::Change(change, Target::One(id))).key(change.done())
@@ -45,7 +46,7 @@ pub(super) fn page(app: &App, id: u64) -> Vec<Node> {
     page.extend(task.command.as_ref().map(|command| section("Command", command.line()).into()));
     page.extend(app.output.as_ref().map(|output| shown_output(output.flow, &output.text).into()));
     page.extend(failures(app, id).map(Into::into));
-    // The progress of a command is among its facts.
+    // A command gets no section for its progress, since the list of facts already shows how it is doing.
     let lease = task
         .lease
         .as_ref()
@@ -65,7 +66,7 @@ fn section(name: &str, content: String) -> Element {
     element("section").key(name).with(text("h2", name)).with(verbatim(&content))
 }
 
-/// Why the task does not run.
+/// The section that explains why the task is not running.
 fn reasons(app: &App, task: &Task) -> Option<Element> {
     let known = app.data.why(task.id).map(|why| &why.reasons[..]).unwrap_or_default();
     let mut reasons: Vec<Element> = known.iter().map(|reason| text("li", &reason.detail)).collect();

@@ -1,4 +1,4 @@
-//! The tasks that match a filter, and what can be done with them.
+//! The page that lists the tasks that match a filter, with buttons to change them.
 
 use tripod_api::{
     StateCounts, Summary, Task, TaskQuery, TaskState, WAITS_IN_LINE, is_command_queue,
@@ -39,7 +39,7 @@ pub(super) fn page(app: &App, search: &TaskQuery) -> Vec<Node> {
     ]
 }
 
-/// Says why a link shows no tasks.
+/// The page for a link whose filter or task ID cannot be parsed. It says what is wrong with the link.
 pub(super) fn unreadable(problem: &str) -> Vec<Node> {
     let says = block("p", "problem")
         .set("role", "alert")
@@ -72,7 +72,7 @@ fn list(app: &App, rows: &[Row]) -> Element {
         .with(element("p").all(more))
 }
 
-/// What to type and choose.
+/// The input fields of the filter: search text, queue and kind.
 fn fields(app: &App, TaskQuery { filter, text: wanted, .. }: &TaskQuery) -> Element {
     let field = |label: &str, input: Element, action| {
         element("label").text(label).with(input.on("data-change", action))
@@ -107,7 +107,7 @@ fn fields(app: &App, TaskQuery { filter, text: wanted, .. }: &TaskQuery) -> Elem
         .with(element("datalist").set("id", "kinds").all(kinds))
 }
 
-/// The filters of a link that have no field. A click removes one.
+/// Shows the filters in the address that have no input field. A click on a filter removes it.
 fn other_filters(app: &App, search: &TaskQuery) -> Option<Element> {
     let chip = |says: String, remove: &dyn Fn(&mut TaskQuery)| {
         let mut rest = search.clone();
@@ -139,7 +139,7 @@ fn other_filters(app: &App, search: &TaskQuery) -> Option<Element> {
     })
 }
 
-/// The number of tasks in each state, which also choose it.
+/// A link for each state, with its number of tasks. A click filters the list by that state.
 pub(super) fn states(search: &TaskQuery, counts: Option<&StateCounts>) -> Element {
     let chosen = &search.filter.states;
     let chip = |name: &str, states: &[TaskState], is_chosen: bool| {
@@ -149,7 +149,7 @@ pub(super) fn states(search: &TaskQuery, counts: Option<&StateCounts>) -> Elemen
         if is_chosen { chip.set("aria-current", "true") } else { chip }
     };
     let all = TaskState::ALL.into_iter().map(|state| {
-        // With a state chosen, the others were not counted.
+        // If the filter names states, the server has not counted the tasks in other states.
         let counts = counts.filter(|_| chosen.is_empty() || chosen.contains(&state));
         let tasks = counts.map(|counts| text("b", format!(" {}", count(counts.of(state).into()))));
         chip(state.as_str(), &[state], chosen.contains(&state)).all(tasks)
@@ -160,17 +160,17 @@ pub(super) fn states(search: &TaskQuery, counts: Option<&StateCounts>) -> Elemen
         .all(all)
 }
 
-/// Buttons for the selected tasks, or for all that match.
+/// The buttons that change the selected tasks. If no task is selected, they change all tasks that match.
 fn actions(app: &App, search: &TaskQuery, summary: &Summary) -> Element {
     let filter = &search.filter;
     let selected = app.selected.len() as u64;
     let buttons = Change::ALL.into_iter().filter_map(|change| {
         let (total, target) = match selected {
             0 => {
-                // Without states, the server would take all that can be changed.
+                // The query must name states. Without them, the server would change every task that it can.
                 let states = match filter.states.is_empty() {
                     true => change.default_states(),
-                    false => change.of_api().states(),
+                    false => change.to_bulk_action().states(),
                 };
                 let is_chosen =
                     |state: &TaskState| filter.states.is_empty() || filter.states.contains(state);
@@ -216,7 +216,7 @@ fn row(app: &App, Row { task, is_gone }: &Row) -> Element {
         .with(note(task))
 }
 
-/// Its error, or else its labels.
+/// The last cell of a task's row: the headline of the task's error, or its labels if it has no error.
 fn note(task: &Task) -> Element {
     match task.end.as_ref().and_then(|end| end.error.as_deref()) {
         Some(error) => element("td").set("class", "error").with(text("code", headline(error))),
@@ -227,14 +227,15 @@ fn note(task: &Task) -> Element {
     }
 }
 
-/// The state as people see it: a command that the server has taken waits until it is started.
+/// The state to show for a task. A command that the server has leased but not yet started is shown as queued, not as
+/// running.
 pub(super) fn shown_state(task: &Task) -> TaskState {
     let progress = task.lease.as_ref().and_then(|lease| lease.progress.as_ref());
     let waits = progress.is_some_and(|progress| progress.get().trim_matches('"') == WAITS_IN_LINE);
     if waits { TaskState::Queued } else { task.state }
 }
 
-/// What the tasks have failed with, the most frequent first.
+/// The table of the errors with which the tasks have failed, the most frequent error first.
 pub(super) fn errors(app: &App, search: &TaskQuery, summary: &Summary) -> Option<Element> {
     if summary.errors.is_empty() {
         return None;
@@ -251,7 +252,7 @@ pub(super) fn errors(app: &App, search: &TaskQuery, summary: &Summary) -> Option
     Some(element("section").key("errors").with(text("h2", "By error")).with(wide(table, "Errors")))
 }
 
-/// Leads to the tasks of a search that have this error.
+/// A link to the tasks that match `search` and have this error.
 pub(super) fn error_link(search: &TaskQuery, error: &str) -> Element {
     let mut search = all_of(search);
     search.error = Some(error.to_owned());
