@@ -25,12 +25,13 @@ pub(super) enum Estimator {
 const ESTIMATORS: [Estimator; 5] =
     [Estimator::Mean, Estimator::Recent, Estimator::LastTwo, Estimator::Estimate, Estimator::Size];
 
-/// A group needs this many tasks before an estimator other than the mean can be used.
-const TRIAL: u32 = 20;
+/// A group needs this many tasks before an estimator other than the mean can be used. The correction of the submitter's
+/// estimates is also averaged over about this many tasks.
+const TASKS_BEFORE_CHOICE: u32 = 20;
 /// An estimator replaces the mean only if its error is less than this share of the mean's error. With 0.9 instead of
 /// 0.5, tasks were ordered worse on half of the traces: an estimator that is often a little closer is no better at
 /// telling long tasks from short ones.
-const LEAD: f32 = 0.5;
+const ERROR_RATIO_MAX: f32 = 0.5;
 /// The weight of the latest task in the recent mean. `ERROR` is the latest task's weight in the error of an estimator.
 const RECENT: f64 = 0.3;
 const ERROR: f32 = 0.05;
@@ -86,10 +87,10 @@ impl Durations {
     /// Returns the best estimator and its forecast in seconds.
     pub(super) fn forecast(&self, profile: &TaskProfile) -> Option<(Estimator, f64)> {
         let mean = (Estimator::Mean, self.ask(Estimator::Mean, profile)?);
-        if self.count < TRIAL {
+        if self.count < TASKS_BEFORE_CHOICE {
             return Some(mean);
         }
-        let mut best = (self.errors[0] * LEAD, mean);
+        let mut best = (self.errors[0] * ERROR_RATIO_MAX, mean);
         for (estimator, error) in ESTIMATORS.into_iter().zip(self.errors).skip(1) {
             if error < best.0
                 && let Some(said) = self.ask(estimator, profile)
@@ -125,7 +126,7 @@ impl Durations {
         if let Some(estimate_s) = profile.estimate_s() {
             self.estimates = self.estimates.saturating_add(1);
             let off = (ran_s / estimate_s).ln() as f32 - self.bias;
-            self.bias += off / self.estimates.min(TRIAL) as f32;
+            self.bias += off / self.estimates.min(TASKS_BEFORE_CHOICE) as f32;
         }
         if let Some(size_mib) = profile.size_mib() {
             self.by_size.note(size_mib, ran_s);

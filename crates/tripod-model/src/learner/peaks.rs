@@ -8,7 +8,7 @@ use crate::magnitude::Spread;
 /// A safety margin. A forecast that is not based on the input size is the highest peak, plus a tenth, plus these bytes.
 const SPARE_BYTES: u64 = 50 << 20;
 /// The share of the tasks for which a forecast by size must be sufficient.
-const ENOUGH: f64 = 0.98;
+const COVERED_QUANTILE: f64 = 0.98;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Peaks {
@@ -38,7 +38,7 @@ impl Peaks {
         }
         let for_any = self.highest_bytes + self.highest_bytes / 10 + SPARE_BYTES;
         let by_size = self.regression_bytes(profile).map(|bytes| {
-            let missing_bytes = self.missing.quantile(ENOUGH);
+            let missing_bytes = self.missing.quantile(COVERED_QUANTILE);
             bytes + bytes / 10 + missing_bytes
         });
         // The forecast by size is not capped at the highest peak, because a larger input may need more memory than any
