@@ -1,4 +1,5 @@
-//! The cache of one thread for one manager: idle buffers, budget bytes charged in advance, and counters.
+//! The cache of one thread for one manager: idle buffers, credit (bytes that stay charged to a budget for reuse), and
+//! counters.
 //!
 //! # Access rules
 //! The [`Guard`] decides whether the buffers and credits belong to the thread or to a reclaimer. They are relaxed
@@ -40,8 +41,8 @@ const CREDITS_MAX: usize = 2;
 /// The initial limit of a magazine in bytes, not counting the newest buffer.
 const FIRST_BYTES: usize = 128 << 10;
 
-/// After this many exchanges since the collector's last sample, the limit of a magazine doubles. With fewer exchanges
-/// their cost does not matter, but the memory held does.
+/// If a magazine exchanges this many batches with the depot or the arena between two samples of the collector, its
+/// limit doubles. With fewer exchanges their cost does not matter, but the memory held does.
 const GROWTH_EXCHANGES: u32 = 128;
 
 /// The limit of a depot in bytes, for a class with few exchanges.
@@ -71,7 +72,8 @@ pub(crate) struct Cache {
     pub(crate) guard: Guard,
     /// A copy of the manager's table from lengths to size classes, which saves an indirection.
     sure: SureClasses,
-    /// The places from which a reclaimer has taken something since the thread last opened the fast path.
+    /// One bit for each place of the fast path. A bit is set if a reclaimer has emptied that place since the thread
+    /// last opened the fast path.
     taken: [AtomicU64; FastSlot::COUNT.div_ceil(64)],
     /// How many magazines belong to a size class. The others stay empty.
     classes: usize,
@@ -79,7 +81,7 @@ pub(crate) struct Cache {
     magazines: [Magazine; CLASSES_MAX + 1],
 }
 
-/// The buffers of one size class.
+/// A thread's idle buffers of one size class.
 ///
 /// The latest returned buffer is in `newest`, the others are in `slots`, the newest last. Taking and returning a
 /// buffer is then one load and one store of the same place. In a plain stack each operation would also wait for the
@@ -103,16 +105,18 @@ struct Magazine {
     exchanges: AtomicU32,
 }
 
-/// Bytes of one budget that are charged but not used. They are bytes that the thread has released, never charged in
-/// advance, so the peak of a budget is what was requested from it.
+/// Bytes that stay charged to one budget although nothing uses them, so that the thread can reuse them without a lock.
+/// Credit comes only from bytes that the thread has released, and is never charged in advance. So credit does not raise
+/// the peak of a budget.
 #[derive(Debug)]
 #[repr(align(32))]
 struct Credit {
     node: AtomicU32,
-    /// The limit for buffers and for reservations each; 0 until the budget has an entry here.
+    /// The most credit that may be held for buffers, and separately for reservations. It is 0 until the budget has an
+    /// entry here.
     max: AtomicU32,
     used: AtomicU64,
-    /// For reservations, without the bytes in `last`.
+    /// The credit for reservations, without the bytes in `last`.
     reserved: AtomicU64,
     /// The last released reservation, to be reused by one of the same size. Adding it to `reserved` each time would
     /// make each pair of operations wait for the previous one.
@@ -146,7 +150,7 @@ pub(crate) enum CreditKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CacheResult<T> {
     pub(crate) outcome: T,
-    /// Whether the thread has to yield what is revoked.
+    /// Whether the thread has to hand the revoked parts of its cache back to the engine.
     pub(crate) must_yield: bool,
 }
 
@@ -165,7 +169,7 @@ impl Counts {
 }
 
 impl Cache {
-    /// Returns `None` if there is no memory for it.
+    /// Creates an empty cache; `None` if the allocation fails.
     pub(crate) fn new(layouts: &[ClassLayout], sure: SureClasses) -> Option<Shared<Self>> {
         let mut has_room = true;
         let mut slots = |class: usize| {
@@ -241,7 +245,8 @@ impl Cache {
         notes.store(notes.load(Ordering::Relaxed) | 1 << (index % 64), Ordering::Relaxed);
     }
 
-    /// Takes a buffer of `class` for `len` bytes that `node` is charged for.
+    /// Takes a cached buffer of `class` for `len` bytes, and pays for it with the credit of `node`. The root needs no
+    /// credit.
     #[inline(always)]
     pub(crate) fn acquire(
         &self,
@@ -340,7 +345,7 @@ impl Cache {
         let has_place = bytes > 0
             && credit.last.load(Ordering::Relaxed) == 0
             && credit.node.load(Ordering::Relaxed) == node as u32
-            // `reserved` never exceeds `max`.
+            // This subtraction cannot wrap, because `reserved` never exceeds `max`.
             && bytes <= max.wrapping_sub(credit.reserved.load(Ordering::Relaxed));
         if !has_place {
             return false;
@@ -433,7 +438,8 @@ impl Cache {
         CacheResult { outcome: (), must_yield: self.guard.leave() }
     }
 
-    /// Removes all entries, because a budget is gone or has another limit. Only while credits are revoked.
+    /// Closes all credit entries, because a budget was removed or its limit has changed. Call this only while credits
+    /// are revoked.
     pub(crate) fn close_credits(&self) {
         self.credits.iter().for_each(|credit| credit.max.store(0, Ordering::Relaxed));
     }
@@ -458,7 +464,8 @@ impl Cache {
     pub(crate) fn drain_credits(&self, mut take: impl FnMut(CreditKind, NodeId, u64)) {
         for credit in self.credits.iter() {
             let node = credit.node.load(Ordering::Relaxed) as NodeId;
-            // Pairs with the store of a thread that drops a reservation: it has read the budget's record before.
+            // Pairs with the Release store of a thread that drops a reservation. That thread has finished reading the
+            // budget's record before the store.
             let last = credit.last.swap(0, Ordering::Acquire);
             if last > 0 {
                 self.note_taken(FastSlot::last(node));
@@ -511,8 +518,8 @@ impl Cache {
         self.magazine(class).batch()
     }
 
-    /// The lowest number of cached buffers of `class` since the last call, which stored `seen`. Only for the
-    /// collector.
+    /// Returns the lowest number of cached buffers of `class` since the last call. `seen` carries state from one call
+    /// to the next. Only the collector calls this.
     pub(crate) fn take_low(&self, class: usize, seen: &mut SeenNewest) -> usize {
         let Magazine { newest, held, low, acquires, .. } = &self.magazines[class];
         let held = held.load(Ordering::Relaxed);
@@ -557,7 +564,8 @@ impl Cache {
     }
 }
 
-/// The flags that must not be revoked for an operation on `node`: buffers of the root need no credit.
+/// The parts of the cache that an operation on `node` needs, and that therefore must not be revoked. Buffers of the
+/// root need no credit.
 #[inline(always)]
 fn needed(node: NodeId) -> u32 {
     if node == ROOT { MAGAZINES } else { MAGAZINES | CREDITS }
@@ -580,7 +588,7 @@ impl MagazineAccess<'_> {
         }
     }
 
-    /// Removes the oldest half if the magazine is full.
+    /// If the magazine is full, removes its older half, up to one batch.
     pub(crate) fn spill(&self) -> Option<Batch> {
         if !self.magazine.is_full() {
             return None;
@@ -643,7 +651,7 @@ impl Magazine {
         self.limit.load(Ordering::Relaxed) as usize > limit_first(self.size)
     }
 
-    /// Counts an exchange, and raises the limit after many.
+    /// Counts an exchange of a batch, and doubles the limit after `GROWTH_EXCHANGES` of them.
     fn exchanged(&self) {
         let exchanges = self.exchanges.load(Ordering::Relaxed) + 1;
         if exchanges < GROWTH_EXCHANGES {
@@ -674,8 +682,8 @@ impl Magazine {
         Some(newest)
     }
 
-    /// Returns false if the magazine is full. If there is a newest buffer already, both move to the older ones, so
-    /// that of many buffers returned in a row every second one finds the place empty.
+    /// Adds a buffer; false if the magazine is full. If `newest` is occupied, both buffers move to `slots`. When many
+    /// buffers are returned in a row, every second one then finds `newest` empty and can use the fast path.
     #[inline(always)]
     fn push(&self, slot: NonNull<u8>) -> bool {
         let newest = self.newest.load(Ordering::Relaxed);
@@ -785,7 +793,8 @@ impl Credit {
     }
 }
 
-/// Takes back what the thread has stored while the fast path was closed; true if a reclaimer has taken it.
+/// Takes back the buffer that the thread has stored while the fast path was closed. Returns true if a reclaimer has
+/// already taken the buffer.
 #[cold]
 #[inline(never)]
 fn take_back(newest: &AtomicPtr<u8>) -> bool {
@@ -802,7 +811,8 @@ fn take_bytes_back(last: &AtomicU64) -> bool {
 /// Stores into a place that a reclaimer swaps. It is a release store, because the swap may come before the fence that
 /// otherwise publishes the thread's writes.
 ///
-/// Under loom it swaps too: loom assumes that a store after a swap may have come before it.
+/// Under loom this is a swap instead of a store, because loom assumes that a store after a swap may have come before
+/// the swap.
 #[inline(always)]
 fn set(place: &AtomicPtr<u8>, slot: *mut u8) {
     if cfg!(loom) {

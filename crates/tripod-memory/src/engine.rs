@@ -11,7 +11,7 @@
 //! returns to the system is discarded without the lock, and counts as *leaving*, and so as committed, until that is
 //! done. The exception is the last attempt before a refusal, which other threads must not overtake. Every change ends
 //! in [`Engine::finish`]. It revokes or restores caches as the waiters require, returns idle memory that blocks a
-//! waiter, and wakes those whose requests were granted.
+//! waiter, and wakes the waiters whose requests were granted.
 //!
 //! # Refusals
 //! Before a request is refused, the buffers and credits that threads have cached are reclaimed, and the caller waits
@@ -95,7 +95,7 @@ pub(crate) struct Engine {
 /// The size of a buffer, as the engine sees it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Size {
-    /// Its size class, or [`NO_CLASS`].
+    /// The buffer's size class, or [`NO_CLASS`].
     pub(crate) class: usize,
     pub(crate) capacity_bytes: u64,
 }
@@ -111,7 +111,7 @@ struct State {
     slots: Vec<Slot>,
     waiting: waiters::Waiting,
     reviews: reviews::Reviews,
-    /// The budgets whose standing may show an overdraft.
+    /// The budgets that were overdrawn at the last update, so that their published overdraft may have to be reset.
     overdrawn: Vec<NodeId>,
     /// The budgets, indexed by node.
     records: Vec<Arc<Record>>,
@@ -119,11 +119,11 @@ struct State {
     caches: Vec<Registered>,
     /// The flags of [`guard`](crate::cache::guard) that are revoked on every cache.
     level: u32,
-    /// How many operations need everything revoked.
+    /// How many running operations need all caches to stay revoked.
     holds: u32,
     /// Bytes that are being returned to the system.
     leaving_bytes: u64,
-    /// Bytes committed since idle memory was last returned for them.
+    /// The bytes committed since `evict_for_new_commit` last returned idle memory to make up for new commits.
     debt_bytes: u64,
     /// Counters of threads that have ended or have no cache.
     retired: Box<[Counts]>,
@@ -138,7 +138,7 @@ struct State {
 /// Which memory a request may reclaim if there is no room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReclaimMode {
-    /// The result is immediate.
+    /// Reclaim nothing, so that the result is immediate.
     Nothing,
     /// All cached and idle memory; the caller also waits for memory that is being returned to the system.
     Everything,
@@ -227,8 +227,8 @@ impl Engine {
         self.number.get()
     }
 
-    /// A reference to hold while something is released that may be the last thing charged to the engine. The caller
-    /// holds it around the call, because an engine must not be dropped while a method borrows it.
+    /// Returns a strong reference to the engine. A caller holds it while it releases memory, because releasing the last
+    /// charge ends the engine, and an engine must not be dropped while a method borrows it.
     pub(crate) fn hold(&self) -> Option<Arc<Self>> {
         self.own.upgrade()
     }
@@ -252,7 +252,7 @@ impl Engine {
         self.lock().records[node].clone()
     }
 
-    /// Finds the child of `parent` called `name`, or creates it. Without a limit it follows its parent's.
+    /// Finds the child of `parent` called `name`, or creates it. A child without a limit follows its parent's limit.
     pub(crate) fn child(
         &self,
         parent: &Record,
@@ -292,7 +292,7 @@ impl Engine {
         let node = state.ledger.add_node(parent.node, limit_bytes.unwrap_or(u64::MAX));
         let record = Arc::new(Record::child(parent, key.1.clone(), node, asked_bytes, wipes));
         match state.records.get_mut(node) {
-            // That of a budget that was removed.
+            // The node is reused from a budget that was removed.
             Some(place) => *place = record.clone(),
             None => state.records.push(record.clone()),
         }
@@ -300,24 +300,25 @@ impl Engine {
         Ok(record)
     }
 
-    /// Removes the budget of `record` if it has no children, nothing refers to it but one handle, and nothing is charged
-    /// to it. Returns whether it did.
+    /// Removes the budget of `record` if it has no children, only one handle refers to it, and nothing is charged to
+    /// it. Returns whether the budget was removed.
     pub(crate) fn remove_child(&self, record: &Arc<Record>) -> bool {
         let Some(parent) = record.parent else { return false };
         let mut state = self.lock();
         if state.is_needed(record) {
             return false;
         }
-        // Threads give back the credits that they keep.
+        // Make all threads give back their credits, which still count as charged to the budget.
         state = self.hold_caches(state);
         let node = record.node;
         let is_removed = !state.is_needed(record) && state.ledger.remove_node(node);
         if is_removed {
             state.caches.iter().for_each(|registered| registered.cache.close_credits());
-            // Under the lock, or a new budget of this name could lose them.
+            // Remove the metrics under the lock. Otherwise this could remove the metrics of a new budget with the same
+            // name.
             self.meter.forget_budget(record);
             state.children.remove(&(parent, record.name.clone()));
-            // Until another budget has the node.
+            // The root's record is a placeholder until another budget reuses the node.
             state.records[node] = state.records[ROOT].clone();
         }
         state.holds -= 1;
@@ -361,7 +362,8 @@ impl Engine {
         }
     }
 
-    /// Finds a slot that is already charged: in the magazine, in the depot, or in the arena.
+    /// Finds a slot for a buffer that is already charged to its budget. It looks in the magazine, then in the depot,
+    /// then in the arena.
     fn find_slot(
         &self,
         cache: Option<&Cache>,
@@ -474,8 +476,9 @@ impl Engine {
         mut state: MutexGuard<'a, State>,
         class: usize,
     ) -> Result<MutexGuard<'a, State>, MutexGuard<'a, State>> {
-        // Before the span is added, since it would look idle until a slot is taken.
-        state = self.pay_for_miss(state, self.layouts[class].span_bytes as u64);
+        // Return idle memory before the new span is added, because the new span would look idle until a slot is taken
+        // from it.
+        state = self.evict_for_new_commit(state, self.layouts[class].span_bytes as u64);
         if !state.arenas[class].has_vacant_span() {
             drop(state);
             let len = self.layouts[class].region_bytes;
@@ -508,7 +511,7 @@ impl Engine {
         let size = self.classes.size(class) as u64;
         let cache = self.own_cache();
         if node != ROOT {
-            self.discharge_opening(cache.as_deref(), Charge::Used, node, size);
+            self.discharge_and_open_credit(cache.as_deref(), Charge::Used, node, size);
         }
         let Some(cache) = cache else {
             return self.return_slot(class, slot);
@@ -544,7 +547,7 @@ impl Engine {
         self.finish(state);
     }
 
-    /// Returns `None` if the depot does not exist and there is no memory for it.
+    /// Returns the depot of `class`, and creates it on first use; `None` if that allocation fails.
     fn depot(&self, class: usize) -> Option<&Depot> {
         let place = &self.depots[class];
         if place.get().is_none() {
@@ -560,8 +563,9 @@ impl Engine {
         self.finish(state);
     }
 
-    /// Like [`discharge`](Self::discharge), but the next bytes can become credit of the thread.
-    fn discharge_opening(&self, cache: Option<&Cache>, charge: Charge, node: NodeId, bytes: u64) {
+    /// Like [`discharge`](Self::discharge), but it also opens a credit entry, so that the thread can keep the next
+    /// bytes that it releases as credit.
+    fn discharge_and_open_credit(&self, cache: Option<&Cache>, charge: Charge, node: NodeId, bytes: u64) {
         let mut state = self.lock();
         let credit_max = state.records[node].credit_max();
         state.ledger.release(charge, node, bytes);
@@ -592,8 +596,8 @@ impl Engine {
     }
 }
 
-/// Depots are created on first use. In a model they exist from the start, because loom does not see that finding one
-/// happens after creating it.
+/// Depots are created on first use. In a loom model they exist from the start, because loom does not see that finding
+/// one happens after creating it.
 fn new_depot() -> OnceLock<Box<Depot>> {
     let depot = OnceLock::new();
     if cfg!(loom) {
@@ -603,11 +607,11 @@ fn new_depot() -> OnceLock<Box<Depot>> {
 }
 
 impl State {
-    /// Whether a budget has others below it, another handle, a spiller, or a reservation without bytes.
+    /// Whether a budget has child budgets, another handle, a spiller, or a reservation without bytes.
     fn is_needed(&self, record: &Arc<Record>) -> bool {
         let mut below = self.children.range((record.node, Arc::from(""))..);
         let has_children = below.next().is_some_and(|((above, _), _)| *above == record.node);
-        // One reference is that of the handle, one of the engine.
+        // Two references are expected: the caller's handle and the engine's list of records.
         has_children || Arc::strong_count(record) > 2 || record.empties.load(Ordering::Relaxed) > 0
     }
 
@@ -640,7 +644,7 @@ impl State {
     /// Stores a batch in the cache, and returns the rest to the arena. Returns whether the thread has to yield cached
     /// memory.
     ///
-    /// The lock is held, so a reclaimer finds each slot in one of the two.
+    /// The lock is held, so a reclaimer finds each slot either in the cache or in the arena.
     fn stash(&mut self, cache: Option<&Cache>, class: usize, mut batch: Batch) -> bool {
         if batch.len() == 0 {
             return false;

@@ -33,25 +33,27 @@
 //! corrupted memory.
 //!
 //! # Limits
-//! - It counts the memory that is requested from it, not what the process allocates, unless a budget
-//!   [follows](Budget::follow) an allocation account, or a scheduler counts the heap of its tasks. Budgets exist as long as their manager's memory.
+//! - A manager counts the memory that is requested from it, not what the process allocates, unless a budget
+//!   [follows](Budget::follow) an allocation account, or a scheduler counts the heap of its tasks. Budgets exist as
+//!   long as their manager's memory, unless they are removed.
 //! - Metadata is not counted: a page for each region, and some tens of KiB for each thread and manager.
 //! - A small buffer holds its page until its neighbours are free, so a request can be refused although few bytes are in
 //!   use. Even with pages of 16 or 64 KiB, no buffer in use shares a page with memory that is returned.
-//! - A refusal empties all caches of the manager. While a request waits for the root, or that is overdrawn, every
+//! - A refusal empties all caches of the manager. While a request waits for the root, or the root is overdrawn, every
 //!   acquire and release takes a lock.
-//! - A steady stream of requests of a higher priority can starve those of a lower one. So can one of calls that do not
-//!   queue: `acquire`, `lease`, `try_grow` and `grow`, and the pools and allocators that use them.
+//! - A steady stream of requests of a higher priority can starve requests of a lower priority. So can a steady stream
+//!   of calls that do not queue: `acquire`, `lease`, `try_grow` and `grow`, and the pools and allocators that use them.
 //! - A manager has at most 127 size classes and 4095 budgets below the root, and a buffer has less than 128 GiB.
 //!   Managers beyond the first 254 of a process are slower.
 //! - If the heap is exhausted, `acquire` returns an error, but a wait, a lease, a new budget or an object pool ends the
 //!   process.
 //!
 //! # Structure
-//! - `accounting` decides who may have how many bytes, and which pages and slots are free. It is pure.
+//! - `accounting` decides which request may have how many bytes, and which pages and slots are free. It is pure.
 //! - `cache` holds idle buffers and budget bytes of each thread.
 //! - `pressure` classifies how short memory is.
-//! - `engine` joins them. It has the accounting behind one lock, and returns idle memory in the background.
+//! - `engine` joins these three modules. It has the accounting behind one lock, and returns idle memory in the
+//!   background.
 //! - `api` contains the types that users hold. They call the engine.
 //!
 //! This crate knows nothing of tasks and runtimes.

@@ -93,7 +93,7 @@ impl fmt::Display for PressureLevel {
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct Pressure {
-    /// How short memory is.
+    /// The level of memory pressure.
     pub level: PressureLevel,
     /// Used bytes of the budget.
     pub used_bytes: u64,
@@ -130,10 +130,10 @@ pub struct Readings {
     pub psi_some_avg10: Option<f64>,
     /// In per cent, the share of the last 10 seconds in which all tasks stalled for memory at the same time.
     pub psi_full_avg10: Option<f64>,
-    /// The limit in bytes of the process's cgroup or the parent that is closest to its limit; `None` if there is no
-    /// limit.
+    /// The limit in bytes of the process's cgroup, or of the ancestor group that is closest to its limit; `None` if
+    /// there is no limit.
     pub cgroup_limit_bytes: Option<u64>,
-    /// Used bytes of the cgroup to which `cgroup_limit_bytes` belongs, or of the process's own without a limit.
-    /// Inactive file pages are not included, because the kernel drops them first.
+    /// Used bytes of the cgroup to which `cgroup_limit_bytes` belongs, or of the process's own cgroup if there is no
+    /// limit. Inactive file pages are not included, because the kernel drops them first.
     pub cgroup_used_bytes: Option<u64>,
 }

@@ -19,8 +19,8 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! It is for long-lived data that is read often and changed rarely, such as caches, indices and model weights. A
-//! *stripe* is a group of blocks that share parity; by default that takes 16 % more memory.
+//! A pool is meant for long-lived data that is read often and changed rarely, such as caches, indices and model
+//! weights. A *stripe* is a group of blocks that share parity; by default that takes 16 % more memory.
 //!
 //! # Faults
 //! | fault | detected | repaired, with 16 + 2 blocks a stripe |
@@ -44,7 +44,7 @@
 //! - Bytes are not protected between the check and their use.
 //! - Checksums do not protect against deliberate changes by an attacker who can compute them.
 //! - Pointers, locks and this crate's metadata are in ordinary memory.
-//! - A block that is back in the state of exactly 2,097,152 commits before is not detected.
+//! - A block that has fallen back to its state of exactly 2,097,152 commits earlier is not detected.
 //! - Writing single blocks costs several times as much per block as writing whole stripes, and commits to one stripe
 //!   wait for each other.
 //! - A block that stays lost counts as zeros in the parity. If one of three lost blocks is written again, parity cannot
@@ -75,12 +75,12 @@ pub use pool::{PoolFull, ProtectedPool, ProtectedPoolBuilder, ProtectedPoolError
 
 /// The bytes of a block: one page, which is the unit that hardware loses and a kernel can replace.
 ///
-/// Smaller in a model, whose threads have little memory.
+/// The size is smaller in a loom model, whose threads have little memory.
 pub const BLOCK_BYTES: usize = if cfg!(loom) { 512 } else { 4096 };
 
 type Block = [u8; BLOCK_BYTES];
 
-/// Only the encoder, as a baseline for benchmarks of a commit.
+/// Runs only the parity encoder, as a baseline for benchmarks of a commit.
 ///
 /// # Examples
 /// ```
@@ -133,7 +133,7 @@ pub enum Protection {
         /// The number of parity blocks in a stripe: 1 or 2.
         parity: u8,
     },
-    /// Three copies of each block, for little data that is essential.
+    /// Three copies of each block, for small amounts of essential data.
     Mirror3,
 }
 
@@ -156,8 +156,8 @@ impl Protection {
     }
 }
 
-/// The members of a stripe. A block without parity is a stripe with one member, and a mirror is one whose P and Q are
-/// copies.
+/// The number of data and parity blocks in a stripe. Without parity, a stripe has a single member. A mirror is a stripe
+/// with one data block, whose parity blocks P and Q are copies of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Shape {
     data: usize,

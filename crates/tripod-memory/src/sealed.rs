@@ -41,8 +41,9 @@
 //! Direct I/O from an open buffer fails, but an ordinary `write` works.
 //!
 //! # Threats
-//! "Yes" means protected, where the system has `memfd_secret`. With locked pages instead, the threats marked † reach
-//! keys and open buffers. On macOS and Windows, so do core dumps; [`Vault::posture`] reports both.
+//! "Yes" means that the data is protected, provided that the system has `memfd_secret`. With locked pages instead, the
+//! threats marked † reach keys and open buffers. On macOS and Windows, core dumps reach them too; [`Vault::posture`]
+//! reports both.
 //!
 //! | threat | sealed | open | protection |
 //! |---|---|---|---|

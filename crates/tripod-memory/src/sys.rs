@@ -19,7 +19,7 @@ pub(crate) fn heavy_barrier() {}
 
 /// The start of a mapping, for tables that threads share.
 ///
-/// It is only an address. Code that reads or writes through it must ensure exclusive or shared access.
+/// A `Base` is only an address. Code that reads or writes through it must ensure exclusive or shared access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Base(NonNull<u8>);
 

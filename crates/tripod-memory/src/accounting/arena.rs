@@ -1,7 +1,7 @@
 //! The memory of one size class: its regions, which of their spans are committed, and which slots are free.
 //!
-//! Plain data: it holds no lock, reads no clock, makes no system calls and dereferences no address. Its owner maps
-//! regions and discards spans, and reports that here.
+//! An arena is plain data: it holds no lock, reads no clock, makes no system calls and dereferences no address. Its
+//! owner maps regions and discards spans, and reports that here.
 //!
 //! ```text
 //! add_region      commit              take
@@ -49,12 +49,12 @@ pub(crate) struct Slot {
 pub(crate) struct SizeClassArena {
     layout: ClassLayout,
     regions: Vec<Option<Region>>,
-    /// Numbers below `regions.len()` that no region has.
+    /// The region numbers below `regions.len()` that are free for reuse.
     unused: Bits,
     with_free: Ranks,
     with_vacant: Ranks,
-    /// `(rank, oldest stamp, region)` of regions with idle spans. The stamp may be lower than the true one; a scan
-    /// corrects it.
+    /// The regions that have idle spans, ordered by `(rank, oldest stamp, region)`. A stamp is the time at which a span
+    /// became idle. The stored stamp may be too low, until a scan of the region corrects it.
     with_idle: Order,
     collapsible: Bits,
     totals: Totals,
@@ -82,7 +82,7 @@ pub(crate) struct Leaving {
     pub(crate) first_span: u32,
     pub(crate) spans: u32,
     pub(crate) base: Base,
-    /// From `base` to the first byte to discard.
+    /// The distance in bytes from `base` to the first byte to discard.
     pub(crate) offset: usize,
     pub(crate) len_bytes: usize,
 }
@@ -173,8 +173,8 @@ impl SizeClassArena {
             && self.with_idle.make_room(count)
     }
 
-    /// Returns a slot to the arena. `idle_since` is the time when it became unused; the age of a span is that of its
-    /// most recently returned slot.
+    /// Returns a slot to the arena. `idle_since` is the time when the slot became unused. A span counts as idle since
+    /// its last slot was returned.
     ///
     /// # Panics
     /// If the slot is not taken: it was returned twice, or belongs to another arena.
@@ -182,8 +182,9 @@ impl SizeClassArena {
         self.change(slot.region, |region, layout| region.put(layout, slot.index, idle_since));
     }
 
-    /// Removes the longest run of adjacent spans that have been free since before `idle_before`. It is taken from the
-    /// emptiest region that has one; among regions of the same rank, from the one that has been unused longest.
+    /// Removes the longest run of adjacent spans that have been free since before `idle_before`. The run comes from the
+    /// emptiest region that has such spans. Among equally full regions, the region that has been unused longest is
+    /// chosen.
     ///
     /// The run is at most `max_bytes` long, but at least one span. `u64::MAX` means spans of every
     /// age.
@@ -191,7 +192,8 @@ impl SizeClassArena {
         let spans_max = (max_bytes / self.layout.span_bytes).clamp(1, self.layout.spans as usize);
         loop {
             let region = self.emptiest_due(idle_before)?;
-            // Spans that leave were not needed, but fewer idle spans must not look like a higher demand.
+            // Removing spans lowers the number of idle spans, which would look like higher demand. So the low
+            // watermarks are saved here and restored below.
             let low_watermarks = self.low_watermarks;
             let run = self
                 .change(region, |entry, layout| entry.leave(layout, idle_before, spans_max as u32));
@@ -210,17 +212,19 @@ impl SizeClassArena {
         }
     }
 
-    /// Ends an interval that is `samples` samples long.
+    /// Ends the current interval of the low watermarks. The interval has lasted for `samples` sampling periods.
     pub(crate) fn sample(&mut self, samples: u64) {
         self.low_watermarks.sample(samples, self.totals.idle_spans);
     }
 
-    /// Bytes of spans that were not needed during the last five samples, counted over all spans.
+    /// The bytes of as many spans as were idle at every moment of the last five samples. It does not matter which spans
+    /// were idle.
     pub(crate) fn unneeded_bytes(&self) -> usize {
         self.low_watermarks.unneeded() as usize * self.layout.span_bytes
     }
 
-    /// The first region by rank, then age, whose oldest idle span may be due.
+    /// Returns the emptiest region that may have a span that has been idle since before `idle_before`. Among equally
+    /// full regions, the oldest comes first.
     fn emptiest_due(&self, idle_before: u64) -> Option<RegionId> {
         let mut from = 0;
         loop {
@@ -290,15 +294,16 @@ impl SizeClassArena {
         self.region(region).base
     }
 
-    /// The first region from number `from` on, with its number.
+    /// Returns the number and address of the first region whose number is at least `from`.
     pub(crate) fn region_from(&self, from: usize) -> Option<(usize, Base)> {
         let later = self.regions.iter().enumerate().skip(from);
         later.filter_map(|(number, region)| Some((number, region.as_ref()?.base))).next()
     }
 
-    /// Returns a fully committed region, and the length of the huge pages that fit into it.
+    /// Returns a fully committed region that can be collapsed into huge pages, and how many of its bytes fill whole
+    /// huge pages.
     ///
-    /// Each region is returned once, and again after one of its spans has left and all are committed again.
+    /// Each region is returned only once, unless one of its spans is later discarded and committed again.
     pub(crate) fn next_to_collapse(&mut self) -> Option<(RegionId, Base, usize)> {
         let region = RegionId(self.collapsible.first()?);
         let base = self.change(region, |entry, _| {

@@ -4,13 +4,14 @@
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SizeClasses {
     sizes: Box<[usize]>,
-    /// For each step, the smallest class that holds one of its lengths, or [`NO_CLASS`].
+    /// For each step of the scale of lengths, the smallest class that any length of that step belongs to, or
+    /// [`NO_CLASS`].
     first: [u8; STEPS],
     sure: SureClasses,
 }
 
-/// For each [`step`], the class of all its lengths, or [`NO_CLASS`] if they differ. With the default sizes they never
-/// do.
+/// For each [`step`], the size class that all lengths of that step share, or [`NO_CLASS`] if they belong to different
+/// classes. With the default sizes, the lengths of a step always share a class.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SureClasses([u8; STEPS]);
 
@@ -61,7 +62,7 @@ pub enum SizeClassError {
     /// There are too many classes.
     #[error("there are too many size classes; the maximum is {max}")]
     TooMany {
-        /// The highest possible number.
+        /// The highest possible number of classes.
         max: usize,
     },
     /// A class is not larger than the one before it.
@@ -73,7 +74,7 @@ pub enum SizeClassError {
         index: usize,
         /// The size asked for, in bytes.
         size_bytes: usize,
-        /// The size before it, in bytes.
+        /// The size of the previous class, in bytes.
         previous_bytes: usize,
     },
 }
@@ -81,7 +82,8 @@ pub enum SizeClassError {
 /// The longest possible buffer, 128 GiB less one byte: a handle has 37 bits for its length.
 pub(crate) const LEN_MAX: usize = (1 << 37) - 1;
 
-/// The highest number of size classes, one less than a power of two. Models have no room for many.
+/// The highest number of size classes, one less than a power of two. It is lower under loom, whose models have no room
+/// for many classes.
 #[cfg(not(loom))]
 pub(crate) const CLASSES_MAX: usize = 127;
 #[cfg(loom)]
@@ -90,7 +92,7 @@ pub(crate) const CLASSES_MAX: usize = 15;
 /// The class number of lengths above the largest class.
 pub(crate) const NO_CLASS: usize = CLASSES_MAX;
 
-/// As many as fit into a byte.
+/// The number of steps on the scale of lengths. The number of a step fits into a byte.
 const STEPS: usize = 256;
 
 const SMALLEST: usize = 64;
@@ -119,7 +121,7 @@ fn runs() -> impl Iterator<Item = (usize, usize)> {
     let doublings = SMALLEST.ilog2()..usize::BITS - 1;
     let others = doublings.flat_map(|exponent| {
         let quarter = 1usize << (exponent - 2);
-        // These are indices, so one less than lengths.
+        // `part * quarter` is a value of `len - 1`, so the run begins one byte higher.
         (4..8).map(move |part| (part * quarter + 1, (part * quarter).saturating_add(quarter)))
     });
     small.chain(others)
@@ -128,8 +130,8 @@ fn runs() -> impl Iterator<Item = (usize, usize)> {
 impl Default for SizeClasses {
     /// Four classes per doubling, 64 B to 64 MiB.
     ///
-    /// The step is a quarter of the power of two below. The worst case is just above that power, where a quarter of
-    /// five quarters is unused: less than 1/5.
+    /// The distance between two classes is a quarter of the power of two below them. A length just above a power of two
+    /// wastes most: nearly one of five quarters, which is less than 1/5.
     fn default() -> Self {
         let steps = (0..DOUBLINGS).flat_map(|doubling| {
             let base = SMALLEST << doubling;
@@ -162,7 +164,7 @@ impl SizeClasses {
         }
     }
 
-    /// `sizes` are ascending and not empty.
+    /// Builds the lookup tables. `sizes` must be ascending and not empty.
     fn of(sizes: Box<[usize]>) -> Self {
         let class = |len| {
             let class = sizes.partition_point(|&size| size < len);

@@ -17,25 +17,25 @@ pub(crate) fn first_slot() -> usize {
 
 const SLOT_ALIGN: usize = 16;
 
-/// From this stride on, a span holds a single slot.
+/// If the stride is at least this many pages, a span holds a single slot.
 const ALONE_FROM_PAGES: usize = 4;
 
 const SPAN_PAGES_MAX: usize = 8;
 
-/// A span of a small class wastes less than one part in so many, if some number of pages allows it. The default
-/// classes of 5, 6 and 7 eighths of a power of two then waste at most 2.4 %. If exactly a sixteenth were allowed,
-/// half of them would waste that much.
+/// A span of a small class wastes less than `1 / WASTE_DIVISOR` of its bytes, if some number of pages allows that. The
+/// default classes of 5, 6 and 7 eighths of a power of two then waste at most 2.4 %. If exactly a sixteenth were
+/// allowed, half of them would waste that much.
 const WASTE_DIVISOR: usize = 16;
 
 /// Spans up to this size end within the first 2 MiB. Regions then have equal lengths, merge into few kernel areas and
-/// fill whole huge pages. This costs less than a sixteenth of the address space and no memory. Longer spans of one
-/// slot only start there: two slots of 1 MiB, not one.
+/// fill whole huge pages. This costs less than a sixteenth of the address space and no memory. A longer span with one
+/// slot only has to start within the first 2 MiB, so that a region holds two slots of 1 MiB instead of one.
 const INSIDE_UP_TO: usize = REGION_ALIGN / 16;
 
 /// The layout of all regions of a class.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ClassLayout {
-    /// The page size that it was computed for.
+    /// The page size for which this layout was computed.
     pub(crate) page_bytes: usize,
     /// The capacity of a buffer of the class.
     pub(crate) size_bytes: usize,
@@ -125,7 +125,8 @@ impl ClassLayout {
     }
 }
 
-/// The smallest number of pages that wastes less than a sixteenth, or else the one that wastes the smallest share.
+/// Returns the length in bytes of a span for slots of `stride` bytes. It has the fewest pages that waste less than a
+/// sixteenth. If no number of pages achieves that, it has the number that wastes the smallest share.
 fn small_span(page_bytes: usize, stride: usize) -> usize {
     let fitting = (1..=SPAN_PAGES_MAX).map(|pages| pages * page_bytes).filter(|&len| len >= stride);
     let thrifty = fitting.clone().find(|&len| len % stride * WASTE_DIVISOR < len);
@@ -181,7 +182,7 @@ mod tests {
         check(4096, 1, 1, 511);
         check(5120, 5, 4, 102);
         check(8192, 2, 1, 255);
-        // Up to 8 pages, none wastes less than a sixteenth; 7 waste a seventh.
+        // No span of up to 8 pages wastes less than a sixteenth. The best has 7 pages and wastes a seventh.
         check((12 << 10) + 16, 7, 2, 73);
     }
 

@@ -11,10 +11,10 @@
 //! | used: buffers handed out | counted | not counted |
 //! | committed: memory of the pools | has no node | counted |
 //!
-//! Buffers are part of committed memory, so the root counts committed memory instead, idle or not, until the system
-//! has it back. The limit of a node is the lowest that was set on its path. Only [`Ledger::overdraw`]
-//! and [`Ledger::set_limit`] make the bytes counted at a node exceed it.
-//! Such a node is *overdrawn*, and has no room.
+//! Buffers are part of committed memory, so the root counts committed memory instead of buffers. It counts that memory,
+//! idle or not, until it is returned to the system. The limit of a node is the lowest that was set on its path. Only
+//! [`Ledger::overdraw`] and [`Ledger::set_limit`] make the bytes counted at a node exceed it. Such a node is
+//! *overdrawn*, and has no room.
 
 use std::collections::BTreeSet;
 
@@ -60,7 +60,8 @@ pub(crate) struct Ledger {
     /// The nodes that were removed, to be used again.
     vacant: Vec<NodeId>,
     overdrawn: BTreeSet<NodeId>,
-    /// 128 bits, because no limit applies to all buffers together.
+    /// The total capacity of the buffers that are charged to nodes. It has 128 bits, because no limit applies to all
+    /// buffers together.
     used: u128,
     committed: u64,
 }
@@ -74,10 +75,10 @@ struct Node {
     /// The lowest limit on its path.
     limit: u64,
     charged: u64,
-    /// The part of that which is reserved.
+    /// The part of `charged` that belongs to reservations.
     reserved: u64,
     peak: u64,
-    /// The buffers of this very node, without those below it.
+    /// The bytes of the buffers that are charged to this node itself, without the nodes below it.
     own_used: u64,
 }
 
@@ -91,7 +92,7 @@ impl Node {
         self.limit.saturating_sub(self.charged)
     }
 
-    /// By how many bytes it is overdrawn.
+    /// By how many bytes the node is overdrawn.
     fn excess(&self) -> u64 {
         self.charged.saturating_sub(self.limit)
     }
@@ -114,7 +115,7 @@ impl Ledger {
         }
     }
 
-    /// Adds a node below `parent`. With a `limit` of `u64::MAX`, it always has that of its parent.
+    /// Adds a node below `parent`. With a `limit` of `u64::MAX`, the node always has its parent's limit.
     pub(crate) fn add_node(&mut self, parent: NodeId, limit: u64) -> NodeId {
         let node = Node::new(Some(parent), limit, limit.min(self.nodes[parent].limit));
         match self.vacant.pop() {
@@ -129,7 +130,7 @@ impl Ledger {
         }
     }
 
-    /// Changes the limit of `node`, which may overdraw it and those below.
+    /// Changes the limit of `node`, which may overdraw it and the nodes below it.
     pub(crate) fn set_limit(&mut self, node: NodeId, limit: u64) {
         self.nodes[node].own_limit = limit;
         for node in 0..self.nodes.len() {
@@ -171,7 +172,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Says what [`Ledger::take`] would.
+    /// Returns the result that [`Ledger::take`] would return, without charging anything.
     pub(crate) fn check(&self, charge: Charge, node: NodeId, bytes: u64) -> Result<(), Refusal> {
         self.check_satisfiable(node, bytes)?;
         let full = self.path(node).find(|&step| charge.counts_at(step) && self.room(step) < bytes);
@@ -182,7 +183,8 @@ impl Ledger {
         self.nodes[node].room()
     }
 
-    /// Reserves `bytes` whether or not there is room. Returns how many, which is fewer only if a sum would overflow.
+    /// Reserves `bytes` whether or not there is room. Returns the bytes that were reserved, which are fewer than
+    /// `bytes` only if a sum would overflow.
     pub(crate) fn overdraw(&mut self, node: NodeId, bytes: u64) -> u64 {
         let path: Vec<_> = self.path(node).collect();
         let countable = path.iter().map(|&step| u64::MAX - self.nodes[step].charged);
@@ -199,8 +201,8 @@ impl Ledger {
         self.forget_ended_overdrafts();
     }
 
-    /// Turns reserved bytes into those of a buffer, for which the root also commits `commit` bytes. An overdraft
-    /// does not stop it unless it would add to that.
+    /// Converts `bytes` of a reservation into the charge for a buffer, and commits `commit` bytes at the root for that
+    /// buffer. This works even during an overdraft, unless it would increase the overdraft.
     pub(crate) fn use_reserved(
         &mut self,
         node: NodeId,
@@ -233,7 +235,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Undoes [`Ledger::commit`]: the system has `bytes` back.
+    /// Undoes [`Ledger::commit`], after `bytes` were returned to the system.
     pub(crate) fn uncommit(&mut self, bytes: u64) {
         assert!(bytes <= self.committed, "only committed bytes are returned");
         self.committed -= bytes;
@@ -251,8 +253,8 @@ impl Ledger {
         self.nodes[node].excess()
     }
 
-    /// The bytes that count at `node`: at the root reserved and committed ones, elsewhere those reserved or used
-    /// there and below.
+    /// The bytes that count at `node`. At the root, these are all reserved and committed bytes. At any other node, they
+    /// are the bytes that are reserved or used at that node and below it.
     pub(crate) fn charged(&self, node: NodeId) -> u64 {
         self.nodes[node].charged
     }
@@ -267,7 +269,8 @@ impl Ledger {
         self.nodes[node].reserved
     }
 
-    /// The buffers of `node` itself. The root has all committed memory that no other node uses.
+    /// The bytes of the buffers that are charged to `node` itself. For the root, this is all committed memory that no
+    /// other node uses.
     pub(crate) fn own_buffers(&self, node: NodeId) -> u64 {
         match node {
             ROOT => self.committed.saturating_sub(self.used.try_into().unwrap_or(u64::MAX)),
@@ -310,7 +313,8 @@ impl Ledger {
             Charge::Reserved => bytes <= self.nodes[node].reserved,
             Charge::Used => bytes <= self.nodes[node].own_used,
         };
-        // A node's sum is not below that of any node under it, so checking the lowest is enough.
+        // A node's sum is at least as high as the sum of any node below it, so it is enough to check the lowest node of
+        // the path.
         let is_at_node = !charge.counts_at(node) || bytes <= self.nodes[node].charged;
         assert!(was_charged && is_at_node, "only charged bytes are released");
         let reserved = if charge == Charge::Reserved { bytes } else { 0 };

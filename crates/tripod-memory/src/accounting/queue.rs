@@ -1,8 +1,9 @@
 //! The requests that wait for memory, and the rule for which of them is next. `docs/guide/waiting.md` has it in words.
 //!
-//! Reservations wait in one *line*, and the buffers of each budget in another. Within a line, the order is priority, then
-//! arrival. A request may pass the earlier ones of another line if it leaves them room: once their own line has released
-//! its memory, they still fit. Where that keeps a request waiting, the [turns] relax and tighten the order.
+//! Reservations wait in one *line*, and the buffers of each budget in another. Within a line, the order is priority,
+//! then arrival. A request may pass earlier requests of another line if it leaves them room. That is the case if they
+//! would still fit once their own line has released its memory. If a request keeps waiting under this rule, the [turns]
+//! alternately tighten and relax the order.
 //!
 //! A request that does not fit holds back others only within the budget that is too full for it. So a full child does not stop
 //! its siblings.
@@ -32,12 +33,12 @@ pub struct Ticket {
     arrival: u64,
 }
 
-/// What a future asks for.
+/// The memory that a waiting future asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Request {
     pub(crate) node: NodeId,
     pub(crate) bytes: u64,
-    /// What the root needs for it. For a buffer, that is a whole span.
+    /// The bytes that the request needs at the root. For a buffer, that is a whole span.
     pub(crate) root_bytes: u64,
     /// The size class of a buffer; `None` for a reservation.
     pub(crate) class: Option<usize>,
@@ -53,16 +54,16 @@ pub(crate) struct Supply<'a> {
     pub(crate) has_slot: &'a dyn Fn(usize) -> bool,
 }
 
-/// Who is next.
+/// Which of the waiting requests get memory next.
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
-    /// The caller charges this reservation, and plans again.
+    /// A reservation that can be granted now. The caller charges it, and then plans again.
     pub(crate) grant: Option<Ticket>,
-    /// These buffers may take their memory when they are polled. Until then, it is free.
+    /// The buffer requests that may take their memory when they are polled. The memory stays free until then.
     pub(crate) called: Vec<Ticket>,
-    /// The requests that later ones have to respect, by the budget at which they do.
+    /// For each budget, the requests that are ahead of any later request at that budget.
     ahead: BTreeMap<NodeId, Vec<Ticket>>,
-    /// The budgets that lack room for a request, and by how much for the first.
+    /// The budgets that lack room for a request, each with the bytes that its first such request lacks.
     pub(crate) shortages: BTreeMap<NodeId, u64>,
 }
 
@@ -70,11 +71,12 @@ pub(crate) struct Plan {
 #[derive(Debug)]
 pub(crate) struct Queue<W> {
     waiters: BTreeMap<Ticket, Waiter<W>>,
-    /// The waiters of each budget and sort, without the buffers that nobody polls.
+    /// The waiters by budget and by whether they ask for a buffer. Futures that were woken but are not being polled are
+    /// left out.
     lists: BTreeMap<(NodeId, bool), BTreeSet<Ticket>>,
-    /// The first of each list.
+    /// The first waiter of each list in `lists`.
     heads: BTreeSet<Ticket>,
-    /// Those that go before all others, for as long as they fit.
+    /// The requests that go before all others, for as long as they fit.
     urged: BTreeSet<Ticket>,
     arrivals: u64,
     turns: Turns,
@@ -84,7 +86,8 @@ pub(crate) struct Queue<W> {
 pub(crate) struct Waiter<W> {
     pub(crate) request: Request,
     pub(crate) data: W,
-    /// When a review has first seen it, and since when it counts as a first request.
+    /// When a review first saw this waiter. `first_since_ns` is the time since which it counts as the first request at
+    /// a budget.
     seen_ns: Option<u64>,
     first_since_ns: Option<u64>,
 }
@@ -98,12 +101,12 @@ impl Request {
         self.class.is_some()
     }
 
-    /// The room that it needs at a node of its path.
+    /// The bytes that the request needs at `node`, which is on its path.
     pub(crate) fn at(self, node: NodeId) -> u64 {
         if node == ROOT { self.root_bytes } else { self.bytes }
     }
 
-    /// The budget whose limit it exceeds, if there is one.
+    /// The budget whose whole limit is too small for the request, if there is one.
     pub(crate) fn too_large_for(self, ledger: &Ledger) -> Option<NodeId> {
         [self.node, ROOT].into_iter().find(|&node| self.at(node) > ledger.limit(node))
     }
@@ -112,7 +115,7 @@ impl Request {
         (self.node, self.is_buffer())
     }
 
-    /// The budget whose buffers it queues with; `None` for the line of reservations.
+    /// Identifies the line in which the request waits: the budget for a buffer, and `None` for a reservation.
     fn line(self) -> Option<NodeId> {
         self.is_buffer().then_some(self.node)
     }
@@ -123,7 +126,7 @@ impl Supply<'_> {
         self.ledger.charged(node).saturating_sub(if node == ROOT { self.idle_bytes } else { 0 })
     }
 
-    /// The budget that is too full for `request`, and how much it lacks.
+    /// The budget that is too full for `request`, and how many bytes are missing there.
     fn shortage(&self, request: Request) -> Option<(NodeId, u64)> {
         let has_slot = request.class.is_some_and(self.has_slot);
         let mut path = self.ledger.path(request.node).filter(|&node| node != ROOT || !has_slot);
@@ -131,7 +134,8 @@ impl Supply<'_> {
             let left = self.ledger.limit(node).saturating_sub(request.at(node));
             Some((node, self.used(node).checked_sub(left).filter(|bytes| *bytes > 0)?))
         })?;
-        // A child that may have all of its parent's memory is only full because the parent is.
+        // A child with the same limit as its parent is full only because the parent is full. So report the highest
+        // budget with that limit.
         let alike = self
             .ledger
             .path(full)
@@ -139,7 +143,7 @@ impl Supply<'_> {
         Some((alike.last()?, bytes))
     }
 
-    /// What the line of `request` holds of `node`.
+    /// The bytes of the budget `node` that are held by the line in which `request` waits.
     fn held_by_line(&self, request: Request, node: NodeId) -> u64 {
         match request.line() {
             None => self.ledger.reserved(node),
@@ -166,9 +170,10 @@ impl<W> Default for Queue<W> {
     }
 }
 
-/// The rule.
+/// The rule that decides which request is next.
 impl<W> Queue<W> {
-    /// Goes through the first request of each list, in order.
+    /// Decides which requests get memory next. It looks at the urged requests, and then at the first request of each
+    /// list, in queue order.
     pub(crate) fn plan(&mut self, supply: Supply<'_>) -> Plan {
         self.urged.retain(|ticket| supply.shortage(self.waiters[ticket].request).is_none());
         let mut plan = Plan::default();
@@ -204,7 +209,8 @@ impl<W> Queue<W> {
         plan
     }
 
-    /// Whether the request `first`, with those behind it in its list, keeps a later one from the memory of `node`.
+    /// Whether the request `first`, or a request behind it in its list, prevents the request `later` from taking memory
+    /// of `node`.
     fn holds_back(
         &self,
         first: Ticket,
@@ -231,8 +237,8 @@ impl<W> Queue<W> {
         path.any(|node| self.turns.order(node) == Order::StrictFor(ticket))
     }
 
-    /// The budget at which waiting requests come before a new one. A caller that cannot wait leaves other lines no room,
-    /// except in a strict turn.
+    /// Returns the budget at which waiting requests hold back the request `new`, if there is one. A caller that cannot
+    /// wait does not have to leave room for other lines, except during a strict turn.
     pub(crate) fn obstacle(
         &mut self,
         new: Request,
@@ -251,7 +257,7 @@ impl<W> Queue<W> {
         })
     }
 
-    /// Lets a request go before all others if it fits, and returns whether it does.
+    /// Lets a request go before all others if it fits, and returns whether it fits.
     pub(crate) fn urge(&mut self, ticket: Ticket, supply: Supply<'_>) -> bool {
         let fits = self.request(ticket).is_some_and(|request| supply.shortage(request).is_none());
         self.urged.extend(fits.then_some(ticket));
@@ -259,7 +265,7 @@ impl<W> Queue<W> {
     }
 }
 
-/// The bookkeeping.
+/// Adding, removing and looking up waiters.
 impl<W> Queue<W> {
     pub(crate) fn push(&mut self, request: Request, priority: u8, data: W) -> Ticket {
         let ticket = Ticket { priority: Reverse(priority), arrival: self.arrivals };
@@ -283,7 +289,7 @@ impl<W> Queue<W> {
         self.waiters.remove(&ticket)
     }
 
-    /// Notes that a future is woken. If it is not polled within a turn, others pass it.
+    /// Notes that a future is woken. If it is not polled within a second, other requests pass it.
     pub(crate) fn note_woken(&mut self, ticket: Ticket) -> Option<&mut W> {
         let waiter = self.waiters.get_mut(&ticket)?;
         self.turns.unpolled.entry(ticket).or_default();
@@ -296,7 +302,7 @@ impl<W> Queue<W> {
         })
     }
 
-    /// Gives a future its place back.
+    /// Notes that a future was polled. If it had been set aside, it gets its place in the queue back.
     pub(crate) fn note_polled(&mut self, ticket: Ticket) -> Option<&mut W> {
         if self.turns.unpolled.remove(&ticket).is_some() {
             self.set_listed(ticket, true);

@@ -14,13 +14,13 @@ use crate::engine::waiters::Failure;
 ///
 /// # Order
 /// The buffers of one budget are served by priority, then in the order of their first poll. [`Reserve`](crate::Reserve)
-/// says when they pass other requests. A free slot among buffers in use is enough.
+/// says when they pass other requests. A request needs no new memory if its size class has a free slot.
 ///
 /// The future takes its memory only when it is polled. If it is woken and not polled within a second, later requests pass
 /// it until its next poll.
 ///
 /// # Cancel-safety
-/// It can be dropped at any time; the next request then has its turn.
+/// The future can be dropped at any time; the next request then has its turn.
 ///
 /// # Output
 /// An error only if waiting would not help: [`AcquireError::Unsatisfiable`], [`AcquireError::TooLong`],

@@ -1,18 +1,18 @@
 //! Pooled memory for collections: an [`Allocator`] whose blocks are buffers of a budget.
 //!
-//! A block is a buffer without its handle. The data of the handle is recovered when the block is freed: the budget
-//! from the allocator, the size class from the header of the block's region. So a block may be larger than its
-//! collection knows, and shrinking never fails.
+//! A block is a buffer without its handle. The handle's data is recovered when the block is freed: the budget from the
+//! allocator, the size class from the header of the block's region. So a block may be larger than its collection knows,
+//! and shrinking never fails.
 //!
 //! # Uninitialised bytes
 //! All bytes in the pools are initialised, because buffers expose them. A collection leaves padding and unused room
-//! uninitialised. Each block is therefore [marked as initialised](make_bytes) before it is returned.
+//! uninitialised. Each block is therefore [marked as initialised](mark_initialised) before it is returned.
 //!
 //! # Provenance
 //! When a collection frees a block, its pointer has the right address, but may lack the provenance for the whole
 //! block. The pointer of a `Box`, for instance, is valid only for the value, not for the header of the region or for
 //! the next owner. So the provenance of a block's pointer is exposed when the block is handed out, and [restored from
-//! the address](recall) when it comes back.
+//! the address](restore_provenance) when it comes back.
 #![allow(unsafe_code, reason = "an allocator hands out raw memory")]
 
 #[cfg(test)]
@@ -31,9 +31,9 @@ use crate::sys::PAGE_BYTES_MIN;
 
 /// An allocator that places collections in pooled memory under a budget; comes from [`Budget::allocator`].
 ///
-/// It works with `Vec` and `Box` of [`allocator_api2`], with `hashbrown::HashMap` and its feature `allocator-api2`,
-/// and with other types that take an [`Allocator`] of that crate. Their memory is counted by size class like buffers,
-/// and comes from the same pools.
+/// The allocator works with `Vec` and `Box` of [`allocator_api2`], with `hashbrown::HashMap` and its feature
+/// `allocator-api2`, and with other types that take an [`Allocator`] of that crate. Their memory is counted by size
+/// class like buffers, and comes from the same pools.
 ///
 /// # When there is no room
 /// If the budget has no room, an allocation fails with [`AllocError`]. The collection decides what that means:
@@ -169,7 +169,7 @@ unsafe impl Allocator for PoolAllocator {
         if layout.size() == 0 {
             return Ok(no_block(layout));
         }
-        Ok(give_out(self.acquire(layout)?))
+        Ok(into_exposed_block(self.acquire(layout)?))
     }
 
     fn allocate_zeroed(&self, layout: Layout) -> Result<NonNull<[u8]>, AllocError> {
@@ -180,15 +180,15 @@ unsafe impl Allocator for PoolAllocator {
         let spare_bytes = buffer.spare_capacity().len();
         buffer.resize(buffer.len() + spare_bytes).map_err(|_| AllocError)?;
         buffer.zero();
-        Ok(give_out(buffer))
+        Ok(into_exposed_block(buffer))
     }
 
     unsafe fn deallocate(&self, block: NonNull<u8>, layout: Layout) {
         if layout.size() == 0 {
             return;
         }
-        let block = recall(block);
-        make_bytes(block, mapping::header(block).capacity);
+        let block = restore_provenance(block);
+        mark_initialised(block, mapping::header(block).capacity);
         // SAFETY: the caller returns a block of this allocator, and its bytes have just been initialised.
         drop(unsafe { Buffer::from_block(block, self.budget.record()) });
     }
@@ -252,19 +252,19 @@ fn whole(block: NonNull<u8>, layout: Layout) -> Option<NonNull<[u8]>> {
     if layout.size() == 0 {
         return None;
     }
-    let block = recall(block);
+    let block = restore_provenance(block);
     Some(NonNull::slice_from_raw_parts(block, mapping::header(block).capacity))
 }
 
 /// Converts a buffer into a block.
-fn give_out(buffer: Buffer) -> NonNull<[u8]> {
+fn into_exposed_block(buffer: Buffer) -> NonNull<[u8]> {
     let block = buffer.into_block();
     block.expose_provenance();
     block
 }
 
 /// The pointer to a block with its original provenance.
-fn recall(block: NonNull<u8>) -> NonNull<u8> {
+fn restore_provenance(block: NonNull<u8>) -> NonNull<u8> {
     NonNull::with_exposed_provenance(block.addr())
 }
 
@@ -284,12 +284,12 @@ fn slot_align(size: usize) -> usize {
 
 /// Marks the `len` bytes at `block` as initialised, whatever they are.
 ///
-/// Writing them would cost more than everything else here. The memory already has some value in each byte and keeps
-/// it, because pages of a pool are never marked as discardable (`MADV_FREE`). Only the compiler must not assume that
-/// some bytes are uninitialised. It cannot see what `asm` does with memory to which it has a pointer, so it must
+/// Writing the bytes would cost more than everything else here. The memory already has some value in each byte and
+/// keeps it, because pages of a pool are never marked as discardable (`MADV_FREE`). Only the compiler must not assume
+/// that some bytes are uninitialised. It cannot see what `asm` does with memory to which it has a pointer, so it must
 /// assume that every byte is written.
 #[inline(always)]
-fn make_bytes(block: NonNull<u8>, len: usize) {
+fn mark_initialised(block: NonNull<u8>, len: usize) {
     #[cfg(all(not(miri), any(target_arch = "x86_64", target_arch = "aarch64")))]
     {
         let _ = len;

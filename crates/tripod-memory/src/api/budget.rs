@@ -53,7 +53,7 @@ impl fmt::Debug for Budget {
     }
 }
 
-/// Shared by all handles that can request memory; dropping it closes the engine.
+/// Shared by all `Budget` handles of a manager. When the last of them is dropped, this closes the engine.
 #[derive(Debug)]
 struct Handle {
     engine: Arc<Engine>,
@@ -126,8 +126,8 @@ impl Budget {
     /// Changes the limit in bytes, while the budget is in use; `u64::MAX` means unlimited, and 0 refuses everything.
     ///
     /// A lower limit of a budget above still applies, and budgets below that have no limit of their own follow this
-    /// one. Nothing is taken from its holder: use beyond the new limit is an [overdraft](Self::overdraft_bytes).
-    /// Waiting requests that now fit are served, and those above the new limit end with `Unsatisfiable`.
+    /// one. No memory is taken from its holder: use beyond the new limit is an [overdraft](Self::overdraft_bytes).
+    /// Waiting requests that now fit are served, and requests above the new limit end with `Unsatisfiable`.
     ///
     /// # Examples
     /// ```
@@ -145,12 +145,13 @@ impl Budget {
         self.engine().set_limit(self.node(), bytes);
     }
 
-    /// Returns the most bytes by which this budget or one above it exceeds its limit, without idle memory; usually 0.
+    /// Returns the largest excess over a limit, in bytes, among this budget and the budgets above it; usually 0. Idle
+    /// memory does not count.
     ///
-    /// [`Reservation::grow`] and [`set_limit_bytes`](Self::set_limit_bytes) cause overdrafts. Until one is released,
+    /// [`Reservation::grow`] and [`set_limit_bytes`](Self::set_limit_bytes) cause overdrafts. Until an overdraft ends,
     /// all requests that need the overdrawn budget wait or are refused, idle memory is returned,
-    /// [spillers](crate::Spill) are called, and the [pressure](crate::Pressure) shows it. The heap that a
-    /// scheduler counts shows here too, but holds back only tasks. Without such a heap, this takes no lock.
+    /// [spillers](crate::Spill) are called, and the [pressure](crate::Pressure) shows it. The heap that a scheduler
+    /// counts shows here too, but holds back only tasks. Without such a heap, this takes no lock.
     ///
     /// # Examples
     /// ```
@@ -246,11 +247,12 @@ impl Budget {
         }
     }
 
-    /// Removes the budget, so that another can take its place; a manager has room for 4,095.
+    /// Removes the budget, so that another can take its place. A manager has room for 4,095 budgets.
     ///
-    /// Only its last handle can do this, once everything charged to it is released, its spillers are unregistered and the
-    /// budgets below it are removed. After a refusal, [`create`](BudgetBuilder::create) gives a handle to try again: the
-    /// background collector may have looked at it just then.
+    /// The budget is removed only if this is its last handle, all its memory is released, its spillers are
+    /// unregistered, and the budgets below it are removed. The background collector must not be looking at the budget
+    /// at that moment either. After a refusal, [`create`](BudgetBuilder::create) returns a new handle with which to try
+    /// again.
     ///
     /// # Errors
     /// [`BudgetError::InUse`] otherwise, and for the root.
@@ -297,9 +299,9 @@ impl Budget {
 
     /// Reserves `bytes` if [`reserve`](Self::reserve) would not have to wait.
     ///
-    /// It fails while an earlier request waits for room in a budget that this one needs too, even if there is enough room
-    /// for this one, unless it [may pass](crate::Reserve#order) that request. Zero bytes are always granted. It does not call
-    /// [spillers](crate::Spill).
+    /// It fails while an earlier request waits for room in a budget that this one needs too, even if there is enough
+    /// room for `bytes`. The exception is an earlier request that this one [may pass](crate::Reserve#order). Zero bytes
+    /// are always granted. This method does not call [spillers](crate::Spill).
     ///
     /// # Errors
     /// [`ReserveError::Unsatisfiable`] if a budget on the path is smaller than `bytes`, [`ReserveError::WouldWait`]
@@ -383,8 +385,8 @@ impl Budget {
 
     /// Hands out a buffer with room for `capacity` bytes, none of which are visible yet.
     ///
-    /// Write, read or extend into it. [`acquire`](Self::acquire) gives a buffer with `len` visible bytes, which are those
-    /// of whoever had the memory before.
+    /// Write, read or extend into it. [`acquire`](Self::acquire) gives a buffer with `len` visible bytes, which may
+    /// still hold the data of the memory's previous owner.
     ///
     /// # Errors
     /// See [`AcquireError`].
@@ -411,7 +413,7 @@ impl Budget {
 
     /// Like [`acquire`](Self::acquire), but waits until there is room.
     ///
-    /// The order of waiting requests is that of [`AcquireWhenFree`].
+    /// [`AcquireWhenFree`] describes the order in which waiting requests are served.
     ///
     /// # Examples
     /// ```
@@ -542,8 +544,8 @@ impl Budget {
         self.acquire_older(len, reclaim)
     }
 
-    /// Acquires a buffer for any budget. Cold, like everything after the fast path, so that the fast path has no
-    /// taken jump.
+    /// Acquires a buffer when the fast path has failed: first from the rest of the thread's cache, then from the
+    /// engine. Like all code after the fast path, it is marked cold, so that the fast path has no taken jump.
     #[cfg_attr(debug_assertions, track_caller)]
     #[cold]
     #[inline(never)]
@@ -626,7 +628,7 @@ pub struct BudgetBuilder {
 }
 
 impl BudgetBuilder {
-    /// Sets the limit in bytes. Default: the parent's limit, also when that changes.
+    /// Sets the limit in bytes. Default: the parent's limit, even if that limit changes later.
     ///
     /// # Examples
     /// ```
@@ -645,9 +647,10 @@ impl BudgetBuilder {
     /// Sets whether buffers are zeroed when they are released, so that no later user can read them. Default: no, unless
     /// a budget above wipes; then this one always does.
     ///
-    /// It covers the whole capacity of all pooled memory of the budget: buffers, also those that reservations pay for,
-    /// leases, and collections in its allocator. Each release then writes that capacity; other budgets pay nothing. A
-    /// pool of objects or protected blocks still reuses its own items as they are, so give each tenant its own.
+    /// Wiping covers the whole capacity of all pooled memory of the budget: buffers (including those that reservations
+    /// pay for), leases, and collections in its allocator. Each release then writes that capacity; other budgets pay
+    /// nothing. A pool of objects or protected blocks still reuses its own items as they are, so give each tenant its
+    /// own.
     ///
     /// # Examples
     /// ```
@@ -758,7 +761,7 @@ pub enum BudgetError {
         /// The highest number of budgets below the root.
         max: usize,
     },
-    /// It cannot be removed: memory is charged to it, or it has other handles or budgets below it.
+    /// The budget cannot be removed: memory is charged to it, or it has other handles or budgets below it.
     #[error(
         "budget `{budget}` is in use: drop its buffers, reservations, other handles and the budgets below it"
     )]

@@ -18,7 +18,7 @@ mod io;
 
 /// A buffer from a pool.
 ///
-/// It derefs to its *visible* bytes, at first exactly as many as were requested. They are initialised but
+/// A buffer derefs to its *visible* bytes, at first exactly as many as were requested. They are initialised but
 /// unspecified: zeroes, or data of an earlier owner whose budget does not
 /// [wipe](crate::BudgetBuilder::wipe_on_release). Dropping the buffer returns its memory to the pool, on any thread. It
 /// may outlive the manager.
@@ -51,10 +51,10 @@ pub struct Buffer {
     /// The first byte, or [`NOWHERE`].
     slot: NonNull<u8>,
     /// The visible length (37 bits), the size class (7), the budget (12), and the manager's index in the tables of
-    /// threads (8), so that a buffer returns to its thread's cache without another lookup. Buffers that cannot use
-    /// the fast path have an index that is always empty: those without a class, and those that add credit or are
-    /// wiped. A handle
-    /// of three words would be passed through memory: 15 ns instead of 2.
+    /// threads (8), so that a buffer returns to its thread's cache without another lookup. Buffers that cannot use the
+    /// fast path have an index whose table entry is always empty. These are buffers without a class, buffers of a
+    /// budget below the root, and buffers that are wiped. A handle of three words would be passed through memory: 15 ns
+    /// instead of 2.
     packed: u64,
 }
 
@@ -91,7 +91,7 @@ impl Buffer {
     /// Like [`new`](Self::new), for a buffer with its own mapping.
     #[cfg_attr(debug_assertions, track_caller)]
     pub(crate) fn of_mapping(slot: NonNull<u8>, len: usize, tag: u64) -> Self {
-        // It needs no wiping: its pages go back to the system.
+        // Such a buffer needs no wiping, because its pages go back to the system.
         let node = tag & !(u64::MAX << ENTRY_SHIFT);
         Self::new(slot, len, NO_CLASS, node | u64::from(local::NO_ENTRY) << ENTRY_SHIFT)
     }
@@ -107,7 +107,7 @@ impl Buffer {
         u64::from(entry) << ENTRY_SHIFT | (node as u64) << NODE_SHIFT
     }
 
-    /// The index in a tag or in a packed handle.
+    /// Extracts the manager's index in the per-thread tables from a tag or a packed handle.
     #[inline(always)]
     pub(crate) fn entry(packed: u64) -> u8 {
         (packed >> ENTRY_SHIFT) as u8
@@ -149,8 +149,8 @@ impl Buffer {
         self.len() == 0
     }
 
-    /// Returns how many bytes the buffer occupies, which is also what it is charged as: its size class, or whole
-    /// pages of 4 KiB above the largest class. An empty buffer has a capacity of 0.
+    /// Returns how many bytes the buffer occupies and is charged for: its size class, or whole pages of 4 KiB above the
+    /// largest class. An empty buffer has a capacity of 0.
     ///
     /// # Examples
     /// ```
@@ -165,7 +165,7 @@ impl Buffer {
         if self.slot == NOWHERE { 0 } else { mapping::header(self.slot).capacity }
     }
 
-    /// `len` is within the capacity.
+    /// Sets the visible length. `len` must be within the capacity.
     #[inline(always)]
     fn set_len(&mut self, len: usize) {
         self.packed = self.packed & !LEN_MASK | len as u64;
@@ -208,7 +208,7 @@ impl Buffer {
 
     /// Makes the first `len` bytes visible, more or fewer than before.
     ///
-    /// It writes nothing: bytes that become visible keep their value, which may be data of an earlier owner.
+    /// This writes nothing: bytes that become visible keep their value, which may be data of an earlier owner.
     ///
     /// # Errors
     /// [`ResizeError`] if `len` is above the capacity; the buffer is then unchanged.
@@ -257,15 +257,15 @@ impl Buffer {
 
     /// Zeroes the visible bytes of a new buffer.
     pub(crate) fn zero(&mut self) {
-        // A buffer without a class has its own mapping, which is already zero. Buffers of a class do not record
-        // whether their span is fresh. Writing zeroes to a fresh span only makes its page faults happen earlier, and
-        // takes 0.6 us for 64 KiB of a used one, the usual case.
+        // A buffer without a class has its own mapping, which is already zero. Buffers of a class do not record whether
+        // their span is fresh. Writing zeroes to a fresh span only makes its page faults happen earlier. Usually the
+        // span is not fresh, and zeroing 64 KiB takes 0.6 us.
         if self.own_mapping().is_none() {
             self.fill(0);
         }
     }
 
-    /// The address of its memory, if it has its own mapping.
+    /// The address of the buffer's memory, if the buffer has its own mapping.
     pub(crate) fn own_mapping(&self) -> Option<NonNull<u8>> {
         (self.class() == NO_CLASS).then_some(self.slot)
     }
@@ -279,7 +279,7 @@ impl Buffer {
 
 #[cfg(feature = "allocator-api2")]
 impl Buffer {
-    /// Gives up ownership of its memory; [`from_block`](Self::from_block) takes it back.
+    /// Gives up ownership of the buffer's memory; [`from_block`](Self::from_block) takes it back.
     pub(crate) fn into_block(self) -> NonNull<[u8]> {
         let parts = ManuallyDrop::new(self);
         NonNull::slice_from_raw_parts(parts.slot, parts.room())
@@ -342,7 +342,7 @@ impl fmt::Debug for Buffer {
 }
 
 impl Drop for Buffer {
-    /// The fast path stores the buffer as the newest of its class if that place is free.
+    /// The fast path stores the buffer in the thread's cache as the newest of its class, if that place is free.
     #[inline]
     fn drop(&mut self) {
         #[cfg(debug_assertions)]
@@ -470,7 +470,7 @@ pub enum AcquireError {
         /// The budget's path.
         budget: Arc<str>,
     },
-    /// The length is above what any buffer can have.
+    /// The length is above the maximum length of a buffer.
     #[error("cannot acquire a buffer of {len} bytes: the maximum is {max_bytes}")]
     TooLong {
         /// The requested length in bytes.
@@ -490,7 +490,7 @@ pub enum AcquireError {
     Deadlock {
         /// The requested bytes.
         needed_bytes: u64,
-        /// Which tasks hold how much, for a person.
+        /// A human-readable list of the tasks that hold memory, and how much each holds.
         holders: Arc<str>,
     },
     /// The queue has not moved for the [`stall_timeout`](crate::MemoryManagerBuilder::stall_timeout).
@@ -498,14 +498,14 @@ pub enum AcquireError {
     Stalled {
         /// The requested bytes.
         needed_bytes: u64,
-        /// Who holds how much, for a person.
+        /// A human-readable list of the holders of memory, and how much each holds.
         holders: Arc<str>,
     },
 }
 
 impl AcquireError {
-    /// Converts the error of one buffer into that of the whole request for several buffers; those acquired before it
-    /// are released.
+    /// Converts the error for one buffer into the error for a whole request for several buffers. The `taken_bytes` of
+    /// the buffers that were already acquired count as free, because they are released.
     pub(crate) fn of_many(self, all_bytes: u64, taken_bytes: u64) -> Self {
         match self {
             Self::OverBudget { free_bytes, budget, .. } => Self::OverBudget {

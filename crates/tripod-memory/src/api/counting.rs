@@ -1,16 +1,18 @@
 //! Counts the heap by account, for programs that want to know which of their tasks or parts uses how much.
 //!
-//! [`CountingAllocator`] wraps another allocator, and puts a tag of four bytes behind each allocation. It names the
-//! account that was active then, so freeing the memory on any thread credits the right one. There are two kinds:
+//! [`CountingAllocator`] wraps another allocator, and puts a tag of four bytes behind each allocation. The tag names
+//! the account that was active at the allocation, so freeing the memory on any thread credits the right account. There
+//! are two kinds of account:
 //!
 //! - an [`AllocationAccount`] is a static that the program enters by hand. Each change is an atomic addition ([`tally`]);
-//! - a [`HeapAccount`](heap::HeapAccount) is that of a task. Each thread sums up its changes without atomics
+//! - a [`HeapAccount`](heap::HeapAccount) belongs to a task. Each thread sums up its changes without atomics
 //!   ([`thread`]), and passes them on in batches.
 //!
 //! # Limits
-//! It counts the requested bytes, without tags and without the rounding of the inner allocator. Memory that is
-//! allocated outside of any account has [one sum](outside) for the process. A thread does not inherit the account of the thread that spawned
-//! it. Atomics and locks come from the standard library even under loom, because loom's cannot be used in statics.
+//! The allocator counts the requested bytes, without tags and without the rounding of the inner allocator. Memory that
+//! is allocated outside of any account has [one sum](outside) for the process. A thread does not inherit the account of
+//! the thread that spawned it. Atomics and locks come from the standard library even under loom, because loom's cannot
+//! be used in statics.
 
 mod allocator;
 mod brake;
@@ -49,7 +51,8 @@ fn tally_of(tag: u32) -> Option<&'static Tally> {
 /// An account for allocations, for instance those of a parser or a cache.
 ///
 /// It counts memory from its allocation, on threads that have [entered](Self::enter) the account, until it is freed.
-/// This requires an installed [`CountingAllocator`]. Within a task, such memory does not count as that of the task.
+/// This requires an installed [`CountingAllocator`]. Within a task, such memory does not count towards the task's own
+/// heap.
 ///
 /// An account must be a static, because memory that was allocated under it may be freed at any later time. It takes 2
 /// KiB, since threads count in separate cache lines.
@@ -63,7 +66,7 @@ fn tally_of(tag: u32) -> Option<&'static Tally> {
 /// ```
 pub struct AllocationAccount {
     name: &'static str,
-    /// Given when the account is first entered.
+    /// The tag that marks this account's allocations. It is assigned when the account is first entered.
     tag: OnceLock<u32>,
     tally: Tally,
 }
@@ -213,7 +216,7 @@ impl fmt::Debug for AllocationAccount {
 
 /// Counts the thread's allocations to an account while it exists; comes from [`AllocationAccount::enter`].
 ///
-/// It is not [`Send`]:
+/// The scope is not [`Send`].
 /// # Examples
 /// See [`AllocationAccount::enter`]. It cannot leave its thread:
 /// ```compile_fail,E0277

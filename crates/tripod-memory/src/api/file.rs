@@ -40,9 +40,10 @@ use crate::sys::{self, page_bytes};
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sharing {
-    /// They do not: each page that is written becomes a private copy. The file may be open for reading only.
+    /// Writes do not change the file: each page that is written becomes a private copy. A file that is open only for
+    /// reading is enough.
     Private,
-    /// They change the file, for all its readers. It must be open for reading and writing.
+    /// Writes change the file, for all its readers. The file must be open for reading and writing.
     Shared,
 }
 
@@ -101,12 +102,13 @@ impl Budget {
         {
             self.engine().move_large(moved, capacity);
         }
-        // After an error, dropping it releases the mapping.
+        // After an error, dropping the buffer releases the mapping.
         let buffer = Buffer::of_mapping(*mapped.as_ref().unwrap_or(&slot), len, self.tag());
         Ok(mapped.map(|_| buffer)?)
     }
 
-    /// The slot and the capacity for a buffer as above the largest size class, for any length except 0.
+    /// Acquires a separate mapping for `len` bytes, as if `len` were above the largest size class. Returns its slot and
+    /// capacity. `len` must not be 0.
     fn acquire_own_mapping(&self, len: usize) -> Result<(NonNull<u8>, usize), AcquireError> {
         let found = match large::capacity(len) {
             None => Err(AcquireError::TooLong { len, max_bytes: LEN_MAX }),
@@ -185,7 +187,7 @@ impl Buffer {
     }
 }
 
-/// Whether these bytes can be mapped.
+/// Checks that `offset` is a multiple of the page size, and that the range is within the file.
 fn check(file: &File, offset: u64, len: usize) -> Result<(), MapError> {
     if !offset.is_multiple_of(page_bytes() as u64) {
         return Err(MapError::Unaligned { offset });
@@ -236,7 +238,7 @@ pub enum MapError {
     /// The budget or the system has no room.
     #[error(transparent)]
     Acquire(#[from] AcquireError),
-    /// The system refused to map it, for instance because the file is not open for writing.
+    /// The system refused to map the file, for instance because the file is not open for writing.
     #[error("cannot map the file: {0}")]
     System(#[from] io::Error),
 }

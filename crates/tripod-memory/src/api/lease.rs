@@ -175,7 +175,7 @@ impl MemoryManager {
 impl Budget {
     /// Leases a buffer of `len` bytes for `ttl`, charged to this budget and those above.
     ///
-    /// Works like [`MemoryManager::lease`], whose other methods apply to it.
+    /// Works like [`MemoryManager::lease`]. Use the manager's methods to access, renew or end the lease.
     ///
     /// # Errors
     /// The same as for [`MemoryManager::lease`].

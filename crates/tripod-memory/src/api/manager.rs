@@ -39,7 +39,8 @@ use crate::pressure::{Pressure, PressureSubscription, SystemMemory};
 #[derive(Clone, Debug)]
 pub struct MemoryManager {
     root: Budget,
-    /// A collector from the caller is not kept: its observers may hold this manager.
+    /// The metrics collector, if the manager made its own. A collector from the caller is not kept here, because its
+    /// observers may hold this manager.
     own_metrics: Option<MetricsCollector>,
 }
 
@@ -85,12 +86,12 @@ impl MemoryManager {
 
     /// Hands out a buffer of `len` bytes, charged to the root.
     ///
-    /// It comes from the pool of the smallest size class that holds `len`; from 64 bytes on, the default classes
-    /// leave at most a fifth unused. A length above the largest class is mapped and unmapped individually. A length
-    /// of 0 gives an empty buffer, which has no memory and is not counted.
+    /// The buffer comes from the pool of the smallest size class that holds `len`; from 64 bytes on, the default
+    /// classes leave at most a fifth unused. A length above the largest class is mapped and unmapped individually. A
+    /// length of 0 gives an empty buffer, which has no memory and is not counted.
     ///
-    /// It never waits for room: it uses free memory even while reservations wait (see [`Reserve`]), and returns idle
-    /// buffers of other classes to the system before it fails. It does not call [spillers](crate::Spill).
+    /// This method never waits for room: it uses free memory even while reservations wait (see [`Reserve`]), and
+    /// returns idle buffers of other classes to the system before it fails. It does not call [spillers](crate::Spill).
     ///
     /// # Errors
     /// See [`AcquireError`]. Nothing is charged then.
@@ -272,7 +273,7 @@ impl MemoryManager {
         &self.root
     }
 
-    /// Returns all idle memory to the system, and the number of bytes to the caller.
+    /// Returns all idle memory to the system. The result is the number of bytes that were returned.
     ///
     /// This includes memory that other threads have cached, except for threads that are acquiring or releasing a
     /// buffer at that moment. It costs one system call per run of idle memory, without holding a lock.
@@ -296,10 +297,10 @@ impl MemoryManager {
     /// Then it updates [followed accounts](Budget::follow), samples the [memory pressure](Self::pressure) if that is
     /// in use, and calls [spillers](Self::register_spiller) while a reservation waits, for as long as they take.
     ///
-    /// This runs in the background unless [`background_collection`] is turned off. In that case, call it at least
-    /// once per eighth of the shortest time to live, or memory is returned later, and whenever spillers should run.
-    /// `now` must not be ahead of later calls: nothing is due until they have caught up. Other threads continue,
-    /// since the manager's lock is held only for microseconds at a time.
+    /// This runs in the background unless [`background_collection`] is turned off. In that case, call this method at
+    /// least once per eighth of the shortest time to live; otherwise memory is returned late. Also call it whenever
+    /// spillers should run. Do not pass a `now` that is ahead of later calls, because nothing is due until they have
+    /// caught up. Other threads continue, since the manager's lock is held only for microseconds at a time.
     ///
     /// Panics of spillers, of destructors and of wakers are caught and [counted](MemoryStats::panics).
     ///
@@ -325,7 +326,7 @@ impl MemoryManager {
         self.root.engine().collect(now, budget)
     }
 
-    /// Returns how short memory is.
+    /// Returns the current memory pressure.
     ///
     /// The system's values come from the latest collection. They are read at most once a second, and only while there
     /// is a subscription or a call within the last minute. So the first result reflects only the budget, which this
@@ -427,7 +428,8 @@ impl MemoryManager {
         }
     }
 
-    /// Returns the same by size class, in ascending order, followed by buffers above the largest class.
+    /// Returns the counters and bytes of each size class, in ascending order of size. The last entry is for buffers
+    /// above the largest class.
     ///
     /// # Examples
     /// ```
@@ -474,8 +476,7 @@ impl MemoryManager {
     }
 }
 
-/// How long idle memory is kept by default.
-/// As long as jemalloc keeps idle pages.
+/// How long idle memory is kept by default. jemalloc keeps its idle pages for the same time.
 const TTL_DEFAULT: Duration = Duration::from_secs(10);
 
 /// Configures a manager before it is built; comes from [`MemoryManager::builder`].
@@ -526,7 +527,8 @@ impl MemoryManagerBuilder {
     /// Sets the sizes of pooled buffers in bytes. Default: four per doubling from 64 B to 64 MiB.
     ///
     /// # Errors
-    /// [`SizeClassError`] if the list is empty, not strictly ascending, or has a size outside of 1 to `isize::MAX`.
+    /// [`SizeClassError`] if the list is empty, not strictly ascending, longer than 127, or has a size of 0 or of 128
+    /// GiB and more.
     ///
     /// # Examples
     /// ```
@@ -601,9 +603,9 @@ impl MemoryManagerBuilder {
 
     /// Sets how long memory may be idle before it is returned to the system. Default: 10 s.
     ///
-    /// It is returned between five eighths of that time and all of it after the last use, or earlier if other
-    /// requests need new memory. Zero is refused: call [`trim`](MemoryManager::trim) to keep nothing.
-    /// [`Duration::MAX`] keeps it forever.
+    /// Memory is returned when it has been idle for between five eighths of `ttl` and the whole `ttl`. It is returned
+    /// earlier if other requests need new memory. Zero is refused: call [`trim`](MemoryManager::trim) to keep nothing.
+    /// [`Duration::MAX`] keeps idle memory forever.
     ///
     /// # Examples
     /// ```
@@ -617,8 +619,8 @@ impl MemoryManagerBuilder {
         self
     }
 
-    /// Sets a separate time to live for the pool with buffers of `size_bytes`. Default: that of [`ttl`](Self::ttl).
-    /// If one pool is set several times, the last value applies.
+    /// Sets a separate time to live for the pool with buffers of `size_bytes`. Default: the value of
+    /// [`ttl`](Self::ttl). If one pool is set several times, the last value applies.
     ///
     /// Zero is refused, and so is a size above the largest class. A time much longer than the shortest of all pools
     /// is accurate to an eighth of itself. It is limited to 2^31 eighths of the shortest time.
@@ -642,7 +644,8 @@ impl MemoryManagerBuilder {
     ///
     /// One thread serves all managers of the process. It is called `tripod-memory`, and sleeps while there is nothing
     /// to do. Without it, call [`collect`](MemoryManager::collect). The thread then starts only when a request has to
-    /// wait, and does nothing but open a queue that stands still, once `collect` has not been called for two seconds.
+    /// wait, and has only one job: if `collect` has not been called for two seconds, it lets later requests pass in a
+    /// queue that is stuck.
     ///
     /// # Examples
     /// ```
@@ -682,9 +685,9 @@ impl MemoryManagerBuilder {
     /// Sets a function that is called if buffers or reservations are still held when the manager ends, that is, when
     /// the last handle to it or one of its budgets is dropped. Default: none.
     ///
-    /// They stay usable and keep their memory: holding them is not an error by itself. In debug builds the report
-    /// lists the lines that requested them. The function runs on the thread that drops the last handle; a panic in it
-    /// is ignored.
+    /// Such buffers and reservations stay usable and keep their memory: holding them is not an error by itself. In
+    /// debug builds the report lists the lines that requested them. The function runs on the thread that drops the last
+    /// handle; a panic in it is ignored.
     ///
     /// # Examples
     /// ```

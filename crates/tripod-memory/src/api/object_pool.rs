@@ -9,7 +9,8 @@
 //!   object.
 //! - There are never more than `idle_max` idle objects. A new object is created only if every shard was found empty.
 //! - Taking and returning objects does not read a clock. [`ObjectPool::collect`] gets the time and records the height
-//!   of each stack. Objects that are still below that height one TTL later have not moved ([`ages`]).
+//!   of each stack. If a stack does not fall below a recorded height for one TTL, the objects up to that height have
+//!   been idle for that long ([`ages`]).
 //! - On one thread, taking and returning objects writes only to memory that other threads leave alone: the shard, its
 //!   counters, and a separate reference count ([`PoolRef`]).
 //!
@@ -117,8 +118,8 @@ impl<T: Send + 'static> ObjectPool<T> {
     /// Drops objects that have been idle for the TTL or longer, up to `max` of them; returns how many.
     ///
     /// Idle time begins with the first call that finds the object idle, or up to a sixteenth of the TTL later. So an
-    /// object is never dropped early, and may be late by that much plus the time between two calls. If the result is
-    /// `max`, there may be more to drop. Other threads wait only while a single object is removed; its destructor
+    /// object is never dropped early, and may be late by that sixteenth plus the time between two calls. If the result
+    /// is `max`, there may be more to drop. Other threads wait only while a single object is removed; its destructor
     /// runs without a lock.
     ///
     /// # Panics
@@ -175,7 +176,7 @@ impl<T: Send + 'static> Collect for Weak<Inner<T>> {
 
     fn interval(&self, wake: fn()) -> Option<Duration> {
         let inner = self.upgrade()?;
-        inner.is_to_be_watched(wake).then(|| inner.ttl() / 8)
+        inner.needs_collection(wake).then(|| inner.ttl() / 8)
     }
 }
 
@@ -248,9 +249,9 @@ pub struct ObjectPoolBuilder<T> {
 impl<T: Send + 'static> ObjectPoolBuilder<T> {
     /// Sets a function that resets each returned object. Default: none.
     ///
-    /// It runs on the thread that returns the object. If it panics, the object is dropped, and the panic reaches that
-    /// thread. An object that is dropped by a panicking thread is not reset but dropped, because it may be in an
-    /// inconsistent state.
+    /// The function runs on the thread that returns the object. If it panics, the object is dropped, and the panic
+    /// reaches that thread. An object that is dropped by a panicking thread is not reset but dropped, because it may be
+    /// in an inconsistent state.
     ///
     /// # Examples
     /// ```
@@ -428,7 +429,7 @@ impl ObjectPoolStats {
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub struct Pooled<T: Send + 'static> {
-    /// Present until it is detached or dropped.
+    /// The object. It is present until it is detached or dropped.
     object: Option<T>,
     pool_ref: Arc<PoolRef<T>>,
 }
@@ -486,8 +487,8 @@ impl<T: Send + 'static> Drop for Pooled<T> {
 
 /// The state that all handles of a pool share. Dropping it ends the pool.
 struct Handle<T: Send + 'static> {
-    /// One for every shard. An object in use refers to that of the thread that took it, so that threads do not write
-    /// to the same reference count.
+    /// One reference to the pool for every shard. An object in use holds the reference for the shard of the thread that
+    /// took it, so that threads do not write to the same reference count.
     pool_refs: Box<[Arc<PoolRef<T>>]>,
     inner: Arc<Inner<T>>,
 }

@@ -27,9 +27,9 @@ use crate::sync::{AtomicU64, Ordering};
 /// full budget, however small they are, so large requests are not starved. Requests that do not need that budget
 /// continue: a full child does not block its siblings.
 ///
-/// The [buffers](crate::AcquireWhenFree) of each budget wait in a line of their own. A request passes those of another
-/// line if it leaves them room. Once the first request has waited for a second, the other lines alternately pass freely
-/// and wait for it, so that neither side waits for ever.
+/// The [buffers](crate::AcquireWhenFree) of each budget wait in a line of their own. A request passes the requests of
+/// another line if it leaves them room. Once the first request has waited for a second, the other lines alternately
+/// pass freely and wait for it, so that neither side waits for ever.
 ///
 /// [`acquire`](Budget::acquire) and [`Reservation::try_grow`] do not queue. Their callers already run, and waiting
 /// requests may depend on them to finish: if they had to queue too, neither would ever continue.
@@ -37,8 +37,8 @@ use crate::sync::{AtomicU64, Ordering};
 /// While a request waits, [spillers](crate::Spill) are called to free memory.
 ///
 /// # Cancel-safety
-/// It can be dropped at any time. A queued request is removed, and bytes that were granted but not yet taken go to
-/// the next request.
+/// The future can be dropped at any time. A queued request is removed, and bytes that were granted but not yet taken go
+/// to the next request.
 ///
 /// # Output
 /// [`ReserveError::Unsatisfiable`] if a budget on the path is smaller than the request: at once, or when its
@@ -148,8 +148,8 @@ impl fmt::Debug for Reserve {
 
 /// Reserved bytes, released when this is dropped.
 ///
-/// It represents memory that its holder allocates elsewhere. [`acquire`](Self::acquire) turns a part of it into a buffer.
-/// Buffers from a budget are charged separately.
+/// A reservation represents memory that its holder allocates elsewhere. [`acquire`](Self::acquire) turns a part of it
+/// into a buffer. Buffers from a budget are charged separately.
 ///
 /// # Examples
 /// ```
@@ -167,7 +167,7 @@ impl fmt::Debug for Reserve {
 #[must_use = "a reservation is released when it is dropped"]
 pub struct Reservation {
     record: RecordPtr,
-    /// Written only under the engine's lock.
+    /// The reserved bytes. They are written only under the engine's lock.
     bytes: AtomicU64,
     note: Note,
 }
@@ -207,7 +207,7 @@ impl Reservation {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Returns the path of the budget to which it is charged.
+    /// Returns the path of the budget to which the reservation is charged.
     ///
     /// # Examples
     /// ```
@@ -223,7 +223,7 @@ impl Reservation {
 
     /// Adds `bytes` if they are free, even while other requests wait.
     ///
-    /// It never waits: waiting requests may depend on its holder to finish.
+    /// This never waits, because waiting requests may depend on the reservation's holder to finish.
     ///
     /// # Errors
     /// [`ReserveError::WouldWait`] if they are not free, [`ReserveError::Unsatisfiable`] if the larger reservation
@@ -250,7 +250,7 @@ impl Reservation {
 
     /// Adds `bytes` even if they are not free, for memory that is already allocated.
     ///
-    /// It never fails, and never waits for room. Bytes beyond a limit are an [overdraft](Budget::overdraft_bytes),
+    /// This never fails, and never waits for room. Bytes beyond a limit are an [overdraft](Budget::overdraft_bytes),
     /// which holds back all other requests. Sums stop at `u64::MAX`.
     ///
     /// # Examples
@@ -272,8 +272,9 @@ impl Reservation {
 
     /// Hands out a buffer of `len` bytes, whose capacity is taken out of the reservation.
     ///
-    /// So a task that has reserved its memory is not charged twice. What the reservation lacks is added, if it is free.
-    /// When the buffer is dropped, its bytes return to the budget and not to the reservation.
+    /// So a task that has reserved its memory is not charged twice. If the reservation is too small, the missing bytes
+    /// are taken from the budget, provided that they are free. When the buffer is dropped, its bytes return to the
+    /// budget and not to the reservation.
     ///
     /// # Errors
     /// See [`AcquireError`]. Small buffers share pages, so the budget may need a little room of its own for the first of
@@ -310,7 +311,7 @@ impl Reservation {
 
     /// Moves up to `bytes` to `other`; returns how many were moved.
     ///
-    /// They stay reserved throughout, so a waiting request cannot take them. Nothing is moved unless both
+    /// The bytes stay reserved throughout, so a waiting request cannot take them. Nothing is moved unless both
     /// reservations belong to the same budget.
     ///
     /// # Examples
@@ -359,7 +360,7 @@ impl Drop for Reservation {
     fn drop(&mut self) {
         let (Record { engine, entry, node, .. }, bytes) = (&*self.record, self.bytes());
         engine.leaks.forget_reservation(&self.note);
-        // Copies: the budget may be removed as soon as its bytes are released.
+        // Copy these fields first, because the budget may be removed as soon as its bytes are released.
         let entry = *entry;
         let node = *node;
         let is_left = local::with_cache(entry, |cache| cache.unreserve_last(node, bytes));
@@ -445,7 +446,7 @@ pub enum ReserveError {
     Deadlock {
         /// The requested bytes.
         needed_bytes: u64,
-        /// Which tasks hold how much, for a person.
+        /// A human-readable list of the tasks that hold memory, and how much each holds.
         holders: Arc<str>,
     },
     /// The queue has not moved for the [`stall_timeout`](crate::MemoryManagerBuilder::stall_timeout).
@@ -453,7 +454,7 @@ pub enum ReserveError {
     Stalled {
         /// The requested bytes.
         needed_bytes: u64,
-        /// Who holds how much, for a person.
+        /// A human-readable list of the holders of memory, and how much each holds.
         holders: Arc<str>,
     },
 }

@@ -10,8 +10,8 @@ impl MemoryManager {
     /// Registers a spiller that holds memory of the root. It is called to free memory while a request or a task waits, or
     /// the counted heap exceeds the budget.
     ///
-    /// It is called until the registration or the spiller itself is dropped. Memory of the root does not help a
-    /// request that waits for room in a budget below it: register a spiller that holds memory of such a budget with
+    /// The spiller is called until the registration or the spiller itself is dropped. Memory of the root does not help
+    /// a request that waits for room in a budget below it: register a spiller that holds memory of such a budget with
     /// [`Budget::register_spiller`].
     ///
     /// # Examples

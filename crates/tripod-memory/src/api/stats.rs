@@ -85,7 +85,7 @@ pub struct BudgetStats {
     pub limit_bytes: u64,
     /// Granted requests that had to wait for this budget.
     pub waits: u64,
-    /// The total time that they waited.
+    /// The total time that requests have waited for this budget before they were granted.
     pub waited: Duration,
 }
 

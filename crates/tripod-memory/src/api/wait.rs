@@ -1,4 +1,5 @@
-//! What the futures for reservations and buffers share: a place in the queue, which is given up on drop.
+//! The part that the futures for reservations and for buffers have in common: a place in the queue, which is given up
+//! on drop.
 
 use std::task::{Context, Poll};
 
@@ -15,7 +16,8 @@ pub(super) struct Wait {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
     Idle,
-    /// Queued, or ended but not taken; the engine knows which.
+    /// The request is in the queue, or its wait has ended and the future has not taken the result yet. The engine knows
+    /// which.
     Queued(Request, Ticket),
     Done,
 }
@@ -25,7 +27,8 @@ impl Wait {
         Self { budget, priority: 0, stage: Stage::Idle }
     }
 
-    /// Submits or queries `request`. It is ready when the request [is next](Progress::Next).
+    /// Puts `request` into the queue on the first call, and checks its progress on later calls. The result is ready
+    /// when the request [is next](Progress::Next).
     pub(super) fn poll(&mut self, request: Request, cx: &Context<'_>) -> Poll<Result<(), Failure>> {
         // Cloned before the lock is taken, because a waker is user code.
         let waker = cx.waker().clone();

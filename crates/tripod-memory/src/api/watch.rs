@@ -14,7 +14,7 @@ use crate::engine::waiters::Failure;
 pub struct QueueOf<'a>(pub &'a Budget);
 
 impl QueueOf<'_> {
-    /// Tells `watcher` of each wait from now on.
+    /// Notifies `watcher` of each wait from now on.
     pub fn watch(self, watcher: Weak<dyn Watcher>) {
         self.0.engine().add_watcher(watcher);
     }
@@ -25,7 +25,7 @@ impl QueueOf<'_> {
         self.0.engine().leave_reviews_to_collections();
     }
 
-    /// As [`Budget::try_reserve`], for a task that can wait: it leaves room for waiting buffers.
+    /// Like [`Budget::try_reserve`], but for a task that can wait: it leaves room for waiting buffers.
     ///
     /// # Errors
     /// As there.
@@ -35,28 +35,29 @@ impl QueueOf<'_> {
         self.0.try_reserve_with(bytes, true)
     }
 
-    /// Advances the queue's timer, and returns whether that has to be repeated.
+    /// Advances the queue's timer, and returns whether further reviews are needed.
     pub fn review(self, stopwatch: &mut Stopwatch, now: Instant) -> bool {
         self.0.engine().review_queue(stopwatch, now)
     }
 
-    /// `None` if the request waits no more.
+    /// Describes the waiting request with this ticket; `None` if it is no longer waiting.
     pub fn request(self, ticket: Ticket) -> Option<WaitingRequest> {
         self.0.engine().waiting_request(ticket, self.0.node())
     }
 
-    /// Lets a request go before all others if it fits, and returns whether it does.
+    /// Lets a request go before all others if it fits, and returns whether it fits.
     pub fn let_pass(self, ticket: Ticket) -> bool {
         self.0.engine().urge(ticket)
     }
 
-    /// Fails a request that waits for the reservations of these `holders`.
+    /// Ends a waiting request with a deadlock error. `holders` describes the tasks whose reservations it waits for.
     pub fn end_deadlock(self, ticket: Ticket, holders: &str) {
         let failure = |needed_bytes| Failure::Deadlock { needed_bytes, holders: holders.into() };
         self.0.engine().fail_request(ticket, failure);
     }
 
-    /// Says who holds the memory, if the queue before a request stands still. Without a ticket, that is a task's start.
+    /// Describes the holders of the memory, if the queue is stuck at the budget of the request `ticket`. Without a
+    /// ticket, it looks at the scheduler's own budget, where tasks wait to start.
     pub fn standstill(self, ticket: Option<Ticket>) -> Option<String> {
         let engine = self.0.engine();
         engine.standstill(ticket.map_or(Some(self.0.node()), |ticket| engine.node_of(ticket))?)

@@ -6,9 +6,9 @@
 //! another thread is filling or emptying is skipped.
 //!
 //! # Access rules
-//! `state` decides. *Empty* and *full* cells have no owner. A thread that changes the state to *taken* owns the slots
-//! until it stores the next state. The compare-and-swap that takes a cell acquires what the previous owner published
-//! with `Release`.
+//! The `state` of a cell decides who may access it. *Empty* and *full* cells have no owner. A thread that changes the
+//! state to *taken* owns the slots until it stores the next state. The compare-and-swap that takes a cell acquires what
+//! the previous owner published with `Release`.
 //!
 //! A thread accesses a depot only while it is busy in the sense of [`guard`](crate::cache::guard). Once a reclaimer
 //! has revoked the magazines of every thread and found none busy, no cell is taken, and [`Depot::drain`] finds every
@@ -21,7 +21,7 @@ use crate::sync::{AtomicPtr, AtomicU32, Ordering};
 #[cfg(all(test, loom))]
 mod model;
 
-/// The size of a batch: a cell then fills whole cache lines.
+/// The most buffers in a batch. With this number, a cell fills whole cache lines.
 #[cfg(not(loom))]
 pub(crate) const BATCH_MAX: usize = 31;
 #[cfg(loom)]
@@ -36,7 +36,8 @@ const CELLS: usize = 2;
 const EMPTY: u32 = 0;
 const TAKEN: u32 = 1;
 const FULL: u32 = 2;
-/// The bits of the state; the bits above count how often the cell was filled.
+/// The mask for the state within a cell's `state` word. The higher bits are the *round*, which counts how often the
+/// cell was filled.
 const STATE: u32 = 3;
 const ROUND: u32 = 4;
 
@@ -51,7 +52,7 @@ pub(crate) struct Depot {
 #[repr(align(64))]
 struct Cell {
     state: AtomicU32,
-    /// How many slots are filled. Only the owner of the cell accesses it and the slots.
+    /// How many slots are filled. Only the owner of the cell accesses this field and the slots.
     held: AtomicU32,
     slots: [AtomicPtr<u8>; BATCH_MAX],
 }
@@ -68,7 +69,7 @@ impl Batch {
         Self { slots: [std::ptr::null_mut(); BATCH_MAX], len: 0 }
     }
 
-    /// The batch must not be full.
+    /// Adds a buffer. The batch must not be full.
     #[inline]
     pub(crate) fn push(&mut self, slot: NonNull<u8>) {
         self.slots[self.len] = slot.as_ptr();

@@ -13,9 +13,9 @@
 //! | yes, after the fence | no | the reclaimer, until it restores |
 //! | yes, after the fence | yes | its thread, until it leaves |
 //!
-//! A reclaimer does not wait here. If the thread is busy, it leaves the flag [`PENDING`]. The thread checks that flag
-//! when it leaves, and yields the revoked memory itself. So everything in a revoked cache is reclaimed, at the latest
-//! when its thread has left.
+//! A reclaimer does not wait here. If the thread is busy, the reclaimer leaves the flag [`PENDING`] set. The thread
+//! checks that flag at the end of its operation, and *yields* the revoked memory: it hands that memory to the engine
+//! itself. So everything in a revoked cache is reclaimed, at the latest when its thread has finished its operation.
 //!
 //! # Fast path
 //! A place that holds a single item, such as the newest buffer of a magazine, is accessed without marking the thread
@@ -54,19 +54,19 @@ const SYMMETRIC: u32 = 8;
 /// A reclaimer has revoked the cache since the thread last opened the fast path.
 const CLOSED: u32 = 16;
 
-/// There is one for each cache.
+/// Decides whether a cache belongs to its thread or to a reclaimer. Each cache has one guard.
 #[derive(Debug)]
 pub(crate) struct Guard {
-    /// Written only by the cache's thread.
+    /// Whether the cache's thread is in the middle of an operation. Only that thread writes it.
     busy: AtomicBool,
-    /// Written with the engine's lock held.
+    /// The flags, such as which parts of the cache are revoked. They are written with the engine's lock held.
     revoked: AtomicU32,
 }
 
 /// Why a thread may not use its cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Revoked {
-    /// Whether the thread has to yield what is revoked.
+    /// Whether the thread has to hand the revoked parts of its cache back to the engine.
     pub(crate) must_yield: bool,
 }
 
@@ -101,7 +101,7 @@ impl Guard {
         Err(Revoked { must_yield: self.leave() })
     }
 
-    /// Ends the operation; true if the thread has to yield what is revoked.
+    /// Ends the operation. Returns true if the thread has to hand the revoked parts of its cache back to the engine.
     #[inline(always)]
     pub(crate) fn leave(&self) -> bool {
         self.busy.store(false, Ordering::Release);
@@ -116,8 +116,8 @@ impl Guard {
         self.revoked.load(Ordering::Acquire) & PENDING != 0
     }
 
-    /// Whether no reclaimer has interfered with what the thread has just done at a place of `needed`. Only for the
-    /// cache's thread.
+    /// Whether the fast path for the parts in `needed` is open. If so, no reclaimer has interfered with the access that
+    /// the thread has just made. Only the cache's thread calls this.
     #[inline(always)]
     pub(crate) fn is_open(&self, needed: u32) -> bool {
         light_fence();
@@ -125,7 +125,8 @@ impl Guard {
         revoked & (needed | SYMMETRIC | CLOSED) == 0 || self.is_open_slowly(needed)
     }
 
-    // Not inlined, like all rare code: dropping a buffer is inlined only while it takes a handful of instructions.
+    // Repeats the check with a full fence. Like all rare code it is not inlined, because dropping a buffer is inlined
+    // only while it takes a handful of instructions.
     #[cold]
     #[inline(never)]
     fn is_open_slowly(&self, needed: u32) -> bool {
@@ -149,8 +150,8 @@ impl Guard {
     /// revoking all caches that it needs.
     pub(crate) fn revoke(&self, flags: u32) {
         let before = self.revoked.load(Ordering::Relaxed);
-        // `Release`, as in `settle`: a thread that needs another part enters by reading this word, and has to see
-        // what was done before that part was restored.
+        // The store is `Release`, as in `settle`. A thread that needs a part which is not revoked enters by reading
+        // this word. It has to see all changes that were made before that part was restored.
         self.revoked.store(before | flags | PENDING | CLOSED, Ordering::Release);
     }
 
@@ -159,12 +160,12 @@ impl Guard {
         self.busy.load(Ordering::Acquire)
     }
 
-    /// Whether the thread still has to yield something.
+    /// Whether the thread still has to hand revoked memory back to the engine.
     pub(crate) fn is_pending(&self) -> bool {
         self.revoked.load(Ordering::Relaxed) & PENDING != 0
     }
 
-    /// Records that the thread has yielded what was revoked.
+    /// Records that the revoked memory has been handed back, by clearing `PENDING`.
     pub(crate) fn settle(&self) {
         let before = self.revoked.load(Ordering::Relaxed);
         self.revoked.store(before & !PENDING, Ordering::Release);
@@ -175,15 +176,15 @@ impl Guard {
         self.revoked.load(Ordering::Relaxed) & (MAGAZINES | CREDITS)
     }
 
-    /// Restores everything except `flags`, which must already be revoked.
+    /// Gives all parts back to the thread except the parts in `flags`, which must already be revoked.
     pub(crate) fn restore(&self, flags: u32) {
         let kept = self.revoked.load(Ordering::Relaxed) & (PENDING | SYMMETRIC | CLOSED);
         self.revoked.store(flags | kept, Ordering::Release);
     }
 }
 
-/// Keeps the compiler from moving a store before it past a load after it. [`heavy_fence`] does the same for the
-/// processor.
+/// Keeps the compiler from reordering a store before this call with a load after it. [`heavy_fence`] keeps the
+/// processor from doing so.
 #[inline(always)]
 fn light_fence() {
     #[cfg(not(loom))]

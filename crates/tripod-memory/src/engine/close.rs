@@ -16,7 +16,7 @@ impl Engine {
         self.lock().is_closed
     }
 
-    /// Closes the engine, to which no handle is left.
+    /// Closes the engine after its last handle was dropped.
     pub(crate) fn close(&self) {
         let Some(own) = self.hold() else { return };
         self.close_housekeeping();
@@ -39,8 +39,8 @@ impl Engine {
 }
 
 impl State {
-    /// The engine's reference to itself, once nothing needs it any more.
-    pub(super) fn kept_if_done(&mut self) -> Option<Arc<Engine>> {
+    /// Takes the closed engine's reference to itself, once nothing is charged to it any more.
+    pub(super) fn take_self_reference_if_unused(&mut self) -> Option<Arc<Engine>> {
         if self.kept.is_none() || self.is_counted() {
             return None;
         }
@@ -58,7 +58,7 @@ impl State {
 
 impl Drop for Engine {
     /// Unmaps every region, including those without committed memory and those that the collector was working on. No
-    /// buffer of them is in use.
+    /// buffer in any of them is in use.
     fn drop(&mut self) {
         for arena in &mut self.lock().arenas {
             arena.drain_regions().for_each(|(base, len)| mapping::unmap(base, len));

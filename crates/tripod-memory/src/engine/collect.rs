@@ -11,9 +11,9 @@
 //! | depot | a batch that has not moved since the last sample | |
 //! | arena | | a span that has been free for six ticks, including the time elsewhere; and as many spans as were free throughout the last five samples |
 //!
-//! There is one sample per tick, and idleness begins between two samples. So memory is returned between five eighths
-//! of its time to live and all of it after the last use, if collections run at least once per tick. Until then, all
-//! threads can use the memory in an arena, and it is returned earlier if it is needed elsewhere.
+//! There is one sample per tick, and idleness begins between two samples. So memory is returned when it has been idle
+//! for between five eighths and the whole of its time to live, provided that collections run at least once per tick.
+//! Until then, all threads can use the memory in an arena, and it is returned earlier if it is needed elsewhere.
 
 use std::time::{Duration, Instant};
 
@@ -33,7 +33,7 @@ const IDLE_TICKS: u64 = 6;
 /// How many caches are sampled before the lock is released.
 const CACHES_AT_ONCE: usize = 32;
 
-/// The first tick; greater than 0, so that stamps can be earlier.
+/// The number of the first tick. It is well above 0, so that a stamp can lie before it.
 const FIRST_TICK: u64 = 1 << 16;
 
 /// The time to live of each size class.
@@ -83,7 +83,7 @@ pub struct CollectStats {
 }
 
 impl Ttl {
-    /// `ttls` are the times to live by class; none is zero.
+    /// Computes the ticks from `ttls`, the times to live by class. None of them may be zero.
     pub(crate) fn new(epoch: Instant, ttls: &[Duration]) -> Self {
         let shortest = ttls.iter().min().copied().unwrap_or(Duration::MAX);
         let tick = (shortest / TICKS as u32).max(Duration::from_nanos(1));
@@ -110,13 +110,13 @@ impl Ttl {
         to / each - from / each
     }
 
-    /// The stamp of memory that was not needed for `samples` samples.
+    /// The tick at which memory became idle, if it was not needed during the `samples` samples before `tick`.
     fn unneeded_since(&self, class: usize, tick: u64, samples: u64) -> u64 {
         let each = (self.ticks[class] / TICKS).max(1);
         tick.saturating_sub(samples.saturating_mul(each).saturating_add(1))
     }
 
-    /// Spans with a lower stamp have been free for too long.
+    /// The tick before which a span of `class` must have become idle to be returned now.
     fn idle_before(&self, class: usize, tick: u64) -> u64 {
         tick.saturating_sub(self.ticks[class] / TICKS * IDLE_TICKS)
     }
@@ -134,7 +134,7 @@ impl CollectionState {
         self.tick
     }
 
-    /// How many bytes the last step has left over.
+    /// The bytes of the run of spans that the last step did not finish discarding.
     pub(super) fn unfinished_bytes(&self) -> u64 {
         let unfinished = self.unfinished.as_ref();
         unfinished.map_or(0, |(eviction, _)| eviction.leaving().len_bytes as u64)
@@ -152,7 +152,7 @@ impl Engine {
         let started = Instant::now();
         let mut collected = CollectStats::default();
         let is_over = || started.elapsed() >= budget;
-        // This comes first, because it makes memory idle.
+        // Leases and object pools come first, because collecting them makes more memory idle.
         let is_rest_done = self.collect_housekeeping(now, &is_over, &mut collected);
         self.collect_idle(now, &is_over, &mut collected);
         collected.is_finished &= is_rest_done;
@@ -242,7 +242,7 @@ impl Engine {
                 self.finish(state);
                 return true;
             };
-            let left = self.carry_out_until(state, eviction, done, is_over);
+            let left = self.discard_spans_until(state, eviction, done, is_over);
             *bytes += left;
             if is_over() {
                 return false;
@@ -250,8 +250,9 @@ impl Engine {
         }
     }
 
-    /// Discards a run in parts, and stores the rest when time is up. Returns how many bytes were discarded.
-    fn carry_out_until(
+    /// Discards a run in parts, and stores the rest for the next step when time is up. Returns the length of the run if
+    /// it is finished, and otherwise 0.
+    fn discard_spans_until(
         &self,
         mut state: MutexGuard<'_, State>,
         eviction: Eviction,
@@ -299,7 +300,7 @@ impl Engine {
         state = self.lock();
         let before = state.ledger.committed();
         while let Some(eviction) = state.choose_eviction(u64::MAX, ANY_AGE) {
-            state = self.carry_out(state, eviction);
+            state = self.discard_spans(state, eviction);
         }
         let after = state.ledger.committed();
         state.holds -= 1;
@@ -320,8 +321,8 @@ impl State {
                     let newest = &mut registered.newest[class];
                     let unneeded = registered.cache.take_low(class, newest);
                     registered.cache.end_sample(class, unneeded > 0);
-                    // A thread that has to yield more than this does so itself, and others wait for it. If there is
-                    // no memory to record them, the buffers stay a little longer.
+                    // Skip a cache whose thread still has to yield revoked memory: that thread does so itself, and
+                    // others are waiting for it. If `found` cannot grow, the buffers stay cached a little longer.
                     if unneeded > 0
                         && !registered.cache.guard.is_pending()
                         && found.try_reserve(1).is_ok()
@@ -362,7 +363,8 @@ impl State {
         let due = classes.clone().find_map(|class| {
             self.choose_of(class, ttl.idle_before(class, tick), DISCARD_BYTES_MAX)
         });
-        // The emptiest regions have the most unneeded spans.
+        // No span is old enough. Return as many spans as were not needed lately, whatever their age; they come from the
+        // emptiest regions.
         let due = due.or_else(|| {
             classes.into_iter().find_map(|class| match self.arenas[class].unneeded_bytes() {
                 0 => None,

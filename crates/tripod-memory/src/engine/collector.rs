@@ -1,7 +1,7 @@
 //! The background collector: one thread for all managers of the process that use it.
 //!
-//! It starts with the first such manager and ends with the last. It sleeps until one of them has work: for one tick
-//! while memory is committed, otherwise as `engine/housekeeping.rs` decides, or until it is woken. Its steps are
+//! The thread starts with the first such manager and ends with the last. It sleeps until one of them has work: for one
+//! tick while memory is committed, otherwise as `engine/housekeeping.rs` decides, or until it is woken. Its steps are
 //! short, so other threads hardly wait for it. User code also runs here: spillers, and destructors of pooled objects.
 
 use std::io;
@@ -46,9 +46,9 @@ pub(crate) fn enlist(engine: &Arc<Engine>) -> io::Result<()> {
     start(state)
 }
 
-/// Has the queue of `engine` reviewed, also if its memory is not collected in the background.
+/// Makes the background thread review the queue of `engine`, even if its memory is not collected in the background.
 pub(super) fn watch_queue(engine: &Weak<Engine>) {
-    // Neither tolerates a thread that outlives the test.
+    // Neither loom nor Miri tolerates a thread that outlives the test.
     if cfg!(any(loom, miri)) {
         return wake();
     }
@@ -56,7 +56,7 @@ pub(super) fn watch_queue(engine: &Weak<Engine>) {
     if !state.engines.iter().any(|(known, _)| known.ptr_eq(engine)) {
         state.engines.push((Weak::clone(engine), Engine::review_in_background));
     }
-    // Where the system gives no thread, the reviews are left to the program's calls of `collect`.
+    // If the system cannot create the thread, the queue is reviewed only when the program calls `collect`.
     let _ = start(state);
 }
 
@@ -70,8 +70,8 @@ fn start(mut state: MutexGuard<'_, State>) -> io::Result<()> {
     Ok(())
 }
 
-/// Ends the sleep, because an engine has new work or is gone. It may be called with an engine's lock held: the
-/// collector takes no other lock while it holds its own.
+/// Wakes the collector thread, because an engine has new work or is gone. It may be called with an engine's lock held:
+/// the collector takes no other lock while it holds its own.
 pub(crate) fn wake() {
     let mut state = COLLECTOR.lock();
     if state.is_running {

@@ -4,8 +4,8 @@
 //! of a buffer is enough to find its header. The header is written once, before the first buffer of the region is
 //! handed out.
 //!
-//! The position within the page depends on the region. At the same position in all pages, headers would compete for a
-//! few cache lines with each other and with the first bytes of all buffers.
+//! The header's position within the page depends on the region. At the same position in all pages, headers would
+//! compete for a few cache lines with each other and with the first bytes of all buffers.
 #![allow(unsafe_code, reason = "the header is found from the address of a buffer")]
 
 use std::ptr::NonNull;

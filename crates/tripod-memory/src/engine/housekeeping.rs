@@ -36,12 +36,12 @@ use spillers::{Spillers, Wanted};
 const ACCOUNTS_EVERY: Duration = Duration::from_secs(1);
 
 /// How often spillers are called again while a request waits.
-const ASK_EVERY: Duration = Duration::from_millis(100);
+const SPILL_EVERY: Duration = Duration::from_millis(100);
 
 /// How many times in a row all spillers are called while that helps.
 const ROUNDS_MAX: usize = 16;
 
-/// What the collector looks after besides idle memory.
+/// Everything that the collector looks after besides idle memory.
 #[derive(Debug)]
 pub(crate) struct Housekeeping {
     pub(crate) leases: Leases,
@@ -50,7 +50,7 @@ pub(crate) struct Housekeeping {
     pub(crate) heaps: Heaps,
     pub(crate) spillers: Spillers,
     pub(crate) pressure: PressureMonitor,
-    /// Statistics only, so Relaxed.
+    /// How many wakers have panicked. This is only a statistic, so accesses are Relaxed.
     pub(super) waker_panics: AtomicU64,
 }
 
@@ -114,7 +114,8 @@ impl Accounts {
 }
 
 impl Engine {
-    /// Ends expired leases and drops expired objects, until `is_over`.
+    /// Ends expired leases and drops expired objects, until `is_over` returns true. Returns whether all of them were
+    /// handled.
     pub(super) fn collect_housekeeping(
         &self,
         now: Instant,
@@ -135,7 +136,8 @@ impl Engine {
         all_leases && all_objects
     }
 
-    /// Updates accounts and memory pressure, and calls spillers, which can take any time.
+    /// Updates accounts and memory pressure, reviews the queue, and calls spillers, which may run for any length of
+    /// time. Returns the bytes that the spillers reported as freed.
     pub(super) fn update_accounts_and_waiters(&self, now: Instant) -> u64 {
         self.housekeeping.accounts.all().iter().for_each(|account| account.catch_up());
         self.housekeeping.pressure.sample(now, || self.budget_use());
@@ -184,7 +186,7 @@ impl Engine {
         let wanted = |(node, bytes)| {
             let parents = Arc::clone(&parents);
             let is_within = move |other| {
-                // A budget may have been created since.
+                // A budget may have been created since `parents` was copied, so its index can be out of range.
                 let parent = |step: &usize| parents.get(*step).copied().flatten();
                 let mut path = std::iter::successors(Some(other), parent);
                 path.any(|step| step == node)
@@ -220,14 +222,14 @@ impl Engine {
     pub(crate) fn rest(&self, now: Instant, sleep_max: Duration) -> Option<Duration> {
         let (queue, is_idle) = {
             let mut state = self.lock();
-            // The next commit then wakes the collector.
+            // If nothing is committed, the collector can sleep: the next commit wakes it.
             state.collection.is_at_rest = state.ledger.committed() == 0;
             (state.plan_review(), state.collection.is_at_rest)
         };
         let housekeeping = &self.housekeeping;
         let idle = (!is_idle).then(|| self.ttl.tick().min(sleep_max));
         let waiters = (!housekeeping.spillers.is_empty() && !self.waiters().1.is_empty())
-            .then_some(ASK_EVERY);
+            .then_some(SPILL_EVERY);
         let accounts = (!housekeeping.accounts.is_empty() || housekeeping.heaps.is_any())
             .then_some(ACCOUNTS_EVERY);
         let others = [

@@ -9,7 +9,7 @@ use crate::accounting::ledger::{Charge, NodeId, ROOT};
 use crate::engine::header::Header;
 use crate::sys::{Base, page_bytes};
 
-/// The buffers in use, in whole pages.
+/// The sums of the buffers above the largest size class that are in use. Their bytes are counted in whole pages.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LargeSums {
     pub(super) bytes: u64,

@@ -55,11 +55,11 @@ pub(crate) fn site() -> Site {
 pub struct LeakReport {
     /// Buffers in use, including leased ones.
     pub buffers: u64,
-    /// Their capacity in bytes.
+    /// The capacity of the buffers in use, in bytes.
     pub buffer_bytes: u64,
     /// Bytes of all reservations.
     pub reserved_bytes: u64,
-    /// The lines that requested them, the largest first; empty in a release build.
+    /// The lines of code that requested the memory, the line with the most bytes first; empty in a release build.
     pub sites: Vec<LeakSite>,
     /// Whether `sites` is filled in, as in debug builds.
     pub is_traced: bool,
@@ -88,11 +88,11 @@ pub struct LeakSite {
     pub location: &'static Location<'static>,
     /// Buffers in use.
     pub buffers: u64,
-    /// Their capacity in bytes.
+    /// The capacity of this line's buffers in use, in bytes.
     pub buffer_bytes: u64,
     /// Reservations in use.
     pub reservations: u64,
-    /// Their bytes.
+    /// The bytes of this line's reservations.
     pub reserved_bytes: u64,
 }
 

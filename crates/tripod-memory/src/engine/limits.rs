@@ -1,5 +1,5 @@
-//! Limits that change, and overdrafts: what the ledger says about them is copied to where it can be read without the
-//! lock.
+//! Changing limits, and overdrafts. The ledger's limits and overdrafts are copied to atomics, which can be read without
+//! the lock.
 
 use std::sync::Arc;
 
@@ -38,9 +38,9 @@ impl Standing {
 }
 
 impl Engine {
-    /// Changes the limit of `node`, and refuses the waiters that can never fit any more.
+    /// Changes the limit of `node`, and fails the waiting requests that are larger than the new limit.
     pub(crate) fn set_limit(&self, node: NodeId, bytes: u64) {
-        // Credits are sized by the limit, and would count as use.
+        // Reclaim the threads' credits first: their size depends on the old limit, and they would count as used bytes.
         let mut state = self.hold_caches(self.lock());
         state.ledger.set_limit(node, bytes);
         for record in &state.records {
@@ -71,7 +71,8 @@ impl Engine {
 }
 
 impl State {
-    /// Updates the standing of budgets that are or were overdrawn; returns whether an overdraft has begun.
+    /// Updates the published overdraft of all budgets that are or were overdrawn; returns whether an overdraft has
+    /// begun.
     pub(super) fn publish_overdrafts(&mut self) -> bool {
         if self.overdrawn.is_empty() && self.ledger.overdrawn().next().is_none() {
             return false;
@@ -89,7 +90,8 @@ impl State {
         has_begun
     }
 
-    /// The excess of `node` without idle memory. Threads cache none while the root is overdrawn.
+    /// By how many bytes `node` exceeds its limit, not counting idle memory. Only the arenas are searched for idle
+    /// memory, because threads cache none while the root is overdrawn.
     fn excess_in_use(&self, node: NodeId) -> u64 {
         let arenas = if node == ROOT { &self.arenas[..] } else { &[] };
         let idle = arenas.iter().map(|arena| {

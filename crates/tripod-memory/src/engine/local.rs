@@ -21,10 +21,10 @@ use crate::sys::heap::Shared;
 /// low, so that tests cover engines above it.
 pub(crate) const NUMBER_MAX: u32 = if cfg!(miri) { 2 } else { 253 };
 
-/// An entry that is always empty; the index for all higher numbers.
+/// A table entry that is always empty. All engines with a number above `NUMBER_MAX` use this index.
 pub(crate) const NO_ENTRY: u8 = NUMBER_MAX as u8 + 1;
 
-/// Another entry that is always empty, which marks buffers that are wiped on release.
+/// A second table entry that is always empty. Its index marks buffers that are wiped on release.
 pub(crate) const WIPING_ENTRY: u8 = NO_ENTRY + 1;
 
 const ENTRIES: usize = WIPING_ENTRY as usize + 1;
@@ -59,10 +59,10 @@ pub(crate) fn with_cache<R>(entry: u8, work: impl FnOnce(&Cache) -> R) -> Option
     unsafe { cache.as_ref() }.map(work)
 }
 
-/// Yields the memory that was revoked while the calling thread was busy in its cache of `engine`.
+/// Yields the memory that was revoked while the calling thread was busy in its cache of the engine with this `entry`.
 ///
-/// That wakes tasks, which may end the engine and the cache. Both are kept alive until it is done, and the caller
-/// borrows neither.
+/// Yielding wakes tasks, which may end the engine and the cache. Both are kept alive until this function returns, and
+/// the caller borrows neither.
 #[cold]
 #[inline(never)]
 pub(crate) fn yield_revoked(entry: u8) {
@@ -77,7 +77,7 @@ pub(crate) fn yield_revoked(entry: u8) {
 /// `None` if the engine is closed, there is no memory for a cache, or the thread is ending and its thread-local
 /// storage is gone.
 pub(crate) fn own(engine: &Engine) -> Option<Shared<Cache>> {
-    // In a model, threads have caches only on request: trying everything with caches takes long.
+    // In a loom model, threads have caches only on request, because trying all interleavings with caches takes long.
     if cfg!(loom) { known(engine) } else { known_or_new(engine) }
 }
 
@@ -102,7 +102,8 @@ fn known_or_new(engine: &Engine) -> Option<Shared<Cache>> {
         let owned = &mut owned.0;
         owned.try_reserve(1).ok()?;
         let (engine, cache) = engine.register()?;
-        // Caches for which there is no memory are removed next time.
+        // Collect the caches of closed engines. Those that do not fit into `ended`, because its allocation failed, are
+        // removed next time.
         ended.try_reserve(owned.len()).ok();
         let room = ended.capacity();
         ended.extend(owned.extract_if(.., |(engine, _)| engine.is_closed()).take(room));
@@ -125,7 +126,7 @@ fn publish(engine: &Engine, cache: &Shared<Cache>) {
 
 fn withdraw(engine: &Engine) {
     let entry = usize::from(entry(engine.number()));
-    // It has no destructor, so it always exists, except in a model.
+    // `TABLE` has no destructor, so it always exists, except in a loom model.
     let _ = TABLE.try_with(|table| table[entry].set(ptr::null()));
 }
 

@@ -22,7 +22,8 @@ use crate::engine::{ClassSums, Engine, Sums};
 #[derive(Debug)]
 pub(crate) struct Meter {
     acquires: Family<Counter>,
-    /// Not a labelled counter, because a refusal for lack of memory must not allocate.
+    /// The number of refused buffers. It is not a labelled counter, because a refusal for lack of memory must not
+    /// allocate.
     refused: AtomicU64,
     waited_ns: AtomicU64,
     pub(crate) waits: Counter,
@@ -137,7 +138,7 @@ impl Meter {
 
     /// Counts a refused buffer.
     pub(crate) fn refused(&self) {
-        // Statistics only, so Relaxed, here and where it is read.
+        // The counter is only a statistic, so it is written and read with Relaxed.
         self.refused.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -161,7 +162,7 @@ impl Meter {
     pub(crate) fn watch_sums(&self, engine: &Arc<Engine>) -> Result<(), LabelError> {
         let count = |result: &str, read: fn(Sums) -> u64| {
             let engine = Arc::downgrade(engine);
-            let read = rising(move || Some(read(engine.upgrade()?.sums())));
+            let read = monotonic(move || Some(read(engine.upgrade()?.sums())));
             self.acquires.observe(&[result], read)
         };
         count("hit", |sums| sums.acquires.saturating_sub(sums.misses))?;
@@ -201,13 +202,13 @@ impl Meter {
     pub(crate) fn watch_class(&self, engine: &Weak<Engine>, class: usize) {
         let word = &self.classes.watched[class / 64];
         let bit = 1 << (class % 64);
-        // These accesses only decide who registers the series, so they are Relaxed.
+        // These accesses only decide which thread registers the series, so they are Relaxed.
         if word.load(Ordering::Relaxed) & bit != 0 || !has_memory(SERIES_BYTES) {
             return;
         }
         if word.fetch_or(bit, Ordering::Relaxed) & bit == 0 {
-            // If another part of the program sets such a series, it is missing here; the buffer is not refused for
-            // that.
+            // Registration fails if another part of the program already sets such a series. The manager's series is
+            // then missing, but the buffer is not refused.
             drop(self.try_watch_class(engine, class));
         }
     }
@@ -219,7 +220,7 @@ impl Meter {
         let size = if size == 0 { "larger".to_owned() } else { size.to_string() };
         let count = |family: &Family<Counter>, labels: &[&str], read: fn(ClassSums) -> u64| {
             let engine = engine.clone();
-            let read = rising(move || Some(read(engine.upgrade()?.class_sums_at(class))));
+            let read = monotonic(move || Some(read(engine.upgrade()?.class_sums_at(class))));
             family.observe(labels, read)
         };
         let hits = |sums: ClassSums| sums.counts.acquires.saturating_sub(sums.misses);
@@ -252,7 +253,7 @@ impl Meter {
         }
     }
 
-    /// Ends what [`watch_budget`](Self::watch_budget) began.
+    /// Removes the series that [`watch_budget`](Self::watch_budget) added.
     pub(crate) fn forget_budget(&self, record: &Record) {
         let Budgets { limit_bytes, used_bytes, peak_bytes, .. } = &self.budgets;
         for family in [limit_bytes, used_bytes, peak_bytes] {
@@ -275,7 +276,7 @@ impl Meter {
             let budget = budget.clone();
             family.observe(&[&record.path], move || {
                 let engine = engine.upgrade()?;
-                // Another budget may have the node of one that was removed.
+                // Report nothing for a removed budget, because another budget may have reused its node.
                 (budget.strong_count() > 0).then(|| read(&engine, node) as f64)
             })
         };
@@ -398,19 +399,20 @@ impl Families<'_> {
             "Waiting time of granted requests that had to wait.",
         );
         let family = family.labels(["budget"]).buckets([1e-4, 1e-3, 1e-2, 0.1, 1.0, 10.0, 100.0]);
-        // Those of budgets that are removed. The others keep a handle.
+        // Only the histograms of removed budgets time out. The other budgets keep a handle to theirs.
         family.idle_timeout(WAITS_KEPT).register()
     }
 }
 
-/// How long the waits for a removed budget are shown.
+/// How long the histogram of waits is still exported after its budget was removed.
 const WAITS_KEPT: Duration = Duration::from_secs(600);
 
-/// More than the series of a size class need.
+/// An upper bound for the heap that the metric series of one size class need.
 const SERIES_BYTES: usize = 64 << 10;
 
-/// Whether the heap has this many bytes at the moment. Allocations in the metrics collector cannot fail gracefully,
-/// so code that must not fail because of a statistic checks first, and skips the metric while memory is exhausted.
+/// Whether `bytes` can be allocated on the heap at the moment. Allocations in the metrics collector cannot fail
+/// gracefully, so code that must not fail because of a statistic checks first, and skips the metric while memory is
+/// exhausted.
 fn has_memory(bytes: usize) -> bool {
     let mut asked = Vec::<u8>::new();
     let has_memory = asked.try_reserve_exact(bytes).is_ok();
@@ -419,8 +421,9 @@ fn has_memory(bytes: usize) -> bool {
     has_memory
 }
 
-/// Makes a value monotonic that is read in parts and may briefly seem to decrease.
-fn rising(read: impl Fn() -> Option<u64> + Send + Sync) -> impl Fn() -> Option<u64> + Send + Sync {
+/// Wraps `read` so that its results never decrease. A counter that is summed from several parts may briefly seem to
+/// decrease.
+fn monotonic(read: impl Fn() -> Option<u64> + Send + Sync) -> impl Fn() -> Option<u64> + Send + Sync {
     let most = AtomicU64::new(0);
     move || {
         let read = read()?;

@@ -17,7 +17,8 @@ use crate::{Budget, Buffer, MemoryManager, Reserve};
 
 const PAGE: usize = 4096;
 
-/// Records that it was woken. Not from loom, because it is only read when all threads have ended.
+/// A waker that records that it was woken. Its atomic is not loom's, because it is only read when all threads have
+/// ended.
 #[derive(Default)]
 struct Flag(AtomicBool);
 
@@ -73,7 +74,7 @@ fn pending(memory: &MemoryManager, bytes: u64, waker: &Waker) -> Reserve {
     reserve
 }
 
-/// No memory is in use, and all idle memory can be used.
+/// Checks that no memory is in use, and that all idle memory can be returned.
 #[track_caller]
 fn check_all_is_back(memory: &MemoryManager) {
     let stats = memory.stats();
@@ -235,7 +236,7 @@ fn an_acquire_that_waits_for_a_busy_thread_is_not_forgotten_by_a_collection() {
     });
 }
 
-/// A busy thread with credit has to yield it, and then more before it has noticed.
+/// A busy thread is asked to yield its credit, and is then asked for more before it has noticed the first request.
 #[test]
 fn credit_that_a_busy_thread_was_asked_for_comes_back_when_more_is_asked_for() {
     const CREDIT: u64 = 100;

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
-/// The returned numbers, and the lowest one that was never used.
+/// The numbers that are free for reuse, and the lowest number that was never used.
 static FREE: Mutex<(BTreeSet<u32>, u32)> = Mutex::new((BTreeSet::new(), 0));
 
-/// The lowest number that no other engine has; it is returned when this is dropped.
+/// The lowest number that no other engine had when it was taken. Dropping this frees the number for reuse.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Number(u32);
 

@@ -21,7 +21,8 @@ unsafe impl Send for RecordPtr {}
 unsafe impl Sync for RecordPtr {}
 
 impl RecordPtr {
-    /// The caller must drop this while the engine still counts what is charged to `record`, or an empty reservation.
+    /// Creates a pointer to `record`. The caller must drop it while the engine still counts bytes that are charged to
+    /// `record`, or an empty reservation.
     pub(crate) fn new(record: &Record) -> Self {
         Self(NonNull::from(record))
     }
@@ -48,7 +49,8 @@ unsafe impl Send for EnginePtr {}
 unsafe impl Sync for EnginePtr {}
 
 impl EnginePtr {
-    /// Only for the engine's own records and regions, which do not outlive it.
+    /// Creates a pointer to `engine`. Use it only for the engine's own records and regions, which do not outlive the
+    /// engine.
     pub(crate) fn new(engine: *const Engine) -> Self {
         Self(engine)
     }

@@ -15,7 +15,7 @@ use crate::sync::MutexGuard;
 /// The most bytes that one system call returns.
 pub(super) const DISCARD_BYTES_MAX: usize = 2 << 20;
 
-/// How many bytes may be committed before idle memory is returned for them.
+/// Each time this many bytes have been newly committed, as much idle memory is returned to the system.
 const DEBT_BYTES: u64 = 256 << 10;
 
 /// Higher than any stamp of idle memory.
@@ -35,7 +35,8 @@ impl Eviction {
 }
 
 impl Engine {
-    /// Runs `attempt` until it succeeds or is finally refused, for `needed` bytes.
+    /// Runs `attempt`, which asks for `needed` bytes, and reclaims memory between tries until it succeeds or nothing is
+    /// left to reclaim.
     ///
     /// After the first refusal it returns idle memory from the arenas. After the second it revokes all caches, so
     /// that every operation takes the lock. It takes their memory, waits for busy threads and for leaving memory, and
@@ -114,15 +115,15 @@ impl Engine {
             && let Some(eviction) = state.choose_eviction(rest, ANY_AGE)
         {
             rest = rest.saturating_sub(eviction.leaving.len_bytes as u64);
-            state = self.carry_out(state, eviction);
+            state = self.discard_spans(state, eviction);
         }
         state
     }
 
     /// Returns about as much memory as was just committed, taken from memory that has been idle since before the last
-    /// tick. So the total follows the memory in use, even if that moves between size classes, long before a time to
-    /// live is over. The thread that commits does this, since it makes the total grow.
-    pub(super) fn pay_for_miss<'a>(
+    /// tick. So when demand moves from one size class to another, committed memory stays close to the memory in use,
+    /// without waiting for a time to live. The thread that commits does this, since it makes the total grow.
+    pub(super) fn evict_for_new_commit<'a>(
         &'a self,
         mut state: MutexGuard<'a, State>,
         bytes: u64,
@@ -137,13 +138,13 @@ impl Engine {
             && let Some(eviction) = state.choose_stale(debt, before)
         {
             debt = debt.saturating_sub(eviction.leaving.len_bytes as u64);
-            state = self.carry_out(state, eviction);
+            state = self.discard_spans(state, eviction);
         }
         state
     }
 
     /// Returns a run of spans to the system without holding the lock.
-    pub(super) fn carry_out<'a>(
+    pub(super) fn discard_spans<'a>(
         &'a self,
         mut state: MutexGuard<'a, State>,
         eviction: Eviction,
@@ -182,7 +183,7 @@ impl Engine {
         self.publish_waits(&mut state.waiting);
         let notices = std::mem::take(&mut state.waiting.notices);
         let is_newly_overdrawn = state.publish_overdrafts();
-        let last = state.kept_if_done();
+        let last = state.take_self_reference_if_unused();
         drop(state);
         if is_newly_overdrawn {
             self.report_shortage();
@@ -193,8 +194,8 @@ impl Engine {
         drop(last);
     }
 
-    /// Records the waiting times of granted requests and wakes them. A panic in a waker affects neither the others,
-    /// which nothing else would wake, nor the caller, which may hold a slot or a charge, or be a destructor.
+    /// Records the waiting times of granted requests and wakes them. A panic in a waker is caught for two reasons.
+    /// Nothing else would wake the remaining requests, and the caller may hold a slot or a charge, or be a destructor.
     #[cold]
     fn deliver(&self, notices: Vec<Notice>) {
         for notice in notices {
@@ -261,8 +262,8 @@ impl State {
         for index in 0..self.caches.len() {
             let cache = self.caches[index].cache.clone();
             if !cache.guard.is_busy() {
-                // Everything that is revoked, since the thread may still have to yield something from an earlier
-                // request.
+                // Take everything that is revoked and not just `flags`, since the thread may still owe memory from an
+                // earlier revocation.
                 self.give_up(&cache, cache.guard.revoked());
                 cache.guard.settle();
             }
@@ -291,8 +292,8 @@ impl State {
         idle + self.collection.unfinished_bytes()
     }
 
-    /// Chooses about `bytes` of idle spans at most: from the smallest class that covers them, or else from the one
-    /// with the most.
+    /// Chooses a run of idle spans to discard, of at most about `bytes`. It comes from the smallest class that has that
+    /// many idle bytes, or else from the class with the most idle bytes.
     pub(super) fn choose_eviction(&mut self, bytes: u64, idle_before: u64) -> Option<Eviction> {
         // An unfinished run of the collector comes first; discarding it twice does no harm.
         if let Some((unfinished, _)) = self.collection.take_unfinished() {
@@ -309,8 +310,8 @@ impl State {
         Some(Eviction { class, leaving })
     }
 
-    /// Chooses about `bytes` of spans at most that have been free since before the tick `before`, from the class with
-    /// the most.
+    /// Chooses a run of at most about `bytes` of spans that have been idle since before the tick `before`. Classes with
+    /// more idle bytes are tried first.
     fn choose_stale(&mut self, bytes: u64, before: u64) -> Option<Eviction> {
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX).min(DISCARD_BYTES_MAX);
         let mut filled = [(0, 0); CLASSES_MAX];

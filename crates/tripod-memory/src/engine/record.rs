@@ -19,17 +19,17 @@ pub(crate) const ROOT_NAME: &str = "root";
 /// The properties of a budget, and its waits.
 #[derive(Debug)]
 pub(crate) struct Record {
-    /// The engine of the budget, and its index in the tables of threads.
+    /// The budget's engine. `entry` is that engine's index in the per-thread tables.
     pub(crate) engine: EnginePtr,
     pub(crate) entry: u8,
-    /// The bits that the handles of its buffers have in common.
+    /// The bits that the handles of all this budget's buffers have in common.
     pub(crate) tag: u64,
     pub(crate) node: NodeId,
     pub(crate) parent: Option<NodeId>,
     pub(crate) name: Arc<str>,
     pub(crate) path: Arc<str>,
     pub(crate) standing: Arc<Standing>,
-    /// How many reservations without bytes refer to it. Changed only under the engine's lock.
+    /// How many reservations without bytes refer to this budget. Changed only under the engine's lock.
     pub(crate) empties: AtomicU64,
     pub(crate) waits: Arc<Waits>,
 }
@@ -38,10 +38,10 @@ pub(crate) struct Record {
 #[derive(Debug)]
 pub(crate) struct Waits {
     pub(crate) budget: Arc<str>,
-    /// Statistics only, so Relaxed.
+    /// The number of waits. It and `total_ns` are only statistics, so accesses are Relaxed.
     pub(crate) count: AtomicU64,
     pub(crate) total_ns: AtomicU64,
-    /// Created with the first wait.
+    /// The histogram of waiting times, which is created with the first wait.
     pub(crate) histogram: OnceLock<Histogram>,
 }
 
@@ -102,14 +102,14 @@ impl Record {
         }
     }
 
-    /// How many granted requests have waited for room in it, and for how long in total.
+    /// How many granted requests have waited for room in this budget, and for how long in total.
     pub(crate) fn waited(&self) -> (u64, Duration) {
         let [count, total_ns] =
             [&self.waits.count, &self.waits.total_ns].map(|sum| sum.load(Ordering::Relaxed));
         (count, Duration::from_nanos(total_ns))
     }
 
-    /// The error of a buffer that is larger than the budget.
+    /// The error for a buffer that is larger than the whole budget.
     pub(crate) fn unsatisfiable(&self, needed_bytes: u64) -> AcquireError {
         AcquireError::Unsatisfiable {
             needed_bytes,
@@ -137,7 +137,7 @@ impl Record {
         }
     }
 
-    /// Whether its buffers are wiped on release.
+    /// Whether this budget's buffers are wiped on release.
     pub(crate) fn wipes(&self) -> bool {
         Buffer::entry(self.tag) == local::WIPING_ENTRY
     }

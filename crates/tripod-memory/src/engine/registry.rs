@@ -12,7 +12,7 @@ use crate::sys::heap::{self, Shared};
 #[derive(Debug)]
 pub(super) struct Registered {
     pub(super) cache: Shared<Cache>,
-    /// By class.
+    /// For each size class, the newest buffer that the collector saw at its last sample.
     pub(super) newest: Box<[SeenNewest]>,
 }
 
@@ -79,8 +79,8 @@ impl Engine {
         self.finish_yielding(self.lock(), cache, true);
     }
 
-    /// Ends a change that the thread made while it was busy, after yielding what was revoked. The order matters:
-    /// wakers may request memory, and would wait for every thread that still has to yield.
+    /// Yields the revoked parts of the thread's cache, and then finishes the change that the thread made while it was
+    /// busy. The order matters: wakers may request memory, and would wait for every thread that still has to yield.
     pub(super) fn finish_yielding<'a>(
         &'a self,
         mut state: MutexGuard<'a, State>,

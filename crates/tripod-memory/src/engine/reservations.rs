@@ -47,7 +47,7 @@ impl Engine {
 
     /// Adds `more` bytes to a reservation that holds `held`, as an overdraft if they are not free.
     pub(crate) fn grow(&self, node: NodeId, held: &AtomicU64, more: u64) {
-        // Cached and idle memory goes first, so that it causes no overdraft and no peak.
+        // Reclaim cached and idle memory first, so that it causes no overdraft and no new peak.
         let take = |state: &mut State| state.ledger.take(Charge::Reserved, node, more);
         let (mut state, taken) =
             self.retry_after_reclaim(self.lock(), more, ReclaimMode::Everything, take);
@@ -106,7 +106,7 @@ impl Engine {
             return self.finish(state);
         }
         let cache = self.own_cache();
-        self.discharge_opening(cache.as_deref(), Charge::Reserved, node, bytes);
+        self.discharge_and_open_credit(cache.as_deref(), Charge::Reserved, node, bytes);
     }
 
     /// Counts a new reservation without bytes.
@@ -116,8 +116,8 @@ impl Engine {
 }
 
 impl State {
-    /// Changes the bytes of a reservation, and counts it if it becomes or was empty: an empty reservation is not in
-    /// the ledger, but needs the engine like any other.
+    /// Changes the bytes of a reservation, and updates the count of empty reservations. An empty reservation is not in
+    /// the ledger, but it must keep the engine alive like any other.
     pub(super) fn set_held(&mut self, node: NodeId, held: &AtomicU64, before: u64, after: u64) {
         held.store(after, Ordering::Relaxed);
         if after == 0 {

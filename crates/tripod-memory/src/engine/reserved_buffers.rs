@@ -7,17 +7,17 @@ use crate::accounting::classes::NO_CLASS;
 use crate::accounting::ledger::{Charge, NodeId, Refusal};
 use crate::sync::{AtomicU64, Ordering};
 
-/// The budget of a reservation, and its bytes.
+/// The reservation that pays for a buffer: its budget and its bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Payer<'a> {
     pub(crate) node: NodeId,
-    /// Written only under the engine's lock.
+    /// The bytes of the reservation. They are written only under the engine's lock.
     pub(crate) held: &'a AtomicU64,
 }
 
 impl Engine {
-    /// Hands out a buffer for `len` bytes, and takes its capacity out of a reservation. What that lacks is added, if it
-    /// is free.
+    /// Hands out a buffer for `len` bytes, and takes its capacity out of a reservation. If the reservation is too
+    /// small, the missing bytes are taken from the budget, provided that they are free.
     pub(crate) fn acquire_reserved(
         &self,
         payer: Payer<'_>,
@@ -52,7 +52,7 @@ impl Engine {
                 }
             },
         };
-        // The lock was held since the slot was found or committed.
+        // The slot is still free, because the lock was held ever since it was found or committed.
         let slot = if denied.is_none() { state.take(class, 1).pop() } else { None };
         self.finish(state);
         match (slot, denied) {
@@ -87,7 +87,7 @@ impl Engine {
 }
 
 impl State {
-    /// Turns reserved bytes into those of a buffer, for which `commit` bytes are committed.
+    /// Converts `bytes` of a reservation into the charge for a buffer, and commits `commit` bytes at the root.
     fn pay(&mut self, payer: Payer<'_>, bytes: u64, commit: u64) -> Result<(), Refusal> {
         let Payer { node, held } = payer;
         let before = held.load(Ordering::Relaxed);
@@ -101,8 +101,8 @@ impl State {
         Ok(())
     }
 
-    /// Undoes [`pay`](Self::pay) for a buffer for which the system had no memory. The reservation stays smaller if others
-    /// were faster.
+    /// Undoes [`pay`](Self::pay) for a buffer for which the system had no memory. The reservation stays smaller if
+    /// other requests have taken the bytes meanwhile.
     fn refund(&mut self, payer: Payer<'_>, bytes: u64) {
         let Payer { node, held } = payer;
         self.release_buffer(node, bytes);

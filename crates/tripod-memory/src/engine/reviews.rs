@@ -16,7 +16,8 @@ pub const REVIEW_EVERY: Duration = Duration::from_nanos(TURN_NS / 4);
 /// How many budgets a report names.
 const NAMED_BUDGETS: usize = 5;
 
-/// A scheduler, which knows who waits and who holds reservations. No lock is held during a call.
+/// The interface of a scheduler, which knows which tasks wait and which hold reservations. The engine holds no lock
+/// while it calls these methods.
 pub trait Watcher: Send + Sync {
     /// Called within the poll in which a request begins to wait.
     fn note_wait(&self, ticket: Ticket);
@@ -25,23 +26,24 @@ pub trait Watcher: Send + Sync {
     fn holders(&self) -> Option<String>;
 }
 
-/// One clock that drives the queue: its time at its last review, and the queue's. The queue follows the fastest clock, so it
-/// also works under the mock clocks of tests.
+/// The state of one clock that drives the queue: the clock's time at its last review, and the queue's time at that
+/// moment. The queue follows the fastest clock, so it also works under the mock clocks of tests.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Stopwatch(Option<(Instant, u64)>);
 
-/// What a scheduler is told of a waiting request.
+/// The facts about a waiting request that a scheduler needs.
 #[derive(Clone, Copy, Debug)]
 pub struct WaitingRequest {
-    /// Its place in the queue.
+    /// The request's place in the queue.
     pub ticket: Ticket,
-    /// The most that tasks may keep if it is to fit.
+    /// The most bytes that the scheduler's tasks may hold while still leaving room for this request.
     pub leaves_bytes: u64,
-    /// The same for the first request ahead of it.
+    /// The most bytes that the scheduler's tasks may hold while still leaving room for each request at the front of the
+    /// queue.
     pub first_leaves_bytes: u64,
-    /// Whether it has waited for a second.
+    /// Whether the request has waited for at least a second.
     pub has_had_a_turn: bool,
-    /// Whether its queue stands still, and is in an open turn.
+    /// Whether the queue is stuck at one of the request's budgets, and is in an open turn there.
     pub is_in_open_standstill: bool,
 }
 
@@ -49,9 +51,10 @@ pub struct WaitingRequest {
 pub(super) struct Reviews {
     stall_timeout_ns: Option<u64>,
     watchers: Vec<Weak<dyn Watcher>>,
-    /// Whether the background thread comes back by itself.
+    /// Whether the background thread already plans another review, so that it need not be woken.
     is_planned: bool,
-    /// The times that are passed to `collect`, and the real time.
+    /// The clock of the times that are passed to `collect`. `of_thread` is the background thread's clock, which shows
+    /// the real time.
     of_collections: Stopwatch,
     of_thread: Stopwatch,
 }
@@ -65,7 +68,8 @@ impl Engine {
         self.lock().reviews.stall_timeout_ns = Some(nanos(timeout));
     }
 
-    /// The thread is only called while no review is planned.
+    /// Keeps the background thread from reviewing the queue. It marks a review as planned, because a new wait calls
+    /// that thread only while none is planned.
     pub(crate) fn leave_reviews_to_collections(&self) {
         self.lock().reviews.is_planned = true;
     }
@@ -76,7 +80,7 @@ impl Engine {
         watchers.push(watcher);
     }
 
-    /// Tells all who need to know that a request has begun to wait.
+    /// Tells the collector, the schedulers and the spillers that a request has begun to wait.
     pub(super) fn begin_wait(&self, mut state: MutexGuard<'_, State>, ticket: Ticket) {
         let is_planned = std::mem::replace(&mut state.reviews.is_planned, true);
         let watchers = state.reviews.watchers.clone();
@@ -96,8 +100,8 @@ impl Engine {
         self.lock().reviews.of_collections = stopwatch;
     }
 
-    /// Reviews the queue in real time, even if the program collects by itself: the thread that would do so may be the one
-    /// that waits. Returns after how long to do it again.
+    /// Reviews the queue in real time, even if the program collects by itself: the thread that would call `collect` may
+    /// itself be waiting. Returns the time until the next review.
     pub(super) fn review_in_background(&self) -> Option<Duration> {
         let mut stopwatch = self.lock().reviews.of_thread;
         self.review_queue(&mut stopwatch, Instant::now());
@@ -106,7 +110,8 @@ impl Engine {
         state.plan_review()
     }
 
-    /// Returns whether further reviews are needed.
+    /// Advances the queue's timer, reports standstills and fails stalled requests. Returns whether further reviews are
+    /// needed.
     pub(crate) fn review_queue(&self, stopwatch: &mut Stopwatch, now: Instant) -> bool {
         let mut state = self.lock();
         let last = stopwatch.0.take();
@@ -169,7 +174,7 @@ impl Engine {
         Some(self.lock().waiting.queue.request(ticket)?.node)
     }
 
-    /// Describes a request for a scheduler whose tasks reserve at `holder`; `None` if it waits no more.
+    /// Describes a request for a scheduler whose tasks reserve at `holder`; `None` if the request is no longer waiting.
     pub(crate) fn waiting_request(&self, ticket: Ticket, holder: NodeId) -> Option<WaitingRequest> {
         let state = self.lock();
         let ledger = &state.ledger;
@@ -191,7 +196,8 @@ impl Engine {
         })
     }
 
-    /// Says who waits and who holds the memory, if the queue stands still at `node` or above.
+    /// Describes the first waiting request and the holders of the memory, if the queue is stuck at `node` or a budget
+    /// above it.
     pub(crate) fn standstill(&self, node: NodeId) -> Option<String> {
         let state = self.lock();
         let queue = &state.waiting.queue;
@@ -241,7 +247,8 @@ impl Engine {
 }
 
 impl State {
-    /// After how long the background thread has to review the queue.
+    /// Returns the time until the background thread's next review of the queue, if one is needed, and records whether
+    /// one is planned.
     pub(super) fn plan_review(&mut self) -> Option<Duration> {
         self.reviews.is_planned = self.waiting.queue.needs_reviews();
         self.reviews.is_planned.then_some(REVIEW_EVERY)

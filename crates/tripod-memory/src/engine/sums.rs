@@ -7,7 +7,7 @@ use super::{Engine, State, mapping};
 use crate::accounting::ledger::{NodeId, ROOT};
 use crate::cache::Counts;
 
-/// The engine at one moment, in bytes unless stated otherwise.
+/// A snapshot of the engine's totals. `reserved`, `used`, `idle`, `peak` and `requested` are in bytes.
 #[derive(Clone, Debug)]
 pub(crate) struct Sums {
     pub(crate) reserved: u64,
@@ -20,7 +20,7 @@ pub(crate) struct Sums {
     pub(crate) requested: u64,
 }
 
-/// One size class at one moment.
+/// A snapshot of one size class.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClassSums {
     pub(crate) size: usize,
@@ -97,7 +97,7 @@ impl Engine {
         }
     }
 
-    /// One class; the number of classes stands for buffers above the largest.
+    /// The sums of one size class. A `class` equal to the number of classes means the buffers above the largest class.
     pub(crate) fn class_sums_at(&self, class: usize) -> ClassSums {
         let state = self.lock();
         if class < self.layouts.len() {

@@ -1,6 +1,7 @@
-//! Carries out what the [queue](crate::accounting::queue) decides.
+//! Carries out the decisions of the [queue](crate::accounting::queue).
 //!
-//! A reservation is charged as soon as it is next. A buffer is only woken then, and takes its memory when it is polled.
+//! A reservation is charged as soon as it is next. A request for a buffer is only woken when it is next, and takes its
+//! memory when it is polled.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,16 +19,17 @@ use crate::sync::{AtomicBool, Ordering};
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
     pub(super) queue: Queue<Future>,
-    /// As of the last change.
+    /// The queue's plan as of the last change.
     pub(super) plan: Plan,
-    /// Whether memory that threads have cached could help. It stays set while requests queue at the root, since each
-    /// revocation interrupts all threads.
+    /// Whether a request lacks room at the root, so that memory cached by threads could help. It stays set while any
+    /// request queues at the root, because each new revocation would interrupt all threads.
     pub(super) is_root_short: bool,
-    /// How many buffers are being acquired. That takes several steps, in between which a plan would count them twice.
+    /// How many waiting requests are acquiring their buffers right now. No plan is made meanwhile: acquiring takes
+    /// several steps, and between them a plan would count the bytes twice.
     taking: u32,
-    /// The requests that have failed and are not polled yet.
+    /// The errors of requests that have failed, until their futures are polled.
     failures: BTreeMap<Ticket, Failure>,
-    /// What to do when the lock is released.
+    /// The wake-ups and statistics to deliver once the lock is released.
     pub(super) notices: Vec<Notice>,
     /// The values of the [`WaitFlags`].
     published: [bool; 2],
@@ -36,7 +38,7 @@ pub(super) struct Waiting {
 /// The future of a waiting request.
 #[derive(Debug, Default)]
 pub(super) struct Future {
-    /// `None` from its wake-up until its poll is over.
+    /// The future's waker; `None` from a wake-up until the end of the next poll.
     pub(super) waker: Option<Waker>,
     /// When the wait began; `None` during its first poll.
     pub(super) since: Option<Instant>,
@@ -45,7 +47,7 @@ pub(super) struct Future {
 #[derive(Debug)]
 pub(super) enum Notice {
     Wake(Waker),
-    /// A request was served that had waited since then.
+    /// A request was served. It had been waiting since the given time.
     Served(Arc<Waits>, Instant),
 }
 
@@ -61,13 +63,14 @@ pub(crate) enum Failure {
 #[derive(Debug)]
 pub(crate) enum Progress {
     Waiting,
-    /// A reservation is charged. A buffer may be acquired now, and [`Engine::end_taking`] has to follow.
+    /// The request is next. A reservation is already charged. A buffer may be acquired now, and a call of
+    /// [`Engine::end_taking`] has to follow.
     Next,
     Failed(Failure),
 }
 
-/// Whether requests wait at the root, and anywhere. They are Relaxed: a request that misses a change is concurrent with it,
-/// and either order is right.
+/// Two flags: whether requests wait at the root, and whether any wait at all. Accesses are Relaxed: a request that
+/// misses a change is concurrent with it, and either order is right.
 #[derive(Debug, Default)]
 pub(super) struct WaitFlags {
     at_root: AtomicBool,
@@ -115,7 +118,7 @@ impl Engine {
         Ok(ticket)
     }
 
-    /// Says what has become of `ticket`. If it still waits, `waker` replaces the previous one.
+    /// Returns the state of the request `ticket`. If it is still waiting, `waker` replaces its previous waker.
     pub(crate) fn poll_ticket(&self, ticket: Ticket, waker: Waker) -> Progress {
         let mut state = self.lock();
         let was_set_aside = state.waiting.queue.is_set_aside(ticket);
@@ -124,7 +127,7 @@ impl Engine {
             return state.waiting.failures.remove(&ticket).map_or(Progress::Next, Progress::Failed);
         };
         if was_set_aside {
-            // It has its place back, and may be next.
+            // The request has its place in the queue back, and may be next.
             self.finish(state);
             return self.poll_ticket(ticket, waker);
         }
@@ -139,12 +142,12 @@ impl Engine {
         } else {
             drop(state);
         }
-        // It is user code.
+        // Dropping a waker runs user code, so it happens after the lock is released.
         drop(previous);
         Progress::Waiting
     }
 
-    /// Ends the attempt to acquire a buffer. Unless that `is_done`, the request keeps its place.
+    /// Ends the attempt to acquire a buffer. If `is_done` is false, the request keeps its place in the queue.
     pub(crate) fn end_taking(&self, ticket: Ticket, is_done: bool) {
         let mut state = self.lock();
         state.waiting.taking -= 1;
@@ -156,7 +159,8 @@ impl Engine {
         self.finish(state);
     }
 
-    /// Removes a request from the queue, or releases what it was granted but has not taken.
+    /// Removes a request from the queue. If the request was already granted, this releases the bytes that it has not
+    /// taken.
     pub(crate) fn cancel(&self, request: Request, ticket: Ticket) {
         let mut state = self.lock();
         let waiter = state.waiting.queue.remove(ticket);
@@ -186,7 +190,8 @@ impl State {
         decide(&mut self.waiting.queue, supply)
     }
 
-    /// Serves the requests that are next. Returns how many idle bytes are in the way of a further one.
+    /// Serves the requests that are next. Returns how many idle bytes must go back to the system before another
+    /// reservation can be granted.
     pub(super) fn serve_queue(&mut self) -> u64 {
         if self.waiting.taking > 0
             || (self.waiting.queue.is_empty() && self.waiting.plan.is_empty())

@@ -8,20 +8,21 @@ use std::time::{Duration, Instant};
 use super::{BudgetUse, Pressure, PressureLevel, Readings};
 
 /// How long values must be lower before the level falls.
-const CALM: Duration = Duration::from_secs(2);
+const QUIET_PERIOD: Duration = Duration::from_secs(2);
 
 /// The thresholds of the levels.
 struct Bounds {
-    /// Used shares of the budget and of the cgroup.
+    /// The used share of the budget or of the cgroup at which the pressure is moderate. `critical_share` is the share
+    /// at which it is critical.
     moderate_share: f64,
     critical_share: f64,
-    /// Averages in per cent.
+    /// The three remaining thresholds apply to the kernel's averages of stalled time, in per cent.
     moderate_some: f64,
     critical_some: f64,
     critical_full: f64,
 }
 
-/// For entering a level.
+/// The thresholds for entering a level.
 const ENTER: Bounds = Bounds {
     moderate_share: 0.80,
     critical_share: 0.95,
@@ -30,7 +31,7 @@ const ENTER: Bounds = Bounds {
     critical_full: 10.0,
 };
 
-/// For staying in it.
+/// The lower thresholds for staying at a level.
 const STAY: Bounds = Bounds {
     moderate_share: 0.70,
     critical_share: 0.90,
@@ -72,7 +73,8 @@ impl PressureClassifier {
         }
     }
 
-    /// Rises to `enter` at once; falls to `stay` once that has been lower for long enough.
+    /// Raises the level to `enter` at once. Lowers it to `stay` only after `stay` has been below the current level for
+    /// `QUIET_PERIOD`.
     fn move_to(&mut self, now: Instant, enter: PressureLevel, stay: PressureLevel) {
         if enter >= self.level || stay >= self.level {
             self.level = self.level.max(enter);
@@ -80,7 +82,7 @@ impl PressureClassifier {
             return;
         }
         let since = *self.calm_since.get_or_insert(now);
-        if now.saturating_duration_since(since) >= CALM {
+        if now.saturating_duration_since(since) >= QUIET_PERIOD {
             self.level = stay;
             self.calm_since = None;
         }
@@ -238,6 +240,6 @@ mod tests {
         assert_eq!(level_at(start, 1000), Critical);
         assert_eq!(level_at(start, 0), Critical);
         assert_eq!(level_at(start - Duration::from_secs(50), 0), Critical);
-        assert_eq!(level_at(start + CALM, 0), Enough);
+        assert_eq!(level_at(start + QUIET_PERIOD, 0), Enough);
     }
 }

@@ -17,7 +17,7 @@ use crate::sync::try_lock::TryLock;
 const EVERY: Duration = Duration::from_secs(1);
 
 /// How long sampling continues after a query.
-const INTEREST: Duration = Duration::from_secs(60);
+const SAMPLING_AFTER_QUERY: Duration = Duration::from_secs(60);
 
 /// The state of the budget that is classified.
 #[derive(Clone, Copy, Debug)]
@@ -93,7 +93,7 @@ impl PressureMonitor {
         }
     }
 
-    /// Returns the latest pressure, with a new sample of the budget if that is outdated.
+    /// Returns the latest pressure. If the latest sample is outdated, it samples the budget again first.
     pub(crate) fn current(&self, now: Instant, budget: impl FnOnce() -> BudgetUse) -> Pressure {
         let is_old = |at: Instant| now.saturating_duration_since(at) >= EVERY;
         let sampled_at = self.state().sampled_at;
@@ -104,7 +104,8 @@ impl PressureMonitor {
             let pressure = self.state().classify(now, budget, false);
             self.publisher.publish(pressure);
         }
-        // Only now, or the collector could take the lock first, and the first query would have no sample.
+        // Register the query only after sampling. It wakes the collector, which could otherwise take the lock first and
+        // leave the first query without a sample.
         self.latest()
     }
 
@@ -160,7 +161,7 @@ impl PressureMonitor {
     fn is_of_interest(&self, now: Instant) -> bool {
         let mut state = self.state();
         if self.was_queried.swap(false, Ordering::SeqCst) {
-            state.interest_ends = now.checked_add(INTEREST);
+            state.interest_ends = now.checked_add(SAMPLING_AFTER_QUERY);
         }
         self.publisher.has_subscribers() || state.interest_ends.is_some_and(|ends| now < ends)
     }

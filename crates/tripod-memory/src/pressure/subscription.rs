@@ -328,7 +328,7 @@ mod tests {
         assert_eq!(wakes.count.load(Ordering::SeqCst), 0);
         publisher.publish(at(PressureLevel::Moderate, 6));
         assert_eq!(wakes.count.load(Ordering::SeqCst), 1);
-        // Returns the latest level, not the one that caused the wake-up.
+        // The wait returns the latest pressure, not the value that caused the wake-up.
         publisher.publish(at(PressureLevel::Moderate, 7));
         let expected = at(PressureLevel::Moderate, 7);
         assert_eq!(Pin::new(&mut changed).poll(&mut context), Poll::Ready(Ok(expected)));

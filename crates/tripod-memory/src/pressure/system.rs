@@ -8,9 +8,9 @@ use super::Readings;
 
 /// Reads the kernel's memory values: stalls, and the limits of the process's control groups.
 ///
-/// It supports both versions of control groups, also inside of containers. It reports the limit that would be reached
-/// first, among the process's group and its visible ancestors. Each call opens 10 to 20 small files, which takes
-/// about 0.2 ms: call it a few times per second, not for each request.
+/// This reader supports both versions of control groups, also inside of containers. It reports the limit that would be
+/// reached first, among the process's group and its visible ancestors. Each call opens 10 to 20 small files, which
+/// takes about 0.2 ms: call it a few times per second, not for each request.
 ///
 /// # Examples
 /// ```
@@ -29,7 +29,7 @@ pub struct SystemMemory {
 
 #[derive(Clone, Debug)]
 struct Found {
-    /// The names of the process's groups at that time.
+    /// The names of the process's groups at the time when `path` was found.
     names: String,
     path: CgroupPath,
 }
@@ -56,7 +56,7 @@ impl SystemMemory {
 
     /// Reads the files below `root` instead of `/`.
     ///
-    /// For tests, and for programs to which the host's files are mounted elsewhere.
+    /// This is for tests, and for programs that see the host's files under another mount point.
     ///
     /// # Examples
     /// ```
@@ -93,7 +93,7 @@ impl SystemMemory {
         tripod_os::memory::own_anonymous_bytes(&self.root)
     }
 
-    /// The lowest limit of the process's control groups, less what the kernel keeps there.
+    /// The lowest limit among the process's control groups, after subtracting the kernel's own memory in each group.
     pub(crate) fn usable_limit_bytes(&mut self) -> Option<u64> {
         let usable = |group: cgroup::Cgroup| {
             Some(group.limits().lowest_bytes()?.saturating_sub(group.kernel_bytes()))
@@ -113,13 +113,14 @@ impl SystemMemory {
     }
 }
 
-/// The group with the least room below its limit; the lowest readable one if there is no limit.
+/// Returns the figures of the group with the least room below its limit. If no group has a limit, it uses the innermost
+/// group that can be read.
 fn tightest(path: &CgroupPath) -> Option<Level> {
     let levels = path.levels().filter_map(|group| {
         let used = group.charged_bytes()?.saturating_sub(group.caches().inactive_bytes);
         Some(Level { limit: group.limits().lowest_bytes(), used })
     });
-    // Of two with the same room, the first and lower one is kept.
+    // If two groups have the same room, `min_by_key` keeps the first, which is the inner one.
     levels
         .min_by_key(|level| level.limit.map_or(u64::MAX, |limit| limit.saturating_sub(level.used)))
 }

@@ -262,7 +262,8 @@ impl<'a> WriteWindow<'a> {
         }
     }
 
-    /// Commits windows for a whole stripe, in order.
+    /// Commits windows that all belong to one stripe, sorted by position. If they cover the whole stripe, parity is
+    /// computed only once.
     fn commit_of_stripe(mut windows: Vec<Self>) {
         let pool = windows[0].block.pool.clone();
         if windows.len() < pool.data_of_stripe() {

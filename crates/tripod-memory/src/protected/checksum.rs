@@ -3,8 +3,9 @@
 //! A block has one CRC-64/NVME, bound to its pool, position and generation. It alone decides whether the bytes are
 //! correct. A short sum per sector only locates damage. All of them are stored three times.
 //!
-//! The binding is added to the CRC instead of being hashed with the data, which takes 3 ns instead of 28. It is
-//! unique, so equal bytes at two positions or of two generations never have the same sum.
+//! The *binding*, a number made of pool, position and generation, is added to the CRC instead of being hashed with the
+//! data, which takes 3 ns instead of 28. The binding is unique, so equal bytes at two positions or of two generations
+//! never have the same sum.
 
 use super::crc::{POLYNOMIAL, crc};
 use super::{BLOCK_BYTES, Block};
@@ -31,7 +32,7 @@ impl Sums {
         }
     }
 
-    /// Whether they match these bytes with this binding.
+    /// Whether these checksums match `block` under this binding.
     #[inline]
     pub(super) fn accepts(&self, block: &Block, binding: Binding) -> bool {
         binding.sum(block) == self.block
@@ -47,7 +48,7 @@ fn sector_sum(sector: &[u8; SECTOR_BYTES]) -> u32 {
 pub(super) struct Binding(u64);
 
 impl Binding {
-    /// `pool` must be unique among pools.
+    /// Creates the binding of a block. `pool` must be unique among pools.
     #[inline]
     pub(super) fn new(pool: u64, member: u32, generation: u32) -> Self {
         // The finaliser of SplitMix64, which is a bijection.
@@ -95,7 +96,7 @@ impl ChecksumCopies {
         }
     }
 
-    /// A bit for each damaged sector.
+    /// Returns a mask with one bit set for each damaged sector.
     pub(super) fn damaged_sectors(&self, block: &Block) -> u8 {
         let expected = self.vote().sectors;
         let (sectors, _) = block.as_chunks::<SECTOR_BYTES>();
@@ -142,7 +143,8 @@ mod tests {
     fn every_single_flipped_bit_is_corrected() {
         let whole = block(&mut Random(1));
         let checksums = checksums(&whole);
-        // All bits in a release build. The prime step still reaches every bit of a byte and every sector.
+        // A release build tests all bits. A debug build tests every 61st, which still reaches every bit position of a
+        // byte and every sector.
         for bit in (0..BLOCK_BYTES * 8).step_by(if cfg!(debug_assertions) { 61 } else { 1 }) {
             let mut flipped = whole;
             flipped[bit / 8] ^= 1 << (bit % 8);

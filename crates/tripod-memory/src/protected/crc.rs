@@ -65,7 +65,8 @@ fn folded(steps: &[[u8; STEP]]) -> u64 {
         unsafe { std::mem::transmute_copy(step) }
     }
 
-    /// With this bit order, a product is one power too high, hence the 1.
+    /// Multiplies a lane by x to the power of `BITS`. With this bit order a product is one power too high, so 1 is
+    /// subtracted from each exponent.
     #[inline]
     #[target_feature(enable = "avx,pclmulqdq")]
     fn moved_on<const BITS: usize>(lane: __m128i) -> __m128i {
@@ -89,7 +90,7 @@ fn folded(steps: &[[u8; STEP]]) -> u64 {
     for sum in others {
         last = _mm_xor_si128(moved_on::<128>(last), sum);
     }
-    // The crate also starts with all ones, which are already included here.
+    // `crc-fast` also starts with all ones. `last` already includes that initial value, so cancel it here.
     last = _mm_xor_si128(last, _mm_cvtsi64_si128(-1));
     // SAFETY: both are 16 bytes without padding.
     let last: [u8; 16] = unsafe { std::mem::transmute(last) };

@@ -115,7 +115,7 @@ pub enum Source {
     Owner,
 }
 
-/// An event of a block.
+/// Something that happened to a damaged block.
 ///
 /// # Examples
 /// ```
@@ -170,9 +170,10 @@ pub enum Event {
 pub struct ProtectedStats {
     /// How often damage was detected. A block that stays damaged is counted again.
     pub detected: u64,
-    /// How often it was repaired. A block that is being read in place is repaired later, and detected again.
+    /// How often damage was repaired. A block that is being read in place is repaired later, and its damage is then
+    /// counted as detected again.
     pub repaired: u64,
-    /// How often it could not be repaired.
+    /// How often damage could not be repaired.
     pub uncorrectable: u64,
     /// How many faulty pages were replaced.
     pub retired_pages: u64,

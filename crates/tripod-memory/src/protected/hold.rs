@@ -8,11 +8,11 @@
 //! | [`CHANGING`] | the holder of the stripe's lock that has set it may read and write |
 //! | any | the exclusive owner of the block's [slot](super::store::Slot) may read and write with the stripe's lock |
 //!
-//! The last line allows a commit to write unconditionally.
+//! The last row of the table is the reason why a commit can always write.
 //!
 //! Readers take no lock. If a block is being changed, a reader waits for the stripe's lock, which is held until the
-//! change is complete. A thread that wants to change a block does not wait for readers, which may keep it as long as
-//! they like. The repaired bytes are then only returned to the caller, and are stored at the next opportunity.
+//! change is complete. A thread that wants to change a block does not wait for readers, which may keep the block as
+//! long as they like. The repaired bytes are then only returned to the caller, and are stored at the next opportunity.
 //!
 //! # Orderings
 //! The `Release` of [`end_change`](Hold::end_change) pairs with the `Acquire` of [`share`](Hold::share): a reader
@@ -21,7 +21,7 @@
 
 use crate::sync::{AtomicU32, Ordering};
 
-/// The block is being changed. The lower bits count readers.
+/// The flag for a block that is being changed. The lower bits count readers.
 const CHANGING: u32 = 1 << 31;
 
 #[derive(Debug)]
@@ -42,20 +42,21 @@ impl Hold {
         is_free
     }
 
-    /// Removes the reader.
+    /// Removes a reader.
     #[inline]
     pub(super) fn unshare(&self) {
         self.0.fetch_sub(1, Ordering::Release);
     }
 
-    /// Removes leaked readers, which would prevent repairs forever. There must be no real ones.
+    /// Resets the count of readers, because leaked readers would prevent repairs forever. No real reader may exist
+    /// during the call.
     #[inline]
     pub(super) fn forget_readers(&self) {
         self.0.fetch_and(CHANGING, Ordering::Relaxed);
     }
 
-    /// Excludes readers until [`end_change`](Self::end_change); false if there are any. The caller holds the stripe's
-    /// lock.
+    /// Excludes readers until [`end_change`](Self::end_change); false if the block has readers. The caller holds the
+    /// stripe's lock.
     #[inline]
     pub(super) fn begin_change(&self) -> bool {
         self.0.compare_exchange(0, CHANGING, Ordering::Acquire, Ordering::Relaxed).is_ok()
@@ -63,7 +64,7 @@ impl Hold {
 
     #[inline]
     pub(super) fn end_change(&self) {
-        // Rejected readers may still be counted.
+        // Subtract the flag instead of storing 0, because rejected readers may still be counted.
         self.0.fetch_sub(CHANGING, Ordering::Release);
     }
 }

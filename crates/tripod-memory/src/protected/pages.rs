@@ -8,9 +8,10 @@
 //! sums     of all members of stripe 0, 1, 2 ..., three times, as far apart
 //! ```
 //!
-//! Members of a stripe are more than 2 MiB apart, so no huge page contains two of them. The page between lanes keeps
-//! the members of a stripe from using the same cache sets. The system mostly assigns physical pages in the order in
-//! which they are touched, so that happens lane by lane. Unused memory is never touched and only costs address space.
+//! A *lane* holds the same member of every stripe. Members of a stripe are more than 2 MiB apart, so no huge page
+//! contains two of them. The page between lanes keeps the members of a stripe from using the same cache sets. The
+//! system mostly assigns physical pages in the order in which they are touched, so the pages are first touched lane by
+//! lane. Unused memory is never touched and only costs address space.
 #![allow(unsafe_code, reason = "several threads access manually mapped memory")]
 
 use std::ptr::NonNull;
@@ -28,11 +29,12 @@ pub(super) struct Pages {
     base: Base,
     lanes: usize,
     stripes: usize,
-    /// The distance between two lanes, and the length of a table of checksums.
+    /// The distance in bytes between two lanes. `sums_stride` is the distance between two tables of checksums.
     lane_stride: usize,
     sums_stride: usize,
     len: usize,
-    /// Present if lost pages are replaced. This can happen at any time, so blocks cannot be borrowed then.
+    /// Present if pages that the hardware has lost are replaced. A replacement can happen at any time, so blocks cannot
+    /// be borrowed then.
     watched: Option<Watched>,
 }
 
@@ -56,7 +58,7 @@ impl Pages {
         Some(pages)
     }
 
-    /// How many bytes such a pool touches.
+    /// The bytes that a pool with this shape and number of stripes touches, and that are therefore resident.
     pub(super) fn resident_bytes(shape: Shape, stripes: usize) -> usize {
         let members = shape.members() * stripes;
         shape.members() * (stripes * BLOCK_BYTES).next_multiple_of(page_bytes())
@@ -81,8 +83,8 @@ impl Pages {
         unsafe { self.base.get().add(offset) }.cast()
     }
 
-    /// Moves a block to new, zeroed memory, and makes its old page inaccessible until the process ends. False if the
-    /// system does not support that or its pages contain several blocks; nothing has changed then.
+    /// Moves a block to new, zeroed memory, and makes its old page inaccessible until the process ends. Returns false,
+    /// and changes nothing, if the system does not support that or if one page holds several blocks.
     ///
     /// # Safety
     /// No other thread accesses the block.

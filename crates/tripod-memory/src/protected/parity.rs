@@ -1,9 +1,9 @@
 //! P and Q: two parity blocks, from which any two lost members of a stripe can be restored.
 //!
-//! P is the sum of the data blocks, and Q the sum of each block times 2ⁱ, in the finite field of 256 elements that
-//! RAID 6 uses (H. P. Anvin, "The mathematics of RAID-6"). With a single data block both are equal to it, so a mirror with
-//! three copies is an ordinary stripe. The Reed-Solomon crates were slower, and more parity would rarely help: a fault
-//! that takes three pages usually takes the machine.
+//! P is the sum of the data blocks, and Q the sum of each block times 2ⁱ, in the finite field of 256 elements that RAID
+//! 6 uses (H. P. Anvin, "The mathematics of RAID-6"). With a single data block, P and Q both equal that block, so a
+//! mirror with three copies is an ordinary stripe. The Reed-Solomon crates were slower, and more parity would rarely
+//! help: a fault that destroys three pages usually brings down the machine.
 //!
 //! The loops are plain Rust over 64 bytes at a time. On x86-64 they are compiled for each vector width and selected
 //! at run time; on other processors the compiler chooses the code.
@@ -20,8 +20,8 @@ const CHAINS: usize = 4;
 /// The field's polynomial without its highest term.
 const POLYNOMIAL: u8 = 0x1d;
 
-/// Defines a function that runs `$body`, compiled for the widest available vectors, and `$within`, which limits the
-/// width so that tests can cover all of them.
+/// Defines two functions. `$name` runs `$body`, compiled for the widest vectors that the processor has. `$within` also
+/// takes a limit on the width, so that tests can cover every width.
 macro_rules! widest {
     (
         $(#[$doc:meta])*
@@ -57,7 +57,7 @@ macro_rules! widest {
                     return unsafe { with_avx2($($argument),*) };
                 }
             }
-            // SSE2, which every x86-64 processor has.
+            // The fallback. On x86-64 it uses SSE2, which every such processor has.
             $body($($argument),*);
         }
     };
@@ -80,7 +80,8 @@ fn encode_body(data: &[&Block], p: &mut Block, q: &mut Block) {
     for at in (0..BLOCK_BYTES / STEP).step_by(CHAINS) {
         let mut sums = [[0; STEP]; CHAINS];
         let mut weighted = [[0; STEP]; CHAINS];
-        // From the last to the first, so that each step doubles the previous sum. This needs no tables.
+        // Go from the last block to the first, and double the weighted sum at each step. This needs no multiplication
+        // tables.
         for block in data.iter().rev() {
             let bytes = &block.as_chunks::<STEP>().0[at..at + CHAINS];
             for chain in 0..CHAINS {
@@ -175,7 +176,8 @@ const fn inverse(value: u8) -> u8 {
     power
 }
 
-/// The lost members for a range of bytes across a stripe: at most as many as there is parity.
+/// The members of a stripe that are lost in one range of bytes. They can be restored if there are no more of them than
+/// parity blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Lost {
     /// One bit for each member: the data, then P, then Q.
@@ -221,8 +223,8 @@ impl Lost {
         true
     }
 
-    /// The contribution of the lost data to the parity `member`: that parity without all present data. A lost parity
-    /// counts as 0, so the result is its new value.
+    /// Returns the share of the lost data in the parity block `member`: that parity minus all data that is present. A
+    /// lost parity block counts as 0, so the result is then its new value.
     fn rest(&self, column: &[&mut [u8]], member: usize, weight: impl Fn(usize) -> u8) -> Vec<u8> {
         let mut rest =
             if self.has(member) { vec![0; column[member].len()] } else { column[member].to_vec() };
@@ -232,7 +234,8 @@ impl Lost {
         rest
     }
 
-    /// With a + b = p and a·x + b·y = q: a = (q + y·p) / (x + y).
+    /// Restores two data blocks a and b, whose weights are x and y. From a + b = p and a·x + b·y = q follows a = (q +
+    /// y·p) / (x + y).
     fn restore_two(&self, column: &mut [&mut [u8]], one: usize, other: usize) {
         let x = weight(one);
         let y = weight(other);
@@ -276,7 +279,7 @@ mod tests {
         data.iter().enumerate().fold(0, |sum, (index, block)| sum ^ times(block[at], index))
     }
 
-    /// AVX-512, AVX2 and SSE2. Without the wider ones, the processor uses the next.
+    /// The vector widths of AVX-512, AVX2 and SSE2. A processor that lacks a width uses the next narrower one.
     const WIDTHS: [usize; 3] = [64, 32, 16];
 
     #[test]

@@ -25,7 +25,7 @@ use crate::sys::{lost_pages, page_bytes};
 /// Blocks of 4 KiB whose bytes are checked when they are read, and repaired if necessary.
 ///
 /// All memory is reserved in a budget and touched when the pool is built, so a commit never fails for lack of memory.
-/// Clones refer to the same pool, which exists as long as one of them or a block does.
+/// Clones refer to the same pool, which exists as long as any clone or block exists.
 ///
 /// # Examples
 /// ```
@@ -271,7 +271,8 @@ impl ProtectedPoolBuilder {
 
     /// Sets how many bytes the scrubber checks per second, including parity. Default: 1 GiB in 30 seconds.
     ///
-    /// A pool that would take less than 30 seconds is spread over that time.
+    /// If this rate would cover the pool in less than 30 seconds, the scrubber slows down so that one pass takes 30
+    /// seconds.
     ///
     /// # Examples
     /// ```
@@ -306,7 +307,7 @@ impl ProtectedPoolBuilder {
         self
     }
 
-    /// Sets whether the process survives pages of pools that the machine has lost. Default: false.
+    /// Sets whether the process survives when the hardware loses a page of the pool. Default: false.
     ///
     /// This installs a handler for SIGBUS until the process ends. A thread that finds such a page of this pool
     /// replaces it and repairs its block; for other memory, the previous action applies. Because pages can be
@@ -382,7 +383,7 @@ impl ProtectedPoolBuilder {
         self
     }
 
-    /// Sets a function that recreates the contents of a block if no source has the old ones; it works like
+    /// Sets a function that recreates the contents of a block if no source has its old contents; it works like
     /// [`replica`](Self::replica). Its result is not checked and is committed, unless the block has been restored in
     /// the meantime.
     ///
@@ -491,7 +492,7 @@ impl ProtectedPoolBuilder {
     }
 }
 
-/// Limited so that a number of 32 bits can identify a member.
+/// The most stripes in a pool. With up to 34 members in each stripe, the index of any member still fits into 32 bits.
 const STRIPES_MAX: usize = u32::MAX as usize / 34;
 
 /// The reservations for retired pages. They outlive their pools, because the pages do.
@@ -520,7 +521,7 @@ pub(super) struct Inner {
     shape: Shape,
     blocks: usize,
     pub(super) store: Store,
-    /// The lowest block comes first.
+    /// The free blocks, the lowest first.
     free: Mutex<BinaryHeap<Reverse<usize>>>,
     repair_history: Mutex<RepairHistory>,
     schedule: Mutex<ScrubSchedule>,
@@ -565,7 +566,7 @@ impl Inner {
 
     /// Counts a window that is opened, or closed if `opens` is false.
     pub(super) fn count_window(&self, opens: bool) {
-        // Statistics only, so Relaxed.
+        // The count is only a statistic, so accesses are Relaxed.
         if opens {
             self.windows.fetch_add(1, Ordering::Relaxed);
         } else {
@@ -643,7 +644,7 @@ impl Inner {
         }
     }
 
-    /// Counts the repair of a block, and moves it to other memory after too many.
+    /// Counts the repair of a block, and moves it to other memory after too many repairs.
     fn record_repair(&self, place: BlockPosition, now: Instant) {
         let repair_history = || self.repair_history.lock().unwrap_or_else(PoisonError::into_inner);
         let is_due = repair_history().repaired(now, place);
@@ -697,7 +698,7 @@ impl Drop for Inner {
 pub struct PoolFull {
     /// The name of the pool.
     pub pool: Arc<str>,
-    /// The number of its blocks.
+    /// The number of blocks in the pool.
     pub blocks: usize,
 }
 
@@ -729,10 +730,10 @@ pub enum ProtectedPoolError {
         /// The requested number.
         blocks: usize,
     },
-    /// The budget has no room for it.
+    /// The budget has no room for the pool.
     #[error(transparent)]
     Budget(#[from] ReserveError),
-    /// The system has no memory for it.
+    /// The system has no memory for the pool.
     #[error("the system has no memory for a pool of {bytes} bytes")]
     Exhausted {
         /// The requested length in bytes.

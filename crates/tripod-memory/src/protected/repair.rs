@@ -1,7 +1,7 @@
 //! Finds and repairs damage in a copy of a stripe.
 //!
-//! It is pure, and owns the bytes and checksums that are passed to it. A result counts only if it matches the block's
-//! checksum, so damage is never replaced by other wrong bytes.
+//! This code is pure, and owns the bytes and checksums that are passed to it. A result counts only if it matches the
+//! block's checksum, so damage is never replaced by other wrong bytes.
 
 use std::mem::replace;
 
@@ -63,14 +63,14 @@ impl FromIterator<usize> for Members {
 pub(super) struct Outcome {
     /// Members whose bytes were damaged.
     pub(super) damaged: Members,
-    /// Those that were repaired in place, and not only in a copy.
+    /// The damaged members that were repaired in the pool's memory, and not only in a copy.
     pub(super) repaired: Members,
-    /// Those that could not be repaired; all of them are data.
+    /// The damaged members that could not be repaired. All of them are data blocks.
     pub(super) left: Members,
 }
 
 impl Outcome {
-    /// Removes a member.
+    /// Removes a member from all three sets.
     pub(super) fn forget(&mut self, member: usize) {
         for members in [&mut self.damaged, &mut self.repaired, &mut self.left] {
             members.remove(member);
@@ -94,7 +94,8 @@ impl Stripe {
         self.lost = Members((left.0 | lost.0 & damaged.0) & is_data.0);
         let changed = self.renew_parity();
         if self.lost == lost {
-            // The parity matched its checksums, but not the data.
+            // No data was newly lost or restored, so a parity block that had to change was damaged, even if it matched
+            // its checksums.
             damaged.0 |= changed.0;
         }
         Outcome { damaged, repaired: damaged.without(self.lost), left: self.lost }

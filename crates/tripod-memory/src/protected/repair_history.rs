@@ -16,7 +16,8 @@ const HISTORY_MAX: usize = 1024;
 #[derive(Debug)]
 pub(super) struct RepairHistory {
     repairs: VecDeque<(Instant, BlockPosition)>,
-    /// How many more pages may be retired. If a tenth of them are faulty, replacements probably are too.
+    /// How many more pages may be retired. If a tenth of the pool's pages are faulty, their replacements probably are
+    /// too.
     left: usize,
 }
 

@@ -1,7 +1,7 @@
 //! The scrubber: one thread for all pools of the process that use it. It checks blocks that are rarely read before
 //! they accumulate too much damage.
 //!
-//! It starts with the first pool and ends with the last. [`ScrubSchedule`] determines how much is due, without
+//! The thread starts with the first pool and ends with the last. [`ScrubSchedule`] determines how much is due, without
 //! reading a clock.
 
 use std::io;
@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 
 use super::pool::Inner;
 
-/// By default, 1 GiB takes 30 seconds, as does any smaller pool.
+/// The default rate: a pass over 1 GiB takes 30 seconds. A pass over a smaller pool also takes 30 seconds, because of
+/// `PASS_MIN`.
 pub(super) const BYTES_PER_SECOND: u64 = (1 << 30) / 30;
 const PASS_MIN: Duration = Duration::from_secs(30);
 
@@ -26,7 +27,7 @@ pub(super) struct ScrubSchedule {
     step: Duration,
     stripes: usize,
     next: usize,
-    /// Until when all due stripes have been scrubbed.
+    /// The time up to which all due stripes have been scrubbed.
     done: Instant,
 }
 

@@ -27,13 +27,13 @@ mod tests;
 #[derive(Debug)]
 pub(super) struct Store {
     shape: Shape,
-    /// Unique among the pools of the process.
+    /// A number that is unique among the pools of the process.
     number: u64,
     pages: Pages,
-    /// One for each stripe, held to change it or to read several of its blocks. It contains the set of lost data,
-    /// which counts as zeroes in parity.
+    /// One lock for each stripe, held to change the stripe or to read several of its blocks. It guards the set of lost
+    /// data blocks, which count as zeroes in parity.
     locks: Box<[Mutex<Members>]>,
-    /// The members of each stripe.
+    /// The state of every member of every stripe.
     members: Box<[BlockState]>,
 }
 
@@ -41,7 +41,7 @@ pub(super) struct Store {
 struct BlockState {
     hold: Hold,
     generation: Generation,
-    /// Stands for the bytes and checksums in a model.
+    /// Stands for the block's bytes and checksums in a loom model.
     shadow: Shadow,
 }
 
@@ -63,7 +63,7 @@ pub(super) struct BlockPosition {
 pub(super) struct Slot(BlockPosition);
 
 impl Slot {
-    /// There must be no other slot for the same place.
+    /// Creates the slot for `place`. No other slot for the same place may exist.
     pub(super) fn new(place: BlockPosition) -> Self {
         Self(place)
     }
@@ -160,7 +160,7 @@ impl Store {
     #[inline]
     fn share(&self, place: BlockPosition) -> Shared<'_> {
         while !self.member(place).hold.share() {
-            // The block is being changed, with the lock held until that is complete.
+            // The block is being changed. Wait for the stripe's lock, which is held until the change is complete.
             drop(self.lock(place.stripe));
         }
         Shared { store: self, place }
@@ -170,7 +170,7 @@ impl Store {
     pub(super) fn commit(&self, slot: &mut Slot, block: &Block) -> Outcome {
         let (mut lost, _watch) = self.lock(slot.place().stripe);
         self.release(slot);
-        self.commit_alone(slot.place(), block, &mut lost)
+        self.commit_locked(slot.place(), block, &mut lost)
     }
 
     /// Removes leaked readers of a slot, which nothing can refer to any more.
@@ -178,8 +178,8 @@ impl Store {
         self.member(slot.place()).hold.forget_readers();
     }
 
-    /// The stripe is locked, and readers are excluded.
-    fn commit_alone(&self, place: BlockPosition, block: &Block, lost: &mut Members) -> Outcome {
+    /// Writes a block and updates parity. The caller has locked the stripe and excluded readers.
+    fn commit_locked(&self, place: BlockPosition, block: &Block, lost: &mut Members) -> Outcome {
         let (mut change, mut parity, outcome) =
             self.old_parts(place, *lost).unwrap_or_else(|| self.repaired_parts(place, lost));
         // Parity changes by the difference between the old and the new block.
@@ -195,7 +195,7 @@ impl Store {
         outcome
     }
 
-    /// The contribution of a block to parity, and the parity blocks; `None` if one of them is damaged.
+    /// Returns the old block as it counts in parity, and the old parity blocks; `None` if any of them is damaged.
     fn old_parts(
         &self,
         place: BlockPosition,
@@ -255,7 +255,8 @@ impl Store {
         self.repair_locked(stripe, &mut lost)
     }
 
-    /// The stripe is locked. A damaged block that is being read in place is not changed, and repaired later.
+    /// Repairs a stripe that the caller has locked. A damaged block that is being read in place is left unchanged, and
+    /// is repaired later.
     fn repair_locked(&self, stripe: usize, lost: &mut Members) -> (Stripe, Outcome) {
         let places = (0..self.shape.members()).map(|lane| BlockPosition { stripe, lane });
         let mut copy = Stripe {
@@ -284,7 +285,7 @@ impl Store {
         (copy, outcome)
     }
 
-    /// Stores bytes for a lost block: the committed ones, or any if `are_believed`.
+    /// Stores bytes for a lost block. They must match the block's checksum, unless `are_believed` is true.
     pub(super) fn refill(&self, place: BlockPosition, block: &Block, are_believed: bool) -> Refill {
         let (mut lost, _watch) = self.lock(place.stripe);
         if !lost.has(place.lane) {
@@ -297,7 +298,7 @@ impl Store {
         if !hold.begin_change() {
             return Refill::InUse;
         }
-        let outcome = self.commit_alone(place, block, &mut lost);
+        let outcome = self.commit_locked(place, block, &mut lost);
         hold.end_change();
         Refill::Done(outcome)
     }
@@ -346,14 +347,14 @@ impl Store {
         self.checksums(place).accept(&copy).then_some(copy)
     }
 
-    /// The stripe is locked, or this thread is a reader of the block.
+    /// Copies a block without checking it. The caller has locked the stripe, or is a reader of the block.
     fn copy(&self, place: BlockPosition) -> Block {
         self.member(place).shadow.read();
         // SAFETY: in both cases no thread changes it.
         unsafe { self.pages.block(place.stripe, place.lane).read() }
     }
 
-    /// The stripe is locked, or this thread is a reader of the block.
+    /// Copies a block's checksums. The caller has locked the stripe, or is a reader of the block.
     fn checksums(&self, place: BlockPosition) -> ChecksumCopies {
         self.member(place).shadow.read();
         let copies = std::array::from_fn(|copy_index| {
@@ -379,7 +380,7 @@ impl Store {
         &self.members[self.index(place)]
     }
 
-    /// The result allows reading the stripe, even if its pages were lost.
+    /// Locks a stripe. While the result is held, the stripe can be read even if the hardware has lost its pages.
     fn lock(&self, stripe: usize) -> (MutexGuard<'_, Members>, Option<Watch<'_>>) {
         // Changes do not panic halfway, so a poisoned lock is safe to use.
         let guard = self.locks[stripe].lock().unwrap_or_else(PoisonError::into_inner);

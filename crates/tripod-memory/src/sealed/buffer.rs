@@ -15,8 +15,8 @@ use crate::api::buffer::Buffer;
 
 /// Encrypted bytes in pooled memory.
 ///
-/// It can only be opened, ended, and asked for its length. There is no `Deref`, no `Clone` and no other way to leak
-/// the contents by accident.
+/// A sealed buffer gives access to its contents only when it is opened. There is no `Deref`, no `Clone` and no other
+/// way to leak the contents by accident.
 /// ```compile_fail
 /// # fn leaks(sealed: tripod_memory::sealed::SealedBuffer) {
 /// let bytes: &[u8] = &sealed;
@@ -31,7 +31,7 @@ use crate::api::buffer::Buffer;
 #[must_use = "a sealed buffer loses its key when it is dropped"]
 pub struct SealedBuffer {
     bytes: Buffer,
-    /// `None` only between the end of the key and the end of this value.
+    /// The key and its parameters; `None` only while the buffer is being shredded or dropped.
     sealed: Option<Sealed>,
     pool_ref: Arc<PoolRef>,
 }
@@ -45,7 +45,7 @@ pub(super) struct Sealed {
     pub(super) due: u64,
 }
 
-/// What [`SealedBuffer::shred`] or [`SealedBuffer::rekey`] has destroyed.
+/// The thing that [`SealedBuffer::shred`] or [`SealedBuffer::rekey`] has destroyed.
 ///
 /// # Examples
 /// ```
@@ -186,7 +186,7 @@ impl SealedBuffer {
         Err(error)
     }
 
-    /// Seals new contents, with a new key if this one is old.
+    /// Seals new contents. The buffer gets a new key first if its current key is old.
     fn seal_again(&mut self, contents: &[u8]) {
         let pool_ref = &self.pool_ref;
         let vault = &self.pool_ref.vault;
@@ -196,7 +196,7 @@ impl SealedBuffer {
             return;
         }
         let due = pool_ref.due();
-        // If there is no new key, it keeps the old one.
+        // If no new key is available, the buffer keeps its old key.
         if !vault.table.is_current(&sealed.lease)
             && vault.table.refresh(&mut sealed.lease, due).is_ok()
         {
@@ -205,11 +205,11 @@ impl SealedBuffer {
         if let Ok(sealing) = vault.seal(pool_ref, &mut sealed.lease, due, contents, &mut self.bytes)
         {
             (sealed.sealing, sealed.due) = (sealing, due);
-            vault.has_sealed(contents.len(), due);
+            vault.note_sealed(contents.len(), due);
         }
     }
 
-    /// Seals the contents with a new key that no other buffer has, and reports what happened to the old one.
+    /// Seals the contents with a new key that no other buffer has, and reports what happened to the old key.
     ///
     /// Once the old key is wiped, copies of the old ciphertext can no longer be decrypted.
     /// [`Vault::rotate`](super::Vault::rotate) gives all buffers a new key when they are written next.
@@ -229,7 +229,7 @@ impl SealedBuffer {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn rekey(&mut self) -> Result<Shredded, AccessError> {
-        // The contents are sealed when this is dropped.
+        // The contents are sealed again when `opened` is dropped.
         let opened = self.open_mut()?;
         Ok(opened.buffer.take_own_key()?)
     }
@@ -282,7 +282,7 @@ impl SealedBuffer {
     }
 }
 
-/// Attacks that require knowledge of the memory layout.
+/// Helpers for tests that simulate attacks, which need to know the memory layout.
 #[cfg(test)]
 impl SealedBuffer {
     pub(super) fn copy_ciphertext(&self) -> (Vec<u8>, Sealing) {
@@ -319,7 +319,7 @@ impl SealedBuffer {
 
 #[cfg(test)]
 impl OpenedMut<'_> {
-    /// Makes it expire.
+    /// Makes the buffer expire at once.
     pub(super) fn force_expiry(&mut self) {
         self.buffer.sealed.as_mut().expect(ENDED).due = 0;
     }
@@ -353,7 +353,7 @@ impl fmt::Debug for SealedBuffer {
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub struct Opened<'a> {
-    /// `None` only during the drop.
+    /// The decrypted contents; `None` only during the drop.
     window: Option<Box<Window>>,
     buffer: &'a SealedBuffer,
 }
@@ -450,7 +450,7 @@ impl fmt::Debug for OpenedMut<'_> {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum AccessError {
-    /// Its time to live is over.
+    /// The buffer's time to live is over.
     #[error("the sealed buffer has expired")]
     Expired,
     /// The ciphertext was changed.

@@ -1,9 +1,9 @@
 //! The ciphers, as functions that use a key in place.
 //!
-//! A key is passed by reference into secret pages, so this crate never copies one to the stack. For AEGIS this
-//! requires the C functions of libaegis, which the crate `aegis` builds: its own types hold keys by value. AWS-LC
-//! stores the key schedule of AES on the heap during a call, and wipes it.
-//! Data that both leave on the stack and in vector registers is wiped afterwards.
+//! A key is passed by reference into secret pages, so this crate never copies one to the stack. For AEGIS this requires
+//! the C functions of libaegis, which the crate `aegis` builds: its own types hold keys by value. AWS-LC stores the key
+//! schedule of AES on the heap during a call, and wipes it. Data that either library leaves
+//! on the stack and in vector registers is wiped afterwards.
 //!
 //! # Guarantees
 //! The [table](super::table) of keys creates each [`Nonce`] once, and [`seal`] consumes it. There is no other way to
@@ -46,7 +46,7 @@ pub(super) type Tag = [u8; TAG_BYTES];
 pub(super) struct Nonce(u64);
 
 impl Nonce {
-    /// Only for the table of keys, which counts the nonces of each key.
+    /// Creates a nonce. Only the table of keys may call this, because it counts the nonces of each key.
     pub(super) fn of_table(number: u64) -> Self {
         Self(number)
     }
@@ -60,10 +60,10 @@ impl Nonce {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct AuthenticationFailed;
 
-/// How much of the stack a cipher writes to, plus half of that.
+/// How much of the stack is wiped after a cipher has run: one and a half times as much as a cipher writes to.
 pub(super) const STACK_BYTES: usize = 4096;
 
-/// The length for AEGIS; GCM uses the first 12 bytes.
+/// A nonce of the length that AEGIS needs. GCM uses only the first 12 bytes.
 type NonceBytes = [u8; 32];
 
 fn nonce(number: u64) -> NonceBytes {
@@ -125,7 +125,7 @@ use stand_in as backend;
 mod real {
     use std::sync::Once;
 
-    // This links the C functions of the crate.
+    // This import makes the linker include the C functions of the crate `aegis`.
     use aegis as _;
     use aws_lc_rs::aead::{self, Aad, LessSafeKey, UnboundKey};
 

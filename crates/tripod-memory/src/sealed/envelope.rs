@@ -5,8 +5,8 @@
 //! [`reader`](Opener::reader). `docs/formats/sealed.md` describes their bytes.
 //!
 //! # Guarantees
-//! - Only the holder of a recipient's [`Identity`] can read one, even if X25519 is broken by a future quantum
-//!   computer, or ML-KEM-768 by other means.
+//! - Only the holder of a recipient's [`Identity`] can read an envelope. This holds even if one of the two algorithms
+//!   is broken: X25519 by a future quantum computer, or ML-KEM-768 by other means.
 //! - Any change, truncation or exchange of parts is an error. A buffer is returned only after all of it is verified.
 //!   A stream returns verified chunks of 64 KiB, and reports at its end whether it was complete.
 //! - A signature covers every byte before it. Covering only the tags of the chunks would not be enough: a recipient
@@ -102,9 +102,9 @@ pub use self::stream::{EnvelopeReader, EnvelopeWriter};
 
 /// Creates envelopes for the same recipients.
 ///
-/// Creating a sealer takes an encapsulation for each recipient, about 40 µs. All its envelopes share them, though
-/// each has its own key. This makes one sealer fast for many buffers, but an attacker who learns the shared secret of
-/// one recipient can open all its envelopes. Create a new sealer from time to time.
+/// Creating a sealer takes an encapsulation for each recipient, about 40 µs. All the sealer's envelopes share these
+/// encapsulations, though each envelope has its own key. This makes one sealer fast for many buffers, but an attacker
+/// who learns the shared secret of one recipient can open all its envelopes. Create a new sealer from time to time.
 ///
 /// # Examples
 /// ```
@@ -201,7 +201,8 @@ impl Sealer {
         Ok(envelope)
     }
 
-    /// Seals the data that is written to it, with a buffer of `memory` for one chunk of 64 KiB.
+    /// Returns a writer that seals the data written to it. The writer takes a buffer for one chunk of 64 KiB from
+    /// `memory`.
     ///
     /// # Errors
     /// [`SealError::Io`] if the header cannot be written, or [`SealError::Acquire`].
@@ -558,27 +559,27 @@ pub enum OpenError {
     /// The data does not begin like an envelope.
     #[error("the data is not sealed")]
     NoEnvelope,
-    /// It has the format of a newer version of Tripod.
+    /// The envelope has the format of a newer version of Tripod.
     #[error("the envelope has version {version}; only 1 is supported")]
     Version {
         /// The version of the format.
         version: u16,
     },
-    /// It uses an unknown algorithm.
+    /// The envelope uses an unknown algorithm.
     #[error("the envelope uses the unknown {what} {suite}")]
     Suite {
         /// The kind of algorithm, for instance `cipher`.
         what: &'static str,
-        /// Its number.
+        /// The algorithm's number in the header.
         suite: u8,
     },
-    /// It is for other recipients.
+    /// The envelope is for other recipients.
     #[error("none of these keys can open it, which is for {}", Listed(recipients))]
     NoKey {
         /// The IDs of the recipients.
         recipients: Vec<KeyId>,
     },
-    /// It is not signed, or by an unexpected signer.
+    /// The envelope is not signed, or is signed by an unexpected signer.
     #[error("{}", Signed(signer))]
     Signer {
         /// The signer, if there is one.

@@ -45,7 +45,7 @@ pub(crate) const SIGNATURE_BYTES: usize = 3309;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CryptoError {
-    /// A public key is invalid, or there is no memory.
+    /// A public key is invalid, or an allocation failed.
     #[error("the cryptographic library refused the operation")]
     Refused,
     /// There is no memory for a secret.
@@ -85,7 +85,7 @@ impl fmt::Debug for KeyId {
 
 /// A recipient of envelopes: the public half of an [`Identity`].
 ///
-/// Its text has about 2,000 characters, most of them for the post-quantum key.
+/// As text, a recipient has about 2,000 characters, most of them for the post-quantum key.
 ///
 /// # Examples
 /// ```
@@ -287,7 +287,7 @@ impl Signer {
         Ok(Self { seed: Arc::new(seed), public: Arc::new(public) })
     }
 
-    /// Returns the verifier that recognises its signatures.
+    /// Returns the verifier that recognises this signer's signatures.
     ///
     /// # Examples
     /// ```

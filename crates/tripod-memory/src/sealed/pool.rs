@@ -34,13 +34,13 @@ use crate::api::object_pool::this_thread;
 /// ```
 #[derive(Clone)]
 pub struct SealedPool {
-    /// One for every group of threads. A buffer refers to that of the thread that sealed it, so that threads do not
-    /// write to the same reference count.
+    /// One reference to the pool for every group of threads. A buffer holds the reference of the thread that sealed it,
+    /// so that threads do not write to the same reference count.
     pool_refs: Arc<[Arc<PoolRef>]>,
 }
 
 impl fmt::Debug for SealedPool {
-    /// Prints one of them, since all are equal.
+    /// Prints the first of the `pool_refs`, since all are equal.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SealedPool")
             .field("vault", &self.pool_refs[0].vault.name)
@@ -73,10 +73,10 @@ impl SealedPool {
         }
     }
 
-    /// Expires buffers that this pool seals from now on when `ttl` has passed since they were last sealed.
+    /// Returns a handle to this pool whose buffers expire when `ttl` has passed since they were last sealed.
     ///
-    /// The manager's collector then wipes the key, within an eighth of `ttl`, even if the buffer is never opened
-    /// again. [`open`](SealedBuffer::open) returns [`Expired`](super::AccessError::Expired). Default: they do not
+    /// The manager's collector then wipes the key, within an eighth of `ttl`, even if the buffer is never opened again.
+    /// [`open`](SealedBuffer::open) returns [`Expired`](super::AccessError::Expired). By default, buffers do not
     /// expire. If buffers share a key, each expires separately, but the key lasts as long as any of them, including
     /// those without a time to live.
     ///
@@ -96,7 +96,7 @@ impl SealedPool {
     #[must_use]
     pub fn with_ttl(&self, ttl: Duration) -> Self {
         let pool_ref = &self.pool_refs[0];
-        pool_ref.vault.has_ttl(ttl);
+        pool_ref.vault.note_ttl(ttl);
         Self::of(&PoolRef { ttl: Some(ttl), ..PoolRef::clone(pool_ref) })
     }
 
@@ -121,7 +121,8 @@ impl SealedPool {
     /// ```
     pub fn seal(&self, mut buffer: Buffer) -> Result<SealedBuffer, SealedPoolError> {
         let spare = buffer.spare_capacity();
-        // Even a call for no bytes takes 70 ns if the next page was never touched (glibc 2.36, AVX-512).
+        // Skip an empty slice: even wiping no bytes takes 70 ns if the next page was never touched (glibc 2.36,
+        // AVX-512).
         if !spare.is_empty() {
             spare.zeroize();
         }
@@ -219,7 +220,7 @@ impl PoolRef {
         let mut lease = self.vault.table.take(due)?;
         match seal(&mut lease, due) {
             Ok(sealing) => {
-                self.vault.has_sealed(len, due);
+                self.vault.note_sealed(len, due);
                 Ok(Sealed { lease, sealing, due })
             }
             Err(KeyWiped) => {
@@ -229,7 +230,7 @@ impl PoolRef {
         }
     }
 
-    /// The associated data of a ciphertext.
+    /// The associated data that binds a ciphertext to its pool, key slot, buffer, nonce and length.
     pub(super) fn bound(&self, [slot, id]: [u64; 2], number: u64, len: usize) -> [u8; 40] {
         let mut bound = [0; 40];
         let parts = [self.id, slot, id, number, len as u64];

@@ -32,8 +32,8 @@ mod slots;
 
 /// `N` bytes in secret memory.
 ///
-/// They are wiped when it is dropped. It has no `Clone` and no `Deref`, and its `Debug` prints no contents, so bytes
-/// can only leak where [`expose`](Self::expose) is called.
+/// The bytes are wiped when the secret is dropped. A secret has no `Clone` and no `Deref`, and its `Debug` prints no
+/// contents, so bytes can only leak where [`expose`](Self::expose) is called.
 ///
 /// The pages have the best protection that the system provides, which may be none; callers that need more check
 /// [`shelter`](Self::shelter).
@@ -48,7 +48,7 @@ unsafe impl<const N: usize> Send for Secret<N> {}
 unsafe impl<const N: usize> Sync for Secret<N> {}
 
 impl<const N: usize> Secret<N> {
-    /// Calls `fill` to write the bytes in place. They are zero before, and never moved.
+    /// Calls `fill` to write the bytes in place. The bytes start as zeroes, and are never moved.
     ///
     /// # Errors
     /// [`SecretError`] if there is no memory, or the error of `fill`. The bytes are wiped then, and if `fill` panics.

@@ -7,8 +7,8 @@
 //! | with a time to live, or shared | the slot's lock for reading | the last buffer or the collector, with the lock for writing |
 //!
 //! # Guarantees
-//! - A key consists of 32 random bytes. AWS-LC's generator, which the kernel seeds, writes them to secret pages. It
-//!   is used for one buffer, or for those of a shared slot, and then wiped.
+//! - A key consists of 32 random bytes. AWS-LC's generator, which the kernel seeds, writes them to secret pages. A key
+//!   is used for one buffer, or for all buffers of a shared slot, and then wiped.
 //! - Each [`Nonce`] of a slot is given out once: the count continues when the key changes, and a forked child has no
 //!   keys to use nonces with.
 //! - Threads take slots and random bytes from their own shards, and search the others when those are empty.
@@ -31,19 +31,19 @@ use crate::sealed::secret::pages::Pages;
 use crate::sealed::secret::{PageProtection, SecretError};
 use crate::sys::page_bytes;
 
-/// The number of shared slots; each rotation starts a new generation of them.
+/// The number of slots for shared keys. After each rotation, the next shared key takes an unused one of these slots.
 const SHARED: usize = 8;
 
-/// The highest number of shards; more threads share them.
+/// The highest number of shards. With more threads than this, threads share shards.
 const SHARDS_MAX: usize = 16;
 
 const KEY_BYTES: usize = size_of::<Key>();
 
-/// How many keys are generated at once, a page of them: a call costs more than the bytes.
+/// How many keys are generated at once. They fill a page, because a call to the generator costs more than its bytes.
 const KEYS_AT_ONCE: usize = 128;
 
-/// After this many sealings a buffer gets a new key. This is GCM's limit for random nonces, which counted nonces do
-/// not need.
+/// After this many sealings a buffer gets a new key. This is GCM's limit for random nonces. It is only a precaution
+/// here, because the nonces are counted.
 const SEALS_MAX: u64 = 1 << 32;
 
 /// The time of expiry of keys that do not expire.
@@ -68,7 +68,8 @@ pub(super) struct KeyTable {
 #[repr(align(64))]
 #[derive(Debug)]
 struct Slot {
-    /// Whether there is a key, if it can be wiped while a buffer has it; see the module's header.
+    /// Whether the slot has a key. This is maintained only for keys that can be wiped while a buffer holds them; see
+    /// the module's header.
     is_alive: RwLock<bool>,
     /// The number of nonces used so far, over all keys of this slot. Relaxed: each caller gets a different one, and
     /// everything else about a key is ordered by locks, or by the way in which the buffer reached its thread.
@@ -91,7 +92,7 @@ struct ShardState {
 
 #[derive(Debug, Default)]
 struct Shared {
-    /// The shared slot for new buffers, and its rotation.
+    /// The shared slot for new buffers, and the rotation in which its key was made.
     current: Option<(usize, u64)>,
     users: [u64; SHARED],
 }
@@ -103,9 +104,9 @@ pub(super) struct Lease {
     is_own: bool,
     /// Whether the key can be wiped before the lease ends.
     is_watched: bool,
-    /// The rotation of the key.
+    /// The rotation in which the key was made.
     epoch: u64,
-    /// A permanently unique number among the buffers of one slot.
+    /// A number that no other lease of the same slot will ever have.
     id: u64,
 }
 
@@ -199,7 +200,7 @@ impl KeyTable {
     }
 
     fn lease(&self, slot: usize, epoch: u64, (is_own, is_watched): (bool, bool)) -> Lease {
-        // This also uses a nonce, so that no two leases have the same number.
+        // The lease's ID uses up one nonce of the slot, so that no two leases have the same ID.
         let id = self.slots[slot].next(is_own);
         Lease { slot: slot as u32, is_own, is_watched, epoch, id }
     }
@@ -378,7 +379,7 @@ impl KeyTable {
         self.slots.iter().any(|slot| slot.due.load(Ordering::Relaxed) != NEVER)
     }
 
-    /// How many keys of single buffers are in use, and how many buffers share one.
+    /// How many buffers have a key of their own, and how many buffers share a key.
     pub(super) fn used(&self) -> (u64, u64) {
         let free: usize = self.shards.iter().map(|shard| shard.lock().free.len()).sum();
         let own = self.slots.len() - SHARED;
@@ -393,7 +394,7 @@ impl KeyTable {
 impl Drop for KeyTable {
     fn drop(&mut self) {
         if self.pages.are_here() {
-            // Each key was wiped when its last lease ended.
+            // Only the reservoirs need wiping: each key was wiped when its last lease ended.
             let start = self.pages.at(self.slots.len() * KEY_BYTES);
             let len = self.shards.len() * KEYS_AT_ONCE * KEY_BYTES;
             // SAFETY: the reservoirs are within the pages, and nothing else refers to the table any more.
@@ -454,7 +455,7 @@ unsafe fn wipe(key: NonNull<Key>) {
 
 /// Writes random bytes in place.
 fn fill_random(place: &mut [u8]) -> io::Result<()> {
-    // The kernel would take 150 ns for each key, ten times as long.
+    // Use AWS-LC's generator, because the kernel would take 150 ns for each key, ten times as long.
     #[cfg(not(miri))]
     let is_filled = aws_lc_rs::rand::fill(place).is_ok();
     #[cfg(miri)]

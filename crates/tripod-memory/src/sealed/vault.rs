@@ -27,7 +27,7 @@ const OPEN_BYTES_DEFAULT: u64 = 4 << 20;
 
 /// The keys of sealed buffers, in pages that are hidden from the rest of the system.
 ///
-/// Clones refer to the same vault, which exists as long as one of them, a pool or a buffer.
+/// Clones refer to the same vault, which exists as long as any clone, pool or buffer of it exists.
 ///
 /// # Examples
 /// ```
@@ -56,13 +56,14 @@ impl fmt::Debug for Vault {
     }
 }
 
-/// A vault without its handles.
+/// The state that all handles of a vault share.
 #[derive(Debug)]
 pub(super) struct Inner {
     pub(super) name: String,
     pub(super) suite: Suite,
     pub(super) table: KeyTable,
-    /// Declared before the windows, which own the budget, so that its reservation ends first.
+    /// The reservation for the pages of the keys. It is declared before `windows`, which owns the budget, so that it is
+    /// dropped first.
     _keys: Reservation,
     pub(super) windows: Windows,
     pub(super) meter: Meter,
@@ -72,7 +73,7 @@ pub(super) struct Inner {
     pools: AtomicU64,
     /// The shortest time to live of all pools, in nanoseconds.
     ttl_min: AtomicU64,
-    /// Set while a collector sleeps because no key can expire; sealing with one that can wakes it.
+    /// Set while a collector sleeps because no key can expire. Sealing with a key that can expire wakes the collector.
     at_rest: AtomicBool,
     wake: OnceLock<fn()>,
 }
@@ -144,8 +145,8 @@ impl Vault {
     /// Marks all current keys as old. Each buffer gets a new key when it is sealed next, that is, when a guard of
     /// [`open_mut`](super::SealedBuffer::open_mut) is dropped. Until then it can be opened as before.
     ///
-    /// Shared keys of up to eight rotations are kept. While all of them are in use, a buffer that needs a new one is
-    /// refused or keeps its old one.
+    /// Shared keys of up to eight rotations are kept. While all of them are in use, a buffer that needs a new shared
+    /// key is refused or keeps its old key.
     ///
     /// # Examples
     /// ```
@@ -223,20 +224,20 @@ impl Inner {
         })
     }
 
-    pub(super) fn has_ttl(&self, ttl: Duration) {
+    pub(super) fn note_ttl(&self, ttl: Duration) {
         self.ttl_min.fetch_min(nanos(ttl), Ordering::Relaxed);
     }
 
     /// Counts a sealing, and informs the collector if the key can expire.
-    pub(super) fn has_sealed(&self, len: usize, due: u64) {
+    pub(super) fn note_sealed(&self, len: usize, due: u64) {
         self.meter.sealed(len);
         if due != NEVER {
-            self.end_rest();
+            self.wake_sleeping_collector();
         }
     }
 
     /// Wakes the collector if it sleeps because no key could expire.
-    fn end_rest(&self) {
+    fn wake_sleeping_collector(&self) {
         // Pairs with the fence in `interval`: either that call sees the new key, or this one sees that the collector
         // sleeps.
         fence(Ordering::SeqCst);
@@ -442,8 +443,8 @@ impl VaultBuilder {
 
     /// Sets the limit in bytes of secret pages for opened contents, in whole pages. Default: 4 MiB.
     ///
-    /// They are mapped on demand, and then kept. The system counts them as locked memory, which is limited to 8 MiB
-    /// by default for an unprivileged process (`RLIMIT_MEMLOCK`).
+    /// The pages are mapped on demand, and then kept. The system counts them as locked memory, which is limited to 8
+    /// MiB by default for an unprivileged process (`RLIMIT_MEMLOCK`).
     ///
     /// # Examples
     /// ```

@@ -24,10 +24,11 @@ use crate::sealed::secret::pages::Pages;
 use crate::sealed::secret::{Denied, PageProtection, SecretError};
 use crate::sys::page_bytes;
 
-/// The highest number of stacks of idle windows; more threads share them.
+/// The highest number of stacks of idle windows. With more threads than this, threads share stacks.
 const STACKS_MAX: usize = 16;
 
-/// A window is used only for contents of at least this share of it, so that small ones do not occupy large windows.
+/// An idle window is reused only if it is at most this many times as long as the contents, so that small contents do
+/// not occupy large windows.
 const WASTE_MAX: usize = 8;
 
 /// Why there is no memory for opened contents.
@@ -78,7 +79,7 @@ pub(super) struct Windows {
     weakest: Mutex<Option<(PageProtection, Vec<Denied>)>>,
 }
 
-/// On its own cache lines. Windows are boxed, because they are moved often.
+/// A stack of idle windows, on its own cache lines. Windows are boxed, because they are moved often.
 #[repr(align(128))]
 #[derive(Debug, Default)]
 #[expect(clippy::vec_box, reason = "moving a window copies a pointer instead of 100 bytes")]
@@ -153,7 +154,7 @@ impl Windows {
         Ok(Box::new(Window { pages, len: 0, _counted: counted, _reserved: reserved }))
     }
 
-    /// Counts `needed` bytes; unmaps idle windows of other lengths if necessary.
+    /// Counts `needed` more bytes towards the limit, and unmaps idle windows if that is necessary to make room.
     fn make_room(&self, needed: u64) -> Result<Counted, RoomError> {
         let fit = |bytes: u64| bytes.checked_add(needed).filter(|sum| *sum <= self.bytes_max);
         // No other memory depends on the count, so Relaxed.
@@ -203,7 +204,7 @@ impl Stack {
 }
 
 impl Window {
-    /// Panics in a forked child, which does not have the window.
+    /// Returns the contents. It panics in a forked child, which does not have the window.
     #[inline]
     pub(super) fn bytes(&self) -> &[u8] {
         assert!(self.pages.are_here(), "{FORKED}");
@@ -211,7 +212,7 @@ impl Window {
         unsafe { std::slice::from_raw_parts(self.pages.base().as_ptr(), self.len) }
     }
 
-    /// Like [`bytes`](Self::bytes).
+    /// Like [`bytes`](Self::bytes), for writing.
     #[inline]
     pub(super) fn bytes_mut(&mut self) -> &mut [u8] {
         assert!(self.pages.are_here(), "{FORKED}");

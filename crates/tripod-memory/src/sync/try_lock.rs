@@ -6,7 +6,7 @@ use crate::sync::{AtomicBool, Ordering};
 /// `None` and does not deadlock.
 #[derive(Debug, Default)]
 pub(crate) struct TryLock {
-    // Acquire and Release pair with each other, as in any lock.
+    // The Acquire of locking pairs with the Release of unlocking, as in any lock.
     is_locked: AtomicBool,
 }
 
@@ -16,7 +16,7 @@ impl TryLock {
         let acquire = Ordering::Acquire;
         let relaxed = Ordering::Relaxed;
         let free = self.is_locked.compare_exchange(false, true, acquire, relaxed);
-        // Created only on success, since dropping a guard releases the lock.
+        // The guard is created only on success, since dropping a guard releases the lock.
         free.is_ok().then(|| TryLockGuard(self))
     }
 

@@ -7,7 +7,7 @@
 use std::alloc::{Layout, alloc};
 use std::ops::Deref;
 use std::ptr::{self, NonNull};
-// Not from loom: as with `Arc`, no ordering elsewhere depends on a reference count.
+// Like `Arc`, these atomics do not come from loom: no ordering elsewhere depends on a reference count.
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Boxes `value`; `None` if there is no memory.
@@ -30,7 +30,8 @@ pub(crate) fn slice<T>(count: usize, value: impl FnMut() -> T) -> Option<Box<[T]
     Some(values.into_boxed_slice())
 }
 
-/// A reference count like that of [`Arc`](std::sync::Arc), without weak references.
+/// A reference-counted pointer like [`Arc`](std::sync::Arc), but with an allocation that can fail, and without weak
+/// references.
 #[derive(Debug)]
 pub(crate) struct Shared<T> {
     counted: NonNull<Counted<T>>,
@@ -87,7 +88,8 @@ impl<T> Deref for Shared<T> {
 
 impl<T> Drop for Shared<T> {
     fn drop(&mut self) {
-        // All uses of the value must come before its end: each drop releases them, and the last one acquires them.
+        // All uses of the value must happen before it is freed. So each drop is a Release, and the last one is also an
+        // Acquire.
         if self.counted().references.fetch_sub(1, Ordering::AcqRel) == 1 {
             // SAFETY: it came out of a box, and no other reference is left.
             drop(unsafe { Box::from_raw(self.counted.as_ptr()) });

@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-/// Members of `0..capacity`.
+/// A set of numbers from `0..capacity`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Bits {
     words: Vec<u64>,
@@ -23,7 +23,7 @@ impl Bits {
         bits.grow(capacity).then_some(bits)
     }
 
-    /// Makes room for `0..capacity`, never less than before; false if there is no memory for it.
+    /// Grows the set so that it can hold `0..capacity`; it never shrinks. Returns false if the allocation fails.
     #[must_use]
     pub(super) fn grow(&mut self, capacity: u32) -> bool {
         let words = capacity.div_ceil(64) as usize;

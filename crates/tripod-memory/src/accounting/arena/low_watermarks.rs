@@ -4,14 +4,15 @@
 //! any moment, so the age of a single span says little. The lowest number of idle spans over some time shows how many
 //! can be returned.
 
-/// For how many consecutive samples a span must be unneeded. Together with the sample before it reaches an arena, and
-/// the one in which it was last needed, this is less than a time to live.
+/// For how many consecutive samples a span must be unneeded before it is returned. Two more samples can pass: one
+/// before the span reaches its arena, and the one in which it was last needed. All of them together are shorter than
+/// the time to live.
 pub(super) const SAMPLES: usize = 5;
 
 /// The lowest number of idle spans between two samples, for the latest samples.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LowWatermarks {
-    /// Since the latest sample.
+    /// The lowest number of idle spans since the latest sample.
     current: u32,
     before: [u32; SAMPLES],
 }
@@ -22,7 +23,8 @@ impl LowWatermarks {
         self.current = self.current.min(u32::try_from(idle).unwrap_or(u32::MAX));
     }
 
-    /// Ends an interval that is `samples` samples long; the next one starts with `idle` idle spans.
+    /// Ends an interval that has lasted for `samples` sampling periods. The next interval starts with `idle` idle
+    /// spans.
     pub(super) fn sample(&mut self, samples: u64, idle: u64) {
         let samples = usize::try_from(samples).unwrap_or(SAMPLES).min(SAMPLES);
         self.before.rotate_left(samples);
@@ -35,7 +37,7 @@ impl LowWatermarks {
         self.before.into_iter().min().unwrap_or(0)
     }
 
-    /// Subtracts spans that have left.
+    /// Subtracts discarded spans from every watermark.
     pub(super) fn forget(&mut self, spans: u32) {
         for low in self.before.iter_mut().chain([&mut self.current]) {
             *low = low.saturating_sub(spans);

@@ -54,7 +54,8 @@ impl Order {
     pub(super) fn insert(&mut self, key: Key) {
         let (rank, oldest, region) = key;
         self.nodes[region as usize] = Node { rank, oldest, left: NONE, right: NONE };
-        // It becomes the parent of the first node with a lower priority, and splits the subtree below.
+        // The new node takes the place of the first node on its path that has a lower priority. The subtree at that
+        // place is split into the new node's two children.
         let (place, mut at) = self.seek(key, |at| priority(at) < priority(region));
         self.put(place, region);
         let mut before = Link::Left(region);
@@ -91,7 +92,7 @@ impl Order {
         self.put(place, if left == NONE { right } else { left });
     }
 
-    /// The first key of `rank` or a higher one.
+    /// Returns the first key whose rank is at least `rank`.
     pub(super) fn first_from(&self, rank: u8) -> Option<Key> {
         let mut at = self.root;
         let mut first = None;

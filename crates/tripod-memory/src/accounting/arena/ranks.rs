@@ -18,7 +18,7 @@ pub(super) fn rank(taken: u32, slots: u32) -> u8 {
 #[derive(Clone, Debug)]
 pub(super) struct Ranks {
     rows: Vec<[u64; RANKS]>,
-    /// Members by rank.
+    /// The number of regions in each rank.
     counts: [u32; RANKS],
     /// Bit `r` is set exactly if `counts[r]` is not 0.
     filled: u64,
@@ -44,8 +44,8 @@ impl Ranks {
         true
     }
 
-    /// Moves `region` from rank `at` to the given one; `None` means that it is not in here.
-    /// [`make_room`](Self::make_room) must have covered it.
+    /// Moves `region` from the rank `at` to the rank `belongs`, and updates `at`. `None` means that the region is not
+    /// in this set. [`make_room`](Self::make_room) must have been called for the region.
     pub(super) fn place(&mut self, region: u32, at: &mut Option<u8>, belongs: Option<u8>) {
         if *at == belongs {
             return;
@@ -70,7 +70,7 @@ impl Ranks {
         self.filled == 0
     }
 
-    /// The lowest region of the highest rank that is not empty.
+    /// Returns the lowest region number within the highest rank that is not empty.
     pub(super) fn fullest(&self) -> Option<u32> {
         let rank = self.filled.checked_ilog2()? as usize;
         let row = self.rows.iter().position(|row| row[rank] != 0)?;

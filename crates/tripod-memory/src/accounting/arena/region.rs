@@ -16,7 +16,8 @@ pub(super) struct Region {
     pub(super) counts: Counts,
     /// The region's positions in the orders of the arena, which maintains them.
     pub(super) filed: Filed,
-    /// Whether the region was returned for huge pages and no span has left since.
+    /// Whether the region was handed out to be collapsed into huge pages, and none of its spans has been discarded
+    /// since.
     pub(super) huge: bool,
     /// A lower bound for the stamps of idle spans; a scan raises it.
     oldest: u64,
@@ -51,7 +52,7 @@ pub(super) struct Filed {
 
 #[derive(Clone, Copy, Debug)]
 struct Span {
-    /// When its latest slot was returned, as the highest such time since the span was committed.
+    /// The latest time at which a slot was returned to this span since the span was committed.
     stamp: u64,
     free: u16,
     state: State,
@@ -89,7 +90,7 @@ impl Region {
         })
     }
 
-    /// The positions that match the current state.
+    /// Returns the positions that the region should have in the orders of the arena, given its current state.
     pub(super) fn belongs(&self, layout: &ClassLayout) -> Filed {
         let counts = &self.counts;
         let rank = rank(counts.taken_slots, layout.slots());
@@ -151,7 +152,7 @@ impl Region {
         count
     }
 
-    /// Commits the lowest vacant span. Its slots are free, and older than any other.
+    /// Commits the lowest vacant span. Its slots are free, and its stamp is 0, so it counts as the oldest idle span.
     pub(super) fn commit(&mut self, layout: &ClassLayout) {
         let span = self.vacant.first().expect("the arena chooses a region with vacant spans");
         self.vacant.remove(span);
@@ -233,7 +234,8 @@ impl Region {
         Some(run)
     }
 
-    /// The first of the longest runs, cut to `spans_max`.
+    /// Returns the longest run of adjacent spans that have been idle since before `idle_before`, cut to `spans_max`
+    /// spans. Of equally long runs, the first one wins.
     fn longest_due(&self, idle_before: u64, spans_max: u32) -> Option<Range<u32>> {
         let mut longest = 0..0;
         let mut run = 0..0;

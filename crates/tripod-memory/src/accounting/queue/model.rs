@@ -1,4 +1,4 @@
-//! Runs drawn programs against the queue and the ledger, as the engine does: with lines, turns and late polls.
+//! Runs random programs against the queue and the ledger, as the engine does: with lines, turns and late polls.
 
 use proptest::prelude::*;
 
@@ -9,7 +9,7 @@ use crate::accounting::ledger::Charge;
 pub(super) const A: NodeId = 1;
 pub(super) const AA: NodeId = 2;
 pub(super) const B: NodeId = 3;
-/// root <- a <- aa, root <- b
+/// The limits of the four budgets. `A` and `B` are children of the root, and `AA` is a child of `A`.
 const LIMITS: [u64; 4] = [100, 60, 30, 70];
 pub(super) const TICKS_PER_TURN: u64 = 4;
 
@@ -103,7 +103,8 @@ impl World {
     }
 }
 
-/// It asks for each of its requests in turn, holds them all for a while, releases them, and begins again at once.
+/// A simulated client. It makes its requests one after the other, holds all the memory for a while, releases it, and
+/// begins again at once.
 #[derive(Clone, Debug)]
 struct Client {
     requests: Vec<Request>,
@@ -171,7 +172,7 @@ proptest! {
         prop_assert!(all_go_on(world, clients), "a client starves");
     }
 
-    /// Jobs hold multiples of 30, so there is always room for the second request of one.
+    /// Jobs hold multiples of 30 bytes out of 100, so there is always room for one job's second request.
     #[test]
     fn jobs_that_hold_one_sort_and_wait_for_the_other_all_go_on(
         jobs in prop::collection::vec((1..=3_u64, 0..LIMITS.len(), 1..=10_u64, 1..20_u64), 1..6),

@@ -1,7 +1,8 @@
 //! The queue's one timer: how long the first request at a budget has waited.
 //!
-//! Nothing shows why a request still waits. The holder of its memory may be waiting behind it, or small requests may keep
-//! taking what it needs. So the queue tries both remedies in turn, each time for twice as long:
+//! The queue cannot tell why a request still waits. The holder of the memory may be waiting behind the request, or
+//! small requests may keep taking the memory that it needs. So the queue tries both remedies in turn, each time for
+//! twice as long:
 //!
 //! | the first request has waited | other lines |
 //! |---|---|
@@ -9,11 +10,11 @@
 //! | 1 to 2 s, 4 to 8 s, 16 to 32 s, … | the same, but they wait altogether if their memory is all that it lacks: the turn is *strict* |
 //! | 2 to 4 s, 8 to 16 s, 32 to 64 s, … | pass whenever they fit: the turn is *open* |
 //!
-//! A strict turn begins again whenever the request lacks less than ever, since the remedy then works. For a request with a
-//! raised priority, the first strict turn takes all of the first 8 seconds.
+//! A strict turn begins again whenever the request lacks fewer bytes than ever before, since that shows that the remedy
+//! works. For a request with a raised priority, the first strict turn takes all of the first 8 seconds.
 //!
-//! If a request is served in an open turn, the first second of the next one is open too. So a program that needs open turns
-//! waits for one once, and not in each round.
+//! If a request is served in an open turn, the next request's first second is open too. So a program that depends on
+//! open turns has to wait for one only once, and not for each request.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +26,7 @@ pub(crate) const TURN_NS: u64 = 1_000_000_000;
 /// After this time both remedies have failed, and the wait is reported.
 pub(crate) const STANDSTILL_NS: u64 = 8 * TURN_NS;
 
-/// When a request may pass those of other lines.
+/// When a request may pass the requests of other lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Order {
     #[default]
@@ -38,16 +39,17 @@ pub(super) enum Order {
 pub(super) struct Turns {
     now_ns: u64,
     of_budget: BTreeMap<NodeId, Turn>,
-    /// The futures that were woken and not polled since, and when a review has first seen that.
+    /// The futures that were woken and not polled since, each with the time at which a review first noticed that.
     pub(super) unpolled: BTreeMap<Ticket, Option<u64>>,
-    /// When a review has last found a request or a new arrival, and the number of arrivals then.
+    /// The time of the last review that found a waiting request or a new arrival, and the number of arrivals at that
+    /// time.
     active: Option<(u64, u64)>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Turn {
-    /// The first request, and since when. If it gives up, the next one inherits that time: otherwise a request that is
-    /// repeated after a timeout would never get a turn.
+    /// The first request at this budget, and the time since which it has been first. If it gives up, the next request
+    /// inherits that time. Otherwise a request that is repeated after a timeout would never get a turn.
     first: Option<(Ticket, u64)>,
     age_ns: u64,
     begins_open: bool,
@@ -55,11 +57,11 @@ struct Turn {
     is_its_stop: bool,
     /// Whether the first request would fit if the other lines held nothing.
     is_crowded_out: bool,
-    /// The least that the first request has lacked.
+    /// The fewest bytes that the first request has lacked so far.
     least_lacking_bytes: Option<u64>,
 }
 
-/// The wait at a budget.
+/// The first request that waits at a budget, and how long it has been first.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Standing {
     pub(crate) node: NodeId,
@@ -68,13 +70,14 @@ pub(crate) struct Standing {
 }
 
 impl Standing {
-    /// Whether the queue stands still, in one of the periods that are never strict.
+    /// Whether the wait is long enough to count as a standstill, and is now in one of the periods that are never
+    /// strict.
     pub(crate) fn is_open_standstill(self) -> bool {
         self.age_ns >= STANDSTILL_NS && period(self.age_ns).is_some_and(|period| period % 2 == 1)
     }
 }
 
-/// 0 from 1 to 2 seconds, 1 from 2 to 4, and so on.
+/// Numbers the periods of a wait: `None` in the first second, 0 from 1 to 2 seconds, 1 from 2 to 4 seconds, and so on.
 fn period(age_ns: u64) -> Option<u32> {
     (age_ns / TURN_NS).checked_ilog2()
 }
@@ -89,7 +92,7 @@ impl Turn {
         }
     }
 
-    /// The age at which this turn began, if it is a strict one.
+    /// If the current turn is strict, returns the age of the wait at which the turn began.
     fn strict_from_ns(&self) -> Option<u64> {
         let (first, _) = self.first.filter(|_| self.is_crowded_out)?;
         if first.priority.0 > 0 && self.age_ns < STANDSTILL_NS {
@@ -98,7 +101,8 @@ impl Turn {
         period(self.age_ns).filter(|period| period % 2 == 0).map(|period| TURN_NS << period)
     }
 
-    /// Notes what the first request lacks. If that renews a strict turn, it returns the age at which the turn began.
+    /// Records how many bytes the first request lacks. A new minimum restarts a strict turn, and the result is then the
+    /// age at which that turn began.
     fn note_lacking(&mut self, bytes: u64) -> Option<u64> {
         let before = self.least_lacking_bytes.unwrap_or(bytes);
         self.least_lacking_bytes = Some(before.min(bytes));
@@ -122,8 +126,8 @@ impl Turns {
 }
 
 impl<W> Queue<W> {
-    /// Advances the time, and returns the budgets at which a new turn begins. The caller then wakes all buffers, which shows
-    /// whether anybody still polls them.
+    /// Advances the time, and returns the budgets at which a new turn begins. The caller then wakes all futures that
+    /// wait for a buffer, to find out whether they are still being polled.
     pub(crate) fn review(&mut self, now_ns: u64, supply: Supply<'_>) -> Vec<Standing> {
         self.note_time(now_ns);
         let plan = self.plan(supply);
@@ -136,7 +140,7 @@ impl<W> Queue<W> {
         let mut changed = Vec::new();
         for (&node, ahead) in &plan.ahead {
             let turn = self.turns.of_budget.entry(node).or_default();
-            // A request that lacks room now at one budget and now at another takes its time along.
+            // A request keeps its waiting time when its shortage moves from one budget to another.
             let first_since =
                 |ticket: &&Ticket| self.waiters[ticket].first_since_ns.unwrap_or(now_ns);
             let Some(&first) = ahead.iter().min_by_key(first_since) else { continue };
@@ -166,7 +170,8 @@ impl<W> Queue<W> {
         changed
     }
 
-    /// Dates what is new, sets aside the futures that nobody polls, and forgets all after a second without a request.
+    /// Gives new waiters a timestamp, and sets aside the futures that are not being polled. After a second without any
+    /// request, it resets all turns.
     fn note_time(&mut self, now_ns: u64) {
         self.turns.now_ns = now_ns;
         for waiter in self.waiters.values_mut() {
@@ -204,7 +209,7 @@ impl<W> Queue<W> {
         Some(Standing { node, first, age_ns: turn.age_ns })
     }
 
-    /// A first request that has waited for this long itself, in which the queue has not moved.
+    /// Finds a budget whose queue has not moved for `timeout_ns`, and whose first request has itself waited that long.
     pub(crate) fn stalled_for(&self, timeout_ns: u64) -> Option<Standing> {
         let mut all = self.turns.of_budget.keys().filter_map(|&node| self.standing(node));
         all.find(|it| it.age_ns.min(self.waited_ns(it.first)) >= timeout_ns)

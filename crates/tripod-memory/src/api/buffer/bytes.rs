@@ -9,7 +9,8 @@ use ::bytes::{BufMut, Bytes};
 use super::Buffer;
 
 impl Buffer {
-    /// Converts a part into `Bytes`: without a copy, unless they would keep too much memory for their length.
+    /// Converts a part of the buffer into `Bytes`. The part is copied only if it would otherwise keep too much memory
+    /// alive for its length.
     ///
     /// A slice of `Bytes` keeps the whole buffer alive, so 16 bytes can keep a megabyte out of its pool. Here, each
     /// byte of the result may keep at most `held_bytes_max` bytes of this buffer. A smaller part is copied, and the

@@ -1,7 +1,8 @@
 //! The allocator, and the tag behind each allocation.
 //!
-//! A tag is written when memory is allocated or resized. It is read when that is resized or freed, which only its owner
-//! does. Behind the contents, a tag needs no padding, and mostly fits into what the inner allocator rounds up.
+//! A tag is written when memory is allocated or resized. It is read when the memory is resized or freed, which only the
+//! memory's owner does. Because the tag comes after the contents, it needs no padding, and it mostly fits into the
+//! bytes that the inner allocator adds by rounding.
 #![allow(unsafe_code, reason = "an allocator hands out raw memory and keeps a tag behind it")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -15,11 +16,12 @@ const TAG_BYTES: usize = size_of::<u32>();
 /// [`AllocationAccount`](crate::AllocationAccount). It wraps another allocator, by default [`System`].
 ///
 /// Each allocation costs 4 more bytes and a few instructions. Within an `AllocationAccount` it also costs two atomic
-/// additions. No allocation fails or waits because of a budget. Only at the limit of a service's control group, where the
-/// kernel would kill the process, may a thread outside the runtime wait for others to free memory.
+/// additions. No allocation fails or waits because of a budget. There is one case of waiting: a service is at the limit
+/// of its control group, where the kernel would kill it. A thread outside the runtime may then wait for other threads
+/// to free memory.
 ///
-/// Under Miri it needs Tree Borrows (`-Zmiri-tree-borrows`). It reads those 4 bytes through the pointer of a `Box`, which
-/// Stacked Borrows forbids.
+/// Under Miri the allocator needs Tree Borrows (`-Zmiri-tree-borrows`). It reads its 4 extra bytes through the pointer
+/// of a `Box`, which Stacked Borrows forbids.
 ///
 /// # Examples
 /// ```standalone_crate
@@ -71,7 +73,7 @@ impl CountingAllocator {
 }
 
 impl<A> CountingAllocator<A> {
-    /// Wraps `below`.
+    /// Wraps the allocator `below`.
     ///
     /// # Examples
     /// ```standalone_crate
@@ -87,7 +89,8 @@ impl<A> CountingAllocator<A> {
     }
 }
 
-/// The layout of `size` bytes with a tag, and the alignment of `layout`; `None` if that is more than an allocation can be.
+/// Returns the layout for `size` bytes plus a tag, with the alignment of `layout`; `None` if that is too large for an
+/// allocation.
 #[inline]
 fn with_tag(size: usize, layout: Layout) -> Option<Layout> {
     let size = size + TAG_BYTES;
@@ -120,7 +123,8 @@ unsafe fn tagged(memory: *mut u8, size: usize, count: impl FnOnce() -> u32) -> *
     memory
 }
 
-/// The same pointer, for the whole allocation of the inner allocator.
+/// Returns the same address as a pointer that may access the whole allocation of the inner allocator, including the
+/// tag.
 ///
 /// The compiler assumes that a pointer from the global allocator is valid only for the requested bytes. If it sees an
 /// allocation and its release in one function, it treats reading the tag as impossible, and removes all code that
@@ -172,7 +176,7 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for CountingAllocator<A> {
         let memory = whole(contents);
         // SAFETY: the caller owns the memory, and passes its layout.
         thread::free(unsafe { read_tag(memory, layout.size()) }, layout.size());
-        if super::pages::go_with_block(layout.size()) {
+        if super::pages::is_discarded_on_free(layout.size()) {
             // SAFETY: the caller owns these bytes, and needs their contents no more.
             unsafe { tripod_os::memory::discard_block(memory, layout.size()) };
         }

@@ -1,10 +1,12 @@
 //! Holds back the threads of a service just before the kernel would kill it.
 //!
-//! A task that outgrows its forecast is paused at its next `await`. A job in `spawn_blocking` has none, and its forecast can
-//! be wrong or gone: the route is new, this job is larger than all before, or the client has left. The only place to stop it
-//! is the allocator, after it has got a block and before it touches the pages. The [`rule`] says for how long.
+//! A task that outgrows its forecast is paused at its next `await`. A job in `spawn_blocking` has no `await`. Its
+//! forecast can also be wrong or gone: the route is new, this job is larger than all before, or the client has left.
+//! The only place to stop such a job is the allocator, after the job has got a block and before it touches the pages.
+//! The [`rule`] decides how long it waits.
 //!
-//! This runs within the global allocator, so it allocates nothing. The figures order no other memory, so they are Relaxed.
+//! This runs within the global allocator, so it allocates nothing. The atomics here synchronise no other memory, so all
+//! accesses are Relaxed.
 
 mod rule;
 
@@ -19,15 +21,16 @@ use tripod_os::memory::own_resident_bytes;
 use super::outside;
 use rule::{Brake, JOB_PARTS, Job, Room, SETTLED_AFTER};
 
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const RETRY_EVERY: Duration = Duration::from_millis(10);
 
-/// How much the process may have resident; 0 while the brake is off.
+/// The *mark*: how many bytes the process may have resident. It is 0 while the brake is off.
 static MARK_BYTES: AtomicU64 = AtomicU64::new(0);
-/// The heap of tasks, and buffers.
+/// The bytes of the tasks' heap and of buffers.
 static OF_TASKS_BYTES: AtomicU64 = AtomicU64::new(0);
-/// How much more is resident than counted. It is negative if blocks stay untouched.
+/// The resident bytes minus the counted bytes. It is negative if allocated blocks stay untouched.
 static ERROR_BYTES: AtomicI64 = AtomicI64::new(0);
-/// The waiting threads and their blocks, which are counted but not touched.
+/// The number of waiting threads. `WAITING_BYTES` is the size of their new blocks, which are counted but not touched
+/// yet.
 static WAITING_THREADS: AtomicUsize = AtomicUsize::new(0);
 static WAITING_BYTES: AtomicU64 = AtomicU64::new(0);
 static JOBS: AtomicU64 = AtomicU64::new(0);
@@ -67,7 +70,8 @@ fn error_for(resident_bytes: u64) -> i64 {
     resident_bytes.cast_signed() - counted_bytes().cast_signed()
 }
 
-/// Corrects the count upward. Only after a trim does an excess show more than free pages.
+/// Corrects the count upward, given that `bytes` are resident. Resident bytes beyond the count are believed only after
+/// a trim, because before a trim they may just be the allocator's free pages.
 pub(super) fn note_resident(bytes: u64, is_trimmed: bool) {
     let error = error_for(bytes);
     if is_trimmed && error > 0 {
@@ -77,7 +81,8 @@ pub(super) fn note_resident(bytes: u64, is_trimmed: bool) {
     }
 }
 
-/// Notes a change of the heap outside of tasks, which is counted already.
+/// Updates this thread's job after its heap outside of tasks has changed by `bytes`. The change is already in the
+/// process's sum.
 pub(super) fn note_change(bytes: i64) {
     JOB_BYTES.set(JOB_BYTES.get().saturating_add_signed(bytes));
     let mark_bytes = MARK_BYTES.load(Relaxed);
@@ -97,7 +102,7 @@ pub(super) fn note_end_of_thread() {
     note_change(0);
 }
 
-/// `std::thread::current` may allocate.
+/// Identifies the calling thread by the address of a thread-local, because `std::thread::current` may allocate.
 fn own_thread() -> usize {
     JOB_BYTES.with(|local| std::ptr::from_ref(local).addr())
 }
@@ -110,7 +115,7 @@ fn room() -> Room {
     Room { mark_bytes: MARK_BYTES.load(Relaxed), jobs: JOBS.load(Relaxed) }
 }
 
-/// Returns when this thread may touch the `bytes` that it has just allocated outside of tasks.
+/// Blocks until this thread may touch the `bytes` that it has just allocated outside of tasks.
 pub(super) fn wait_for_room(bytes: u64) {
     if !HAS_JOB.get() || expected_bytes() <= room().common_bytes() {
         return;
@@ -119,7 +124,7 @@ pub(super) fn wait_for_room(bytes: u64) {
     WAITING_BYTES.fetch_add(bytes, Relaxed);
     WAITING_THREADS.fetch_add(1, Relaxed);
     while !try_to_pass(bytes, began) {
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(RETRY_EVERY);
     }
     WAITING_THREADS.fetch_sub(1, Relaxed);
 }
@@ -133,7 +138,8 @@ fn try_to_pass(bytes: u64, began: Instant) -> bool {
         own_resident_bytes().inspect(|bytes| ERROR_BYTES.store(error_for(*bytes), Relaxed));
     }
     let job = Job { thread: own_thread(), held_bytes: JOB_BYTES.get().saturating_sub(bytes) };
-    // No wait makes room for a block above the mark. Its owner will not touch all of it.
+    // Waiting can never make room for a block that is larger than the mark. So assume that its owner will not touch all
+    // of it.
     let passes =
         bytes > room.mark_bytes || brake.lets_pass(job, expected_bytes() + bytes, room, now);
     if passes {

@@ -15,7 +15,8 @@ use crate::engine::collector;
 use crate::engine::housekeeping::ChargedAccount;
 use crate::sync::try_lock::TryLock;
 
-/// How often to try to grow, because the room may change between two attempts.
+/// How many times to try growing the reservation. One attempt is not enough, because the free room may change between
+/// two attempts.
 const ATTEMPTS: usize = 4;
 
 /// Keeps the bytes of an [`AllocationAccount`] reserved until it is dropped; comes from [`Budget::follow`].
@@ -35,7 +36,7 @@ pub struct AccountCharge {
     followed: Arc<Followed>,
 }
 
-/// The part that the collector uses.
+/// The state of an `AccountCharge` that the collector updates.
 pub(crate) struct Followed {
     account: &'static AllocationAccount,
     reservation: Reservation,
@@ -108,7 +109,7 @@ impl AccountCharge {
         self.followed.account
     }
 
-    /// Returns how many bytes are reserved for it.
+    /// Returns how many bytes are reserved for the account.
     ///
     /// # Examples
     /// ```standalone_crate
@@ -132,7 +133,7 @@ impl AccountCharge {
         self.followed.reservation.bytes()
     }
 
-    /// Returns for how many of its bytes there was no room at the last collection.
+    /// Returns how many of the account's bytes did not fit into the budget at the last collection.
     ///
     /// # Examples
     /// ```
@@ -148,7 +149,7 @@ impl AccountCharge {
         self.followed.uncharged_bytes()
     }
 
-    /// Returns the path of the budget to which it is charged.
+    /// Returns the path of the budget to which the account is charged.
     ///
     /// # Examples
     /// ```
@@ -198,7 +199,7 @@ impl Followed {
 
 impl ChargedAccount for Followed {
     fn catch_up(&self) {
-        // Two threads at once would each add the missing bytes.
+        // Without this lock, two threads at once would each add the missing bytes.
         let Some(_guard) = self.lock.try_lock() else { return };
         let wanted = self.account.bytes();
         let held = self.reservation.bytes();

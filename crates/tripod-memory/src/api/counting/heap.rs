@@ -3,7 +3,8 @@
 //! Each attempt of a task has a [`HeapAccount`]. An account that has ended stays in the table until its last byte is freed.
 //! A [`HeapLoad`] adds up all accounts of a scheduler, and the heap outside of them.
 //!
-//! The allocator takes the lock of an account, and that of the free list. So nothing is allocated or freed under them.
+//! The allocator takes the lock of an account and the lock of the free list. So nothing may be allocated or freed while
+//! one of these locks is held.
 
 mod load;
 mod room;
@@ -31,18 +32,19 @@ struct Slot(Mutex<Account>);
 
 #[derive(Default)]
 struct Account {
-    /// Negative while another thread has freed what the task's own has not yet reported.
+    /// The allocated bytes. This is negative while another thread has freed memory that the task's own thread has not
+    /// reported yet.
     bytes: i64,
     peak_bytes: i64,
-    /// What a reservation in the budget has paid for.
+    /// The bytes that a reservation in the budget has already paid for.
     covered_bytes: i64,
-    /// What it counts for even before it has allocated that much.
+    /// The account counts for at least this many bytes, even before it has allocated that much.
     expected_bytes: i64,
     /// The peak since [`HeapAccount::begin_stage`].
     stage_peak_bytes: i64,
-    /// Whether its [`HeapAccount`] exists.
+    /// Whether the [`HeapAccount`] for this entry still exists.
     is_open: bool,
-    /// `None` while the slot is free.
+    /// The total to which the account's bytes are added; `None` while the slot is free.
     total: Option<Arc<HeapTotal>>,
     next_free: u32,
 }
@@ -74,7 +76,7 @@ fn change(tag: u32, edit: impl FnOnce(&mut Account)) {
     drop(total);
 }
 
-/// Adds `bytes` to an account. On the way there, it had `high_bytes` more than before.
+/// Adds `bytes` to an account. `high_bytes` is the highest that the change was in between, which counts for the peak.
 pub(super) fn add(tag: u32, bytes: i64, high_bytes: i64) {
     if tag == UNCOUNTED {
         return super::outside::add(bytes);
@@ -88,7 +90,7 @@ pub(super) fn add(tag: u32, bytes: i64, high_bytes: i64) {
 }
 
 impl Account {
-    /// Its bytes, and its parts of the [`CommonSums`].
+    /// The account's bytes, followed by its contributions to the three [`CommonSums`].
     fn figures(&self) -> [i64; 4] {
         let bytes = self.bytes.max(0);
         let reserved_bytes = self.covered_bytes.max(self.expected_bytes);
@@ -106,7 +108,7 @@ pub fn is_counted() -> bool {
     thread::is_counting()
 }
 
-/// Counts to no task what `code` allocates.
+/// Runs `code` without counting its allocations towards any task.
 pub fn uncounted<R>(code: impl FnOnce() -> R) -> R {
     thread::within_task(UNCOUNTED, code)
 }
@@ -118,11 +120,11 @@ pub struct HeapAccount(u32);
 /// The figures of a [`HeapAccount`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HeapUsage {
-    /// What is allocated now.
+    /// The bytes that are allocated now.
     pub bytes: u64,
-    /// The most that was allocated at once.
+    /// The most bytes that were allocated at once.
     pub peak_bytes: u64,
-    /// The same, since [`HeapAccount::begin_stage`].
+    /// The most bytes that were allocated at once since [`HeapAccount::begin_stage`].
     pub stage_peak_bytes: u64,
 }
 
@@ -139,7 +141,8 @@ impl HeapAccount {
                 free.used += 1;
                 break free.used;
             };
-            // Elsewhere the account is locked first. The thread that has freed it is about to let go.
+            // Only try the lock, because other code locks the account before the free list, and waiting here could
+            // deadlock. The thread that has just freed the account is about to unlock it.
             if let Ok(account) = slot.0.try_lock() {
                 free.first = account.next_free;
                 break first;
@@ -154,27 +157,27 @@ impl HeapAccount {
         Self(tag)
     }
 
-    /// Counts what this thread allocates while `code` runs.
+    /// Runs `code`, and counts this thread's allocations towards the account meanwhile.
     pub fn count<R>(&self, code: impl FnOnce() -> R) -> R {
         thread::within_task(self.0, code)
     }
 
-    /// Sets how many of its bytes are reserved elsewhere.
+    /// Sets how many of the account's bytes are already paid for by a reservation.
     pub fn cover(&self, bytes: u64) {
         change(self.0, |account| account.covered_bytes = i64::try_from(bytes).unwrap_or(i64::MAX));
     }
 
-    /// Makes it count for at least `bytes`.
+    /// Makes the account count for at least `bytes`, even while it has allocated less.
     pub fn expect(&self, bytes: u64) {
         change(self.0, |account| account.expected_bytes = i64::try_from(bytes).unwrap_or(i64::MAX));
     }
 
-    /// Begins to measure another peak.
+    /// Resets the stage's peak to the bytes that are allocated now.
     pub fn begin_stage(&self) {
         change(self.0, |account| account.stage_peak_bytes = account.bytes);
     }
 
-    /// The figures, without up to [`STEP_BYTES`] of each other thread.
+    /// Returns the account's figures. They may lack up to [`STEP_BYTES`] that each other thread has not reported yet.
     pub fn usage(&self) -> HeapUsage {
         thread::flush();
         let account = lock(&ACCOUNTS.get_or_add(self.0).0);
@@ -194,11 +197,12 @@ impl Drop for HeapAccount {
     }
 }
 
-/// The bytes of several accounts, such as those of a kind of task. The sums order no other memory, so they are Relaxed.
+/// The bytes of several accounts, such as all tasks of one kind. The sums synchronise no other memory, so all accesses
+/// are Relaxed.
 #[derive(Debug, Default)]
 pub struct HeapTotal {
     bytes: AtomicI64,
-    /// The total that it is a part of.
+    /// The larger total that includes this one.
     whole: Option<Arc<Self>>,
     common: Arc<CommonSums>,
 }
@@ -206,11 +210,11 @@ pub struct HeapTotal {
 /// The sums over all accounts of a scheduler.
 #[derive(Debug, Default)]
 struct CommonSums {
-    /// Allocated, but neither covered nor expected.
+    /// Bytes that are allocated, but neither covered by a reservation nor expected.
     excess_bytes: AtomicI64,
-    /// Covered or expected, but not allocated.
+    /// Bytes that are covered by a reservation or expected, but not allocated yet.
     unallocated_bytes: AtomicI64,
-    /// Expected, but not covered.
+    /// Bytes that are expected, but not covered by a reservation.
     expected_bytes: AtomicI64,
 }
 
@@ -224,18 +228,19 @@ impl HeapTotal {
         })
     }
 
-    /// What is allocated, also by accounts that have ended.
+    /// The allocated bytes, including those of accounts that have ended.
     pub fn bytes(&self) -> u64 {
         thread::flush();
         not_negative(self.bytes.load(Ordering::Relaxed))
     }
 
-    /// What all accounts of its scheduler have reserved and not yet allocated.
+    /// The bytes that all accounts of the scheduler have reserved and not yet allocated.
     pub fn unallocated_bytes(&self) -> u64 {
         not_negative(self.common.unallocated_bytes.load(Ordering::Relaxed))
     }
 
-    /// What they have allocated beyond their reservations, in whole steps.
+    /// The bytes that all accounts of the scheduler have allocated beyond their reservations, rounded down to whole
+    /// steps.
     pub fn excess_bytes(&self) -> u64 {
         thread::flush();
         not_negative(self.common.excess_bytes.load(Ordering::Relaxed)) / STEP_BYTES * STEP_BYTES

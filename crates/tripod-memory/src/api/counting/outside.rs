@@ -1,6 +1,6 @@
-//! The heap outside of all accounts: that of other threads and tokio tasks, of connections, and of `main`.
+//! The heap outside of all accounts: the allocations of other threads and tokio tasks, of connections, and of `main`.
 //!
-//! The sums order no other memory, so they are Relaxed.
+//! The sums synchronise no other memory, so all accesses are Relaxed.
 
 use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,7 +13,7 @@ static BYTES: AtomicI64 = AtomicI64::new(0);
 static ALLOCATED_BYTES: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
-    /// How far this thread's share is below its last high, and the most that it was.
+    /// How many bytes this thread's share of the heap is below its last high, and the largest such drop so far.
     static FALL: Cell<(u64, u64)> = const { Cell::new((0, 0)) };
 }
 
@@ -28,17 +28,17 @@ pub(super) fn add(bytes: i64) {
     FALL.set((fall, deepest.max(fall)));
 }
 
-/// What is allocated outside of all accounts, give or take [`STEP_BYTES`] for each thread.
+/// The bytes that are allocated outside of all accounts, give or take [`STEP_BYTES`] for each thread.
 pub(super) fn bytes() -> u64 {
     not_negative(BYTES.load(Relaxed))
 }
 
-/// A wrapping sum of all notable growth of that heap.
+/// A wrapping sum of all growth of the heap outside of accounts. Changes below `STEP_BYTES` are left out.
 pub fn allocated_outside_bytes() -> u64 {
     ALLOCATED_BYTES.load(Relaxed)
 }
 
-/// The most that this thread has lowered that heap in one stretch, since the last call.
+/// The largest drop that this thread has caused in the heap outside of accounts, since the last call.
 pub fn take_freed_outside_bytes() -> u64 {
     FALL.take().1
 }

@@ -1,7 +1,8 @@
-//! Has the inner allocator return its free pages just before the kernel would kill the process.
+//! Makes the inner allocator return its free pages just before the kernel would kill the process.
 //!
-//! Those pages are worth keeping, since new ones cost page faults. But the allocator may not reuse them, as when another
-//! thread has freed them. Only the kernel knows, so a thread whose heap grows asks it now and then.
+//! Free pages are worth keeping, since new ones cost page faults. But the allocator sometimes fails to reuse them, for
+//! instance when another thread has freed them. Only the kernel knows how much is resident, so a thread whose heap
+//! grows asks the kernel now and then.
 //!
 //! A trim is not enough for mimalloc. Each thread has pages of up to 4 MiB that only this thread can return, and only when they
 //! are empty: 32 threads keep some 80 MiB. So after a trim, freeing becomes *eager* until the process has shrunk. The pages of a
@@ -18,19 +19,20 @@ use tripod_os::memory::{is_mimalloc_global, own_resident_bytes, trim_heap, trim_
 
 use super::brake;
 
-/// The kernel is asked whenever the heap has grown by this part of the mark.
-const LOOKS: u64 = 64;
-/// Eager freeing ends below this part of the mark.
+/// The resident size is read from the kernel whenever the heap has grown by the mark divided by this number.
+const CHECKS_PER_MARK: u64 = 64;
+/// Eager freeing ends when the resident size falls below the mark divided by this number.
 const RELAXED_PARTS: u64 = 4;
-/// A smaller block has too few whole pages to be worth a system call.
+/// The smallest block whose pages are returned when it is freed. A smaller block has too few whole pages to be worth a
+/// system call.
 const LARGE_BLOCK_BYTES: usize = 16 << 10;
 /// An eager thread returns its empty pages once it has allocated and freed this much.
 const TURNOVER_BYTES: u64 = 256 << 10;
 
-/// How much the process may have resident; 0 without a limit.
+/// The *mark*: how many bytes the process may have resident; 0 without a limit.
 static MARK_BYTES: AtomicU64 = AtomicU64::new(0);
 static GROWN_BYTES: AtomicU64 = AtomicU64::new(0);
-/// The least that was resident since the last trim. Threads that grow wait here while one trims.
+/// The lowest resident size since the last trim. Growing threads wait for this lock while another thread trims.
 static LOWEST_BYTES: Mutex<u64> = Mutex::new(0);
 static IS_MIMALLOC: AtomicBool = AtomicBool::new(false);
 static IS_EAGER: AtomicBool = AtomicBool::new(false);
@@ -39,7 +41,7 @@ thread_local! {
     static TURNED_OVER_BYTES: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Unlike the rest, this allocates.
+/// Sets the mark. Unlike the other functions of this module, it allocates.
 pub(super) fn set_mark(bytes: u64) {
     IS_MIMALLOC.store(is_mimalloc_global(), Relaxed);
     MARK_BYTES.store(bytes, Relaxed);
@@ -52,7 +54,7 @@ pub(super) fn trim() {
 
 /// Whether the pages of a block go back to the system when the block is freed.
 #[inline]
-pub(super) fn go_with_block(size: usize) -> bool {
+pub(super) fn is_discarded_on_free(size: usize) -> bool {
     size >= LARGE_BLOCK_BYTES && IS_EAGER.load(Relaxed)
 }
 
@@ -60,7 +62,7 @@ pub(super) fn note_turnover(bytes: u64) {
     TURNED_OVER_BYTES.set(TURNED_OVER_BYTES.get().saturating_add(bytes));
 }
 
-/// The thread may sleep for long after a poll.
+/// Returns this thread's empty pages if freeing is eager, because the thread may sleep for a long time after a poll.
 pub(super) fn note_end_of_poll() {
     if IS_EAGER.load(Relaxed) && TURNED_OVER_BYTES.get() >= TURNOVER_BYTES {
         TURNED_OVER_BYTES.set(0);
@@ -71,7 +73,7 @@ pub(super) fn note_end_of_poll() {
 /// Notes `bytes` that were just allocated, and may not be touched yet.
 pub(super) fn note_growth(bytes: u64) {
     let mark_bytes = MARK_BYTES.load(Relaxed);
-    if mark_bytes == 0 || GROWN_BYTES.fetch_add(bytes, Relaxed) + bytes < mark_bytes / LOOKS {
+    if mark_bytes == 0 || GROWN_BYTES.fetch_add(bytes, Relaxed) + bytes < mark_bytes / CHECKS_PER_MARK {
         return;
     }
     let mut lowest_bytes = LOWEST_BYTES.lock().unwrap_or_else(PoisonError::into_inner);
@@ -79,7 +81,7 @@ pub(super) fn note_growth(bytes: u64) {
     brake::note_resident(resident_bytes, false);
     *lowest_bytes = resident_bytes.min(*lowest_bytes);
     // If the last trim has not helped, the next one waits for further growth.
-    if resident_bytes + bytes > mark_bytes.max(*lowest_bytes + mark_bytes / LOOKS) {
+    if resident_bytes + bytes > mark_bytes.max(*lowest_bytes + mark_bytes / CHECKS_PER_MARK) {
         trim();
         *lowest_bytes = own_resident_bytes().unwrap_or(0);
         brake::note_resident(*lowest_bytes, true);

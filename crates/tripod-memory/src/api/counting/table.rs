@@ -18,7 +18,7 @@ impl<T: Default> ChunkedArray<T> {
         self.0[chunk].get()?.get(offset)
     }
 
-    /// Returns an entry, and allocates its chunk if that is the first use of it.
+    /// Returns an entry, and allocates its chunk if the chunk does not exist yet.
     pub(super) fn get_or_add(&self, index: u32) -> &T {
         let (chunk, offset) = locate(index);
         &self.0[chunk].get_or_init(|| (0..FIRST_LEN << chunk).map(|_| T::default()).collect())

@@ -27,7 +27,7 @@ pub(super) struct Tally {
     shards: [Shard; SHARDS],
 }
 
-/// The changes of one or a few threads since they last moved them to the total.
+/// The changes that one or a few threads have made since the shard was last moved to the total.
 #[repr(align(128))]
 struct Shard {
     /// Negative if more was freed than allocated.
@@ -83,7 +83,8 @@ impl Tally {
         self.shards.iter().map(|shard| shard.allocations.load(Relaxed)).sum()
     }
 
-    /// Sizes are at most `isize::MAX`, so the conversion to `i64` is exact.
+    /// Adds `bytes`, which may be negative. Sizes are at most `isize::MAX`, so the callers' conversions to `i64` are
+    /// exact.
     #[inline]
     fn add(&self, shard: &Shard, bytes: i64) {
         if bytes.abs() >= CARRY_BYTES {
@@ -101,7 +102,7 @@ impl Tally {
     /// Moves the pending bytes to the total.
     #[cold]
     fn carry(&self, shard: &Shard) {
-        // A swap, so that only one of two threads that share the shard moves them.
+        // Use a swap, so that the bytes are moved only once if two threads share the shard.
         let pending = shard.pending.swap(0, Relaxed);
         let before = self.total.fetch_add(pending, Relaxed);
         self.peak.fetch_max(before + shard.high.swap(0, Relaxed), Relaxed);
@@ -111,7 +112,8 @@ impl Tally {
     fn add_to_total(&self, shard: &Shard, bytes: i64) {
         let pending = shard.pending.load(Relaxed);
         let before = self.total.fetch_add(bytes, Relaxed);
-        // The highest pending value before this change must not be added to it.
+        // Reset the shard's high mark: it was reached before this change, so it must not be added to the new total
+        // later.
         let high = shard.high.swap(pending, Relaxed);
         self.peak.fetch_max(before + high.max(pending + bytes), Relaxed);
     }
@@ -122,7 +124,7 @@ impl Tally {
     }
 }
 
-/// Bytes of a sum that can be negative only during an update.
+/// Converts a sum to bytes, and treats a negative sum as 0. A sum can be negative only during an update.
 pub(super) fn not_negative(bytes: i64) -> u64 {
     u64::try_from(bytes).unwrap_or(0)
 }
@@ -132,7 +134,7 @@ pub(super) fn not_negative(bytes: i64) -> u64 {
 fn this_thread() -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     thread_local! {
-        /// It has no destructor, so a thread can free memory while it ends.
+        /// This thread-local has no destructor, so a thread can still free memory while it ends.
         static NUMBER: Cell<usize> = const { Cell::new(usize::MAX) };
     }
     let number = NUMBER.get();
@@ -148,7 +150,7 @@ fn this_thread() -> usize {
 mod tests {
     use super::*;
 
-    /// One step after the other on a tally and on two plain numbers.
+    /// Applies each change both to a tally and to two plain numbers, and compares them.
     struct Model {
         tally: Tally,
         bytes: u64,

@@ -1,7 +1,7 @@
-//! What a thread has allocated and freed, until it passes that on to the accounts.
+//! The sums of each thread's allocations and releases, which the thread passes on to the accounts in batches.
 //!
-//! A thread keeps two sums: one for the task that it runs, and one for the account of whose memory it has last freed
-//! some. Each is passed on when it reaches [`BATCH_BYTES`], and when the thread begins or ends a poll. The second sum is
+//! A thread keeps two sums: one for the task that it runs, and one for the other account whose memory it freed last.
+//! Each sum is passed on when it reaches [`BATCH_BYTES`], and when the thread begins or ends a poll. The second sum is
 //! never positive, so an account that has ended cannot reach zero while it still has memory.
 
 use std::cell::Cell;
@@ -10,19 +10,20 @@ use super::heap::{self, STEP_BYTES};
 use super::{STATIC, UNCOUNTED, pages, tally_of};
 
 const BATCH_BYTES: i64 = STEP_BYTES as i64;
-/// The least that an allocation counts for a task. It is the smallest block of glibc, and others round up too.
+/// An allocation counts as at least this many bytes for a task. This is glibc's smallest block, and other allocators
+/// round up too.
 const BLOCK_BYTES_MIN: usize = 32;
 
-/// The tag of no memory.
+/// A placeholder that no allocation has as its tag.
 const NO_TAG: u32 = u32::MAX;
 
 struct Sums {
-    /// The tag of new memory: that of the static account if there is one, or else that of the task.
+    /// The tag for new allocations: the static account's tag if the thread has entered one, or else the task's tag.
     tag: Cell<u32>,
     static_tag: Cell<u32>,
     task_tag: Cell<u32>,
-    /// The tag whose releases are summed up in `task_bytes`: that of the task, but [`NO_TAG`] unless the end of the thread
-    /// will pass the sums on.
+    /// The tag whose releases are summed up in `task_bytes`. Normally this is the task's tag. It is [`NO_TAG`] while
+    /// nothing would pass the sums on at the end of the thread.
     summed_tag: Cell<u32>,
     task_bytes: Cell<i64>,
     /// The highest value of `task_bytes` since it was passed on.
@@ -43,7 +44,7 @@ impl Drop for AtExit {
 }
 
 thread_local! {
-    /// It has no destructor, so it can be used while the thread ends.
+    /// This thread-local has no destructor, so it can still be used while the thread ends.
     static SUMS: Sums = const {
         Sums {
             tag: Cell::new(UNCOUNTED),
@@ -59,7 +60,7 @@ thread_local! {
     static AT_EXIT: AtExit = const { AtExit };
 }
 
-/// What an allocation counts for a task. Sizes are at most `isize::MAX`, so they fit.
+/// The bytes that an allocation of `size` counts for a task. Sizes are at most `isize::MAX`, so they fit into an `i64`.
 #[inline]
 fn block_bytes(size: usize) -> i64 {
     size.max(BLOCK_BYTES_MIN) as i64
@@ -90,7 +91,8 @@ pub(super) fn free(tag: u32, size: usize) {
     });
 }
 
-/// Counts resized memory, and returns its tag. A task takes over what it resizes, except from a static account.
+/// Counts resized memory, and returns its tag. Memory that a task resizes becomes that task's, unless it belongs to a
+/// static account.
 #[inline]
 pub(super) fn resize(tag: u32, old_size: usize, new_size: usize) -> u32 {
     let current = SUMS.with(|sums| sums.tag.get());
@@ -117,7 +119,7 @@ fn resize_other(tag: u32, old_size: usize, new_size: usize) {
     }
 }
 
-/// Counts to the static account `tag` from now on, and returns the previous one.
+/// Counts this thread's allocations towards the static account `tag` from now on, and returns the previous tag.
 pub(super) fn enter_static(tag: u32) -> u32 {
     SUMS.with(|sums| {
         let before = sums.static_tag.replace(tag);
@@ -126,7 +128,7 @@ pub(super) fn enter_static(tag: u32) -> u32 {
     })
 }
 
-/// Counts to the task `tag` while `code` runs.
+/// Runs `code`, and counts its allocations towards the task with this `tag`.
 pub(super) fn within_task<R>(tag: u32, code: impl FnOnce() -> R) -> R {
     /// Restores the previous task, even after a panic.
     struct Back(u32);
@@ -140,7 +142,7 @@ pub(super) fn within_task<R>(tag: u32, code: impl FnOnce() -> R) -> R {
     code()
 }
 
-/// Counts nothing that `code` allocates. It must not panic.
+/// Runs `code` without counting its allocations towards any account. `code` must not panic.
 pub(super) fn outside_of_accounts<R>(code: impl FnOnce() -> R) -> R {
     let before = enter_static(UNCOUNTED);
     let result = within_task(UNCOUNTED, code);
@@ -148,7 +150,7 @@ pub(super) fn outside_of_accounts<R>(code: impl FnOnce() -> R) -> R {
     result
 }
 
-/// Whether the global allocator counts.
+/// Whether the global allocator is a counting one. This finds out by making an allocation.
 pub(super) fn is_counting() -> bool {
     outside_of_accounts(|| {
         let _probe = std::hint::black_box(Box::new(0_u8));
@@ -169,7 +171,7 @@ fn enter_task(tag: u32) -> u32 {
     })
 }
 
-/// Passes on all that this thread has summed up.
+/// Passes both sums of this thread on to their accounts.
 pub(super) fn flush() {
     SUMS.with(|sums| {
         sums.flush_other();
@@ -178,7 +180,8 @@ pub(super) fn flush() {
 }
 
 impl Sums {
-    /// False for a thread that is ending, and so has to pass each change on at once.
+    /// Whether the sums will be passed on when the thread ends. False for a thread that is already ending, which has to
+    /// pass each change on at once.
     #[inline]
     fn flushes_at_exit(&self) -> bool {
         self.summed_tag.get() != NO_TAG || self.arrange_flush_at_exit()

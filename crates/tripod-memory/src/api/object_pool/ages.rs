@@ -1,8 +1,9 @@
 //! Tracks how long objects on a stack have been idle, using only the height of the stack.
 //!
 //! If the height of a stack has not been below `h` since some time, then the `h` objects at its bottom have not moved
-//! since then. So objects need no timestamps, and pushing and popping read no clock. Popping records the lowest
-//! height since the last sample. A sample keeps a few *marks*: pairs of a height and the time since which it holds.
+//! since then. So objects need no timestamps, and pushing and popping read no clock. Popping records the lowest height
+//! since the last sample. A sample keeps a few *marks*: pairs of a height and the time since which the stack has been
+//! at least that high.
 //!
 //! Timestamps in each object would need more memory, and a scan of objects without one while the lock is held.
 
@@ -24,7 +25,7 @@ struct Mark {
 pub(crate) struct Ages {
     /// The lowest height since the last sample.
     low: usize,
-    /// Ascending in height and in time.
+    /// The marks, ascending in height and in time.
     marks: VecDeque<Mark>,
 }
 
@@ -176,7 +177,8 @@ mod tests {
                 stack.pop(popped);
                 secs += pause;
                 stack.collect(at(start, secs));
-                // The distance between two marks, and between the samples before and after.
+                // An object may be late by the distance between two marks, plus the pauses between the samples before
+                // and after.
                 let late_max = TTL + TTL / MARKS_PER_TTL + Duration::from_secs(3 * 3);
                 for &since in &stack.idle_since {
                     proptest::prop_assert!(at(start, secs) - since <= late_max);

@@ -18,9 +18,9 @@ pub(crate) type Make<T> = Box<dyn Fn() -> T + Send + Sync>;
 /// Resets a returned object.
 pub(crate) type Reset<T> = Box<dyn Fn(&mut T) + Send + Sync>;
 
-/// A pool without its handles. The counters are statistics only, so Relaxed.
+/// The shared state of a pool. The counters are only statistics, so all accesses to them are Relaxed.
 pub(crate) struct Inner<T> {
-    /// Their number is a power of two.
+    /// The number of shards is a power of two.
     shards: Box<[Shard<T>]>,
     make: Make<T>,
     reset: Option<Reset<T>>,
@@ -94,13 +94,13 @@ impl<T> Inner<T> {
         }
         let object = (self.make)();
         self.made[home].0.fetch_add(1, Ordering::Relaxed);
-        self.end_rest();
+        self.wake_sleeping_collector();
         object
     }
 
     /// Wakes the collector if it sleeps because the pool was empty.
-    fn end_rest(&self) {
-        // Pairs with the fence in `is_to_be_watched`: either that call sees the new object, or this one sees that the
+    fn wake_sleeping_collector(&self) {
+        // Pairs with the fence in `needs_collection`: either that call sees the new object, or this one sees that the
         // collector sleeps.
         fence(Ordering::SeqCst);
         if self.at_rest.load(Ordering::Relaxed)
@@ -113,7 +113,7 @@ impl<T> Inner<T> {
 
     /// Whether the pool has idle objects or some in use. If not, `wake` is called once when the next object is
     /// created.
-    pub(crate) fn is_to_be_watched(&self, wake: fn()) -> bool {
+    pub(crate) fn needs_collection(&self, wake: fn()) -> bool {
         self.wake.get_or_init(|| wake);
         self.at_rest.store(true, Ordering::Relaxed);
         fence(Ordering::SeqCst);
@@ -125,7 +125,7 @@ impl<T> Inner<T> {
         is_watched
     }
 
-    /// Moves half of the first other shard with objects to this one, and takes one of them.
+    /// Finds the first other shard that has objects, moves half of them to the shard `home`, and takes one of them.
     #[cold]
     fn take_from_others(&self, home: usize) -> Option<T> {
         let mut moved =
@@ -137,7 +137,8 @@ impl<T> Inner<T> {
         object
     }
 
-    /// Finds room for moved objects whose room was taken by others that were returned in the meantime.
+    /// Puts objects that did not fit into the shard `home` into any shard with room, and drops the rest. This happens
+    /// if other objects were returned to `home` during the move.
     fn keep_or_drop(&self, home: usize, mut moved: VecDeque<T>) {
         self.from(home).for_each(|shard| shard.keep(&mut moved));
         self.dropped.fetch_add(moved.len() as u64, Ordering::Relaxed);
@@ -145,7 +146,7 @@ impl<T> Inner<T> {
 
     /// Resets a returned object and keeps it, or drops it.
     pub(crate) fn release(&self, mut object: T) {
-        // A panic in `reset` would also abort the process here.
+        // The object may be inconsistent, and a second panic in `reset` would abort the process.
         if std::thread::panicking() {
             self.count_dropped();
             return;
@@ -225,7 +226,7 @@ impl<T> Inner<T> {
     }
 }
 
-/// Counts an object as dropped unless it is forgotten.
+/// A guard that counts an object as dropped, unless the guard is passed to `mem::forget`.
 struct CountDropped<'a>(&'a AtomicU64);
 
 impl Drop for CountDropped<'_> {
@@ -234,7 +235,8 @@ impl Drop for CountDropped<'_> {
     }
 }
 
-/// One shard per processor, but at most one per idle object.
+/// The number of shards: one per processor, rounded up to a power of two, but few enough that each has room for an
+/// object.
 fn shards_count(processors: usize, idle_max: usize) -> usize {
     let wanted = processors.next_power_of_two().min(SHARDS_MAX);
     let with_room = 1 << idle_max.max(1).ilog2();
@@ -247,7 +249,7 @@ fn shards_count(processors: usize, idle_max: usize) -> usize {
 pub(crate) fn this_thread() -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     thread_local! {
-        /// It has no destructor, so objects can be returned while their thread ends.
+        /// This thread-local has no destructor, so objects can still be returned while their thread ends.
         static NUMBER: Cell<Option<usize>> = const { Cell::new(None) };
     }
     NUMBER.with(|number| {

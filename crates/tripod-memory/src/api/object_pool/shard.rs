@@ -23,11 +23,11 @@ pub(crate) struct Shard<T> {
 
 #[derive(Debug)]
 struct Stack<T> {
-    /// The top is at the back.
+    /// The idle objects. The top of the stack is at the back.
     idle: VecDeque<T>,
     ages: Ages,
     counts: Counts,
-    /// Rejects new objects.
+    /// Whether the pool has ended, so that the stack rejects new objects.
     closed: bool,
 }
 
@@ -68,7 +68,7 @@ impl<T> Shard<T> {
         Some(object)
     }
 
-    /// Removes an object before its time.
+    /// Removes the newest object and counts it as expired, although its time to live is not over.
     pub(crate) fn expire_newest(&self) -> Option<T> {
         let mut stack = self.lock();
         let object = stack.idle.pop_back()?;

@@ -24,7 +24,7 @@ fn slots(batch: &Batch) -> Vec<usize> {
     batch.iter().map(|slot| slot.addr().get()).collect()
 }
 
-/// Takes the remaining buffers too, and compares.
+/// Drains the depot, and checks that its buffers together with `found` are exactly `expected`.
 #[track_caller]
 fn check_all(depot: &Depot, mut found: Vec<usize>, expected: &[usize]) {
     assert_eq!(depot.held() + found.len(), expected.len());

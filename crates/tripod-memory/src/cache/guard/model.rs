@@ -3,8 +3,8 @@
 //! `xtask/loom` says how to run it. The models with three threads or a whole cache try two or three preemptions, as
 //! many as are possible within seconds; the others are complete.
 //!
-//! The fences come from loom here: a light and a heavy one are both `SeqCst` fences, which is what the barrier makes
-//! of them. Each is necessary. Without the light one in `enter`, or without the heavy one,
+//! The fences come from loom here: a light and a heavy one are both `SeqCst` fences, which matches the effect of
+//! `membarrier`. Each is necessary. Without the light one in `enter`, or without the heavy one,
 //! `a_cache_never_has_two_owners` fails. Without the light one in `leave`, `nothing_that_is_revoked_stays_behind`
 //! fails. Without the one in `is_open`, or without the records of taken items, the models of the fast path fail.
 
@@ -43,7 +43,7 @@ impl Guarded {
         self.kept.with_mut(|kept| change(unsafe { &mut *kept }))
     }
 
-    /// The thread adds one to its data, or to the reclaimed data if it is revoked.
+    /// Adds one to the thread's own data. If that data is revoked, it adds one to the reclaimed data instead.
     fn add(&self) {
         let must_yield = match self.guard.enter(CREDITS) {
             Ok(()) => {
@@ -118,7 +118,8 @@ fn nothing_that_is_revoked_stays_behind() {
     });
 }
 
-/// The second reclaimer needs another part, so the thread may also enter by reading its store.
+/// The second reclaimer needs another part, so the thread may also enter after reading the flags that the second
+/// reclaimer has stored.
 #[test]
 fn two_reclaimers_and_the_thread_lose_nothing() {
     for flags in [CREDITS, MAGAZINES] {

@@ -1,7 +1,8 @@
 //! The heap that schedulers count.
 //!
-//! It shows in the figures of budgets, causes memory pressure, and displaces idle memory. But it is not in the ledger: the
-//! heap holds back tasks, and never the buffer or reservation that running code needs to finish and free its heap.
+//! This heap shows in the figures of budgets, causes memory pressure, and displaces idle memory. But it is not in the
+//! ledger: the heap holds back only tasks. It never holds back a buffer or reservation, which running code may need in
+//! order to finish and free its heap.
 
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
@@ -14,33 +15,34 @@ use crate::engine::{Engine, collector};
 
 type Measure = Box<dyn Fn() -> u64 + Send + Sync>;
 
-/// The heap of one scheduler. Its figures order no other memory, so they are Relaxed.
+/// The heap of one scheduler. Its atomics synchronise no other memory, so all accesses are Relaxed.
 pub(crate) struct CountedHeap {
-    /// Its budget and those above.
+    /// The scheduler's budget and the budgets above it.
     path: Vec<Step>,
-    /// What its tasks have allocated or are expected to, beyond their reservations in the ledger.
+    /// Measures the bytes that the scheduler's tasks have allocated or are expected to allocate, beyond their
+    /// reservations in the ledger.
     of_tasks: Measure,
     outside: fn() -> u64,
-    /// What its first waiting task needs.
+    /// The bytes that the scheduler's first waiting task needs.
     wanted_bytes: AtomicU64,
 }
 
 struct Step {
     node: NodeId,
     standing: Arc<Standing>,
-    /// The highest use that was measured.
+    /// The highest use of this budget that was measured.
     peak_bytes: AtomicU64,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Heaps {
     all: Mutex<Vec<Weak<CountedHeap>>>,
-    /// Spares other programs the lock.
+    /// Whether a heap was ever registered. Programs that count no heap thereby avoid the lock.
     is_used: AtomicBool,
 }
 
 impl CountedHeap {
-    /// Its budget and those above, each with its limit.
+    /// The scheduler's budget and the budgets above it, each with its limit.
     pub(crate) fn limits(&self) -> impl Iterator<Item = (NodeId, u64)> {
         self.path.iter().map(|step| (step.node, step.standing.limit_bytes()))
     }
@@ -53,7 +55,7 @@ impl fmt::Debug for CountedHeap {
 }
 
 impl Heaps {
-    /// Those that count at `node`.
+    /// The heaps that count at `node`. A scheduler's heap counts there if the scheduler's budget is `node` or below it.
     fn within(&self, node: NodeId) -> Vec<Arc<CountedHeap>> {
         if !self.is_used.load(Relaxed) {
             return Vec::new();
@@ -78,14 +80,14 @@ impl Heaps {
         self.within(node).iter().map(|heap| (heap.of_tasks)()).sum()
     }
 
-    /// The heap that counts at `node`. That outside of tasks counts once, at the root.
+    /// The bytes of heap that count at `node`. The heap outside of tasks counts only once, at the root.
     pub(crate) fn bytes(&self, node: NodeId) -> u64 {
         let outside =
             self.within(node).first().filter(|_| node == ROOT).map_or(0, |heap| (heap.outside)());
         self.of_tasks(node) + outside
     }
 
-    /// Notes the use of `node`, and returns the highest so far; 0 if no heap counts there.
+    /// Records that `node` uses `used_bytes`, and returns its highest use so far; 0 if no heap counts there.
     pub(crate) fn peak(&self, node: NodeId, used_bytes: u64) -> u64 {
         let heaps = self.within(node);
         let steps = heaps.iter().flat_map(|heap| &heap.path).filter(|step| step.node == node);
@@ -129,7 +131,7 @@ impl Engine {
         }
     }
 
-    /// By how much the heap takes `node`, or one above it, beyond its limit.
+    /// The most bytes by which `node` or a budget above it exceeds its limit when the heap is counted too.
     pub(crate) fn heap_overdraft_bytes(&self, node: NodeId) -> u64 {
         let heaps = self.housekeeping.heaps.within(node);
         let limits = heaps
@@ -139,7 +141,7 @@ impl Engine {
         limits.map(|(step, limit)| self.node_bytes(step).0.saturating_sub(limit)).fold(0, u64::max)
     }
 
-    /// The budgets that lack room for the heap and the first task that waits, and how much.
+    /// The budgets that lack room for the heap plus the first waiting task, each with the missing bytes.
     pub(super) fn heap_shortages(&self) -> Vec<(NodeId, u64)> {
         let mut shortages = Vec::new();
         for heap in self.housekeeping.heaps.within(ROOT) {

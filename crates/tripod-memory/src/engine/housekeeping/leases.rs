@@ -15,12 +15,12 @@ use self::table::LeaseTable;
 pub(crate) use self::table::Refusal;
 
 /// How late the background collector may run, so that it handles many leases at once.
-const LATE: Duration = Duration::from_millis(20);
+const DELAY_MAX: Duration = Duration::from_millis(20);
 
 /// Identifies a leased buffer; comes from [`MemoryManager::lease`](crate::MemoryManager::lease) and
 /// [`Budget::lease`](crate::Budget::lease).
 ///
-/// It does not own the buffer: it can be copied and sent to others. Once the lease has ended, the ID stays invalid,
+/// An ID does not own the buffer: it can be copied and sent to others. Once the lease has ended, the ID stays invalid,
 /// even if its entry is reused.
 ///
 /// # Examples
@@ -46,7 +46,8 @@ pub struct LeaseId {
 #[derive(Debug)]
 pub(crate) struct Leases {
     state: Mutex<State>,
-    /// Buffers that were removed from the table but not yet released, and their bytes. Statistics only, so Relaxed.
+    /// The number of buffers that were removed from the table but not yet released; `leaving_bytes` is their capacity.
+    /// These are only statistics, so accesses are Relaxed.
     leaving: AtomicU64,
     leaving_bytes: AtomicU64,
 }
@@ -63,8 +64,8 @@ impl State {
     /// Wakes the background collector if a lease ends before its next run.
     pub(crate) fn wake_if_too_late(&mut self) {
         let Some(end) = self.table.next_end().filter(|_| self.is_in_background) else { return };
-        if self.comes_by.is_none_or(|comes_by| end + LATE < comes_by) {
-            // One wake-up is enough.
+        if self.comes_by.is_none_or(|comes_by| end + DELAY_MAX < comes_by) {
+            // Record the earlier run now, so that later leases do not wake the collector again.
             self.comes_by = Some(end);
             collector::wake();
         }
@@ -87,8 +88,9 @@ impl Leases {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Ends expired leases until `is_over`. Calls `end` for each before it disappears, with its buffer unless that is
-    /// in use. Returns how many leases were ended, and whether none is left.
+    /// Ends expired leases until `is_over` returns true. Calls `end` for each lease before it disappears, and passes
+    /// its buffer unless the buffer is in use. Returns how many leases were ended, and whether no expired lease is
+    /// left.
     pub(crate) fn expire(
         &self,
         now: Instant,
@@ -127,7 +129,7 @@ impl Leases {
     pub(crate) fn plan(&self, now: Instant, sleep: Option<Duration>) -> Option<Duration> {
         let mut state = self.lock();
         let next = state.table.next_end();
-        let until = next.map(|end| end.saturating_duration_since(now).max(LATE));
+        let until = next.map(|end| end.saturating_duration_since(now).max(DELAY_MAX));
         let sleep = sleep.into_iter().chain(until).min();
         state.is_in_background = true;
         state.comes_by = sleep.and_then(|sleep| now.checked_add(sleep));

@@ -33,7 +33,7 @@ pub(crate) trait Collect: Send + Sync {
 #[derive(Debug, Default)]
 pub(crate) struct Pools {
     list: Mutex<Vec<Arc<Pool>>>,
-    /// Statistics only, so Relaxed.
+    /// How many destructors have panicked. This is only a statistic, so accesses are Relaxed.
     panics: AtomicU64,
 }
 
@@ -57,20 +57,21 @@ impl Pools {
         collector::wake();
     }
 
-    /// Drops expired objects until `is_over`; returns how many, and whether none is left.
+    /// Drops expired objects until `is_over` returns true. Returns how many were dropped, and whether no expired object
+    /// is left.
     pub(super) fn collect(&self, now: Instant, is_over: &impl Fn() -> bool) -> (u64, bool) {
         let pools = self.lock().clone();
         let mut dropped = 0;
         for pool in pools {
             loop {
-                match self.shielded(|| pool.objects.collect(now, OBJECTS_AT_ONCE)) {
+                match self.catch_panic(|| pool.objects.collect(now, OBJECTS_AT_ONCE)) {
                     Some(Some(count)) => {
                         dropped += count as u64;
                         if count < OBJECTS_AT_ONCE {
                             break;
                         }
                     }
-                    // The other objects of this pool wait for the next collection.
+                    // A destructor has panicked. The other objects of this pool wait for the next collection.
                     Some(None) => {
                         dropped += 1;
                         break;
@@ -93,13 +94,14 @@ impl Pools {
         let pools = self.lock().clone();
         let dropped = pools
             .iter()
-            .filter_map(|pool| self.shielded(|| pool.objects.drop_idle(OBJECTS_AT_ONCE))?);
+            .filter_map(|pool| self.catch_panic(|| pool.objects.drop_idle(OBJECTS_AT_ONCE))?);
         dropped.sum::<usize>() > 0
     }
 
-    /// Returns the result of `collect`, or `Some(None)` if it panics.
-    fn shielded(&self, collect: impl FnOnce() -> Option<usize>) -> Option<Option<usize>> {
-        // Pools support this: an object whose destructor panics is gone, and nothing else is affected.
+    /// Calls `collect` and catches a panic. Returns `None` if the pool no longer exists, `Some(None)` after a panic,
+    /// and otherwise the count.
+    fn catch_panic(&self, collect: impl FnOnce() -> Option<usize>) -> Option<Option<usize>> {
+        // A pool survives a panic: the object whose destructor panics is gone, and nothing else is affected.
         match catch_unwind(AssertUnwindSafe(collect)) {
             Ok(count) => count.map(Some),
             Err(_) => {

@@ -1,11 +1,11 @@
 //! Calls registered spillers to free memory while requests wait.
 //!
-//! [`Spillers`] holds only [`Weak`] references and skips spillers that no longer exist. Spillers run without a lock,
-//! so they may reserve, release and register, and several threads can call this at once. A spiller is never called
-//! while it is already running: one that needs memory to free memory is not called recursively.
+//! [`Spillers`] holds only [`Weak`] references and skips spillers that no longer exist. Spillers run without a lock, so
+//! they may reserve, release and register, and several threads can call this at once. A spiller is never called while
+//! it is already running: a spiller that needs memory in order to free memory is not called recursively.
 //!
-//! The number of bytes that a spiller reports is only a statistic. The caller decides before each call what is still
-//! missing; the engine takes that from its ledger.
+//! The number of bytes that a spiller reports is only a statistic. Before each call of a spiller, the engine reads from
+//! its ledger how many bytes are still missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -19,13 +19,12 @@ use crate::sync::try_lock::TryLock;
 
 /// A holder of memory that can free it on request, such as a cache, or a sort that can continue from a file.
 ///
-/// It is registered with [`MemoryManager::register_spiller`](crate::MemoryManager::register_spiller) or
-/// [`Budget::register_spiller`](crate::Budget::register_spiller). It is called while a
-/// request waits or a budget is [overdrawn](crate::Budget::overdraft_bytes), in the background, or by
-/// [`collect`](crate::MemoryManager::collect) if background collection is off. No lock is held. The spillers that
-/// hold the most are called first, one at a time, until nothing is missing or all have been called. While something
-/// is missing, they are called again ten times a second. Requests that do not wait (`acquire`, `try_reserve`) do not
-/// call spillers.
+/// A spiller is registered with [`MemoryManager::register_spiller`](crate::MemoryManager::register_spiller) or
+/// [`Budget::register_spiller`](crate::Budget::register_spiller). It is called while a request waits or a budget is
+/// [overdrawn](crate::Budget::overdraft_bytes), in the background, or by [`collect`](crate::MemoryManager::collect) if
+/// background collection is off. No lock is held. The spillers that hold the most are called first, one at a time,
+/// until nothing is missing or all have been called. While something is missing, they are called again ten times a
+/// second. Requests that do not wait (`acquire`, `try_reserve`) do not call spillers.
 ///
 /// One thread collects for all managers of the process, so nothing else is collected while a spiller runs. A spiller
 /// that waits for memory itself may wait forever.
@@ -60,7 +59,7 @@ use crate::sync::try_lock::TryLock;
 /// assert_eq!(cache.spillable_bytes(), 4096);
 /// ```
 pub trait Spill: Send + Sync {
-    /// Returns how many bytes it could free at this moment. With 0, it is not asked to spill.
+    /// Returns how many bytes the spiller could free at this moment. If the result is 0, it is not asked to spill.
     ///
     /// This is called often and should be fast.
     fn spillable_bytes(&self) -> u64;
@@ -81,20 +80,20 @@ pub(crate) struct Spillers {
 #[derive(Debug, Default)]
 struct Shared {
     list: Mutex<List>,
-    /// Statistics only, so Relaxed.
+    /// How many calls of spillers have panicked. This is only a statistic, so accesses are Relaxed.
     panics: AtomicU64,
 }
 
 #[derive(Debug, Default)]
 struct List {
     next_id: u64,
-    /// In the order of registration.
+    /// The spillers by ID, which is the order of registration.
     entries: BTreeMap<u64, Arc<Entry>>,
 }
 
 struct Entry {
     spiller: Weak<dyn Spill>,
-    /// The budget to which its bytes are charged. It is not removed while this exists.
+    /// The budget to which the spiller's bytes are charged. That budget cannot be removed while this entry exists.
     node: NodeId,
     _budget: Option<Arc<Record>>,
     /// Held while the spiller runs.
@@ -121,8 +120,8 @@ impl Spillers {
     /// Calls spillers one at a time, the largest first, until nothing is missing or each useful one has been called
     /// once. Returns the sum of the bytes that they report.
     ///
-    /// Before each choice, `wanted` gets that sum and returns what is still missing, the most urgent first. Sizes are
-    /// read again too, since one spiller may change the size of another.
+    /// Before each choice, `wanted` is called with the sum so far, and returns the shortages that remain, the most
+    /// urgent first. The spillers' sizes are read again too, since one spiller may change the size of another.
     pub(crate) fn relieve(&self, mut wanted: impl FnMut(u64) -> Vec<Wanted>) -> u64 {
         let mut given_back: u64 = 0;
         let mut asked = BTreeSet::new();
@@ -155,12 +154,12 @@ impl Spillers {
     ) -> Option<Candidate> {
         let mut largest: Option<Candidate> = None;
         for (id, entry) in self.shared.entries() {
-            // Another thread is already calling this spiller, so its size is about to change.
+            // Skip a spiller that another thread is already calling, because its size is about to change.
             if asked.contains(&id) || entry.lock.is_locked() || !is_within(entry.node) {
                 continue;
             }
             let Some(spiller) = entry.spiller.upgrade() else { continue };
-            let bytes = self.shielded(|| spiller.spillable_bytes());
+            let bytes = self.catch_panic(|| spiller.spillable_bytes());
             if bytes > largest.as_ref().map_or(0, |largest| largest.bytes) {
                 largest = Some(Candidate { id, bytes, entry, spiller });
             }
@@ -171,11 +170,11 @@ impl Spillers {
     /// Calls a spiller, unless another thread is doing so.
     fn call(&self, candidate: &Candidate, wanted_bytes: u64) -> u64 {
         let Some(_guard) = candidate.entry.lock.try_lock() else { return 0 };
-        self.shielded(|| candidate.spiller.spill(wanted_bytes))
+        self.catch_panic(|| candidate.spiller.spill(wanted_bytes))
     }
 
     /// Calls a method of a spiller. A panic is counted, and the result is then 0.
-    fn shielded(&self, call: impl FnOnce() -> u64) -> u64 {
+    fn catch_panic(&self, call: impl FnOnce() -> u64) -> u64 {
         // A panic can only leave the spiller's own state inconsistent.
         catch_unwind(AssertUnwindSafe(call)).unwrap_or_else(|_| {
             self.shared.panics.fetch_add(1, Ordering::Relaxed);
@@ -213,7 +212,7 @@ struct Candidate {
 /// Bytes that a waiting request lacks.
 pub(crate) struct Wanted {
     pub(crate) bytes: u64,
-    /// Whether bytes released in a budget would help.
+    /// Tells for a budget whether releasing bytes in it would help the request.
     pub(crate) is_within: Box<dyn Fn(NodeId) -> bool>,
 }
 
@@ -221,9 +220,9 @@ pub(crate) struct Wanted {
 /// [`MemoryManager::register_spiller`](crate::MemoryManager::register_spiller) and
 /// [`Budget::register_spiller`](crate::Budget::register_spiller).
 ///
-/// It keeps neither the spiller nor the memory manager alive, so the spiller itself may hold it. A call in progress
-/// on another thread continues when it is dropped. No new call begins afterwards, except for a spiller that had
-/// already been chosen.
+/// The registration keeps neither the spiller nor the memory manager alive, so the spiller itself may hold it. A call
+/// in progress on another thread continues when the registration is dropped. No new call begins afterwards, except for
+/// a spiller that had already been chosen.
 ///
 /// # Examples
 /// ```
@@ -337,7 +336,7 @@ mod tests {
         let _kept = holders.each_ref().map(|holder| fixture.spillers.register((0, None), holder));
         fixture.check(0, 0, &[]);
         fixture.check(250, 250, &[("b", 250)]);
-        // 100, 50 and 200 are left.
+        // The holders `a`, `b` and `c` have 100, 50 and 200 bytes left.
         fixture.check(290, 290, &[("c", 290), ("a", 90)]);
         fixture.check(1000, 60, &[("b", 1000), ("a", 950)]);
         fixture.check(1, 0, &[]);
@@ -404,7 +403,7 @@ mod tests {
         let _kept = [&bad, &good].map(|holder| fixture.spillers.register((0, None), holder));
         fixture.check(40, 40, &[("bad", 40), ("good", 40)]);
         assert_eq!(fixture.spillers.panics(), 1);
-        // It is called again the next time: the cause may have been temporary.
+        // The spiller that panicked is called again the next time, because the cause may have been temporary.
         let _broken = fixture.spillers.register((0, None), &broken);
         fixture.check(100, 10, &[("bad", 100), ("good", 100)]);
         assert!(fixture.spillers.panics() >= 3);
@@ -420,7 +419,7 @@ mod tests {
         let extra_inside = extra.clone();
         let busy = fixture.holder_that("busy", 100, move || {
             let _registration = spillers.register((0, None), &extra_inside);
-            // It is running, so this calls only the others.
+            // The spiller `busy` is running, so this calls only the others.
             assert_eq!(relieve(&spillers, 50), 31);
             own_inside
                 .get()
@@ -430,7 +429,7 @@ mod tests {
         let _kept = fixture.spillers.register((0, None), &other);
         own.set(Mutex::new(Some(fixture.spillers.register((0, None), &busy)))).unwrap();
         fixture.check(70, 70, &[("busy", 70), ("other", 50), ("extra", 20)]);
-        // It has 30 bytes left, but is no longer registered.
+        // `busy` has 30 bytes left, but is no longer registered.
         fixture.check(70, 0, &[]);
     }
 

@@ -1,4 +1,4 @@
-//! The table of a debug build.
+//! The table in which a debug build records each buffer and reservation in use.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
@@ -25,14 +25,15 @@ fn lock<K>(notes: &Mutex<Notes<K>>) -> MutexGuard<'_, Notes<K>> {
     notes.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Skipped if there is no memory for the entry: leak tracking must not end the process.
+/// Adds an entry, unless its allocation fails: leak tracking must not end the process.
 fn insert<K: Hash + Eq>(notes: &mut Notes<K>, key: K, note: (Site, u64)) {
     if notes.try_reserve(1).is_ok() {
         notes.insert(key, note);
     }
 }
 
-/// Also shrinks the map, so that its memory is not mistaken for memory of the pools.
+/// Removes an entry. It also shrinks a mostly empty map, so that the map's memory is not mistaken for memory of the
+/// pools.
 fn remove<K: Hash + Eq>(notes: &mut Notes<K>, key: K) {
     notes.remove(&key);
     if notes.capacity() > 64 && notes.len() < notes.capacity() / 8 {
@@ -47,7 +48,7 @@ fn remove<K: Hash + Eq>(notes: &mut Notes<K>, key: K) {
 
 impl LeakTable {
     fn part(&self, slot: usize) -> MutexGuard<'_, Notes<usize>> {
-        // Slots are at least 16 bytes apart, often pages.
+        // Mix several parts of the address, because slots are at least 16 bytes apart, and often whole pages.
         lock(&self.buffers[(slot >> 4 ^ slot >> 12 ^ slot >> 21) % PARTS])
     }
 

@@ -12,7 +12,8 @@ const OLD: Block = [1; BLOCK_BYTES];
 const NEW: Block = [2; BLOCK_BYTES];
 const HOME: BlockPosition = BlockPosition { stripe: 0, lane: 0 };
 
-/// A stripe of two blocks and P, with [`OLD`] in the first, and its slot.
+/// Creates a store with one stripe of two data blocks and P. The first block holds [`OLD`], and its slot is returned
+/// too.
 fn store() -> (Arc<Store>, Slot) {
     let store = Store::new(Shape { data: 2, parity: 1 }, 1, 7, false).unwrap();
     let mut slot = Slot::new(HOME);
@@ -60,7 +61,8 @@ fn a_reader_never_sees_a_change() {
             move || drop(store.repair(0))
         });
         let bytes = store.read(&slot).unwrap();
-        // After the check, so that the scrubber has something to repair.
+        // Damage the block only after the read has checked it, so that the scrubber has something to repair while it is
+        // being read.
         damage(&store, HOME);
         let seen = *bytes;
         thread::yield_now();

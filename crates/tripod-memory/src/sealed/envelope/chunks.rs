@@ -14,10 +14,10 @@ use crate::sealed::secret::{Secret, without_residue};
 pub(super) const CHUNK_BYTES: usize = 1 << 16;
 pub(super) const LENGTH_BYTES: usize = 4;
 pub(super) const TAG_BYTES: usize = 16;
-/// The additional bytes of a chunk.
+/// The bytes that each chunk adds to its plaintext: the length and the tag.
 pub(super) const FRAME_BYTES: usize = LENGTH_BYTES + TAG_BYTES;
 
-/// The flag for the last chunk, in its length.
+/// The bit in a chunk's length field that marks the last chunk.
 const LAST: u32 = 1 << 31;
 
 /// The number of chunks for `len` bytes.
@@ -25,7 +25,7 @@ pub(super) fn count(len: usize) -> usize {
     len.div_ceil(CHUNK_BYTES).max(1)
 }
 
-/// The bytes before a chunk.
+/// The length field that precedes each chunk.
 #[derive(Clone, Copy)]
 pub(super) struct Length {
     pub(super) bytes: usize,
@@ -79,25 +79,25 @@ impl<'a> Frame<'a> {
 
 /// Seals or opens chunks in order.
 pub(super) struct Chunks {
-    /// Derived from the content key; the first half is the key of the chunks.
+    /// The bytes derived from the content key. Their first half is the key for the chunks.
     derived: Secret<64>,
     /// The number of the next chunk; `None` after the last possible one.
     next: Option<u32>,
 }
 
 impl Chunks {
-    /// `derived` belongs to this envelope only.
+    /// Starts at the first chunk. `derived` must not be used for any other envelope.
     pub(super) fn new(derived: Secret<64>) -> Self {
         Self { derived, next: Some(0) }
     }
 
-    /// Panics in a forked child, which would reuse the nonces of its parent.
+    /// Returns the key for the chunks. It panics in a forked child, which would reuse the nonces of its parent.
     fn key(&self) -> Result<LessSafeKey, CryptoError> {
         let key = &self.derived.expose()[..32];
         Ok(LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key)?))
     }
 
-    /// Returns the next number and counts it.
+    /// Returns the number of the next chunk, and advances the counter.
     fn take(&mut self) -> Option<u32> {
         let number = self.next?;
         self.next = number.checked_add(1);
@@ -117,7 +117,8 @@ impl Chunks {
         Ok(tag.as_ref().try_into().expect("a tag has 16 bytes"))
     }
 
-    /// Decrypts the next chunk in place, followed by its tag. After an error, the result must not be used.
+    /// Decrypts the next chunk in place. `chunk` holds the ciphertext followed by its tag. After an error, its contents
+    /// must not be used.
     pub(super) fn open(&mut self, chunk: &mut [u8], is_last: bool) -> Result<(), OpenError> {
         let key = self.key()?;
         let number = self.take().ok_or(OpenError::Truncated)?;
@@ -170,7 +171,8 @@ impl Chunks {
     }
 }
 
-/// Seven zeroes, the number in big-endian order, and 1 for the last chunk.
+/// Builds the nonce of a chunk: seven zero bytes, the chunk's number in big-endian order, and a byte that is 1 for the
+/// last chunk.
 fn nonce(number: u32, is_last: bool) -> Nonce {
     let mut nonce = [0; 12];
     nonce[7..11].copy_from_slice(&number.to_be_bytes());

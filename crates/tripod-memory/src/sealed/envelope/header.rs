@@ -20,9 +20,9 @@ use crate::sealed::secret::{Secret, without_residue};
 
 const MAGIC: &[u8; 8] = b"TRPDSEAL";
 const VERSION: u16 = 1;
-/// X-Wing.
+/// The header's code for the key encapsulation X-Wing.
 const ENCAPSULATION: u8 = 1;
-/// AES-256-GCM in chunks of 64 KiB.
+/// The header's code for the cipher AES-256-GCM, in chunks of 64 KiB.
 const CIPHER: u8 = 1;
 const UNSIGNED: u8 = 0;
 const ML_DSA_65: u8 = 1;
@@ -85,7 +85,7 @@ impl Contents {
 /// The header of an envelope that can be opened.
 pub(super) struct Header {
     pub(super) chunks: Chunks,
-    /// The public key of the signer; the signature is at the end.
+    /// The signer's public key, if the envelope is signed. The signature is at the end of the envelope.
     pub(super) signer: Option<Box<[u8; SIGNER_BYTES]>>,
     /// The whole header, for the signature.
     pub(super) bytes: Vec<u8>,
@@ -111,7 +111,7 @@ impl Header {
     }
 }
 
-/// Data that is too short for the first fields is not an envelope.
+/// Reads the fixed start of the header. Data that is shorter than the magic, or has another magic, is not an envelope.
 fn read_start(reader: &mut impl Read, start: &mut [u8]) -> Result<(), OpenError> {
     let (magic, rest) = start.split_at_mut(MAGIC.len());
     reader.read_exact(magic).map_err(|error| match error.kind() {
@@ -124,7 +124,7 @@ fn read_start(reader: &mut impl Read, start: &mut [u8]) -> Result<(), OpenError>
     Ok(reader.read_exact(rest)?)
 }
 
-/// The first bytes, which determine the length of the rest.
+/// The fields at the start of a header, which determine the length of the rest.
 struct Start {
     recipients: usize,
     is_signed: bool,
@@ -197,7 +197,7 @@ fn wrapping(shared: &Secret<32>) -> Result<LessSafeKey, CryptoError> {
     Ok(LessSafeKey::new(UnboundKey::new(&AES_256_GCM, shared.expose())?))
 }
 
-/// Each shared secret wraps only one key, so the nonce can be constant.
+/// Returns the nonce for wrapping a key. It can be constant, because each shared secret wraps only one key.
 fn once() -> Nonce {
     Nonce::assume_unique_for_key([0; 12])
 }

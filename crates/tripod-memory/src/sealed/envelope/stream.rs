@@ -15,7 +15,7 @@ use crate::{AcquireError, Budget, Buffer};
 /// A buffer for one chunk and its tag, which is wiped before it returns to its pool.
 struct Chunk {
     buffer: Buffer,
-    /// How many of its bytes were used.
+    /// How many bytes of the buffer were used, and so have to be wiped.
     touched: usize,
 }
 
@@ -64,12 +64,13 @@ impl Drop for Chunk {
 pub struct EnvelopeWriter<W> {
     writer: W,
     chunks: Chunks,
-    /// The signer and the signed bytes so far, if it is signed.
+    /// The signer and a hash of the bytes so far, if the envelope is signed.
     signing: Option<(Signer, Transcript)>,
     chunk: Chunk,
     /// Bytes that are not sealed yet.
     filled: usize,
-    /// Set while a chunk is sealed and written, and permanently if that fails: a part of it may have been written.
+    /// Set while a chunk is sealed and written, and permanently if that fails: a part of the chunk may have been
+    /// written.
     is_broken: bool,
 }
 
@@ -175,7 +176,7 @@ impl<W> fmt::Debug for EnvelopeWriter<W> {
 pub struct EnvelopeReader<R> {
     reader: R,
     chunks: Chunks,
-    /// The signer and the signed bytes so far, if it is signed.
+    /// The signer's public key and a hash of the bytes so far, if the envelope is signed.
     signing: Option<(Box<[u8; SIGNER_BYTES]>, Transcript)>,
     chunk: Chunk,
     number: u32,
@@ -245,7 +246,7 @@ impl<R: Read> EnvelopeReader<R> {
         self.signing.as_ref().map(|(signer, _)| Verifier::of(signer))
     }
 
-    /// Returns the reader, which is after the envelope if all of that was read.
+    /// Returns the inner reader. If the whole envelope was read, its position is just after the envelope.
     ///
     /// # Examples
     /// ```

@@ -13,7 +13,7 @@ use aws_lc_sys as sys;
 use super::CryptoError;
 use crate::sealed::secret::Secret;
 
-/// ML-KEM-768, FIPS 203.
+/// The length of a public key of ML-KEM-768, FIPS 203.
 pub(super) const ML_KEM_PUBLIC_BYTES: usize = 1184;
 pub(super) const ML_KEM_CIPHERTEXT_BYTES: usize = 1088;
 
@@ -35,7 +35,8 @@ pub(super) fn sha3_256(input: &[u8], output: &mut [u8; 32]) -> Result<(), Crypto
     digest(unsafe { sys::EVP_sha3_256() }, input, output)
 }
 
-/// `output` has the length of the digest, or any length for an extendable one.
+/// Hashes `input` into `output`. `output` must have the length of the digest; for an extendable-output function it may
+/// have any length.
 fn digest(kind: *const sys::EVP_MD, input: &[u8], output: &mut [u8]) -> Result<(), CryptoError> {
     let mut len = output.len() as c_uint;
     // SAFETY: both slices have the lengths that are passed.
@@ -82,7 +83,7 @@ pub(super) fn x25519_public(private: &[u8; 32], public: &mut [u8; 32]) {
     unsafe { sys::X25519_public_from_private(public.as_mut_ptr(), private.as_ptr()) }
 }
 
-/// Fails for points of small order, with which the shared secret would be predictable.
+/// Computes the X25519 shared secret. It fails for points of small order, with which that secret would be predictable.
 pub(super) fn x25519(
     private: &[u8; 32],
     peer: &[u8; 32],
@@ -111,7 +112,7 @@ impl MlKem768 {
         Ok(Self(NonNull::new(key).ok_or(CryptoError::Refused)?))
     }
 
-    /// Fails if the bytes are not a valid public key.
+    /// Creates a key without its private half. It fails if the bytes are not a valid public key.
     pub(super) fn from_public(bytes: &[u8; ML_KEM_PUBLIC_BYTES]) -> Result<Self, CryptoError> {
         // SAFETY: the array has the length that is passed.
         let key = unsafe {
@@ -184,7 +185,7 @@ impl Drop for MlKem768 {
     }
 }
 
-/// An operation in progress.
+/// AWS-LC's context for one operation with a key.
 struct Context(NonNull<sys::EVP_PKEY_CTX>);
 
 impl Drop for Context {

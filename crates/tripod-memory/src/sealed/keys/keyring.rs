@@ -13,7 +13,7 @@ use crate::sealed::secret::{PageProtection, Secret, SecretError, without_residue
 const MAGIC: &[u8; 8] = b"TRPDKEYS";
 const VERSION: u16 = 1;
 const HEADER_BYTES: usize = 40;
-/// The time of creation, and two seeds.
+/// The length of one key in the file: the time of its creation, and two seeds.
 const RECORD_BYTES: usize = 8 + 2 * SEED_BYTES;
 const RECORDS_BYTES_MAX: usize = Keyring::KEYS_MAX * RECORD_BYTES;
 const TAG_BYTES: usize = 16;
@@ -91,7 +91,7 @@ impl Key {
 /// ```
 #[derive(Clone, Debug)]
 pub struct Keyring {
-    /// At least one, in order of age, with the newest last.
+    /// The keys in order of age, the newest last. There is always at least one.
     keys: Vec<Key>,
 }
 
@@ -321,7 +321,8 @@ impl Header {
         Ok(Self(header))
     }
 
-    /// Returns the number of keys, and the parameters that derive their key from the password.
+    /// Returns the number of keys, and, if they are encrypted, the parameters for deriving the file's key from the
+    /// password.
     fn check(&self) -> Result<(usize, Option<KdfParams>), KeyFileError> {
         if !self.0.starts_with(MAGIC) {
             return Err(KeyFileError::NoKeys);
@@ -378,8 +379,8 @@ impl Header {
             })
         };
         match unlock(&password.key(kdf_params, self.salt())?) {
-            // The password's file may have been saved on Windows when the keys were encrypted, with the additional
-            // bytes counted.
+            // Older key files may have been encrypted with a password that includes an editor's carriage return or
+            // byte-order mark. So try again with those bytes.
             Err(KeyFileError::Wrong) if password.has_additions() => {
                 unlock(&password.key_as_read(kdf_params, self.salt())?)
             }
@@ -409,7 +410,7 @@ impl Header {
         if is_whole { Ok(()) } else { Err(KeyFileError::Wrong) }
     }
 
-    /// Detects accidental changes only.
+    /// Computes the checksum for a file without a password. It detects only accidental changes.
     fn checksum(&self, records: &[u8]) -> Result<[u8; TAG_BYTES], CryptoError> {
         let mut sum = [0; TAG_BYTES];
         aws_lc::hkdf_sha256(records, &self.0, b"tripod keys 1", &mut sum)?;
@@ -426,7 +427,8 @@ fn bounded(kdf_params: KdfParams) -> Result<KdfParams, KeyFileError> {
     }
 }
 
-/// The salt is new each time, so a password's key encrypts only one file, and the nonce can be constant.
+/// Returns the nonce for a key file. It can be constant: the salt is new each time, so each derived key encrypts only
+/// one file.
 fn once() -> Nonce {
     Nonce::assume_unique_for_key([0; 12])
 }
@@ -448,13 +450,13 @@ pub enum KeyFileError {
     /// The data does not begin like a file of keys, or is incomplete.
     #[error("not a valid key file, or incomplete")]
     NoKeys,
-    /// It has the format of a newer version of Tripod.
+    /// The key file has the format of a newer version of Tripod.
     #[error("the key file has version {version}; only {VERSION} is supported")]
     Version {
         /// The version of the format.
         version: u16,
     },
-    /// The two cases cannot be distinguished.
+    /// The password is wrong, or the file is damaged. The two cases cannot be distinguished.
     #[error("wrong password, or the key file is damaged")]
     Wrong,
     /// Trying one password would take too long; see [`KdfParams`].
@@ -468,7 +470,7 @@ pub enum KeyFileError {
         /// The requested number of passes.
         passes: u32,
     },
-    /// There are [`Keyring::KEYS_MAX`] keys.
+    /// The keyring would have more than [`Keyring::KEYS_MAX`] keys.
     #[error("a keyring has at most {} keys", Keyring::KEYS_MAX)]
     Full,
     /// The password could not be read.

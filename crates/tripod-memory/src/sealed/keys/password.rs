@@ -12,7 +12,7 @@ use crate::sealed::secret::{Secret, SecretError, without_residue};
 
 const PASSWORD_BYTES_MAX: usize = 1023;
 
-/// How much of the stack Argon2 writes to, plus half of that.
+/// How much of the stack is wiped after Argon2 has run: one and a half times as much as it writes to.
 const STACK_BYTES: usize = 96 << 10;
 
 /// A password, in secret pages like a [`Keyring`](super::Keyring): up to 1023 bytes without a line feed. A clone
@@ -29,7 +29,7 @@ const STACK_BYTES: usize = 96 << 10;
 /// ```
 #[derive(Clone)]
 pub struct Password {
-    /// One more than the limit, for the line feed.
+    /// The password as it was read. There is room for one byte more than the limit, for the line feed.
     bytes: Arc<Secret<{ PASSWORD_BYTES_MAX + 1 }>>,
     /// The number of bytes read.
     len: usize,
@@ -83,7 +83,8 @@ impl Password {
         self.expose().len() < self.len
     }
 
-    /// Whether it is UTF-16, which encodes the same password in different bytes.
+    /// Whether the password begins with a UTF-16 byte-order mark. UTF-16 encodes the same text in different bytes than
+    /// UTF-8.
     pub(super) fn is_utf16(&self) -> bool {
         UTF16_MARKS.iter().any(|mark| self.expose_as_read().starts_with(mark))
     }
@@ -162,13 +163,13 @@ impl fmt::Debug for Password {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PasswordError {
-    /// It is empty, which protects nothing.
+    /// The password is empty, which protects nothing.
     #[error("the password is empty")]
     Empty,
-    /// It is too long. It is not truncated, so that different passwords stay different.
+    /// The password is too long. It is not truncated, so that different passwords stay different.
     #[error("the password is longer than {PASSWORD_BYTES_MAX} bytes")]
     TooLong,
-    /// It is UTF-16, in which the same words are a different password.
+    /// The password is in UTF-16, in which the same words are a different password than in UTF-8.
     #[error("the password is in UTF-16; save it as UTF-8")]
     Utf16,
     /// The reader failed.
@@ -181,8 +182,9 @@ pub enum PasswordError {
 
 /// The parameters of Argon2id (RFC 9106), which determine the cost of trying a password.
 ///
-/// A key file determines the cost of reading it, and may come from an untrusted source. So there are limits, also for
-/// writing: [`MEMORY_KIB_MAX`](Self::MEMORY_KIB_MAX), and [`WORK_KIB_MAX`](Self::WORK_KIB_MAX) over all passes.
+/// A key file determines the cost of reading it, and may come from an untrusted source. So there are two limits, which
+/// apply to writing too: [`MEMORY_KIB_MAX`](Self::MEMORY_KIB_MAX), and [`WORK_KIB_MAX`](Self::WORK_KIB_MAX) over all
+/// passes.
 ///
 /// # Examples
 /// ```

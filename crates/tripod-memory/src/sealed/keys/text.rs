@@ -1,6 +1,6 @@
 //! Public keys as text: a prefix that names the kind, and base32 with a checksum.
 //!
-//! It consists of lower-case letters, digits and underscores, so a double click selects all of it. White space is
+//! The text consists of lower-case letters, digits and underscores, so a double click selects all of it. White space is
 //! ignored, since mail programs wrap long lines.
 
 use aws_lc_rs::digest::{Context, SHA3_256};
@@ -23,7 +23,7 @@ const CHECKSUM_BYTES: usize = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TextError {
-    /// It is another kind of key, or another version.
+    /// The text is for another kind of key, or another version.
     #[error("expected a key that begins with {expected}")]
     OtherKind {
         /// The expected prefix.
@@ -83,7 +83,7 @@ pub(super) fn decode<const N: usize>(
     if is_whole { Ok(*bytes) } else { Err(TextError::Mistyped) }
 }
 
-/// It includes the prefix.
+/// Computes the checksum of a key. It covers the prefix too.
 fn checksum(prefix: &str, bytes: &[u8]) -> [u8; CHECKSUM_BYTES] {
     let mut context = Context::new(&SHA3_256);
     context.update(prefix.as_bytes());

@@ -1,8 +1,8 @@
 //! X-Wing: a key encapsulation of X25519 and ML-KEM-768, which is secure as long as one of them is.
 //!
-//! It follows draft-connolly-cfrg-xwing-kem. A private key is a seed of 32 bytes. A public key consists of the public
-//! keys of ML-KEM and X25519. The shared secret is the SHA3-256 of both secrets, the ciphertext and public key of
-//! X25519, and a label. The seed is expanded for each use, which takes about 13 µs, so no other form of a key exists
+//! This module follows draft-connolly-cfrg-xwing-kem. A private key is a seed of 32 bytes. A public key consists of the
+//! public keys of ML-KEM and X25519. The shared secret is the SHA3-256 of both secrets, the ciphertext and public key
+//! of X25519, and a label. The seed is expanded for each use, which takes about 13 µs, so no other form of a key exists
 //! outside of secret memory after a call.
 
 use aws_lc_rs::rand;

@@ -19,13 +19,13 @@ use crate::sys::secret::{Area, Backing, FailedCall, exposure_to_dumps};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum PageProtection {
-    /// Excluded from forked children, and on Linux and FreeBSD from core dumps. They may be swapped out, and everyone
-    /// who can read the memory of the process can read them.
+    /// The pages are excluded from forked children, and on Linux and FreeBSD from core dumps. They may be swapped out,
+    /// and everyone who can read the memory of the process can read them.
     Unlocked,
-    /// Also never swapped out (`mlock`); hibernation still writes them to disk.
+    /// In addition, the pages are never swapped out (`mlock`). Hibernation still writes them to disk.
     Locked,
-    /// `memfd_secret`: not even the kernel maps them. `/proc/PID/mem`, `process_vm_readv`, direct I/O and core dumps
-    /// cannot read them, and the machine cannot hibernate while they exist.
+    /// `memfd_secret`: not even the kernel maps the pages. `/proc/PID/mem`, `process_vm_readv`, direct I/O and core
+    /// dumps cannot read them, and the machine cannot hibernate while they exist.
     SecretMemory,
 }
 

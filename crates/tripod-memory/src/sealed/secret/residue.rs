@@ -14,8 +14,8 @@ use std::mem::MaybeUninit;
 
 use zeroize::Zeroize;
 
-/// Calls `work`, then wipes `BYTES` of the stack below its caller, with everything that `work` has left there, and
-/// the vector registers.
+/// Calls `work`, and then wipes the vector registers and the `BYTES` of stack below the caller, where `work` has left
+/// its data.
 ///
 /// Tests of the caller determine the necessary size, with `tests::left_by`.
 #[inline]
@@ -26,8 +26,8 @@ pub(crate) fn without_residue<const BYTES: usize, R>(work: impl FnOnce() -> R) -
     result
 }
 
-/// Never inlined, so that its frame begins where that of [`wipe_stack`] does. Data in the caller's frame would
-/// remain.
+/// Calls `work`. This is never inlined, so that its stack frame begins where the frame of [`wipe_stack`] does. Data in
+/// the caller's frame would not be wiped.
 #[inline(never)]
 fn call_uninlined<R>(work: impl FnOnce() -> R) -> R {
     work()
@@ -73,7 +73,7 @@ fn clear_registers() {
     }
 }
 
-/// A write to a vector register also zeroes the bits that SVE adds to it.
+/// Clears the vector registers. A write to one also zeroes the bits that SVE adds to it.
 #[cfg(all(target_arch = "aarch64", not(miri)))]
 fn clear_registers() {
     // SAFETY: `clobber_abi` names all 32, so the compiler saves the halves that a function must preserve.

@@ -8,7 +8,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use super::pages::{PageProtection, Pages, SecretError};
 use crate::sys::page_bytes;
 
-/// Secrets do not share cache lines, and a page has as many slots as a word has bits.
+/// The smallest size of a slot: a 64th of a page. So secrets do not share cache lines, and one word has a bit for each
+/// slot of a page.
 fn slot_bytes_min() -> usize {
     page_bytes() / u64::BITS as usize
 }

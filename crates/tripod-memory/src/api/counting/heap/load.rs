@@ -1,4 +1,4 @@
-//! How full a scheduler's budget is, with the heap.
+//! How full a scheduler's budget is when the heap is counted too.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,7 +10,8 @@ use crate::api::counting::outside;
 use crate::api::counting::tally::not_negative;
 use crate::engine::housekeeping::heaps::CountedHeap;
 
-/// So much heap outside of tasks is taken for the runtime's own. Otherwise four tasks of 64 MiB would not fit into 256.
+/// This much heap outside of tasks is assumed to belong to the runtime, and is not counted. Otherwise four tasks of 64
+/// MiB would not fit into a budget of 256 MiB.
 const RUNTIME_BYTES: u64 = 2 << 20;
 
 /// Shows the heap of a scheduler's tasks in its budget, and the heap outside of tasks in the root budget.
@@ -20,28 +21,29 @@ pub struct HeapLoad {
     counted: Arc<CountedHeap>,
 }
 
-/// What a budget holds.
+/// A measurement of how full a budget is.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Load {
     /// The limit of the budget.
     pub limit_bytes: u64,
-    /// Buffers, reservations and the heap of tasks. What a full parent cannot give counts as used.
+    /// The bytes of buffers, reservations and the heap of tasks. Bytes that a full parent budget cannot give count as
+    /// used too.
     pub used_bytes: u64,
     /// The heap outside of tasks.
     pub outside_bytes: u64,
-    /// How much of that can be before it takes from this budget: 0 for the root.
+    /// How large the heap outside of tasks can be before it takes room from this budget; 0 for the root.
     pub spare_bytes: u64,
     /// How many threads wait in the allocator.
     pub waiting_threads: usize,
 }
 
-/// The heap outside of tasks that counts, in whole steps.
+/// The heap outside of tasks, without the runtime's allowance, rounded down to whole steps.
 pub fn outside_bytes() -> u64 {
     outside::bytes().saturating_sub(RUNTIME_BYTES) / STEP_BYTES * STEP_BYTES
 }
 
 impl HeapLoad {
-    /// Counts `total` in `budget` until it is dropped.
+    /// Counts `total` in `budget` until the result is dropped.
     pub fn new(total: &Arc<HeapTotal>, budget: &Budget) -> Self {
         let total = Arc::clone(total);
         let of_tasks =
@@ -77,7 +79,7 @@ impl HeapLoad {
         load
     }
 
-    /// Says for how many bytes the first task waits, so that idle memory and caches make room; 0 if none waits.
+    /// Sets how many bytes the first waiting task needs, so that idle memory and caches make room; 0 if no task waits.
     pub fn set_wanted(&self, bytes: u64) {
         self.budget.engine().want_heap(&self.counted, bytes);
     }

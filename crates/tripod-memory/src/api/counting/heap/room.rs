@@ -1,50 +1,51 @@
 //! How much more heap the control group of the process has room for.
 //!
-//! A budget counts requested bytes, but the kernel kills for resident ones. Free pages that the allocator keeps count as
-//! room, since they are [returned in time](crate::api::counting::pages). What stays resident beside the heap after a trim
-//! does not: stacks, the memory of C libraries, and what the allocator wastes.
+//! A budget counts requested bytes, but the kernel kills for resident ones. Free pages that the allocator keeps count
+//! as room, since they are [returned in time](crate::api::counting::pages). Memory that stays resident beside the heap
+//! after a trim does not count as room: stacks, the memory of C libraries, and the allocator's waste.
 
 use crate::api::budget::Budget;
 use crate::api::counting::{brake, pages};
 use crate::pressure::SystemMemory;
 
-/// Allocators round small blocks up, by about this part.
+/// Allocators round small blocks up. The rounding is estimated as the requested bytes divided by this number.
 const ROUNDING_PARTS: u64 = 4;
-/// Overhead up to this part of the mark is taken for gaps in the allocator's pages, which the rounding can fill.
+/// Overhead up to the mark divided by this number is assumed to be gaps in the allocator's pages, which the rounding
+/// can fill.
 const GAP_PARTS: u64 = 16;
-/// How often the limit and the resident bytes are read.
+/// How often the control group's limit is read. `RESIDENT_EVERY_NS` is the same for the resident bytes.
 const LIMIT_EVERY_NS: u64 = 1_000_000_000;
 const RESIDENT_EVERY_NS: u64 = 10_000_000;
-/// How often the overhead is measured while it matters, and ten times as often near the limit. That takes a trim,
-/// and page faults afterwards.
+/// How often the overhead is measured while it matters. Near the limit it is measured ten times as often. Each
+/// measurement needs a trim, which causes page faults afterwards.
 const OVERHEAD_EVERY_NS: u64 = 1_000_000_000;
 
-/// What is left of the limit for the kernel, the code of the program, and tasks that outgrow their forecast.
+/// The part of the limit that is kept free for the kernel, the program's code, and tasks that outgrow their forecast.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Margin {
-    /// An eighth, after the allocator's rounding.
+    /// An eighth of the limit, in addition to an allowance for the allocator's rounding.
     Usual,
-    /// A sixteenth, for one request whose need is known.
+    /// A sixteenth of the limit, for one request whose need is known.
     Narrow,
 }
 
-/// The memory between what the process needs resident and the limit of its control group.
+/// The room between the memory that the process needs resident and the limit of its control group.
 #[derive(Debug)]
 pub struct GroupRoom {
     system: SystemMemory,
     limit_bytes: Option<u64>,
     limit_due_ns: u64,
-    /// What is resident beside the heap, with free pages.
+    /// The resident bytes beyond the counted heap, including the allocator's free pages.
     beside_bytes: u64,
     resident_due_ns: u64,
-    /// The same without free pages.
+    /// The resident bytes beyond the counted heap right after the last trim, that is, without free pages.
     overhead_bytes: u64,
     trimmed_ns: Option<u64>,
     has_brake: bool,
 }
 
 impl GroupRoom {
-    /// Reads the system as the manager of `budget` does.
+    /// Creates a `GroupRoom` that reads the system's figures from the same source as the manager of `budget`.
     pub fn new(budget: &Budget) -> Self {
         let system = budget.engine().housekeeping.pressure.system();
         Self {
@@ -65,7 +66,8 @@ impl GroupRoom {
             self.limit_bytes = self.system.usable_limit_bytes();
             self.limit_due_ns = now_ns + LIMIT_EVERY_NS;
             pages::set_mark(self.mark_bytes(Margin::Usual).unwrap_or(0));
-            // Huge pages can add half to the heap, and by the time that the group is full they are there to stay.
+            // Huge pages can make the heap half as large again. Avoid them early, because once the group is full it is
+            // too late to get rid of them.
             if self.limit_bytes.is_some_and(|limit| budget_bytes > limit / 2) {
                 tripod_os::memory::avoid_huge_pages();
             }
@@ -73,7 +75,8 @@ impl GroupRoom {
         budget_bytes.min(self.limit_bytes.unwrap_or(u64::MAX))
     }
 
-    /// Has other threads wait in the allocator when they would fill the group, of which tasks and buffers hold `bytes`.
+    /// Turns on the brake: threads outside the runtime wait in the allocator when they would fill the control group.
+    /// `bytes` is the memory that tasks and buffers hold.
     pub fn set_brake(&mut self, bytes: u64) {
         self.has_brake = true;
         brake::set(self.mark_bytes(Margin::Usual).unwrap_or(0), bytes);

@@ -30,9 +30,9 @@ struct LeaseEntry<B> {
 
 #[derive(Debug)]
 struct Lease<B> {
-    /// `None` if the lease never expires.
+    /// When the lease expires; `None` if it never does.
     ends: Option<Instant>,
-    /// `None` while it is in use.
+    /// The leased content; `None` while it is in use.
     content: Option<B>,
 }
 
@@ -68,14 +68,14 @@ impl<B> LeaseTable<B> {
         self.alive(now, id)?.content.take().ok_or(Refusal::InUse)
     }
 
-    /// Returns a content to its lease; gives it back if the lease has ended.
+    /// Puts content back into its lease. If the lease has ended meanwhile, the content is returned to the caller.
     pub(crate) fn put_back(&mut self, now: Instant, id: LeaseId, content: B) -> Option<B> {
         match self.alive(now, id) {
             Ok(lease) => {
                 lease.content = Some(content);
                 None
             }
-            // If the lease has expired without being ended yet, that is done here.
+            // If the lease has expired but is still in the table, remove it now.
             Err(_) => {
                 if self.lease(id).is_some() {
                     self.remove(id.place);
@@ -183,7 +183,7 @@ mod tests {
         assert_eq!(table.end(end, id), Err(Refusal::Over));
         assert_eq!(table.expire(end), Some(Some("a")));
         assert_eq!(table.expire(end), None);
-        // It stays expired even if the clock goes back.
+        // The lease stays expired even if the clock goes back.
         assert_eq!(table.take(start, id), Err(Refusal::Over));
         assert_eq!((table.count(), table.next_end()), (0, None));
     }
@@ -197,7 +197,7 @@ mod tests {
         assert_eq!(second.place, first.place);
         assert_eq!(table.take(start, first), Err(Refusal::Over));
         assert_eq!(table.take(start, second), Ok("second"));
-        // The content of an ended lease does not replace another one's.
+        // Putting back the content of an ended lease does not overwrite the lease that now has its entry.
         assert_eq!(table.put_back(start, first, "stray"), Some("stray"));
         assert_eq!(table.take(start, second), Err(Refusal::InUse));
     }
