@@ -1,7 +1,8 @@
 //! The client's side: it sends commands to workers as the [rules](crate::rules) decide, and asks engines for workers.
 //!
-//! All of it runs on one thread, in a [`LocalSet`](tokio::task::LocalSet). A task for each worker reads its frames
-//! ([`session`], [`link`]), and one lets time pass. They share a [`Client`], which has the [`attempts`] and the [`sources`] of workers.
+//! The client runs on one thread, in a [`LocalSet`](tokio::task::LocalSet). One task for each worker reads that
+//! worker's frames ([`session`], [`link`]), and another task drives the timers. The tasks share a [`Client`], which has
+//! the [`attempts`] and the [`sources`] of workers.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -45,16 +46,17 @@ mod view;
 const TICK: Duration = Duration::from_millis(50);
 /// A tick that is this late shows that the client itself was stopped.
 const STOPPED_AFTER: Duration = Duration::from_millis(500);
-/// How many commands may wait for a worker: of unknown ones, whose forecasts may come soon, and of others.
+/// How many commands may wait for a worker. The first limit is for commands without a forecast, which may get one soon.
+/// The second is for commands with a forecast.
 const WAITING_MAX: [usize; 2] = [2, 16];
-/// The most commands that wait here or on workers, since each takes memory.
+/// The most submitted commands beyond the workers' job slots. They wait here or on workers, and each takes memory.
 const BEYOND_JOBS_MAX: usize = 4096;
-/// How many logins are under way at once, for the sake of a jump host.
+/// The most logins that are in progress at once, so that a jump host is not overloaded.
 const LOGINS_MAX: usize = 8;
-/// How long workers may take to say goodbye, and then their carriers to end.
+/// How long workers may take to say goodbye. Their carriers then have `END_TIMEOUT` to end.
 const BYE_TIMEOUT: Duration = Duration::from_secs(3);
 const END_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long the supervisor has to let carriers and the cleanup go on, if the client is killed.
+/// If the client is killed, how long the supervisor must let the carriers and the cleanup keep running.
 pub const CLEANUP_TIME: Duration = Duration::from_secs(15);
 
 /// How a run uses other machines.
@@ -62,26 +64,27 @@ pub const CLEANUP_TIME: Duration = Duration::from_secs(15);
 pub struct Config {
     pub plan: Plan,
     pub setup: Setup,
-    /// The files for all commands.
+    /// The files that are sent to each worker once, for all commands.
     pub common_files: Vec<PathBuf>,
-    /// The directory for them, if they do not belong in that of the worker.
+    /// The directory on the worker for `common_files`, if they do not belong in the worker's own directory.
     pub common_root: Option<Bytes>,
     /// The time between two starts.
     pub delay: Duration,
     /// Whether a failure may end the run.
     pub halts: bool,
-    /// The files that a failed command has left go to a directory in here, which has the command's number.
+    /// The files that a failed command has left are stored in a subdirectory of this directory, named after the
+    /// command's number.
     pub failed_root: PathBuf,
 }
 
-/// What the client gets from the run around it.
+/// The parts of the surrounding run that the client uses.
 pub struct Surroundings {
     pub reaper: Reaper,
     pub gate: Arc<Gate>,
-    /// Whether the reader of live output takes more.
+    /// Whether the reader of live output is ready for more.
     pub is_reader_ready: Box<dyn Fn() -> bool>,
     pub earlier: EarlierWorkers,
-    /// Kept up to date for other threads.
+    /// The totals over all workers, which the client keeps up to date for other threads.
     pub totals: Arc<Mutex<Totals>>,
 }
 
@@ -98,7 +101,8 @@ pub struct Job {
     pub input: Option<OpenInput>,
 }
 
-/// Receives the worker of a command that starts, its reservation, and how long it has waited for that machine's ledger.
+/// A callback for the start of a command. It receives the name of the worker, the command's reservation, and how long
+/// the command has waited for that machine's ledger.
 pub type OnStart = Box<dyn FnOnce(&str, u64, Duration)>;
 
 #[derive(Debug)]
@@ -112,7 +116,7 @@ pub enum Event {
     },
 }
 
-/// Refuses a file for all commands that cannot travel.
+/// Checks that a file for all commands exists and can be sent to workers.
 pub fn check_common_file(path: &Path, place: FilePlace) -> io::Result<()> {
     if place.is_private() && !files::is_below(files::name_of(path)) {
         return Err(io::Error::other(
@@ -131,7 +135,7 @@ pub struct Fleet<O> {
 struct Client<O> {
     this: Weak<RefCell<Self>>,
     rules: Rules,
-    /// The time zero of the rules.
+    /// The instant from which all times in the rules are measured.
     begun: Instant,
     setup: Setup,
     common_files: Vec<PathBuf>,
@@ -147,24 +151,25 @@ struct Client<O> {
     sources: Vec<Source>,
     host_files: Option<HostFiles>,
     links: BTreeMap<WorkerId, Link>,
-    /// How many workers were asked for.
+    /// How many workers have been requested so far.
     orders: u64,
     attempts: HashMap<u64, Box<Attempt<O>>>,
     /// How many commands the run has not submitted yet.
     backlog: usize,
     next_start: Duration,
-    /// When workers were last asked about lost ones.
+    /// When workers were last asked whether the lost workers of their machines are gone.
     asked: Duration,
     is_closed: bool,
-    /// Whether the user knows that commands are expected to outlast a worker.
+    /// Whether the user has been warned that commands are expected to take longer than a worker lives.
     is_short_lifetime_told: bool,
     janitors: Vec<Janitor>,
     events: Vec<Event>,
     /// Notified when there is an event, or room for a command.
     changed: Rc<Notify>,
-    /// The highest of all totals so far.
+    /// The highest value that each total has had so far.
     peak: Totals,
-    /// The hashes of the names of returned files, until one has come twice.
+    /// The hashes of the names of returned files, to detect a name that is returned twice. `None` after the user was
+    /// warned of one.
     returned: Option<HashSet<u64>>,
 }
 
@@ -188,7 +193,7 @@ impl<O: Output> Fleet<O> {
         let reaper = &surroundings.reaper;
         for engine in &plan.engines {
             for words in surroundings.earlier.tags().filter_map(|tag| engine.cleanup(tag)) {
-                // Those jobs end by themselves too, only later.
+                // Ignore errors: the jobs of earlier runs also end by themselves, only later.
                 let _ = tool::run(reaper, words, &[]).await;
             }
             if let Some(words) = engine.cleanup(&plan.tag) {
@@ -279,7 +284,7 @@ impl<O: Output> Fleet<O> {
         client.settle();
     }
 
-    /// Starts no more commands, and kills those that run.
+    /// Starts no more commands, and kills the running commands.
     pub fn kill(&self) {
         self.close();
         let mut client = self.client.borrow_mut();
@@ -321,7 +326,8 @@ impl<O: Output> Fleet<O> {
     }
 }
 
-/// Each carrier has four pipes, and a worker has two carriers while its connection is replaced.
+/// How many descriptors the client needs for `workers`. Each carrier has four pipes, and a worker has two carriers
+/// while its connection is replaced.
 fn descriptors_for(workers: usize) -> u64 {
     10 * workers as u64 + 1024
 }
@@ -364,7 +370,7 @@ impl<O: Output> Client<O> {
         self.publish_totals();
     }
 
-    /// Places commands, and carries out what the rules have decided.
+    /// Places commands, and carries out the actions of the rules.
     fn settle(&mut self) {
         self.apply_actions();
         let now = self.now();

@@ -1,6 +1,7 @@
 //! The engines that start workers. Each builds command lines, and explains why a worker has not come.
 //!
-//! Users' text is always a word of its own or a JSON string. Only what the user has written as a command goes to a shell.
+//! Text from the user is always passed as a word of its own or as a JSON string. A shell interprets only text that the
+//! user has written as a command.
 
 use std::cell::Cell;
 use std::ffi::OsString;
@@ -35,7 +36,7 @@ pub enum Target {
     Exec(String),
 }
 
-/// What the user has asked of the engines.
+/// The user's options for the engines.
 #[derive(Debug, Default, Clone)]
 pub struct Options {
     pub targets: Vec<Target>,
@@ -48,7 +49,7 @@ pub struct Options {
     pub time: Option<Duration>,
     pub image: Option<String>,
     pub pod_template: Option<PathBuf>,
-    /// `--task-mem`, for which a worker has room by default.
+    /// The value of `--task-mem`. By default, a worker is large enough for such a command.
     pub command_bytes: Option<u64>,
 }
 
@@ -74,7 +75,7 @@ pub enum PlanError {
     OwnProgram(#[from] io::Error),
 }
 
-/// The engines of a run, which have accepted its requests.
+/// The engines of a run, after they have accepted a trial request.
 #[derive(Debug)]
 pub struct Plan {
     pub(crate) engines: Vec<Engine>,
@@ -95,9 +96,9 @@ pub(crate) enum Engine {
 
 #[derive(Debug, Default)]
 pub(crate) struct Carrier {
-    /// `None` if the worker's own name has to do.
+    /// The name of the machine; `None` if the worker has to report its own name.
     name: Option<String>,
-    /// They run the word that is appended.
+    /// The command line of the carrier. It runs the word that is appended to it on the other machine.
     words: Vec<OsString>,
     processors: Option<usize>,
     kind: CarrierKind,
@@ -120,7 +121,7 @@ pub(crate) enum CarrierKind {
 pub(crate) struct Order {
     pub(crate) tag: String,
     pub(crate) number: u64,
-    /// Only a pool has a choice of sizes.
+    /// The size of the worker. It matters only for a pool.
     pub(crate) shape: Shape,
 }
 
@@ -145,7 +146,7 @@ impl std::str::FromStr for Target {
 }
 
 impl Options {
-    /// Whether the user wants new jobs of Slurm, even within an allocation.
+    /// Whether the user wants new Slurm jobs, even within an allocation.
     fn asks_for_jobs(&self) -> bool {
         let describes_workers = self.workers.is_some()
             || self.processors.is_some()
@@ -156,7 +157,7 @@ impl Options {
 }
 
 impl Plan {
-    /// Asks the engines whether they would accept the `options`.
+    /// Creates the engines, and asks each whether it would accept the `options`.
     pub fn new(options: &Options) -> Result<Self, PlanError> {
         let tag = start::random_tag()?;
         let mut engines = Vec::new();
@@ -210,7 +211,7 @@ impl Plan {
         self.engines.iter().map(|engine| engine.pool().map_or(1, |pool| pool.workers)).sum()
     }
 
-    /// The processors of each of them, where that is known.
+    /// The number of processors of each possible worker, where that is known.
     pub fn processors(&self) -> impl Iterator<Item = Option<usize>> {
         let each = |it: &Engine| {
             std::iter::repeat_n(it.processors(), it.pool().map_or(1, |pool| pool.workers))
@@ -218,7 +219,7 @@ impl Plan {
         self.engines.iter().flat_map(each)
     }
 
-    /// What the user should know about the requests.
+    /// A hint for the user about the requests, if there is one.
     pub fn advice(&self) -> Option<&'static str> {
         self.engines.iter().find_map(|engine| match engine {
             // A login node limits the processes of a user.
@@ -231,7 +232,7 @@ impl Plan {
     }
 }
 
-/// The words that run `command` with those that follow.
+/// The command line that runs the shell `command` with any further words as its arguments.
 fn by_shell(command: &str) -> Vec<OsString> {
     ["sh", "-c", &format!("{} \"$@\"", command.trim_end()), "sh"].map(OsString::from).into()
 }
@@ -248,7 +249,7 @@ impl Engine {
         }
     }
 
-    /// The name of the worker for `order`, unless it has to tell that itself.
+    /// The name of the worker for `order`, or `None` if the worker has to report its own name.
     pub(crate) fn worker_name(&self, order: &Order) -> Option<String> {
         match self {
             Self::Fixed(carrier) => carrier.name.clone(),
@@ -285,7 +286,8 @@ impl Engine {
         if let Self::Fixed(carrier) = self { carrier.kind } else { CarrierKind::Other }
     }
 
-    /// Asks for a place for a worker. This must run to its end, so that [`release`](Self::release) comes after it.
+    /// Asks the engine for a job or pod for a worker. Do not cancel this future, or [`release`](Self::release) could
+    /// overtake the request.
     pub(crate) async fn request(&self, reaper: &Reaper, order: &Order) -> Result<(), String> {
         if let Self::Kubernetes(kubernetes) = self {
             kubernetes.create(reaper, order).await
@@ -308,7 +310,8 @@ impl Engine {
         }
     }
 
-    /// Ends a request that does not get past an `obstacle`. If a default of Tripod is too large, later requests are smaller.
+    /// Gives up a request that cannot get past `obstacle`, and returns the error. If a default size of Tripod was too
+    /// large, later requests are smaller.
     pub(crate) fn give_up(&self, order: &Order, obstacle: Obstacle, is_final: bool) -> NoWorker {
         let reason = tool::in_one_line(obstacle.reason.lines());
         if let Some((pool, excess)) = self.pool_cell().zip(obstacle.excess)
@@ -335,7 +338,7 @@ impl Engine {
         }
     }
 
-    /// What a worker gets, unless the engine reports something else.
+    /// The resources that the worker for `order` gets, unless the engine reports something else.
     pub(crate) fn expected_grant(&self, order: &Order) -> Grant {
         match self {
             Self::Fixed(carrier) => Grant { processors: carrier.processors, ..Grant::default() },
@@ -349,7 +352,7 @@ impl Engine {
         }
     }
 
-    /// A carrier that runs `sh` in the place of the `grant`.
+    /// The command of a carrier that runs `sh` on the worker's machine, or in the job or pod of `grant`.
     pub(crate) fn carrier(&self, order: &Order, grant: &Grant) -> Command {
         let words = match self {
             Self::Fixed(carrier) => carrier.words.clone(),
@@ -360,7 +363,8 @@ impl Engine {
         };
         let mut command = tool::command(words.into_iter().chain(["sh".into()]));
         if self.kind() != CarrierKind::Local {
-            // Slurm passes variables on, and this one would make the worker a part of a command of this machine.
+            // Slurm passes variables on. With this variable, the worker would consider itself a part of a shared
+            // command on the client's machine.
             command.env_remove("TRIPOD_SHARED");
         }
         command

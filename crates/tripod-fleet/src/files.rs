@@ -18,7 +18,7 @@ use crate::frame::{Outbox, PAYLOAD_BYTES_MAX, Piece};
 
 pub(crate) mod wildcards;
 
-/// The most files and directories of one command. Links are followed, and may form a circle.
+/// The most files and directories of one command. A limit is needed because links are followed, and may form a cycle.
 const ENTRIES_MAX: usize = 100_000;
 const TEMPORARY: &str = ".tripod-";
 
@@ -26,23 +26,24 @@ const TEMPORARY: &str = ".tripod-";
 #[derive(Debug)]
 pub(crate) struct Entry {
     pub(crate) path: PathBuf,
-    /// Its path on the other side.
+    /// The path that the entry gets on the other machine.
     name: PathBuf,
     pub(crate) is_directory: bool,
     pub(crate) stamp: Stamp,
     pub(crate) is_unchanged: bool,
-    /// Whether it is in a lasting directory of the worker, and will not be removed.
+    /// Whether the entry is in a lasting directory of the worker, and will not be removed.
     pub(crate) stays: bool,
 }
 
-/// What differs after a file was changed or replaced.
+/// The metadata of a file that differ after the file was changed or replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Stamp {
     inode: u64,
     bytes: u64,
     mode: u32,
     modified: (i64, i64),
-    /// Not of a file that commands share, since each new link changes it.
+    /// The change time (ctime); `None` for a file with several hard links. Commands share such a file, and each new
+    /// link changes that time.
     changed: Option<(i64, i64)>,
 }
 
@@ -62,7 +63,7 @@ fn about(path: &Path) -> impl FnOnce(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{}: {error}", one_line(path)))
 }
 
-/// The path on the other side: what follows `/./`, as for rsync.
+/// The path that a file gets on the other machine: the part after `/./` as for rsync, or else the whole path.
 pub(crate) fn name_of(path: &Path) -> &Path {
     let bytes = path.as_os_str().as_bytes();
     memchr::memmem::find(bytes, b"/./")
@@ -74,12 +75,13 @@ pub(crate) fn is_below(name: &Path) -> bool {
     name.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir))
 }
 
-/// Whether it is the name of the run logs, or of a file that is arriving.
+/// Whether `name` belongs to Tripod: the directory of the run logs, or a temporary file of a transfer.
 fn is_own(name: &OsStr) -> bool {
     name == ".tripod" || name.as_bytes().starts_with(TEMPORARY.as_bytes())
 }
 
-/// Adds `asked`, which is relative to `root`, and all below it. The first error is returned when the rest has been added.
+/// Adds `asked`, which is relative to `root`, and everything below it to `entries`. After most errors it continues, and
+/// returns the first error at the end.
 pub(crate) fn list(root: &Path, asked: &Path, entries: &mut Vec<Entry>) -> io::Result<()> {
     let mut unvisited = vec![(root.join(asked), name_of(asked).to_owned())];
     let mut result = Ok(());
@@ -109,7 +111,7 @@ pub(crate) fn list(root: &Path, asked: &Path, entries: &mut Vec<Entry>) -> io::R
     result
 }
 
-/// Adds the paths and names within a directory to `unvisited`.
+/// Returns the metadata of `path`. If it is a directory, adds the paths and names of its entries to `unvisited`.
 fn visit(
     path: &Path,
     name: &Path,
@@ -181,10 +183,11 @@ pub(crate) async fn stream(
     }
 }
 
-/// Whether `path` is the very file that a worker sends. Other commands may still write to it, so it must not be replaced.
+/// Whether `path` is the very file that a worker is sending, as on a shared file system. Other commands may still write
+/// to it, so it must not be replaced.
 ///
-/// Machines from one image have equal inodes too, but then the worker's file is the newer one. Opening a file makes NFS ask
-/// for its time.
+/// Machines that were made from one image have equal inodes too, but then the worker's file is newer than this one. The
+/// file is opened so that NFS fetches its current modification time.
 fn is_original(path: &Path, inode: Option<u64>, modified: Duration) -> bool {
     let is_it = |file: fs::Metadata| {
         Some(file.ino()) == inode && file.modified().ok() >= UNIX_EPOCH.checked_add(modified)
@@ -194,7 +197,7 @@ fn is_original(path: &Path, inode: Option<u64>, modified: Duration) -> bool {
         && File::open(path).and_then(|it| it.metadata()).is_ok_and(is_it)
 }
 
-/// Whether `outer`, or something below it, gets the name of `inner` although it is another file.
+/// Whether sending `outer` would put a different file at the name that `inner` gets on the other machine.
 pub(crate) fn hides(outer: &Path, inner: &Path) -> bool {
     let name =
         |path| PathBuf::from_iter(name_of(path).components().filter(|it| *it != Component::CurDir));
@@ -223,10 +226,10 @@ pub(crate) fn check_names<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> i
 /// The files of one command, while they arrive. They are removed unless they are [committed](Self::commit).
 #[derive(Debug, Default)]
 pub(crate) struct Arrival {
-    /// Whether the files are copies for a worker. Those keep their times, and one that is already there is left alone: on
-    /// a shared file system it is the original.
+    /// Whether the files are copies for a worker. Copies keep their modification times. A file that is already there
+    /// with the same size and time is left alone, since on a shared file system it is the original.
     are_copies: bool,
-    /// With their modes.
+    /// The directories to create, with their modes.
     directories: Vec<(PathBuf, u32)>,
     files: Vec<(TempPath, PathBuf)>,
     open: Option<OpenFile>,
@@ -235,7 +238,7 @@ pub(crate) struct Arrival {
 
 #[derive(Debug)]
 struct OpenFile {
-    /// `None` if its data are not needed.
+    /// The file being written; `None` if the arriving data are not needed.
     file: Option<File>,
     left_bytes: u64,
     modified: Duration,
@@ -306,10 +309,11 @@ impl Arrival {
         if self.are_copies && path.metadata().is_ok_and(is_same) {
             return Ok(None);
         }
-        // A result does not reveal more than the file that it replaces.
+        // A returned file gets no wider permissions than the file that it replaces.
         let replaced = path.metadata().ok().filter(|_| !self.are_copies);
         let mode = mode & replaced.map_or(0o777, |file| file.mode() | 0o700);
-        // A file can be renamed only within its file system.
+        // Create the temporary file in the nearest existing directory above `path`, since a rename works only within
+        // one file system.
         let folder =
             path.ancestors().skip(1).find(|folder| folder.is_dir()).unwrap_or(".".as_ref());
         let mut builder = tempfile::Builder::new();
@@ -323,7 +327,7 @@ impl Arrival {
         self.directories.iter().map(|(path, _)| path.clone()).collect()
     }
 
-    /// Gives the files their names, and returns those.
+    /// Moves the files to their final paths, and returns these paths.
     pub(crate) fn commit(self) -> io::Result<Vec<PathBuf>> {
         if let Some(error) =
             self.error.or_else(|| self.open.map(|_| io::Error::other("a file is incomplete")))
@@ -341,7 +345,8 @@ impl Arrival {
         for folder in self.files.iter().filter_map(|(_, path)| path.parent()) {
             fs::create_dir_all(folder).map_err(about(folder))?;
         }
-        // Found before the first file is replaced, since a retry would send that one again.
+        // Check for a directory in the way before any file is replaced, since a retry would send the replaced file as
+        // input.
         if let Some((_, path)) =
             self.files.iter().find(|(_, path)| path.symlink_metadata().is_ok_and(|it| it.is_dir()))
         {

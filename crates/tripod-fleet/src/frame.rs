@@ -1,7 +1,7 @@
 //! The frames between a client and a worker.
 //!
-//! A frame is the length of its payload, a blank, a line of JSON, the payload, and a line feed. The last one makes `srun`
-//! pass the frame on at once. Both sides are the same program or have the same [`PROTOCOL`].
+//! A frame is the length of its payload, a blank, a line of JSON, the payload, and a line feed. The final line feed
+//! makes `srun` pass the frame on at once. Both sides are the same program or have the same [`PROTOCOL`].
 //!
 //! The client trusts no frame: see [`Limits::OF_WORKER`], and `client::link` for the values.
 
@@ -25,10 +25,11 @@ mod backlog;
 mod decoder;
 mod outbox;
 
-/// Rises when one side could no longer work with an older other side. A new frame is sent only to a side that has announced it.
+/// The version of the protocol. It rises when one side could no longer work with an older other side. A new kind of
+/// frame is sent only to a side that has announced support for it.
 pub const PROTOCOL: u32 = 1;
 pub(crate) const PAYLOAD_BYTES_MAX: usize = 64 << 10;
-/// A side confirms the frames that it has read with each ping, and whenever they have this size.
+/// A side confirms the frames that it has read with each ping, and whenever the unconfirmed frames exceed this size.
 pub(crate) const CONFIRM_EVERY_BYTES: u64 = 1 << 20;
 /// The last bytes to a worker whose client has ended or was killed. Without them, the worker waits for a new connection.
 pub(crate) const FAREWELL: &str = "\n@tripod farewell\n";
@@ -46,7 +47,7 @@ pub const LOCALE: [&str; 10] = [
     "TZ",
 ];
 
-/// Identifies one delivery of a command to a worker, so that a late frame is never taken for that of another.
+/// Identifies one delivery of a command to a worker, so that a late frame is never attributed to another delivery.
 pub type Ticket = u64;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -98,18 +99,18 @@ pub enum FromWorker {
     File {
         ticket: Ticket,
         piece: Piece,
-        /// Whether the command has failed, so that the file is no result.
+        /// Whether the command has failed, so that the file is only a leftover and not a result.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_left_over: bool,
     },
     Ended(Ended),
-    /// The command has not started, and never will.
+    /// The worker gives the command back. It has not started there, and never will.
     Returned {
         ticket: Ticket,
     },
     /// A message for the user.
     Note(String),
-    /// That worker has ended, and so have its commands.
+    /// The worker with this identity has ended, and so have its commands.
     Gone(Identity),
     /// All commands have ended, and the worker ends.
     Bye {
@@ -121,8 +122,8 @@ pub enum FromWorker {
 #[serde(rename_all = "snake_case")]
 pub enum FromClient {
     Setup(Box<Setup>),
-    /// Replaces the setup: the new process connects the client with another `worker` of its machine. The client has read
-    /// that worker's frames up to `position`, which counts their bytes.
+    /// Sent instead of `Setup`: asks the new process to connect the client with an existing `worker` on its machine.
+    /// The client has read that worker's frames up to `position`, which is a count of bytes.
     Attach {
         worker: Identity,
         position: u64,
@@ -138,12 +139,12 @@ pub enum FromClient {
     Slots {
         after: u32,
     },
-    /// The worker may send so much more output.
+    /// The worker may send this many more bytes of output.
     Credit {
         bytes: u64,
     },
-    /// Comes before the [`Run`](Self::Run) of its ticket. A file without a ticket is for all commands. `root` is the
-    /// directory of the command, if the file belongs there.
+    /// A piece of a file. It comes before the [`Run`](Self::Run) of its ticket. A file without a ticket is for all
+    /// commands. `root` is the directory of the command, if the file belongs there.
     File {
         ticket: Option<Ticket>,
         root: Option<Bytes>,
@@ -162,11 +163,11 @@ pub enum FromClient {
         reservation_bytes: u64,
         command: Arc<Command>,
     },
-    /// Asks to return a command that has not started.
+    /// Asks the worker to give back a command that has not started.
     Withdraw {
         ticket: Ticket,
     },
-    /// Stops a command and the transfer of its files, or returns it.
+    /// Stops a command and the transfer of its files. A command that has not started is given back.
     Cancel {
         ticket: Ticket,
     },
@@ -177,31 +178,33 @@ pub enum FromClient {
     Stop,
 }
 
-/// The two processes of a worker.
+/// Identifies a worker by its two processes, the supervisor and the runner process.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Identity {
-    /// The boot, the namespace and the user for which the IDs are valid.
+    /// The boot, the namespace and the user for which the process IDs are valid.
     pub space: String,
     pub pids: [i32; 2],
 }
 
-/// What a worker is told first.
+/// The settings that the client sends to a worker first.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Setup {
     pub silence: Duration,
-    /// The texts of `--jobs`, `--mem` and `--use`, whose meaning depends on the machine.
+    /// The text of `--jobs`. It is sent unparsed, like `--mem` and `--use` in the next fields, because its meaning
+    /// depends on the machine.
     pub jobs: Option<String>,
     pub memory: Option<String>,
     pub uses: Vec<String>,
-    /// What the engine has given to the worker, if the client has asked for it.
+    /// The processors that the engine has given to the worker, if the client has requested a number. `memory_bytes` is
+    /// the same for memory.
     pub processors: Option<usize>,
     pub memory_bytes: Option<u64>,
-    /// Replaces the worker's locale.
+    /// Environment variables for all commands. They include the client's locale, which replaces the worker's.
     pub variables: Vec<(Bytes, Bytes)>,
     pub directory: Option<Directory>,
     pub files: FilePlace,
     pub starts_in_order: bool,
-    /// That of the client, if commands create files in its directory.
+    /// The client's umask, if commands create files in the client's directory.
     pub umask: Option<u32>,
     /// Whether the client tries to attach again when the connection is lost.
     #[serde(default)]
@@ -218,10 +221,12 @@ pub struct Setup {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Directory {
-    /// The client's, if it is the same there. Otherwise the worker is unfit if it `is_required`.
+    /// The client's directory, if the worker's machine shares it. If it does not and `is_required` is set, the worker
+    /// is unfit.
     Shared {
         path: Bytes,
-        /// A file with a random name. In a directory that the client cannot write, the number of its inode has to do.
+        /// The proof that the directory is shared: a file with a random name in it, or the directory's inode number if
+        /// the client cannot write there.
         marker: Result<Bytes, u64>,
         is_required: bool,
     },
@@ -234,7 +239,8 @@ pub enum Directory {
 pub enum FilePlace {
     /// Each attempt runs in an empty directory. After a success, all files to return must be there.
     Private,
-    /// In the working directory, as for GNU parallel. Those that exist return, whatever the exit code.
+    /// In the working directory, as for GNU parallel. The requested files that exist are returned, whatever the exit
+    /// code.
     InPlace { cleans_up: bool },
     /// For `parallel --wd ...`: in an empty directory, but files return as with `InPlace`.
     Temporary,
@@ -250,7 +256,7 @@ impl FilePlace {
 /// A command, as a worker needs to know it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Command {
-    /// Its number in the run, and that of this attempt.
+    /// The command's number in the run. `attempt` is the number of this attempt.
     #[serde(default)]
     pub number: u64,
     #[serde(default)]
@@ -276,7 +282,7 @@ pub struct Command {
     pub returns: Vec<Bytes>,
 }
 
-/// A [`Program`], without what the client has found on its own machine.
+/// A [`Program`], without the path that the client has found for it on its own machine.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Call {
@@ -306,10 +312,12 @@ pub enum Piece {
         bytes: u64,
         mode: u32,
         modified: Duration,
-        /// The command has left it as it was sent, so it replaces no file: that may be newer by now.
+        /// Whether the command has left the file as it was sent. Such a file replaces no existing file, which may be
+        /// newer by now.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_unchanged: bool,
-        /// Of a file that stays on the worker, and may be the client's own on a shared file system.
+        /// The inode of a file that stays on the worker. The client uses it to recognise its own file on a shared file
+        /// system.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         inode: Option<u64>,
     },
@@ -336,7 +344,8 @@ pub enum End {
     Code(u8),
     Signal(i32),
     TimedOut,
-    /// `evicted_at_bytes` is set if the machine was short of memory, and not the worker's budget.
+    /// `evicted_at_bytes` is set if the command was killed because the machine was short of memory, and not because of
+    /// the worker's budget.
     OutOfMemory {
         by_system: bool,
         evicted_at_bytes: Option<u64>,
@@ -344,7 +353,7 @@ pub enum End {
     Killed,
     /// The machine lacks processes or descriptors for now.
     Starved(String),
-    /// It could not start on this machine, which may lack its program or room for its files.
+    /// The command could not start on this machine, which may lack its program or room for its files.
     Refused(String),
     Error(String),
 }

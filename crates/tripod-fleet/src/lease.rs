@@ -1,8 +1,8 @@
 //! The lease, by which a command never runs twice at the same time.
 //!
-//! A carrier can end while its worker lives on. So a worker may run commands only until `silence` after it has *sent* the
-//! latest ping that was answered. The client gives them to another only `silence` and a margin after its latest *answer*.
-//! An answer comes after its ping, so the clocks need not agree.
+//! A carrier can end while its worker lives on. So a worker may run commands only until `silence` after it has *sent*
+//! the latest ping that was answered. The client gives the commands to another worker only `silence` and a margin after
+//! its latest *answer*. An answer comes after its ping, so the clocks need not agree.
 
 use std::time::Duration;
 
@@ -11,12 +11,13 @@ pub(crate) fn ping_interval(silence: Duration) -> Duration {
     (silence / 4).min(Duration::from_secs(1))
 }
 
-/// How long after its last answer the client waits. The margin is for killing the commands.
+/// How long after its last answer the client waits before it gives a worker's commands to another worker. The margin
+/// beyond `silence` is the time for killing the commands.
 pub(crate) fn longest_wait(silence: Duration) -> Duration {
     silence.saturating_add((silence / 2).clamp(Duration::from_secs(1), Duration::from_secs(10)))
 }
 
-/// A worker's side.
+/// The worker's side of the lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Lease {
     silence: Duration,
@@ -30,18 +31,21 @@ enum Phase {
     Running,
     /// The commands are paused with the client, for however long.
     Suspended,
-    /// The client went on at this time. It may have given up on the worker, so the commands wait for a new answer.
+    /// The client was resumed at this time. It may have given up on the worker, so the commands stay paused until a new
+    /// ping is answered.
     Resuming(Duration),
     Over,
 }
 
 impl Lease {
-    /// The worker says `now` that it is ready. Every command answers that.
+    /// Starts the lease at `now`, when the worker reports that it is ready. Any command from the client counts as an
+    /// answer to that report.
     pub(crate) fn new(silence: Duration, now: Duration) -> Self {
         Self { silence, renewed: now, phase: Phase::Running }
     }
 
-    /// Takes the answer to the ping that was `sent` then. Returns true if paused commands may go on.
+    /// Renews the lease with the answer to the ping that was sent at time `sent`. Returns true if paused commands may
+    /// be resumed.
     pub(crate) fn renew(&mut self, now: Duration, sent: Duration) -> bool {
         let resumes = !self.is_over(now) && matches!(self.phase, Phase::Resuming(at) if sent >= at);
         self.renewed = self.renewed.max(sent);
@@ -63,7 +67,7 @@ impl Lease {
         }
     }
 
-    /// Whether the worker has to kill its commands. That is final.
+    /// Whether the lease has expired, so that the worker has to kill its commands. An expired lease cannot be renewed.
     pub(crate) fn is_over(&mut self, now: Duration) -> bool {
         let since = match self.phase {
             Phase::Running => self.renewed,

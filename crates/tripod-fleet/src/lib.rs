@@ -7,7 +7,7 @@
 //! | module | job |
 //! |---|---|
 //! | [`engine`] | builds the command lines of carriers, and gets a worker running through one |
-//! | [`frame`], `files` | what the two sides send |
+//! | [`frame`], `files` | the frames and files that the two sides send |
 //! | `rules`, `lease` | which command runs where, and which result counts; without clock or I/O |
 //! | [`client`] | carries out the rules, and asks engines for workers |
 //! | [`worker`] | runs commands with a [`Runner`](tripod_runner::Runner) |

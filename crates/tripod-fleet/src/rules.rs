@@ -1,9 +1,9 @@
 //! Which command runs on which worker, and which result counts. This is a plain state machine: its decisions are
 //! [`Action`]s.
 //!
-//! A command is in one place: in the queue, with one worker under one ticket, or held as a failure that may be the fault of
-//! its machine. It leaves a worker only when that says so, is known to be gone, or has outlived its [lease].
-//! [`placement`] chooses workers, and [`health`] finds those that fail everything.
+//! A command is in one place: in the queue, with one worker under one ticket, or held as a failure that may be the
+//! fault of its machine. It leaves a worker only when the worker reports it, is known to be gone, or has outlived its
+//! [lease]. [`placement`] chooses workers, and [`health`] finds the workers on which every command fails.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -22,38 +22,39 @@ mod tests;
 
 pub(crate) type WorkerId = u64;
 
-/// A command fails when so many workers were lost with it, or when so many have had to end under it.
+/// A command fails once this many workers were lost while it ran. It also fails once `DEPARTURES_MAX` workers have
+/// ended in an orderly way while it ran.
 const LOSSES_MAX: u8 = 3;
 const DEPARTURES_MAX: u8 = 20;
 /// How long a worker may be silent once all commands are to be killed.
 const HURRIED_SILENCE: Duration = Duration::from_secs(3);
 
-/// What is known of the needs of a command.
+/// The expected memory and duration of a command.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Want {
-    /// `None` for an equal share of a worker's budget.
+    /// The memory that the command needs; `None` means an equal share of a worker's budget.
     pub(crate) bytes: Option<u64>,
-    /// Whether the user has asked for that, so that less will not do.
+    /// Whether the user has set `bytes`, so that a smaller reservation is not acceptable.
     pub(crate) is_given: bool,
     pub(crate) duration: Option<Duration>,
 }
 
-/// What a worker offers.
+/// The capacity that a worker offers.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Offer {
     pub(crate) jobs: usize,
     pub(crate) budget_bytes: u64,
     pub(crate) round_trip: Duration,
-    /// After this time it ends, and can be replaced.
+    /// The time after which the worker ends, and can be replaced.
     pub(crate) lifetime: Option<Duration>,
 }
 
 /// The workers that may still come.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Prospect {
-    /// The largest budget among them.
+    /// The largest budget among the workers that may still come.
     pub(crate) budget_bytes: u64,
-    /// Whether one is expected within seconds.
+    /// Whether a worker is expected within seconds.
     pub(crate) is_near: bool,
 }
 
@@ -73,7 +74,7 @@ pub(crate) enum Action {
     Disconnect(WorkerId),
     /// The worker and its commands are surely gone.
     Forget(WorkerId),
-    /// The command with this number leaves the rules.
+    /// The command with this number is finished as far as the rules are concerned.
     Conclude(u64, Fate),
     Tell(WorkerId, Finding),
 }
@@ -82,13 +83,13 @@ pub(crate) enum Action {
 pub(crate) enum Fate {
     /// The result that its worker has sent counts.
     Counts,
-    /// That result does not count, because the machine may be at fault. The command is to be submitted again.
+    /// The worker's result does not count, because the machine may be at fault. The command is to be submitted again.
     Doubted,
-    /// Its worker is gone. The command is to be submitted again.
+    /// The command's worker is gone. The command is to be submitted again.
     Displaced,
     NotRun,
     LostWorkers(u8),
-    /// It has run for most of the lifetime of a worker.
+    /// The command was cut off after running for most of the lifetime of a worker.
     TooLong,
     TooLarge {
         budget_bytes: u64,
@@ -97,11 +98,11 @@ pub(crate) enum Fate {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Finding {
-    /// Its failures wait for a result of another worker.
+    /// Commands keep failing on the worker. The failures are held until another worker has a result.
     Suspected,
-    /// A command that has failed there has succeeded elsewhere.
+    /// A command that has failed on the worker has succeeded elsewhere.
     Faulty,
-    /// Such a command has failed elsewhere too.
+    /// A command that has failed on the worker has failed elsewhere too, so the worker is not at fault.
     Cleared,
     TooSmall {
         wanted_bytes: u64,
@@ -111,19 +112,20 @@ pub(crate) enum Finding {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Rules {
     silence: Duration,
-    /// Whether a failure may end the run, or starts are spaced. Then nothing is sent ahead, and failures count soon.
+    /// Whether a failure may end the run, or starts are spaced by a delay. If so, no command is sent ahead, and
+    /// failures are not held for long.
     is_careful: bool,
     is_closed: bool,
     is_hurried: bool,
     pub(crate) prospect: Prospect,
     workers: BTreeMap<WorkerId, Worker>,
-    /// The open workers, by the thousandths of their jobs that are taken.
+    /// The workers that take commands, ordered by load: the share of their job slots that is taken, in thousandths.
     by_load: BTreeSet<(usize, WorkerId)>,
     largest_budget_bytes: u64,
-    /// The workers that have held failures.
+    /// The workers with failures that are held and do not count yet.
     holding: BTreeSet<WorkerId>,
     queue: VecDeque<Waiting>,
-    /// Of the commands that have come back from a worker, by their numbers.
+    /// The history of each command that has come back from a worker, by command number.
     histories: BTreeMap<u64, History>,
     tickets: Ticket,
     actions: VecDeque<Action>,
@@ -133,28 +135,29 @@ pub(crate) struct Rules {
 pub(crate) struct Worker {
     pub(crate) offer: Offer,
     pub(crate) phase: Phase,
-    /// Whether its connection has closed and may be replaced. It keeps its commands meanwhile, and gets no new ones.
+    /// Whether the worker's connection has closed and may be replaced. The worker keeps its commands meanwhile, and
+    /// gets no new ones.
     pub(crate) is_detached: bool,
     arrived: Duration,
     heard: Duration,
     answered: Duration,
-    /// When a command has last left it.
+    /// When a command last ended on this worker, or was given back by it.
     pub(crate) active: Duration,
     commands: BTreeMap<Ticket, Placed>,
     pub(crate) reserved_bytes: u64,
     health: Health,
     is_named_too_small: bool,
-    /// Whether it was sent a command since the last one ended.
+    /// Whether the worker has been sent a command since its last command ended.
     is_being_refilled: bool,
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Phase {
-    /// It gets no commands: not yet, or no more.
+    /// The worker gets no commands: not yet, or no more.
     #[default]
     Closed,
     Open,
-    /// Its commands may still run.
+    /// The connection is lost, but the worker's commands may still run.
     Lost,
 }
 
@@ -173,7 +176,7 @@ struct Placed {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Progress {
-    /// Its files are on their way.
+    /// The command's files are being sent.
     Travelling,
     Delivered(Duration),
     Withdrawn,
@@ -182,18 +185,18 @@ enum Progress {
 
 #[derive(Debug, Default, Clone, PartialEq, Eq, Hash)]
 struct History {
-    /// The workers that could not run it.
+    /// The workers that could not run the command.
     avoided: Vec<WorkerId>,
-    /// The last of them that has refused or failed it.
+    /// The last worker that has refused the command, or on which it has failed.
     blamed: Option<WorkerId>,
-    /// Whether it has failed there, so that its next failure counts.
+    /// Whether the command has failed on a blamed worker, so that its next failure counts.
     has_failed: bool,
-    /// How many workers have refused it that have run other commands.
+    /// How many workers have refused the command although they have run other commands successfully.
     refusals: u8,
     withdrawals: u8,
     losses: u8,
     departures: u8,
-    /// Its longest attempt that was cut short.
+    /// The duration of the command's longest attempt that was cut short.
     ran: Duration,
 }
 
@@ -207,7 +210,7 @@ impl Worker {
     }
 }
 
-/// Workers come and go.
+/// The methods for adding, losing and removing workers.
 impl Rules {
     pub(crate) fn new(silence: Duration, is_careful: bool) -> Self {
         Self {
@@ -249,14 +252,15 @@ impl Rules {
             .insert(id, Worker { offer, arrived, heard, answered, active, ..Worker::default() });
     }
 
-    /// Lets a worker have commands, or no more of them.
+    /// Sets whether a connected worker gets new commands.
     pub(crate) fn set_open(&mut self, id: WorkerId, is_open: bool) {
         if self.is_connected(id) {
             self.set_phase(id, if is_open { Phase::Open } else { Phase::Closed });
         }
     }
 
-    /// Notes that a worker's connection has closed, or has been replaced. Its silence and its lease go on as before.
+    /// Notes that a worker's connection has closed, or has been replaced. Its silence and its lease keep counting as
+    /// before.
     pub(crate) fn set_detached(&mut self, id: WorkerId, is_detached: bool) {
         self.change(id, |worker| worker.is_detached = is_detached);
     }
@@ -288,18 +292,19 @@ impl Rules {
         self.workers.entry(id).and_modify(|worker| worker.heard = now);
     }
 
-    /// Returns whether to answer a ping.
+    /// Returns whether to answer a worker's ping, and if so records the time of the answer.
     pub(crate) fn answer(&mut self, now: Duration, id: WorkerId) -> bool {
         let worker = self.workers.get_mut(&id).filter(|worker| worker.phase != Phase::Lost);
         worker.map(|worker| worker.answered = now).is_some()
     }
 
-    /// The client itself was stopped, so the silence of workers means nothing yet.
+    /// Restarts the silence timers of all workers. Call it after the client itself was stopped, since it could not hear
+    /// them meanwhile.
     pub(crate) fn excuse_silence(&mut self, now: Duration) {
         self.workers.values_mut().for_each(|worker| worker.heard = now);
     }
 
-    /// The connection has ended, but the worker may live on.
+    /// Marks a worker as lost: its connection has ended, but it may live on.
     pub(crate) fn lose(&mut self, id: WorkerId) {
         if self.is_connected(id) {
             self.set_phase(id, Phase::Lost);
@@ -317,7 +322,7 @@ impl Rules {
         worker.answered.saturating_add(lease::longest_wait(self.silence))
     }
 
-    /// The worker and its commands have ended: in order, or else it was lost.
+    /// Removes a worker that has ended together with its commands. `is_orderly` is false if the worker was lost.
     pub(crate) fn remove_worker(&mut self, now: Duration, id: WorkerId, is_orderly: bool) {
         self.lose(id);
         let commands = self.take_commands(id);
@@ -359,7 +364,8 @@ impl Rules {
         );
     }
 
-    /// Lets time pass.
+    /// Applies the time limits: loses silent workers, removes workers whose lease has ended, judges held failures, and
+    /// withdraws stuck commands.
     pub(crate) fn review(&mut self, now: Duration) {
         let silence =
             if self.is_hurried { self.silence.min(HURRIED_SILENCE) } else { self.silence };
@@ -375,7 +381,7 @@ impl Rules {
     }
 }
 
-/// Commands come and go.
+/// The methods for submitting, tracking and concluding commands.
 impl Rules {
     pub(crate) fn submit(&mut self, number: u64, want: Want) {
         match self.histories.contains_key(&number) {
@@ -453,12 +459,12 @@ impl Rules {
         }
     }
 
-    /// All commands are being killed, and nobody wants to wait for silent workers.
+    /// Shortens the wait for silent workers, because all commands are being killed.
     pub(crate) fn hurry(&mut self) {
         self.is_hurried = true;
     }
 
-    /// Asks for commands back that have not started.
+    /// Asks a worker to give back the commands that have not started, and for whose tickets `is_wanted` returns true.
     fn withdraw(&mut self, id: WorkerId, is_wanted: impl Fn(Ticket) -> bool) {
         let commands =
             self.workers.get_mut(&id).into_iter().flat_map(|it| it.commands.iter_mut().rev());

@@ -38,7 +38,7 @@ pub const VERB: &str = "worker";
 pub(crate) const PRINTS_ID: &str = "--id";
 pub(crate) const SPARES_LEFTOVERS: &str = "--spare-leftovers";
 
-/// How long a worker waits for its setup, and for its last frames to be read.
+/// How long a worker waits for its setup. At its end, it waits up to `FLUSH_TIMEOUT` for its last frames to be written.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(120);
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -70,7 +70,7 @@ pub fn main(words: Vec<OsString>) -> VerbResult {
     }
 }
 
-/// A pipe or a socket of the carrier.
+/// A non-blocking copy of a standard stream, which is a pipe or a socket of the carrier.
 fn stream(standard: impl AsFd) -> io::Result<OwnedFd> {
     let stream = standard.as_fd().try_clone_to_owned()?;
     tripod_os::files::set_nonblocking(&stream)?;
@@ -140,9 +140,11 @@ fn own_space() -> String {
     format!("{}/{}", process::id_space(), process::own_user())
 }
 
-/// Whether another worker has ended. If its processes were killed at once, this kills its commands and waits for them.
+/// Whether another worker has ended. If both its processes were killed at once, its commands may still run, so this
+/// kills them and waits for their end.
 fn is_gone(other: &Identity) -> bool {
-    // The client repeats its question, and a second search would not recognise the commands that are exiting.
+    // Run one search at a time. The client repeats its question, and a second search would not recognise the commands
+    // that are exiting.
     static SEARCH: Mutex<()> = Mutex::new(());
     let _search = SEARCH.lock().unwrap_or_else(PoisonError::into_inner);
     let has_ended = other.space == own_space()

@@ -23,7 +23,8 @@ use crate::files::{self, Arrival, wildcards};
 use crate::frame::{Bytes, Command, End, Ended, FilePlace, FromClient, Outbox, Piece, Ticket};
 use crate::rules::{Ending, Fate, Want, WorkerId};
 
-/// No figure of a worker counts for more, so that sums cannot overflow: a petabyte, or 35 years in microseconds.
+/// The cap on every number that a worker reports, so that sums cannot overflow: a petabyte, or 35 years in
+/// microseconds.
 pub(super) const FIGURE_MAX: u64 = 1 << 50;
 
 type Done<O> = oneshot::Sender<Result<Finished<O>, NoResult>>;
@@ -34,12 +35,12 @@ pub(super) struct Attempt<O> {
     command: Arc<Command>,
     files: Vec<PathBuf>,
     input: Option<OpenInput>,
-    /// All but the outcome is filled in as it becomes known.
+    /// The result of the attempt. Its fields are filled in as they become known, and the outcome is set last.
     pub(super) finished: Finished<O>,
     on_start: Option<OnStart>,
     done: Done<O>,
     pub(super) delivery: Option<(WorkerId, Ticket)>,
-    /// The task that sends its files, until it has sent the command.
+    /// The task that uploads the command's files and input. It exists until the command itself has been sent.
     upload: Option<AbortHandle>,
     pub(super) started: Option<Instant>,
     pub(super) used_bytes: u64,
@@ -221,7 +222,7 @@ impl<O: Output> Client<O> {
         }
     }
 
-    /// Takes a piece of a returned file, if the command has asked for its name.
+    /// Stores a piece of a returned file. A file whose name the command has not asked for is an error.
     pub(super) fn on_file(
         &mut self,
         worker: WorkerId,
@@ -243,7 +244,7 @@ impl<O: Output> Client<O> {
             }
         }
         if let Some(root) = failed_root.filter(|_| attempt.failed_directory.is_none()) {
-            // It may have the files of an earlier attempt or run.
+            // Empty the directory first, since it may have the files of an earlier attempt or run.
             let directory = root.join(attempt.command.number.to_string());
             let _ = std::fs::remove_dir_all(&directory);
             attempt.failed_directory = Some(directory);
@@ -296,7 +297,7 @@ impl<O: Output> Client<O> {
         self.rules.ended(self.now(), worker, ticket, ending);
     }
 
-    /// The engine has killed a worker for memory. Its largest command counts as the cause.
+    /// Handles a worker that the engine has killed for memory, by marking its largest command as the cause.
     pub(super) fn blame_largest(&mut self, worker: WorkerId) {
         let of_worker = |it: &&mut Box<Attempt<O>>| {
             it.started.is_some() && it.delivery.is_some_and(|(id, _)| id == worker)
@@ -367,7 +368,8 @@ impl<O: Output> Client<O> {
         let _ = done.send(Ok(finished));
     }
 
-    /// The files of a failed command may be incomplete, so they do not get the names of results.
+    /// Stores the files of a failed command in `directory`. They may be incomplete, so they must not appear where
+    /// results are expected.
     fn keep_left_over_files(&mut self, number: u64, files: Arrival, directory: &Path) {
         match files.commit() {
             Ok(paths) if paths.is_empty() => {}
@@ -382,7 +384,8 @@ impl<O: Output> Client<O> {
         }
     }
 
-    /// Says once that a command will probably be cut off. The estimate may be wrong, so the command still gets its try.
+    /// Warns once that a command will probably take longer than its worker lives. The estimate may be wrong, so the
+    /// command is still run.
     fn warn_of_short_lifetime(&mut self, worker: WorkerId, number: u64) {
         let expected =
             self.attempts.get(&number).and_then(|attempt| Some(attempt.expected?.duration));
@@ -398,7 +401,8 @@ impl<O: Output> Client<O> {
         }
     }
 
-    /// Says once that commands return the same file. Each had a copy of its own, so the changes of the others are lost.
+    /// Warns once if several commands return the same file. Each command had a copy of its own, so only the changes of
+    /// the last command are kept.
     fn note_returned(&mut self, paths: &[PathBuf]) {
         let Some(known) = self.returned.as_mut().filter(|_| self.setup.files.is_private()) else {
             return;
@@ -419,7 +423,8 @@ fn given(reason: String) -> Outcome {
     Outcome::Error(CommandError::Given(reason))
 }
 
-/// Sends files for the command with a `ticket`, or for all. They belong below `root`.
+/// Sends files for the command with this `ticket`, or for all commands if it is `None`. On the worker they belong below
+/// `root`.
 pub(super) async fn send_files(
     outbox: &Outbox,
     ticket: Option<Ticket>,

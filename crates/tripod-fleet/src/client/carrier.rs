@@ -18,16 +18,17 @@ use crate::frame::{Decoder, FAREWELL, Limits};
 
 /// How long a carrier has to end by itself.
 const OWN_END_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long it has after SIGTERM. A waiting `srun` withdraws its job at that signal.
+/// How long a carrier has to end after SIGTERM. A waiting `srun` withdraws its job at that signal.
 const TERMINATION_TIMEOUT: Duration = Duration::from_secs(5);
-/// Prints its argument if its input ends without a line. The pipe to the carrier does not block, so it may be full.
+/// A shell script that prints its argument if its input ends without a line. It retries, because the pipe to the
+/// carrier does not block and may be full.
 const FAREWELL_SCRIPT: &str =
     "trap '' HUP INT TERM; read -r line || until printf %s \"$0\"; do sleep 1; done";
 
-/// Dropping it terminates the process, and lets the worker behind it wait for a new connection.
+/// A running carrier. Dropping it terminates the process, and lets the worker behind it wait for a new connection.
 pub(super) struct Carrier {
     child: Child,
-    /// Reads the standard error.
+    /// The task that reads the carrier's standard error.
     listener: JoinHandle<()>,
     /// When this pipe closes, even by `kill -9`, a small shell says [farewell](FAREWELL) to the worker.
     farewell: Option<PipeWriter>,
@@ -70,14 +71,15 @@ impl Carrier {
         Ok((carrier, output.map_err(no_pipe)?, input))
     }
 
-    /// From now on, the end of this carrier says nothing to the worker.
+    /// Cancels the farewell, so that the worker keeps running when this carrier ends.
     pub(super) fn retire(&mut self) {
         if let Some(mut trigger) = self.farewell.take() {
             let _ = trigger.write_all(b"\n");
         }
     }
 
-    /// Says farewell, and ends the process. Returns its status if it `may_end` by itself and does.
+    /// Says farewell to the worker, and ends the carrier. With `may_end`, the carrier first gets a moment to end by
+    /// itself, and its status is returned if it does.
     pub(super) async fn end(mut self, may_end: bool) -> Option<ExitStatus> {
         self.farewell = None;
         let patience = if may_end { OWN_END_TIMEOUT } else { Duration::ZERO };
@@ -88,7 +90,8 @@ impl Carrier {
                 signal::send(-self.child.pid, SIGKILL);
             }
         } else {
-            // Its last words may still be in the pipe, which a daemon may hold open.
+            // Wait briefly for the carrier's last messages. The wait is limited, because a daemon may hold the pipe
+            // open.
             let _ = timeout(OWN_END_TIMEOUT / 10, &mut self.listener).await;
         }
         Some(own.ok()?.ok()?.status)

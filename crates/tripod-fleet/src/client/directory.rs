@@ -15,7 +15,7 @@ pub struct SharedDirectory(Option<PathBuf>);
 impl SharedDirectory {
     pub const PREFIX: &str = ".tripod-shared-";
 
-    /// Marks the working directory, within `preferred` if that is a directory there.
+    /// Creates the marker file in the working directory, inside its subdirectory `preferred` if that exists.
     pub fn mark(preferred: &Path, is_required: bool) -> io::Result<(Self, Directory)> {
         let path = std::env::current_dir()?;
         let name = format!("{}{}", Self::PREFIX, random_tag()?);

@@ -14,7 +14,7 @@ const READ_EVERY: Duration = Duration::from_secs(1);
 pub(super) struct HostFiles {
     list: HostList,
     read_at: Duration,
-    /// The error of the last reading, which the user has seen.
+    /// The error of the last attempt to read the files. It has been reported already.
     error: Option<String>,
 }
 
@@ -25,7 +25,8 @@ impl HostFiles {
 }
 
 impl<O: Output> Client<O> {
-    /// A new host gets a worker. A host that is gone from the list finishes its commands, and gets no more.
+    /// Reads the host files again if that is due. A new host gets a worker. A host that is gone from the list finishes
+    /// its commands, and gets no more.
     pub(super) fn review_host_files(&mut self, now: Duration) {
         let Some(files) =
             self.host_files.as_mut().filter(|files| now >= files.read_at + READ_EVERY)

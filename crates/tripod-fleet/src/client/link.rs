@@ -1,4 +1,4 @@
-//! What the client knows of one worker, and what its frames do.
+//! The client's state for one worker, and the handling of that worker's frames.
 //!
 //! A worker is not trusted. Its figures are capped, its texts are cut and made printable, it can only report on its own
 //! tickets, and a frame out of place ends the connection.
@@ -29,10 +29,11 @@ use crate::rules::{Finding, Offer, Phase, WorkerId};
 const JOBS_MAX: usize = 4096;
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
 const NAME_WIDTH_MAX: usize = 64;
-/// How many messages of a worker are shown, and how many of the last lines of its carrier.
+/// How many messages of a worker are shown. `LINES_MAX` is how many of the last lines of its carrier are kept.
 const NOTES_MAX: usize = 10;
 const LINES_MAX: usize = 4;
-/// A worker may exceed its credit by this much for each job: a command is read once more after it has ended.
+/// A worker may exceed its output credit by this much for each job, because a command's output is read once more after
+/// the command has ended.
 const OVERDRAFT_BYTES_MAX: u64 = 4 << 20;
 /// A machine has at least this long for each step of its start.
 const START_TIMEOUT_MIN: Duration = Duration::from_secs(30);
@@ -43,55 +44,56 @@ const ASK_EVERY: Duration = Duration::from_millis(250);
 pub(super) struct Link {
     pub(super) source: usize,
     pub(super) name: Arc<str>,
-    /// Whether the worker's own name is to replace that.
+    /// Whether `name` is a placeholder, to be replaced by the name that the worker reports.
     lacks_name: bool,
-    /// The memory that it was ordered with, if it belongs to a pool.
+    /// The memory that was requested for the worker, if it belongs to a pool.
     pub(super) memory_bytes: Option<u64>,
     pub(super) grant: Grant,
-    /// The largest command that waited when it was asked for.
+    /// The memory of the largest command that was waiting when the worker was requested.
     pub(super) wanted_bytes: u64,
     pub(super) ordered: Duration,
-    /// The last sign of life during its start; `None` while it may wait.
+    /// When the worker last showed a sign of life during its start; `None` while no time limit applies, as in the
+    /// engine's queue.
     progress: Option<Duration>,
-    /// `None` once its task has ended.
+    /// Tells the worker's task to hang up; `None` once that task has ended.
     hangup: Option<Rc<Notify>>,
     outbox: Option<Arc<Outbox>>,
     identity: Option<Identity>,
     pub(super) stage: Stage,
-    /// The last lines of the carrier.
+    /// The last lines that the carrier has written to standard error.
     pub(super) words: VecDeque<String>,
-    /// Why the engine lets it wait.
+    /// The engine's reason why the request for the worker still waits.
     pub(super) waits_for: Option<String>,
     /// Whether the worker outlives its connection.
     is_attachable: bool,
-    /// Whether the user knows that its connection is lost.
+    /// Whether the user has been told that the worker's connection is lost.
     is_outage_told: bool,
     pub(super) budget_bytes: u64,
     pub(super) used_bytes: u64,
-    /// The output for which it has got no new credit yet.
+    /// How much output the worker has sent without getting new credit for it.
     owed_bytes: u64,
     pub(super) done: u64,
     pub(super) has_worked: bool,
-    /// Whether the client has given up on it because it did not answer.
+    /// Whether the client has given up on the worker because it did not answer.
     pub(super) is_silent: bool,
     is_loss_told: bool,
-    /// Whether its host was taken off the list, so that it ends after its commands.
+    /// Whether the worker's host was taken off the list, so that the worker ends after its commands.
     pub(super) is_leaving: bool,
-    /// Why its last unsuccessful command has failed.
+    /// Why the worker's last unsuccessful command has failed.
     pub(super) problem: String,
     notes: usize,
-    /// Its job slots begin after this number.
+    /// The worker's job slots are numbered from this number plus one.
     slots_after: u32,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Stage {
     Coming,
-    /// It is not coming any more, for this reason.
+    /// The worker will not come any more, with the reason if there is one.
     Abandoned(Option<String>),
     Working,
     Lost,
-    /// It has ended: by itself for this reason, or after it was lost.
+    /// The worker has ended. The reason is set if it ended by itself, and is `None` if it was lost before.
     Gone(Option<String>),
 }
 
@@ -139,7 +141,7 @@ impl Link {
         self.outbox.as_ref().filter(|_| self.stage == Stage::Working)
     }
 
-    /// The worker, if the client could attach to it again.
+    /// The worker's identity, if the client could attach to the worker again.
     pub(super) fn attachable(&self) -> Option<&Identity> {
         self.identity.as_ref().filter(|_| self.is_attachable && self.stage == Stage::Working)
     }
@@ -173,7 +175,7 @@ impl<O: Output> Client<O> {
         }
     }
 
-    /// The pod runs, perhaps with other limits than those that were asked for.
+    /// Notes that the pod runs, perhaps with other limits than were requested.
     pub(super) fn on_placed(&mut self, id: WorkerId, actual: Grant) {
         let link = self.link(id);
         link.waits_for = None;
@@ -193,7 +195,7 @@ impl<O: Output> Client<O> {
         self.on_progress(id, true);
     }
 
-    /// The connection has closed. Returns whether the worker waits for a new one.
+    /// Notes that the connection has closed. Returns whether the worker waits for a new connection.
     pub(super) fn on_detached(&mut self, id: WorkerId) -> bool {
         let waits = self.links[&id].attachable().is_some();
         self.rules.set_detached(id, waits);
@@ -228,7 +230,7 @@ impl<O: Output> Client<O> {
         }
     }
 
-    /// The job or pod of a worker that has ended unasked, so that its engine can tell why.
+    /// The job or pod of a worker that has ended without being asked to, so that its engine can be asked for the cause.
     pub(super) fn place_of_unexplained_end(&self, id: WorkerId) -> Option<String> {
         let link = &self.links[&id];
         let is_asked_for = matches!(&link.stage, Stage::Gone(Some(reason)) if reason.is_empty());
@@ -241,12 +243,12 @@ impl<O: Output> Client<O> {
         link.words.drain(..link.words.len().saturating_sub(LINES_MAX));
     }
 
-    /// Notes a sign of life during the start. The next one is due in time if it `is_timed`.
+    /// Notes a sign of life during the start. If `is_timed`, the next sign must come within the start timeout.
     pub(super) fn on_progress(&mut self, id: WorkerId, is_timed: bool) {
         self.link(id).progress = is_timed.then(|| self.now());
     }
 
-    /// Applies the frames that have arrived. Returns false after the last one.
+    /// Applies the frames that have arrived. Returns false if no more frames are to be read from this worker.
     pub(super) fn on_frames(
         &mut self,
         id: WorkerId,
@@ -370,7 +372,7 @@ impl<O: Output> Client<O> {
         after.min(i32::MAX as usize) as u32
     }
 
-    /// Opens the worker for commands once it has the files for all.
+    /// Sends the files for all commands to the worker, and then lets it take commands.
     fn send_common_files(&mut self, id: WorkerId, outbox: Arc<Outbox>) {
         if self.common_files.is_empty() {
             return self.rules.set_open(id, true);
@@ -411,7 +413,7 @@ impl<O: Output> Client<O> {
         }
         match frame {
             FromWorker::Ping { sent, usage, paused, used_bytes } => {
-                // A worker that does not read gets no more answers.
+                // Do not answer a worker that does not read its frames, since the answers would pile up.
                 if !self.links[&id].outbox().is_some_and(|outbox| outbox.is_clogged())
                     && self.rules.answer(now, id)
                 {
@@ -470,7 +472,8 @@ impl<O: Output> Client<O> {
         }
     }
 
-    /// Only a worker of the same machine can know that another is gone.
+    /// Handles the report of worker `id` that the worker `other` is gone. The report counts only if both are on the
+    /// same machine.
     fn on_gone(&mut self, id: WorkerId, other: &Identity) {
         if self.links[&id].identity.as_ref().is_none_or(|own| own.space != other.space) {
             return;
@@ -546,7 +549,7 @@ impl<O: Output> Client<O> {
         }));
     }
 
-    /// The rules have given up on a worker.
+    /// Hangs up on a worker that the rules have given up on.
     pub(super) fn disconnect(&mut self, id: WorkerId) {
         let link = self.link(id);
         if link.stage == Stage::Working {
@@ -558,7 +561,7 @@ impl<O: Output> Client<O> {
         }
     }
 
-    /// Nothing more is read from the carrier.
+    /// Notes that nothing more is read from the worker's carrier.
     pub(super) fn on_closed(&mut self, id: WorkerId) {
         let link = self.link(id);
         link.outbox = None;
@@ -569,7 +572,8 @@ impl<O: Output> Client<O> {
         self.settle();
     }
 
-    /// The carrier has ended, with this `status` if it did so by itself. There is an `error` unless it was meant to.
+    /// Handles the end of a worker's carrier. `status` is set if the carrier ended by itself, and `error` is set unless
+    /// the end was intended.
     pub(super) fn on_carrier_ended(
         &mut self,
         id: WorkerId,

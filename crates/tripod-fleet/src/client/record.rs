@@ -1,4 +1,4 @@
-//! The workers in the run log, and what a resumed run has to wait for.
+//! The records of workers in the run log, and the earlier workers that a resumed run has to wait for.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::{Client, Event};
 use crate::frame::Identity;
 use crate::lease;
 
-/// The user is told of a wait for earlier workers after this time.
+/// After waiting this long for earlier workers, the client tells the user.
 const TOLD_AFTER: Duration = Duration::from_secs(3);
 
 /// The event `worker` of `docs/formats/runs.md`.
@@ -28,7 +28,7 @@ pub struct WorkerRecord {
     pub memory_budget_bytes: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub silence_ms: Option<u64>,
-    /// What the jobs of this run are marked with.
+    /// The tag that marks this run's jobs in the engine.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tag: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -41,20 +41,21 @@ pub enum WorkerState {
     #[default]
     Requested,
     Arrived,
-    /// Its commands may still run.
+    /// The connection is lost, but the worker's commands may still run.
     Lost,
-    /// Its commands have surely ended, or it never came.
+    /// The worker's commands have surely ended, or the worker never came.
     Ended,
 }
 
-/// The workers of the earlier runs in a log whose end is not confirmed. No command starts while one may run.
+/// The workers of earlier runs whose end the log does not confirm. No command starts while such a worker may still run
+/// commands.
 #[derive(Debug, Default)]
 pub struct EarlierWorkers {
-    /// The name of each, and how long it may outlive its client.
+    /// The name of each worker, and how long it may outlive its client.
     unconfirmed: BTreeMap<Identity, (String, Duration)>,
-    /// The marks of jobs that may be left.
+    /// The tags of earlier runs whose jobs may still exist in the engine.
     tags: BTreeSet<String>,
-    /// How long ago that client has ended, at least.
+    /// A lower bound for the time since the earlier client ended.
     pub passed: Duration,
     is_told: bool,
 }
@@ -73,7 +74,7 @@ impl EarlierWorkers {
         }
     }
 
-    /// The run has ended in order, and has removed its jobs.
+    /// Forgets the tags, because the earlier run has ended normally and has removed its jobs.
     pub fn forget_jobs(&mut self) {
         self.tags.clear();
     }
@@ -99,7 +100,8 @@ impl EarlierWorkers {
         self.unconfirmed.keys()
     }
 
-    /// Removes the workers that are gone, by their identity and how long they may outlive their client. Returns their ends.
+    /// Removes the workers for which `is_gone` returns true, given their identity and how long they may outlive their
+    /// client. Returns a record of each worker's end.
     pub(super) fn remove(
         &mut self,
         is_gone: impl Fn(&Identity, Duration) -> bool,

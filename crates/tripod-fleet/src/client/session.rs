@@ -25,15 +25,15 @@ use crate::engine::{CarrierKind, Engine, Order};
 use crate::frame::{Decoder, FromClient, FromWorker, Identity, Limits, Outbox};
 use crate::lease;
 
-/// A login that takes longer lets the next one begin.
+/// A login that takes longer than this gives up its place in the limit on logins, so that the next login can begin.
 const LOGIN_TURN: Duration = Duration::from_secs(3);
 /// How long a request may be [doubtful](Status::Doubtful), at most.
 const DOUBT_TIMEOUT: Duration = Duration::from_secs(30);
-/// The time between two questions to an engine grows with the wait, from the first value to the second.
+/// The shortest and the longest time between two status queries to an engine. The time grows with the wait.
 const POLL_EVERY: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(15)];
 /// The pause between two tries to attach doubles from the first value to the second.
 const ATTACH_PAUSES: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(4)];
-/// One try to attach has a quarter of `--silence`, but at least this time.
+/// One try to attach may take a quarter of `--silence`, but at least this time.
 const ATTACH_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 
 struct Session<O> {
@@ -42,7 +42,8 @@ struct Session<O> {
     order: Order,
     reaper: Reaper,
     silence: Duration,
-    /// The carriers that have reached the worker, the present one last. The worker may be a child of the first.
+    /// The carriers that have reached the worker, with the current carrier last. The worker may be a child of the
+    /// first.
     carriers: RefCell<Vec<Carrier>>,
     /// How far the worker's frames have been read.
     position: Cell<u64>,
@@ -141,7 +142,8 @@ impl<O: Output> Session<O> {
         }
     }
 
-    /// `result` is `None` if the client has hung up.
+    /// Ends the carriers, reports why the worker has ended, and releases its job or pod. `result` is `None` if the
+    /// client has hung up.
     async fn finish(self, result: Option<Result<(), NoWorker>>) {
         let Self { client, engine, order, reaper, carriers, .. } = self;
         let id = order.number;
@@ -165,7 +167,8 @@ impl<O: Output> Session<O> {
     }
 
     async fn start_worker(&self) -> Result<(Inbox, Writer), NoWorker> {
-        // A job of Slurm waits in its carrier, and a pod before it.
+        // A Slurm job waits in the queue while its carrier, `srun`, already runs. A pod has to run before its carrier
+        // can start.
         let waits_in_carrier = matches!(*self.engine, Engine::Slurm(_));
         if matches!(*self.engine, Engine::Kubernetes(_)) {
             let grant = self.until_placed().await?;
@@ -281,7 +284,8 @@ impl<O: Output> Session<O> {
         replacement.await.map(Some).ok_or(NoWorker::Closed)
     }
 
-    /// Waits until the connection needs a replacement, and gets one. `None` if it has closed, and the worker is gone.
+    /// Waits until the connection is closed or silent, and then makes a new connection. `None` if the old connection
+    /// has closed and the worker is gone.
     async fn attach_again(&self) -> Option<Attachment> {
         let mut pause = ATTACH_PAUSES[0];
         loop {
@@ -292,7 +296,8 @@ impl<O: Output> Session<O> {
                 Ok(Ok(Some(attachment))) => return Some(attachment),
                 Ok(Ok(None)) => {}
                 Ok(Err(NoWorker::Unfit { .. })) => {
-                    // A silent connection may still recover, since the new carrier may have reached another machine.
+                    // The new carrier has not found the worker, but it may have reached another machine. So give up
+                    // only once the old connection has closed.
                     while !self.is_detached.get() {
                         self.detached.notified().await;
                     }
@@ -306,7 +311,7 @@ impl<O: Output> Session<O> {
         }
     }
 
-    /// Returns the worker once its connection has closed, or has been silent for a quarter of `--silence`.
+    /// Returns the worker's identity once its connection has closed, or has been silent for a quarter of `--silence`.
     async fn until_unreachable(&self) -> Identity {
         loop {
             let patience_left = self.patience_left();
@@ -355,7 +360,8 @@ impl<O: Output> Session<O> {
                 let pipe = writer.0.copy_of_pipe().ok_or(NoWorker::Closed)?;
                 Ok(Some(Attachment { carrier, inbox, pipe, position }))
             }
-            // The new connection would repeat the frames that the old one has brought meanwhile.
+            // The old connection has delivered frames meanwhile, and the new connection would repeat them. Keep the old
+            // one.
             FromWorker::Attached { .. } => Ok(None),
             _ => Err(crate::engine::start::unfit("the worker is not there")),
         }

@@ -1,8 +1,8 @@
 //! When to ask an engine for a worker, when to release one, and when to give up.
 //!
 //! A *source* is a fixed machine, or the pool of Slurm or Kubernetes. A source that fails is tried again for as long as
-//! the run lasts, with growing pauses. The run ends if it has no worker and no source has hope of one. A pool has no more
-//! workers than the waiting commands fill.
+//! the run lasts, with growing pauses. The run ends if it has no worker and no source is expected to provide one. A
+//! pool has no more workers than the waiting commands can keep busy.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -20,13 +20,14 @@ use crate::engine::{Engine, Order};
 use crate::frame::FromClient;
 use crate::rules::{Offer, Phase, Prospect, WorkerId};
 
-/// A source is not hopeless before this many workers in a row have not come.
+/// A source counts as hopeless only after this many workers in a row have failed to start.
 const FAILURES_MIN: u32 = 3;
-/// The pause after a failure doubles from the first to the second.
+/// The shortest and the longest pause after a failure. The pause doubles with each failure.
 const PAUSES: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(60)];
-/// A worker that ends sooner without starting a command counts as one that did not come.
+/// A worker that ends within this time without starting a command counts as a failed start.
 const SHORT_LIFE: Duration = Duration::from_secs(10);
-/// A machine is expected for this long, and named if it takes longer. One whose engine says why is named sooner.
+/// How long a requested worker may take before the user is told of the wait. The second, shorter time applies if the
+/// engine gives a reason for the wait.
 const EXPECTED_WITHIN: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(2)];
 /// A worker of a pool is released after this time without a command.
 const IDLE_AFTER: Duration = Duration::from_secs(10);
@@ -36,25 +37,29 @@ const REASONS_MAX: usize = 5;
 #[derive(Debug)]
 pub(super) struct Source {
     pub(super) engine: Rc<Engine>,
-    /// How many of its workers have a task.
+    /// How many workers of this source currently have a task that attends to them.
     pub(super) attended: usize,
-    /// How many workers in a row did not come, and why the last one did not.
+    /// How many workers in a row have failed to start. `problem` says why the last one failed.
     failures: u32,
     pub(super) problem: Option<String>,
-    /// Set if another try would not help: whether that is for lack of the directory.
+    /// Set if another try would not help. The value says whether the cause is that the machine does not share the
+    /// directory.
     unfit: Option<bool>,
     next_try: Duration,
     /// When the first of the `failures` happened.
     failing_since: Duration,
-    /// Whether a worker has come. A pool has also shown that it works when it accepted the trial request.
+    /// Whether the source has provided a working worker. For a pool it is true from the start, since the pool has
+    /// accepted the trial request.
     has_worked: bool,
-    /// Whether the user has taken it off the list of hosts.
+    /// Whether the user has taken this host off the list of hosts.
     pub(super) is_removed: bool,
-    /// The budget of its workers; for a pool, only if they have turned out to have less than was asked for.
+    /// The memory budget of this source's workers. For a pool, it is set only if a worker has turned out to have less
+    /// than was requested.
     budget_bytes: Option<u64>,
-    /// The reasons for a wait that the user was told, without their numbers.
+    /// The reasons for a wait that the user has been shown, with their numbers removed so that similar reasons compare
+    /// equal.
     told: Vec<String>,
-    /// The last smaller size of its workers that the user was told.
+    /// The reduced worker size that was last reported to the user.
     lowered_to: Option<String>,
 }
 
@@ -76,7 +81,7 @@ impl Source {
         }
     }
 
-    /// One of its workers has started a command, or has lasted.
+    /// Notes that a worker of this source has started a command, or has lived long enough to count as working.
     pub(super) fn note_success(&mut self) {
         self.failures = 0;
         self.has_worked = true;
@@ -86,7 +91,8 @@ impl Source {
         self.unfit.is_some() || self.is_removed
     }
 
-    /// A source that has worked gets two leases to recover. One that never has, such as a mistyped host, gets no time.
+    /// Whether no worker is expected from this source any more. A source that has worked gets twice the `silence` to
+    /// recover. A source that never has, such as a mistyped host, gets no extra time.
     fn is_hopeless(&self, now: Duration, silence: Duration) -> bool {
         let patience = if self.has_worked { silence.saturating_mul(2) } else { Duration::ZERO };
         self.is_given_up()
@@ -175,7 +181,8 @@ impl<O: Output> Client<O> {
             .clamp(1, usize::from(u16::MAX))
     }
 
-    /// The memory of a new worker of `pool`: for all its jobs if that is known, and for the largest command.
+    /// The memory to request for a new worker of `pool`. It is enough for all the worker's jobs if their need is known,
+    /// and at least enough for the largest command.
     fn memory_bytes(&self, pool: Pool, wanted_bytes: u64) -> u64 {
         let count = self.jobs_of(pool).min(self.rules.waiting().len() + self.backlog) as u64;
         let typical = self.rules.waiting().map(|want| want.bytes).min().flatten();
@@ -224,7 +231,7 @@ impl<O: Output> Client<O> {
         self.rules.prospect = Prospect { budget_bytes, is_near: self.links.values().any(is_near) };
     }
 
-    /// Releases the workers of pools that have nothing to do, or are of no use for what waits.
+    /// Releases the workers of pools that have nothing to do, or that can run none of the waiting commands.
     fn release_idle(&mut self, now: Duration) {
         let is_quiet = self.rules.waiting().len() == 0;
         let is_spare = |(id, worker): &(WorkerId, &crate::rules::Worker)| {
@@ -270,7 +277,7 @@ impl<O: Output> Client<O> {
         for link in self.links.values().filter(|link| link.stage == Stage::Coming) {
             let source = &mut self.sources[link.source];
             let waited = now.saturating_sub(link.ordered);
-            // The message of a carrier says less than its engine will in a moment.
+            // Use the carrier's message only after a longer wait, because the engine will soon give a better reason.
             let of_carrier = link
                 .words
                 .back()
@@ -311,7 +318,7 @@ impl<O: Output> Client<O> {
         self.update_prospect(self.now());
     }
 
-    /// A worker has ended or has not come: for a `reason`, unless it was told to.
+    /// Handles a worker that has ended or failed to start. `reason` is `None` if the client told it to end.
     pub(super) fn on_worker_ended(
         &mut self,
         id: WorkerId,
@@ -330,7 +337,7 @@ impl<O: Output> Client<O> {
         }
         let Some(reason) = reason.filter(|_| !has_served) else { return };
         if let Some(NoWorker::TooLarge(_)) = error {
-            // Several requests of the same size are refused together.
+            // Several requests of the same size are refused together, so report each new size only once.
             let message = format!("{}: {reason}", source.engine.name());
             let amount = reason.rsplit(',').next().unwrap_or_default();
             if source.lowered_to.replace(amount.to_owned()).as_deref() != Some(amount) {

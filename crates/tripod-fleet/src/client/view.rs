@@ -24,7 +24,7 @@ pub struct Totals {
 #[derive(Debug)]
 pub struct Running {
     pub number: u64,
-    /// The worker, and the argument.
+    /// The name of the worker, followed by the command's argument.
     pub label: String,
     pub elapsed: Duration,
     pub used_bytes: u64,
@@ -38,7 +38,7 @@ pub struct Machine {
     pub name: Arc<str>,
     /// `starting`, `working`, `avoided`, `lost` or `unavailable`.
     pub state: &'static str,
-    /// Why it does not work, or empty.
+    /// Why the machine is not working; empty if it is.
     pub reason: String,
     pub totals: Totals,
     pub done: u64,

@@ -14,7 +14,7 @@ use super::{Carrier, CarrierKind, Engine, Options, PlanError, by_shell};
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Login {
     processors: Option<NonZeroUsize>,
-    /// Replaces `ssh`.
+    /// The command that replaces `ssh` for this login.
     command: Option<String>,
     destination: String,
 }
@@ -24,7 +24,7 @@ pub struct Login {
 pub struct HostList {
     /// The hosts that stay for the whole run.
     pub fixed: Vec<Login>,
-    /// Files that can be read again and again.
+    /// The host files that are read again during the run.
     pub files: Vec<PathBuf>,
     /// A command for the shell that replaces `ssh`.
     pub ssh: Option<String>,
@@ -33,7 +33,7 @@ pub struct HostList {
 impl HostList {
     pub const FILE_BYTES_MAX: u64 = 1 << 20;
 
-    /// The hosts as the files have them now. As in GNU parallel, a login counts once however often it is named.
+    /// Reads the current list of hosts. As in GNU parallel, a login counts once however often it is named.
     pub fn read(&self) -> Result<Vec<Login>, PlanError> {
         let mut logins = self.fixed.clone();
         for path in &self.files {
@@ -66,7 +66,8 @@ impl Login {
         Ok(lines.map(Self::parse_list).collect::<Result<Vec<_>, _>>()?.concat())
     }
 
-    /// Parses logins that commas or line ends separate. Two commas are one that belongs to a login.
+    /// Parses logins that are separated by commas or line ends. A doubled or escaped comma is a literal comma within a
+    /// login.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, PlanError> {
         let escaped = text.replace(",,", "\0").replace("\\,", "\0");
         let logins = escaped.split([',', '\n']).map(str::trim).filter(|login| !login.is_empty());
@@ -109,10 +110,10 @@ impl Login {
         }
         let command = self.command.as_ref().or(options.ssh.as_ref());
         let mut words = command.map_or_else(|| vec!["ssh".into()], |command| by_shell(command));
-        // Of an option that is given twice, ssh takes the first.
+        // The user's options come first, because ssh uses the first value of an option that is given twice.
         words.extend(options.engine_args.iter().cloned());
         if command.is_none() {
-            // A master that this run starts would end with it, and with the sessions that others have added.
+            // Start no ssh control master: it would end with this run, and take the sessions of other programs with it.
             let own = [
                 "-T",
                 "-oBatchMode=yes",
@@ -122,7 +123,7 @@ impl Login {
             ];
             words.extend(own.map(OsString::from));
         }
-        // An address of IPv6 with a port is in brackets.
+        // An IPv6 address with a port is written in brackets.
         let has_port = |(host, port): &(&str, &str)| {
             port.parse::<u16>().is_ok() && (!host.contains(':') || host.ends_with(']'))
         };

@@ -1,7 +1,7 @@
 //! Kubernetes: a Job with one pod for each worker, through the user's `kubectl`. The role `edit` is enough.
 //!
-//! The worker starts by `kubectl exec`, because `attach` would put all output into the logs of the cluster. The pod's own
-//! process only waits for it, so an abandoned Job ends and then removes itself.
+//! The worker starts by `kubectl exec`, because `attach` would put all output into the logs of the cluster. The pod's
+//! own process only waits for the worker, so an abandoned Job ends and then removes itself.
 
 use std::cell::Cell;
 use std::ffi::OsString;
@@ -15,7 +15,7 @@ use super::{Options, Order, PlanError};
 
 mod status;
 
-/// Small pods find room in most clusters.
+/// The default size of a worker. It is small, because small pods find room in most clusters.
 const DEFAULT: Shape = Shape { processors: 2, memory_bytes: 0, lifetime: None };
 const LABEL: &str = "tripod-run";
 /// The label by which a Job and its pod are found together.
@@ -23,7 +23,8 @@ const JOB_LABEL: &str = "tripod-job";
 /// The user and group `nobody`.
 const NOBODY: u32 = 65_534;
 
-/// The process of a pod. It waits five minutes for a worker, then for its end, and passes SIGTERM on to it.
+/// The script that is the main process of a pod. It waits up to five minutes for a worker to start, and then for the
+/// worker to end. It passes SIGTERM on to the worker.
 const KEEPER: &str = r#"file=/dev/shm/$0; left=300
 is_alive() { read -r pid <"$file" && kill -0 "$pid"; } 2>/dev/null
 trap 'left=0; is_alive && kill "$pid"' TERM
@@ -33,7 +34,7 @@ rm -f "$file""#;
 #[derive(Debug)]
 pub(crate) struct Kubernetes {
     pub(super) pool: Cell<Pool>,
-    /// What the user should know about the pods.
+    /// A hint for the user about the pods, if there is one.
     pub(super) advice: Option<&'static str>,
     arguments: Vec<OsString>,
     /// A Pod, whose first container has an image.
@@ -50,7 +51,7 @@ pub(super) fn prelude(order: &Order) -> String {
 }
 
 impl Kubernetes {
-    /// Lets the server check a Job.
+    /// Builds the engine, and lets the API server check a Job in a dry run.
     pub(super) fn check(options: &Options, tag: &str) -> Result<Self, PlanError> {
         let template = json!({ "spec": { "automountServiceAccountToken": false, "containers": [{ "name": "worker" }] } });
         let pool = Pool::new(options, DEFAULT, None);
@@ -78,7 +79,8 @@ impl Kubernetes {
         Ok(kubernetes)
     }
 
-    /// Changes Tripod's defaults until the server would accept the pod. The server accepts a Job whose pod it will refuse.
+    /// Changes Tripod's defaults until the server would accept the pod. The pod needs its own check, because the server
+    /// accepts a Job even if it will refuse the Job's pod.
     fn fit_namespace(&mut self, mut order: Order) -> Result<(), PlanError> {
         let mut is_restricted = false;
         // The server names only the first rule that a pod breaks.
@@ -96,7 +98,8 @@ impl Kubernetes {
                 self.pool.set(lower);
                 order.shape = lower.usual;
             } else {
-                // The quota may have room later, and a role may allow Jobs but no pods. The Job's events will tell.
+                // Other errors are not final: the quota may have room later, and a role may allow Jobs but no pods. The
+                // Job's events will show any real problem.
                 break;
             }
         }
@@ -117,7 +120,7 @@ impl Kubernetes {
         pod
     }
 
-    /// Adds what the standard `restricted` demands, where the template says nothing else.
+    /// Adds the settings that the Pod Security Standard `restricted` demands, unless the template sets them itself.
     fn restrict(&mut self) {
         let set_default = |field: &mut Value, value: Value| {
             if field.is_null() {
@@ -200,7 +203,7 @@ impl Kubernetes {
     }
 
     pub(super) async fn status(&self, reaper: &Reaper, order: &Order) -> Status {
-        // The API server may be back in a moment.
+        // An error is not final, since the API server may be back in a moment.
         self.read_status(reaper, order)
             .await
             .unwrap_or_else(|error| Status::Doubtful(Obstacle::new(error)))
@@ -251,7 +254,7 @@ impl Kubernetes {
     }
 
     pub(super) async fn delete(&self, reaper: &Reaper, order: &Order) {
-        // The cleanup at the end tries again.
+        // Ignore errors: the cleanup at the end of the run tries again.
         let _ = tool::run(
             reaper,
             self.kubectl(["delete", "job", &job_name(order), "--wait=false"]),

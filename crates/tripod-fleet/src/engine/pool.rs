@@ -19,11 +19,12 @@ const SMALLEST: Shape =
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Pool {
     pub(crate) workers: usize,
-    /// What a worker gets while nothing is known of the commands.
+    /// The size of a worker while nothing is known about the commands.
     pub(crate) usual: Shape,
-    /// The most memory that a worker is asked for.
+    /// The most memory that is requested for a worker.
     pub(crate) largest_bytes: u64,
-    /// Which values the user has chosen. Tripod may lower the others.
+    /// Whether the user has chosen the number of processors. The next two fields say the same for memory and lifetime.
+    /// Tripod may lower only the values that the user has not chosen.
     are_processors_given: bool,
     pub(crate) is_memory_given: bool,
     is_lifetime_given: bool,
@@ -49,13 +50,13 @@ pub(crate) enum Resource {
 pub(crate) enum Status {
     /// The wait ends by itself, or when a person lifts a hold. The text may be empty.
     Waiting(String),
-    /// The obstacle may be gone in a moment, but a longer wait would be in vain.
+    /// The obstacle may be gone in a moment. If it is not, waiting longer will not help.
     Doubtful(Obstacle),
     /// The request can never be granted as it is.
     Refused(Obstacle),
     /// The job or pod has ended before a worker ran in it. A new request may succeed.
     Ended(String),
-    /// The place is ready. For Kubernetes this has the name of the pod.
+    /// The job or pod is ready. For Kubernetes, the grant has the name of the pod.
     Running(Grant),
 }
 
@@ -66,7 +67,8 @@ pub(crate) struct Obstacle {
     pub(crate) excess: Option<Resource>,
 }
 
-/// What a worker has got. Where a value is `None`, the worker finds its limit by itself.
+/// The resources that the engine has granted to a worker. Where a value is `None`, the worker finds its limit by
+/// itself.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(crate) struct Grant {
     /// The name of the pod, or the ID of the job.
@@ -77,7 +79,8 @@ pub(crate) struct Grant {
 }
 
 impl Pool {
-    /// The user's `options` come first, then the `default`, as far as the `largest` place allows.
+    /// Sizes the workers by the user's `options`. Missing values come from `default`, reduced to fit the `largest`
+    /// node.
     pub(super) fn new(options: &Options, default: Shape, largest: Option<Shape>) -> Self {
         let largest = largest.unwrap_or(Shape {
             processors: usize::MAX,
@@ -109,8 +112,8 @@ impl Pool {
         budget_bytes.saturating_add(budget_bytes / 4).saturating_add(128 << 20)
     }
 
-    /// This pool with half as much of a resource as a `refused` worker had. `None` if the user has chosen that value, or
-    /// if it cannot be smaller.
+    /// This pool, with the `excess` resource lowered to half of the amount in the `refused` request. `None` if the user
+    /// has chosen that value, or if it cannot be smaller.
     pub(crate) fn lowered(mut self, refused: Shape, excess: Resource) -> Option<Self> {
         let usual = &mut self.usual;
         match excess {
@@ -141,7 +144,7 @@ impl Pool {
         Some(self)
     }
 
-    /// How much of a `resource` a worker is asked for at most, in words.
+    /// The largest amount of `resource` that is requested for a worker, as text.
     pub(crate) fn amount_of(&self, resource: Resource) -> String {
         match resource {
             Resource::Processors => plural(self.usual.processors, "processor").to_string(),

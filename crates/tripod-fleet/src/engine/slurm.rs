@@ -20,14 +20,14 @@ mod reasons;
 
 const DEFAULT: Shape =
     Shape { processors: 8, memory_bytes: 0, lifetime: Some(Duration::from_secs(3600)) };
-/// What every `srun` gets.
+/// The program and the options with which every `srun` begins.
 const SRUN: [&str; 7] = [
     "srun",
     "--nodes=1",
     "--ntasks=1",
     "--cpu-bind=none",
     "--mpi=none",
-    // Or an `srun` within a command would wait for the processors of its own worker.
+    // Without this, an `srun` within a command would wait for the processors of its own worker.
     "--overlap",
     "--export=ALL",
 ];
@@ -41,7 +41,7 @@ const STEP_VARIABLES: [&str; 7] = [
     "SLURM_STDOUTMODE",
     "SLURM_STDINMODE",
 ];
-/// Makes a new job tell its ID, and the time that Slurm has really given to it.
+/// A line of shell that makes a new job print its ID, and the time that Slurm has really given to it.
 pub(super) const PRELUDE: &str = r#"printf '\n@tripod job %s %s\n' "$SLURM_JOB_ID" "$(squeue -h -j "$SLURM_JOB_ID" -o %L 2>/dev/null </dev/null)""#;
 
 #[derive(Debug)]
@@ -50,7 +50,7 @@ pub(crate) struct Slurm {
     arguments: Arguments,
     /// The value of `--worker-cpus`, unless an argument of `srun` overrides it.
     processors: Option<usize>,
-    /// False where the cluster does not allot memory.
+    /// Whether requests name an amount of memory. False where the cluster does not allot memory.
     asks_for_memory: bool,
     /// The time limit of the partition.
     lifetime_max: Option<Duration>,
@@ -67,7 +67,7 @@ fn without_variables(unwanted: impl Fn(&str) -> bool) -> Vec<OsString> {
     ["env".into()].into_iter().chain(options).collect()
 }
 
-/// The carriers to the nodes of the job around this process; `None` if there is no such job.
+/// A carrier for each node of the Slurm job in which this process runs; `None` outside of a job.
 pub(super) fn nodes_of_allocation(options: &Options) -> Result<Option<Vec<Carrier>>, PlanError> {
     // A heterogeneous job has a list for each of its components.
     let of_component = |index: u32| {
@@ -165,7 +165,8 @@ impl Slurm {
         words
     }
 
-    /// The worker reads its processors, and memory that the user has asked for, from its job.
+    /// The grant for a worker of this `shape`. Values stay `None` where the worker should read them from its job: the
+    /// processors by default, and memory that the user's own arguments ask for.
     pub(super) fn expected_grant(&self, shape: Shape) -> Grant {
         Grant {
             place: None,
@@ -177,7 +178,8 @@ impl Slurm {
 
     /// The state of the job for `order`. `srun_words` are the messages of its `srun`.
     pub(super) async fn status(&self, reaper: &Reaper, order: &Order, srun_words: &str) -> Status {
-        // `srun --quiet` does not name its job. The other jobs of this run then wait for the same reasons.
+        // `srun --quiet` does not print its job ID. Then look at all pending jobs of this run, which wait for the same
+        // reasons.
         let selection = match queued_job(srun_words) {
             Some(id) => [format!("--jobs={id}"), "--states=all".to_owned()],
             None => [format!("--name=tripod-{}", order.tag), "--states=PENDING".to_owned()],
@@ -247,7 +249,7 @@ fn queued_job(srun_words: &str) -> Option<u64> {
     srun_words.split_once(" queued and waiting")?.0.rsplit(' ').next()?.parse().ok()
 }
 
-/// Adds what the line of the [`PRELUDE`] says after `job`.
+/// Stores the job ID and the time left in `grant`. `line` is the output of the [`PRELUDE`] after the word `job`.
 pub(crate) fn note_job(grant: &mut Grant, line: &str) {
     let (id, time_left) = line.split_once(' ').unwrap_or((line, ""));
     grant.place = id.parse::<u64>().ok().map(|id| id.to_string());

@@ -1,8 +1,8 @@
 //! Gets a worker running on a machine that has only `sh`.
 //!
-//! The carrier runs `sh`, which means the same to every login shell, and reads `start.sh` from the client. That looks for
-//! the client's own program, and otherwise asks for it and keeps it in the user's cache. Text before the greeting, as from
-//! login scripts, is skipped.
+//! The carrier runs the single word `sh`, which every login shell understands, and `sh` reads `start.sh` from the
+//! client. The script looks for the client's own program on that machine. If it is missing, the script asks the client
+//! for it and keeps it in the user's cache. Text before the greeting, as from login scripts, is skipped.
 
 use std::fs::File;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -35,7 +35,7 @@ pub(crate) struct OwnProgram {
 /// Why there is no worker.
 #[derive(Debug)]
 pub(crate) enum NoWorker {
-    /// The carrier has ended, and its last words say why.
+    /// The carrier has ended, and its last messages on standard error say why.
     Closed,
     Failed(String),
     /// The engine has refused a default of Tripod, and the next request is smaller.
@@ -51,11 +51,12 @@ pub(crate) enum NoWorker {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Sign<'a> {
     Progress,
-    /// What the prelude for Slurm has printed about its job.
+    /// The line that the Slurm prelude has printed about its job.
     Job(&'a str),
 }
 
-/// A name for this build. Reading all of it for a hash would take longer than a short run.
+/// An ID for this build, from its version, path, size and modification time. Hashing the whole file would take longer
+/// than a short run.
 pub(crate) fn own_id() -> io::Result<String> {
     let file = exec::open_own_program()?.metadata()?;
     let mut hasher = DefaultHasher::new();
@@ -64,7 +65,7 @@ pub(crate) fn own_id() -> io::Result<String> {
     Ok(format!("worker-{:016x}", hasher.finish()))
 }
 
-/// Ten random characters that any name may have.
+/// Ten random hexadecimal digits, which are valid in the name of any file, job or pod.
 pub(crate) fn random_tag() -> io::Result<String> {
     let mut bytes = [0; 5];
     tripod_os::random::fill(&mut bytes)?;
@@ -77,7 +78,8 @@ impl OwnProgram {
         Ok(Self { path: std::env::current_exe()?, id: own_id()?, bytes })
     }
 
-    /// One command, so that the shell reads all of it before it runs any.
+    /// The start script with its variables. It is one compound command, so that the shell reads all of it before it
+    /// runs any part.
     fn script(&self, prelude: &str) -> Vec<u8> {
         let Self { path, id, bytes } = self;
         let options = if process::spares_leftovers() { SPARES_LEFTOVERS } else { "" };

@@ -27,7 +27,7 @@ pub(crate) fn command(words: impl IntoIterator<Item = OsString>) -> Command {
     command
 }
 
-/// The lines of a program's message, in one.
+/// Joins the lines of a program's message into one printable line.
 pub(crate) fn in_one_line<'a>(lines: impl Iterator<Item = &'a str>) -> String {
     let lines = Vec::from_iter(lines.map(str::trim).filter(|line| !line.is_empty()));
     printable::label(lines.join("; "), MESSAGE_WIDTH_MAX)
@@ -48,7 +48,7 @@ impl Streams {
         Ok(Self([out, err]))
     }
 
-    /// The output after a success, and otherwise the message.
+    /// The standard output if the command has succeeded, and otherwise its standard error as one line.
     fn result(self, has_succeeded: bool) -> Result<String, String> {
         let [out, err] = self.0.map(|mut file| {
             let mut bytes = Vec::new();
@@ -59,7 +59,8 @@ impl Streams {
     }
 }
 
-/// Runs `program` by its `words` before the run begins, and returns its output. It may ask the user to log in.
+/// Runs `program` with the command line `words` before the run begins, and returns its output. The program may ask the
+/// user to log in.
 pub(super) fn ask(
     program: &'static str,
     words: impl IntoIterator<Item = OsString>,
@@ -75,7 +76,8 @@ pub(super) fn ask(
 }
 
 pub(crate) async fn start(reaper: &Reaper, mut command: Command) -> Result<Child, String> {
-    /// Each start occupies a thread, and a thousand carriers at once would leave hundreds, each with a heap of its own.
+    /// Limits how many programs start at once. Each start occupies a thread, and a thousand carriers at once would
+    /// leave hundreds of threads, each with a heap of its own.
     static STARTS: Semaphore = Semaphore::const_new(4);
     let _turn = STARTS.acquire().await;
     tripod_os::process::leaks::prevent(&mut command);

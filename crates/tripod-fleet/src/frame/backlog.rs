@@ -3,7 +3,7 @@
 //! A *position* counts the items of a stream from its start. The reader reports the position that it has reached. Items
 //! before that position are dropped, and a new connection continues there, so the reader gets each item exactly once.
 
-/// The items are bytes, except in the model of the rules.
+/// A buffer of stream items. The items are bytes, except in the model of the rules, where they are frames.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Backlog<T> {
     items: Vec<T>,
@@ -81,7 +81,8 @@ impl<T> Backlog<T> {
             .filter(|index| self.confirmed.is_some_and(|it| it <= *index))
     }
 
-    /// Waits until half of the items can go, so that each item is moved only about once.
+    /// Drops the items that are no longer needed, but only once they are half of the buffer, so that each item is moved
+    /// only about once.
     fn drop_unneeded(&mut self) {
         let unneeded = self.confirmed.unwrap_or(self.written);
         if 2 * unneeded >= self.items.len() {

@@ -11,7 +11,8 @@ use super::PAYLOAD_BYTES_MAX;
 /// The buffer grows from the first size to the second while reads fill it. A thousand idle workers need little.
 const READ_BYTES: [usize; 2] = [4 << 10, 256 << 10];
 
-/// A pipe that gives this much at once is enlarged. A user may have only a few dozen large pipes.
+/// A pipe is enlarged once a single read returns this much. Not all pipes are enlarged, since a user may have only a
+/// few dozen large pipes.
 const BUSY_BYTES: usize = 64 << 10;
 
 /// The largest frames that a side takes.
@@ -22,7 +23,8 @@ pub struct Limits {
 
 impl Limits {
     pub const OF_WORKER: Self = Self { line_bytes: 64 << 10 };
-    /// A line has the arguments of a command, in up to six characters for each byte.
+    /// The limit for frames from the client. It is large because a line holds the arguments of a command, in up to six
+    /// characters for each byte.
     pub const OF_CLIENT: Self = Self { line_bytes: 64 << 20 };
 }
 
@@ -48,7 +50,7 @@ pub struct Decoder {
     is_busy: bool,
     /// The total length of the frames that were taken.
     position: u64,
-    /// The position that the other side was told last.
+    /// The position that was last confirmed to the other side.
     confirmed: u64,
 }
 
@@ -83,7 +85,7 @@ impl Decoder {
         })
     }
 
-    /// Whether the bytes that are no complete frame end with `text`.
+    /// Whether the bytes that have not been decoded yet end with `text`.
     pub(crate) fn ends_with(&self, text: &str) -> bool {
         self.bytes[self.start..self.end].ends_with(text.as_bytes())
     }
@@ -134,7 +136,7 @@ impl Decoder {
         false
     }
 
-    /// Takes the next line, for the text before the frames. One that is too long is returned in parts.
+    /// Takes the next line, for the text before the frames. A line that is too long is returned in parts.
     pub(crate) fn line(&mut self) -> Option<&[u8]> {
         let rest = &self.bytes[self.start..self.end];
         let too_long = (rest.len() > self.limits.line_bytes).then_some(self.limits.line_bytes);

@@ -13,11 +13,11 @@ use super::Backlog;
 
 /// Output and files wait while this much is unwritten, so that a ping is never far from the front.
 const UNWRITTEN_BYTES_MAX: usize = 256 << 10;
-/// Output and files also wait while this much is unconfirmed. It is far more than ssh has under way.
+/// Output and files also wait while this much is unconfirmed. That is far more than ssh has in flight.
 const UNCONFIRMED_BYTES_MAX: usize = 16 << 20;
 /// An outbox that gathers frames writes them after this time.
 const GATHERING_TIME: Duration = Duration::from_millis(8);
-/// It writes them sooner once they have this size.
+/// An outbox that gathers frames writes them early once they have this size.
 const GATHERED_BYTES_MAX: usize = 16 << 10;
 
 #[derive(Debug)]
@@ -35,9 +35,9 @@ struct State {
     /// `None` while there is no connection.
     pipe: Option<Arc<pipe::Sender>>,
     backlog: Backlog<u8>,
-    /// How much more payload the other side takes.
+    /// How many more bytes of payload the other side accepts.
     credit_bytes: i64,
-    /// Whether nothing waits for room any more.
+    /// Whether senders no longer wait for room, because the worker is ending.
     is_hurried: bool,
     gathers: bool,
 }
@@ -130,7 +130,8 @@ impl Outbox {
         self.detach();
     }
 
-    /// Lets frames wait a moment for others, since each write wakes ssh and sshd. It holds from the next frame on.
+    /// Sets whether frames wait a moment so that several are written together, since each write wakes ssh and sshd. It
+    /// applies from the next frame on.
     pub(crate) fn gather(&self, gathers: bool) {
         self.lock().gathers = gathers;
     }
@@ -152,7 +153,8 @@ impl Outbox {
         self.lock().is_full()
     }
 
-    /// Whether the outbox holds far more than any sender adds to a full one.
+    /// Whether the other side seems to have stopped reading: the outbox holds far more than senders would add after it
+    /// is full.
     pub(crate) fn is_clogged(&self) -> bool {
         self.lock().backlog.len() > 1024 * UNWRITTEN_BYTES_MAX
     }
@@ -208,7 +210,7 @@ impl Outbox {
         }
     }
 
-    /// Writes what the pipe takes, and returns whether that was all.
+    /// Writes as much as the pipe accepts without blocking, and returns whether everything is written.
     pub(crate) fn write_now(&self) -> bool {
         let mut guard = self.lock();
         let state = &mut *guard;

@@ -1,8 +1,9 @@
-//! Tells a machine that fails everything from commands that fail everywhere.
+//! Distinguishes a machine on which every command fails from commands that fail on every machine.
 //!
-//! Such a machine is fast, so it would get most commands. Therefore a failure is *held* for a moment. After five in a row,
-//! the worker gets no more commands until there is a *witness*: another worker that succeeds and seldom fails. Then the
-//! worker is *set aside*, and the held commands get one more attempt. If there can be no witness, they have failed.
+//! A faulty machine finishes commands fast, so it would get most of them. Therefore a failure is *held* for a moment.
+//! After five in a row, the worker gets no more commands until there is a *witness*: another worker that succeeds and
+//! seldom fails. Then the worker is *set aside*, and the held commands get one more attempt. If there can be no
+//! witness, the failures count.
 
 use std::time::Duration;
 
@@ -10,16 +11,17 @@ use super::{Action, Fate, Finding, Progress, Rules, Worker, WorkerId};
 use crate::frame::Ticket;
 
 const STRIKES_MAX: u32 = 5;
-/// A worker is set aside when so many commands in a row could not start.
+/// A worker is set aside when this many commands in a row could not start on it.
 const REFUSALS_MAX: u32 = 3;
-/// A command fails when so many workers that have run others could not start it.
+/// A command fails once this many workers could not start it, although they have run other commands successfully.
 const PROVEN_REFUSALS_MAX: u8 = 2;
-/// A worker that is set aside gets one command in this time.
+/// A worker that is set aside gets one trial command at this interval.
 const TRY_EVERY: Duration = Duration::from_secs(60);
-/// How long failures wait for more: on an idle worker, on one that has had a success, and on others.
+/// How long a failure is held in case more failures follow. The three times are for an idle worker, a busy worker that
+/// has had a success, and any other busy worker.
 const HELD_FOR: [Duration; 3] =
     [Duration::from_millis(50), Duration::from_secs(1), Duration::from_secs(10)];
-/// The user is told of a wait for a witness after this time.
+/// After waiting this long for a witness, the client tells the user.
 const SUSPECTED_AFTER: Duration = Duration::from_secs(10);
 
 /// What the end of a command says about its machine.
@@ -31,9 +33,9 @@ pub(crate) enum Ending {
     NotFound,
     /// The command could not start.
     Refusal,
-    /// The same, because too many others run.
+    /// The command could not start because too many other processes run on the machine.
     Shortage,
-    /// It was killed: for memory, or by the user.
+    /// The command was killed for memory or by the user, which says nothing about the machine.
     Neutral,
 }
 
@@ -42,10 +44,10 @@ pub(super) struct Health {
     successes: u64,
     failures: u64,
     succeeded: Duration,
-    /// The failures and the refusals since the last success.
+    /// The number of failures since the last success. `refusals` counts the commands that could not start since then.
     strikes: u32,
     refusals: u32,
-    /// When the first and the last of those failures came.
+    /// When the first and the last of the `strikes` happened.
     struck: (Duration, Duration),
     /// The numbers of the failed commands whose results do not count yet.
     held: Vec<u64>,
@@ -83,7 +85,7 @@ impl Worker {
 }
 
 impl Rules {
-    /// Takes the result of a command. One that is late or false is ignored.
+    /// Handles the result of a command. A result with an outdated or unknown ticket is ignored.
     pub(crate) fn ended(&mut self, now: Duration, id: WorkerId, ticket: Ticket, ending: Ending) {
         let Some(placed) = self.take(now, id, ticket) else { return };
         let number = placed.command.number;
@@ -184,7 +186,8 @@ impl Rules {
             other.health.is_proven()
                 && (!health.is_proven() || other.health.succeeded > health.struck.0)
         };
-        // An idle worker is about to get a command if one waits.
+        // Whether a worker may soon become a witness: it runs commands, or it is idle and about to get a waiting
+        // command.
         let may_witness = |other: &Worker| {
             !other.commands.is_empty() || (!self.queue.is_empty() && waited < HELD_FOR[1])
         };

@@ -31,10 +31,10 @@ enum Frame {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Stream {
     backlog: Backlog<Frame>,
-    /// The frames that the present connection has under way. `None` while it is broken.
+    /// The frames that the present connection has in flight. `None` while it is broken.
     wire: Option<VecDeque<Frame>>,
     position: u64,
-    /// The frames that the reader has still to get, as a perfect connection would have them.
+    /// The frames that the reader has yet to get, as a perfect connection would deliver them.
     expected: VecDeque<Frame>,
 }
 
@@ -62,7 +62,7 @@ impl Stream {
         let frame = self.wire.as_mut()?.pop_front()?;
         assert_eq!(Some(frame), self.expected.pop_front(), "a frame is lost or doubled");
         self.position += 1;
-        // The sender hears only of some positions, so it keeps frames that have arrived.
+        // Only some positions are confirmed, so the sender also keeps frames that have already arrived.
         if matches!(frame, Frame::Ping(_) | Frame::Pong(_)) {
             self.backlog.confirm(self.position);
         }
@@ -87,7 +87,7 @@ struct World {
     /// The frames to the far worker, and from it. They may arrive after the client has given up.
     down: Stream,
     up: Stream,
-    /// What runs on the far worker, and on the near one.
+    /// The ticket that runs on the far worker, and the ticket that runs on the near worker.
     running: [Option<Ticket>; 2],
     results: u8,
 }

@@ -1,8 +1,8 @@
 //! Chooses a worker for each waiting command.
 //!
-//! A command goes to the least loaded worker. One that needs more than an equal share goes where it fits most tightly, and
-//! if it fits nowhere now, one worker is kept free for it. Short commands are sent ahead, so that no job waits for the
-//! network.
+//! A command goes to the least loaded worker. A command that needs more than an equal share goes where it fits most
+//! tightly, and if it fits nowhere now, one worker is kept free for it. Short commands are sent ahead, so that no job
+//! waits for the network.
 
 use std::time::Duration;
 
@@ -15,25 +15,28 @@ use super::{
 
 /// The load of a worker whose jobs are all taken.
 const FULL: usize = 1000;
-/// A command is short if it takes less than this, or than so many round trips.
+/// A command is short if it takes at most this duration, or at most this number of round trips.
 const SHORT: (Duration, u32) = (Duration::from_millis(100), 20);
-/// Each job has short commands for two round trips and this time, but at most so many.
+/// Each job slot is sent enough short commands to last for two round trips plus this duration, but at most this number
+/// of commands.
 const AHEAD: (Duration, usize) = (Duration::from_millis(10), 32);
 /// How many workers are tried for a command that is sent ahead.
 const AHEAD_TRIES: usize = 16;
 /// A command that has not started after this time goes to a worker with a free job. The time doubles with each move.
 const STUCK_AFTER: Duration = Duration::from_secs(1);
 
-/// A waiting command, and what it asks of a worker.
+/// A waiting command, with its requirements for a worker.
 struct Request<'a> {
     want: Want,
     history: Option<&'a History>,
-    /// Whether there is a worker against which nothing speaks, so that others are out of the question.
+    /// Whether a trusted worker for this command exists or is expected soon. If so, the command does not go to a worker
+    /// that is avoided or set aside.
     requires_trusted_worker: bool,
 }
 
 impl History {
-    /// Before its last attempt, it must be clear whether this command ends its workers, or one beside it.
+    /// Whether the command must run alone on a worker. That is so for its last attempt, to show whether this command
+    /// kills its workers or another command beside it does.
     fn runs_alone(&self) -> bool {
         self.losses + 1 >= LOSSES_MAX
     }
@@ -54,7 +57,8 @@ impl Worker {
         want.bytes.unwrap_or_else(|| self.share_bytes())
     }
 
-    /// Whether its size and its remaining time will do. A new worker always has the time.
+    /// Whether the worker has enough memory and remaining lifetime for a command. A new worker always counts as having
+    /// enough time.
     fn is_enough_for(&self, now: Duration, want: Want) -> bool {
         let has_time = |(lifetime, duration): (Duration, Duration)| {
             now.saturating_sub(self.arrived) + duration.min(lifetime / 10 * 9) <= lifetime
@@ -66,13 +70,14 @@ impl Worker {
     fn takes_ahead(&self, duration: Duration) -> bool {
         let round_trip = self.offer.round_trip;
         let each = (2 * round_trip + AHEAD.0).as_micros().div_ceil(duration.as_micros().max(1));
-        // Each write wakes ssh and sshd, so a worker that is written to anyway gets twice as many.
+        // Each write wakes ssh and sshd, so a worker that is written to anyway gets twice as many commands.
         let each = (each as usize).min(AHEAD.1) * if self.is_being_refilled { 2 } else { 1 };
         duration <= SHORT.0.max(SHORT.1 * round_trip)
             && self.commands.len() < self.offer.jobs * (1 + each)
     }
 
-    /// Whether nothing in the past of a command or of this worker speaks against it.
+    /// Whether the command's history allows this worker: the command does not avoid it, and a command that has failed
+    /// goes only to a worker that has had a success.
     fn is_trusted_with(&self, id: WorkerId, history: Option<&History>) -> bool {
         history.is_none_or(|it| {
             !it.avoided.contains(&id) && (!it.has_failed || self.health.is_proven())
@@ -100,7 +105,8 @@ impl Rules {
                 continue;
             }
             let request = self.request(command);
-            // Commands that are sent ahead would never leave a job to the first one.
+            // Only the first command in the queue may be sent ahead. Otherwise later commands would keep all job slots
+            // busy, and the first would never get one.
             if let Some(id) = self.choose(now, &request, kept, index == 0 && !self.is_careful) {
                 let want = request.want;
                 self.queue.remove(index);
@@ -196,7 +202,7 @@ impl Rules {
             Action::Run { worker: id, ticket, number, reservation_bytes }
         });
         self.actions.extend(action);
-        // Only an idle worker is worth a message, and those come first.
+        // Report workers that are too small for this command, but only idle ones. They come first in the order by load.
         let idle =
             self.open().take(AHEAD_TRIES).take_while(|(_, worker)| worker.commands.is_empty());
         let is_news =
@@ -215,8 +221,8 @@ impl Rules {
         !self.queue.is_empty() && !self.queue.iter().any(fits)
     }
 
-    /// While a worker has nothing to do, takes commands back that wait on others: behind one that takes longer than
-    /// expected, or for what other programs of that machine hold.
+    /// While a worker has a free job slot, takes back commands that are stuck on workers. A command can be stuck behind
+    /// a command that takes longer than expected, or waiting for memory that other programs of that machine hold.
     pub(super) fn withdraw_stuck(&mut self, now: Duration) {
         if !self.queue.is_empty() || self.by_load.first().is_none_or(|(load, _)| *load >= FULL) {
             return;

@@ -36,10 +36,10 @@ impl Output for Forwarder {
     }
 }
 
-/// What arrives before a command, or for all commands.
+/// The files and the standard input that have arrived for one command, or the files for all commands.
 #[derive(Debug)]
 pub(super) struct ReceivedInputs {
-    /// Where the files wait until the command has told its directory.
+    /// The directory that receives the standard input, and the files that have no other root.
     folder: io::Result<Folder>,
     pieces: Arrival,
     input: Option<File>,
@@ -70,13 +70,13 @@ impl ReceivedInputs {
         }
     }
 
-    /// Gives the files their names.
+    /// Moves the files to their final paths, and returns the command's workspace.
     pub(super) fn unpack(self, place: FilePlace) -> io::Result<Workspace> {
         let Self { folder, pieces, mut input } = self;
         let folder = folder?;
         let directories = pieces.directories();
         let mut created = pieces.commit()?;
-        // Other commands may use a directory too, so the cleanup leaves its content, as that of GNU parallel does.
+        // Other commands may use a transferred directory too, so the cleanup leaves its contents, as GNU parallel does.
         created.retain(|path| !path.parent().is_some_and(|parent| directories.contains(parent)));
         input.iter_mut().try_for_each(File::rewind)?;
         let removed =
@@ -98,7 +98,7 @@ impl ReceivedInputs {
 pub(super) struct Workspace {
     folder: Option<Folder>,
     pub(super) input: Option<File>,
-    /// `None` for the directory of the worker.
+    /// The directory in which the command runs; `None` for the worker's own directory.
     pub(super) directory: Option<PathBuf>,
     returns: Vec<Bytes>,
     /// The files that the transfer or the command has created, for `--cleanup`.
@@ -120,7 +120,7 @@ impl Workspace {
         !self.returns.is_empty()
     }
 
-    /// Prepares the directory for `command`. In a private one, it also finds the files of `common`.
+    /// Prepares the directory for `command`. A private directory also gets links to the files of `common`.
     pub(super) fn prepare(
         &mut self,
         command: &mut Command,
@@ -155,7 +155,8 @@ impl Workspace {
         Ok(())
     }
 
-    /// Sends the files that the client has asked for, and returns how the command has ended with that.
+    /// Sends back the files that the client has asked for. Returns `end`, or an error if a required file could not be
+    /// returned.
     pub(super) async fn send_back(
         &mut self,
         end: End,
@@ -226,7 +227,7 @@ impl Workspace {
     }
 }
 
-/// Gives `to` the files of `from` that it lacks.
+/// Links or copies into `to` each file below `from` that `to` does not have yet.
 fn link_tree(from: &Path, to: &Path) -> io::Result<()> {
     for entry in from.read_dir()? {
         let entry = entry?;
@@ -271,7 +272,7 @@ pub(super) fn ended(finished: &Finished<Forwarder>) -> Ended {
     }
 }
 
-/// A message that fits into a frame, although it may name a long argument.
+/// Shortens a message so that it fits into a frame, even if it names a long argument.
 pub(super) fn brief(message: &impl ToString) -> String {
     message.to_string().chars().take(2000).collect()
 }

@@ -17,7 +17,7 @@ use tripod_os::{process, rendezvous};
 
 use crate::frame::{self, Decoder, FromClient, FromWorker, Identity, Limits, Outbox};
 
-/// How long a process that has connected to the socket may take to say what it wants.
+/// How long a process that has connected to the socket may take to send its first frame.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
@@ -83,7 +83,7 @@ impl Connection {
         }
     }
 
-    /// Cancel-safe.
+    /// Waits until bytes arrive, or the connection is lost or replaced. Cancel-safe.
     pub(super) async fn next_change(&mut self) -> Change {
         let read = async { Some(self.decoder.read(self.input.as_ref()?).await) };
         let request = async { self.requests.as_mut()?.0.recv().await };
@@ -108,7 +108,8 @@ impl Connection {
         match frame {
             FromClient::Attach { position: of_client, .. } => {
                 let position = self.decoder.position();
-                // A new socket has room for this frame. It has no position, since it belongs to this connection alone.
+                // A new socket has room for this frame. The frame has no position in the stream, since it belongs to
+                // this connection alone.
                 let answer = frame::encoded(&FromWorker::Attached { position });
                 if output.try_write(&answer).is_err() || !self.outbox.attach(output, of_client) {
                     return Change::Read;
@@ -144,7 +145,7 @@ async fn read_request(stream: UnixStream) -> Option<Request> {
     let output = pipe::Sender::from_owned_fd_unchecked(socket.try_clone().ok()?).ok()?;
     let input = pipe::Receiver::from_owned_fd_unchecked(socket).ok()?;
     let frame = Decoder::new(Limits::OF_CLIENT).next_frame(&input).await?;
-    // Otherwise the runtime would not know yet that the socket takes data.
+    // Wait once for writability, or the runtime would refuse the later `try_write`.
     let _ = output.writable().await;
     Some(Request { frame, input, output })
 }
@@ -157,7 +158,8 @@ fn of_own_user(stream: UnixStream) -> io::Result<UnixStream> {
     }
 }
 
-/// The hash is the same for workers of one build, and only those need to find each other.
+/// The name of a worker's socket. The hash is stable only within one build, which is enough: only workers of the same
+/// build need to find each other.
 fn socket_name(worker: &Identity) -> String {
     let mut hasher = DefaultHasher::new();
     (&worker.space, worker.pids).hash(&mut hasher);
@@ -177,7 +179,8 @@ pub(super) async fn relay(mut input: pipe::Receiver, mut output: pipe::Sender, w
     let (mut from_worker, mut to_worker) = worker.into_split();
     let upward = async {
         if tokio::io::copy(&mut from_worker, &mut output).await.is_err() {
-            // The farewell of a killed client may still arrive.
+            // The carrier no longer reads, but keep relaying its input: the farewell of a killed client may still
+            // arrive.
             std::future::pending::<()>().await;
         }
     };

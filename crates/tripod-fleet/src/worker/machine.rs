@@ -1,4 +1,4 @@
-//! What a setup means on this machine: the directory, the limits, and the programs.
+//! Applies the client's setup to this machine: the directory, the limits, and the programs.
 
 use std::ffi::{OsStr, OsString};
 use std::num::NonZeroUsize;
@@ -23,7 +23,8 @@ use crate::frame::{Bytes, Call, Directory, Setup};
 const MARKER_TIMEOUT: Duration = Duration::from_secs(5);
 const MARKER_POLL_EVERY: Duration = Duration::from_millis(100);
 
-/// Where bash is, if the login has exported functions for it, such as `module`. Other shells would drop them.
+/// The path of bash, if the login has exported bash functions such as `module`. Other shells would drop these
+/// functions.
 static BASH_FOR_FUNCTIONS: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
     let has_functions = env::vars_os().any(|(name, _)| name.as_bytes().starts_with(b"BASH_FUNC_"));
     find_in_path("bash".as_ref()).filter(|path| has_functions && path.is_absolute())
@@ -82,14 +83,14 @@ pub(super) fn limits(setup: &Setup, settings: &ledger::Settings) -> Result<Limit
     let default =
         Limits::of_machine(jobs, settings).ok_or("it cannot tell how much memory is available")?;
     let allotted_bytes = setup.memory_bytes.map(capacity::default_budget_of);
-    // The same `--mem` holds for all workers, and may be more than a small one has.
+    // The same `--mem` applies to all workers, and may be more than a small worker has.
     let given_bytes = setup.memory.as_deref().map(parse_memory).transpose()?;
     let mut limits = default.at_most(allotted_bytes).at_most(given_bytes);
     if given_bytes == Some(limits.budget_bytes) {
         limits.cap = Cap::Strict;
     }
     limits.budget_bytes = limits.budget_bytes.max(RESERVATION_BYTES_MIN);
-    // Only the workers of `tripod parallel` spare leftovers.
+    // Soften the limits for `tripod parallel`, whose workers are recognised by the fact that they spare leftovers.
     Ok(if tripod_os::process::spares_leftovers() { limits.softened() } else { limits })
 }
 
@@ -111,7 +112,7 @@ fn is_function(name: &OsStr) -> bool {
         .any(|end| env::var_os(format!("BASH_FUNC_{}{end}", name.display())).is_some())
 }
 
-/// The program for a call. Its shell may be elsewhere than on the client.
+/// The program to run for `call` on this machine, where the shell may have another path than on the client.
 pub(super) fn program(call: Call) -> Program {
     let all = |texts: Vec<Bytes>| -> Vec<_> { texts.into_iter().map(|text| text.0).collect() };
     let (shell, text, parameters, for_sh) = match call {

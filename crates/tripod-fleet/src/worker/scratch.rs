@@ -23,7 +23,7 @@ pub(super) struct Scratch(Vec<Place>);
 #[derive(Debug)]
 struct Place {
     parent: PathBuf,
-    /// The worker's own directory in there. `None` until it is needed.
+    /// The worker's own directory within `parent`; `None` until it is needed.
     own: Option<io::Result<LockedFolder>>,
 }
 
@@ -45,7 +45,8 @@ impl Drop for Folder {
 }
 
 impl Scratch {
-    /// Uses only the directory that the user has `chosen`, if there is one. Relative paths begin in the present directory.
+    /// Uses only the directory that the user has `chosen`, or else the usual temporary directories. A relative path is
+    /// resolved against the current directory.
     pub(super) fn new(chosen: Option<&Path>) -> Self {
         let usual = || {
             let cache = std::env::home_dir().map(|home| home.join(".cache/tripod"));
@@ -75,7 +76,8 @@ impl Scratch {
         }
     }
 
-    /// The first directory in which programs can run and `bytes` fit well. Failing that, the best of the others.
+    /// The first directory in which programs can run and that has room for `bytes` plus a margin. If there is none, the
+    /// best of the other directories.
     pub(super) fn with_room_for(&mut self, bytes: u64) -> io::Result<PathBuf> {
         let mut fallbacks = Vec::new();
         let mut problems = Vec::new();
@@ -116,12 +118,14 @@ impl Scratch {
 
 impl LockedFolder {
     fn create(parent: &Path) -> io::Result<Self> {
-        // It gets the name that other workers look for only once it is locked.
+        // Create the directory under a temporary name. It gets the name that other workers look for only once it is
+        // locked.
         let tag = random_tag()?;
         let mut folder = Folder(parent.join(format!("tripod-new-{tag}")));
         private::create_folders(&folder.0)?;
         let lock = File::open(&folder.0)?;
-        // Where a file system has no locks, other workers get none either, and leave the directory alone.
+        // Where a file system has no locks, other workers cannot lock the directory either, and leave the directory
+        // alone.
         let _ = lock.try_lock();
         let path = parent.join(format!("{}{tag}", name_prefix()));
         fs::rename(&folder.0, &path)?;
@@ -131,12 +135,13 @@ impl LockedFolder {
     }
 }
 
-/// The name has the machine in it, because the locks of a network file system may hold only on one machine.
+/// The prefix of the names of workers' directories. It contains the host name, because the locks of a network file
+/// system may hold only on one machine.
 fn name_prefix() -> String {
     format!("tripod-worker-{}@", host::name().replace('/', "_"))
 }
 
-/// Commands may leave directories that they cannot write.
+/// Removes a directory with its contents, even if a command has left read-only directories in it.
 fn remove_tree(path: &Path) {
     fn open(folder: &Path) {
         let _ = fs::set_permissions(folder, Permissions::from_mode(private::FOLDER_MODE));

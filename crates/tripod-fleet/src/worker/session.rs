@@ -33,7 +33,8 @@ use crate::lease::{self, Lease};
 
 /// How many commands a ping lists.
 const USAGE_MAX: usize = 256;
-/// The first commands are reported at once, so one that ends every worker is known to have started.
+/// Frames are not gathered until this many commands have ended. So if a command kills every worker, the client has at
+/// least heard that it started.
 const PROMPT_COMMANDS: u64 = 32;
 /// How long killed commands may take to end.
 const KILL_TIMEOUT: Duration = Duration::from_secs(15);
@@ -56,7 +57,7 @@ pub(super) struct Session {
     has_worked: bool,
     /// Whether the worker has changed its directory, so that its `PWD` is wrong for commands.
     has_moved: bool,
-    /// By the ticket of the command that it is for.
+    /// The received files and input, by the ticket of their command. The key `None` has the files for all commands.
     inputs: HashMap<Option<Ticket>, ReceivedInputs>,
     /// The files for all commands, once they have arrived.
     common: Option<io::Result<Workspace>>,
@@ -64,11 +65,11 @@ pub(super) struct Session {
     ends: (mpsc::UnboundedSender<CommandEnd>, mpsc::UnboundedReceiver<CommandEnd>),
     /// The tasks that send files and results.
     reports: JoinSet<Ticket>,
-    /// Dropping one stops the transfer of that command's files.
+    /// A sender for each command whose files are being returned. Dropping it stops the transfer.
     transfers: HashMap<Ticket, oneshot::Sender<()>>,
     /// Whether a signal for the worker reaches its commands too, and perhaps earlier, as under Slurm.
     shares_signals: bool,
-    /// Whether the client is stopped, and reads nothing for however long.
+    /// Whether the client is suspended, as by Ctrl-Z, and so reads nothing for an unlimited time.
     is_suspended: bool,
 }
 
@@ -80,7 +81,8 @@ struct Submitted {
 type CommandEnd = (Ticket, Result<Finished<Forwarder>, NoResult>);
 
 impl Session {
-    /// Applies the setup, which has answered the greeting that was sent at `greeted`.
+    /// Applies the setup. `greeted` is when the worker sent its greeting; the setup is the answer, so this gives the
+    /// round trip.
     pub(super) async fn start(
         setup: Setup,
         greeted: Duration,
@@ -184,7 +186,8 @@ impl Session {
                 change = connection.next_change() => match change {
                     Change::Read => {}
                     Change::Attached => self.ping(),
-                    // A pause must not keep the commands for ever, now that the client may be gone.
+                    // Let the lease count again if it was suspended: the client may be gone, and the commands must not
+                    // stay paused for ever.
                     Change::Detached if self.has_worked => self.watchdog.with(Lease::resume),
                     Change::Detached | Change::Closed => break "the client has gone".to_owned(),
                 },
@@ -193,7 +196,8 @@ impl Session {
         self.end(reason).await;
     }
 
-    /// Kills all commands, and says so. Those without a result by now run elsewhere.
+    /// Kills all commands, and sends `Bye` once they have surely ended. The client runs the commands without a result
+    /// elsewhere.
     async fn end(mut self, reason: String) {
         self.reports.shutdown().await;
         self.runner.stop(Drain::Now);
@@ -206,7 +210,7 @@ impl Session {
             {
                 let submitted = self.submitted.remove(&ticket).expect("each command ends once");
                 match result {
-                    // It has ended by itself at the last moment.
+                    // The command has succeeded by itself at the last moment.
                     Ok(finished)
                         if finished.outcome.is_success()
                             && !submitted.workspace.has_returns()
@@ -228,7 +232,7 @@ impl Session {
             table::kill_all_descendants();
         }
         self.pass_on_messages();
-        // The files go first, since the client may end the carrier as soon as it has the last frame.
+        // Remove the files first, since the client may end the carrier as soon as it has the last frame.
         drop((self.submitted, self.common, self.inputs, self.scratch));
         if is_sure {
             self.outbox.send(&FromWorker::Bye { reason: brief(&reason) });
@@ -311,7 +315,8 @@ impl Session {
             FromClient::Ask(other) => {
                 let outbox = Arc::clone(&self.outbox);
                 let abandoned = other.clone();
-                // That worker may still wait for a client that has ended, or has given it up.
+                // Tell the other worker to stop. It may still be waiting for a client that has ended or has given it
+                // up.
                 tokio::task::spawn_local(async move {
                     connection::call(&abandoned, &FromClient::Stop).await.is_ok()
                 });
@@ -338,7 +343,8 @@ impl Session {
         }
     }
 
-    /// The files that have arrived for a `ticket`. If there are none yet, the first one has `bytes`.
+    /// The inputs that have arrived for `ticket`. If there are none yet, this creates a directory with room for
+    /// `bytes`, the size of the first file.
     fn inputs_of(&mut self, ticket: Option<Ticket>, bytes: u64) -> &mut ReceivedInputs {
         let name = || ticket.map_or_else(|| "all".to_owned(), |ticket| ticket.to_string());
         let new = || {
@@ -419,7 +425,7 @@ impl Session {
         self.ended += 1;
         self.outbox.gather(self.ended > PROMPT_COMMANDS && self.submitted.len() > 2 * self.jobs);
         let mut finished = match result {
-            // The watchdog has killed it.
+            // The lease has expired and the watchdog has killed the command, so there is no result to report.
             _ if self.watchdog.is_over() => return,
             Ok(finished) => finished,
             Err(NoResult::NotRun) => return self.outbox.send(&FromWorker::Returned { ticket }),
@@ -433,7 +439,8 @@ impl Session {
         };
         let mut ended = attempt::ended(&finished);
         let outcome = &finished.outcome;
-        // If a signal reaches the worker meanwhile, the command has neither failed nor succeeded.
+        // Hold the result back for a moment. If a signal reaches the worker meanwhile, the whole job is being stopped,
+        // and the command has neither failed nor succeeded.
         let patience = match outcome.exit_code() {
             code if process::is_stop_request(outcome.signal(), code) => SIGNAL_PATIENCE,
             Some(0) => process::patience_for_success(finished.wall_time),
@@ -465,7 +472,7 @@ impl Session {
                 end = workspace.send_back(ended.end, place, sends_left_over_files, &mut finished.output) => end,
                 _ = cancelled => End::Killed,
             };
-            // On a shared file system, the cleanup must come before the client names its copies.
+            // On a shared file system, the cleanup must come before the client moves its copies into place.
             drop(workspace);
             finished.output.outbox.send(&FromWorker::Ended(ended));
             ticket

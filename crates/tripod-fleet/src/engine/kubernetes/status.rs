@@ -6,12 +6,13 @@ use serde_json::Value;
 
 use crate::engine::pool::{Grant, Obstacle, Resource, Status};
 
-/// A container that waits for one of these reasons is on its way.
+/// A container that waits for one of these reasons is starting normally.
 const STARTING: [&str; 2] = ["ContainerCreating", "PodInitializing"];
-/// No retry changes these reasons. The kubelet retries all others, such as `ErrImagePull`.
+/// The reasons that no retry can change. The kubelet retries all others, such as `ErrImagePull`.
 const FINAL: [&str; 2] = ["InvalidImageName", "ErrImageNeverPull"];
 
-/// `None` if only an event can tell: about the pod if there is one, and otherwise about the Job.
+/// The status according to a Job and its pod. `None` if the events have to be read: the pod's events if there is a pod,
+/// and otherwise the Job's.
 pub(super) fn of_objects(job: Option<&Value>, pod: Option<&Value>) -> Option<Status> {
     if let Some(pod) = pod {
         return of_pod(pod);
@@ -54,7 +55,7 @@ fn of_pod(pod: &Value) -> Option<Status> {
     unscheduled.map(|condition| of_delay(in_words(condition)))
 }
 
-/// The state by the latest warning among the `events` of a Job or its `pod`.
+/// The status according to the latest warning among the `events` of a Job or its `pod`.
 pub(super) fn of_events(events: &[Value], pod: Option<&Value>) -> Status {
     let time = |event: &&Value| {
         event["lastTimestamp"].as_str().or(event["eventTime"].as_str()).map(str::to_owned)
@@ -76,7 +77,8 @@ pub(super) fn of_events(events: &[Value], pod: Option<&Value>) -> Status {
     }
 }
 
-/// Room on a node or a volume may come, but a missing claim or secret hardly does.
+/// The status of a delayed pod. It keeps waiting for room on a node or for a volume, but a missing claim or secret is
+/// unlikely to appear.
 fn of_delay(reason: String) -> Status {
     if reason.contains("not found") {
         Status::Doubtful(Obstacle::new(reason))
@@ -85,7 +87,7 @@ fn of_delay(reason: String) -> Status {
     }
 }
 
-/// The API server has accepted the Job, and refuses its pod.
+/// The status of a Job that the API server has accepted, but whose pod it refuses for `reason`.
 pub(super) fn of_refused_pod(reason: String) -> Status {
     if let Some((_, quota)) = reason.split_once("exceeded quota") {
         // For example `: q, requested: limits.cpu=2, used: limits.cpu=0, limited: limits.cpu=1`.

@@ -1,11 +1,12 @@
-//! What the user asks of `srun`: by `--engine-arg`, and by the variables that `sbatch` or `srun` would follow.
+//! The user's arguments for `srun`. They come from `--engine-arg`, and from the variables that `sbatch` or `srun` would
+//! follow.
 
 use std::ffi::OsString;
 use std::time::Duration;
 
 use crate::engine::Options;
 
-/// Options of `srun`, each with its variable after `SBATCH_` or `SLURM_`.
+/// Options of `srun`, each with the name of its environment variable without the prefix `SBATCH_` or `SLURM_`.
 const VARIABLES: [(&str, &str); 11] = [
     ("--account", "ACCOUNT"),
     ("--clusters", "CLUSTERS"),
@@ -19,19 +20,22 @@ const VARIABLES: [(&str, &str); 11] = [
     ("--time", "TIMELIMIT"),
     ("--wckey", "WCKEY"),
 ];
-/// Only one of these can be given. Slurm sets their `SLURM_` forms in every job, so only those of `sbatch` count.
+/// The memory options, of which only one can be given, with their variables. Slurm sets the `SLURM_` forms in every
+/// job, so only the `SBATCH_` forms show a wish of the user.
 const MEMORY_VARIABLES: [(&str, &str); 3] = [
     ("--mem", "SBATCH_MEM_PER_NODE"),
     ("--mem-per-cpu", "SBATCH_MEM_PER_CPU"),
     ("--mem-per-gpu", "SBATCH_MEM_PER_GPU"),
 ];
 
-/// Of an option that is given twice, `srun` takes the last.
+/// The arguments for `srun`, in order of rising precedence: `srun` uses the last value of an option that is given
+/// twice.
 #[derive(Debug)]
 pub(super) struct Arguments(Vec<OsString>);
 
 impl Arguments {
-    /// `--engine-arg` overrides `--worker-time` and `--worker-mem`, and those override a variable.
+    /// Collects the arguments. `--engine-arg` overrides `--worker-time` and `--worker-mem`, and these two options
+    /// override the variables.
     pub(super) fn new(options: &Options, variable: impl Fn(&str) -> Option<String>) -> Self {
         let given = Self(options.engine_args.clone());
         let variable = |name: &str| variable(name).filter(|value| !value.is_empty());
@@ -97,7 +101,7 @@ impl Arguments {
     }
 }
 
-/// A time as Slurm reads and prints it. `Some(None)` means that there is no limit.
+/// Parses a time as Slurm reads and prints it. `Some(None)` means that there is no limit.
 pub(super) fn parse_time(text: &str) -> Option<Option<Duration>> {
     if ["unlimited", "infinite"].iter().any(|word| text.eq_ignore_ascii_case(word)) || text == "0" {
         return Some(None);
@@ -119,7 +123,8 @@ pub(super) fn parse_time(text: &str) -> Option<Option<Duration>> {
     Some(Some(Duration::from_secs(seconds)))
 }
 
-/// A number without a unit counts mebibytes. `None` also for 0, which means all memory of the node.
+/// Parses a size as Slurm does: a number without a unit is in mebibytes. `None` also for 0, which means all memory of
+/// the node.
 fn parse_memory(text: &str) -> Option<u64> {
     let digits = text.trim_end_matches(char::is_alphabetic);
     let unit = text[digits.len()..].chars().next().unwrap_or('M');

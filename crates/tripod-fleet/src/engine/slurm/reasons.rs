@@ -1,12 +1,13 @@
-//! Which of Slurm's reasons for a wait pass by themselves. They are listed in <https://slurm.schedmd.com/job_reason_codes.html>.
+//! Decides which of Slurm's reasons for a wait go away by themselves. The reasons are listed in
+//! <https://slurm.schedmd.com/job_reason_codes.html>.
 //!
-//! A limit on a *sum* of jobs passes when other jobs end: `AssocGrpCpuLimit`, `QOSMaxJobsPerUserLimit`, `MaxCpuPerAccount`.
-//! So do a turn in the queue, a reservation, a hold and an outage. A limit on *one* job never passes. A reason that is not
-//! known here is shown and waited for, since the job would lose its place otherwise.
+//! A limit on a *sum* of jobs stops applying when other jobs end: `AssocGrpCpuLimit`, `QOSMaxJobsPerUserLimit`,
+//! `MaxCpuPerAccount`. Waits for a turn in the queue, a reservation, a hold or an outage end too. A limit on *one* job
+//! never goes away. An unknown reason is shown and waited for, since giving up would lose the job's place in the queue.
 
 use crate::engine::pool::{Grant, Obstacle, Resource, Status};
 
-/// The request is wrong in itself. Slurm prints some of these reasons as sentences.
+/// The reasons that mean that the request can never be granted. Slurm prints some of these reasons as sentences.
 const FINAL: [&str; 15] = [
     "AccountNotAllowed",
     "BadConstraints",
@@ -24,7 +25,7 @@ const FINAL: [&str; 15] = [
     "QOSNotAllowed",
     "ReservationDeleted",
 ];
-/// Slurm holds the job after a failure, and a new job may do better.
+/// The reasons with which Slurm holds a job after a failure. A new job may do better.
 const FAILED: [&str; 4] =
     ["BurstBufferOperation", "JobHoldMaxRequeue", "JobLaunchFailure", "launch failed"];
 
@@ -33,7 +34,7 @@ pub(super) fn is_limit_of_user(reason: &str) -> bool {
     reason.contains("PerUser")
 }
 
-/// The fields are those of `squeue`. `is_alone` says that no other job of this user runs.
+/// The status of a job, from the fields that `squeue` prints. `is_alone` says that no other job of this user runs.
 pub(super) fn status_of(id: &str, state: &str, reason: &str, is_alone: bool) -> Status {
     match state {
         "PENDING" => status_of_pending(id, reason, is_alone),
@@ -55,7 +56,7 @@ fn status_of_pending(id: &str, reason: &str, is_alone: bool) -> Status {
             _ => Resource::named_in(code),
         },
     };
-    // These count past jobs too, so the allowance of the group is used up.
+    // These limits count past jobs too, so the allowance of the group is used up and waiting does not help.
     let is_used_up = code.contains("Grp")
         && !code.contains("RunMinutes")
         && (code.contains("Minutes") || code.contains("Wall"));
@@ -66,7 +67,8 @@ fn status_of_pending(id: &str, reason: &str, is_alone: bool) -> Status {
             "the account or QOS has too little time left ({reason})"
         )))
     } else if is_limit_of_user(code) && is_alone {
-        // The reason may also be left over from a job that has just ended.
+        // With no other job running, the job alone seems to exceed the user's limit. But the reason may also be left
+        // over from a job that has just ended.
         Status::Doubtful(limit())
     } else if starts_with_any(&FAILED) {
         Status::Ended(format!("job {id} could not start ({reason})"))
