@@ -27,7 +27,7 @@ enum Kind {
 }
 
 /// The fcntl command for locks that belong to an open file description, if the system has such locks.
-fn of_description() -> Option<libc::c_int> {
+fn description_lock_command() -> Option<libc::c_int> {
     cfg_select! {
         target_os = "freebsd" => None,
         _ => (cfg!(target_os = "macos") || !crate::portable::is_selected()).then_some(libc::F_OFD_SETLK),
@@ -38,7 +38,7 @@ impl ByteLocks {
     /// Wraps `file`. On a system that needs a file for each lock, the lock files are in `folder`, and their names begin
     /// with `prefix`.
     pub fn new(file: File, folder: &File, prefix: &'static str) -> io::Result<Self> {
-        let kind = match of_description() {
+        let kind = match description_lock_command() {
             Some(command) => Kind::Ranges(command),
             None => Kind::Files(LockFiles::new(folder.try_clone()?, prefix)),
         };
@@ -48,7 +48,7 @@ impl ByteLocks {
     /// Wraps `file` for a process that opens it only once and shares no locks with a fork. These locks need no extra
     /// descriptors on any system.
     pub fn of_process(file: File) -> Self {
-        Self { file, kind: Kind::Ranges(of_description().unwrap_or(libc::F_SETLK)) }
+        Self { file, kind: Kind::Ranges(description_lock_command().unwrap_or(libc::F_SETLK)) }
     }
 
     pub fn file(&self) -> &File {

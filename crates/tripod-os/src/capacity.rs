@@ -67,7 +67,7 @@ impl Memory {
         let watched = watched.collect();
         let limits = Vec::from_iter(paths.iter().map(tightest));
         let limited = paths.iter().zip(&limits).filter(|(path, limit)| {
-            limit.is_some() || path.levels().any(|group| has_ceiling(&group.directory))
+            limit.is_some() || path.levels().any(|group| is_common_slice(&group.directory))
         });
         let groups = limited.flat_map(|(path, _)| path.levels()).collect();
         Self {
@@ -189,7 +189,7 @@ fn unused_bytes(system: &sysinfo::System) -> u64 {
 }
 
 /// Whether `group` is the systemd slice that all callers of Tripod share, whose limit is the machine-wide ceiling.
-pub(crate) fn has_ceiling(group: &Path) -> bool {
+pub(crate) fn is_common_slice(group: &Path) -> bool {
     group.to_str().is_some_and(|path| path.ends_with(COMMON_SLICE))
 }
 
@@ -205,7 +205,7 @@ fn limits(group: &Cgroup) -> Limits {
 fn tightest(path: &CgroupPath) -> Option<(u64, u64)> {
     // Skip the shared slice. Its ceiling represents the whole machine with its swap, not a container with a budget of
     // its own.
-    let groups = path.levels().filter(|group| !has_ceiling(&group.directory));
+    let groups = path.levels().filter(|group| !is_common_slice(&group.directory));
     let limits = groups.filter_map(|group| Some((limits(&group).lowest_bytes()?, group.directory)));
     let (limit_bytes, directory) = limits.min()?;
     Some((limit_bytes, directory.metadata().ok()?.ino()))

@@ -59,7 +59,7 @@ pub fn is_planted(path: &Path) -> bool {
 
 /// Whether files that we create in `folder` belong to `owner`: some file systems, such as NFS with
 /// `all_squash`, give all files to one user.
-fn makes_files_of(folder: &Path, owner: u32) -> bool {
+fn new_files_belong_to(folder: &Path, owner: u32) -> bool {
     let made = tempfile::tempfile_in(folder).and_then(|file| file.metadata());
     made.is_ok_and(|made| made.uid() == owner)
 }
@@ -111,7 +111,7 @@ impl PrivateFolder {
             handle => handle.map_err(system),
         }?;
         let metadata = handle.metadata().map_err(system)?;
-        if !is_own(&metadata) && !makes_files_of(&path_of(&handle), metadata.uid()) {
+        if !is_own(&metadata) && !new_files_belong_to(&path_of(&handle), metadata.uid()) {
             return Err(NotPrivate::Foreign { path: path.to_owned() });
         }
         let was_open = close_to_others(&handle).map_err(system)?;
@@ -201,7 +201,7 @@ pub fn open_own(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     };
     let metadata = file.metadata()?;
     let folder = path.parent().unwrap_or(path);
-    let is_ours = is_own(&metadata) || makes_files_of(folder, metadata.uid());
+    let is_ours = is_own(&metadata) || new_files_belong_to(folder, metadata.uid());
     if !metadata.is_file() || !is_ours {
         return refuse("it is not a file of this user");
     }

@@ -12,10 +12,10 @@ use tripod_os::signal::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN, SIGT
 
 /// How long a command is left alone after a signal, so that it can clean up and end.
 pub(super) const SIGNAL_GRACE: Duration = Duration::from_secs(10);
-const OF_TERMINAL: [i32; 6] = [SIGINT, SIGQUIT, SIGTSTP, SIGTTIN, SIGTTOU, SIGWINCH];
+const TERMINAL_SIGNALS: [i32; 6] = [SIGINT, SIGQUIT, SIGTSTP, SIGTTIN, SIGTTOU, SIGWINCH];
 /// The signals with which supervisors end a job. They must not be passed on at once, because a second delivery ends a
 /// shell in the middle of its trap.
-const OF_SUPERVISORS: [i32; 2] = [SIGHUP, SIGTERM];
+const SUPERVISOR_SIGNALS: [i32; 2] = [SIGHUP, SIGTERM];
 /// Within this time, the proxy reports a signal that both processes have received.
 const REPORTED_WITHIN: Duration = Duration::from_secs(1);
 
@@ -29,7 +29,7 @@ pub(super) struct GroupSignals {
 
 impl GroupSignals {
     pub(super) fn witness(&mut self, now: Instant, signal: i32) {
-        if OF_TERMINAL.contains(&signal) || OF_SUPERVISORS.contains(&signal) {
+        if TERMINAL_SIGNALS.contains(&signal) || SUPERVISOR_SIGNALS.contains(&signal) {
             self.witnessed.insert(signal, now);
         }
     }
@@ -37,7 +37,7 @@ impl GroupSignals {
     /// Whether the whole group may be about to get `signal`, which only the proxy has received so far. `timeout`
     /// signals its child before the group, and `pkill` signals one process after the other.
     pub(super) fn may_follow(&self, signal: i32) -> bool {
-        (OF_SUPERVISORS.contains(&signal) || signal == SIGINT)
+        (SUPERVISOR_SIGNALS.contains(&signal) || signal == SIGINT)
             && !self.witnessed.contains_key(&signal)
     }
 
@@ -45,7 +45,7 @@ impl GroupSignals {
     /// and to the group, and the proxy may report both.
     pub(super) fn was_to_group(&mut self, now: Instant, signal: i32) -> bool {
         self.witnessed.retain(|_, time| now < *time + REPORTED_WITHIN);
-        if OF_TERMINAL.contains(&signal) {
+        if TERMINAL_SIGNALS.contains(&signal) {
             self.witnessed.remove(&signal).is_some()
         } else {
             self.witnessed.contains_key(&signal)
@@ -54,7 +54,7 @@ impl GroupSignals {
 
     /// Notes that a signal is not passed on now.
     pub(super) fn withhold(&mut self, now: Instant, signal: i32) {
-        if OF_SUPERVISORS.contains(&signal) {
+        if SUPERVISOR_SIGNALS.contains(&signal) {
             self.withheld.entry(signal).or_insert(now + SIGNAL_GRACE);
         }
     }

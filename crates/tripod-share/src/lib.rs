@@ -31,7 +31,7 @@ use ended::Ended;
 use estimate::{Estimate, Usage};
 use notice::Notices;
 use shims::{Repeats, Surroundings};
-use wait::{Need, NotAdmitted, Patience};
+use wait::{Need, NotAdmitted, WaitAllowance};
 
 mod channel;
 mod ended;
@@ -186,7 +186,7 @@ struct Invocation {
     jobs: Option<NonZeroUsize>,
     estimate: Estimate,
     notices: Notices,
-    patience: Patience,
+    patience: WaitAllowance,
     /// The record for the list of ended commands, filled in as far as it is known.
     ended: Ended,
 }
@@ -310,7 +310,7 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
     let estimate = Estimate::of(&args.words, !args.no_learn);
     let (entry, need) = request(&args, &estimate, uses);
     let mut notices = Notices::new(args.json, args.quiet);
-    let mut patience = Patience::new(args.max_wait);
+    let mut patience = WaitAllowance::new(args.max_wait);
     let admitted = if need == Need::Learned && !args.json && watch::ends_before_first_turn(&entry) {
         // Start without asking the ledger, since using its files would take longer than the command. If the command
         // runs longer than expected, its first turn adds it to the ledger.

@@ -30,7 +30,7 @@ pub(super) enum Need {
 
 impl Need {
     /// Whether the command should rather start without a reservation than wait for one. It is paused if it grows.
-    fn can_do_without(self, ledger: &LedgerView, entry: &Entry) -> bool {
+    fn should_drop_reservation(self, ledger: &LedgerView, entry: &Entry) -> bool {
         let is_optional = match self {
             Self::Given => false,
             // The earlier run was a runaway. This run may be testing a fix, so it should not wait for the whole budget.
@@ -50,14 +50,14 @@ impl Need {
 
 /// Tracks how much of `--max-wait` is left.
 #[derive(Debug)]
-pub(super) struct Patience {
+pub(super) struct WaitAllowance {
     max_wait: Duration,
     waited: Duration,
     /// The start of the waiting time that has not been added to `waited` yet; `None` while the command runs.
     since: Option<Instant>,
 }
 
-impl Patience {
+impl WaitAllowance {
     pub(super) fn new(max_wait: Option<Duration>) -> Self {
         Self { max_wait: max_wait.unwrap_or(Duration::MAX), waited: Duration::ZERO, since: None }
     }
@@ -83,7 +83,7 @@ pub(super) fn until_admitted(
     member: &mut Member,
     need: Need,
     notices: &mut Notices,
-    patience: &mut Patience,
+    patience: &mut WaitAllowance,
 ) -> Result<(), NotAdmitted> {
     let failure = loop {
         let ledger = match member.turn() {
@@ -95,7 +95,7 @@ pub(super) fn until_admitted(
         };
         let waits = !member.entry(COMMAND).is_some_and(Entry::is_holder);
         let Some(left) = patience.count(waits, Instant::now()) else { return Ok(()) };
-        if let Some(entry) = member.entry_mut(COMMAND).filter(|it| need.can_do_without(&ledger, it))
+        if let Some(entry) = member.entry_mut(COMMAND).filter(|it| need.should_drop_reservation(&ledger, it))
         {
             entry.need_bytes = 0;
             entry.is_guess = true;

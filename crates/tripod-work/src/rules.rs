@@ -29,10 +29,10 @@ pub(crate) struct Need<'a> {
 /// The memory that the tasks of each kind or model have left in a process, such as a loaded model or a heap that can be
 /// reused.
 #[derive(Debug, Default, Clone)]
-pub(crate) struct Kept(HashMap<String, Left>);
+pub(crate) struct Kept(HashMap<String, LeftBytes>);
 
 #[derive(Debug, Clone, Copy)]
-struct Left {
+struct LeftBytes {
     by_first_bytes: u64,
     most_bytes: u64,
 }
@@ -122,7 +122,7 @@ impl Kept {
             None => {
                 _ = self
                     .0
-                    .insert(load.to_owned(), Left { by_first_bytes: bytes, most_bytes: bytes })
+                    .insert(load.to_owned(), LeftBytes { by_first_bytes: bytes, most_bytes: bytes })
             }
         }
     }
@@ -153,8 +153,8 @@ impl Pool<'_> {
         let idle = self.processes.iter().filter(|process| process.phase == Phase::Idle);
         // Prefer the process that needs the least additional memory, then the one that worked last, so that others stay
         // idle and can end.
-        let best = idle.min_by_key(|it| (self.more_in(it, need), Reverse(it.turn)));
-        let more_bytes = best.map_or(self.more_bytes(need), |it| self.more_in(it, need));
+        let best = idle.min_by_key(|it| (self.more_bytes_in(it, need), Reverse(it.turn)));
+        let more_bytes = best.map_or(self.more_bytes(need), |it| self.more_bytes_in(it, need));
         if (self.is_braking && busy_bytes > 0)
             || (self.waits_for_machine && more_bytes >= SMALL_BYTES)
         {
@@ -247,7 +247,7 @@ impl Pool<'_> {
         need.bytes.unwrap_or(guess_bytes).max(RESERVATION_BYTES_MIN)
     }
 
-    fn more_in(&self, process: &ProcessSnapshot<'_>, need: Need<'_>) -> u64 {
+    fn more_bytes_in(&self, process: &ProcessSnapshot<'_>, need: Need<'_>) -> u64 {
         let bytes = self.more_bytes(need);
         let kept_bytes = process.kept.of(need.load);
         if need.is_rerun {

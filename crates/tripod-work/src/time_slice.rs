@@ -9,7 +9,7 @@ use tripod::Priority;
 /// Loaded memory that no task has used for this long may be given up for other tasks.
 pub(crate) const UNUSED_AFTER: Duration = Duration::from_secs(1);
 /// A slice lasts this many times as long as the loading took, but between `LENGTH_MIN` and `LENGTH_MAX`.
-const LOADS: u32 = 4;
+const LOADING_TIME_FACTOR: u32 = 4;
 const LENGTH_MIN: Duration = Duration::from_secs(10);
 const LENGTH_MAX: Duration = Duration::from_secs(120);
 
@@ -26,7 +26,7 @@ pub(crate) struct TimeSlice {
 
 impl TimeSlice {
     pub(crate) fn new(turn: u64, priority: Priority, loading: Duration, now: Instant) -> Self {
-        let length = (loading * LOADS).clamp(LENGTH_MIN, LENGTH_MAX);
+        let length = (loading * LOADING_TIME_FACTOR).clamp(LENGTH_MIN, LENGTH_MAX);
         Self { turn, priority, length, used: now, end: now + length }
     }
 

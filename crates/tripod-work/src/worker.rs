@@ -135,7 +135,7 @@ impl Worker {
     fn advance(&mut self, now: Instant) -> bool {
         self.waits_for_machine = self.runner.waits_for_machine() || self.runner.is_turn_of_others();
         self.stop_overdue(now);
-        self.make_way(now);
+        self.free_idle_memory(now);
         self.server.flush(now);
         let Some((since, time)) = self.drain else {
             self.start_tasks(now);

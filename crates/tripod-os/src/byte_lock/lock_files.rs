@@ -30,7 +30,7 @@ impl LockFiles {
         if held.contains_key(&byte) {
             return Ok(true);
         }
-        if held.is_empty() && !is_taken(main.try_lock_shared())? {
+        if held.is_empty() && !was_acquired(main.try_lock_shared())? {
             return Ok(false);
         }
         let taken = self.take(main, byte).map(|file| held.extend(file.map(|file| (byte, file))));
@@ -75,7 +75,7 @@ impl LockFiles {
                 file
             }
         };
-        Ok((is_taken(file.try_lock())? && has_name(&file)).then_some(file))
+        Ok((was_acquired(file.try_lock())? && has_name(&file)).then_some(file))
     }
 
     fn name(&self, byte: usize) -> String {
@@ -94,7 +94,7 @@ fn has_name(file: &File) -> bool {
     file.metadata().is_ok_and(|file| file.nlink() > 0)
 }
 
-fn is_taken(tried: Result<(), TryLockError>) -> io::Result<bool> {
+fn was_acquired(tried: Result<(), TryLockError>) -> io::Result<bool> {
     match tried {
         Err(TryLockError::Error(error)) => Err(error),
         tried => Ok(tried.is_ok()),

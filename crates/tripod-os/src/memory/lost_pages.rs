@@ -15,7 +15,7 @@ mod handler;
 
 /// How many replaced pages are remembered, which is the highest number of members in a stripe. Further pages are
 /// replaced, but not reported.
-const REMEMBERED: usize = 34;
+const REPLACED_PAGES_MAX: usize = 34;
 
 /// The memory of a pool, as the handler needs it.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub struct Watched {
     start: usize,
     end: usize,
     /// The addresses of replaced pages that were not reported yet; 0 means none.
-    replaced: [AtomicUsize; REMEMBERED],
+    replaced: [AtomicUsize; REPLACED_PAGES_MAX],
 }
 
 thread_local! {
@@ -34,7 +34,7 @@ thread_local! {
 
 impl Watched {
     pub fn new(start: usize, len: usize) -> Self {
-        Self { start, end: start + len, replaced: [const { AtomicUsize::new(0) }; REMEMBERED] }
+        Self { start, end: start + len, replaced: [const { AtomicUsize::new(0) }; REPLACED_PAGES_MAX] }
     }
 
     /// Replaces lost pages while this thread copies.

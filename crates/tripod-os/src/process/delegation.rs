@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 use super::cgroup::{is_populated, move_process, processes_in, read_number};
 use super::{own_id, own_user, supervisor, table};
 use crate::attributes;
-use crate::capacity::{COMMON_SLICE, has_ceiling};
+use crate::capacity::{COMMON_SLICE, is_common_slice};
 use crate::cgroup::{CgroupPath, RUN_PREFIX, Version};
 use crate::systemd::{self, Manager};
 use crate::{clock, kernel_file};
@@ -45,7 +45,7 @@ const COPIED_LIMITS: [(&str, &str); 4] = [
 /// own group. Each entry is a controller and its file.
 const SHOWN_LIMITS: [(&str, &str); 2] = [("memory", "memory.max"), ("cpu", "cpu.max")];
 /// The settings with which systemd ends a whole unit when the kernel kills one command at its cap.
-const ENDS_WHOLE: [&str; 2] = ["OOMPolicy=stop", "OOMPolicy=kill"];
+const UNIT_ENDING_POLICIES: [&str; 2] = ["OOMPolicy=stop", "OOMPolicy=kill"];
 /// The settings with which Tripod's groups can outlive a restart of the unit. The kernel then refuses the unit's new
 /// process.
 const LEAVES_PROCESSES: [&str; 2] = ["KillMode=process", "KillMode=none"];
@@ -155,7 +155,7 @@ impl Subtree {
     /// requested.
     pub(super) fn common_slice(&self) -> Option<&Path> {
         let mut above = self.directory.ancestors().filter(|_| self.is_own_scope);
-        above.find(|group| has_ceiling(group))
+        above.find(|group| is_common_slice(group))
     }
 
     pub(super) fn leaf(&self) -> PathBuf {
@@ -278,7 +278,7 @@ impl Unit {
         }
         let is_restarted = self.name.ends_with(".service") && self.path == caller;
         let is_harmful = |setting: &String| {
-            ENDS_WHOLE.contains(&&**setting)
+            UNIT_ENDING_POLICIES.contains(&&**setting)
                 || (is_restarted && LEAVES_PROCESSES.contains(&&**setting))
         };
         match shown.into_iter().find(is_harmful) {

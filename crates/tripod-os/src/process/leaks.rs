@@ -15,18 +15,18 @@ use super::inherited::flags_of;
 
 /// The descriptors above standard error that were open at the start. It is set only on systems where other descriptors
 /// can leak.
-static OF_CALLER: OnceLock<Vec<RawFd>> = OnceLock::new();
+static INHERITED_DESCRIPTORS: OnceLock<Vec<RawFd>> = OnceLock::new();
 
 /// Records the descriptors that this process has inherited. Must be called before this program opens a file.
 pub(super) fn note_descriptors_of_caller() {
     if crate::portable::is_selected() && !cfg!(target_os = "freebsd") {
-        OF_CALLER.get_or_init(|| numbers().filter(|number| flags_of(*number) == 0).collect());
+        INHERITED_DESCRIPTORS.get_or_init(|| numbers().filter(|number| flags_of(*number) == 0).collect());
     }
 }
 
 /// Makes sure that `command` inherits no descriptor by accident, although other threads run while it starts.
 pub fn prevent(command: &mut Command) {
-    if let Some(kept) = OF_CALLER.get() {
+    if let Some(kept) = INHERITED_DESCRIPTORS.get() {
         pass_only(kept.clone(), command);
     }
 }

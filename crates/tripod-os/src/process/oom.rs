@@ -10,7 +10,7 @@ use crate::kernel_file;
 use crate::signal::SIGKILL;
 
 /// If a command dies of SIGKILL within this time after an OOM kill, the OOM killer is taken to be the cause.
-const KILL_EXPLAINS_FOR: Duration = Duration::from_secs(2);
+const KILL_BLAMED_WITHIN: Duration = Duration::from_secs(2);
 
 /// How much sooner than an ordinary process the kernel chooses a command (proc_pid_oom_score_adj(5)).
 #[derive(Clone, Copy, Debug)]
@@ -95,7 +95,7 @@ impl KillCounter {
             return false;
         }
         self.update(now);
-        self.last_kill.is_some_and(|kill| now.saturating_duration_since(kill) < KILL_EXPLAINS_FOR)
+        self.last_kill.is_some_and(|kill| now.saturating_duration_since(kill) < KILL_BLAMED_WITHIN)
     }
 }
 
@@ -118,6 +118,6 @@ mod tests {
         std::fs::write(&file, "oom_kill_disable 0\noom_kill 4\n").unwrap();
         let ends = [killed, ExitStatus::Code(137), ExitStatus::Code(1)];
         assert_eq!(ends.map(|status| counter.explains(status, now)), [true, true, false]);
-        assert!(!counter.explains(killed, now + KILL_EXPLAINS_FOR));
+        assert!(!counter.explains(killed, now + KILL_BLAMED_WITHIN));
     }
 }

@@ -165,7 +165,7 @@ impl Registry {
 
     /// Locks the table of children, after waiting until it is clear whether `pid` is a known child or an adopted
     /// orphan.
-    fn children_with(&self, pid: i32) -> MutexGuard<'_, Children> {
+    fn lock_when_classified(&self, pid: i32) -> MutexGuard<'_, Children> {
         let newest_start = self.lock().starts;
         // `pid` may come from an unfinished start, but not from a start that began after this call.
         let is_unclear = |children: &mut Children| {
@@ -188,7 +188,7 @@ impl Registry {
         if !matches!(signal, libc::SIGTTIN | libc::SIGTTOU) {
             return;
         }
-        let mut children = self.children_with(pid);
+        let mut children = self.lock_when_classified(pid);
         if let (Some(known), Some(group)) = (children.known.get_mut(&pid), Pid::from_raw(pid)) {
             // A child without a process group of its own is not killed: it was stopped together with this process, and
             // continues with it.
@@ -197,7 +197,7 @@ impl Registry {
     }
 
     fn reap(&self, pid: i32) {
-        let known = self.children_with(pid).known.remove(&pid);
+        let known = self.lock_when_classified(pid).known.remove(&pid);
         let Some(known) = known else {
             wait4(pid);
             return;

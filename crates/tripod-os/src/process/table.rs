@@ -367,16 +367,16 @@ fn wait_while_parent_runs(pid: i32, deadline: Instant) {
 }
 
 /// The options of `waitid` that neither wait for a child nor reap it.
-const ONLY_LOOK: WaitIdOptions =
+const PEEK_OPTIONS: WaitIdOptions =
     WaitIdOptions::EXITED.union(WaitIdOptions::NOHANG).union(WaitIdOptions::NOWAIT);
 
 fn has_children() -> bool {
-    !waitid(WaitId::All, ONLY_LOOK).is_err_and(|error| error == rustix::io::Errno::CHILD)
+    !waitid(WaitId::All, PEEK_OPTIONS).is_err_and(|error| error == rustix::io::Errno::CHILD)
 }
 
 /// Whether `pid` is a child of this process that was not reaped. Needs no file descriptor.
 fn is_own_child(pid: Pid) -> bool {
-    waitid(WaitId::Pid(pid), ONLY_LOOK).is_ok()
+    waitid(WaitId::Pid(pid), PEEK_OPTIONS).is_ok()
 }
 
 #[cfg(target_os = "linux")]

@@ -197,7 +197,7 @@ impl Worker {
         }
         for lease in leases {
             let traits = self.estimates.traits_of(&lease);
-            if !self.leaves_to_larger(&lease, &traits) {
+            if !self.return_if_too_large(&lease, &traits) {
                 self.waiting.push_back(Waiting { lease, leased: now, traits });
             }
         }

@@ -267,7 +267,7 @@ impl Worker {
     }
 
     /// Frees the part of the machine's budget that idle processes hold, unless they are about to use it.
-    pub(super) fn make_way(&mut self, now: Instant) {
+    pub(super) fn free_idle_memory(&mut self, now: Instant) {
         let expects_task = self.first_awaited().is_some() && !self.waits_for_machine;
         let mut in_the_way = Vec::new();
         for (&number, process) in &mut self.processes {

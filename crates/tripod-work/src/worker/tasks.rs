@@ -112,7 +112,7 @@ impl Worker {
 
     /// Hands a task back to the server if it is known to need more than `--mem`, so that a larger worker can take it.
     /// Returns whether it did so.
-    pub(super) fn leaves_to_larger(&mut self, lease: &Lease, traits: &Traits) -> bool {
+    pub(super) fn return_if_too_large(&mut self, lease: &Lease, traits: &Traits) -> bool {
         let Some(budget_bytes) = self.options.limits.strict_bytes() else { return false };
         if let Some(bytes) = traits.given_bytes.filter(|bytes| *bytes > budget_bytes) {
             tracing::warn!(

@@ -55,7 +55,7 @@ impl Area {
     }
 
     fn prepare(&self, backing: Backing) -> Result<(), FailedCall> {
-        self.leave_mark()?;
+        self.write_fork_marker()?;
         self.back_with(backing)?;
         let base = self.base().as_ptr().cast();
         // SAFETY: the call applies to the secret pages, and does not change their contents.
@@ -69,7 +69,7 @@ impl Area {
     }
 
     /// Writes the marker, which becomes invalid in children.
-    fn leave_mark(&self) -> Result<(), FailedCall> {
+    fn write_fork_marker(&self) -> Result<(), FailedCall> {
         let page = self.start.as_ptr().cast();
         // SAFETY: the page belongs to this area, and nothing refers to it.
         check("mprotect", unsafe { libc::mprotect(page, page_bytes(), READ_WRITE) })?;

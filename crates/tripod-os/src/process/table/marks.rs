@@ -75,7 +75,7 @@ pub(super) fn forget_ended() {
     }
 }
 
-pub(super) fn are_on(orphan: i32) -> bool {
+pub(super) fn is_marked_orphan(orphan: i32) -> bool {
     let Some(Marks { variable: [name, value], is_noted, .. }) = MARKS.get() else { return false };
     let mut ids =
         group_of(orphan).filter(|group| Some(*group) != own_group()).into_iter().chain([orphan]);

@@ -15,7 +15,7 @@ const GROWTH_SAFETY: u64 = 4;
 /// After this time, the remembered growth rate has fallen to less than a half.
 const FADES_IN: Duration = Duration::from_millis(100);
 /// A command without growth for this long counts as idle.
-const STILL_AFTER: Duration = Duration::from_millis(250);
+const IDLE_AFTER: Duration = Duration::from_millis(250);
 
 /// How fast a command grows while it runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,7 +43,7 @@ impl GrowthRate {
 
     /// How soon the command may have grown by `slack_bytes`; `None` if it has stopped growing.
     pub(super) fn time_to_grow(self, slack_bytes: u64) -> Option<Duration> {
-        if self.still_for >= STILL_AFTER {
+        if self.still_for >= IDLE_AFTER {
             return None;
         }
         let expected_growth = self
