@@ -61,7 +61,7 @@ pub fn detach() {
     outbox::start(repeats::log_sums);
 }
 
-/// Writes what is left after [`detach`], if the reader takes it within two seconds.
+/// Writes the lines that still wait after [`detach`]. Gives up if the reader does not take them within two seconds.
 pub fn flush() {
     repeats::log_last_sums();
     outbox::flush();
@@ -108,7 +108,7 @@ pub fn say_lines(message: impl Display) {
     write_message(printable::lines(&message.to_string()));
 }
 
-/// Uses one write, so that the messages of several processes do not mix.
+/// Writes a message in one call, so that the messages of several processes do not mix.
 fn write_message(text: impl Display) {
     let _ = outbox::Stderr.write_all(format!("tripod: {text}\n").as_bytes());
 }

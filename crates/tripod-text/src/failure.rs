@@ -30,7 +30,8 @@ pub struct OutputError {
 }
 
 impl OutputError {
-    /// Ignores a closed pipe, for a verb that goes on because its exit code is the result.
+    /// Ignores a closed pipe. This is for a verb that must continue without a reader, because its exit code is the
+    /// result.
     pub fn unless_closed(self) -> Result<(), Self> {
         if self.error.kind() == io::ErrorKind::BrokenPipe { Ok(()) } else { Err(self) }
     }
@@ -59,7 +60,7 @@ impl Failure {
         Self::new(error).exit_code(EXIT_USAGE)
     }
 
-    /// Adds what the user can do. The hint follows the error on the same line, after a semicolon.
+    /// Adds a hint that tells the user what to do. The hint follows the error on the same line, after a semicolon.
     #[must_use]
     pub fn hint(self, hint: impl Into<String>) -> Self {
         Self { hint: Some(hint.into()), ..self }
@@ -76,7 +77,7 @@ impl Failure {
         Self { is_multiline: true, ..self }
     }
 
-    /// If the error is an `E`, replaces this failure with the one that `convert` makes of it.
+    /// If the error is an `E`, passes the error to `convert`, and returns the resulting failure instead of this one.
     #[must_use]
     pub fn map_error<E: Error + 'static>(self, convert: impl FnOnce(E) -> Self) -> Self {
         match self.error.downcast() {

@@ -13,7 +13,7 @@ use std::os::unix::ffi::OsStrExt;
 
 use clap::error::{ContextKind, ContextValue};
 
-/// Text on one line, without blanks at its ends; line feeds and tabs become blanks.
+/// Escapes `text` for one line: trims its ends, and turns line breaks and tabs into blanks.
 pub fn one_line(text: impl AsRef<OsStr>) -> String {
     escaped(text.as_ref().as_bytes().trim_ascii())
 }
@@ -24,7 +24,7 @@ pub fn lines(message: &str) -> String {
     message.split('\n').map(|line| escaped(line.as_bytes())).collect::<Vec<_>>().join("\n")
 }
 
-/// Text on one line of at most `width_max` characters.
+/// Escapes `text` for one line, and cuts the line to at most `width_max` characters.
 pub fn label(text: impl AsRef<OsStr>, width_max: usize) -> String {
     let mut label = one_line(text);
     if label.chars().count() > width_max {
@@ -45,7 +45,7 @@ pub fn argument_label(text: impl AsRef<OsStr>, is_file: bool, width_max: usize) 
     self::label(label, width_max)
 }
 
-/// A command that is equivalent to `command`, without hidden characters other than `kept`.
+/// Returns a shell command that does the same as `command`, but contains no hidden characters except those in `kept`.
 ///
 /// Most commands stay unchanged. The others become `eval $'...'`, which bash, zsh and ksh support.
 pub fn command<'a>(command: &'a OsStr, kept: &[char]) -> Cow<'a, [u8]> {
@@ -74,7 +74,7 @@ pub fn command<'a>(command: &'a OsStr, kept: &[char]) -> Cow<'a, [u8]> {
     text.into_bytes().into()
 }
 
-/// Escapes an error about the command line, which quotes a word of it.
+/// Escapes the word of the command line that a usage error quotes.
 pub fn usage_error(mut error: clap::Error) -> clap::Error {
     for kind in [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand]
     {
@@ -83,7 +83,7 @@ pub fn usage_error(mut error: clap::Error) -> clap::Error {
         {
             let word = ContextValue::String(one_line(word));
             error.insert(kind, word);
-            // The suggestion repeats the word with its own colours.
+            // clap's suggestion repeats the unescaped word, mixed with colour codes, so it is removed.
             error.remove(ContextKind::Suggested);
         }
     }

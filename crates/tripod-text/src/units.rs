@@ -68,7 +68,7 @@ pub fn parse_size(text: &str) -> Result<u64, SizeError> {
 
 fn unit_scale(unit: &str) -> Option<u64> {
     let unit = unit.to_ascii_lowercase();
-    // `Gi` is what Kubernetes writes for GiB.
+    // Kubernetes writes `Gi` for GiB.
     let binary = unit.strip_suffix("ib").or_else(|| unit.strip_suffix('i'));
     let (prefix, base) = match binary {
         Some(prefix) => (prefix, 1024_u64),
@@ -101,7 +101,7 @@ pub fn parse_jobs(text: &str) -> Result<NonZeroUsize, JobsError> {
         .ok_or_else(|| JobsError(text.to_owned()))
 }
 
-/// As [`parse_jobs`], for a machine with so many `processors`.
+/// Like [`parse_jobs`], for a machine with the given number of `processors`.
 pub fn jobs_for_processors(text: &str, processors: usize) -> Option<NonZeroUsize> {
     let at_least_one = |jobs: usize| NonZeroUsize::new(jobs.max(1));
     if let Some(percent) = text.strip_suffix('%') {

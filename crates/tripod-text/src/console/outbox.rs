@@ -20,7 +20,7 @@ const TICK_EVERY: Duration = Duration::from_secs(5);
 struct Outbox {
     has_thread: bool,
     lines: VecDeque<Vec<u8>>,
-    /// Those of the lines, and of the one that is being written.
+    /// The total size of `lines` and of the line that is being written.
     bytes: usize,
     dropped: u64,
 }
@@ -58,7 +58,8 @@ impl Write for Stderr {
     }
 }
 
-/// Starts the thread, which also calls `tick` now and then. If the system refuses it, lines are written directly.
+/// Starts the writing thread, which also calls `tick` now and then. If the system refuses to create the thread, lines are
+/// written directly.
 pub(super) fn start(tick: fn()) {
     let thread = std::thread::Builder::new().name("log".to_owned());
     lock().has_thread = thread.spawn(move || write_lines(tick)).is_ok();
@@ -82,7 +83,7 @@ fn write_lines(tick: fn()) {
     }
 }
 
-/// Waits until all lines are written, but not for long.
+/// Waits until all lines are written, for at most `FLUSH_TIMEOUT`.
 pub(super) fn flush() {
     drop(CHANGED.wait_timeout_while(lock(), FLUSH_TIMEOUT, |outbox| outbox.bytes > 0));
 }

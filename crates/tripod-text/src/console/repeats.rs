@@ -1,4 +1,5 @@
-//! Sums up a warning that comes again and again: the log has the first ones, and then one line a minute with a count.
+//! Summarises a warning that keeps recurring. The log shows its first occurrences, and then one line a minute with a
+//! count.
 
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Write};
@@ -11,10 +12,11 @@ use tracing_subscriber::layer::{Context, Layer};
 
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// So many equal lines are written in full, since their times may tell a story.
+/// How many identical lines are written in full before they are only counted. Their timestamps may help to find the
+/// cause.
 const WRITTEN_MAX: u64 = 3;
 
-/// Further different lines are not counted.
+/// How many different lines are counted. Any further line is always written.
 const LINES_MAX: usize = 1_000;
 
 /// The warnings of the last period, by their texts.
@@ -47,7 +49,7 @@ impl Repeats {
         is_written
     }
 
-    /// Ends the periods that are over at `now`. Returns the lines that were left out in them, and how often.
+    /// Ends the periods that are over at `now`. Returns each line that was left out in those periods, with its count.
     fn take_sums(&mut self, now: Instant) -> Vec<(String, u64)> {
         let mut sums = Vec::new();
         self.0.retain(|text, seen| {
@@ -84,7 +86,7 @@ impl<S: Subscriber> Layer<S> for RepeatFilter {
     }
 }
 
-/// Begins to count. Somebody has to call [`log_sums`] from now on.
+/// Begins to count repeated lines. From now on, [`log_sums`] has to be called regularly.
 pub(super) fn start() {
     *lock() = Some(Repeats::default());
 }

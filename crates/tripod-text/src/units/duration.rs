@@ -67,7 +67,7 @@ fn sum_of_parts(text: &str) -> Result<f64, DurationError> {
     last.map(|_| seconds).ok_or(DurationError::Empty)
 }
 
-/// Splits off the first number and its unit.
+/// Splits `text` into its first number, the unit of that number, and the rest.
 fn split_part(text: &str) -> Option<(&str, &str, &str)> {
     let is_of_number = |c: char| c.is_ascii_digit() || c == '.';
     let (number, rest) = text.split_at(text.find(|c| !is_of_number(c)).unwrap_or(text.len()));
@@ -95,14 +95,14 @@ fn unit_seconds(unit: &str) -> Result<f64, DurationError> {
         "h" | "hr" | "hrs" | "hour" | "hours" => HOUR,
         "d" | "day" | "days" => DAY,
         "w" | "wk" | "wks" | "week" | "weeks" => 7.0 * DAY,
-        // The average, including leap years.
+        // Months and years have their average lengths, including leap years.
         "month" | "months" => 30.44 * DAY,
         "y" | "yr" | "yrs" | "year" | "years" => 365.25 * DAY,
         _ => return Err(DurationError::UnknownUnit(unit.to_owned())),
     })
 }
 
-/// The unit of a number that follows a part with the unit `scale`.
+/// The length in seconds of the unit below `scale`: minutes after hours, and seconds after minutes.
 fn next_smaller_unit(scale: f64) -> Option<f64> {
     [(HOUR, MINUTE), (MINUTE, 1.0)].into_iter().find(|pair| pair.0 == scale).map(|pair| pair.1)
 }
