@@ -1,4 +1,5 @@
-//! The task of a command that the rule has admitted: it takes its turn in the ledger, runs, and teaches its peak.
+//! The task that runs a command after the rule has admitted it. The task waits for the machine's ledger, runs the
+//! command, and records its peak memory for later estimates.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,15 +11,15 @@ use crate::command::{self, Finished, Outcome, Output, RunnerContext, Spec};
 use crate::monitor::{MemoryMonitor, Ticket};
 use crate::{Need, SAMPLE_EVERY};
 
-/// How a command has started.
+/// The memory that a command started with, and how long the command waited for it.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Start {
     pub reserved_bytes: u64,
-    /// Its claim, unless that is a mere guess.
+    /// The most memory that the command may plausibly need; `None` if its estimate is only a guess.
     pub claim_bytes: Option<u64>,
-    /// How long it was the first to wait for the run's budget.
+    /// How long the command was first in line while the run's budget had no room for it.
     pub waited_for_memory: Duration,
-    /// How long it has then waited for the rest of the machine.
+    /// How long the command then waited for memory or resources that others on the machine held.
     pub waited_for_others: Duration,
 }
 
@@ -32,7 +33,8 @@ pub(crate) struct Attempt {
 }
 
 impl Attempt {
-    /// Runs the command once the ledger and the gate let it; `None` if they never do.
+    /// Runs the command once the ledger and the gate allow it. Returns `None` if the gate closes or the task is cancelled
+    /// first.
     pub(crate) async fn run<O: Output>(
         self,
         output: O,
@@ -40,12 +42,12 @@ impl Attempt {
         context: &TaskContext,
     ) -> Option<Finished<O>> {
         let Self { environment, ticket, mut spec, need, awaited_bytes } = self;
-        let (request, estimate, waited_for_memory) = ticket.redeem();
+        let (request, estimate, waited_for_memory) = ticket.take_admission();
         let entry = need.entry(&spec, &request, estimate.expected_bytes);
         let asked = Instant::now();
         let turn = async {
             if let Some(bytes) = awaited_bytes {
-                outlast_shortage(&environment.monitor, bytes).await;
+                wait_for_machine_memory(&environment.monitor, bytes).await;
             }
             environment.sharing.enter(&entry).await
         };
@@ -78,8 +80,9 @@ impl Attempt {
     }
 }
 
-/// Waits until other programs leave `bytes`, or seem to keep their memory for good.
-async fn outlast_shortage(monitor: &MemoryMonitor, bytes: u64) {
+/// Waits until other programs leave `bytes` of memory. Gives up after `SHORTAGE_LASTS`, since they then seem to keep
+/// their memory for good.
+async fn wait_for_machine_memory(monitor: &MemoryMonitor, bytes: u64) {
     let deadline = Instant::now() + SHORTAGE_LASTS;
     while !monitor.machine_has(bytes) && Instant::now() < deadline {
         tokio::time::sleep(SAMPLE_EVERY).await;

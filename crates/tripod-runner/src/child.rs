@@ -21,7 +21,8 @@ impl Child {
     /// `on_start` receives the process ID at once, on that thread, because the caller may be delayed when all
     /// processors are in use.
     ///
-    /// The caller is not woken for the start before `is_wanted` completes or the child ends.
+    /// This function returns only when `is_wanted` has completed or the child has ended. That saves waking the caller
+    /// just for the start.
     ///
     /// # Errors
     /// If the program cannot be started: an argument list that is too long, no processes left.

@@ -52,9 +52,10 @@ pub const TERMINATE_GRACE: Duration = Duration::from_secs(1);
 /// How often, and for how long, to check whether the background processes of a command have ended.
 const GROUP_GRACE: Duration = Duration::from_secs(5);
 const GROUP_POLL_EVERY: Duration = Duration::from_millis(1);
-/// How long to wait for the exit of a process that looks ended. It also does if only its first thread has ended.
+/// How long to wait for the exit status of a process that looks ended. A process also looks ended if only its first
+/// thread has ended.
 const REAP_GRACE: Duration = Duration::from_millis(500);
-/// How often to look at a paused command whose time is nearly up.
+/// How often to check the timeout of a paused command whose time is nearly up.
 const TIMEOUT_PRECISION: Duration = Duration::from_millis(5);
 /// How often to repeat SIGKILL, for processes that were forked during the scan.
 const KILL_AGAIN_AFTER: Duration = Duration::from_millis(20);
@@ -84,17 +85,19 @@ impl RunnerContext {
 pub struct Spec {
     /// Identifies the command within its run.
     pub number: u64,
-    /// The number that the command is told instead. A worker knows its commands by tickets.
+    /// The number to put into the command's marker instead of `number`. A worker sets it, because the worker's own
+    /// numbers are tickets.
     pub shown_number: Option<u64>,
     pub attempt: u32,
     /// The name of the command in messages.
     pub label: String,
     pub program: Program,
-    /// The standard input; nothing if there is none.
+    /// The standard input; `None` gives the command empty input.
     pub stdin: Option<Arc<File>>,
-    /// The terminal to use, if it may ask the user for something.
+    /// The terminal that the command gets, if the command may prompt the user.
     pub terminal: Option<Arc<Terminal>>,
-    /// The working directory, if not that of this process. `PWD` then names it, unless `variables` have that name.
+    /// The working directory; `None` for the directory of this process. If a directory is given, `PWD` is set to it,
+    /// unless `variables` contain `PWD`.
     pub directory: Option<PathBuf>,
     /// Variables to add to the environment of this process.
     pub variables: Vec<(OsString, OsString)>,
@@ -104,9 +107,9 @@ pub struct Spec {
     /// written.
     pub joins_streams: bool,
     pub priority: Priority,
-    /// The resources that it waits for.
+    /// The named resources that the command needs before it can start.
     pub uses: Uses,
-    /// Counted from its start, and not while it is paused.
+    /// How long the command may run. The time counts from its start, and not while it is paused.
     pub timeout: Option<Duration>,
     /// The time between SIGTERM and SIGKILL if the command is cancelled; `None` to kill it at once.
     pub cancel_grace: Option<Duration>,
@@ -121,7 +124,7 @@ pub trait Starter: std::fmt::Debug + Send + Sync {
     /// If it cannot be started.
     fn spawn(&self, command: Command) -> io::Result<std::process::Child>;
 
-    /// Whether it stays in the process group of this process, where it can use the terminal.
+    /// Whether the command stays in the process group of this process, where it can use the terminal.
     fn shares_process_group(&self) -> bool;
 
     /// The signals that ask the command to end, each with the time to wait before the next.
@@ -148,7 +151,7 @@ pub(crate) async fn run<O: Output>(
     let mut finished = Finished::without_a_run(output, Outcome::Killed);
     let clock = Instant::now();
     if let Some(timeout) = spec.timeout {
-        // For a start that hangs. The timeout itself begins when the process exists.
+        // This deadline catches a start that hangs. The command's own timeout begins when its process exists.
         context.set_timeout(timeout.saturating_add(STOP_GRACE));
     }
     let work = async {
@@ -171,7 +174,7 @@ pub(crate) async fn run<O: Output>(
     finished
 }
 
-/// Lets the task time out once the command has run for its time. Pauses do not count.
+/// Makes the task time out once the command has run for `spec.timeout`. Pauses do not count.
 async fn time_out(
     monitor: &MemoryMonitor,
     spec: &Spec,
@@ -210,7 +213,7 @@ async fn start(
         shared.groups.as_ref().and_then(|groups| tripod_machine::cgroups::take(groups, &entry));
     let slot = shared.slots.take();
     let mut variables = vec![(SLOT.into(), slot.number().to_string().into())];
-    // The markers of a client name the processes of another machine.
+    // Drop the outer markers that a client has sent: they name processes on another machine.
     variables.extend(spec.variables.iter().filter(|(name, _)| name != OUTER_MARKERS).cloned());
     variables.extend(marking(&marker));
     let stdin = match &spec.terminal {
@@ -259,7 +262,7 @@ fn spawn(
     starter: Option<&dyn Starter>,
     terminal: Option<&Terminal>,
 ) -> io::Result<i32> {
-    // A shell would correct the variable, but programs such as make trust it.
+    // Set `PWD`. A shell would correct a stale value, but programs such as make trust it.
     if let Some(Ok(path)) = child.directory.as_ref().map(|directory| directory.canonicalize()) {
         child.variables.insert(0, ("PWD".into(), path.into()));
     }
@@ -281,7 +284,8 @@ fn spawn(
 
 fn start_error(spec: &Spec, error: &io::Error) -> CommandError {
     let cause = error.to_string();
-    // The system reports the same error for a program and a directory that is missing or closed.
+    // The system reports the same error whether the program or the directory is missing or inaccessible, so check the
+    // directory.
     if let Some(directory) =
         spec.directory.clone().filter(|directory| !directory.join(".").is_dir())
     {
@@ -323,7 +327,7 @@ async fn supervise<O: Output>(
         tokio::select! {
             () = &mut collected => ended.await,
             end = &mut ended => {
-                // Completes as soon as the last process that holds the pipe has ended.
+                // `collected` completes as soon as the last process that holds the pipes has ended.
                 has_ended.notify_one();
                 collected.await;
                 end
@@ -369,7 +373,7 @@ fn note_kill<O>(
     was_killed_with_leftovers: bool,
     finished: &mut Finished<O>,
 ) {
-    // A command that has just ended by itself is not rerun.
+    // If the command ended by itself just before the kill, the kill does not count, so that the command is not rerun.
     let has_died = monitor.was_terminated()
         || was_killed_with_leftovers
         || status == ExitStatus::Signal(SIGKILL);
@@ -381,7 +385,7 @@ fn note_kill<O>(
         .was_killed_for_memory()
         .unwrap_or_else(|| shared.kernel_kills().explains(status, Instant::now()));
     if by_kernel && monitor.has_hit_limit() {
-        // The kernel has only held the run's own budget.
+        // The kernel only enforced the run's own budget, so this is no shortage of the machine.
         finished.killed_for = Some(Bound::Budget);
     } else {
         finished.was_killed_by_system = by_kernel;
@@ -390,16 +394,16 @@ fn note_kill<O>(
 
 /// How the processes of a command have ended.
 struct End {
-    /// The exit of its first process.
+    /// How the command's first process has exited.
     exit: Exit,
-    /// Why it was stopped, if it was.
+    /// Why the command was stopped, if it was.
     reason: Option<StopReason>,
     has_leftovers: bool,
-    /// Whether it was killed for memory when only leftovers ran.
+    /// Whether the command was killed for memory while only its background processes still ran.
     was_killed_with_leftovers: bool,
     /// See [`Finished::has_cut_work`].
     has_cut_work: bool,
-    /// Why its result may be incomplete.
+    /// Why the command's result may be incomplete.
     problem: Option<CommandError>,
 }
 
@@ -419,7 +423,8 @@ impl End {
     }
 }
 
-/// After SIGTERM for memory, waits for the programs whose shell has died first. The monitor kills them in time.
+/// After a command got SIGTERM for lack of memory, waits for its programs that have outlived their shell. The monitor
+/// kills them when their time to clean up is over.
 async fn finish_cleanup(monitor: &MonitorHandle) {
     let deadline = Instant::now() + GROUP_GRACE;
     while monitor.was_terminated() && !monitor.leftovers().is_empty() && Instant::now() < deadline {
@@ -454,7 +459,7 @@ async fn finish_leftovers(
 async fn kill_remaining(monitor: &MonitorHandle) {
     // A process that does not end in this time is in an uninterruptible sleep.
     let deadline = Instant::now() + GROUP_GRACE;
-    while monitor.kill_remains() && Instant::now() < deadline {
+    while monitor.kill_remaining_processes() && Instant::now() < deadline {
         tokio::time::sleep(GROUP_POLL_EVERY).await;
     }
 }
@@ -473,7 +478,8 @@ async fn wait_or_stop(
         exit = &mut *exit => return exit.map(|exit| End::of(exit, None)).map_err(|_| CommandError::Lost),
         () = context.cancelled() => context.stop_reason(),
     };
-    // This process may be late itself, and a command that has done its work must not be retried.
+    // This process may have noticed the timeout late, when the command had already ended. A command that has done its
+    // work must not be retried.
     if reason == Some(StopReason::TimedOut)
         && !table::is_alive(pid)
         && let Ok(exit) = tokio::time::timeout(REAP_GRACE, &mut *exit).await
@@ -491,7 +497,7 @@ async fn wait_or_stop(
             () = terminated => {}
         }
         if let Some(exit) = ended {
-            // The caller kills the rest of its process group.
+            // The caller kills the rest of the command's process group.
             return Ok(End::of(exit, reason));
         }
     }
@@ -507,9 +513,9 @@ async fn wait_or_stop(
     Err(CommandError::Unstoppable)
 }
 
-/// Sends each of `signals` to the whole process tree, and waits for its time.
+/// Sends each of `signals` to the whole process tree, and after each signal waits for the time that is paired with it.
 async fn ask_to_end(monitor: &MonitorHandle, signals: &[(Signal, Duration)]) {
-    monitor.let_end();
+    monitor.forbid_pauses();
     for (signal, time) in signals {
         monitor.signal(*signal);
         // A paused process receives the signal only when it resumes.

@@ -35,7 +35,7 @@ pub enum CommandError {
     Lost,
     #[error("it could not be stopped")]
     Unstoppable,
-    /// An attempt on another machine does not count, for this reason.
+    /// An attempt on another machine was given up for the given reason, and does not count as an attempt.
     #[error("{0}")]
     Displaced(String),
     /// A reason that the runner's caller has given, or has read from a log.

@@ -7,7 +7,8 @@ use tripod::scheduler::adaptive::Forecast;
 /// This many standard deviations cover nine of ten cases.
 const DEVIATIONS: f64 = 1.64;
 
-/// How many standard deviations of the logarithm of a duration are unknown after a single command.
+/// The least standard deviation that is assumed for the logarithm of a duration after a single command. It shrinks as
+/// more commands are measured.
 const UNCERTAINTY: f64 = 0.8;
 
 /// The time range in which nine of ten runs end.
@@ -52,8 +53,7 @@ impl RemainingWork {
         self.shared_error = self.shared_error.max(scatter.max(0.1) / runs.sqrt());
     }
 
-    /// The time at which a run with this many parallel commands ends; `None` if too little is
-    /// known.
+    /// How long the run still takes if `at_once` commands run in parallel; `None` if a command has no forecast.
     pub fn eta(&self, at_once: f64) -> Option<Eta> {
         if self.is_unknown {
             return None;

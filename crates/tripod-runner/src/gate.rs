@@ -19,8 +19,8 @@ pub struct Gate {
 }
 
 impl Gate {
-    /// Keeps `interval` between two starts. If they are `in_order`, a command starts after the one
-    /// before it; otherwise several do at once, which is faster.
+    /// Creates a gate that keeps `interval` between two starts. With `in_order`, a command starts only after the previous
+    /// one has started. Otherwise several commands start at once, which is faster.
     pub fn new(interval: Duration, in_order: bool) -> Self {
         Self { interval, turn: in_order.then(tokio::sync::Mutex::default), ..Self::default() }
     }
@@ -68,7 +68,7 @@ impl Gate {
         !self.is_closed()
     }
 
-    /// When the caller may start, if that is not now.
+    /// Books the next start time, and returns it; `None` if the caller may start now.
     fn schedule(&self, now: Instant) -> Option<Instant> {
         if self.interval.is_zero() {
             return None;

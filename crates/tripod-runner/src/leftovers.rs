@@ -26,10 +26,10 @@ const SETTLE_TIME: Duration = Duration::from_millis(250);
 const WAIT_MAX: Duration = Duration::from_secs(10);
 /// How long feeders may be idle while their pipes are empty.
 const FEEDER_IDLE_MAX: Duration = Duration::from_secs(1);
-/// A second of processor time makes up for this many idle seconds.
+/// A second of processor time cancels this many seconds of idleness.
 const WORK_WEIGHT: u32 = 10;
 
-/// The messages about leftovers: the first of each kind.
+/// The messages for the user about leftover processes. Only the first message of each kind is kept.
 #[derive(Debug, Default)]
 pub struct Messages(Mutex<Unread>);
 
@@ -37,12 +37,12 @@ pub struct Messages(Mutex<Unread>);
 struct Unread {
     kinds: BTreeSet<&'static str>,
     texts: Vec<String>,
-    /// Is about a command that is ending, and belongs after its output.
+    /// A message about a command that is ending. It is printed after the output of that command.
     after_output: Option<String>,
 }
 
 impl Messages {
-    /// A process was stopped whose command is not known.
+    /// Reports that a process was stopped whose command is not known.
     pub(super) fn stopped_stray(&self, name: &str) {
         self.add("stopped", |unread| unread.texts.push(stopped_text(name)));
     }
@@ -97,7 +97,8 @@ fn stopped_text(name: &str) -> String {
 struct Leftover {
     root: i32,
     usage: Processes,
-    /// Its pipes. Read ends are listed only if another tree of the command writes, or wrote, to them.
+    /// The pipes that the tree has open. Read ends are listed only if another tree of the command writes, or wrote, to
+    /// them.
     ends: Ends,
 }
 
@@ -121,7 +122,8 @@ impl Leftover {
         groups::has_left_session(self.root)
     }
 
-    /// Whether it was started with `&`; `None` if that cannot be told, as when all processes ignore SIGINT.
+    /// Whether the tree was started with `&`, which makes it ignore SIGINT. `None` if that is unknown, for example
+    /// because the whole run ignores SIGINT.
     fn is_detached(&self) -> Option<bool> {
         table::ignores_interrupt(self.root).filter(|_| !supervisor::is_ignored(SIGINT))
     }
@@ -132,7 +134,7 @@ impl Leftover {
     }
 }
 
-/// What the checks of the leftovers have seen so far.
+/// The state that the repeated checks of the leftovers have gathered so far.
 #[derive(Debug, Default)]
 struct Observations {
     /// The roots that have read their input from a pipe. They may close it before their work is done.
@@ -143,7 +145,7 @@ struct Observations {
     idle: Duration,
     processor_time: Duration,
     unread_bytes: u64,
-    /// A reader that was stopped although the command relies on it.
+    /// The name of a reader that was stopped although the command relies on it.
     abandoned: Option<String>,
     /// Whether a process was stopped that may have had work to do.
     has_cut_work: bool,
@@ -154,7 +156,7 @@ impl Observations {
         self.readers.contains(&leftover.root) || !leftover.ends.read.is_empty()
     }
 
-    /// Records the state of `all` after another `interval`.
+    /// Records the state of the leftovers in `all`. `interval` is the time since the previous check.
     fn observe(&mut self, all: &[Leftover], interval: Duration) {
         let has_input = |tree: &&Leftover| tree.ends.read.values().any(|end| end.is_input);
         self.readers.extend(all.iter().filter(has_input).map(|tree| tree.root));
@@ -172,7 +174,7 @@ impl Observations {
         (self.unread_bytes, self.processor_time) = (unread_bytes, processor_time);
     }
 
-    /// The leftovers that get no more time.
+    /// The leftovers that have to be stopped now.
     fn due<'a>(&self, all: &'a [Leftover]) -> Vec<&'a Leftover> {
         let is_quiet = self.idle >= FEEDER_IDLE_MAX && self.unread_bytes == 0;
         let are_feeders_due = is_quiet || self.waited >= WAIT_MAX;
@@ -213,7 +215,7 @@ impl Observations {
             messages.stopped(&name);
             self.has_cut_work |= !leftover.is_daemon();
         }
-        // Processes that this misses are found again as orphans.
+        // Processes that escape this signal are found again as orphans.
         let _ = table::signal_child_tree(leftover.root, Signal::KILL);
         self.stopped.extend(&leftover.usage.pids);
         self.stopped.insert(leftover.root);
@@ -221,7 +223,7 @@ impl Observations {
 }
 
 /// Waits until the processes that the first process of a command has left behind have ended or were stopped. Cancel-safe.
-/// Returns whether one was stopped that is not a daemon.
+/// Returns whether a process other than a daemon was stopped.
 ///
 /// # Errors
 /// If the result of the command may be incomplete.

@@ -78,10 +78,11 @@ mod workload;
 
 /// The smallest reservation: less than any process needs.
 pub const RESERVATION_BYTES_MIN: u64 = 1 << 20;
-/// How often to take a turn in the ledger.
+/// How often the runner takes a turn in the ledger, that is, reads all entries and writes its own.
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);
 
-/// A command that was just submitted seems to wait for a job, so a deadlock has to last this long.
+/// How long a deadlock must last before a command is failed. A command that was just submitted briefly looks as if it
+/// waited for a job.
 const DEADLOCK_AFTER: Duration = Duration::from_secs(1);
 
 /// How long after a command's own grace period the scheduler drops its task.
@@ -108,13 +109,13 @@ pub struct RetryDecision {
 /// Why a command is rerun although it has not failed by itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RetryReason {
-    /// The command was killed for memory, and gets more.
+    /// The command was killed for memory, and gets more memory next time.
     OutOfMemory,
     /// The system lacked a resource to run it in parallel with the others.
     Starved,
 }
 
-/// From this duration on, a command counts as long.
+/// The duration from which a command counts as long.
 pub const LONG_COMMAND_MIN: Duration = Duration::from_millis(50);
 /// How many long commands are submitted beyond those that run.
 const AHEAD_MAX_OF_LONG: usize = 2;
@@ -122,7 +123,7 @@ const AHEAD_MAX_OF_LONG: usize = 2;
 /// The configuration of a [`Runner`].
 #[derive(Debug)]
 pub struct Setup {
-    /// Part of the names of metrics: `map` gives `tripod_map_...`.
+    /// The part of metric names that follows the prefix: `map` gives `tripod_map_...`.
     pub name: &'static str,
     pub limits: Limits,
     pub ledger: ledger::Settings,
@@ -130,13 +131,13 @@ pub struct Setup {
     pub queued_max: usize,
     /// Whether to use and update the estimates of earlier runs.
     pub remembers: bool,
-    /// Must not be shared with another runner.
+    /// The collector for the runner's metrics. It must not be shared with another runner.
     pub metrics: MetricsCollector,
     /// The time between two starts.
     pub delay: Duration,
     /// Whether commands start one after the other, so that they print in that order.
     pub starts_in_order: bool,
-    /// How many [services](Need::is_service) can run beside the jobs.
+    /// How many [services](Need::is_service) can run in addition to the limit on jobs.
     pub services: usize,
 }
 
@@ -145,7 +146,8 @@ pub struct Setup {
 pub struct Runner {
     name: &'static str,
     limits: Limits,
-    /// Shows what the commands have reserved in the metrics of memory, and leaves the rest to their output.
+    /// Mirrors the commands' reservations in the memory manager, so that its metrics show them. The rest of the budget is
+    /// left for the commands' output.
     reserved: Reservation,
     tripod: Tripod,
     environment: Arc<RunnerContext>,
@@ -159,13 +161,14 @@ pub struct Runner {
     submitted_max: usize,
     /// Whether commands were submitted since the rule was last asked.
     has_new_commands: bool,
-    /// Each of these is said once.
+    /// Whether the message about low system memory was given. It is given only once, as is the message about an exceeded
+    /// budget.
     has_told_shortage: bool,
     has_told_excess: Cell<bool>,
     /// When to take the next turn in the ledger.
     sample_due: Instant,
     is_stopping: bool,
-    /// Since when all commands wait for the resources of services.
+    /// Since when all commands have been waiting for resources that services hold.
     stuck_since: Option<Instant>,
     /// When the task of a warm command last waited for the ledger.
     last_request: Option<Instant>,
@@ -181,7 +184,7 @@ impl Runner {
     /// process ends.
     ///
     /// # Errors
-    /// If the system refuses a thread.
+    /// If the system refuses to create a thread.
     pub fn start(setup: Setup, warn: impl Fn(String)) -> io::Result<Self> {
         let Setup { name, limits, remembers, .. } = setup;
         let permits = limits.jobs.saturating_add(setup.services);
@@ -202,7 +205,8 @@ impl Runner {
         let telemetry = Telemetry::register(tripod.metrics(), name, &monitor);
         let telemetry = telemetry.map_err(io::Error::other)?;
         let sharing = Sharing::new(setup.ledger);
-        // A group cannot be removed while processes are left in it.
+        // Use no control groups if leftover processes are spared: a group cannot be removed while processes are left in
+        // it.
         let groups = (!tripod_os::process::spares_leftovers())
             .then(|| sharing.create_cgroups(limits.strict_bytes()))
             .flatten();
@@ -226,7 +230,8 @@ impl Runner {
             leftovers: leftovers::Messages::default(),
         };
         let submitted_max = limits.jobs.get().saturating_add(setup.queued_max);
-        // The rule keeps to the jobs. This shows their number in the scheduler's metrics.
+        // The rule already enforces the number of jobs. This limit only makes that number appear in the scheduler's
+        // metrics.
         let jobs = u32::try_from(limits.jobs.get()).unwrap_or(u32::MAX);
         tripod.scheduler().limit_kind(name, KindLimits::new().concurrency(jobs));
         Ok(Self {
@@ -273,14 +278,14 @@ impl Runner {
         need.expected = self.learning.forecast(&need.kind, need.size_bytes);
     }
 
-    /// Renews what is known of a command that is about to be submitted.
+    /// Updates the duration forecast and the memory estimate of a command that is about to be submitted.
     pub fn estimate(&self, need: &mut Need) {
         self.update_forecast(need);
         need.set_prior(self.monitor().with_peaks(|peaks| peaks.prior(need.features)));
     }
 
-    /// Submits a command, which starts when the budget has room for it. Its output goes to
-    /// `output`. Call [`sample_machine`](Self::sample_machine) after the last of several, so that they start by priority.
+    /// Submits a command, which starts when the budget has room for it. Its output goes to `output`. Call
+    /// [`sample_machine`](Self::sample_machine) after submitting several commands, so that they start by priority.
     ///
     /// The future completes when the command and all processes that it started have ended. The
     /// command runs even if the future is not polled. Pass the result to [`ended`](Self::ended) or
@@ -350,18 +355,18 @@ impl Runner {
         RetryDecision { forecasts_changed, again: self.prepare_rerun(need, finished) }
     }
 
-    /// Removes a command, and learns nothing of its duration.
+    /// Removes a command from the submitted ones, without learning from its duration.
     pub fn release(&mut self, number: u64) {
         self.submitted.remove(number);
         if self.submitted.is_empty() {
-            self.show_reserved();
+            self.mirror_reservations();
         }
     }
 
     /// Learns from a command that has ended here or elsewhere. Returns whether forecasts may have changed much.
     pub fn learn<O>(&mut self, need: &Need, finished: &Finished<O>) -> bool {
         self.telemetry.record(finished, need.expected.as_ref());
-        // A local command has taught its peak before the next one could start.
+        // The peak of a local command was already recorded, before the next command could start.
         if let Some(peak) = finished.peak(need.features).filter(|_| finished.remote.is_some()) {
             self.monitor().with_peaks(|peaks| peaks.add(peak));
         }
@@ -412,11 +417,11 @@ impl Runner {
         }
     }
 
-    /// Fails a command that waits for a resource of the run's services, if nothing else happens that could end one. The
-    /// other commands have to wait for a job or be `at_rest`, as a service is that runs for its users. One that
-    /// `is_user` fails first, since its service may end then.
+    /// Ends a deadlock by failing a command that waits for a resource that the run's services hold. There is a deadlock
+    /// if every other command waits too, or is `at_rest`, like a service that only runs for its users. A command for
+    /// which `is_user` is true fails first, since the service that it uses may then end.
     pub fn end_deadlock(&mut self, at_rest: impl Fn(u64) -> bool, is_user: impl Fn(u64) -> bool) {
-        let blocked = self.environment.sharing.behind_services();
+        let blocked = self.environment.sharing.blocked_by_services();
         let is_still =
             |number| blocked.contains_key(&number) || at_rest(number) || self.is_queued(number);
         let last = blocked.iter().max_by_key(|(number, _)| is_user(**number));
@@ -432,7 +437,7 @@ impl Runner {
 
     /// Whether a command cannot start before a service has ended.
     pub fn waits_for_services(&self) -> bool {
-        !self.environment.sharing.behind_services().is_empty()
+        !self.environment.sharing.blocked_by_services().is_empty()
     }
 
     fn is_queued(&self, number: u64) -> bool {
@@ -452,7 +457,8 @@ impl Runner {
         self.environment.gate.reopen();
     }
 
-    /// How many commands could run now, including the running ones, if all need as much as those.
+    /// How many commands could run now, including the running ones, if each needs as much memory as the running ones do
+    /// on average.
     pub fn capacity(&self) -> usize {
         let monitor = self.monitor();
         let running = monitor.running().len().max(1);
@@ -475,8 +481,8 @@ impl Runner {
         }
     }
 
-    /// Starts new commands, and takes a turn in the ledger if that is due. Returns the shortage of system memory when
-    /// one first delays a command.
+    /// Starts new commands, and takes a turn in the ledger if that is due. The first time that a shortage of system
+    /// memory delays a command, returns that shortage.
     pub fn sample_machine(&mut self) -> Option<Shortage> {
         let now = Instant::now();
         let is_due = !self.submitted.is_empty() && now >= self.sample_due;
@@ -491,16 +497,16 @@ impl Runner {
             return None;
         }
         self.monitor().start_what_fits();
-        self.show_reserved();
+        self.mirror_reservations();
         self.monitor().shortage().filter(|_| !std::mem::replace(&mut self.has_told_shortage, true))
     }
 
-    fn show_reserved(&self) {
+    fn mirror_reservations(&self) {
         let bytes_max =
             self.limits.budget_bytes - tuning::output_bytes_max(self.limits.budget_bytes);
         let bytes = self.monitor().reserved_bytes().min(bytes_max);
         self.reserved.shrink(self.reserved.bytes().saturating_sub(bytes));
-        // Output may hold the memory. No command waits for that.
+        // Buffered output may hold this memory. The failure is ignored, because no command waits for this reservation.
         let _ = self.reserved.try_grow(bytes - self.reserved.bytes());
     }
 
@@ -550,7 +556,7 @@ impl Runner {
         &self.environment.monitor
     }
 
-    /// Takes what other runs should learn from this one.
+    /// Takes the estimates that this run has learned and not yet saved for other runs.
     pub fn take_unsaved(&mut self) -> UnsavedEstimates {
         let peaks = self.monitor().with_peaks(Peaks::take_unsaved);
         self.learning.take_unsaved(peaks)

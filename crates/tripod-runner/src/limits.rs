@@ -20,11 +20,13 @@ pub struct Limits {
 /// How firm the budget of a run is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cap {
-    /// The user or Slurm has given it. A command is killed if pauses cannot keep it.
+    /// The user or Slurm has set the budget. A command is killed if pausing commands is not enough to stay within the
+    /// budget.
     Strict,
-    /// The user has given it, for commands that were not written to run twice. The oldest may exceed it.
+    /// The user has set the budget, for commands that were not written to run twice. The oldest command may exceed the
+    /// budget.
     Soft,
-    /// It follows the available memory, up to this size. The oldest command may exceed it.
+    /// The budget follows the available memory, up to `bytes_max`. The oldest command may exceed the budget.
     Following { bytes_max: u64 },
 }
 
@@ -33,8 +35,8 @@ impl Limits {
         Self { jobs, budget_bytes, cap: Cap::Strict }
     }
 
-    /// The limits without `--mem`: the machine's budget, or that of Slurm's allocation. The available memory alone would
-    /// be too low while other members of the ledger run. `None` if the available memory is unknown.
+    /// The limits without `--mem`: the machine's budget, or the budget of Slurm's allocation. The available memory alone
+    /// would be too low while other members of the ledger run. `None` if the available memory is unknown.
     pub fn of_machine(jobs: NonZeroUsize, settings: &ledger::Settings) -> Option<Self> {
         let own_bytes = capacity::default_budget_of(capacity::available_memory_bytes()?);
         let shared_bytes = || ledger::Viewer::new(settings.clone()).current_budget_bytes().ok();
@@ -75,12 +77,12 @@ impl Limits {
         self
     }
 
-    /// These limits, for commands that were not written to run twice.
+    /// Turns a strict cap into a soft one, for commands that were not written to run twice.
     pub fn softened(self) -> Self {
         if self.cap == Cap::Strict { Self { cap: Cap::Soft, ..self } } else { self }
     }
 
-    /// The memory beyond which a command is killed, whatever the machine has.
+    /// The budget if the cap is strict. A command is killed beyond it, however much memory the machine has free.
     pub fn strict_bytes(&self) -> Option<u64> {
         (self.cap == Cap::Strict).then_some(self.budget_bytes)
     }

@@ -5,7 +5,8 @@
 //! Commands can grow unnoticed between two samples. To limit that, samples become more frequent as a growing command
 //! uses up its room.
 //!
-//! To see other callers takes the ledger's files, so [`Sharing`](crate::sharing::Sharing) reports them every 100 ms.
+//! The commands of other callers can be seen only in the ledger's files, so [`Sharing`](crate::sharing::Sharing) reports
+//! them to the monitor every 100 ms.
 
 use std::ffi::OsString;
 use std::io;
@@ -52,7 +53,7 @@ pub struct MemoryMonitor {
     shared: Mutex<Shared>,
     /// Notified when the next sample becomes due earlier.
     rescheduled: Condvar,
-    /// It has a delayed task for each waiting command.
+    /// The scheduler, which holds a delayed task for each waiting command.
     scheduler: TaskScheduler,
 }
 
@@ -79,14 +80,14 @@ pub struct Totals {
 pub struct Running {
     pub number: u64,
     pub started: Instant,
-    /// The time since then, without pauses.
+    /// The time since `started`, without pauses.
     pub ran: Duration,
     pub used_bytes: u64,
     pub reserved_bytes: u64,
     pub paused_for: Option<Bound>,
 }
 
-/// How long a command was paused in all, and why it was the last time.
+/// How long a command was paused in total, and which memory limit caused its last pause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Paused {
     pub time: Duration,
@@ -115,7 +116,7 @@ impl std::fmt::Display for Shortage {
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Usage {
     pub used_bytes: u64,
-    /// The most since its previous task.
+    /// The peak since the end of its previous task.
     pub peak_bytes: u64,
 }
 
@@ -129,11 +130,11 @@ pub(crate) struct NewCommand {
 }
 
 impl MemoryMonitor {
-    /// Starts a thread that monitors the commands within these `limits`. It has
-    /// its own file descriptors, because the threads that start commands may use up all others.
+    /// Starts a thread that monitors the commands within these `limits`. The thread has its own table of file
+    /// descriptors, because the threads that start commands may fill the shared table.
     ///
     /// # Errors
-    /// If the system refuses a thread.
+    /// If the system refuses to create a thread.
     pub(crate) fn start(
         limits: Limits,
         peaks: Peaks,
@@ -151,7 +152,8 @@ impl MemoryMonitor {
             tracing::debug!(?policy, ?descriptors, "watching memory");
             watching.run();
         })?;
-        // The pipes of a command that started earlier would stay open in the copied table.
+        // Wait until the thread has copied the descriptor table. The pipes of a command that started before that would
+        // stay open in the copy.
         let _ = is_ready.recv();
         Ok(monitor)
     }
@@ -166,7 +168,8 @@ impl MemoryMonitor {
         Arc::new(Self { shared, rescheduled: Condvar::new(), scheduler })
     }
 
-    /// Names the memory in which the commands run, on a machine with this budget.
+    /// Tells the monitor where to measure the memory that is available to the commands, and how large the machine's
+    /// budget is.
     pub(crate) fn watch(&self, memory: Memory, machine_budget_bytes: u64) {
         let commands = &mut self.lock().commands;
         commands.surroundings.memory = Some(memory);
@@ -174,7 +177,7 @@ impl MemoryMonitor {
         commands.totals.budget_bytes = commands.surroundings.budget_bytes();
     }
 
-    /// Lets a command wait. The delay of its `task` ends when the rule admits it.
+    /// Adds a command to the waiting ones. The delay of its `task` ends when the rule admits the command.
     pub(crate) fn enqueue(&self, number: u64, request: Request, task: TaskId) {
         let commands = &mut self.lock().commands;
         commands.accounts.add(number, request);
@@ -208,13 +211,13 @@ impl MemoryMonitor {
         let id = shared.commands.add(command, now);
         // The new command leaves the other commands less room, so sample them sooner too.
         if let Some(wait) = shared.commands.next_sample(now) {
-            self.sample_by(&mut shared, now + wait);
+            self.schedule_sample_by(&mut shared, now + wait);
         }
         MonitorHandle { monitor: Arc::clone(self), id, number }
     }
 
-    /// Makes the next sample due at `due` at the latest, or after the rest that follows a sample.
-    fn sample_by(&self, shared: &mut Shared, due: Instant) {
+    /// Makes the next sample due at `due` at the latest, but not before the pause after the previous sample is over.
+    fn schedule_sample_by(&self, shared: &mut Shared, due: Instant) {
         let due = due.max(shared.rested);
         if shared.sample_due.is_none_or(|planned| due < planned) {
             shared.sample_due = Some(due);
@@ -269,7 +272,7 @@ impl MemoryMonitor {
         commands.all.iter().map(running).collect()
     }
 
-    /// The entry of each running command, and how long it has wanted a processor.
+    /// The ledger entry of each running command, and how long the command has used or waited for a processor.
     pub(crate) fn entries(&self) -> Vec<(Entry, Option<Duration>)> {
         let commands = &self.lock().commands;
         let measured = |command: &MonitoredCommand| {
@@ -289,7 +292,7 @@ impl MemoryMonitor {
         if shared.commands.all.is_empty() {
             shared.commands.measure_machine();
         } else if !earlier.rivals.is_empty() {
-            self.sample_by(&mut shared, Instant::now());
+            self.schedule_sample_by(&mut shared, Instant::now());
         }
     }
 
@@ -297,7 +300,7 @@ impl MemoryMonitor {
         use_peaks(&mut self.lock().commands.accounts.peaks)
     }
 
-    /// What the commands have reserved together.
+    /// The total memory that the commands have reserved.
     pub fn reserved_bytes(&self) -> u64 {
         self.lock().commands.reserved_bytes()
     }
@@ -311,7 +314,7 @@ impl MemoryMonitor {
             .map(|(number, bound)| (commands.accounts[number].reserved_bytes(), bound))
     }
 
-    /// What has to happen, if the next command waits because the machine is short of memory.
+    /// The condition that the next command waits for, if it waits because the machine is short of memory.
     pub fn shortage(&self) -> Option<Shortage> {
         let (bytes, _) = self.blocked().filter(|(_, bound)| *bound == Bound::Machine)?;
         let surroundings = &self.lock().commands.surroundings;
@@ -323,7 +326,7 @@ impl MemoryMonitor {
         })
     }
 
-    /// For how long there was a [shortage](Self::shortage) in all.
+    /// The total time for which a [shortage](Self::shortage) has delayed commands.
     pub fn machine_delay(&self) -> Duration {
         self.lock().commands.queue.machine_delay
     }
@@ -340,7 +343,7 @@ impl MemoryMonitor {
         commands.surroundings.capacity_bytes.is_none_or(|capacity_bytes| capacity_bytes >= bytes)
     }
 
-    /// The first command that has gone on beyond the run's budget.
+    /// The number of the first command that was allowed to continue beyond the run's budget.
     pub(crate) fn first_beyond_budget(&self) -> Option<u64> {
         self.lock().commands.first_beyond_budget
     }
@@ -356,7 +359,7 @@ impl MemoryMonitor {
         let mut shared = self.lock();
         shared.commands.set_suspended(is_suspended, now);
         if !is_suspended {
-            self.sample_by(&mut shared, now);
+            self.schedule_sample_by(&mut shared, now);
         }
     }
 
@@ -376,14 +379,16 @@ pub fn helper_marker() -> String {
     marker_prefix(own_id()) + "helper"
 }
 
-/// The variables by which a process with `marker` is found, also by the successors of the runs around this one.
+/// The environment variables that give a process its `marker`. They include the markers of the enclosing runs, so that a
+/// later run that cleans up after one of those also finds the process.
 pub fn marking(marker: &str) -> impl Iterator<Item = (OsString, OsString)> {
     let outer = Vec::from_iter([OUTER_MARKERS, MARKER].into_iter().flat_map(std::env::var));
     let outer = (!outer.is_empty()).then(|| (OUTER_MARKERS.into(), outer.join(" ").into()));
     [(MARKER.into(), marker.into())].into_iter().chain(outer)
 }
 
-/// Daemons that a run spares outlive its process ID. A leading zero tells them from the leftovers of a run with the same ID.
+/// The beginning of the markers of the process `runner`. If the run spares daemons, they outlive its process ID. A
+/// leading zero then distinguishes them from the leftovers of another run with the same ID.
 fn marker_prefix(runner: i32) -> String {
     format!("{}{runner}-", if spares_leftovers() { "0" } else { "" })
 }
@@ -392,8 +397,8 @@ fn marker_prefix(runner: i32) -> String {
 /// of processes.
 pub fn kill_leftovers_of(runner: Option<i32>) -> usize {
     let Some(runner) = runner else { return 0 };
-    // The runner process releases its lock while it exits. A process that lives on is another one, which has reused the
-    // ID. It may have commands of its own, but none that are older than itself.
+    // The runner process releases its lock while it exits. If a process with its ID lives on, the ID has been reused. The
+    // new process may have commands of its own, so only processes that are older than it are killed.
     let is_reused = !table::is_exiting(runner) && table::is_alive(runner);
     let started_before = is_reused.then(|| table::start_tick(runner).unwrap_or(0));
     let names = &[MARKER, OUTER_MARKERS];
@@ -401,7 +406,7 @@ pub fn kill_leftovers_of(runner: Option<i32>) -> usize {
     table::kill_marked(table::Mark { names, prefix, started_before })
 }
 
-/// Whether `marker` is that of a command of this run.
+/// Whether `marker` belongs to a command of this run.
 fn is_own(marker: &str) -> bool {
     marker.starts_with(&marker_prefix(own_id())) && marker != helper_marker()
 }

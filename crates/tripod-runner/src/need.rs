@@ -1,4 +1,4 @@
-//! What is known of a command's memory and duration, from one attempt to the next.
+//! The estimates of a command's memory and duration, which are kept from one attempt to the next.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,38 +13,39 @@ use tripod_machine::tuning;
 
 use super::command::{Finished, Spec};
 
-/// What is known of the memory of a command. It is kept across attempts.
+/// The estimates of a command's memory and duration. They are kept across attempts.
 #[derive(Debug, Default, Clone)]
 pub struct Need {
     /// The kind of the command, for estimates.
     pub(super) kind: Arc<str>,
-    /// How large its input is.
+    /// The size of the command's input.
     pub size_bytes: Option<u64>,
     pub(super) features: Features,
     /// The memory that the user specified.
     given_bytes: Option<u64>,
-    /// What is known of its memory, as of its last submission.
+    /// The estimate of the command's memory, as of its last submission.
     pub prior: Prior,
     /// The forecast, if there is one for such commands.
     pub expected: Option<Forecast>,
-    /// The duration that the client of a worker expects.
+    /// On a worker: the duration that the client expects for the command.
     told_duration: Option<Duration>,
-    /// How often it was killed for memory.
+    /// How often the command was killed for memory.
     pub memory_stops: u32,
-    /// How much it used when it was last killed for memory.
+    /// How much memory the command used when it was last killed for memory.
     killed_at_bytes: u64,
-    /// Whether that was the kernel's doing.
+    /// Whether the last kill came from the system, and not from the rule.
     was_killed_by_system: bool,
-    /// Whether it runs beside the commands that use it, and does not count as one of the jobs.
+    /// Whether the command is a service, which runs beside the commands that use it and does not count as one of the
+    /// jobs.
     pub is_service: bool,
-    /// Whether it starts without a turn in the ledger.
+    /// Whether the command starts without asking the ledger for memory.
     skips_ledger: bool,
 }
 
-/// What a worker is told of a command.
+/// The estimates for a command, as a client sends them to a worker.
 #[derive(Debug, Default, Clone, Copy, Serialize, Deserialize)]
 pub struct Demand {
-    /// The expected size. A client or worker of `a7b6829` has only this, instead of `prior` and `features`.
+    /// The expected memory. Older clients and workers lack `prior` and `features`, and use only this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     known_bytes: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -55,7 +56,8 @@ pub struct Demand {
 }
 
 impl Need {
-    /// Commands of one `kind` with the same `arguments` are taken for the same; none means that they cannot be told.
+    /// Creates the need of a command. Commands with the same `kind` and the same `arguments` count as the same command.
+    /// `arguments` is `None` if commands cannot be told apart by them.
     pub fn new(
         kind: Arc<str>,
         arguments: Option<&[u8]>,
@@ -81,7 +83,7 @@ impl Need {
         }
     }
 
-    /// The need of a warm command until it is ready. A small one does not queue in the ledger, as its tasks do that.
+    /// The need of a warm command until it is ready. A small command does not queue in the ledger; only its tasks do.
     pub fn of_warm_start(bytes: u64) -> Self {
         Self {
             prior: Prior::Given(bytes),
@@ -103,9 +105,10 @@ impl Need {
         self.expected.map(|expected| expected.duration).or(self.told_duration)
     }
 
-    /// Sets the prior of the next attempt. `of_peaks` is what the peaks of its kind say.
+    /// Sets the memory estimate for the next attempt. `of_peaks` is the estimate from the recorded peaks of the command's
+    /// kind.
     pub(super) fn set_prior(&mut self, of_peaks: Option<Prior>) {
-        // Of small commands, and of those of earlier releases, only the highest peak is stored.
+        // For small commands, and for commands that earlier releases have measured, only the highest peak is stored.
         let highest_bytes = self.expected.map(|it| it.memory_peak_bytes.unwrap_or(0));
         let learned =
             of_peaks.or(highest_bytes.map(|bytes| Prior::Similar(Estimate::exactly(bytes))));
@@ -126,8 +129,8 @@ impl Need {
         runs_again
     }
 
-    /// What the machine should have before this attempt, if the kernel has killed the last one although it was within
-    /// the budget. Other programs had the memory then.
+    /// The memory that the machine should have free before the next attempt. It is set only if the kernel killed the last
+    /// attempt within the budget, which means that other programs held the memory.
     pub(super) fn awaited_bytes(&self, budget_bytes: u64) -> Option<u64> {
         let was_crowded_out = self.was_killed_by_system && self.killed_at_bytes < budget_bytes;
         was_crowded_out.then(|| budget_bytes.min(self.killed_at_bytes * tuning::RERUN_FACTOR))
@@ -142,13 +145,14 @@ impl Need {
                 || matches!(self.prior, Prior::Unknown | Prior::Similar(_)),
             usual_duration: self.duration(),
             priority: spec.priority,
-            // The user types into a command with the terminal, and others depend on a service.
+            // Two kinds of command are never paused: the user types into one that has the terminal, and other commands
+            // depend on a service.
             may_pause: spec.terminal.is_none() && !self.is_service,
             is_service: self.is_service,
         }
     }
 
-    /// The command in the ledger, once it has been admitted with this `request` and size.
+    /// The ledger entry of the command, once the rule has admitted it with this `request` and `expected_bytes`.
     pub(super) fn entry(&self, spec: &Spec, request: &Request, expected_bytes: u64) -> Entry {
         Entry {
             number: spec.number,
@@ -164,7 +168,7 @@ impl Need {
         }
     }
 
-    /// What the command asks of the ledger. With 0, it does not ask.
+    /// The memory that the command requests from the ledger. 0 means that it makes no request.
     fn asked_bytes(&self, expected_bytes: u64) -> u64 {
         let is_negligible =
             expected_bytes < tuning::NEGLIGIBLE_BYTES && !matches!(self.prior, Prior::Given(_));

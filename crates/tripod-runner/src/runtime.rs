@@ -1,8 +1,8 @@
 //! Starts async runtimes that do not panic when the system has no thread left.
 //!
-//! Tokio panics if it cannot create a worker, or the first thread for blocking work. If it cannot create a further one,
-//! the work waits for those that exist. So these runtimes get their first such thread at the start, and keep their
-//! threads. A panic at the start becomes an error.
+//! Tokio panics if it cannot create a worker, or the first thread for blocking work. If it cannot create a further
+//! blocking thread, the work only waits for the existing threads. So these runtimes create their first blocking thread at
+//! the start, and keep all their threads. A panic at the start becomes an error.
 
 use std::cell::RefCell;
 use std::sync::{Once, mpsc};
@@ -11,11 +11,11 @@ use std::{io, panic, thread};
 
 use tokio::runtime::{Builder, Runtime};
 
-/// How the message of that panic begins. The reason follows.
+/// The beginning of tokio's panic message when it cannot create a thread. The reason follows.
 const NO_THREAD: &str = "OS can't spawn worker thread: ";
 
 thread_local! {
-    /// Who waits for the runtime that this thread builds.
+    /// The channel to the caller that waits for the runtime that this thread builds.
     static WAITER: RefCell<Option<mpsc::Sender<io::Result<Runtime>>>> = const { RefCell::new(None) };
 }
 
@@ -39,8 +39,8 @@ pub fn start(mut builder: Builder) -> io::Result<Runtime> {
     started.recv().map_err(io::Error::other)?
 }
 
-/// Makes that one panic an error for whoever waits. It is only logged for the runtime of a cluster, which reports its
-/// own failure to start.
+/// Installs a panic hook that turns tokio's panic about a refused thread into an error for the waiting caller. For the
+/// runtime of a cluster, which reports its own failure to start, the hook only logs the error.
 fn report_refused_threads() {
     let previous_hook = panic::take_hook();
     panic::set_hook(Box::new(move |info| {

@@ -1,8 +1,9 @@
 //! The runner as a member of the machine's [ledger].
 //!
-//! A command that the run's cap lets start asks the ledger for what it is expected to need. One that is known to be
-//! small does not ask, which would cost as much as its start; it gets an entry if it is still there at the next turn.
-//! The monitor pauses and kills the commands. Each turn shows that to other callers, and their commands to the monitor.
+//! A command that fits the run's cap asks the ledger for the memory that it is expected to need. A command that is known
+//! to be small does not ask, because asking would cost as much as its start. It gets an entry if it still runs at the
+//! next turn. The monitor pauses and kills the commands. Each turn shows their states to other callers, and shows the
+//! commands of other callers to the monitor.
 //!
 //! A run within another command asks the machine's ledger only for resources, and the ledger of that command for memory.
 
@@ -25,7 +26,7 @@ use tripod_os::process::cgroup::CommandGroups;
 use super::monitor::{MemoryMonitor, Others};
 use super::{CommandError, SMALL_BYTES};
 
-/// The number of the entry that asks for more memory for a warm command. Those have numbers from 1.
+/// The number of the entry that asks for more memory for a warm command. Commands have numbers from 1.
 const REQUEST: u64 = 0;
 
 /// The run's membership in the ledger, for the runner and the tasks of its commands.
@@ -35,21 +36,21 @@ pub struct Sharing(Mutex<Memberships>);
 #[derive(Debug)]
 struct Memberships {
     memory: Membership,
-    /// That for resources, if they come from another ledger.
+    /// The membership for resources, if they come from another ledger than memory does.
     resources: Option<Membership>,
-    /// The settings of the machine's ledger, until the run's memory counts there.
+    /// The settings of the machine's ledger, while the run is inside another command that accounts for its memory there.
     outermost: Option<Settings>,
 }
 
 #[derive(Debug)]
 struct Membership {
     member: Member,
-    /// Whether the memory and jobs of the commands are for this runner to account for.
+    /// Whether this runner has to account for the memory and jobs of its commands in this ledger.
     accounts: bool,
     /// The budget of the machine when the run began.
     budget_bytes: u64,
     waiting: BTreeMap<u64, oneshot::Sender<Result<(), CommandError>>>,
-    /// What the last [`REQUEST`] has asked for.
+    /// The memory that the last [`REQUEST`] has asked for.
     requested_bytes: u64,
     /// Why the first waiting command waits, as of the last turn.
     reason: Option<String>,
@@ -98,7 +99,7 @@ impl Sharing {
     /// If the command needs resources, and the ledger cannot be used.
     pub(super) async fn enter(&self, entry: &Entry) -> Result<Admission<'_>, CommandError> {
         let admission = Admission { sharing: self, number: entry.number };
-        self.lock().outlive_enclosing_command();
+        self.lock().rejoin_if_enclosing_command_ended();
         let for_resources = self.lock().resources.as_mut().map(|resources| resources.ask(entry));
         let uses = if for_resources.is_some() { Uses::default() } else { entry.uses };
         if let Some(admitted) = for_resources.flatten() {
@@ -114,7 +115,7 @@ impl Sharing {
     /// Asks for more memory for a warm command, unless an earlier request covers it. Returns whether it is granted.
     pub(super) fn request(&self, entry: &Entry) -> bool {
         let membership = &mut self.lock().memory;
-        // The entry does not tell, since a request can be granted with less.
+        // The size of the request is kept separately from the entry, since a request can be granted with less.
         if membership.member.entry(REQUEST).is_none()
             || membership.requested_bytes + SMALL_BYTES < entry.need_bytes
         {
@@ -124,7 +125,7 @@ impl Sharing {
         !membership.waiting.contains_key(&REQUEST)
     }
 
-    /// The entry of a command, once a turn has told it the budget.
+    /// The ledger entry of a command, once a turn has written the budget into the entry.
     pub(super) fn entry(&self, number: u64) -> Option<Entry> {
         self.lock().memory.member.entry(number).copied().filter(|entry| entry.budget_bytes > 0)
     }
@@ -141,13 +142,13 @@ impl Sharing {
     }
 
     pub(super) fn withdraw_request(&self) {
-        // Others have to see the grant in the entry of its command first.
+        // Other members have to see the granted memory in the command's own entry before the request disappears.
         self.lock().memory.turn();
         drop(Admission { sharing: self, number: REQUEST });
     }
 
-    /// Replaces the entry of a warm command that begins or ends a task. Others see it after the next turn, or at once
-    /// if it has become large without asking.
+    /// Replaces the entry of a warm command that begins or ends a task. Other members see the entry after the next turn,
+    /// or at once if the command has become large without asking.
     pub(super) fn renew(&self, entry: &Entry, used_bytes: u64) {
         let membership = &mut self.lock().memory;
         let now = ledger::now();
@@ -168,12 +169,12 @@ impl Sharing {
         }
     }
 
-    /// Reports what the commands use, and tells the monitor of other callers. A run that `may_kill` does so for a budget
-    /// of the machine that the user has set. Returns whether other callers lack memory.
+    /// Reports the commands' memory to the ledger, and tells the monitor of other callers. With `may_kill`, the run also
+    /// kills commands to keep a machine budget that the user has set. Returns whether other callers lack memory.
     pub(super) fn take_turn(&self, monitor: &MemoryMonitor, may_kill: bool) -> bool {
         // With the lock held, no command that the monitor lists can have left the ledger.
         let mut memberships = self.lock();
-        memberships.outlive_enclosing_command();
+        memberships.rejoin_if_enclosing_command_ended();
         let Memberships { memory: membership, resources, .. } = &mut *memberships;
         let running = monitor.entries();
         if let Some(resources) = resources {
@@ -194,9 +195,10 @@ impl Sharing {
         ledger.is_some_and(|ledger| ledger.presses_on(member))
     }
 
-    /// The waiting commands for which the run's services leave too little of a resource, with its name.
-    pub(super) fn behind_services(&self) -> BTreeMap<u64, Name> {
-        self.lock().each().flat_map(|membership| membership.behind_services()).collect()
+    /// The waiting commands for which the run's services leave too little of a resource, each with the name of that
+    /// resource.
+    pub(super) fn blocked_by_services(&self) -> BTreeMap<u64, Name> {
+        self.lock().each().flat_map(|membership| membership.blocked_by_services()).collect()
     }
 
     /// Ends the wait of a command with an error.
@@ -222,7 +224,7 @@ impl Sharing {
 
 impl Memberships {
     /// Joins the machine's ledger if the command around this run has ended, since nothing else counts its memory then.
-    fn outlive_enclosing_command(&mut self) {
+    fn rejoin_if_enclosing_command_ended(&mut self) {
         let outermost = self.outermost.as_ref().filter(|_| self.memory.waiting.is_empty());
         let Some(settings) = outermost.and_then(Settings::after_enclosing_command) else { return };
         let earlier = std::mem::replace(&mut self.memory, Membership::new(settings));
@@ -253,7 +255,8 @@ impl Membership {
         }
     }
 
-    /// Returns what to wait for, unless the command may start without asking.
+    /// Queues a command in the ledger, and returns the channel on which its admission arrives; `None` if the command may
+    /// start without asking.
     fn ask(&mut self, entry: &Entry) -> Option<oneshot::Receiver<Result<(), CommandError>>> {
         if entry.uses.is_empty() && (!self.accounts || entry.need_bytes == 0) {
             return None;
@@ -266,8 +269,8 @@ impl Membership {
         Some(admitted)
     }
 
-    /// The largest share that fits beside the run's services. They may wait for this command, so asking for more could
-    /// deadlock.
+    /// The largest share that fits beside the run's services. The services may wait for this command, so asking for more
+    /// could deadlock.
     fn beside_services_bytes(&self) -> u64 {
         let services =
             || self.member.entries().filter(|entry| entry.is_service() && entry.is_holder());
@@ -275,7 +278,7 @@ impl Membership {
         largest_bytes.saturating_sub(services().map(Entry::held_bytes).sum())
     }
 
-    fn behind_services(&self) -> Vec<(u64, Name)> {
+    fn blocked_by_services(&self) -> Vec<(u64, Name)> {
         let services = || self.member.entries().filter(|it| it.is_service() && it.is_holder());
         let lacking = |number: &u64| {
             let uses = &self.member.entry(*number)?.uses;
@@ -284,7 +287,7 @@ impl Membership {
         self.waiting.keys().filter_map(lacking).collect()
     }
 
-    /// Takes a turn with what the commands use.
+    /// Writes the state and the measured memory of the `running` commands into their entries, and takes a turn.
     fn report(&mut self, running: &[(Entry, Option<Duration>)]) -> Option<LedgerView> {
         for (entry, processor_time) in running {
             if self.accounts && self.member.entry(entry.number).is_none() {
@@ -307,7 +310,7 @@ impl Membership {
         self.turn().inspect(|ledger| self.explain(ledger))
     }
 
-    /// Takes a turn if there is an entry, and lets those start that may.
+    /// Takes a turn if this member has an entry, and wakes the waiting commands that the ledger has admitted.
     fn turn(&mut self) -> Option<LedgerView> {
         self.reason = None;
         self.member.entries().next()?;
@@ -327,7 +330,8 @@ impl Membership {
                     self.waiting.insert(number, admit);
                     continue;
                 }
-                // A run should not fail because of the ledger. But nobody else can hand out resources.
+                // A run should not fail because the ledger is unusable, so the command starts anyway. A command that
+                // needs resources fails, since only the ledger can hand them out.
                 Err(problem) => {
                     self.member.remove(number);
                     if entry.uses.is_empty() { Ok(()) } else { Err(problem.clone()) }

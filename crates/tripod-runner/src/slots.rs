@@ -11,13 +11,13 @@ pub struct Slots(Arc<(Mutex<Taken>, Condvar)>);
 #[derive(Debug, Default)]
 struct Taken {
     numbers: BTreeSet<u32>,
-    /// Replaces the count that callers wait for.
+    /// If set, replaces the `count` that callers pass to `wait_for_one_of`.
     limit: Option<NonZeroUsize>,
     /// The numbers up to this one belong to other workers.
     after: u32,
 }
 
-/// A number from 1 that no other command has while this exists.
+/// A slot number, from 1. No other command gets the number until the slot is dropped.
 #[derive(Debug)]
 pub struct Slot {
     number: u32,
@@ -37,7 +37,7 @@ impl Slots {
         freed.notify_all();
     }
 
-    /// Leaves the numbers up to `after` to the other workers of a run. None may be taken yet.
+    /// Leaves the numbers up to `after` to the other workers of a run. Call this before any number is taken.
     pub fn begin_after(&self, after: u32) {
         self.0.0.lock().unwrap_or_else(PoisonError::into_inner).after = after;
     }

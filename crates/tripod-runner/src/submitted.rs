@@ -18,7 +18,7 @@ pub(crate) struct Submitted {
 
 #[derive(Debug)]
 pub(crate) struct SubmittedCommand {
-    /// Its task in the scheduler.
+    /// The command's task in the scheduler.
     pub(crate) task: TaskId,
     pub(crate) label: String,
     pub(crate) need: Need,
@@ -47,7 +47,7 @@ impl Submitted {
         self.entries.len()
     }
 
-    /// How many of them are not services.
+    /// How many of the submitted commands are not services.
     pub(crate) fn jobs(&self) -> usize {
         self.len() - self.services
     }

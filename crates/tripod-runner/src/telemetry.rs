@@ -1,4 +1,4 @@
-//! The metrics of a run, in addition to those of the scheduler and the memory manager.
+//! The metrics of a run, in addition to the metrics of the scheduler and the memory manager.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ impl Telemetry {
             .counter(full("attempts_total"), "Commands that have ended, by how they ended.")
             .labels(["outcome"])
             .register()?;
-        // A counter that first appears with a count shows no increase.
+        // Start each counter at zero: a counter that first appears with a count shows no increase.
         for outcome in Outcome::NAMES {
             attempts.add(&[outcome], 0)?;
         }

@@ -1,4 +1,4 @@
-//! Commands that stay, and run one task after the other. Their reservation follows the task.
+//! Warm commands: processes that stay alive and run one task after the other. Their reservation follows the current task.
 
 use std::time::{Duration, Instant};
 
@@ -9,25 +9,28 @@ use tripod_machine::rules::Entry;
 use super::Runner;
 use super::monitor::Usage;
 
-/// The most that a task without an estimate asks of the machine's ledger. If that is too little, it is rerun.
+/// The most memory that a task without an estimate requests from the machine's ledger. If that is too little, the task is
+/// rerun.
 const GUESS_BYTES_MAX: u64 = 256 << 20;
-/// Tasks that are estimated to need less do not ask the ledger.
+/// Tasks that are estimated to need less memory than this do not ask the ledger.
 pub const SMALL_BYTES: u64 = 64 << 20;
 
-/// A shorter task cannot allocate much, and measuring it would take as long as running it.
+/// A task that is shorter than this is not measured. It cannot allocate much, and measuring it would take as long as
+/// running it.
 const INSTANT: Duration = Duration::from_millis(1);
-/// How long memory that the ledger has granted waits for its task.
+/// How long memory that the ledger has granted is kept if no task takes it.
 const GRANT_LASTS: Duration = Duration::from_secs(2);
 
-/// Others need this long to start their next command, or to find that memory has become free.
-const GAP_MAX: Duration = Duration::from_secs(1);
+/// How long other callers may need to start their next command, or to notice that memory has become free.
+const UNUSED_TURN_MAX: Duration = Duration::from_secs(1);
 
-/// The time after a warm command has made way, in which no other asks for its memory.
+/// A period in which the memory of a warm command that has ended is left to other callers. No warm command of this run
+/// asks for that memory meanwhile.
 #[derive(Debug)]
 pub(super) struct TurnOfOthers {
-    /// The last one of that command.
+    /// The last ledger entry of the warm command that gave up its memory.
     entry: Entry,
-    /// When they were last seen to use that memory.
+    /// When other callers were last seen to use the memory that was given up.
     used: Instant,
     end: Instant,
 }
@@ -35,20 +38,21 @@ pub(super) struct TurnOfOthers {
 /// The task that a warm command is about to run.
 #[derive(Debug, Clone, Copy)]
 pub struct Assignment {
-    /// What the command uses now.
+    /// The memory that the command uses now.
     pub used_bytes: u64,
     pub reservation_bytes: u64,
-    /// How much more than that it may plausibly need.
+    /// How much memory the task may plausibly need beyond `reservation_bytes`.
     pub spread_bytes: u64,
     /// Whether the reservation is only an equal share of the budget.
     pub is_guess: bool,
-    /// Whether the command has asked for that much at its start. The ledger may have let it start with less.
+    /// Whether the command already asked the ledger for the reservation at its start. The ledger may have let it start
+    /// with less.
     pub has_asked: bool,
     pub priority: Priority,
     pub has_timeout: bool,
 }
 
-fn unless_small(bytes: u64) -> u64 {
+fn zero_if_small(bytes: u64) -> u64 {
     if bytes < SMALL_BYTES { 0 } else { bytes }
 }
 
@@ -60,12 +64,12 @@ impl Runner {
         let more_bytes = if task.is_guess { more_bytes.min(GUESS_BYTES_MAX) } else { more_bytes };
         let sharing = &self.environment.sharing;
         let held = sharing.entry(number).filter(|entry| !entry.is_service());
-        // More than the largest share would wait for the command itself.
+        // A request for more than the largest share would wait for the memory that the command itself holds.
         let most_bytes = held.map_or(u64::MAX, |entry| entry.largest_share_bytes());
-        let more_bytes = unless_small(more_bytes.min(most_bytes.saturating_sub(task.used_bytes)));
+        let more_bytes = zero_if_small(more_bytes.min(most_bytes.saturating_sub(task.used_bytes)));
         let spare_bytes = held.map_or(0, |it| it.share_bytes().saturating_sub(task.used_bytes));
         let request = Entry {
-            need_bytes: unless_small(more_bytes.saturating_sub(spare_bytes)),
+            need_bytes: zero_if_small(more_bytes.saturating_sub(spare_bytes)),
             is_guess: task.is_guess,
             priority: task.priority,
             may_pause: !task.has_timeout,
@@ -80,9 +84,10 @@ impl Runner {
                 return false;
             }
         }
-        // Nobody may wait for small tasks, since the next one always starts unasked.
+        // Small tasks show no need in the ledger. Other callers must not wait for them to end, since the next small task
+        // always starts without asking.
         let entry =
-            Entry { number, need_bytes: unless_small(task.used_bytes + more_bytes), ..request };
+            Entry { number, need_bytes: zero_if_small(task.used_bytes + more_bytes), ..request };
         let estimate = Estimate {
             expected_bytes: task.reservation_bytes,
             claim_bytes: task.reservation_bytes + task.spread_bytes,
@@ -97,16 +102,19 @@ impl Runner {
         is_assigned
     }
 
-    /// Returns what a warm command does not use of the cap, after its start or a task that `ran` so long.
+    /// Gives the part of a warm command's reservation that it does not use back to the run's budget. Call this after the
+    /// command's start, or after a task that took the time `ran`.
     pub fn rest(&self, number: u64, ran: Option<Duration>) -> Usage {
         let entry = Entry { number, has_cap: true, ..Entry::default() };
         self.monitor().rest(entry, ran.is_some_and(|ran| ran < INSTANT))
     }
 
-    /// Returns what a resting command does not use of the machine's budget. Until then, its next task need not queue.
+    /// Gives the memory that a resting command does not use back to the machine's budget. Before this call, the command's
+    /// next task can use that memory without queueing in the ledger.
     pub fn return_share(&self, number: u64, used_bytes: u64) {
-        // A small one never makes way, so the ledger takes it for a service, for whose end nobody waits.
-        let need_bytes = unless_small(used_bytes);
+        // A small command is never ended to free memory. It is therefore entered as a service, so that no other caller
+        // waits for its end.
+        let need_bytes = zero_if_small(used_bytes);
         let entry = Entry {
             number,
             need_bytes,
@@ -129,8 +137,8 @@ impl Runner {
         self.is_pressed
     }
 
-    /// Leaves the memory of a command that is about to end to other callers, for up to `time`. Otherwise they would get
-    /// only one command for each of its turns.
+    /// Leaves the memory of a command that is about to end to other callers, for up to `time`. Otherwise they could run
+    /// only one command each time that the warm command makes way.
     pub fn give_turn(&mut self, number: u64, priority: Priority, time: Duration) {
         let entry = self.environment.sharing.entry(number);
         let now = Instant::now();
@@ -141,13 +149,13 @@ impl Runner {
         });
     }
 
-    /// Ends that turn if it is over, or if they do not use it.
+    /// Ends the turn that `give_turn` began, if its time is over or other callers do not use the memory.
     pub fn watch_turn(&mut self) {
         let (Some(turn), now) = (&mut self.turn_of_others, Instant::now()) else { return };
         if self.environment.sharing.crowds_out(&turn.entry) {
             turn.used = now;
         }
-        self.turn_of_others.take_if(|turn| now >= turn.end.min(turn.used + GAP_MAX));
+        self.turn_of_others.take_if(|turn| now >= turn.end.min(turn.used + UNUSED_TURN_MAX));
     }
 
     pub fn is_turn_of_others(&self) -> bool {

@@ -1,4 +1,4 @@
-//! What a runner does now, for the dashboard.
+//! The current activity of a runner, for the dashboard.
 
 use tripod_api::{Estimate, RunningCommand, Workload};
 use tripod_machine::rules::bank::Bound;
@@ -12,7 +12,7 @@ use super::monitor::Running;
 const RUNNING_MAX: usize = 100;
 
 impl Runner {
-    /// The running commands, and what delays the next one. Only the caller knows the commands that are not yet
+    /// The running commands, and the limit that delays the next one. Only the caller knows the commands that are not yet
     /// submitted, so it provides the `eta` and whether it `has_more`.
     pub fn workload(&self, eta: Option<Eta>, has_more: bool) -> Workload {
         let running = self.monitor().running();

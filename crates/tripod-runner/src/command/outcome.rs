@@ -1,4 +1,4 @@
-//! How a command has ended, and what it has used.
+//! How a command has ended, and how much time and memory it has used.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -17,13 +17,14 @@ use crate::monitor::Paused;
 pub enum Outcome {
     Exited(ExitStatus),
     TimedOut,
-    /// The rule or the system has killed it for memory.
+    /// The rule or the system has killed the command for lack of memory.
     OutOfMemory,
     /// The run was interrupted.
     Killed,
-    /// It could not be started for lack of processes, memory or file descriptors, or its worker has failed it.
+    /// The command could not be started for lack of processes, memory or file descriptors, or its worker on another
+    /// machine has failed.
     Starved(CommandError),
-    /// It could not be started, or its output could not be stored.
+    /// The command could not be started, or its output could not be stored.
     Error(CommandError),
 }
 
@@ -32,7 +33,7 @@ impl Outcome {
         *self == Self::Exited(ExitStatus::Code(0))
     }
 
-    /// Whether Ctrl-C has ended it. Shells turn the signal into a code.
+    /// Whether Ctrl-C has ended the command. Shells turn that signal into exit code 130.
     pub fn is_interrupt(&self) -> bool {
         let ends = [ExitStatus::Signal(SIGINT), ExitStatus::Code(130)];
         matches!(self, Self::Exited(status) if ends.contains(status))
@@ -43,7 +44,7 @@ impl Outcome {
         matches!(self, Self::OutOfMemory | Self::Starved(_))
     }
 
-    /// All names in records, logs and metrics.
+    /// The names of all outcomes, as they appear in records, logs and metrics.
     pub const NAMES: [&'static str; 6] =
         ["succeeded", "failed", "timed_out", "out_of_memory", "killed", "error"];
 
@@ -90,9 +91,9 @@ pub struct Finished<O> {
     pub memory_reserved_bytes: u64,
     /// Whether background processes of the command were stopped although they may have had work to do.
     pub has_cut_work: bool,
-    /// Whether the kernel or systemd-oomd has killed it for memory.
+    /// Whether the kernel or systemd-oomd has killed the command for lack of memory.
     pub was_killed_by_system: bool,
-    /// Why the rule has killed it, if it has.
+    /// The memory limit for which the rule has killed the command, if it has.
     pub killed_for: Option<Bound>,
     pub paused: Option<Paused>,
     pub remote: Option<Remote>,
@@ -106,7 +107,7 @@ pub struct Remote {
 }
 
 impl<O> Finished<O> {
-    /// A command of which only the outcome is known.
+    /// A result that has only an outcome, and no measured times or memory.
     pub fn without_a_run(output: O, outcome: Outcome) -> Self {
         Self {
             outcome,
@@ -125,26 +126,27 @@ impl<O> Finished<O> {
         }
     }
 
-    /// How long it has run, without pauses.
+    /// How long the command has run, without pauses.
     pub fn ran(&self) -> Duration {
         self.wall_time.saturating_sub(self.paused.map(|paused| paused.time).unwrap_or_default())
     }
 
-    /// Whether it was killed to leave memory to other callers or programs, and not for the budget of its run.
+    /// Whether the command was killed to leave memory to other callers or programs, and not for the budget of its run.
     pub fn was_evicted(&self) -> bool {
         matches!(self.killed_for, Some(Bound::Others | Bound::Machine))
     }
 
-    /// What it teaches about memory, if it has ended by itself.
+    /// The command's peak memory, for later estimates; `None` unless the command has ended by itself.
     pub(crate) fn peak(&self, features: Features) -> Option<Peak> {
-        // The same command may get further next time.
+        // A failed command may get further and use more next time, so its peak is not tied to its arguments.
         let arguments = if self.outcome.is_success() { features.arguments } else { 0 };
         let bytes = self.memory_peak_bytes.unwrap_or(0).max(crate::RESERVATION_BYTES_MIN);
         matches!(self.outcome, Outcome::Exited(_))
             .then_some(Peak { features: Features { arguments, ..features }, bytes })
     }
 
-    /// Why the command did not succeed under a budget of `budget_bytes`, or that of its worker, as a phrase.
+    /// A phrase that says why the command did not succeed. `budget_bytes` is the run's budget; for a remote command, the
+    /// budget of its worker is used instead.
     pub fn reason(&self, budget_bytes: u64) -> String {
         let budget_bytes = self.remote.as_ref().map_or(budget_bytes, |remote| remote.budget_bytes);
         let peak = Size(self.memory_peak_bytes.unwrap_or(0));

@@ -1,4 +1,4 @@
-//! Reads what a command writes, and hands it to the caller's [`Output`].
+//! Reads the output of a command, and hands it to the caller's [`Output`].
 
 use std::cell::RefCell;
 use std::io;
@@ -11,22 +11,22 @@ use super::Outcome;
 
 /// How long to wait for the output of an ended command if another process still holds its pipe.
 const OUTPUT_GRACE: Duration = Duration::from_secs(1);
-/// How many reads empty the largest pipe, of 1 MiB.
+/// How many reads it takes to empty the largest pipe, which holds 1 MiB.
 const LAST_READS_MAX: usize = 16;
 
-/// Which of the two streams.
+/// Standard output or standard error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stream {
     Out,
     Err,
 }
 
-/// Keeps what a command writes.
+/// Stores the output of a command.
 pub trait Output: Send + 'static {
     /// Receives output from `stream` as soon as it was written.
     ///
     /// # Errors
-    /// If it cannot be stored. The rest is then dropped, and the command counts as failed.
+    /// If the output cannot be stored. The rest is then dropped, and the command counts as failed.
     fn append(&mut self, stream: Stream, bytes: &[u8]) -> io::Result<()>;
 
     /// Waits until more output can be stored.
@@ -108,8 +108,7 @@ fn read_once(
     failure: &mut Option<io::Error>,
 ) -> io::Result<usize> {
     thread_local! {
-        /// The default capacity of a pipe, shared by all commands because most of them write
-        /// little.
+        /// The read buffer, as large as a pipe is by default. All commands share it, because most of them write little.
         static BYTES: RefCell<Vec<u8>> = RefCell::new(vec![0; 64 << 10]);
     }
     BYTES.with_borrow_mut(|bytes| {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 /// The program of a command.
 #[derive(Debug, Clone)]
 pub enum Program {
-    /// A program for a shell, and its positional parameters.
+    /// A script for a shell, and its positional parameters.
     Script { shell: Arc<OsStr>, text: OsString, parameters: Vec<OsString> },
     /// A program and its arguments, without a shell. If it was already `found`, PATH is not searched again.
     Words { name: OsString, found: Option<Arc<Path>>, arguments: Vec<OsString> },
@@ -28,7 +28,7 @@ impl Program {
     pub fn words(&self) -> Vec<OsString> {
         let (first, rest) = match self {
             Self::Script { shell, text, parameters } => {
-                (vec![shell.into(), "-c".into(), unlike_an_option(text), "sh".into()], parameters)
+                (vec![shell.into(), "-c".into(), guard_leading_dash(text), "sh".into()], parameters)
             }
             Self::Words { name, found, arguments } => {
                 (vec![found.as_deref().map_or(&**name, Path::as_os_str).into()], arguments)
@@ -37,7 +37,7 @@ impl Program {
         first.into_iter().chain(rest.iter().cloned()).collect()
     }
 
-    /// What identifies it among the stored estimates of a server. The form must not change.
+    /// The text that identifies this program among the stored estimates of a server. Its format must not change.
     pub fn identity(&self) -> OsString {
         let mut words = self.words();
         if let Self::Script { text, .. } = self {
@@ -46,7 +46,7 @@ impl Program {
         words.join(OsStr::new("\0"))
     }
 
-    /// Lowers its priority by `niceness`.
+    /// Wraps the program in `nice`, which lowers its priority by `niceness`.
     pub fn with_niceness(self, niceness: u8) -> Self {
         let options = ["-n".into(), niceness.to_string().into()].into_iter();
         let mut program = self.words();
@@ -63,9 +63,9 @@ impl Program {
     }
 }
 
-/// Puts a space before a script that a shell would take for its options. A `--` does not suit all shells: the `sh` of
-/// FreeBSD runs the word that follows `-c`.
-fn unlike_an_option(script: &OsStr) -> OsString {
+/// Puts a space before a script that a shell would mistake for an option. `--` does not work with all shells: the `sh` of
+/// FreeBSD runs whatever word follows `-c`.
+fn guard_leading_dash(script: &OsStr) -> OsString {
     let is_like_option = matches!(script.as_encoded_bytes(), [b'-' | b'+', ..]);
     [OsStr::new(if is_like_option { " " } else { "" }), script].into_iter().collect()
 }

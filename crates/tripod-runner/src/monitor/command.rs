@@ -1,4 +1,4 @@
-//! A monitored command: its processes, and what the rule has decided for it.
+//! A monitored command: its processes, and the rule's verdict on it.
 
 use std::collections::HashSet;
 use std::io;
@@ -17,26 +17,27 @@ use super::{NewCommand, Paused};
 
 #[derive(Debug)]
 pub(super) struct MonitoredCommand {
-    /// Its position in the order of starts.
+    /// The command's position in the order of starts.
     pub(super) id: u64,
     pub(super) marker: String,
     pub(super) started: Instant,
     pub(super) tree: Tree,
     /// The command as other callers see it.
     pub(super) entry: Entry,
-    /// What holds for its processes.
+    /// The verdict that is currently applied to the command's processes.
     pub(super) verdict: Verdict,
-    /// When to measure it again, if it is steady.
+    /// When to measure the command again, if it is steady.
     pub(super) due: Instant,
     pub(super) waits_for_lock: bool,
-    /// Whether it may get SIGTERM before a kill. A warm process would take that for a request to finish its task.
+    /// Whether the command may get SIGTERM before a kill. A warm process would mistake that signal for a request to
+    /// finish its task.
     may_clean_up: bool,
-    /// If it has got that signal: the time and the size at which SIGKILL follows.
+    /// Set once the command has got SIGTERM. SIGKILL follows at this time, or when the command grows beyond this size.
     pub(super) cleans_up_until: Option<(Instant, u64)>,
     phase: Phase,
-    /// When its process, or its current task, began.
+    /// When the command's process, or its current task, began.
     began: Instant,
-    /// Its pauses that are over, and the beginning of the current one.
+    /// The total of the command's pauses that are over.
     paused: Option<Paused>,
     paused_since: Option<Instant>,
 }
@@ -44,12 +45,12 @@ pub(super) struct MonitoredCommand {
 /// The life cycle of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Phase {
-    /// Its process may exist, but the ID is not known yet.
+    /// The command's first process may exist, but its ID is not known yet.
     Starting,
     Running(i32),
-    /// That process was reaped, and those that it left behind may finish their work.
+    /// The first process was reaped, and the processes that it left behind may finish their work.
     Finishing(i32),
-    /// The process was reaped; processes that it left behind may still be ending.
+    /// The command is over. Processes that it left behind may still be ending.
     Ended,
 }
 
@@ -86,12 +87,12 @@ impl MonitoredCommand {
         self.phase
     }
 
-    /// Whether it is paused, or has stopped growing.
+    /// Whether the command is paused, or has stopped growing.
     pub(super) fn is_steady(&self) -> bool {
         self.entry.state != State::Evicted && self.tree.time_to_limit().is_none()
     }
 
-    /// Names the first process, unless it was already reaped.
+    /// Records the ID of the first process, unless that process was already reaped.
     pub(super) fn set_running(&mut self, pid: i32) {
         if self.phase == Phase::Starting {
             self.began = Instant::now();
@@ -122,7 +123,7 @@ impl MonitoredCommand {
         if let Verdict::Pause(bound) = self.verdict { Some(bound) } else { None }
     }
 
-    /// All its pauses so far.
+    /// The total of the command's pauses so far, including the current one.
     pub(super) fn paused(&self, now: Instant) -> Option<Paused> {
         let Some((bound, since)) = self.paused_for().zip(self.paused_since) else {
             return self.paused;
@@ -131,7 +132,7 @@ impl MonitoredCommand {
         Some(Paused { time: earlier + now.saturating_duration_since(since), bound })
     }
 
-    /// How long it has run, without pauses.
+    /// How long the command has run, without pauses.
     pub(super) fn ran(&self, now: Instant) -> Duration {
         if self.phase == Phase::Starting {
             return Duration::ZERO;
@@ -151,7 +152,7 @@ impl MonitoredCommand {
         }
     }
 
-    /// Makes a warm command count as one that starts now.
+    /// Resets a warm command, so that it counts as a command that starts now.
     pub(super) fn renew(&mut self, entry: Entry, now: Instant) {
         let started = clock::now();
         self.entry = Entry { state: self.entry.state, started, active: started, ..entry };
@@ -173,13 +174,13 @@ impl MonitoredCommand {
                     ?verdict
                 );
             }
-            // Only a paused command is known not to have finished just now.
+            // Only a paused command gets SIGTERM first. A running command may have finished by itself just now.
             if matches!(verdict, Verdict::Kill(_))
                 && self.paused_for().is_some()
                 && self.may_clean_up
                 && self.tree.used_bytes() > 0
             {
-                // SIGKILL follows for any process that this misses.
+                // Any process that escapes this signal gets SIGKILL later.
                 let _ = self.tree.signal(Signal::TERM);
                 self.cleans_up_until =
                     Some((now + CLEAN_UP_TIME, self.tree.used_bytes() + CLEAN_UP_BYTES));

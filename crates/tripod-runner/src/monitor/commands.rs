@@ -1,7 +1,7 @@
 //! One sample of all running commands: measure them, ask the rule, and carry out the verdicts.
 //!
-//! If a measurement fails for a shortage of file descriptors, the earlier one counts, nothing is killed, and the command
-//! is measured again at once.
+//! If a measurement fails for a shortage of file descriptors, the previous measurement is used, nothing is killed, and
+//! the command is measured again at once.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ use super::surroundings::Surroundings;
 use super::{NewCommand, Totals, starting};
 use crate::Limits;
 
-/// The longest and shortest time between two samples; the timer cannot do less.
+/// The longest and the shortest time between two samples. The timer cannot wait for less than the shortest.
 pub(super) const SAMPLE_INTERVAL_MAX: Duration = Duration::from_millis(100);
 pub(super) const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(1);
 /// The longest interval while a command may be growing.
@@ -30,18 +30,18 @@ const GROWING_SAMPLE_INTERVAL_MAX: Duration = Duration::from_millis(50);
 const BURST_BYTES_PER_MS: u64 = 2 << 20;
 const STEADY_SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(10);
 
-/// With more commands, a sample takes milliseconds, in which none can start or end.
-const CROWD: usize = 64;
+/// With more commands than this, a sample takes milliseconds, during which no command can start or end.
+const MANY_COMMANDS: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct Commands {
     pub(super) accounts: Accounts,
     pub(super) queue: Queue,
     pub(super) surroundings: Surroundings,
-    /// In the order in which they were started.
+    /// The running commands, in the order in which they were started.
     pub(super) all: Vec<MonitoredCommand>,
     started: u64,
-    /// The first command that has gone on beyond the run's budget.
+    /// The number of the first command that was allowed to continue beyond the run's budget.
     pub(super) first_beyond_budget: Option<u64>,
     pub(super) totals: Totals,
     pub(super) orphans: Orphans,
@@ -66,13 +66,13 @@ impl Commands {
         }
     }
 
-    /// Returns the ID of the command.
+    /// Adds a command that is about to start, and returns its ID.
     pub(super) fn add(&mut self, command: NewCommand, now: Instant) -> u64 {
         self.started += 1;
         let mut command = MonitoredCommand::new(self.started, command, now);
         let account = &mut self.accounts[command.entry.number];
         account.start(command.entry.started);
-        // Until its first verdict, it counts on what it was admitted with and on what nobody has reserved.
+        // Until its first verdict, the command may use its own reservation and all unreserved memory.
         let room_bytes = account.reserved_bytes() + self.unreserved_bytes();
         command.verdict = Verdict::Run { room_bytes };
         self.all.push(command);
@@ -140,7 +140,8 @@ impl Commands {
         }
         for command in &mut self.all {
             if is_suspended {
-                // A process that this misses keeps running: this program stops as well, and cannot repeat the signal.
+                // A process that escapes this pause keeps running, because this program stops as well and cannot repeat
+                // the signal.
                 command.tree.pause(now);
             } else if command.entry.state == State::Running {
                 command.tree.resume(now);
@@ -165,16 +166,18 @@ impl Commands {
         if is_settled { self.next_sample(now) } else { Some(SAMPLE_INTERVAL_MIN) }
     }
 
-    /// How long to leave the processor and the lock to others, after a sample that `took` so long.
+    /// How long the monitor leaves the processor and the lock to other threads. `took` is the duration of the last
+    /// sample.
     pub(super) fn rest_after(&self, took: Duration) -> Duration {
-        if self.all.len() > CROWD {
+        if self.all.len() > MANY_COMMANDS {
             took.clamp(SAMPLE_INTERVAL_MIN, SAMPLE_INTERVAL_MAX)
         } else {
             SAMPLE_INTERVAL_MIN
         }
     }
 
-    /// How long after `now` a command can have used up its part of the room. The kernel holds it there, if it can.
+    /// Returns how long after `now` the next sample is due, which is when a command could have used up its share of the
+    /// free memory. Also asks the kernel to hold each command at that size, where possible.
     pub(super) fn next_sample(&mut self, now: Instant) -> Option<Duration> {
         let growing = self.all.iter().filter(|command| !command.is_steady()).count().max(1) as u64;
         let used_bytes = self.used_bytes();
@@ -206,12 +209,13 @@ impl Commands {
         self.all.iter_mut().map(interval).min()
     }
 
-    /// Measures the commands that are due, and the machine. Returns whether each was measured, and whether none failed.
+    /// Measures the commands that are due, and the machine. Returns for each command whether it was measured, and then
+    /// whether all measurements succeeded.
     fn measure(&mut self, now: Instant) -> (Vec<bool>, bool) {
         let mut is_complete = true;
         let has_paused = self.has_paused();
         let measure = |command: &mut MonitoredCommand| {
-            // Those that are nearly due come along, so that all keep one rhythm.
+            // Commands that are nearly due are measured too, so that all commands keep one rhythm.
             if command.is_steady() && now + STEADY_SAMPLE_INTERVAL_MIN / 2 < command.due {
                 return false;
             }
@@ -251,7 +255,7 @@ impl Commands {
                 Verdict::Kill(bound) | Verdict::Overrun(bound) if is_kill_doubted => {
                     Verdict::Pause(bound)
                 }
-                // Its processes must stay the same until all are counted.
+                // The command's processes must not change until their shared pages are counted.
                 Verdict::Run { .. } if is_kill_doubted && command.tree.has_doubt() => {
                     Verdict::Pause(Bound::Budget)
                 }
@@ -272,7 +276,8 @@ impl Commands {
                 command.apply(verdict, now);
             }
         }
-        // One is corrected in each sample, so that the commands that still run are measured again soon.
+        // Shared pages are recounted for only one command per sample, so that the commands that still run are measured
+        // again soon.
         let mut paused = self.all.iter_mut().filter(|command| command.paused_for().is_some());
         if let Some(command) = paused.find(|command| command.may_seem_too_large()) {
             let _ = command.tree.count_shared_pages_once(now);

@@ -1,4 +1,4 @@
-//! What the task of a started command tells the monitor, and asks of it.
+//! The handle through which the task of a started command informs and queries the monitor.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -31,8 +31,8 @@ impl MonitorHandle {
         }
     }
 
-    /// Records that the first process `pid` was reaped. Those that it has left behind count as the command until that
-    /// has [ended](Self::end).
+    /// Records that the first process `pid` was reaped. The processes that it has left behind count as part of the
+    /// command until [`end`](Self::end) is called.
     pub(crate) fn reaped(&self, pid: i32, leaves_group: bool) {
         self.with(|command| command.set_finishing(pid, leaves_group));
     }
@@ -52,8 +52,8 @@ impl MonitorHandle {
         self.monitor.lock().commands.accounts[self.number].stage = Stage::Ending;
     }
 
-    /// Kills what is left in the command's process group or control group. Returns whether there was anything.
-    pub(crate) fn kill_remains(&self) -> bool {
+    /// Kills the processes that are left in the command's process group or control group. Returns whether there were any.
+    pub(crate) fn kill_remaining_processes(&self) -> bool {
         let kill = |command: &mut MonitoredCommand| {
             let has_remains = !command.tree.is_empty();
             if has_remains {
@@ -64,8 +64,8 @@ impl MonitorHandle {
         self.with(kill)
     }
 
-    /// Pauses the command no more, so that it can obey a request to end.
-    pub(crate) fn let_end(&self) {
+    /// Stops pausing the command, so that it can obey a request to end.
+    pub(crate) fn forbid_pauses(&self) {
         let account = &mut self.monitor.lock().commands.accounts[self.number];
         account.request.may_pause = false;
         account.grant();
@@ -76,19 +76,19 @@ impl MonitorHandle {
         self.with(|command| drop(command.tree.signal(signal)));
     }
 
-    /// What the rule has decided for the command.
+    /// Whether the rule lets the command run, or has paused or killed it.
     pub(crate) fn state(&self) -> State {
         self.with(|command| command.entry.state)
     }
 
-    /// Why the rule has killed the command, if it has.
+    /// The memory limit for which the rule has killed the command, if it has.
     pub(crate) fn killed_for(&self) -> Option<Bound> {
         self.with(
             |command| if let Verdict::Kill(bound) = command.verdict { Some(bound) } else { None },
         )
     }
 
-    /// Whether that kill began with SIGTERM, after which the command can end in any way.
+    /// Whether the rule's kill began with SIGTERM. The command can then end with any exit status.
     pub(crate) fn was_terminated(&self) -> bool {
         self.with(|command| command.cleans_up_until.is_some())
     }
@@ -127,7 +127,7 @@ impl Drop for MonitorHandle {
     fn drop(&mut self) {
         let mut shared = self.monitor.lock();
         let _ended = shared.commands.remove(self.id);
-        // The control group of the command is removed without the lock, since that may wait.
+        // Release the lock first: dropping the command removes its control group, which may block.
         drop(shared);
     }
 }

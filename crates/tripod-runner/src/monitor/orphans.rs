@@ -1,9 +1,9 @@
 //! Finds out to which command an orphaned process belongs, and whether it is a leftover.
 //!
-//! This process adopts orphans as a child subreaper. The variable [`MARKER`] in their environment
-//! names their command. An orphan without it (after `env -i`, or of a run within a command) may
-//! be in the process group of a command, or have been in its tree at an earlier scan. Otherwise it can only belong to a
-//! command that was started before that.
+//! This process adopts orphans as a child subreaper. The variable [`MARKER`] in their environment names their command. An
+//! orphan without that variable (after `env -i`, or of a run within a command) may be in the process group of a command,
+//! or have been in its tree at an earlier scan. Otherwise it can only belong to a command that was started before the
+//! orphan was found.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Instant;
@@ -31,7 +31,7 @@ pub(super) struct Orphans {
 enum Owner {
     /// The command with this marker.
     Marked(String),
-    /// One of the commands up to this one, in the order of starts.
+    /// Any command whose position in the order of starts is at most this number.
     UpTo(u64),
 }
 
@@ -53,10 +53,10 @@ impl Orphans {
         for pid in children {
             let owner = self.owner(pid, commands, started);
             match belongs_to(&owner, commands) {
-                // It may be the main process of a command that is just starting.
+                // The child may be the main process of a command that is just starting.
                 Belongs::Starting => continue,
                 Belongs::Nobody if tripod_os::process::spares_leftovers() => continue,
-                // Processes that this misses are found again as orphans.
+                // Processes that escape this signal are found again as orphans.
                 Belongs::Nobody => {
                     self.note_if_stray(pid, &owner);
                     let _ = table::signal_child_tree(pid, Signal::KILL);
@@ -106,7 +106,7 @@ impl Orphans {
         if let Some(Owner::Marked(marker)) = before {
             return Owner::Marked(marker);
         }
-        // Asked again each time: in the middle of an exec the environment is empty.
+        // The marker is read again at each scan, because the environment is empty in the middle of an exec.
         let marker = table::environment_variable(pid, MARKER).filter(|marker| is_own(marker));
         let marker = marker.or_else(|| self.members.get(&pid).cloned());
         let marker = marker.or_else(|| marker_of_group(pid, commands));

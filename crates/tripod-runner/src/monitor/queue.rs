@@ -9,20 +9,20 @@ use tripod_machine::rules::bank::{Bound, Wait};
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     waiters: BTreeMap<u64, Waiter>,
-    /// The first command that waits for memory, and what it lacks.
+    /// The first command that waits for memory, and the limit that holds it back.
     pub(super) blocked: Option<(u64, Bound)>,
     /// When the rule was last asked.
     decided: Option<Instant>,
     /// For how long commands have waited because the machine was short of memory.
     pub(super) machine_delay: Duration,
-    /// The commands that may start, until the scheduler is told.
+    /// The commands that may start, and whose tasks the scheduler still delays.
     pub(super) admitted: Vec<Waiter>,
 }
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Waiter {
     pub(super) task: TaskId,
-    /// When it first had a job, but no room in the run's budget.
+    /// When the command first had a free job, but no room in the run's budget.
     pub(super) lacks_memory_since: Option<Instant>,
 }
 
@@ -35,7 +35,7 @@ impl Queue {
         self.waiters.remove(&number)
     }
 
-    /// Records what the rule has decided.
+    /// Records which commands the rule lets start, and why the others wait.
     pub(super) fn update(&mut self, starts: &[(u64, Result<(), Wait>)], now: Instant) {
         let earlier = self.decided.replace(now).unwrap_or(now);
         if let Some((_, Bound::Machine)) = self.blocked.take() {

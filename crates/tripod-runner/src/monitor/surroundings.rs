@@ -1,4 +1,5 @@
-//! The memory that a run may use at present: its budget, what other callers hold, and what other programs leave.
+//! The memory that a run may use at present. It depends on the run's budget, on the memory that other callers hold, and
+//! on the memory that other programs leave.
 
 use tripod_machine::rules::accounts::Rival;
 use tripod_machine::rules::bank::{Bound, Pool, Scope};
@@ -7,11 +8,11 @@ use tripod_os::capacity::{self, Memory};
 
 use crate::{Cap, Limits, RESERVATION_BYTES_MIN};
 
-/// What a turn in the ledger has shown.
+/// The commands of other callers and the state of the machine, as of the last turn in the ledger.
 #[derive(Debug, Default)]
 pub(crate) struct Others {
     pub(crate) rivals: Vec<Rival>,
-    /// The budgets that the run shares with them.
+    /// The budgets that the run shares with other callers.
     pub(crate) pools: Vec<Pool>,
     pub(crate) is_stalled: bool,
 }
@@ -22,13 +23,14 @@ pub(super) struct Surroundings {
     pub(super) others: Others,
     /// `None` until it is settled in which control group the commands run.
     pub(super) memory: Option<Memory>,
-    /// What has to stay available to other programs.
+    /// The memory that has to stay available to other programs.
     pub(super) floor_bytes: u64,
-    /// What other programs leave to the commands of all callers, used or not; `None` if that is unknown.
+    /// The memory that other programs leave to the commands of all callers, whether the commands use it or not; `None` if
+    /// unknown.
     pub(super) capacity_bytes: Option<u64>,
-    /// Whether less than the floor is available.
+    /// Whether less memory than `floor_bytes` is available.
     pub(super) is_short: bool,
-    /// The swap in which the kernel can make room instead of killing.
+    /// The free swap space, which the kernel can use to make room instead of killing a process.
     swap_bytes: u64,
 }
 
@@ -46,7 +48,8 @@ impl Surroundings {
         }
     }
 
-    /// Asks the kernel, while the run's commands use `own_bytes`. After a failure, the earlier figures stay.
+    /// Reads the available memory from the kernel. `own_bytes` is the memory that the run's commands use. After a
+    /// failure, the earlier figures stay.
     pub(super) fn measure(&mut self, own_bytes: u64) {
         let Some(memory) = &self.memory else { return };
         let Some(available_bytes) = memory.available_bytes() else { return };
@@ -69,7 +72,7 @@ impl Surroundings {
         }
     }
 
-    /// All pools that bind the run's commands, its own first.
+    /// All pools that limit the run's commands. The run's own budget comes first.
     pub(super) fn pools(&self) -> Vec<Pool> {
         let own = Pool {
             bound: Bound::Budget,
@@ -84,7 +87,7 @@ impl Surroundings {
                 bound: Bound::Machine,
                 scope: Scope::Group,
                 budget_bytes: bytes.saturating_sub(self.floor_bytes),
-                // To kill commands that use less would not help the machine.
+                // Killing commands that together use less than the floor would not help the machine.
                 limit_bytes: limit_bytes.max(self.floor_bytes),
             }
         });

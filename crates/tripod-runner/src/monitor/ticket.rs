@@ -8,7 +8,7 @@ use tripod_machine::rules::accounts::Request;
 
 use super::MemoryMonitor;
 
-/// When this is dropped, the command's job and memory go to others.
+/// A command's account with the monitor. When the ticket is dropped, the command's job and memory go to other commands.
 #[derive(Debug)]
 pub(crate) struct Ticket {
     monitor: Arc<MemoryMonitor>,
@@ -20,8 +20,9 @@ impl Ticket {
         Self { monitor: Arc::clone(monitor), number }
     }
 
-    /// What the rule has admitted, and how long the command has waited for memory.
-    pub(crate) fn redeem(&self) -> (Request, Estimate, Duration) {
+    /// Takes the command out of the queue. Returns the request and the estimate with which the rule has admitted it, and
+    /// how long it has waited for memory.
+    pub(crate) fn take_admission(&self) -> (Request, Estimate, Duration) {
         let commands = &mut self.monitor.lock().commands;
         let since = commands.queue.remove(self.number).and_then(|waiter| waiter.lacks_memory_since);
         let account = &commands.accounts[self.number];
@@ -35,7 +36,7 @@ impl Drop for Ticket {
         shared.commands.accounts.remove(self.number);
         shared.commands.queue.remove(self.number);
         if shared.commands.has_paused() {
-            self.monitor.sample_by(&mut shared, Instant::now());
+            self.monitor.schedule_sample_by(&mut shared, Instant::now());
         }
         self.monitor.admit(shared);
     }

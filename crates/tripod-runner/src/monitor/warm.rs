@@ -1,4 +1,4 @@
-//! The account of a warm command, which begins anew with each of its tasks.
+//! The account of a warm command, which is reset for each of its tasks.
 
 use std::time::Instant;
 
@@ -31,12 +31,13 @@ impl MemoryMonitor {
         }
         commands.renew(entry, Stage::Running, estimate, now);
         if let Some(wait) = commands.next_sample(now) {
-            self.sample_by(&mut shared, now + wait);
+            self.schedule_sample_by(&mut shared, now + wait);
         }
         true
     }
 
-    /// Ends the task of a warm command. It then reserves what it uses, and is the first to be killed if another needs room.
+    /// Ends the task of a warm command. The command then reserves only the memory that it uses, and is the first to be
+    /// killed if another command needs room.
     pub(crate) fn rest(&self, entry: Entry, was_instant: bool) -> Usage {
         let now = Instant::now();
         let commands = &mut self.lock().commands;
