@@ -1,9 +1,9 @@
 //! The allocator of the process: mimalloc, except for `tripod share` and `map`.
 //!
-//! The threads of a server free most of their memory on other threads than they allocated it on, which costs a quarter
-//! of the time with the system's allocator. But mimalloc takes up to 11 MiB at its start, and a thousand callers of `tripod
-//! share` may be waiting for memory at once, through shims that were written before `tripod-share` existed.
-//! A short run of `map` would spend more time on the first pages of each thread than mimalloc saves.
+//! A server frees most of its memory on another thread than the one that allocated it, which costs a quarter of the time
+//! with the system's allocator. But mimalloc takes up to 11 MiB at its start, and a thousand callers of `tripod share`
+//! may be waiting for memory at once, through shims that were written before `tripod-share` existed. A short run of `map`
+//! would spend more time on the first pages of each thread than mimalloc saves.
 #![allow(unsafe_code, reason = "an allocator is an unsafe trait")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -14,7 +14,7 @@ use mimalloc::MiMalloc;
 #[derive(Debug)]
 pub(crate) struct Allocator;
 
-/// Decided at the first allocation, which comes before `main`.
+/// Whether this process uses the system's allocator. This is decided at the first allocation, which comes before `main`.
 #[inline]
 fn is_system() -> bool {
     static IS_SYSTEM: OnceLock<bool> = OnceLock::new();

@@ -54,7 +54,8 @@ impl Cli {
             .mut_subcommand(RUN, settings::can_be_overridden)
     }
 
-    /// Parses `words`. A valid call of `map` or `run` does not wait for the definitions of all other verbs.
+    /// Parses `words`. For a valid call of `map` or `run`, the definitions of the other verbs are not built, which saves
+    /// time.
     fn matches(words: &[OsString]) -> ArgMatches {
         let verb = match words.get(1).and_then(|verb| verb.to_str()) {
             Some(MAP) => Some(map::args::MapArgs::augment_args(Command::new(MAP))),
@@ -75,7 +76,7 @@ impl Cli {
             .unwrap_or_else(|error| exit_with_usage_error(error, words))
     }
 
-    /// Reads the command line, preceded by the settings for verbs that run commands.
+    /// Reads the command line. For `map` and `run`, the user's settings are inserted before its options.
     ///
     /// Ends the process after `--help` and after usage errors, even if the settings are invalid.
     fn read() -> Result<Self, SettingsError> {
@@ -89,7 +90,8 @@ impl Cli {
             }
             let typed = matches.clone();
             if !flags.is_empty() {
-                // After the names of the program and the verb, so that the options of the user override them.
+                // Insert the settings right after the names of the program and the verb, so that the options that the
+                // user has typed override them.
                 words.splice(2..2, flags);
                 matches = Self::matches(&words);
             }

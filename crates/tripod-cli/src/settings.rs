@@ -1,7 +1,7 @@
 //! The user's own defaults: from the environment, from `tripod.toml`, and from the user's settings
 //! file.
 //!
-//! Each setting is converted to its flag and inserted before those of the command line, where the
+//! Each setting is converted to its flag and inserted before the flags of the command line. If a flag occurs twice, the
 //! last one counts. So names, values and defaults are defined once, in `map`. Options under [`HEADING`] can be set.
 
 use std::env;
@@ -73,7 +73,7 @@ pub(crate) enum SettingsError {
     Bad { origin: Origin, problem: SettingProblem },
 }
 
-/// What is wrong with one setting, or one line of a settings file.
+/// The problem with one setting, or with one line of a settings file.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SettingProblem {
     #[error("this is not valid TOML: {0}")]
@@ -95,7 +95,7 @@ pub(crate) enum SettingProblem {
     Value(String),
 }
 
-/// Adds a `--no-...` flag to each switch that can be set; the last one counts.
+/// Adds a `--no-...` flag to each switch that can be a setting, and lets a later flag override an earlier one.
 pub(crate) fn can_be_overridden(options: Command) -> Command {
     let opposite = |switch: &Arg| {
         let name = format!("no-{}", name_of(switch));
@@ -107,7 +107,7 @@ pub(crate) fn can_be_overridden(options: Command) -> Command {
     options.args(opposites).args_override_self(true)
 }
 
-/// The options among `options` that can be set.
+/// The options among `options` that can be settings.
 pub(crate) fn settable(options: &Command) -> impl Iterator<Item = &Arg> {
     options.get_arguments().filter(|arg| arg.get_help_heading() == Some(HEADING))
 }

@@ -1,13 +1,14 @@
-//! Suggests what was meant by a word that is not a verb.
+//! Suggests the verb that the user probably meant by an unknown word.
 //!
-//! clap's own measure misses swapped letters in short words, and finds unrelated words alike.
+//! clap's own measure of similarity misses swapped letters in short words, and finds unrelated words alike.
 
 use std::ffi::OsString;
 
 use clap::Command;
 use clap::error::{ContextKind, ContextValue};
 
-/// The verbs of other programs, and ours for the same purpose. Those of ours count that exist at the place.
+/// The verbs of other programs, and Tripod's verbs for the same purpose. A verb is suggested only if it exists at that
+/// place in the command line.
 const SYNONYMS: [(&[&str], &[&str]); 17] = [
     (&["status", "stat", "stats", "state"], &["top", "ls", "why", "check"]),
     (&["list", "ls", "ps", "jobs", "tasks"], &["ls", "show"]),
@@ -44,7 +45,7 @@ pub(crate) fn suggest(error: &mut clap::Error, definition: &Command, words: &[Os
     }
 }
 
-/// The synonyms of `typed` among `verbs`, or else those that it misspells or abbreviates.
+/// The synonyms of `typed` among `verbs`. If there are none, the verbs that `typed` misspells or abbreviates.
 fn meant<'a>(typed: &str, verbs: &[&'a str]) -> Vec<&'a str> {
     let synonyms = SYNONYMS.iter().filter(|(theirs, _)| theirs.contains(&typed));
     let synonyms = synonyms.flat_map(|(_, ours)| ours.iter().copied());

@@ -1,4 +1,4 @@
-//! The verbs of the program, each in a module with its options and what it prints.
+//! The verbs of the program, each in a module with its options and its output.
 //!
 //! To add a verb, copy a small module such as `completions.rs`: a type that derives [`clap::Args`], and a function `run`
 //! that prints with [`output`] and returns a [`VerbResult`]. Name both in [`Verb`], at the place where the help should

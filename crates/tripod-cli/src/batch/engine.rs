@@ -81,12 +81,12 @@ pub(crate) enum StartError {
     Joblog { name: String, error: io::Error },
     #[error(transparent)]
     Journal(#[from] JournalError),
-    /// The system has refused a thread, a descriptor or the like.
+    /// The system has refused to create a thread, a file descriptor or the like.
     #[error(transparent)]
     System(#[from] io::Error),
 }
 
-/// Why a job fails although its command has not.
+/// Why a job fails for a reason other than the result of its command.
 #[derive(Debug, thiserror::Error)]
 enum JobError {
     #[error(
@@ -135,7 +135,7 @@ struct Engine<'a> {
     executor: Executor,
     signalled: SignalledResults,
     stopping: Stopping,
-    /// `None` after the death of the supervisor.
+    /// The signals that the supervisor forwards; `None` after the supervisor has died.
     signals: Option<Signals>,
     statistics: Statistics,
     reporter: Reporter<'a>,
@@ -391,7 +391,7 @@ impl<'a> Engine<'a> {
         ProgressSnapshot { total, is_total_final, eta, ..snapshot }
     }
 
-    /// What the dashboard shows, except for the failures, which it keeps itself.
+    /// The state of the run for the dashboard. The failures are missing, because the dashboard keeps them itself.
     fn dashboard_state(&self) -> tripod_api::Run {
         let ProgressSnapshot { total, is_total_final, done, failed, elapsed, eta, .. } =
             self.snapshot();
@@ -488,7 +488,7 @@ impl Engine<'_> {
     }
 
     fn has_room_for(&self, job: &Job) -> bool {
-        // A command that is rerun may be the one that all buffered results wait for.
+        // A rerun is never held back, because all buffered results may be waiting for its result.
         let has_turn = job.attempts > 0 || self.reporter.pending.has_room_for(job.number);
         // With one job, a task that is about to be queued may be earlier in the order.
         let is_overtaking = self.limits.is_one_by_one()
@@ -611,7 +611,7 @@ impl Engine<'_> {
             NoResult::NotRun if self.executor.runner.environment().gate.is_closed() => {
                 self.omit(job, OmissionCause::Stopped);
             }
-            // The command was withdrawn before its start.
+            // The command was withdrawn before its start, so the attempt does not count.
             NoResult::NotRun => {
                 job.attempts -= 1;
                 self.backlog.add_again(job);
@@ -652,14 +652,14 @@ impl Engine<'_> {
     fn conclude_job(&mut self, job: Job, finished: Finished) {
         let attempt = job.attempt();
         let is_service = job.need.is_service;
-        // Ctrl-C on the terminal reaches only the command that has it.
+        // Ctrl-C reaches only the command that has the terminal, so the run learns of it from that command's outcome.
         let is_ctrl_c = self.attempts.terminal.is_some() && finished.outcome.is_interrupt();
         if is_ctrl_c {
             self.stopping.has_taken_ctrl_c |= finished.outcome.signal().is_some();
             self.on_signal(Some(SIGINT));
         }
         if self.stopping.has_enough_successes && finished.outcome == Outcome::Killed {
-            // Nobody needs this result any more.
+            // The run already has enough successes, so this killed command does not count as a failure.
             self.journal.ended(attempt, &finished);
             let report = self.reporter.report(&job, finished);
             self.add_rows(job.entry, &report);
@@ -695,7 +695,7 @@ impl Engine<'_> {
         }
     }
 
-    /// Uses the result that the resumed run has for `job`.
+    /// Shows the result that the earlier run has saved for `job`, instead of running the job again.
     fn show_saved(&mut self, mut job: Job, finished: Finished) {
         let report = self.reporter.saved_report(&mut job, finished);
         self.intake.resumption.check_files(&job.files);
@@ -780,7 +780,7 @@ impl Engine<'_> {
         }
     }
 
-    /// Stops the run because of an error of its own.
+    /// Stops the run because of an error in Tripod itself, as opposed to a failed command.
     fn abort(&mut self, error: io::Error, stop: Stop) {
         self.stopping.error = Some(error);
         self.stop(stop);
@@ -817,8 +817,8 @@ impl Engine<'_> {
         }
     }
 
-    /// Prints the summary and any error of the run. Returns the summary, and the exit code, which may be worse than
-    /// that in the summary if printing has failed.
+    /// Prints the summary and any error of the run. Returns the summary and the exit code. If printing has failed, this
+    /// exit code may be worse than the one in the summary.
     fn print_summary(&self) -> (Summary, u8) {
         let mut exit_code = self.stopping.exit_code(&self.statistics.counts);
         let summary =

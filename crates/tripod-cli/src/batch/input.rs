@@ -32,15 +32,16 @@ mod list;
 mod remarks;
 mod words;
 
-/// How far to read ahead of the commands, by number and by memory: the limits of a batch, times the
-/// number of batches in flight.
+/// The limits on reading ahead of the commands: the number of batches in flight, the arguments in one batch, and the
+/// memory of all batches.
 const BATCHES_AHEAD_MAX: usize = 128;
 const BATCH_LEN_MAX: usize = 1024;
 const READ_AHEAD_BYTES_MAX: usize = 32 << 20;
-/// How much of the input is compared with earlier runs, in order to resume one of them.
+/// How many batches of the input are compared with earlier runs, in order to choose the run to resume.
 const BATCHES_COMPARED_MAX: usize = 8;
 
-/// The memory of a batch: 256 KiB, or two of the longest arguments where pages are large.
+/// The most memory that a batch may take: 256 KiB, or enough for two arguments of the greatest length on a system with
+/// large pages.
 fn batch_bytes_max() -> usize {
     (256 << 10).max(2 * (argument_bytes_max() + 1))
 }
@@ -73,7 +74,7 @@ pub(crate) struct BlockInput {
 }
 
 impl Input {
-    /// Whether standard input has all arguments.
+    /// Whether all arguments come from standard input.
     pub(crate) fn reads_only_stdin(&self) -> bool {
         self.lists.iter().all(|list| list.origin == ListOrigin::Stdin)
     }
@@ -102,7 +103,7 @@ pub(crate) enum Source {
     Stream(Box<dyn Iterator<Item = io::Result<Argument>> + Send>),
 }
 
-/// Looks at a batch of arguments before any of them runs. An error ends the input.
+/// Checks a batch of arguments before any of them runs. An error ends the input.
 pub(crate) type BatchCheck = Box<dyn FnMut(&[Argument]) -> io::Result<()> + Send>;
 
 /// The channel for batches of arguments.
@@ -119,7 +120,7 @@ pub(crate) struct Argument {
     pub(crate) has_words: bool,
     /// The standard input of the command, if it has one.
     pub(crate) stdin: Option<Arc<Block>>,
-    /// Identifies the header at the start of that input. The values identify the rest.
+    /// The checksum of the header at the start of `stdin`. `values` identify the rest of that input.
     pub(crate) header_checksum: Option<u32>,
     /// The command, if a front end has composed it.
     pub(crate) composed: Option<Arc<dyn ComposedCommand>>,
@@ -135,7 +136,7 @@ impl From<Values> for Argument {
 }
 
 impl Source {
-    /// One argument for each command, as given.
+    /// A source that gives each of `arguments` to one command.
     pub(crate) fn given(arguments: Vec<OsString>) -> Self {
         let list = List::Given(arguments.into_iter());
         Self::Lists(Box::new(ArgumentReader::new(vec![(list, false)], Input::default())))
@@ -181,7 +182,7 @@ impl Source {
         let text = |argument: &Argument| argument.values.text().into_owned();
         match self {
             Self::Lists(reader) => reader.read_ahead(wanted).map(text).collect(),
-            // There may be room for only one block.
+            // Read only one item ahead, because there may be room for only one block.
             Self::Stream(arguments) => {
                 let first = arguments.next();
                 let texts = first.iter().flatten().map(text).collect();
@@ -230,7 +231,7 @@ pub(crate) struct ArgumentReader {
 }
 
 impl ArgumentReader {
-    /// Each list comes with whether it is linked to the one before it.
+    /// Creates a reader of `lists`. The flag beside each list says whether it is linked to the previous list.
     fn new(lists: Vec<(List, bool)>, input: Input) -> Self {
         Self {
             is_terminal: lists.iter().any(|(list, _)| list.is_terminal()),
@@ -244,7 +245,7 @@ impl ArgumentReader {
         }
     }
 
-    /// Reads until it has `wanted` arguments, and then those that need no wait.
+    /// Reads until it has `wanted` arguments, and continues for as long as reading does not block.
     fn read_ahead(&mut self, wanted: usize) -> impl Iterator<Item = &Argument> {
         let has_enough = |reader: &Self| {
             let arguments = || reader.ahead.iter().flatten();

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct FileStamps(BTreeMap<String, (u64, i64, i64)>);
 
 impl FileStamps {
-    /// The present state of those `paths` that are ordinary files.
+    /// The present state of each of `paths` that is an ordinary file.
     pub(crate) fn of(paths: impl IntoIterator<Item = PathBuf>) -> Self {
         let stamped = |path: PathBuf| {
             let stamp = stamp(&path)?;
@@ -25,8 +25,9 @@ impl FileStamps {
         Self(paths.into_iter().filter_map(stamped).collect())
     }
 
-    /// Makes a file count as changed if it was modified after the command's `start`, and the command `only_reads` it.
-    pub(crate) fn date_back(&mut self, start: SystemTime, only_reads: impl Fn(&Path) -> bool) {
+    /// Makes a file count as changed if it was modified after the command's `start`, although the command `only_reads`
+    /// it. The stamp of such a file is set back to `start`.
+    pub(crate) fn mark_changed_inputs(&mut self, start: SystemTime, only_reads: impl Fn(&Path) -> bool) {
         let start = start.duration_since(UNIX_EPOCH).unwrap_or_default();
         let start = (start.as_secs().cast_signed(), i64::from(start.subsec_nanos()));
         for (path, (_, seconds, nanoseconds)) in &mut self.0 {
@@ -62,7 +63,7 @@ fn stamp(path: &Path) -> Option<(u64, i64, i64)> {
     Some((file.len(), file.mtime(), file.mtime_nsec()))
 }
 
-/// One spelling for each path: relative to the working directory if it is below that.
+/// Gives each path a single spelling: relative to the working directory if the path is below it, and otherwise absolute.
 pub(crate) fn from_here(path: &Path) -> String {
     let absolute = path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let relative = absolute.strip_prefix(env::current_dir().unwrap_or_default());
@@ -70,8 +71,8 @@ pub(crate) fn from_here(path: &Path) -> String {
     if plain.as_os_str().is_empty() { ".".to_owned() } else { plain.display().to_string() }
 }
 
-/// The words of a shell `command` as paths, if it starts in `directory`. Left out are the files that it appends to,
-/// since other commands do that too.
+/// The words of a shell `command` as paths, given that the command starts in `directory`. Files that the command appends
+/// to are left out, since other commands append to them too.
 pub(crate) fn paths_in(command: &OsStr, directory: &Path) -> Vec<PathBuf> {
     let mut directory = directory.to_owned();
     let mut paths = Vec::new();

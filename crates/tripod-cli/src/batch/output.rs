@@ -2,7 +2,7 @@
 //!
 //! A [`Capture`] collects what one attempt writes. When the job has its final result, the [`ReorderBuffer`] puts it in
 //! order, and the [`Printer`] writes it on a thread of its own. Messages go through the [`ConsoleWriter`], which keeps
-//! them clear of the progress bar among the [`Displays`].
+//! them from disturbing the progress bar. That bar is one of the [`Displays`].
 
 pub(crate) use capture::{Capture, CapturedStream, Finished, GateCloser};
 pub(crate) use composed::{ComposedCommand, Travel};

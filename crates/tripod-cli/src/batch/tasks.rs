@@ -1,4 +1,4 @@
-//! Jobs, and what holds them back before they can start.
+//! Jobs, and the conditions that they wait for before they can start.
 //!
 //! [`Work`] says what a batch runs: one template for many arguments, or the named tasks that [`file`](mod@file)
 //! reads. Each command becomes a [`Job`] and passes through the [`TaskGraph`], where it waits for its dependencies,

@@ -39,7 +39,8 @@ mod shell;
 mod syntax;
 mod values;
 
-/// Begins the names of the variables that hold the parameters of a script which may change them.
+/// The prefix of the variables that hold copies of a script's parameters. The copies are used if the script may change
+/// its parameters.
 const COPY: &str = "tripod_value_";
 
 /// A parsed COMMAND.
@@ -67,7 +68,7 @@ struct Script {
     segments: Vec<Segment>,
     /// The placeholders whose values are passed as `$1`, `$2` ...
     parameters: Vec<Placeholder>,
-    /// The program, if it is the same for all commands with one value.
+    /// The finished text of the script, if it is the same for all commands that have one value.
     fixed: Option<OsString>,
 }
 
@@ -116,7 +117,7 @@ pub(crate) enum TemplateError {
     NulByte,
 }
 
-/// Why `text` is not replaced, where each command has `count` values.
+/// The message that explains why `text` is not replaced. `count` is the number of values that each command has.
 fn unsupported(text: &str, count: Option<usize>) -> String {
     let is_numbered = text.trim_start_matches(['{', '-']).starts_with(|c: char| c.is_ascii_digit());
     match count.filter(|_| is_numbered) {
@@ -132,7 +133,7 @@ fn unsupported(text: &str, count: Option<usize>) -> String {
     }
 }
 
-/// Why `{name}` is not replaced, and the likely cause.
+/// The message that explains why `{name}` is not replaced, with the likely cause.
 fn no_column(name: &str, columns: &[String]) -> String {
     let separators = [(";", ";"), ("\t", "\\t"), (",", ","), ("|", "|")];
     let has = |text: &str| columns.iter().any(|column| column.contains(text));
@@ -177,7 +178,7 @@ impl Text {
         Ok(Self(scan::literal_word(text.as_bytes(), syntax)?))
     }
 
-    /// The same for the name of a file that is needed before the command has a job slot.
+    /// Like `parse`, for the name of a file that is needed before the command has a job slot. `{%}` is therefore refused.
     pub(crate) fn parse_name(text: &OsStr, syntax: &Syntax) -> Result<Self, TemplateError> {
         let name = Self::parse(text, syntax)?;
         let has_slot = name.0.iter().any(|segment| segment.is(Placeholder::JobSlot));
@@ -192,9 +193,10 @@ impl Text {
         expand(&self.0, values, number, None).join(OsStr::new(" "))
     }
 
-    /// One text, or one for each of several arguments.
+    /// Fills in the placeholders. Returns one text for each value if a placeholder stands for all values, and otherwise a
+    /// single text.
     pub(crate) fn fill_each(&self, values: &Values, number: u64) -> Vec<OsString> {
-        let is_repeated = self.0.iter().flat_map(Segment::placeholders).any(Placeholder::is_of_all);
+        let is_repeated = self.0.iter().flat_map(Segment::placeholders).any(Placeholder::stands_for_all_values);
         let count = if is_repeated { values.len() } else { 1 };
         let each = |index| expand(&self.0, values, number, is_repeated.then_some(index));
         (0..count).flat_map(each).collect()
@@ -219,7 +221,7 @@ impl Template {
             [program] if program.as_bytes().trim_ascii().is_empty() => {
                 return Err(TemplateError::Empty);
             }
-            [program] if shell.only_starts(program) => Body::of_words(words, syntax, shell)?,
+            [program] if shell.is_unneeded_for(program) => Body::of_words(words, syntax, shell)?,
             [program] => (Body::script(scan::program(program.as_bytes(), syntax)?), shell),
             words => Body::of_words(words, syntax, shell)?,
         };
@@ -234,7 +236,7 @@ impl Template {
         Self { body: Body::Lines, shell, is_single: true }
     }
 
-    /// The program for `values`; `number` is that of the command.
+    /// The program of command `number`, which has these `values`.
     pub(crate) fn program(&self, values: &Values, number: u64) -> Program {
         match &self.body {
             Body::Script(script) => {
@@ -258,7 +260,8 @@ impl Template {
         }
     }
 
-    /// Where the text of a `program` begins that `sh` may run on a machine without bash, as it would here.
+    /// The offset in the script of `program` from which `sh` can run it on a machine without bash; `None` if the script
+    /// needs its own shell.
     pub(crate) fn start_for_sh(&self, program: &Program) -> Option<usize> {
         self.shell.start_for_sh(program)
     }
@@ -281,9 +284,9 @@ impl Template {
         }
     }
 
-    /// Whether a resumed run must compare the text of a command, and not only its arguments. That is so if the text
-    /// contains the number of the command, or if several arguments can be divided in several ways. A command with a
-    /// repeated word is an exception, because the run logs of version 0.1.0 show it without the repetition.
+    /// Whether a resumed run must compare the text of a command, and not only its arguments. It must if the text contains
+    /// the number of the command, or if several arguments can be divided in several ways. A command with a repeated word
+    /// is an exception, because the run logs of version 0.1.0 show it without the repetition.
     pub(crate) fn is_known_by_text(&self) -> bool {
         let is_number = |segment: &Segment| segment.is(Placeholder::Number);
         let is_repeated = |segment: &Segment| matches!(segment, Segment::Each(_));
@@ -303,7 +306,7 @@ impl Body {
         shell: Shell,
     ) -> Result<(Self, Shell), TemplateError> {
         let without_appending = Syntax { appends: false, ..syntax.clone() };
-        // `sh -c TEXT`: a placeholder within TEXT is as safe as in a template of one word.
+        // Treat `sh -c TEXT` like a template of the single word TEXT, in which a placeholder is safe.
         if let [program, option, text] = words
             && option == "-c"
             && let Some(shell) = Shell::named(program)
@@ -315,7 +318,7 @@ impl Body {
                 return Ok((Self::script(segments), shell));
             }
         }
-        // GNU parallel joins the words to a program, so `"gzip -9" {}` runs gzip there.
+        // GNU parallel joins the words into one script, so `"gzip -9" {}` runs gzip there. Do the same.
         if shell::has_blank(&words[0]) && shell::find_program(&words[0]).is_none() {
             let mut segments = scan::program(words[0].as_bytes(), &without_appending)?;
             let appends = syntax.appends && !segments.iter().any(Segment::is_slot);
@@ -330,10 +333,11 @@ impl Body {
             _ => None,
         };
         let has_slot = |segment: &Segment| segment.is(Placeholder::JobSlot);
-        // The shell knows its own commands and functions, and the number of the job slot.
+        // Use a shell if the program is not found, since it may be a builtin or a function. A shell is also needed to
+        // fill in the job slot.
         let body = match program.filter(|_| !words.iter().flatten().any(has_slot)) {
             Some(path) => {
-                // Another directory would give a relative path another meaning.
+                // Keep only an absolute path: a relative path would name another file in another working directory.
                 let found = Some(path).filter(|path| path.is_absolute()).map(Arc::from);
                 Self::Words { found, words }
             }
@@ -365,7 +369,7 @@ impl Script {
         if total == 0 || !dialect::may_change_parameters(text.as_bytes()) {
             return text;
         }
-        // A function may be exported, and then needs the copies in another shell.
+        // An exported function needs the copies of the parameters in another shell, so export them too.
         let export =
             if text.as_bytes().windows(9).any(|at| at == b"export -f") { "export " } else { "" };
         let copies = (1..=total).map(|position| format!("{COPY}{position}=\"${{{position}}}\" "));
@@ -378,14 +382,15 @@ impl Script {
         let write = |placeholder: Placeholder, index: Option<usize>, context: QuoteContext| {
             let earlier = self.parameters.iter().take_while(|other| **other != placeholder);
             let first = 1 + earlier.map(|other| other.indexes(count, None).len()).sum::<usize>();
-            let first = first + index.filter(|_| placeholder.is_of_all()).unwrap_or(0);
+            let first = first + index.filter(|_| placeholder.stands_for_all_values()).unwrap_or(0);
             context.references(prefix, first..first + placeholder.indexes(count, index).len())
         };
         OsString::from_vec(render(&self.segments, (count, number), None, &write))
     }
 }
 
-/// If repeated words have made a script too long for one argument, passes it in several, before the values.
+/// If repeated words have made a script too long for one argument, passes the script in several arguments, which come
+/// before the values.
 fn divide_long_script(program: &mut Program) {
     let Program::Script { text, parameters, .. } = program else { return };
     if text.len() < argument_bytes_max() {
@@ -400,7 +405,8 @@ fn divide_long_script(program: &mut Program) {
 
 /// Makes the text of a script for command `number`, which has `count` values.
 ///
-/// `write` writes a placeholder for values. Within a repeated word, `index` is that of the current value.
+/// `write` returns the text for a placeholder that stands for values. Within a repeated word, `index` is the index of the
+/// current value.
 fn render(
     segments: &[Segment],
     (count, number): (usize, u64),
@@ -422,7 +428,7 @@ fn render(
     Vec::from_iter(segments.iter().map(text)).concat()
 }
 
-/// The words as a part of a program, which passes them on unchanged.
+/// Joins and quotes `words`, so that a shell passes each of them on unchanged.
 fn joined(words: &[Vec<Segment>]) -> Vec<Segment> {
     let mut segments = Vec::new();
     for (index, word) in words.iter().enumerate() {
@@ -448,9 +454,10 @@ fn quoted(segment: &Segment) -> Vec<Segment> {
     }
 }
 
-/// The words that `word` stands for, or its repetition for the value at `index`.
+/// Expands `word` into the words that it stands for. Within a repeated word, `index` is the index of the current value.
 ///
-/// A bare placeholder of several values makes as many. Text beside it belongs to the first and the last of them.
+/// An unquoted placeholder for several values makes one word for each value. Text before it joins the first word, and
+/// text after it joins the last.
 fn expand(word: &[Segment], values: &Values, number: u64, index: Option<usize>) -> Vec<OsString> {
     let mut words: Vec<OsString> = word.is_empty().then(OsString::new).into_iter().collect();
     for segment in word {

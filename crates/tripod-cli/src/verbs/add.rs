@@ -26,7 +26,7 @@ use tripod_text::units::{parse_duration, parse_size, whole_ms};
 
 use super::overwrite::ProtectedFiles;
 use super::remote::filter::parse_label;
-use super::remote::time::{parse_start, question_if_past};
+use super::remote::time::{parse_start, warn_if_long_past};
 use super::remote::{ServerArgs, print_as};
 use super::unread_input::UnreadInput;
 use super::wait;
@@ -163,7 +163,7 @@ pub(crate) struct AddArgs {
     server: ServerArgs,
 }
 
-/// Why the options describe no task.
+/// Why the options do not describe a valid task.
 #[derive(Debug, thiserror::Error)]
 enum AddError {
     #[error("there is no member {0:?}; `tripod cluster` lists them")]
@@ -196,7 +196,7 @@ pub(super) async fn run(args: &AddArgs) -> VerbResult {
     if payload.is_none() && args.command.is_empty() {
         return Err(Failure::usage(AddError::NoPayload));
     }
-    question_if_past(args.at);
+    warn_if_long_past(args.at);
     if let Some(file) =
         payload.and_then(|text| text.strip_prefix('@').or((text == "-").then_some(text)))
     {
@@ -233,7 +233,7 @@ pub(super) async fn run(args: &AddArgs) -> VerbResult {
     if args.wait { wait::wait(&client, &ids, args.json).await } else { Ok(ExitCode::SUCCESS) }
 }
 
-/// Adds a task. A cluster may fail to confirm a change that it has made. So in a cluster the task gets a unique
+/// Adds a task. A cluster may fail to confirm a change that it has made. In a cluster the task therefore gets a unique
 /// name, which makes the request safe to repeat.
 async fn submit(client: &Client, mut task: NewTask) -> Result<AddedTasks, ClientError> {
     let access = async || client.get::<Access>("/v1/access").await.ok()?.member;

@@ -41,13 +41,13 @@ pub(crate) struct ConfigArgs {
     json: bool,
 }
 
-/// `options` are those that `tripod map` and `tripod run` share.
+/// Prints the effective settings. `options` are the options that `tripod map` and `tripod run` share.
 pub(super) fn run(args: &ConfigArgs, mut options: Command) -> VerbResult {
-    // clap sets the default values of switches only here.
+    // clap sets the default values of switches only when the command is built.
     options.build();
     let settings = settings::load(&options).map_err(Failure::usage)?;
     settings::flags(&options, &settings).map_err(Failure::usage)?;
-    // A file without settings may get them, as in `tripod config > tripod.toml`.
+    // Protect only the files that contain settings. An empty file may be the output, as in `tripod config > tripod.toml`.
     let files = settings.iter().filter_map(|setting| match &setting.origin {
         Origin::File { file, .. } => Some(file),
         Origin::Variable { .. } => None,
@@ -69,9 +69,9 @@ pub(super) fn run(args: &ConfigArgs, mut options: Command) -> VerbResult {
 struct EffectiveSetting<'a> {
     #[serde(skip)]
     name: &'a str,
-    /// `None` if the option has no value by default.
+    /// The effective value; `None` if the option is not set and has no fixed default.
     value: Option<Cow<'a, str>>,
-    /// `None` for the default value.
+    /// Where the value was set; `None` for the default value.
     #[serde(flatten)]
     origin: Option<&'a Origin>,
     #[serde(skip)]
@@ -91,7 +91,7 @@ impl<'a> EffectiveSetting<'a> {
         }
     }
 
-    /// Writes a line of a settings file, so that the output can be used as one.
+    /// Writes the setting as a line of a settings file, so that the whole output can be saved as such a file.
     fn write(&self, show_origin: bool, out: &mut dyn Write) -> io::Result<()> {
         let line = match &self.value {
             Some(value) => format!("{} = {}", self.name, toml_value(value)),
@@ -106,14 +106,14 @@ impl<'a> EffectiveSetting<'a> {
         }
     }
 
-    /// The default in words, from the help text, for an option without a fixed one.
+    /// The description of the default from the help text, for an option that has no fixed default value.
     fn default_in_words(&self) -> &str {
         let default = self.help.split_once("[default: ").and_then(|(_, rest)| rest.split_once(']'));
         default.map_or("none", |(default, _)| default)
     }
 }
 
-/// Quoted if necessary; TOML has the same escapes as JSON.
+/// Writes `value` as TOML, with quotes if necessary. TOML has the same escapes as JSON.
 fn toml_value(value: &str) -> String {
     let is_bare = value.parse::<i64>().is_ok() || value.parse::<bool>().is_ok();
     if is_bare { value.to_owned() } else { Value::from(value).to_string() }

@@ -1,4 +1,4 @@
-//! `tripod doctor`: tries what holds for the memory of commands on this machine, and says how to get more.
+//! `tripod doctor`: tests how well this machine can limit the memory of commands, and says how to improve that.
 
 use std::io;
 use std::process::ExitCode;
@@ -49,7 +49,7 @@ pub(super) fn run() -> VerbResult {
     Ok(ExitCode::SUCCESS)
 }
 
-/// A line of the report: its subject, which is empty if it continues the one before, and its text.
+/// A line of the report: its subject and its text. The subject is empty if the line continues the previous line.
 type Line = (&'static str, String);
 
 fn budget(settings: &Settings) -> Vec<Line> {

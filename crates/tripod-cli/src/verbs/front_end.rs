@@ -1,8 +1,8 @@
 //! The common part of the front ends `tripod parallel` and `tripod xargs`: Tripod's own options, and the call of the
 //! engine.
 //!
-//! A front end behaves like the GNU program of the same name. So of the user's settings, it takes only those that cannot
-//! change a result.
+//! A front end behaves like the GNU program of the same name. It therefore uses only the settings that cannot change a
+//! result.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -33,7 +33,7 @@ use getopt::{GivenOptions, OptionError};
 
 pub(crate) mod getopt;
 
-/// Tripod's own options. Except for `--summary`, they are those of `tripod map`.
+/// Tripod's own options. Except for `--summary`, `tripod map` has the same options.
 pub(crate) const OWN: &[OptionSpec] = &[
     Own("mem", Value("SIZE"), "Memory budget for all commands together, such as 2G"),
     Own("task-mem", Value("SIZE"), "Memory to reserve per command [default: learned]"),
@@ -100,7 +100,7 @@ pub(crate) fn argument(command: Arc<dyn ComposedCommand>, values: &[Vec<u8>]) ->
     let first = Values::new(first).unwrap_or_default();
     let argument = match values.len() {
         ..=VALUES_MAX => Argument::from(first),
-        // The size of the first files says nothing about the rest.
+        // Leave the size unknown, because the size of the first files says nothing about the rest.
         _ => Argument { values: first, ..Argument::default() },
     };
     Argument { composed: Some(command), ..argument }
@@ -132,7 +132,7 @@ pub(crate) fn open_terminal() -> io::Result<File> {
         .map_err(|error| io::Error::other(format!("cannot open the terminal: {error}")))
 }
 
-/// The text for `--version`. Scripts read the first line, so that is the one of the `original`.
+/// The text for `--version`. Scripts read the first line, so that line is the version line of the `original` program.
 pub(crate) fn version(original: impl std::fmt::Display) -> String {
     let own = env!("CARGO_PKG_VERSION");
     format!(
@@ -157,7 +157,7 @@ impl StdoutMark {
         Self(WATCH.lock().unwrap_or_else(PoisonError::into_inner).mark())
     }
 
-    /// Whether any command may have printed since. The system does not say which.
+    /// Whether any command may have printed since this mark was taken. The system does not say which command.
     pub(super) fn may_have_changed(self) -> bool {
         self.0.is_none() || self.0 != Self::now().0
     }

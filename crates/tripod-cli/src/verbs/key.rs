@@ -136,7 +136,8 @@ impl KeyError {
 pub(super) fn run(KeyArgs { verb, own }: &KeyArgs) -> VerbResult {
     match verb {
         KeyVerb::Show { .. } => own.files().check_stdout()?,
-        // Any other existing file is refused when it is created.
+        // Only an export to an open descriptor needs this check. Any other existing file is refused when the export is
+        // created.
         KeyVerb::Export(to) if Descriptor::at(&to.file).is_some() => own
             .files()
             .add_all("the password file", &to.export_password_file)
@@ -238,9 +239,10 @@ fn now_s() -> u64 {
 }
 
 impl KeyFileArgs {
-    /// The password file, and all key files of the user, even if the verb does not need them.
+    /// The files to protect from being overwritten: the password file, and all key files of the user, even if the verb
+    /// does not need them.
     pub(crate) fn files(&self) -> ProtectedFiles {
-        // An empty file is one that the shell has just created, such as for restored keys.
+        // Leave out empty files. The shell has just created such a file, for example to receive restored keys.
         let has_keys = |path: &PathBuf| path.metadata().is_ok_and(|file| file.len() > 0);
         let mut files = ProtectedFiles::default();
         files.add_all("the key file", self.paths().filter(has_keys));
@@ -248,7 +250,7 @@ impl KeyFileArgs {
         files
     }
 
-    /// Names the options that are given, for a verb that does not read the keys. `when` ends the message.
+    /// Warns that the given key options have no effect, for a verb that does not read the keys. `when` ends the message.
     pub(crate) fn warn_of_all(&self, when: &str) {
         for (option, path) in [("--keys", &self.keys), ("--password-file", &self.password_file)] {
             if path.is_some() {

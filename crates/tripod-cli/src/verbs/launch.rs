@@ -35,7 +35,7 @@ mod dry_run;
 pub(crate) mod fleet;
 mod output_args;
 
-/// How many more blocks of input are read for each worker, which may have many more processors than expected.
+/// How many additional blocks of input may be read for each worker. A worker may have many more processors than expected.
 const WORKER_BLOCKS: usize = 64;
 
 /// Why a batch cannot start.
@@ -71,7 +71,7 @@ impl LaunchError {
 #[derive(Debug)]
 pub(super) struct Launch {
     pub(super) args: BatchArgs,
-    /// The verb adds its own options.
+    /// The identity of the run's work. The verb adds its own options to it.
     pub(super) identity: Identity,
     pub(super) limits: Limits,
     pub(super) ledger: ledger::Settings,
@@ -130,8 +130,8 @@ impl Launch {
         Ok(())
     }
 
-    /// Takes memory for blocks of input out of the budget: one for each command, and one that is being read. Returns
-    /// the number of blocks.
+    /// Takes memory for blocks of input out of the budget: a block for each command, and one more block that is being
+    /// read. Returns the number of blocks.
     pub(super) fn reserve_blocks(&mut self, block_bytes: usize) -> Result<NonZeroUsize, Failure> {
         let block_bytes = block_bytes as u64;
         let Limits { jobs, budget_bytes, .. } = self.limits;
@@ -197,7 +197,8 @@ impl Launch {
             options.halt.is_some() || front_end.as_ref().is_some_and(|front_end| front_end.halts());
         let fleet = fleet.map(|fleet| fleet.into_plan(&args, halts)).transpose()?;
         let plan = BatchPlan { source, limits, ledger, options, log, metrics, front_end, fleet };
-        // These failures have exit code 1 even in `parallel`, which replaces the code of a returned failure.
+        // Report these failures here, so that they have exit code 1 even in `parallel`, which replaces the exit code of a
+        // returned failure.
         Ok(supervise(work, &reporting, plan).unwrap_or_else(Failure::report))
     }
 }
@@ -222,7 +223,8 @@ fn supervise(work: &Work, reporting: &Reporting, plan: BatchPlan) -> VerbResult 
     }
 }
 
-/// With a `fleet`, the memory options are for its workers, and this machine only keeps input and output.
+/// Decides the number of jobs and the memory budget. With a `fleet`, the memory options are for its workers, and this
+/// machine only keeps input and output.
 fn limits(
     args: &BatchArgs,
     ledger: &ledger::Settings,
@@ -291,7 +293,7 @@ fn open_logs(
     Ok(log)
 }
 
-/// If the log cannot be opened and the user has not asked for one, the run goes on without it.
+/// Opens the run log. If that fails and the user has not asked for a log, the run continues without one.
 fn open_run_log(
     args: &BatchArgs,
     identity: Identity,

@@ -40,7 +40,7 @@ pub(crate) struct LsArgs {
 }
 
 pub(super) async fn run(args: &LsArgs) -> VerbResult {
-    list(args).await.map_err(|failure| failure.map_error(local_commands::point_from))
+    list(args).await.map_err(|failure| failure.map_error(local_commands::failure_with_pointer))
 }
 
 async fn list(args: &LsArgs) -> VerbResult {

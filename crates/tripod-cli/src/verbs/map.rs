@@ -140,7 +140,7 @@ fn check_input(command: &[OsString], input: &Input) -> Result<(), Failure> {
     if input.blocks.is_some() && input.lists.len() > 1 {
         return Err(Failure::usage(MapError::PipeWithFiles).hint("join them with `cat`"));
     }
-    // Standard input is a terminal or /dev/null, so nobody has redirected it.
+    // Standard input is a terminal or /dev/null, so the user has not piped any arguments in.
     let reads_nothing = input.reads_only_stdin()
         && files::file_type(io::stdin()).is_some_and(|kind| kind.is_char_device());
     let are_files = |words: &[OsString]| words.iter().all(|word| Path::new(word).exists());

@@ -1,7 +1,7 @@
-//! Names the options that have no effect in a command line.
+//! Warns about the options that have no effect in a command line.
 //!
-//! They are not refused, since scripts pass them. Only typed options are named: a setting or a profile is meant for
-//! many command lines.
+//! Such options are not refused, since scripts pass them. Only typed options cause a warning, because a setting or a
+//! profile is meant for many command lines.
 
 use std::fmt::Display;
 
@@ -12,16 +12,16 @@ use tripod_text::console::say;
 use super::front_end::getopt::flag;
 use Condition::{Always, With, Without};
 
-/// Options, and when they have no effect.
+/// Some options, and the condition under which they have no effect.
 pub(super) type Rule = (&'static [&'static str], Condition);
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Condition {
     /// One of these options is in force.
     With(&'static [&'static str]),
-    /// None of these is in force. The message names the first.
+    /// None of these options is in force. The message names the first of them.
     Without(&'static [&'static str]),
-    /// The text ends the message.
+    /// The option never has an effect. The text ends the message.
     Always(&'static str),
 }
 
@@ -48,7 +48,8 @@ const OF_MAP: &[Rule] = &[
     (&["link", "shuf", "xargs", "I"], With(PIPES)),
     (&["group"], With(&["ungroup", "line-buffer"])),
     (&["compress"], Always("here: output is not compressed")),
-    // Tasks can have retries of their own, and `--logs` also places their records.
+    // These two rules do not apply to `run`: tasks can have retries of their own, and `--logs` also chooses the place of
+    // their records.
     (&["retry-delay"], Without(&["retries"])),
     (&["logs"], With(&["no-log", "log"])),
 ];
@@ -77,7 +78,8 @@ pub(super) fn apply(rules: &[Rule], typed: &[&str], is_in_force: impl Fn(&'stati
     }
 }
 
-/// Checks `map` or `run`. The command line is parsed as it was `typed`, and with the settings as `effective`.
+/// Warns about the options of `map` or `run` that have no effect. `typed` is the command line as the user typed it, and
+/// `effective` also includes the settings.
 pub(crate) fn check_batch(typed: &ArgMatches, effective: &ArgMatches) {
     let Some(((verb, matches), (_, effective))) = typed.subcommand().zip(effective.subcommand())
     else {
@@ -95,14 +97,14 @@ pub(crate) fn check_batch(typed: &ArgMatches, effective: &ArgMatches) {
     }
 }
 
-/// The names of the options in `matches`, without those that only have their default.
+/// The names of the options in `matches`, without the options that only have their default.
 fn given_options(matches: &ArgMatches) -> Vec<String> {
     let ids = matches.ids().map(clap::Id::as_str);
     let given = ids.filter(|id| matches.value_source(id) == Some(ValueSource::CommandLine));
     given.filter_map(option_name).collect()
 }
 
-/// The option with this ID of clap; `None` for the positional words.
+/// The name of the option that has this ID in clap; `None` for the positional words.
 fn option_name(id: &str) -> Option<String> {
     Some(match id {
         "words" => return None,

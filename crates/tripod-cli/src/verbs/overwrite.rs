@@ -20,7 +20,7 @@ pub(super) use batch::BatchFiles;
 
 mod batch;
 
-/// How a file with secret keys begins; see `docs/formats/sealed.md`.
+/// The first bytes of a file with secret keys; see `docs/formats/sealed.md`.
 const KEYS_MAGIC: [u8; 8] = *b"TRPDKEYS";
 const SEALED_MAGIC: [u8; 8] = *b"TRPDSEAL";
 
@@ -81,7 +81,8 @@ impl ProtectedFiles {
         self.add_all("the run log", paths)
     }
 
-    /// Checks the file at `path`, which the command line gives as `option`.
+    /// Refuses the output file at `path` if it is protected or contains secret keys. `option` is the option that names
+    /// the file.
     pub(super) fn check(&self, option: &str, path: &Path) -> Result<(), OverwriteError> {
         let Some(id) = FileId::at(path) else { return Ok(()) };
         match self.0.get(&id) {

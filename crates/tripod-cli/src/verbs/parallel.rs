@@ -1,7 +1,8 @@
 //! `tripod parallel`: GNU parallel 20221122, within a memory budget.
 //!
 //! Arguments go from [`list`] through [`rows`] and [`batches`] into a [`template`]. With `--pipe`, [`blocks`] become the
-//! [`stdin_data`] of commands. The [`composer`] makes a [`job`] of both, which the engine starts.
+//! [`stdin_data`] of commands. The [`composer`] makes a [`job`] from the filled template and the data, and the engine
+//! starts that job.
 
 use std::collections::VecDeque;
 use std::ffi::OsString;
@@ -70,7 +71,7 @@ Exit codes: the number of failed commands, up to 101; 255 for another error.
 Example:
   tripod parallel --mem 2G xz -9 -c {} '>' {.}.xz ::: *.tar";
 
-/// The verb, for the help.
+/// The definition of the verb, for the help.
 pub(crate) fn definition() -> clap::Command {
     let verb =
         clap::Command::new(NAME).about("Run a command line of GNU parallel within memory limits");

@@ -50,7 +50,7 @@ pub(crate) struct QueuesArgs {
     rules: RuleArgs,
 }
 
-/// `None` removes the limit. The alias keeps clap from treating the option as one with an optional value.
+/// A limit, where `None` removes the limit. The alias keeps clap from thinking that the option's value is optional.
 type OptionalLimit<T> = Option<T>;
 
 #[derive(Debug, Args)]
@@ -205,7 +205,7 @@ async fn set_rules(client: &Client, name: &str, args: &QueuesArgs) -> Result<(),
     }
     let old_policy = old.map(|old| old.policy.clone()).unwrap_or_default();
     let policy = args.rules.apply_to_policy(old_policy.clone());
-    // Checked here too, so that a misspelt name changes nothing.
+    // Check the recipients before any request, so that a misspelt queue name changes nothing.
     for recipient in policy.on_dead.iter().chain(&policy.on_late) {
         if let Recipient::Queue(other) = recipient
             && other != name

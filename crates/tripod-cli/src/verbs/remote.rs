@@ -42,8 +42,8 @@ pub(super) fn block_on(verb: impl Future<Output = VerbResult>) -> VerbResult {
     runtime()?.block_on(verb).map_err(|failure| failure.map_error(client_failure))
 }
 
-/// A runtime without threads, so that a server can be reached when the system has none left. Blocking work needs
-/// [`tripod_runner::runtime`].
+/// A runtime that starts no threads, so that a server can be reached even when the system has no thread left. Blocking
+/// work needs [`tripod_runner::runtime`].
 pub(super) fn runtime() -> Result<Runtime, RuntimeError> {
     Builder::new_current_thread().enable_all().build().map_err(RuntimeError)
 }

@@ -79,7 +79,7 @@ enum ReplayError {
 
 const LOADS_DEFAULT: [f64; 3] = [0.7, 0.9, 1.2];
 
-/// With a lower gain, forecasts are reported as useless.
+/// If the gain is below this, the forecasts are reported as useless.
 const GAIN_MIN: f64 = 0.05;
 
 const POLICIES: [(&str, Discipline, Forecasts); 4] = [
@@ -128,7 +128,7 @@ fn read_workload(path: &Path) -> Result<Log, ReplayError> {
         MultiGzDecoder::new(&bytes[..]).read_to_end(&mut text).map_err(failed)?;
         bytes = text;
     }
-    // Names in comments can have any encoding.
+    // Decode lossily, because names in the file's comments can have any encoding.
     Log::parse_swf(&text_file::decode_lossy(&bytes))
         .map_err(|error| ReplayError::Format { path: path.to_owned(), error })
 }

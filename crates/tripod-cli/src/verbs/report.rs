@@ -85,7 +85,7 @@ pub(super) fn run(args: &ReportArgs) -> VerbResult {
         Err(error) => return Err(Failure::new(WriteError(path, error)).hint(WRITE_HINT)),
         Ok(()) => {}
     }
-    // Alone on its line and to the byte, so that `xdg-open "$(tripod report)"` works.
+    // Print only the path, and unescaped unless it goes to a terminal, so that `xdg-open "$(tripod report)"` works.
     let name =
         if io::stdout().is_terminal() { one_line(&path).into() } else { path.into_os_string() };
     to_stdout(|out| out.write_all(&[name.as_bytes(), b"\n"].concat()))

@@ -5,7 +5,7 @@ use tripod_api::{BulkAction, Time};
 use tripod_text::failure::VerbResult;
 
 use super::remote::bulk::{AFTER_HELP, SelectionArgs};
-use super::remote::time::{parse_start, question_if_past};
+use super::remote::time::{parse_start, warn_if_long_past};
 
 /// Change when waiting tasks start.
 #[derive(Debug, Args)]
@@ -20,6 +20,6 @@ pub(crate) struct RescheduleArgs {
 }
 
 pub(super) async fn run(args: &RescheduleArgs) -> VerbResult {
-    question_if_past(args.at);
+    warn_if_long_past(args.at);
     args.tasks.change(BulkAction::Reschedule(args.at)).await
 }

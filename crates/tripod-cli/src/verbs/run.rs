@@ -73,7 +73,8 @@ fn parse_var(text: &str) -> Result<(String, String), &'static str> {
 struct DirectoryError(PathBuf, io::Error);
 
 pub(super) fn run(args: RunArgs) -> VerbResult {
-    // For a resumed run, `vars` show in the scripts and variables of the tasks, and the others only choose tasks.
+    // None of these options is added to the identity of the run. The effect of `vars` shows in the scripts and variables
+    // of the tasks, and the other options only choose tasks.
     let RunArgs { words, only, force, vars, batch } = args;
     let mut launch = Launch::new(batch, None)?;
     let (file, names) = TaskFile::find(&words).map_err(Failure::usage)?;
@@ -117,7 +118,8 @@ fn check_outputs(
     let mut files = BatchFiles::new(args.output.has_files(), args.log.as_deref());
     files.read.add_input("the task file", &file.path);
     files.add_arguments(tasks.input_files());
-    // A task may print variables for a dotenv file, as in `tripod run secrets >> .env`.
+    // Protect the dotenv files only after this check, because a task may print variables for one, as in
+    // `tripod run secrets >> .env`.
     files.read.check_stdout()?;
     files.read.add_all("the dotenv file", tasks.dotenv_files());
     if let Some(path) = args.output.joblog.as_ref().and_then(|joblog| joblog.path()) {
@@ -126,7 +128,8 @@ fn check_outputs(
     Ok(files)
 }
 
-/// Changes to the directory of the task file. The paths in `args` keep their meaning.
+/// Changes to the directory of the task file. The paths in `args` are made absolute first, so that they keep their
+/// meaning.
 fn enter(directory: &Path, args: &mut BatchArgs) -> io::Result<()> {
     let here = env::current_dir()?;
     let joblog = args.output.joblog.as_mut().and_then(|joblog| joblog.path_mut());

@@ -82,7 +82,8 @@ pub(super) enum FileError {
     Terminal,
 }
 
-/// The library calls sealed data an envelope, a word that users of the program do not know.
+/// The message of `error`, with "sealed file" for "envelope". The library calls sealed data an envelope, a word that
+/// users of the program do not know.
 fn in_terms_of_files(error: &OpenError) -> String {
     match error {
         OpenError::NoEnvelope => {
@@ -99,7 +100,8 @@ pub(super) fn run(args: &SealArgs) -> VerbResult {
 
 /// Refuses an `output` of `seal` or `open` that is the `input`, or has keys or a password.
 ///
-/// Scripts count on `FILE -o FILE`, which loses nothing: the file is replaced only by a complete result.
+/// `FILE -o FILE` is still allowed, because scripts rely on it. It loses nothing: the file is replaced only by a complete
+/// result.
 pub(super) fn check_output(
     own: &KeyFileArgs,
     public_keys: &[String],
@@ -125,7 +127,8 @@ pub(super) fn check_output(
     Ok(())
 }
 
-/// Ends `seal` or `open` with exit code 2. A closed pipe needs no message, but is no success: the data is incomplete.
+/// Ends `seal` or `open` with exit code 2. A closed pipe needs no message, but still counts as a failure, because the
+/// data is incomplete.
 pub(super) fn fail(error: FileError) -> VerbResult {
     match error {
         FileError::Write { error, .. } if error.kind() == io::ErrorKind::BrokenPipe => {

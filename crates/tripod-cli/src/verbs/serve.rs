@@ -1,6 +1,6 @@
 //! `tripod serve`: runs a task server.
 //!
-//! Like `tripod map`, it is two processes (see [`tripod_os::process`]), so that its commands end with it.
+//! Like `tripod map`, it runs as two processes (see [`tripod_os::process`]), so that its commands end with it.
 
 use std::error::Error;
 use std::net::SocketAddr;
@@ -190,7 +190,7 @@ pub(super) fn run(args: ServeArgs) -> VerbResult {
     served.map(|()| ExitCode::SUCCESS).map_err(failure)
 }
 
-/// Names the options for a cluster that a single server was given.
+/// Warns about cluster options that were given to a single server.
 fn warn_of_member_options(ServeArgs { directory, member, require, .. }: &ServeArgs) {
     let joins = member.peers.is_some() || member.join.is_some();
     if joins || matches!(require, Some(Requirement::Member)) || is_member(directory) {

@@ -138,7 +138,8 @@ pub(super) async fn run(args: &TokenArgs) -> VerbResult {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Creates a token and prints it. A token that nobody has seen is removed, since a first one would lock everybody out.
+/// Creates a token and prints it. If printing fails, the token is removed again, since a first token that no user knows
+/// would lock all users out.
 async fn add(directory: &Path, name: &str, roles: &[Role]) -> Result<(), Failure> {
     let add = |tokens: &mut TokenSet| Ok((tokens.is_open(), tokens.add(name, roles)?));
     let (was_open, token) = change(directory, add).await?;
@@ -160,7 +161,7 @@ fn write_token(out: &mut dyn Write, token: &Token) -> io::Result<()> {
     writeln!(out, "{}\t{}\t{}", one_line(&token.name), roles.join(","), token.added_at)
 }
 
-/// Reads the tokens of a single server from their file, and those of a cluster through the member's socket.
+/// Reads the tokens of a single server from their file, and the tokens of a cluster through the member's socket.
 async fn read(directory: &Path) -> Result<TokenSet, Failure> {
     if !is_member(directory) {
         return Ok(TokenSet::read(directory)?);
@@ -180,7 +181,7 @@ async fn change<T>(
         let old = member(directory)?.get(CLUSTER_TOKENS).await?;
         let (replacement, changed) = Replacement::of(old, &change).map_err(token_failure)?;
         match member(directory)?.put(CLUSTER_TOKENS, &replacement).await {
-            // Another change came first.
+            // Another change came first, so try again with the new tokens.
             Err(ClientError::Refused(problem)) if problem.kind == ProblemKind::Membership => {}
             done => return Ok(done.map(|()| changed)?),
         }

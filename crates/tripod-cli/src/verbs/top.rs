@@ -1,5 +1,5 @@
-//! `tripod top`: shows the commands that use the budget of this machine, and the queues, running and dead tasks of a
-//! server, with keys to change those.
+//! `tripod top`: shows the commands that use the budget of this machine, and a server's queues, running tasks and dead
+//! tasks. Keys pause queues, and cancel or retry tasks.
 //!
 //! [`state`] holds the displayed data and handles keys, and [`draw`] renders it; both are pure.
 //! [`poll`] polls the ledger and the server, and [`screen`] controls the terminal. This file connects them.
@@ -79,7 +79,7 @@ pub(super) async fn run(args: &TopArgs) -> VerbResult {
     if args.json {
         return print_events(&client)
             .await
-            .map_err(|failure| failure.map_error(local_commands::point_from));
+            .map_err(|failure| failure.map_error(local_commands::failure_with_pointer));
     }
     if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
         return Err(Failure::usage(NoTerminal)
@@ -119,7 +119,7 @@ async fn print_events(client: &Client) -> VerbResult {
     }
 }
 
-/// All that the screen reacts to.
+/// The signals and events that the screen reacts to.
 struct Inputs {
     signals: Signals,
     sender: UnboundedSender<UiEvent>,

@@ -1,4 +1,4 @@
-//! Tells the user of data on standard input that no command gets.
+//! Tells the user if standard input has data that no command gets.
 
 use std::io::{self, IsTerminal};
 use std::path::Path;
@@ -7,13 +7,14 @@ use tripod_os::descriptor::Descriptor;
 use tripod_os::files;
 use tripod_text::console::say;
 
-/// Warns once: when it is created, or else when it is dropped, since the writer of a pipe may be slow.
+/// Warns once if standard input has unread data. It checks when it is created, and again when it is dropped, since the
+/// writer of a pipe may be slow.
 ///
-/// An empty pipe is no mistake, because programs that start Tripod often leave one. Nothing is read. Of the
-/// two processes of a run, only the runner keeps standard input.
+/// An empty pipe causes no warning, because programs that start Tripod often leave an empty pipe there. The check reads
+/// no data. Of the two processes of a run, only the runner keeps standard input.
 #[derive(Debug)]
 pub(super) struct UnreadInput {
-    /// `None` after the warning.
+    /// The hint for the warning; `None` once the warning was given.
     hint: Option<&'static str>,
 }
 

@@ -107,7 +107,8 @@ fn learned(log: &RunLog) -> Option<String> {
     learning.describe(&Kind::of(&words)).filter(|_| !log.has_names && !words.is_empty())
 }
 
-/// The number of the requested command; the first if several have that argument.
+/// The number of the command that the user has `asked` for, by number or by argument. If several commands have that
+/// argument, the first is taken.
 fn number_of(directory: &Path, asked: &str) -> Option<u64> {
     let number = asked.trim_start_matches('#').parse::<u64>().ok();
     let numbered = number.and_then(|number| find_command(directory, |it, _| it == number));

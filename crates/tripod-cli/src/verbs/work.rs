@@ -1,6 +1,7 @@
 //! `tripod work`: runs the tasks of a server in warm processes of the user's program.
 //!
-//! Like `tripod map`, it is two processes (see [`tripod_os::process`]), so that those of the program end with it.
+//! Like `tripod map`, it runs as two processes (see [`tripod_os::process`]), so that the processes of the user's program
+//! end with it.
 
 use std::error::Error;
 use std::ffi::OsString;

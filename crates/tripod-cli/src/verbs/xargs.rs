@@ -1,7 +1,7 @@
 //! `tripod xargs`: the `xargs` of GNU findutils 4.9, within a memory budget.
 //!
-//! [`options`] reads the command line, [`items`] the input, [`batches`] makes command lines of both, and [`command`]
-//! starts one and maps its status to the exit code.
+//! [`options`] reads the command line, and [`items`] reads the input. [`batches`] combines the two into command lines.
+//! [`command`] starts each command line, and maps its status to the exit code.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -35,7 +35,7 @@ pub(crate) const NAME: &str = "xargs";
 /// The exit code for all errors of `xargs` itself.
 const EXIT_ERROR: u8 = 1;
 
-/// How many command lines to compose beyond those that run.
+/// How many command lines to compose ahead of the running commands.
 const AHEAD_MAX: usize = 8;
 
 const AFTER_HELP: &str = "\
@@ -61,7 +61,7 @@ enum XargsError {
 /// Why the input cannot be made into command lines.
 #[derive(Debug, thiserror::Error)]
 enum ItemError {
-    /// The text is the subject of the message, with its verb.
+    /// Something is too long. The text names it, and includes the verb, as in "an item is".
     #[error("{0} too long for a command line; -s sets the limit")]
     TooLong(&'static str),
     #[error("unmatched {} in the input; with -0 or -d '\\n', quotes are plain text", char::from(*.0))]
@@ -72,7 +72,7 @@ enum ItemError {
     Read(#[from] io::Error),
 }
 
-/// The verb, for the help.
+/// The definition of the verb, for the help.
 pub(crate) fn definition() -> clap::Command {
     let verb = clap::Command::new(NAME).about("Run a command line of xargs within memory limits");
     TABLE.describe(verb.after_help(AFTER_HELP))

@@ -121,7 +121,7 @@ impl<'a> Attempts<'a> {
         let on_start = move |start| {
             journal.started(attempt, start, expected, None);
             if let Some(started) = started {
-                // The probe outlives the attempt, so it is still listening.
+                // The readiness probe outlives the attempt, so the probe is still listening.
                 let _ = started.send(());
             }
         };
@@ -247,7 +247,8 @@ impl<'a> Attempts<'a> {
             }
             EndedAttempt { job, result: Ok(finished) }
         };
-        // That future takes kilobytes, and a fleet has tens of thousands of commands under way.
+        // The future of `store` is created only when the attempt has ended. It takes kilobytes, and a fleet has tens of
+        // thousands of commands under way.
         end.then(|result| store(result).boxed()).boxed()
     }
 }

@@ -1,8 +1,8 @@
 //! The queue of commands that are not yet submitted to the scheduler.
 //!
-//! The longest command comes first, because a long one that starts last delays the end of the run.
-//! With `--keep-order` the oldest comes first, because the output of all others waits for its output.
-//! With one job no order is faster than another, and commands may rely on the earlier ones.
+//! The longest command comes first, because a long one that starts last delays the end of the run. With `--keep-order`
+//! the oldest comes first, because the output of all others waits for its output. With one job the input order is kept,
+//! because no order is faster than another, and commands may rely on earlier ones.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -13,7 +13,7 @@ use tripod_text::units::whole_ms;
 
 use crate::batch::tasks::Job;
 
-/// After this many commands the oldest one is taken, so that a stream of longer ones cannot starve it.
+/// Once in this many commands, the oldest command is taken, so that a stream of longer commands cannot starve it.
 const OLDEST_EVERY: u32 = 8;
 
 /// How urgent a job is. The lowest comes first.
@@ -38,9 +38,9 @@ pub(crate) struct Backlog {
     later: Vec<(Instant, Job)>,
     /// Sorted by rank, the lowest first, then by number.
     jobs: BTreeMap<(Rank, u64), Job>,
-    /// The rank of each number.
+    /// The rank of each job, by its number.
     ranks: BTreeMap<u64, Rank>,
-    /// How many jobs were taken since the last oldest one.
+    /// How many jobs were taken since the oldest job last had its turn.
     taken: u32,
 }
 
@@ -73,10 +73,11 @@ impl Backlog {
         let rank = Reverse(match &job.need.expected {
             _ if self.order == Order::OneByOne => [job.options.priority as u64, 0],
             _ if self.order == Order::OldestFirst => [0, 0],
-            // Already done by an earlier run; only its output has to be printed.
+            // An earlier run has already done this job; only its output has to be printed.
             _ if job.finished.is_some() => [u64::MAX, 0],
             Some(expected) => {
-                // The input comes first, because the forecast for one that is larger than all before is only the mean.
+                // Rank by the size of the input first. For an input that is larger than all earlier ones, the forecast is
+                // only the mean duration.
                 let size_bytes =
                     job.need.size_bytes.filter(|_| expected.duration > LONG_COMMAND_MIN);
                 [size_bytes.unwrap_or(0), whole_ms(expected.duration)]
@@ -147,7 +148,7 @@ impl Backlog {
         all.again.into_iter().chain(later).chain(all.jobs.into_values())
     }
 
-    /// Sorts the queue again after `change`, which may affect the forecasts.
+    /// Applies `change` to every job, and sorts the queue again, since the forecasts may have changed.
     pub(crate) fn reorder(&mut self, change: impl Fn(&mut Job)) {
         for job in self.again.iter_mut().chain(self.later.iter_mut().map(|(_, job)| job)) {
             change(job);

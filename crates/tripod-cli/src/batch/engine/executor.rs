@@ -1,6 +1,7 @@
 //! Where commands run: on this machine, or on the workers of a fleet.
 //!
-//! The local runner is there in both cases. It learns, keeps the metrics, and lends its memory to the output.
+//! The local runner exists in both cases. It learns the estimates, keeps the metrics, and provides the memory for
+//! buffered output.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -27,7 +28,7 @@ const SHOWN_MAX: usize = 100;
 pub(super) struct Executor {
     pub(super) runner: Runner,
     pub(super) fleet: Option<Fleet<Capture>>,
-    /// Those of the fleet, if the run has one.
+    /// The totals of the fleet, if the run has one.
     totals: Option<Arc<Mutex<Totals>>>,
     directory: Option<SharedDirectory>,
     pub(super) worker_file: Option<WorkerFile>,
@@ -63,7 +64,7 @@ impl Executor {
         Ok(())
     }
 
-    /// For the samples in the run log.
+    /// Returns a function that takes the samples for the run log.
     pub(super) fn sampler(&self) -> Sampler {
         let context = Arc::clone(self.runner.environment());
         let totals = self.totals.clone();
@@ -88,7 +89,7 @@ impl Executor {
         })
     }
 
-    /// Waits until a sample is due, or the fleet has news. Cancel-safe.
+    /// Waits until a sample is due, or the fleet has new events. Cancel-safe.
     pub(super) async fn wait(&self) {
         match &self.fleet {
             Some(fleet) => fleet.changed().await,
@@ -96,7 +97,7 @@ impl Executor {
         }
     }
 
-    /// The news of the fleet. `backlog` commands are still to be submitted.
+    /// Takes the new events of the fleet. `backlog` is the number of commands that are still to be submitted.
     pub(super) fn take_events(&self, backlog: usize) -> Vec<Event> {
         self.fleet.as_ref().map(|fleet| fleet.take_events(backlog)).unwrap_or_default()
     }
@@ -126,7 +127,8 @@ impl Executor {
         RetryDecision { forecasts_changed, again }
     }
 
-    /// Starts no more commands. On a fleet, which has no services, it also kills the running ones if it `kills`.
+    /// Starts no more commands. With `kills`, a fleet also kills its running commands; it has no services that must be
+    /// spared.
     pub(super) fn close(&mut self, kills: bool) {
         self.runner.close();
         self.fleet.iter().for_each(if kills { Fleet::kill } else { Fleet::close });
@@ -139,7 +141,7 @@ impl Executor {
 
     pub(super) fn set_suspended(&self, is_suspended: bool) {
         match &self.fleet {
-            // The monitor would take the carriers for leftovers.
+            // The local monitor is left out: it would mistake the processes that connect to the workers for leftovers.
             Some(fleet) => fleet.set_suspended(is_suspended),
             None => self.runner.monitor().set_suspended(is_suspended),
         }
@@ -166,7 +168,7 @@ impl Executor {
         self.fleet.iter().for_each(|fleet| fleet.for_each_submitted(&mut visit));
     }
 
-    /// The running commands and their memory. Those that have names are shown without their numbers.
+    /// The running commands and their memory. With `has_names`, local commands are shown without their numbers.
     pub(super) fn progress(&self, has_names: bool) -> ProgressSnapshot {
         let Some(fleet) = &self.fleet else {
             let runner = &self.runner;
@@ -203,7 +205,7 @@ impl Executor {
         }
     }
 
-    /// What the dashboard shows of the commands and the machines.
+    /// The running commands and the machines, for the dashboard.
     pub(super) fn workload(
         &self,
         eta: Option<Eta>,
@@ -237,7 +239,8 @@ impl Executor {
         (workload, machines.collect())
     }
 
-    /// Adds what was measured to a summary. The limits of a fleet are the most that its workers had at once.
+    /// Adds the measurements to a summary. For a fleet, the jobs and the budget are the highest totals that its workers
+    /// had at one time.
     pub(super) fn complete(&self, summary: Summary) -> Summary {
         let runner = &self.runner;
         let summary = Summary {

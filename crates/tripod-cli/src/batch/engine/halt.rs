@@ -24,15 +24,15 @@ pub(crate) enum HaltOn {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Limit {
     Commands(u64),
-    /// A share of the commands that are known so far. It applies only after [`SHARE_FROM`] commands have ended.
+    /// A share of the commands that are known so far. It applies only after [`PERCENT_COMMANDS_MIN`] commands have ended.
     Percent(f64),
     Never,
 }
 
-const SHARE_FROM: u64 = 3;
+const PERCENT_COMMANDS_MIN: u64 = 3;
 
 impl Halt {
-    /// After the first failure, while running commands finish.
+    /// Stops the run after the first failure, and lets running commands finish.
     pub(crate) const FIRST_FAILURE: Self =
         Self { stop: Stop::Starts, what: HaltOn::Failures, limit: Limit::Commands(1) };
 
@@ -46,7 +46,7 @@ impl Halt {
         match self.limit {
             Limit::Commands(limit) => count >= limit,
             Limit::Percent(percent) => {
-                summary.commands >= SHARE_FROM && count as f64 * 100.0 >= percent * total as f64
+                summary.commands >= PERCENT_COMMANDS_MIN && count as f64 * 100.0 >= percent * total as f64
             }
             Limit::Never => false,
         }

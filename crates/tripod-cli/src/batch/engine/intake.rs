@@ -25,7 +25,7 @@ pub(super) struct Intake<'a> {
     journal: Journal,
     pub(super) resumption: Resumption<'a>,
     stderr: ConsoleWriter,
-    /// Each remark about the input is printed once.
+    /// Whether the remark about skipped log files was printed. Each remark about the input is printed only once.
     has_noted_log_file: bool,
     has_noted_blank_line: bool,
     has_noted_words: bool,
@@ -121,7 +121,7 @@ impl<'a> Intake<'a> {
         Ok(history)
     }
 
-    /// What identifies the work of the latest job besides its argument and its command.
+    /// The details that identify the work of the latest job, besides its argument and its command.
     fn details(&self, argument: &Argument) -> Vec<String> {
         let mut paths = self.templates.files(&argument.values, self.count);
         paths.extend(self.templates.directory(&argument.values, self.count));
@@ -131,7 +131,7 @@ impl<'a> Intake<'a> {
         details
     }
 
-    /// The paths whose change a resumed run should mention for this command.
+    /// The paths that this command depends on. A resumed run warns if one of them has changed.
     pub(super) fn paths_of(&self, report: &CommandReport) -> Vec<PathBuf> {
         // A front end does not resume from the log, and a tracked task has declared its files.
         let is_tracked = self.work.task(report.number).is_some_and(|task| task.tracked.is_some());

@@ -1,4 +1,4 @@
-//! What a verb gives to the engine.
+//! The plan that a verb gives to the engine: how to run a batch, and what to print.
 
 use std::fmt::Debug;
 use std::net::TcpListener;
@@ -76,11 +76,11 @@ pub(crate) struct Reporting {
 pub(crate) enum OutputTiming {
     /// When the command has ended.
     AtEnd,
-    /// When the command and those for all earlier arguments have ended.
+    /// When the command and the commands for all earlier arguments have ended.
     InOrder,
     /// Each line as soon as it is complete.
     ByLine,
-    /// As it is written.
+    /// As soon as the command writes it.
     AtOnce,
 }
 
@@ -95,13 +95,13 @@ impl OutputTiming {
 #[derive(Debug, Default)]
 pub(crate) struct Advice {
     pub(crate) if_failed: Option<String>,
-    /// For a run without arguments.
+    /// The hint for a run that had no arguments.
     pub(crate) if_empty: Option<String>,
 }
 
-/// The rules of a front end for a whole run.
+/// The rules that a front end, such as `tripod parallel`, sets for a whole run.
 pub(crate) trait FrontEnd: Debug + Send + Sync {
-    /// What the first `signal` does to the run. A second signal always stops the commands.
+    /// How much of the run the first `signal` stops. A second signal always stops the commands.
     fn stop_for(&self, signal: i32) -> Stop;
 
     /// The number of all commands, if it is known before they are read.
@@ -114,9 +114,10 @@ pub(crate) trait FrontEnd: Debug + Send + Sync {
         true
     }
 
-    /// Is told how many commands the workers can run at once, whenever that changes.
+    /// Tells the front end how many commands the workers can run at once. It is called whenever that number changes.
     fn set_jobs(&self, _jobs: usize) {}
 
-    /// The exit code of a run that has received `signal`, or `has_error` of its own, such as unreadable input.
+    /// The exit code of the run. `signal` is the signal that has ended the run, if any. `has_error` says whether the run
+    /// had an error of its own, such as unreadable input.
     fn exit_code(&self, signal: Option<i32>, has_error: bool) -> u8;
 }

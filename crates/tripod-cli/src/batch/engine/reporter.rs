@@ -95,7 +95,7 @@ impl<'a> Reporter<'a> {
         if job.composed.is_some() && !self.options.keeps_live_output {
             capture.discarded_bytes = Some([0; 2]);
         }
-        // The line is printed even if it cannot be kept.
+        // An error is ignored: the line is printed even if it cannot be stored.
         let _ = capture.append(Stream::Out, &first_line);
         capture
     }
@@ -106,13 +106,14 @@ impl<'a> Reporter<'a> {
         Finished::without_a_run(Capture::new(self.memory.clone()), outcome)
     }
 
-    /// The name above the output of a task, unless each line has a tag.
+    /// The heading to print above the output of a task; `None` in a quiet run, or if each line has a tag.
     fn heading(&self, number: u64) -> Option<Arc<str>> {
         let is_wanted = !self.options.is_quiet && !self.options.templates.has_tag();
         self.work.task(number).filter(|_| is_wanted).map(|task| task.name.as_str().into())
     }
 
-    /// The report of a result from the log. Its files of `--results` are written again if they are gone or replaced.
+    /// Makes the report for a result that was saved in the log. Its files of `--results` are written again if they are
+    /// gone or were replaced.
     pub(super) fn saved_report(&self, job: &mut Job, mut finished: Finished) -> CommandReport {
         if let Some(results) = &self.options.templates.results {
             let files = results.files(&job.values, job.number);
@@ -140,7 +141,7 @@ impl<'a> Reporter<'a> {
         }
     }
 
-    /// Prints a result when it is its turn, and buffers it until then.
+    /// Prints a result, or buffers it until all earlier results are printed.
     ///
     /// # Errors
     /// If its output needs a file that cannot be created. The result is still buffered.

@@ -13,8 +13,8 @@ use crate::batch::tasks::{NamedTask, TaskRole, Work};
 
 /// How many changed files or variables are named.
 const NAMED_MAX: usize = 5;
-/// The position in the log of a result that is yet to come.
-const LATER: u64 = u64::MAX;
+/// A position in the log that is later than all others. It stands for a result that is yet to come.
+const NOT_YET_ENDED: u64 = u64::MAX;
 
 pub(super) struct Resumption<'a> {
     work: &'a Work,
@@ -22,15 +22,17 @@ pub(super) struct Resumption<'a> {
     journal: Journal,
     stderr: ConsoleWriter,
     counts: Counts,
-    /// For each task so far, the position in the log behind which its dependents must have ended.
+    /// For each task so far, a position in the log. The saved results of the task's dependents are valid only if they
+    /// come after that position.
     task_ends: Vec<u64>,
-    /// For each task so far, the latest start of itself or of a dependency in another run, and the number of that run.
+    /// For each task so far, the last time that another run started the task or one of its dependencies, and the number
+    /// of that run.
     other_starts: Vec<Option<(SystemTime, u64)>>,
     superseding_runs: BTreeSet<u64>,
-    /// Whether a task counts as done that has yet to be compared with its files.
+    /// Whether some task is counted as done although its files have not been checked for changes yet.
     has_unchecked: bool,
     differences: BTreeSet<Difference>,
-    /// The variables that have changed since a result that is used.
+    /// The variables that have changed since the commands ran whose saved results are used.
     changed_variables: BTreeSet<String>,
     changed_files: BTreeSet<String>,
 }
@@ -58,7 +60,8 @@ impl<'a> Resumption<'a> {
         }
     }
 
-    /// Counts the next job, and drops its saved result if that is of other work.
+    /// Counts the next job. Drops its saved result if the job's work has changed since, or if a later start has
+    /// superseded the result.
     pub(super) fn review(
         &mut self,
         number: u64,
@@ -91,9 +94,9 @@ impl<'a> Resumption<'a> {
         self.task_ends.extend(task.map(|_| match saved {
             Some(_) => history.ended_at,
             None if runs_each_time => ready_at,
-            // It may turn out to be up to date. If it does run, the task graph drops the results of its dependents.
+            // The task may turn out to be up to date. If it does run, the task graph drops the results of its dependents.
             None if is_tracked => 0,
-            None => LATER,
+            None => NOT_YET_ENDED,
         }));
     }
 
@@ -144,8 +147,8 @@ impl<'a> Resumption<'a> {
         true
     }
 
-    /// Says which run is resumed, and how far it has got. Unless the input `has_ended`, the rest of it is taken to be
-    /// as in the log.
+    /// Says which run is resumed, and how far that run has got. If the input has not ended yet, its rest is assumed to
+    /// match the log.
     pub(super) fn announce(&self, has_ended: bool) {
         let Some(name) = &self.previous_run.name else { return };
         let mut counts = self.counts;
@@ -172,8 +175,8 @@ impl<'a> Resumption<'a> {
         }
     }
 
-    /// Names the `files` of a saved result that have changed. The command does not run again for that, since a later
-    /// step of the user's script may have changed them on purpose.
+    /// Warns about the `files` of a saved result that have changed. The command is not run again because of them, since a
+    /// later step of the user's script may have changed them on purpose.
     pub(super) fn check_files(&mut self, files: &FileStamps) {
         let mut changes = files.changes();
         while self.changed_files.len() <= NAMED_MAX

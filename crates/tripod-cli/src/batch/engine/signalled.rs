@@ -1,9 +1,9 @@
 //! Distinguishes real failures from commands that were ended by a signal to all processes of the run.
 //!
-//! Slurm and systemd signal all processes, in any order, so a command can end before the run hears of the
-//! signal. The result of a command that a signal has ended is held back for a moment, and so is a success that may be
-//! due to one. A command that catches the signal and exits with another code looks like any failure, and holding back
-//! all of those would slow a run down; so the log takes such a result back afterwards.
+//! Slurm and systemd signal all processes, in any order, so a command can end before the run itself gets the signal. If a
+//! signal has ended a command, its result is therefore held back for a moment. So is a success that a signal may have
+//! caused. A command that catches the signal and exits with another code looks like any failure. Holding back all
+//! failures would slow a run down, so such a result is retracted from the log afterwards.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -17,7 +17,8 @@ use crate::batch::output::Finished;
 
 #[derive(Default)]
 pub(super) struct SignalledResults {
-    /// Attempts that a signal may have ended, in the order of the times from which their results count.
+    /// The attempts that a signal may have ended, each with the time at which its result counts. They are sorted by that
+    /// time.
     held: VecDeque<(Instant, EndedAttempt)>,
     /// The time and the log entry of each failure around the first signal. Before any signal, these are the latest
     /// failures.
@@ -30,7 +31,8 @@ impl SignalledResults {
         self.held.is_empty()
     }
 
-    /// When the first held result is due. SIGTERM may have arrived since its end, and still be on its way to the run.
+    /// When the first held result is due. This includes a short extra wait, because a SIGTERM may still be on its way to
+    /// the run.
     pub(super) fn next_due(&self) -> Option<Instant> {
         let (due, _) = self.held.front()?;
         Some(*due + patience_for_success(Duration::ZERO))
@@ -55,7 +57,7 @@ impl SignalledResults {
         } else {
             Duration::ZERO
         };
-        // The processes on other machines get no signal of this one.
+        // A signal to the processes of this machine does not reach commands on other machines.
         if patience.is_zero() || (outcome.is_success() && remote.is_some()) {
             return Some(ended);
         }
@@ -64,8 +66,8 @@ impl SignalledResults {
         None
     }
 
-    /// Returns a held result that is due. Once the run `is_interrupted`, all are due, and count as killed; a success only
-    /// if SIGTERM has gone to more than this run.
+    /// Returns a held result that is due. Once the run `is_interrupted`, all held results are due, and count as killed. A
+    /// success counts as killed only if SIGTERM was sent to all processes, and not just to this run.
     pub(super) fn release(&mut self, now: Instant, is_interrupted: bool) -> Option<EndedAttempt> {
         self.next_due().filter(|due| is_interrupted || *due <= now)?;
         let (_, mut ended) = self.held.pop_front()?;

@@ -14,13 +14,13 @@ use crate::batch::tasks::Job;
 #[derive(Debug)]
 pub(super) struct Statistics {
     pub(super) counts: Summary,
-    /// The forecast for a command that has ended. It stands in for commands that have none.
+    /// The forecast of a command that has already ended. It is used for commands that have no forecast of their own.
     pub(super) typical: Option<Forecast>,
     limits: Limits,
     started: Instant,
     /// The total run time of the ended attempts.
     busy: Duration,
-    /// The highest peak of a single command, which is a lower bound for the peak of all.
+    /// The highest memory peak of a single command, which is a lower bound for the peak of the whole run.
     largest_peak_bytes: u64,
 }
 

@@ -17,9 +17,9 @@ use crate::batch::{EXIT_FAILED, Stop};
 pub(super) struct Stopping {
     front_end: Option<Arc<dyn FrontEnd>>,
     halt: Option<Halt>,
-    /// The results that count for `--halt`. Those of a resumed run do not.
+    /// The results that count for `--halt`. Results that an earlier run has saved do not count.
     pub(super) counted: Summary,
-    /// `None` while the run goes on as planned.
+    /// How much of the run is stopped; `None` while the run continues as planned.
     pub(super) level: Option<Stop>,
     /// Whether `--halt` has ended the run because enough commands succeeded.
     pub(super) has_enough_successes: bool,
@@ -33,7 +33,7 @@ pub(super) struct Stopping {
     pub(super) exit_signal: Option<i32>,
     /// An error of the run itself, to print at the end.
     pub(super) error: Option<io::Error>,
-    /// Whether that error is one of the command line.
+    /// Whether `error` is a mistake in the command line, so that the exit code reports bad usage.
     pub(super) is_misused: bool,
 }
 
@@ -42,7 +42,7 @@ impl Stopping {
         Self { front_end, halt, ..Self::default() }
     }
 
-    /// Whether commands may start. Those of the cleanup phase do so even after most stops.
+    /// Whether commands may start. Commands of the cleanup phase may start after any stop except `Stop::Everything`.
     pub(super) fn may_start(&self, is_in_cleanup: bool) -> bool {
         match self.level {
             None => true,
@@ -100,7 +100,7 @@ impl Stopping {
         }
     }
 
-    /// The stop after results could not be written.
+    /// Handles an error in writing the results, and returns how much of the run to stop.
     pub(super) fn on_output_error(&mut self, error: io::Error, stderr: &ConsoleWriter) -> Stop {
         if error.kind() == io::ErrorKind::BrokenPipe {
             // Stop without a message, like any program whose reader is gone.
@@ -113,8 +113,8 @@ impl Stopping {
         Stop::Running
     }
 
-    /// Whether a signal or an error has killed the commands. The reader of the output may then have stopped reading,
-    /// while after `--halt` it is only slow.
+    /// Whether a signal or an error has killed the commands. In that case the reader of the output may have stopped
+    /// reading. After `--halt`, the reader is at worst slow, so the run waits for it.
     pub(super) fn is_forced(&self) -> bool {
         self.level >= Some(Stop::Running) && (self.exit_signal.is_some() || self.error.is_some())
     }
@@ -133,11 +133,11 @@ impl Stopping {
         }
     }
 
-    /// After Ctrl-C the process ends by the signal, so that a loop of the calling shell ends too. A program that has
-    /// sent SIGINT to this process alone gets the exit code.
+    /// How the process has to end. After Ctrl-C it ends by SIGINT, so that a loop of the calling shell ends too. If
+    /// another program has sent SIGINT to this process alone, the process exits with `exit_code`.
     pub(super) fn exit_status(&self, exit_code: u8) -> ExitStatus {
         if self.has_taken_ctrl_c {
-            // The terminal would have sent SIGINT to the whole process group, with the calling shell.
+            // Send SIGINT to the whole process group, including the calling shell, as the terminal would have done.
             signal::send(0, SIGINT);
         }
         let is_ctrl_c = self.has_taken_ctrl_c || supervisor::has_reached_both(SIGINT);

@@ -8,16 +8,16 @@ use tripod_runner::Runner;
 use crate::batch::log::journal::Journal;
 use crate::batch::tasks::Job;
 
-/// By the numbers of the jobs.
+/// The jobs that have an attempt under way, by their numbers.
 #[derive(Debug, Default)]
 pub(super) struct Submitted(BTreeMap<u64, SubmittedJob>);
 
 #[derive(Debug)]
 struct SubmittedJob {
-    /// Its number in the run log.
+    /// The job's number in the run log.
     entry: u64,
     is_service: bool,
-    /// What the run log says.
+    /// Why the job is paused, as last written to the run log; `None` if it is not paused.
     paused_for: Option<Bound>,
 }
 

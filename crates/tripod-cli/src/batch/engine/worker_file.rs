@@ -1,4 +1,4 @@
-//! The workers of a run that has no run log, but can be resumed from a job log.
+//! A file that records the workers of a run that has no run log, but can be resumed from a job log.
 //!
 //! The file has the [`WorkerRecord`]s of the run log as lines of JSON. It is removed once all workers have surely ended.
 

@@ -1,7 +1,7 @@
 //! `--pipe`: divides standard input or a file into blocks of whole records, one for each command.
 //!
-//! `tripod parallel` has a splitter of its own, because it must cut exactly where GNU parallel does. A resumed run
-//! recognises the blocks of this one by their positions, so neither can change.
+//! `tripod parallel` has a splitter of its own, because it must cut exactly where GNU parallel does. This splitter cannot
+//! change either, because a resumed run recognises its blocks by their positions.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -24,7 +24,7 @@ pub(crate) struct RecordFormat {
     pub(crate) count: Option<usize>,
     /// The text at the end of a record.
     pub(crate) end: Vec<u8>,
-    /// The text that the next record begins with; any if it is empty.
+    /// The text that a record must begin with. If it is empty, a record may begin with anything.
     pub(crate) start: Vec<u8>,
     /// Whether the first record is the header of all blocks.
     pub(crate) has_header: bool,
@@ -33,14 +33,14 @@ pub(crate) struct RecordFormat {
 /// The standard input of a command.
 #[derive(Debug)]
 pub(crate) struct Block {
-    /// A file without a path, which does not count towards the memory of this process.
+    /// The data, in a file without a path, so that it does not count towards the memory of this process.
     file: File,
-    /// Lets the reader go on when the block is dropped.
+    /// When the block is dropped, this permit lets the reader make another block.
     _permit: Slot,
 }
 
 impl Block {
-    /// Opens the block anew, so that each attempt reads it from the beginning.
+    /// Opens the block again, so that each attempt reads it from the beginning.
     pub(crate) fn reader(&self) -> io::Result<File> {
         files::reopen(&self.file)
     }
@@ -107,7 +107,8 @@ impl<R: Read> BlockReader<R> {
         Ok(())
     }
 
-    /// Reads until `rest` has a block, of `count` records if that is set. Returns its length; 0 at the end.
+    /// Reads until `rest` holds a whole block, and returns the length of the block; 0 at the end of the input. If `count`
+    /// is set, the block has that many records.
     fn read_block(&mut self, count: Option<usize>) -> io::Result<usize> {
         let mut wanted = if count.is_some() { 1 << 16 } else { self.records.block_bytes };
         let mut searched = 0;
@@ -142,9 +143,10 @@ impl<R: Read> BlockReader<R> {
         fitting.or_else(|| (block_bytes + 1..=len).find(|end| self.is_end(*end)))
     }
 
-    /// The end of the record number `count`, continuing an earlier search.
+    /// Finds the end of record number `count`. `searched` and `found` are the bytes and the records that earlier calls
+    /// have already passed.
     fn nth_end(&self, count: usize, searched: &mut usize, found: &mut usize) -> Option<usize> {
-        // At the end of what was read, the next record is not yet known.
+        // Stop before the end of the buffer, where the beginning of the next record is not yet known.
         while *searched + 1 + self.records.start.len() <= self.rest.len() {
             *searched += 1;
             if self.is_end(*searched) {

@@ -37,7 +37,7 @@ impl Columns {
     }
 }
 
-/// Whether a quoted field does not end in `line`.
+/// Whether `line` ends inside a quoted field.
 pub(super) fn is_open(line: &[u8], separator: u8) -> bool {
     line.contains(&b'"') && fields(line, separator).1
 }

@@ -22,8 +22,8 @@ pub(crate) struct Combinations<L> {
 /// Lists that advance together.
 struct LinkedLists<L> {
     lists: Vec<L>,
-    /// If set, short lists begin again until the longest has ended, and this has the arguments of each so far.
-    /// Otherwise the shortest list ends all.
+    /// If set, short lists start over until the longest list has ended, and this field holds the arguments that each list
+    /// has given so far. If `None`, the group ends with its shortest list.
     seen: Option<Vec<Vec<OsString>>>,
     /// The rows so far. The first group of a product never needs a row again, and so keeps only the current one.
     rows: Vec<Row>,
@@ -32,8 +32,8 @@ struct LinkedLists<L> {
 }
 
 impl<L: ArgumentList> Combinations<L> {
-    /// Each list comes with whether it is linked to the one before it. With `links_all`, all lists are linked, and
-    /// short ones begin again.
+    /// Combines `lists`. The flag beside each list says whether it is linked to the previous list. With `links_all`, all
+    /// lists are linked, and short lists start over.
     pub(crate) fn new(lists: Vec<(L, bool)>, links_all: bool) -> Self {
         let mut seen = (links_all && lists.len() > 1).then(|| vec![Vec::new(); lists.len()]);
         let mut groups: Vec<LinkedLists<L>> = Vec::new();
@@ -85,7 +85,8 @@ impl<L: ArgumentList> Combinations<L> {
         Ok(false)
     }
 
-    /// Whether the next row has to be read from a list that `may_wait`, once the inner lists are read.
+    /// Whether reading the next row may block, once the inner lists are read. `may_wait` says whether reading from one
+    /// list may block.
     pub(super) fn may_wait(&self, may_wait: impl Fn(&L) -> bool) -> bool {
         let Some((first, inner)) = self.groups.split_first() else { return false };
         inner.iter().all(|group| group.position + 1 == group.rows.len())
@@ -111,7 +112,7 @@ impl<L: ArgumentList> LinkedLists<L> {
         };
         let index = seen.iter().map(Vec::len).max().unwrap_or(0);
         for (list, seen) in self.lists.iter_mut().zip(&mut *seen) {
-            // A list that has fallen behind has ended.
+            // Skip a list that is shorter than the others: it has already ended.
             if seen.len() == index {
                 seen.extend(list.next()?);
             }

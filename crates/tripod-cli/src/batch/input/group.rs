@@ -37,7 +37,7 @@ pub(super) struct Groups {
 }
 
 impl Groups {
-    /// The values of the next command, from the rows of `next`.
+    /// Returns the values of the next command, which it groups from the rows that `next` returns.
     pub(super) fn next(
         &mut self,
         grouping: Grouping,

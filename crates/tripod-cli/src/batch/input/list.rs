@@ -12,7 +12,7 @@ use tripod_text::printable::one_line;
 use super::lines::{self, LineCleaner};
 use super::{ArgumentList, columns, remarks, words};
 
-/// Where a list is.
+/// Where a list of arguments comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ListOrigin {
     Given(Vec<OsString>),
@@ -36,12 +36,12 @@ pub(crate) enum InputError {
 pub(crate) enum Items {
     #[default]
     Lines,
-    /// Each ends with this byte.
+    /// Each argument ends with this byte.
     EndingIn(u8),
-    /// Separated by blanks, with quotes, as for `xargs`.
+    /// Arguments are separated by blanks and may be quoted, as for `xargs`.
     Words,
-    /// Lines of such words, as for `xargs -L`. Blank lines do not count, and a line that ends in a blank continues
-    /// in the next.
+    /// Lines of words that may be quoted, as for `xargs -L`. Blank lines do not count, and a line that ends in a blank
+    /// continues in the next.
     LinesOfWords,
     /// Lines with quoted fields, which may contain line ends.
     Csv { separator: u8 },
@@ -60,9 +60,9 @@ pub(super) struct StreamedList {
     lines: LineCleaner,
     /// The byte that ends a line; unknown before the first one.
     line_end: Option<u8>,
-    /// Blank lines that were read. At the end of the list, they are not arguments.
+    /// How many blank lines were read and not yet returned. Blank lines at the end of the list are not arguments.
     blank: usize,
-    /// The items after those blank lines, in reverse order.
+    /// The items that follow the pending blank lines, in reverse order.
     next: Vec<OsString>,
 }
 
@@ -97,7 +97,7 @@ impl List {
         let Self::Streamed(list) = self else { return false };
         let separator = list.separator();
         let buffered = list.reader.buffer();
-        // Blank lines alone are no argument yet.
+        // Skip blank lines: they become arguments only when a line with text follows.
         let text_start = buffered.iter().position(|b| *b != separator).unwrap_or(buffered.len());
         list.next.is_empty() && !buffered[text_start..].contains(&separator)
     }
@@ -142,7 +142,7 @@ impl StreamedList {
         if is_first {
             let is_csv = matches!(self.items, Items::Csv { .. });
             match self.reader.fill_buf()? {
-                // A terminal reports its end only once.
+                // Do not read again after the end, because a terminal reports its end only once.
                 [] => return Ok(None),
                 start => self.line_end = Some(lines::end_of(start, is_csv)),
             }
@@ -173,7 +173,7 @@ impl StreamedList {
         Ok(Some(item))
     }
 
-    /// Reads an item of `-d` or `-0`. Only with `-0` are the line ends after the last item a part of it.
+    /// Reads an item for `-d` or `-0`. With `-d`, line ends after the last item are removed; with `-0` they are kept.
     fn read_delimited(&mut self, separator: u8) -> io::Result<Option<OsString>> {
         let Some((item, is_last)) = next_item(&mut self.reader, separator)? else {
             return Ok(None);
@@ -203,7 +203,8 @@ impl StreamedList {
     }
 }
 
-/// Reads one item, and whether the input has ended in it; `None` after the last one.
+/// Reads one item, and returns it with a flag that is true if the input ended before a separator. Returns `None` after
+/// the last item.
 ///
 /// An argument that is too long for the kernel is cut, but stays too long. Its command then fails
 /// with the reason, and a file without separators does not fill the memory.
@@ -237,7 +238,7 @@ impl ListOrigin {
     }
 }
 
-/// A file whose errors have its path.
+/// A file whose read errors include its path.
 struct NamedFile(File, PathBuf);
 
 impl Read for NamedFile {

@@ -8,7 +8,7 @@ use std::sync::Once;
 use tripod_text::console::say;
 use tripod_text::printable::label;
 
-/// Points to `--csv` if `--colsep` has made a `column` that begins like a quoted field.
+/// Suggests `--csv` if `--colsep` has produced a `column` that begins like a quoted field.
 pub(crate) fn warn_of_quotes(column: &[u8]) {
     static WARNING: Once = Once::new();
     if column.trim_ascii_start().starts_with(b"\"") {
@@ -19,7 +19,7 @@ pub(crate) fn warn_of_quotes(column: &[u8]) {
     }
 }
 
-/// Points to `--colsep` if `line`, the first of a CSV file, has a usual separator but not the one in use.
+/// Suggests `--colsep` if the first `line` of a CSV file contains a common separator, but not the `separator` in use.
 pub(super) fn warn_of_separator(line: &[u8], separator: u8) {
     let usual = [(b',', ","), (b';', "';'"), (b'\t', r"'\t'")];
     let found = usual.into_iter().find(|(other, _)| line.contains(other));
@@ -28,7 +28,8 @@ pub(super) fn warn_of_separator(line: &[u8], separator: u8) {
     }
 }
 
-/// Names a `line` that ends in a blank, which nobody sees in an editor, unless a file has that name.
+/// Warns about a `line` that ends in a blank, which is invisible in an editor. There is no warning if a file has that
+/// name.
 pub(super) fn warn_of_last_blank(line: &OsStr) {
     static WARNING: Once = Once::new();
     if line.as_bytes().ends_with(b" ") && !WARNING.is_completed() && !Path::new(line).exists() {

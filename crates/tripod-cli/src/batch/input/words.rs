@@ -10,7 +10,7 @@ pub(super) fn has_several(line: &OsStr) -> bool {
         && std::fs::symlink_metadata(line).is_err()
 }
 
-/// Whether the next line belongs to `line`, which ends in a blank.
+/// Whether `line` ends in a blank, so that the next line continues it.
 pub(super) fn is_continued(line: &[u8]) -> bool {
     matches!(line, [.., b' ' | b'\t'])
 }

@@ -27,11 +27,11 @@ pub(crate) enum ChangeKind {
     OutputChanged,
     OutputMissing,
     Unreadable,
-    /// The fingerprint of a dependency, or the list of them.
+    /// The fingerprint of a dependency has changed, or the list of dependencies has.
     Dependency,
     /// A dependency has no fingerprint.
     DependencyUnknown,
-    /// A kind of a later version.
+    /// A kind that a later version has written, and that this version does not know.
     #[serde(other)]
     Other,
 }

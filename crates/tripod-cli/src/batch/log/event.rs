@@ -40,7 +40,7 @@ pub(crate) enum Event<'a> {
     /// All arguments are queued.
     InputEnded,
     Started(Started),
-    /// A command is paused for this reason, or goes on.
+    /// A command was paused for the reason in `paused_for`, or was resumed if that field is `None`.
     MemoryPause {
         number: u64,
         paused_for: Option<Bound>,
@@ -49,8 +49,8 @@ pub(crate) enum Event<'a> {
     Sample(Sample),
     Summary(Summary),
     Worker(WorkerRecord),
-    /// The result of an ended command does not count, and a resumed run repeats it: its output is gone, its work has
-    /// changed, or it failed when the whole job received a signal.
+    /// The result of an ended command does not count, and a resumed run repeats the command. Its output is gone, its work
+    /// has changed, or it failed when all processes of the run received a signal.
     Lost {
         number: u64,
     },
@@ -64,7 +64,7 @@ pub(crate) enum Event<'a> {
     Ready {
         number: u64,
     },
-    /// An event of a later version, which this one can ignore.
+    /// An event that a later version has written, and that this version can ignore.
     #[serde(other)]
     Unknown,
 }
@@ -87,7 +87,7 @@ pub(crate) struct RunBegan {
     /// Whether the arguments are the names of the commands.
     #[serde(default)]
     pub(crate) has_names: bool,
-    /// The index in its job array of Slurm.
+    /// The index of the run in its Slurm job array.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) array_task: Option<u64>,
     pub(crate) resumed: bool,
@@ -109,16 +109,16 @@ pub(crate) struct Queued<'a> {
     command: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     command_base64: Option<String>,
-    /// What else differs from command to command, such as the directory of `--wd {#}`.
+    /// Other things that differ from command to command, such as the directory of `--wd {#}`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) details: Vec<String>,
     /// The size of the file that the argument names.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) size_bytes: Option<u64>,
-    /// The names of its dependencies.
+    /// The names of the task's dependencies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) after: Vec<String>,
-    /// Detects whether the variables of a task have changed.
+    /// A hash of the task's variables, by which a resumed run detects that they have changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) variables_hash: Option<String>,
     #[serde(flatten)]
@@ -141,7 +141,7 @@ pub(crate) struct TaskFlags {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Outdated {
     pub(crate) number: u64,
-    /// The first of the reasons. `change_count` is the number of all.
+    /// The first few reasons why the task has to run. `change_count` is the total number of reasons.
     pub(crate) changes: Vec<Change>,
     pub(crate) change_count: usize,
 }
@@ -154,10 +154,10 @@ pub(crate) struct Started {
     /// How long the attempt has waited for the ledger of the machine.
     #[serde(default)]
     pub(crate) others_ms: u64,
-    /// How long it was the first to wait for the budget of the run, before that.
+    /// How long the attempt was first in line for the budget of the run, before it asked the ledger.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) memory_ms: Option<u64>,
-    /// The forecast for the command.
+    /// The predicted duration of the command.
     pub(crate) predicted_ms: Option<u64>,
     pub(crate) predicted_memory_bytes: Option<u64>,
     pub(crate) why: Option<String>,
@@ -191,10 +191,11 @@ pub(crate) struct Ended<'a> {
     pub(crate) stdout: Option<KeptOutput>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) stderr: Option<KeptOutput>,
-    /// The files that the command names, as it has left them.
+    /// The size and modification time of the files that the command names, as of its end.
     #[serde(default, skip_serializing_if = "FileStamps::is_empty")]
     pub(crate) files: FileStamps,
-    /// In a resumed run, the `at_ms` of its `run` event. If that line is damaged, the context of this result is unknown.
+    /// In a resumed run, the `at_ms` of the `run` event that this result belongs to. If the line of that event is
+    /// damaged, the context of this result is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) resumed_ms: Option<u64>,
 }
@@ -230,7 +231,7 @@ impl RunBegan {
         }
     }
 
-    /// What is different in the work of `now`. A log without a context shows no changes.
+    /// How the work in `now` differs from the work of this run. A log that has no `context` shows no changes.
     pub(crate) fn changes_to(&self, now: &Identity) -> Changes {
         let Some(context) = &self.context else { return Changes::default() };
         let directory = text(self.directory.as_deref(), self.directory_base64.as_deref());

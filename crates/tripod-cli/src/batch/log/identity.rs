@@ -1,7 +1,8 @@
-//! What makes the work of two runs the same, so that one may use the results of the other.
+//! Decides whether two runs do the same work, so that one may use the results of the other.
 //!
-//! That is the template, the options that change a result, and the variables that a command uses. Each struct of
-//! options has a method `identify` that names all its fields, so a new option does not compile until it is sorted.
+//! The work consists of the template, the options that change a result, and the variables that a command uses. Each
+//! struct of options has a method `identify` that names all its fields. A new option therefore does not compile until its
+//! author has decided whether it changes the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::env;
@@ -26,7 +27,7 @@ pub(crate) struct Identity {
     pub(crate) passed_variables: Vec<OsString>,
     /// The variables whose change the user has declared as harmless.
     pub(crate) ignored_variables: Vec<String>,
-    /// The base of the paths in the template.
+    /// The directory that the paths in the template are relative to.
     pub(crate) directory: PathBuf,
     /// The directory of `--log`.
     pub(crate) named_log: Option<PathBuf>,
@@ -35,7 +36,7 @@ pub(crate) struct Identity {
 
 type Options = BTreeMap<String, BTreeSet<String>>;
 
-/// What a `run` event stores of an [`Identity`], besides the template.
+/// The parts of an [`Identity`] that a `run` event stores, besides the template.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Context {
     options: Options,
@@ -46,7 +47,7 @@ pub(crate) struct Context {
     environment: HashedEnvironment,
 }
 
-/// Why a result is that of other work.
+/// Why a saved result belongs to different work, and cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Difference {
     Option {
@@ -60,17 +61,17 @@ pub(crate) enum Difference {
     Pipe(PathBuf),
 }
 
-/// What has changed since a `run` event.
+/// The differences between an earlier `run` event and the present run.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
-    /// A difference for all commands.
+    /// A difference that affects all commands.
     pub(crate) for_all: Option<Difference>,
     /// The changed variables, whether or not a command uses them.
     pub(crate) variables: Vec<String>,
 }
 
 impl Identity {
-    /// Adds an option that changes the result. Without values, the option is not given.
+    /// Adds an option that changes the result. An option without values counts as not given.
     pub(crate) fn add(&mut self, option: &str, values: impl IntoIterator<Item: AsRef<OsStr>>) {
         for value in values {
             let value = value.as_ref().to_string_lossy().into_owned();
@@ -98,7 +99,8 @@ impl Identity {
         }
     }
 
-    /// Compares with an earlier run of the same template in the working `directory`.
+    /// Compares this run with an earlier run of the same template, which had the context `then` and the working
+    /// `directory`.
     pub(crate) fn changes_since(&self, then: &Context, directory: Option<&Path>) -> Changes {
         let mut variables = then.environment.changed(&self.passed_variables);
         variables.retain(|name| !self.ignored_variables.contains(name));
@@ -125,7 +127,8 @@ impl Identity {
         })
     }
 
-    /// Only a named log can be resumed from elsewhere. A directory that was moved, or copied with its log, is the same.
+    /// Returns a difference if the earlier run had another working directory. Only a named log can be resumed from
+    /// elsewhere. A directory that was moved, or copied together with its log, counts as unchanged.
     fn other_directory(&self, directory: &Path, then: &Context) -> Option<Difference> {
         let log = from_here(self.named_log.as_deref()?);
         let is_inside = Path::new(&log).is_relative() && !log.starts_with("..");
@@ -137,7 +140,8 @@ impl Identity {
 }
 
 impl Changes {
-    /// The difference for a command that runs `script` in `directory`, and sets the `own` variables itself.
+    /// The difference, if any, that affects a command that runs `script` in `directory`. `own` are the variables that the
+    /// command sets itself.
     pub(crate) fn for_command(
         &self,
         script: &OsStr,
@@ -152,7 +156,7 @@ impl Changes {
     }
 }
 
-/// Completes "the run had".
+/// Writes a phrase that completes the sentence "the run had ...".
 impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -48,10 +48,11 @@ mod room;
 pub(crate) mod variables;
 mod writer;
 
-/// How long the end of a run waits for the removal of old ones. Without that, the logs of short runs would pile up.
+/// How long the end of a run waits for the removal of old run logs. Without this wait, the logs of short runs would pile
+/// up.
 const REMOVAL_GRACE: Duration = Duration::from_millis(200);
 
-/// How many reasons to log why a task is not up to date.
+/// The most reasons that are logged for a task that is not up to date.
 const CHANGES_MAX: usize = 20;
 
 /// The log of a run, if it has one. Clones write to the same log.
@@ -62,17 +63,17 @@ pub(crate) struct Journal {
 
 #[derive(Debug)]
 struct OpenLog {
-    /// Locked until this is dropped.
+    /// The directory of the log. It stays locked until this value is dropped.
     log_dir: RunLogDir,
     writer: Arc<LogWriter>,
     budget_bytes: u64,
-    /// Empty if the directory has been removed.
+    /// The working directory of the run; empty if that directory has been removed.
     working_directory: PathBuf,
     /// The directory of this log, as an absolute path.
     own: PathBuf,
     /// The directories that contain nothing but run logs.
     only_logs: Vec<PathBuf>,
-    /// The time of the `run` event, if it has resumed an earlier run.
+    /// The time of this run's `run` event, if this run resumes an earlier one.
     resumed_ms: Option<u64>,
     known_rows: Mutex<KnownRows>,
     /// The highest number of a command. Only the thread that runs commands changes it.
@@ -90,7 +91,7 @@ pub(crate) struct AttemptId {
     pub(crate) number: u32,
 }
 
-/// What identifies a command when a run is resumed.
+/// The properties that identify a command when a run is resumed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Naming {
     Argument,
@@ -113,8 +114,9 @@ impl Journal {
     /// Creates a log in `log_dir`, or continues an existing one and returns its contents.
     ///
     /// # Errors
-    /// If the log cannot be read or written, and the user has asked to resume it or has named its directory.
-    /// Otherwise the run goes on without a log, and a note says so. So does a resumed run that only lacks space.
+    /// If the log cannot be read or written, and the user has asked to resume it or has named its directory. Otherwise
+    /// the run continues without a log, and a note says so. A resumed run also continues without a log if only disk space
+    /// is lacking.
     pub(crate) fn start(
         log_dir: Option<RunLogDir>,
         naming: Naming,
@@ -134,7 +136,7 @@ impl Journal {
             Err(error) if is_resumed => return Err(JournalError::Resume { path, error }),
             Err(error) if is_named => return Err(JournalError::Write { path, error }),
             Err(error) => {
-                return Ok((Self::none_in(&path, &error, stderr), PreviousRun::none(memory)));
+                return Ok((Self::without_log(&path, &error, stderr), PreviousRun::none(memory)));
             }
         };
         let other_starts =
@@ -151,7 +153,7 @@ impl Journal {
             Err(error) if is_named && !is_resumed => {
                 return Err(JournalError::Write { path, error });
             }
-            Err(error) => (Self::none_in(&path, &error, stderr), path),
+            Err(error) => (Self::without_log(&path, &error, stderr), path),
         };
         let mut previous_run = past.into_previous_run(&folder, memory);
         previous_run.name = name;
@@ -159,8 +161,8 @@ impl Journal {
         Ok((journal, previous_run))
     }
 
-    /// Says that the run goes on without a log.
-    fn none_in(path: &Path, error: &io::Error, stderr: &ConsoleWriter) -> Self {
+    /// Tells the user that the run continues without a log, and returns a journal that writes nothing.
+    fn without_log(path: &Path, error: &io::Error, stderr: &ConsoleWriter) -> Self {
         stderr.line(format!("tripod: no run log, cannot write in {}: {error}", path.display()));
         Self { log: None }
     }
@@ -170,7 +172,7 @@ impl Journal {
         let Some(log) = &self.log else { return false };
         values.iter().any(|value| {
             let path = log.working_directory.join(value);
-            // A mere word such as `lock` need not be meant as a file.
+            // A bare word such as `lock` may not be meant as a file, so require a slash.
             let is_path = value.as_encoded_bytes().contains(&b'/');
             log.only_logs.iter().any(|folder| path.starts_with(folder))
                 || is_path && path.strip_prefix(&log.own).is_ok_and(location::is_log_file)
@@ -222,7 +224,7 @@ impl Journal {
         log.writer.add(Event::Worker(record));
     }
 
-    /// Records that a command is paused now, or goes on.
+    /// Records that a command was paused or resumed.
     pub(crate) fn pause_changed(&self, number: u64, paused_for: Option<Bound>) {
         let Some(log) = &self.log else { return };
         log.writer.add(Event::MemoryPause { number, paused_for });
@@ -290,7 +292,7 @@ impl Journal {
         log.writer.add(Event::Ended(log.ended(attempt, finished, false)));
     }
 
-    /// Adds a row to the job log. A saved result gets one only if the file has lost it.
+    /// Adds a row to the job log. A saved result gets a row only if its row is missing from the file.
     pub(crate) fn add_row(&self, entry: u64, report: &CommandReport) {
         let Some(log) = &self.log else { return };
         let mut row = Vec::new();
@@ -312,7 +314,7 @@ impl Journal {
         let mut ended = log.ended(attempt, &report.finished, true);
         ended.files = FileStamps::of(files());
         let identity = &log.log_dir.identity;
-        ended.files.date_back(report.finished.started, |path| identity.names_script(path));
+        ended.files.mark_changed_inputs(report.finished.started, |path| identity.names_script(path));
         log.writer.add_with(|lines| {
             lines.unfinished = lines.unfinished.saturating_sub(1);
             let output = &report.finished.output;
@@ -322,7 +324,8 @@ impl Journal {
                     |checksum| KeptOutput { bytes, at: None, checksum: Some(checksum) };
                 (bytes > 0).then(|| match output.logged_checksums {
                     Some(checksums) => in_own_file(checksums[stream as usize]),
-                    // There is no such file, so a resumed run repeats the command.
+                    // The output was not kept. The event points to a file that does not exist, so a resumed run repeats
+                    // the command.
                     None if output.discarded_bytes.is_some() => in_own_file(0),
                     None => copies.add(output.stream(stream)),
                 })
@@ -343,7 +346,7 @@ impl Journal {
     pub(crate) async fn finish(&self, summary: &Summary) {
         let Some(log) = &self.log else { return };
         log.writer.close(Event::Summary(summary.clone())).await;
-        // Otherwise a run on another machine only waits a little longer.
+        // If this fails, a run on another machine only has to wait a little longer for the lock.
         let _ = log.log_dir.lock.release();
         if let Some(removed) = &log.removed {
             let _ = tokio::time::timeout(REMOVAL_GRACE, removed.notified()).await;
@@ -351,7 +354,7 @@ impl Journal {
     }
 }
 
-/// Reads what the log has of an earlier run.
+/// Reads the events that an earlier run has left in the log.
 fn read_past(
     log_dir: &RunLogDir,
     naming: Naming,
@@ -362,7 +365,7 @@ fn read_past(
     if log_dir.resume == Resume::Failed {
         past.forget_failures();
     }
-    // That run may have answered its workers until its next touch of the lock was due.
+    // The earlier run may have kept answering its workers until its next touch of the lock file was due.
     past.workers.passed = log_dir.silent_for.saturating_sub(TOUCH_EVERY);
     if log_dir.resume != Resume::No {
         remark_on(&past, log_dir, stderr);

@@ -1,4 +1,4 @@
-//! Reads `events.jsonl` line by line, and goes on behind a damaged line.
+//! Reads `events.jsonl` line by line, and continues after a damaged line.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
@@ -17,7 +17,7 @@ pub(crate) struct EventLines {
     count: u64,
     /// The length of the lines so far. A last line without its line feed was cut short by a kill, and does not count.
     pub(crate) whole_bytes: u64,
-    /// The numbers of the lines that were no events, from 1.
+    /// The numbers of the lines that were not valid events, from 1.
     damaged: Vec<u64>,
 }
 
@@ -54,12 +54,14 @@ impl EventLines {
         }
     }
 
-    /// After the end: a last event that lacks only its line feed. A resumed run cuts it off.
+    /// Returns the last event of the file if it lacks only its line feed. Call this after reading to the end. A resumed
+    /// run cuts such a line off.
     pub(crate) fn unterminated(&self) -> Option<Line<'static>> {
         serde_json::from_slice(&self.line).ok()
     }
 
-    /// Names the damaged lines so far, if there are any, as those of the file at `path`.
+    /// A message that names the damaged lines so far; `None` if there are none. `path` is the name of the file in the
+    /// message.
     pub(crate) fn damage(&self, path: &Path) -> Option<String> {
         let path = path.display();
         let named = Vec::from_iter(self.damaged.iter().take(NAMED_MAX).map(u64::to_string));

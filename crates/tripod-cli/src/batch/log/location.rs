@@ -35,7 +35,7 @@ impl LogLocation {
     }
 }
 
-/// A name that tells `directory` from others: its last component, and a hash of its whole path.
+/// A name that distinguishes `directory` from other directories: its last component, and a hash of its whole path.
 fn name_of(directory: &Path) -> String {
     const HASH_BYTES: usize = 8;
     const NAME_CHARS: usize = 40;
@@ -48,7 +48,7 @@ fn name_of(directory: &Path) -> String {
 
 pub(crate) const EVENTS: &str = "events.jsonl";
 pub(crate) const JOBLOG: &str = "joblog.tsv";
-/// Locked for as long as a process of the run is alive.
+/// The file that is locked for as long as a process of the run is alive.
 pub(crate) const LOCK: &str = "lock";
 
 /// Why no run was found.
@@ -63,7 +63,7 @@ pub(crate) enum FindRunError {
     NoSuchNumber { number: u64, latest: u64 },
 }
 
-/// Finds the directory of a run by its number or its path; by default, that of the latest run.
+/// Finds the directory of a run by its number or its path; by default, the directory of the latest run.
 ///
 /// # Errors
 /// [`FindRunError`] if there is no such run. A path is not checked.
@@ -90,7 +90,8 @@ pub(crate) fn numbers() -> Vec<u64> {
     numbers
 }
 
-/// The latest run that has begun: one that could not start leaves a directory without events.
+/// The number of the latest run that has begun. A run that could not start leaves a directory without events, and is
+/// skipped.
 pub(crate) fn latest_begun() -> Option<u64> {
     let has_begun = |number: &u64| {
         let events = of_number(*number).join(EVENTS);
@@ -132,7 +133,7 @@ pub(crate) fn is_log_file(path: &Path) -> bool {
     }
 }
 
-/// Whether `name` is that of an output file, such as `7.stdout`.
+/// Whether `name` is the name of an output file, such as `7.stdout`.
 pub(crate) fn is_output(name: &str) -> bool {
     let (number, stream) = name.split_once('.').unwrap_or(("", name));
     number.bytes().all(|byte| byte.is_ascii_digit()) && STREAMS.contains(&stream)
@@ -142,7 +143,7 @@ pub(crate) const OUTPUT: &str = "output";
 /// The page of `tripod report`.
 pub(crate) const REPORT: &str = "report.html";
 
-/// The names of the streams, which are also those of the files that commands share.
+/// The names of the two streams. The output files that commands share have the same names.
 pub(crate) const STREAMS: [&str; 2] = ["stdout", "stderr"];
 
 /// The files for the standard output and standard error of all commands that wrote little.

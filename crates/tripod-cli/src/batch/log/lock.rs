@@ -1,7 +1,7 @@
 //! The file `lock`, which says whether a process of a run is alive.
 //!
-//! It is locked by `flock`. Some cluster file systems have no such locks, or only within one node. So the run also names
-//! its process there, and touches the file every few seconds.
+//! It is locked by `flock`. Some cluster file systems have no such locks, or only within one node. So the run also writes
+//! its process ID into the file, and touches the file every few seconds.
 
 use std::fs::{File, TryLockError};
 use std::io::{self, Read};
@@ -20,15 +20,16 @@ pub(crate) const TOUCH_EVERY: Duration = Duration::from_secs(5);
 const STALE_AFTER: Duration = Duration::from_secs(20);
 const POLL_EVERY: Duration = Duration::from_millis(200);
 
-/// The open file. Its `flock` lasts while this process or a fork of it has it.
+/// The open lock file. Its `flock` lasts while this process or a fork of it has the file open.
 #[derive(Debug)]
 pub(crate) struct RunLock(Arc<File>);
 
-/// What the last run has written into the file.
+/// The run that last held the lock, as it has described itself in the file.
 #[derive(Debug, Default)]
 pub(crate) struct Holder {
     pid: Option<i32>,
-    /// Where that ID is valid; `None` after an orderly end, and in the logs of earlier versions.
+    /// The machine and namespace in which `pid` is valid; `None` after an orderly end, and in the logs of earlier
+    /// versions.
     space: Option<String>,
     /// The time since the file was last touched.
     pub(crate) silent_for: Duration,
@@ -54,12 +55,12 @@ impl RunLock {
         Ok(())
     }
 
-    /// Names this process, and touches the file for as long as this exists.
+    /// Writes the ID of this process into the file, and keeps touching the file for as long as this lock exists.
     pub(crate) fn hold(&self) -> io::Result<()> {
         self.write(&format!("{}\n{}\n", std::process::id(), tripod_os::process::id_space()))?;
         let touch = |file: Weak<File>| {
             std::thread::sleep(TOUCH_EVERY);
-            // The file system may work again later.
+            // Keep trying after an error, because the file system may work again later.
             file.upgrade().map(|file| files::touch(&file)).is_some()
         };
         let file = Arc::downgrade(&self.0);
@@ -79,12 +80,13 @@ impl RunLock {
 }
 
 impl Holder {
-    /// Opens the file anew, since NFS may answer from its cache otherwise.
+    /// Reads the lock file in `folder`. The file is opened again each time, since NFS may otherwise answer from its
+    /// cache.
     pub(crate) fn of(folder: &Path) -> io::Result<Self> {
         let file = File::open(folder.join(LOCK))?;
         let mut holder = Self::named_in(&file)?;
         if holder.pid.is_some() {
-            // The clocks of machines differ, so ask that of the file system.
+            // The clocks of machines differ, so read the file system's clock from a new file.
             let now = tempfile::tempfile_in(folder).and_then(|new| new.metadata()?.modified());
             let now = now.unwrap_or_else(|_| SystemTime::now());
             holder.silent_for =
@@ -102,7 +104,7 @@ impl Holder {
         Ok(Self { pid, space: pid.and(lines.next()).map(String::from), ..Self::default() })
     }
 
-    /// The process that ran the commands, unless that was on another machine.
+    /// The process that ran the commands, unless it ran on another machine.
     pub(crate) fn local_pid(&self) -> Option<i32> {
         self.pid
             .filter(|_| self.space.as_ref().is_none_or(|it| *it == tripod_os::process::id_space()))
@@ -122,7 +124,8 @@ pub(crate) fn killed(folders: impl Iterator<Item = PathBuf>) -> impl Iterator<It
         })
 }
 
-/// Locks the directory of all runs. Returns false if its file system cannot, or if the run that has it is stuck.
+/// Locks the directory of all runs. Returns false if the file system has no locks, or if the run that holds the lock is
+/// stuck.
 pub(crate) fn take_turn(runs: &File) -> bool {
     const BEGINS_WITHIN: Duration = Duration::from_secs(5);
     const RETRY_EVERY: Duration = Duration::from_millis(5);

@@ -1,4 +1,4 @@
-//! The workers of a run with `--on`: what they offered over time, and what each machine has done.
+//! The workers of a run with `--on`: their capacity over time, and the work that each machine has done.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use super::event::Ended;
 #[derive(Debug, Default)]
 pub(crate) struct Machines {
     pub(crate) by_name: BTreeMap<String, Machine>,
-    /// What the workers offer from each time on; `None` while the run is on one machine.
+    /// The total capacity of the workers from each time on; `None` while the run is on one machine.
     changes: Vec<(u64, Option<Capacity>)>,
     connected: BTreeMap<Identity, Capacity>,
 }
@@ -23,26 +23,26 @@ pub(crate) struct Capacity {
     pub(crate) budget_bytes: u64,
 }
 
-/// All workers with one name.
+/// A machine, which stands for all workers that have its name.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Machine {
     pub(crate) name: String,
-    /// How many have arrived, and how many of them were lost.
+    /// How many workers have arrived on this machine.
     pub(crate) workers: u64,
     pub(crate) lost: u64,
-    /// Those of the last one.
+    /// The number of jobs that the machine's last worker offered.
     pub(crate) jobs: u64,
     pub(crate) memory_budget_bytes: u64,
     pub(crate) succeeded: u64,
     pub(crate) failed: u64,
-    /// The time of all its attempts.
+    /// The total duration of all attempts on this machine.
     pub(crate) busy_ms: u64,
-    /// Why a worker has last ended early, or has not come.
+    /// The latest reason why a worker on this machine ended early or never arrived.
     pub(crate) problem: Option<String>,
 }
 
 impl Machines {
-    /// A run begins or is resumed, without workers.
+    /// Records that a run begins or is resumed, and so has no workers.
     pub(super) fn reset(&mut self, now_ms: u64) {
         self.connected.clear();
         self.changes.push((now_ms, None));
@@ -86,7 +86,7 @@ impl Machines {
                     (machine.lost + u64::from(state == WorkerState::Lost), reason);
             }
         }
-        // The time until the first request belongs to the wait for workers.
+        // Date the first record back to the start of the run: the time before it counts as waiting for workers.
         let begun = self.changes.pop_if(|(_, capacity)| capacity.is_none());
         self.changes.push((begun.map_or(now_ms, |(at_ms, _)| at_ms), Some(now)));
     }
@@ -105,7 +105,8 @@ impl Machines {
         self.changes[..self.changes.partition_point(|(at_ms, _)| *at_ms <= ms)].last()?.1
     }
 
-    /// The most that the workers have offered at once, if the run has ended with some.
+    /// The capacity at the time when the workers offered the most jobs; `None` if the run did not use workers since its
+    /// last start.
     pub(super) fn peak(&self) -> Option<Capacity> {
         self.at(u64::MAX)?;
         self.changes

@@ -41,11 +41,11 @@ pub(crate) struct RunLog {
     pub(crate) machines: Machines,
     /// The commands whose [`Details`] were asked for, by their numbers.
     pub(crate) commands: BTreeMap<u64, LoggedCommand>,
-    /// Their attempts, in the order in which they started.
+    /// The attempts of the commands in `commands`, in the order in which they started.
     pub(crate) attempts: Vec<LoggedAttempt>,
     /// Samples with their times in milliseconds; each is valid until the next.
     pub(crate) memory: Vec<(u64, Sample)>,
-    /// Missing if the run was killed.
+    /// The summary of the run; `None` if the run was killed or is still running.
     pub(crate) summary: Option<Summary>,
     pub(crate) end_ms: u64,
     is_live: bool,
@@ -81,16 +81,16 @@ pub(crate) struct ActivePeriod {
 #[derive(Debug, Default)]
 pub(crate) struct LoggedCommand {
     pub(crate) argument: String,
-    /// As a person would type it.
+    /// The command as a person would type it.
     pub(crate) text: String,
     pub(crate) queued_ms: u64,
     /// The size of the file that the argument names.
     pub(crate) size_bytes: Option<u64>,
-    /// The names of its dependencies.
+    /// The names of the task's dependencies.
     pub(crate) after: Vec<String>,
     /// When the command was ready: it was read, and all its dependencies had succeeded.
     pub(crate) ready_ms: Option<u64>,
-    /// The outcome and the time of its last attempt.
+    /// The outcome of the command's last attempt. `end_ms` is the time at which that attempt ended.
     pub(crate) end: Option<AttemptEnd>,
     pub(crate) end_ms: u64,
     pub(crate) outputs: Outputs,
@@ -122,12 +122,12 @@ pub(crate) struct LoggedAttempt {
     pub(crate) memory_asked_bytes: u64,
     /// The current or final reservation.
     pub(crate) memory_reserved_bytes: u64,
-    /// How long it was paused in all, and why the last time.
+    /// How long the attempt was paused in total. `paused_for` has the reason for the last pause.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) paused_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) paused_for: Option<Bound>,
-    /// Whether it is paused at the end of the log.
+    /// Whether the attempt is paused at the end of the log.
     #[serde(skip)]
     pub(crate) is_paused: bool,
     pub(crate) predicted_ms: Option<u64>,
@@ -141,9 +141,9 @@ pub(crate) struct LoggedAttempt {
 /// The pauses of an attempt.
 #[derive(Debug, Default)]
 struct Pauses {
-    /// The time of those that are over.
+    /// The total duration of the pauses that are over.
     ms: u64,
-    /// The reason for the last one, and its beginning unless it is over.
+    /// The reason for the last pause. `since_ms` is the beginning of that pause, unless it is over.
     bound: Option<Bound>,
     since_ms: Option<u64>,
 }
@@ -174,7 +174,8 @@ pub(crate) enum LogError {
 }
 
 impl RunLog {
-    /// Counts the pauses of an attempt, which has its details at `index`.
+    /// Adds the pauses of an attempt to the totals. `index` is the attempt's position in `attempts`, if its details were
+    /// read.
     fn add_pauses(&mut self, index: Option<usize>, pauses: Pauses) {
         let Some(bound) = pauses.bound else { return };
         let paused_ms = pauses.until(self.end_ms);
@@ -192,7 +193,7 @@ impl RunLog {
     ///
     /// Damaged lines are named on standard error, and skipped.
     pub(crate) fn read(directory: &Path, details: Details) -> Result<Self, LogError> {
-        // If the run ends meanwhile, its log says so.
+        // Check the lock before reading. If the run ends in between, the summary in its log shows that.
         let is_live = lock::is_live(directory);
         let events = directory.join(EVENTS);
         let failed = |error| LogError::Read { path: events.clone(), error };
@@ -218,12 +219,12 @@ impl RunLog {
             say(format_args!("{damage}, and left out"));
         }
         if is_live && reader.log.summary.is_none() {
-            // The last event may be long ago.
+            // The last event may be long ago, so extend a live run to the present.
             let now_ms =
                 period.start_ms + unix_ms(SystemTime::now()).saturating_sub(period.start_unix_ms);
             reader.log.end_ms = reader.log.end_ms.max(now_ms);
         }
-        // The page may be read on another machine.
+        // Use an absolute path, because the report page that shows it may be read on another machine.
         let directory = path::absolute(directory).map_err(failed)?;
         Ok(Self { is_live, directory, ..reader.finish() })
     }
@@ -252,14 +253,15 @@ impl RunLog {
     /// Whether the attempt is still running.
     pub(crate) fn is_running(&self, attempt: &LoggedAttempt) -> bool {
         let resumed_ms = self.periods.last().map_or(0, |period| period.start_ms);
-        // An attempt that was stopped with the run has a reason.
+        // An attempt that was stopped together with the run is unfinished too, but has a `reason`.
         self.state() == RunStatus::Running
             && (attempt.end, attempt.reason.as_str()) == (AttemptEnd::Unfinished, "")
             && attempt.start_ms >= resumed_ms
     }
 }
 
-/// The number and the text of the first command in the log in `directory` whose number and argument are wanted.
+/// Finds the first command in the log in `directory` whose number and argument satisfy `is_wanted`. Returns its number
+/// and its text.
 pub(crate) fn find_command(
     directory: &Path,
     is_wanted: impl Fn(u64, &str) -> bool,
@@ -281,9 +283,10 @@ struct EventReader {
     /// The total time in which the run was inactive.
     pauses_ms: u64,
     details: Details,
-    /// The running attempts by the number of their command: their positions in the timeline, and among the details.
+    /// For each running attempt, by the number of its command: its position in the timeline, and its position in
+    /// `RunLog::attempts` if its details are read.
     running: HashMap<u64, (usize, Option<usize>)>,
-    /// The pauses of those attempts so far.
+    /// The pauses of the running attempts so far.
     pauses: HashMap<u64, Pauses>,
     /// The format version in the last `run` event.
     version: u32,
@@ -392,7 +395,7 @@ impl EventReader {
     }
 
     fn end(&mut self, now_ms: u64, ended: Ended<'_>) {
-        // A command that could not be started has also ended.
+        // A command that could not be started has an `ended` event without a `started` event, so add the start.
         if !self.running.contains_key(&ended.number) {
             let started = Started { number: ended.number, ..Started::default() };
             self.start(now_ms.saturating_sub(ended.wall_ms), started);
@@ -421,7 +424,7 @@ impl EventReader {
         attempt.reason = ended.reason.unwrap_or_default();
     }
 
-    /// Commands that were running at the end of the log count as running until then.
+    /// Ends the attempts that are still open. They count as running until the last event so far.
     fn close_running(&mut self) {
         self.log.timeline.set_paused(self.log.end_ms, false);
         for (number, (span, index)) in self.running.drain() {
@@ -471,8 +474,8 @@ impl LoggedCommand {
     }
 }
 
-/// The time from which the tasks with `always` could run. Their own services are left out, since those end only
-/// after them.
+/// The time from which the tasks with `always` could run. The services of those tasks are left out, since they end only
+/// after the tasks.
 fn cleanup_ms(commands: &BTreeMap<u64, LoggedCommand>) -> u64 {
     let always = commands.values().filter(|c| c.flags.always && c.end.is_some());
     let first_end_ms = always.map(|command| command.end_ms).min().unwrap_or(u64::MAX);

@@ -1,6 +1,7 @@
-//! When the commands of a run waited and ran, in a few bytes for each, since a log can have millions.
+//! When the commands of a run waited and ran. Each command takes only a few bytes, since a log can have millions.
 //!
-//! The numbers of running and waiting commands come from here, because a run of a second has too few samples.
+//! The numbers of running and waiting commands are computed from the timeline, because a run that lasts a second has too
+//! few samples.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -10,14 +11,14 @@ use tripod_machine::rules::bank::Bound;
 
 use super::event::Ended;
 
-/// Fewer bytes of the log than any command or attempt takes.
+/// A lower bound for the bytes that one command or attempt takes in the log.
 const EVENT_BYTES_MIN: u64 = 64;
 
 #[derive(Debug, Default)]
 pub(crate) struct Timeline {
-    /// Sorted by their numbers.
+    /// The commands, sorted by their numbers.
     pub(crate) commands: Vec<CommandMark>,
-    /// In the order in which they started.
+    /// The attempts, in the order in which they started.
     pub(crate) attempts: Vec<AttemptSpan>,
     /// When the last argument was read.
     pub(crate) read_ms: u64,
@@ -44,21 +45,22 @@ pub(crate) struct AttemptSpan {
     pub(crate) number: u64,
     pub(crate) start_ms: u64,
     pub(crate) wall_ms: Small,
-    /// How long it waited for the machine's ledger before its start.
+    /// How long the attempt waited for the machine's ledger before its start.
     pub(crate) others_ms: Small,
-    /// How long it waited for the budget of the run before that.
+    /// How long the attempt waited for the budget of the run, before it asked the ledger.
     pub(crate) memory_ms: Small,
-    /// Its reservation at the start, and at the end.
+    /// The attempt's reservation at its start. `reserved_bytes` is the reservation at its end.
     pub(crate) asked_bytes: Small,
     pub(crate) reserved_bytes: Small,
     pub(crate) end: AttemptEnd,
     pub(crate) is_first: bool,
-    /// Whether it has the result of its command.
+    /// Whether this is the last attempt of its command, and so has the command's result.
     pub(crate) is_last: bool,
     is_service: bool,
 }
 
-/// A number in 32 bits. From 2 GiB or 24 days on, it is rounded down to a multiple of 4096.
+/// A count of bytes or milliseconds, stored in 32 bits. Values from 2^31 (2 GiB, or 24 days) are rounded down to a
+/// multiple of 4096.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct Small(u32);
 
@@ -90,7 +92,7 @@ impl AttemptEnd {
     }
 }
 
-/// The number of running commands, and of those that are ready to run.
+/// The number of running commands, the number of commands that are ready to run, and the reserved memory.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct QueueLength {
     pub(crate) running: i64,
@@ -127,7 +129,7 @@ impl Timeline {
         }
     }
 
-    /// For how much of this time some command was paused.
+    /// For how many milliseconds between `from_ms` and `until_ms` some command was paused.
     pub(crate) fn paused_ms(&self, from_ms: u64, until_ms: u64) -> u64 {
         let first = self.paused_periods.partition_point(|(_, end_ms)| *end_ms <= from_ms);
         let periods =
@@ -137,7 +139,8 @@ impl Timeline {
             .sum()
     }
 
-    /// Room that is never used takes no memory, but a list that grows is copied.
+    /// An empty timeline with enough capacity for a log of this size. Unused capacity takes no memory, whereas a growing
+    /// list would be copied.
     pub(super) fn for_log_of(bytes: u64) -> Self {
         let mut timeline = Self::default();
         let count = (bytes / EVENT_BYTES_MIN) as usize;
@@ -180,7 +183,7 @@ impl Timeline {
         }
     }
 
-    /// All changes with their times in milliseconds, from 0 on.
+    /// The length of the queue at time 0 and after each change, with the times in milliseconds.
     pub(crate) fn queue(&self) -> impl Iterator<Item = (u64, QueueLength)> {
         // Services hold memory, but are not among the jobs.
         let jobs =

@@ -37,7 +37,7 @@ pub(crate) struct Capture {
     pub(crate) live: Option<LiveOutput>,
     /// The length of each stream so far, if the output is only printed and not kept.
     pub(crate) discarded_bytes: Option<[u64; 2]>,
-    /// Keeps further commands from starting if this one ends badly.
+    /// Keeps further commands from starting if this command fails or is interrupted.
     pub(crate) gate_closer: Option<GateCloser>,
     /// Waits for the text that says that a service is ready.
     pub(crate) text_watch: Option<Box<TextWatch>>,
@@ -64,7 +64,7 @@ impl Capture {
         }
     }
 
-    /// Output of an earlier run, in its log.
+    /// The output that an earlier run has saved in its log.
     pub(crate) fn of_log(memory: MemoryManager, sections: [Option<Section>; 2]) -> Self {
         let streams = sections.map(|past| CapturedStream { past, ..CapturedStream::default() });
         Self { streams, ..Self::new(memory) }
@@ -101,7 +101,7 @@ impl Capture {
         self.streams.iter().all(CapturedStream::is_empty)
     }
 
-    /// Whether the command has written anything, be it kept or not.
+    /// Whether the command has written anything, whether or not the output was kept.
     pub(crate) fn has_received_any(&self) -> bool {
         !self.is_empty() || self.discarded_bytes.is_some_and(|bytes| bytes != [0; 2])
     }
@@ -145,7 +145,8 @@ impl Output for Capture {
         let spilled = if is_too_long { self.spill() } else { Ok(()) };
         let kept = spilled.and_then(|()| self.streams[stream as usize].append(&self.memory, bytes));
         if kept.is_err() && self.live.is_some() {
-            // The output is printed, and the copy was only for the log.
+            // The output is already printed, and the copy was only for the log. So drop the copy instead of failing the
+            // command.
             let mut lengths = self.streams.each_ref().map(CapturedStream::len);
             lengths[stream as usize] += bytes.len() as u64;
             self.discarded_bytes = Some(lengths);
@@ -202,7 +203,7 @@ impl CapturedStream {
         in_memory as u64 + in_file.map_or(0, |file| file.len())
     }
 
-    /// Copies the output to a file.
+    /// Copies the output to the file `copy`.
     pub(crate) fn copy_to(&self, mut copy: File) -> io::Result<()> {
         if self.past.is_some() {
             return self.write_to(None, &mut copy);

@@ -15,18 +15,18 @@ use super::console_writer::ConsoleWriter;
 use super::live::Tag;
 use crate::batch::Stop;
 
-/// What a command needs on another machine.
+/// The variables, directory, files and input that a command needs on another machine.
 #[derive(Default)]
 pub(crate) struct Travel {
     pub(crate) variables: Vec<(OsString, OsString)>,
-    /// It is created if it is missing.
+    /// The working directory on the other machine. It is created if it is missing.
     pub(crate) directory: Option<PathBuf>,
     pub(crate) sent: Vec<PathBuf>,
     pub(crate) returned: Vec<PathBuf>,
     pub(crate) input: Option<OpenInput>,
 }
 
-/// A command of a front end. The engine calls the methods in the order in which they stand here.
+/// A command of a front end. The engine calls the methods in the order in which they are declared.
 pub(crate) trait ComposedCommand: Starter {
     /// The command as a person would type it.
     fn text(&self) -> &OsStr;
@@ -54,7 +54,7 @@ pub(crate) trait ComposedCommand: Starter {
     /// Completes the result of an attempt with the output that went to files.
     fn collect(&self, _finished: &mut Finished) {}
 
-    /// Counts the final result, and returns whether it ends the run.
+    /// Counts the final result, and returns how to stop the run if this result ends it.
     fn concluded(&self, outcome: &Outcome) -> Option<Stop>;
 
     /// Prints the final result, on a thread that may block. `budget_bytes` is needed to explain a kill for memory.

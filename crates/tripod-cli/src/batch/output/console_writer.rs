@@ -59,7 +59,7 @@ impl ConsoleWriter {
     /// Writes the output of a command; may block.
     ///
     /// # Errors
-    /// Only for standard output. There is no way to report an error of standard error.
+    /// If standard output cannot be written. An error of standard error is ignored, since there is no way to report it.
     pub(crate) fn write(
         &self,
         stream: Stream,

@@ -1,7 +1,7 @@
 //! Shows a run to its dashboard: `GET /v1/run`, and `/v1/run/end` to wait for its last state.
 //!
-//! Every user of the machine can reach the address. So arguments and output are only for requests with the token
-//! that the run has printed; others get the numbers.
+//! Every user of the machine can reach the address. So only requests with the token that the run has printed get
+//! arguments and output. Other requests get only the numbers.
 
 use std::collections::VecDeque;
 use std::io;
@@ -28,9 +28,9 @@ use super::report::CommandReport;
 const FAILURES_MAX: usize = 20;
 const OUTPUT_BYTES_MAX: u64 = 2 << 10;
 
-/// How long the run answers after its end. A visible page asks every second.
+/// How long the run keeps answering requests after its end. A visible page polls every second.
 const LINGER: Duration = Duration::from_millis(1_500);
-/// After this time without a request, no page is visible.
+/// After this time without a request, the run assumes that no browser shows the dashboard.
 const WATCHED_FOR: Duration = Duration::from_secs(3);
 /// How often a client that waits for the end gets a line break, since proxies close a silent connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
@@ -42,7 +42,7 @@ pub(crate) type StateRequest = oneshot::Sender<Run>;
 pub(crate) struct Dashboard {
     requests: mpsc::Receiver<StateRequest>,
     last_request: Option<Instant>,
-    /// Has a receiver for each client that waits for the end.
+    /// Signals the end of the run. Each client that waits for the end holds a receiver.
     has_ended: watch::Sender<bool>,
     failures: VecDeque<FailedCommand>,
 }
@@ -92,8 +92,8 @@ impl Dashboard {
         let _ = request.send(Run { failures: self.failures.iter().cloned().collect(), ..run });
     }
 
-    /// Gives the last state to the clients that wait for it. Those that poll get the time to ask, unless the user has
-    /// interrupted the run.
+    /// Gives the last state to the clients that wait for it. Clients that poll get time to ask once more, unless the user
+    /// has interrupted the run.
     pub(crate) async fn linger(mut self, last: Run, is_interrupted: bool) {
         let is_polled = self.last_request.is_some_and(|last| last.elapsed() < WATCHED_FOR);
         self.has_ended.send_replace(true);
@@ -101,7 +101,8 @@ impl Dashboard {
             loop {
                 tokio::select! {
                     Some(request) = self.requests.recv() => self.answer(request, last.clone()),
-                    // The server runs on this thread, so it has written their responses by then.
+                    // All waiting clients are served. The server runs on this thread, so it has written their responses
+                    // by now.
                     () = self.has_ended.closed(), if is_interrupted || !is_polled => break,
                     else => break,
                 }
@@ -111,10 +112,11 @@ impl Dashboard {
     }
 }
 
-/// What the routes need of the run.
+/// The routes' access to the run.
 #[derive(Clone, Debug)]
 struct RunHandle {
-    /// The time to compare hashes says nothing about the token.
+    /// The hash of the token. Hashes are compared instead of tokens, so that the time of a comparison reveals nothing
+    /// about the token.
     token_hash: [u8; 32],
     requests: mpsc::Sender<StateRequest>,
     has_ended: watch::Sender<bool>,
@@ -136,7 +138,8 @@ async fn state(State(run): State<RunHandle>, headers: HeaderMap) -> impl IntoRes
 
 /// Sends the headers at once, and the state when the run has ended.
 async fn end(State(run): State<RunHandle>, headers: HeaderMap) -> impl IntoResponse {
-    // Otherwise the tabs of earlier runs at this address would each hold one of the browser's few connections.
+    // Refuse other tokens. Otherwise each tab of an earlier run at this address would hold one of the browser's few
+    // connections.
     if !run.is_token_in(&headers) {
         return Err((StatusCode::FORBIDDEN, "X-Tripod-Token needs the token of this run's link\n"));
     }

@@ -29,7 +29,7 @@ pub(crate) enum Joblog {
     File(PathBuf),
     /// `+FILE`: the rows are added to it, without the header.
     EndOf(PathBuf),
-    /// `-`.
+    /// `-`: the table goes to standard output.
     Stdout,
 }
 
@@ -88,7 +88,7 @@ impl Joblog {
 #[derive(Debug)]
 pub(crate) struct JoblogWriter {
     lines: mpsc::Sender<Vec<u8>>,
-    /// Dropped after the last line.
+    /// Completes when the thread has written the last line.
     ended: oneshot::Receiver<()>,
     known_rows: Option<KnownRows>,
 }
@@ -117,7 +117,7 @@ impl JoblogWriter {
         Ok(Self { lines, ended, known_rows })
     }
 
-    /// Adds a row. A saved result gets one only if the file has lost it.
+    /// Adds a row. A saved result gets a row only if its row is missing from the file.
     pub(crate) fn add(&mut self, report: &CommandReport) {
         let mut line = Vec::new();
         write_line(&mut line, report.number, report);

@@ -1,4 +1,4 @@
-//! Prints output while its command runs: each line when it is complete, or all of it as it comes.
+//! Prints output while its command runs: each line when it is complete, or all bytes as they come.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::printer::PrinterMessage;
 
 /// From this length on, a line is printed before it ends.
 const LINE_BYTES_MAX: usize = 1 << 20;
-/// How much may wait for a slow reader before commands have to wait with it.
+/// How many bytes of output may wait for a slow reader. Beyond that, the commands have to wait too.
 const UNWRITTEN_BYTES_MAX: usize = 4 << 20;
 
 /// Puts a text before each line.
@@ -81,9 +81,9 @@ pub(crate) struct LiveOutput {
     queue: PrintQueue,
     /// Whether only complete lines are printed.
     by_line: bool,
-    /// The name above the output.
+    /// The name of the task, which is printed above its output.
     heading: Option<Arc<str>>,
-    /// For each stream, its tag and the beginning of a line that has not ended.
+    /// The tag of each stream. `unfinished` holds each stream's line that has not ended yet.
     tags: [Option<Tag>; 2],
     unfinished: [Vec<u8>; 2],
 }
@@ -111,7 +111,7 @@ impl LiveOutput {
         self.unfinished[stream as usize].extend_from_slice(&bytes[end..]);
     }
 
-    /// Prints what is left when the command has ended.
+    /// Prints the unfinished last lines when the command has ended.
     pub(crate) fn finish(&mut self) {
         self.flush(Stream::Out);
         self.flush(Stream::Err);
@@ -125,7 +125,7 @@ impl LiveOutput {
         }
         if !text.is_empty() {
             self.queue.unwritten.bytes.fetch_add(text.len(), Ordering::Relaxed);
-            // The thread ends only after the run.
+            // Sending cannot fail, because the printer's thread ends only after the run.
             let _ =
                 self.queue.messages.send(PrinterMessage::Text(stream, text, self.heading.clone()));
         }

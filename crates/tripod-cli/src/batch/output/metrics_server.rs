@@ -22,8 +22,8 @@ pub(crate) enum Hosts {
     Any,
 }
 
-/// Serves the dashboard at `/` and `/metrics`, in the format that the scraper accepts, until the runtime ends.
-/// The routes in `own` go first. Returns the address.
+/// Serves the dashboard at `/` and the metrics at `/metrics`, until the runtime ends. The metrics have the format that
+/// the scraper accepts. The routes in `own` take precedence. Returns the address.
 pub(crate) fn start(
     listener: std::net::TcpListener,
     collector: &MetricsCollector,

@@ -8,7 +8,7 @@ use tripod_text::printable::one_line;
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Skip {
     UpToDate,
-    /// It is a service, and none of its users has to run.
+    /// The task is a service, and none of its users has to run.
     NotNeeded,
 }
 

@@ -13,7 +13,7 @@ pub(crate) struct OptionTemplates {
     tag: Option<Text>,
     directory: Option<Text>,
     pub(crate) results: Option<ResultsDir>,
-    /// The files that travel to a worker, and back.
+    /// The files that are sent to a worker with a command. `returned` has the files that come back.
     pub(crate) sent: Vec<Text>,
     pub(crate) returned: Vec<Text>,
     /// The files that all commands on a worker get.
@@ -62,7 +62,8 @@ impl OptionTemplates {
         Some(Tag::new(&[text.as_encoded_bytes(), b"\t"].concat()))
     }
 
-    /// The files that the options name for a command: its results, and those that travel.
+    /// The files that the options name for a command: its result files, and the files that are sent to a worker or
+    /// returned from it.
     pub(crate) fn files(&self, values: &Values, number: u64) -> Vec<PathBuf> {
         let results = self.results.iter().map(|results| results.files(values, number));
         let results = results.flat_map(|[out, _, seq]| [out, seq]);

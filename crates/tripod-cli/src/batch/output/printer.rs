@@ -21,7 +21,7 @@ pub(crate) struct PrintStyle {
     pub(crate) verbose: bool,
     /// Whether skipped tasks are not mentioned.
     pub(crate) quiet: bool,
-    /// Whether output goes to files of its own.
+    /// Whether the output goes to the files of `--results` instead of being printed.
     pub(crate) hides_output: bool,
     pub(crate) console: ConsoleWriter,
 }
@@ -30,7 +30,7 @@ pub(crate) struct PrintStyle {
 #[derive(Debug)]
 pub(crate) enum PrinterMessage {
     Report(JobResult),
-    /// A line of Tripod's own.
+    /// A message from Tripod itself.
     Note(String),
     /// Live output, and the name of its task.
     Text(Stream, Vec<u8>, Option<Arc<str>>),
@@ -45,7 +45,7 @@ pub(crate) struct Printer {
     style: PrintStyle,
 }
 
-/// The thread's answer to a message. Live text gets one only if it could not be written.
+/// The thread's answer to a message. Live text gets an answer only if it could not be written.
 #[derive(Debug)]
 struct Written {
     is_report: bool,
@@ -141,7 +141,7 @@ impl Printer {
 
 struct PrinterThread {
     style: PrintStyle,
-    /// The task that has printed last, and whether its last line is unfinished.
+    /// The name of the task that has printed last. `is_in_line` says whether its last line is unfinished.
     last_heading: Option<Arc<str>>,
     is_in_line: bool,
 }
@@ -200,8 +200,8 @@ impl PrinterThread {
         Ok(())
     }
 
-    /// Prints the name of `task` above its output, which ends with `end`, unless the same task has printed last. The
-    /// name goes to standard error, so that standard output has only what commands write.
+    /// Prints the name of `task` above its output, unless the same task has printed last. `end` is the end of that
+    /// output. The name goes to standard error, so that standard output has only the output of commands.
     fn announce(&mut self, task: &Arc<str>, end: &[u8]) {
         if self.last_heading.as_ref() != Some(task) {
             let line_end = if self.is_in_line { "\n" } else { "" };

@@ -19,7 +19,7 @@ use bar_screen::{BarScreen, MARGIN};
 
 mod bar_screen;
 
-/// How often the bar is redrawn, and a line written.
+/// How often the bar is redrawn. `LINE_EVERY` is how often a progress line is written instead.
 const BAR_EVERY: Duration = Duration::from_millis(100);
 const LINE_EVERY: Duration = Duration::from_secs(10);
 const RUNNING_LINES_MAX: usize = 8;
@@ -42,7 +42,7 @@ pub(crate) enum ProgressMode {
 /// A snapshot of a run.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ProgressSnapshot {
-    /// The number of arguments read so far, and whether there are more.
+    /// The number of arguments read so far. `is_total_final` says whether all are read.
     pub(crate) total: u64,
     pub(crate) is_total_final: bool,
     pub(crate) done: u64,
@@ -54,14 +54,14 @@ pub(crate) struct ProgressSnapshot {
     /// Why no command starts, if the system is short of memory.
     pub(crate) shortage: Option<Shortage>,
     pub(crate) running: Vec<RunningLine>,
-    /// How many more commands run, and on how many workers, if the run has those.
+    /// For a run on other machines: how many commands run besides those in `running`, and the number of workers.
     pub(crate) elsewhere: Option<(usize, usize)>,
 }
 
 /// A running command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RunningLine {
-    /// `None` if the label is the name of the command.
+    /// The number of the command; `None` if the label is the name of the command.
     pub(crate) number: Option<u64>,
     pub(crate) label: String,
     pub(crate) elapsed: Duration,
@@ -154,7 +154,7 @@ fn has_terminal_for_itself() -> bool {
     std::io::stderr().is_terminal() && !is_pipe
 }
 
-/// Whether the shell has not moved this program to the background.
+/// Whether this program is in the foreground of its terminal.
 fn is_in_foreground() -> bool {
     tripod_os::process::groups::is_in_foreground(std::io::stderr()).unwrap_or(true)
 }

@@ -16,12 +16,12 @@ pub(crate) struct ReorderBuffer {
     records: BTreeMap<u64, JobResult>,
     /// The memory that the output in `records` uses.
     bytes: u64,
-    /// The number of results in files, which have a limit.
+    /// The number of results whose output is in files. `FILES_MAX` limits it.
     files: usize,
     /// The number of the next result to print.
     next: u64,
     keeps_order: bool,
-    /// The results of services have no place in the order: a service ends after its users, whose results must not
+    /// The numbers of the services, whose results are not ordered. A service ends after its users, whose results must not
     /// wait for it.
     services: BTreeSet<u64>,
     budget_bytes: u64,
@@ -39,7 +39,7 @@ impl ReorderBuffer {
         self.keeps_order && !self.services.contains(&number)
     }
 
-    /// Whether the command with this number may start, or too many results are waiting.
+    /// Whether the command with this number may start; false while too many results are waiting in files.
     pub(crate) fn has_room_for(&self, number: u64) -> bool {
         self.files < FILES_MAX || number == self.next || !self.orders(number)
     }

@@ -43,15 +43,15 @@ pub(crate) struct CommandReport {
     pub(crate) values: Values,
     /// The command as a person would type it.
     pub(crate) command: OsString,
-    /// Whether its argument is its name.
+    /// Whether the command is a named task, whose argument is its name.
     pub(crate) is_named: bool,
     pub(crate) attempts: u32,
     pub(crate) memory_stops: u32,
     pub(crate) budget_bytes: u64,
     pub(crate) finished: Finished,
-    /// The beginning of each line of its output.
+    /// The tag that begins each line of the command's output.
     pub(crate) tag: Option<Tag>,
-    /// The name above its output.
+    /// The name that is printed above the command's output.
     pub(crate) heading: Option<Arc<str>>,
     /// Whether the task has failed and has `may_fail`.
     pub(crate) is_failure_allowed: bool,
@@ -103,7 +103,8 @@ impl CommandReport {
         self.finished.outcome.is_success()
     }
 
-    /// `#3 failed (exit code 1): gzip -9 'a b'`, or `build failed (...`.
+    /// The line that reports a failure, such as `#3 failed (exit code 1): gzip -9 'a b'`. A task has its name instead of
+    /// `#3`.
     pub(crate) fn failure_line(&self) -> String {
         let attempts = match self.attempts {
             1 => String::new(),
@@ -169,7 +170,7 @@ impl Serialize for CommandReport {
     }
 }
 
-/// Adds output as text under the first name, or as base64 under the second if it is not valid UTF-8. The output may be
+/// Adds output as text under `text_name`, or as base64 under `base64_name` if it is not valid UTF-8. The output may be
 /// too large for memory, so it goes through a formatter, which JSON escapes piece by piece.
 fn serialize_stored<M: SerializeMap>(
     map: &mut M,
@@ -203,7 +204,7 @@ fn for_each_text(
         pending.extend_from_slice(chunk);
         let error = str::from_utf8(&pending).err();
         is_text = error.is_none_or(|error| error.error_len().is_none());
-        // The rest is the beginning of a character that the next chunk completes.
+        // An incomplete character at the end stays in `pending`, until the next chunk completes it.
         let valid = pending.drain(..error.map_or(pending.len(), |error| error.valid_up_to()));
         take(str::from_utf8(valid.as_slice()).map_err(io::Error::other)?)
     })?;
@@ -223,7 +224,7 @@ fn for_each_base64(
     take(&STANDARD.encode(pending))
 }
 
-/// Why a command has not succeeded, with the option of a run that helps.
+/// Why a command has not succeeded, followed by the option that would help, if there is one.
 pub(crate) fn reason_with_hint(finished: &Finished, budget_bytes: u64) -> String {
     let hint = match &finished.outcome {
         Outcome::OutOfMemory if finished.remote.is_some() => "; it needs a larger worker",

@@ -43,7 +43,7 @@ impl ResultsDir {
         Self { path, names }
     }
 
-    /// The files are in `DIR/1/ARGUMENT`, unless the path has placeholders.
+    /// The files for the results of one command. They are in `DIR/1/ARGUMENT`, unless the path has placeholders.
     pub(crate) fn files(&self, values: &Values, number: u64) -> ResultFiles {
         let mut path = PathBuf::from(self.path.fill(values, number));
         let is_directory = !self.path.has_placeholder();
@@ -73,8 +73,8 @@ pub(crate) fn write(files: &ResultFiles, number: u64, mut finished: Finished) ->
     finished
 }
 
-/// Like [`write()`] for a saved result, if its files are gone or another run has replaced them. A user who edits the
-/// output leaves the file with the number alone.
+/// Writes the files of a saved result again, like [`write()`], if they are gone or another run has replaced them. A
+/// replacement is recognised by the `seq` file, which a user who edits the output leaves alone.
 pub(crate) fn restore(
     files: &ResultFiles,
     number: u64,
@@ -90,7 +90,7 @@ pub(crate) fn restore(
     write(files, number, finished)
 }
 
-/// A value as the name of a directory.
+/// Escapes a value so that it can be the name of a directory.
 fn escaped(value: &[u8]) -> OsString {
     let mut name = Vec::with_capacity(value.len());
     for byte in value {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tripod_text::units::{Elapsed, Size, plural};
 
-/// The run as a whole.
+/// The counts and measurements of a whole run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 // Logs of older versions lack some fields.
 #[serde(default)]
@@ -22,7 +22,7 @@ pub(crate) struct Summary {
     pub(crate) not_run: u64,
     pub(crate) wall_ms: u64,
     pub(crate) jobs: usize,
-    /// The most workers at once, with `--on`.
+    /// With `--on`, the highest number of workers at one time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) workers: Option<usize>,
     pub(crate) memory_budget_bytes: u64,

@@ -1,4 +1,4 @@
-//! Looks for a text in the output of a service, which shows that the service is ready.
+//! Watches the output of a service for the text that shows that the service is ready.
 
 use tokio::sync::oneshot;
 use tripod_runner::command::Stream;

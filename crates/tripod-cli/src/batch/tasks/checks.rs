@@ -16,7 +16,7 @@ use super::freshness::{Freshness, PendingRecord, TrackedTask};
 use super::job::Job;
 use crate::batch::output::ConsoleWriter;
 
-/// The time between two tries to lock a task that another run has.
+/// The time between two tries to lock a task that another run has locked.
 const LOCK_PAUSE: Duration = Duration::from_millis(100);
 const NO_PANIC: &str = "hashing does not panic, and the runtime ends after it";
 
@@ -62,7 +62,7 @@ impl Checks {
         self.jobs.len() > self.locked.len()
     }
 
-    /// Starts the check of a job. If the task `was_locked` by another run, it is checked until the lock is free.
+    /// Starts the check of a job. If the task `was_locked` by another run, the check is repeated until the lock is free.
     pub(crate) fn add(&mut self, job: Job, task: TrackedTask, was_locked: bool) {
         let number = job.number;
         let has_succeeded = job.finished.is_some();

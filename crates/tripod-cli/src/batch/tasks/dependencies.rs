@@ -29,7 +29,7 @@ struct DependencyNode {
     dependents: Positions,
     /// How many dependencies have not ended, plus one if the task waits for the cleanup phase.
     missing: usize,
-    /// Whether a dependency has run in this run, and not in one that it resumes.
+    /// Whether a dependency has run in the present run, as opposed to the earlier run that is being resumed.
     is_stale: bool,
 }
 
@@ -42,7 +42,8 @@ impl Dependencies {
             let mut missing = usize::from(is_always);
             for needed in task.after.iter() {
                 let needed = &mut nodes[needed];
-                // The cleanup phase comes after all other tasks, however they have ended.
+                // A task with `always` waits for the cleanup phase instead of for ordinary tasks. That phase comes after
+                // all of them, however they have ended.
                 if needed.is_always == is_always {
                     needed.dependents.push(position);
                     missing += 1;
@@ -61,7 +62,7 @@ impl Dependencies {
         Self { nodes, held: BTreeMap::new(), open, is_in_cleanup: false }
     }
 
-    /// Adds a job. All are added before the first one ends.
+    /// Adds a job. All jobs must be added before the first one ends.
     pub(crate) fn add(&mut self, job: Job, steps: &mut Steps) {
         match self.nodes.get(index_of(job.number)) {
             Some(node) if node.missing > 0 => drop(self.held.insert(job.number, job)),
@@ -125,7 +126,7 @@ impl Dependencies {
         self.is_in_cleanup
     }
 
-    /// Removes and returns the held jobs. If the cleanup phase `is_spared`, its jobs stay.
+    /// Removes and returns the held jobs. With `is_spared`, the jobs of the cleanup phase stay.
     pub(crate) fn drain(&mut self, is_spared: bool) -> impl Iterator<Item = Job> {
         let nodes = &self.nodes;
         let goes =

@@ -102,7 +102,8 @@ impl TaskList {
         Ok(Self { tasks, ..self })
     }
 
-    /// The tasks for a run. If it `is_forced`, they run even if their `records` say that they are up to date.
+    /// Converts the list into the tasks of a run. With `is_forced`, the tasks run even if their `records` say that they
+    /// are up to date.
     pub(crate) fn into_tasks(
         self,
         shell: &Shell,

@@ -1,12 +1,12 @@
 //! Decides whether a task with `inputs` or `outputs` is up to date.
 //!
-//! A task is up to date if its fingerprint and its outputs are those of its last success. The fingerprint covers
-//! its command, its variables, its inputs, and the outputs and fingerprints of its dependencies. A task that may
-//! have read any file has no fingerprint, and neither has any task that depends on it.
+//! A task is up to date if its fingerprint and its outputs are the same as at its last success. The fingerprint covers
+//! its command, its variables, its inputs, and the outputs and fingerprints of its dependencies. A task that may have
+//! read any file has no fingerprint, and neither has any task that depends on it.
 //!
-//! The record of a task is removed before it runs, so a task that fails or is killed has none. A new record is
-//! written only if no file that the task may have read has changed meanwhile. The task is locked against other runs
-//! from its check until then. Everything here may block for long.
+//! The record of a task is removed before it runs, so a task that fails or is killed has none. A new record is written
+//! only if no file that the task may have read has changed meanwhile. The task is locked against other runs from its
+//! check until the new record is written. All functions here may block for a long time.
 
 use std::collections::HashSet;
 use std::ffi::{OsStr, OsString};
@@ -40,11 +40,11 @@ pub(crate) struct TaskSpec {
     pub(crate) variables: Vec<(OsString, OsString)>,
     /// The other variables of the environment that the script names.
     pub(crate) inherited: Vec<(OsString, OsString)>,
-    /// The base of the patterns in `inputs` and `outputs`.
+    /// The directory that the patterns in `inputs` and `outputs` are relative to.
     pub(crate) directory: PathBuf,
     pub(crate) inputs: FileSet,
     pub(crate) outputs: FileSet,
-    /// The indexes of the dependencies, which are lower than that of the task.
+    /// The indexes of the dependencies. They are lower than the index of this task.
     pub(crate) after: Positions,
 }
 
@@ -58,7 +58,7 @@ pub(crate) enum Tracking {
     Opaque,
 }
 
-/// A task that has a record, or whose fingerprint such a task needs.
+/// A task that has a record, or whose fingerprint is needed by a task that has a record.
 #[derive(Debug, Clone)]
 pub(crate) struct TrackedTask {
     graph: Arc<TrackedGraph>,
@@ -78,11 +78,12 @@ struct TrackedGraph {
 #[derive(Debug)]
 struct TrackedNode {
     spec: TaskSpec,
-    /// Whether a task with a record depends on this one, directly or not.
+    /// Whether a task with a record depends on this task, directly or indirectly.
     is_needed: bool,
     /// The index of this task if it is opaque, or of an opaque dependency with no recorded task in between.
     opaque: Option<usize>,
-    /// Set before the dependents are checked, if the task is needed and has a fingerprint.
+    /// The fingerprint and the files of this task, if it is needed and has a fingerprint. They are set before its
+    /// dependents are checked.
     state: OnceLock<Fingerprinted>,
 }
 
@@ -90,7 +91,8 @@ struct TrackedNode {
 #[derive(Debug)]
 struct Fingerprinted {
     fingerprint: String,
-    /// Whether the record is from before the field `after`, and neither this task nor a dependency has run since.
+    /// Whether the task's record was converted from an old record that lacks `after`, and neither the task nor a
+    /// dependency has run since.
     is_migrated: bool,
     inputs: Snapshot,
     outputs: Snapshot,
@@ -168,7 +170,8 @@ impl TrackedTask {
         &self.node().spec.name
     }
 
-    /// Whether the task would be skipped now. Call this for its dependencies first. It writes nothing.
+    /// Whether the task would be skipped now. Call this method for the task's dependencies first. The method writes no
+    /// files.
     pub(crate) fn is_up_to_date(&self) -> bool {
         if self.node().spec.tracking == Tracking::Transparent {
             self.pass();
@@ -180,7 +183,7 @@ impl TrackedTask {
         current.map(|new| self.publish(new)).is_some()
     }
 
-    /// Checks a task that runs next unless it is up to date.
+    /// Checks whether a task that is about to run is up to date.
     ///
     /// `has_succeeded` says that the task succeeded in the resumed run, and no dependency has run since. Its
     /// dependencies then need no fingerprints, and `--force` does not apply.
@@ -202,7 +205,7 @@ impl TrackedTask {
         }
         match (old, new) {
             (Some(old), Ok(new)) if changes.is_empty() => {
-                // With new stamps, the next check need not read the files.
+                // Save the new stamps, so that the next check need not read the files.
                 if old != new.record {
                     self.warn(records.write(&new.record));
                 }
@@ -218,7 +221,7 @@ impl TrackedTask {
         }
     }
 
-    /// The opaque task that keeps this one from ever being up to date.
+    /// The name of the opaque dependency that keeps this task from ever being up to date, if there is one.
     pub(crate) fn opaque_dependency(&self) -> Option<&str> {
         let position = self.dependencies().find_map(|need| need.opaque)?;
         Some(&self.graph.nodes[position].spec.name)
@@ -244,12 +247,13 @@ impl TrackedTask {
     fn publish(&self, scan: TaskScan) {
         let node = self.node();
         if let Some(state) = node.is_needed.then(|| scan.into_state()).flatten() {
-            // A task ends once in a run.
+            // The state cannot be set already, because a task ends only once in a run.
             let _ = node.state.set(state);
         }
     }
 
-    /// A file that an earlier task has read, and that has changed since. Those in `own` do not count.
+    /// Finds a file that a direct or indirect dependency has read, and that has changed since. The files in `own` do not
+    /// count.
     fn change_upstream(&self, own: &TaskScan) -> Option<PathBuf> {
         let mut open = Vec::from_iter(self.node().spec.after.iter());
         let mut seen = HashSet::new();

@@ -34,7 +34,7 @@ pub(crate) struct TaskGraph<'a> {
     pub(crate) checks: Checks,
     services: Services,
     steps: Steps,
-    /// One for each service that is starting. It yields `None` if the attempt ends before its probe does.
+    /// A probe for each service that is starting. A probe yields `None` if the service's attempt ends first.
     probes: FuturesUnordered<BoxFuture<'static, Option<Probed>>>,
     journal: Journal,
     stderr: ConsoleWriter,
@@ -102,7 +102,8 @@ impl<'a> TaskGraph<'a> {
         self.dependencies.add(job, &mut self.steps);
     }
 
-    /// Takes steps until one needs the engine. Unless commands `may_start`, the jobs are omitted.
+    /// Takes steps until a step needs the engine, and returns that step as a decision. If `may_start` is false, jobs are
+    /// omitted instead of released.
     pub(crate) fn next_decision(&mut self, may_start: bool) -> Option<Decision> {
         loop {
             match self.steps.pop_front()? {
@@ -182,7 +183,7 @@ impl<'a> TaskGraph<'a> {
                 let cause = OmissionCause::Skipped(Skip::UpToDate);
                 return self.steps.push_back(Step::Omit(job, cause));
             }
-            // A resumed run prints the result that it has.
+            // The job continues. If it is up to date and has a saved result, the resumed run prints that result.
             Freshness::UpToDate | Freshness::Passed => {}
             Freshness::NoFingerprint(obstacle) => {
                 self.stderr.line(format!("tripod: the tasks behind {name} always run: {obstacle}"));
@@ -263,7 +264,7 @@ impl<'a> TaskGraph<'a> {
         Some(ProbeLink { started, alive })
     }
 
-    /// `None` unless the job is a service whose port is in use.
+    /// The conflict, if the job is a service whose port is already in use.
     pub(crate) fn port_conflict(&self, number: u64) -> Option<PortConflict> {
         let port_of = |number| match self.work.task(number)?.service()?.readiness {
             Readiness::Port(port) => Some(port),
@@ -285,8 +286,9 @@ impl<'a> TaskGraph<'a> {
         self.services.obstacle(number)
     }
 
-    /// Corrects the outcome of a command for services: one that was stopped as planned has succeeded, and one that has
-    /// ended too early has failed. `is_aborted` says that the run has killed all commands.
+    /// Corrects the outcome of a service, or of a task whose service has failed. A service that was stopped as planned
+    /// has succeeded, and a service that has ended too early has failed. `is_aborted` says that the run has killed all
+    /// commands.
     pub(crate) fn correct_outcome(
         &self,
         number: u64,
@@ -331,7 +333,7 @@ impl<'a> TaskGraph<'a> {
         self.services.ended(number, effect, &mut self.steps);
     }
 
-    /// Omits the `queued` jobs and all that wait here, because the run was stopped.
+    /// Omits the `queued` jobs and all jobs that wait in the graph, because the run was stopped.
     pub(crate) fn omit_waiting(&mut self, queued: impl Iterator<Item = Job>, spares_cleanup: bool) {
         let held = self.dependencies.drain(spares_cleanup);
         let waiting = queued.chain(self.checks.drain()).chain(held);
@@ -339,7 +341,7 @@ impl<'a> TaskGraph<'a> {
         self.services.omit_waiting(&mut self.steps);
     }
 
-    /// Releases the tasks that always run, if all others have ended. Returns whether it has done so now.
+    /// Releases the tasks with `always`, if all other tasks have ended. Returns whether this call has released them.
     pub(crate) fn begin_cleanup_if_due(&mut self) -> bool {
         let is_due = self.dependencies.is_cleanup_due() && self.services.are_all_needed();
         if is_due {

@@ -27,7 +27,7 @@ pub(crate) struct Job {
     pub(crate) options: CommandOptions,
     /// The result in the resumed run, if the job has already ended there.
     pub(crate) finished: Option<Box<Finished>>,
-    /// The files of the command as they were at that end.
+    /// The state of the command's files when the job ended in the resumed run.
     pub(crate) files: FileStamps,
     /// Whether the resumed run had this job, and none of its dependencies has run since.
     pub(crate) is_resumed: bool,
@@ -36,7 +36,7 @@ pub(crate) struct Job {
 }
 
 impl Job {
-    /// Creates a job. `history` is what the resumed run has logged about it.
+    /// Creates a job. `history` is the job's state in the log of the resumed run.
     pub(crate) fn new(
         number: u64,
         argument: Argument,
@@ -48,13 +48,14 @@ impl Job {
         options.retries = argument.composed.as_ref().map_or(options.retries, |it| it.retries());
         let flags = work.flags(number);
         if flags.service || flags.always {
-            // These have to run in every run, so their earlier result does not count.
+            // Services and tasks with `always` have to run in every run, so their earlier result does not count.
             let JobHistory { entry, is_resumed, .. } = history;
             history = JobHistory { entry, is_resumed, ..JobHistory::default() };
         }
         let values = argument.values.text();
         let text = argument.composed.as_ref().map_or(&*values, |composed| composed.text());
-        // Blocks of standard input differ although their commands look the same.
+        // A command that reads a block of standard input is not identified by its text, because the blocks differ
+        // although the commands look the same.
         let arguments =
             (argument.stdin.is_none() && !values.is_empty()).then_some(text.as_encoded_bytes());
         let mut need = Need::new(kind, arguments, argument.size_bytes, options.memory_bytes);

@@ -2,12 +2,13 @@
 
 use std::ops::Range;
 
-/// Stored as ranges: the tasks of a matrix are neighbours, and each task of another matrix may need all of them.
+/// A set of positions, stored as ranges. The tasks of a matrix are neighbours, and each task of another matrix may depend
+/// on all of them.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Positions(Vec<Range<usize>>);
 
 impl Positions {
-    /// Adds a position above all others.
+    /// Adds a position, which must be higher than all positions in the set.
     pub(crate) fn push(&mut self, position: usize) {
         match self.0.last_mut() {
             Some(last) if last.end == position => last.end += 1,
@@ -15,7 +16,7 @@ impl Positions {
         }
     }
 
-    /// In ascending order.
+    /// The positions, in ascending order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = usize> {
         self.0.iter().cloned().flatten()
     }

@@ -22,7 +22,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 const LOCAL: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
-/// The local machine answers at once, unless a firewall or a full queue drops the request.
+/// How long to wait for a connection to a port. The local machine answers at once, unless a firewall or a full queue
+/// drops the request.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The condition under which a service counts as ready.
@@ -147,7 +148,7 @@ async fn run(
     }
 }
 
-/// Kills the process group of a check for which nobody waits any more.
+/// Kills the process group of a readiness check if the wait for that check is cancelled.
 struct KillOnDrop(Option<i32>);
 
 impl Drop for KillOnDrop {

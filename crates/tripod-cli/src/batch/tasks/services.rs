@@ -32,7 +32,8 @@ struct ServiceNode {
     users: BTreeSet<u64>,
     /// Whether no task of the run needs the service, which then starts without a user.
     is_standalone: bool,
-    /// Whether the service has no user, and keeps running until the run is stopped.
+    /// Whether the command line names the service and no task uses it. The service then keeps running until the run is
+    /// stopped.
     is_persistent: bool,
 }
 
@@ -41,7 +42,7 @@ struct ServiceUser {
     services: Vec<u64>,
     /// Whether the task runs even if its services have failed.
     is_always: bool,
-    /// Why one of its services has ended.
+    /// Why the task must not run, if one of its services has ended.
     obstacle: Option<OmissionCause>,
 }
 
@@ -90,7 +91,7 @@ impl Services {
         self.nodes.keys().copied()
     }
 
-    /// `None` if the job is not a service, or has ended.
+    /// The phase of a service; `None` if the job is not a service, or has ended.
     pub(crate) fn phase(&self, number: u64) -> Option<&ServicePhase> {
         self.nodes.get(&number).map(|node| &node.phase)
     }
@@ -105,7 +106,7 @@ impl Services {
         self.nodes.values().all(|node| !node.users.is_empty())
     }
 
-    /// Why a job must not start or go on.
+    /// Why a job must not start or continue, if there is a reason.
     pub(crate) fn obstacle(&self, number: u64) -> Option<OmissionCause> {
         match self.phase(number) {
             Some(ServicePhase::Stopping) => Some(NOT_NEEDED),
@@ -165,8 +166,8 @@ impl Services {
         }
     }
 
-    /// Returns whether a job that has ended may be started again, and prepares for that. A service
-    /// that was ready may not: its users would not notice that it has lost its state.
+    /// Returns whether a job that has ended may be started again, and prepares for that. A service that was ready may not
+    /// restart, because its users would not notice that it has lost its state.
     pub(crate) fn restart(&mut self, number: u64) -> bool {
         if self.obstacle(number).is_some() || self.phase(number) == Some(&ServicePhase::Ready) {
             return false;

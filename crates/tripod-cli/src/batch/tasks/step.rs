@@ -10,7 +10,7 @@ use crate::batch::output::OmissionCause;
 /// the stack.
 pub(crate) type Steps = VecDeque<Step>;
 
-/// A job is released, admitted and queued, in this order.
+/// A step in the life of a job. A job is released, admitted and queued, in this order.
 #[derive(Debug)]
 pub(crate) enum Step {
     /// The dependencies are done: check whether the task is up to date.

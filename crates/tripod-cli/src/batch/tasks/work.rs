@@ -1,6 +1,6 @@
-//! The commands of a run: the same one for each argument, or named tasks.
+//! The commands of a run: the same command for each argument, or named tasks.
 //!
-//! The arguments of tasks are their names.
+//! For a named task, the argument is the name of the task.
 
 use std::ffi::{OsStr, OsString};
 use std::sync::Arc;
@@ -39,7 +39,7 @@ pub(crate) enum Work {
         kind: Option<Kind>,
         options: Box<CommandOptions>,
     },
-    /// Sorted by their numbers; dependencies come first.
+    /// Named tasks, sorted by their numbers. Dependencies come before the tasks that need them.
     Tasks { tasks: Vec<NamedTask>, shell: Shell },
 }
 
@@ -48,18 +48,20 @@ pub(crate) struct NamedTask {
     pub(crate) name: String,
     /// The program for the shell.
     pub(crate) script: OsString,
-    /// The script as in the run logs of version 0.1.0, if it has variables.
+    /// The script with the values of its variables written in, as the run logs of version 0.1.0 have it; `None` without
+    /// variables.
     pub(crate) script_with_values: Option<OsString>,
     /// Variables to add to the environment.
     pub(crate) variables: Vec<(OsString, OsString)>,
     pub(crate) options: CommandOptions,
     pub(crate) kind: Kind,
-    /// Its dependencies.
+    /// The positions of the task's dependencies.
     pub(crate) after: Positions,
     pub(crate) role: TaskRole,
-    /// Whether the run goes on after its failure as after a success.
+    /// Whether the run continues after a failure of this task as if the task had succeeded.
     pub(crate) may_fail: bool,
-    /// `None` if neither this task nor one that depends on it can be up to date.
+    /// The handle for the up-to-date check; `None` if neither this task nor any task that depends on it can be up to
+    /// date.
     pub(crate) tracked: Option<TrackedTask>,
 }
 
@@ -99,7 +101,7 @@ impl Work {
         }
     }
 
-    /// `None` for `tripod map`.
+    /// The task with this number; `None` for `tripod map`.
     pub(crate) fn task(&self, number: u64) -> Option<&NamedTask> {
         self.tasks().get(index_of(number))
     }
@@ -131,7 +133,7 @@ impl Work {
         numbers.map(|number| task(self.tasks(), number).name.clone()).collect()
     }
 
-    /// What identifies a command in the run log.
+    /// How the run log identifies a command of this work.
     pub(crate) fn naming(&self) -> Naming {
         match self {
             Self::Map { template, .. } if template.is_known_by_text() => Naming::Command,

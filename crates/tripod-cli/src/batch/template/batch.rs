@@ -9,15 +9,16 @@ use super::segment::{QuoteContext, Segment};
 /// How a command gets several arguments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Bundling {
-    /// `-n`, `-L`. A placeholder that is a word of a quoted sentence lists them there.
+    /// `-n`, `-L`: a fixed number of arguments. If a placeholder is a word of a quoted sentence, all arguments are listed
+    /// in its place.
     Counted,
-    /// `-X`.
+    /// `-X`: as many arguments as fit into a command line.
     Fitting,
 }
 
 impl Bundling {
-    /// The segments for `word`, which stands at `position`. A segment that is not repeated gets all arguments as one
-    /// text.
+    /// Decides whether `word` is repeated for each argument, and returns its segments. `position` is the word's place in
+    /// its command. If the word is not repeated, its placeholder gets all arguments as one text.
     ///
     /// # Errors
     /// If the word cannot be repeated, and would have to be.
@@ -27,10 +28,10 @@ impl Bundling {
         position: WordPosition,
         segments: Vec<Segment>,
     ) -> Result<Vec<Segment>, TemplateError> {
-        let Some(placeholder) = word.slots.iter().copied().find(|slot| slot.is_of_all()) else {
+        let Some(placeholder) = word.slots.iter().copied().find(|slot| slot.stands_for_all_values()) else {
             return Ok(segments);
         };
-        let is_bare = |segment: &Segment| matches!(segment, Segment::Slot { placeholder, context: QuoteContext::Bare } if placeholder.is_of_all());
+        let is_bare = |segment: &Segment| matches!(segment, Segment::Slot { placeholder, context: QuoteContext::Bare } if placeholder.stands_for_all_values());
         let is_quoted = !segments.iter().any(is_bare);
         let refused = |place| Err(TemplateError::SeveralArguments { placeholder, place });
         match position {
@@ -62,7 +63,7 @@ impl Bundling {
 
 /// Whether each placeholder of `word` that stands for all values is a word of its own in `text`.
 fn stands_alone(word: &Word, text: &[u8]) -> bool {
-    word.slots.iter().filter(|slot| slot.is_of_all()).all(|slot| {
+    word.slots.iter().filter(|slot| slot.stands_for_all_values()).all(|slot| {
         let slot = slot.to_string().into_bytes();
         let mut parts = text.split(u8::is_ascii_whitespace);
         parts.all(|part| part == slot || !part.windows(slot.len()).any(|window| window == slot))

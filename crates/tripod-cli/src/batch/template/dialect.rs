@@ -1,12 +1,12 @@
 //! Whether a script means the same to `sh` and to bash.
 //!
-//! The features that only bash has cannot all be listed, so this recognises plain scripts instead. In doubt, a
-//! script is not plain.
+//! The features that only bash has cannot all be listed, so this recognises plain scripts instead. If in doubt, a script
+//! does not count as plain.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
-/// The commands and reserved words of bash, without those that `sh` has in the same way.
+/// The builtins and reserved words of bash, except for the ones that behave the same in `sh`.
 const BASH_WORDS: &str = ". alias bg bind builtin caller case command compgen complete compopt coproc declare dirs disown \
     enable eval exec export fc fg function getopts hash help history jobs kill let local logout mapfile popd printf \
     pushd read readarray readonly select set shopt source suspend test time times trap type typeset ulimit umask \
@@ -15,7 +15,8 @@ const BASH_WORDS: &str = ". alias bg bind builtin caller case command compgen co
 /// Variables that bash does not let a script set.
 const READ_ONLY: [&str; 3] = ["UID=", "EUID=", "GROUPS="];
 
-/// Whether `text` only starts programs, with quotes, patterns, pipes, redirections and these `parameters`.
+/// Whether `text` is a plain script, which only starts programs and uses quotes, patterns, pipes and redirections. The
+/// `parameters` matter because shells differ in how `echo` prints options and backslashes.
 pub(super) fn is_plain(text: &[u8], parameters: &[OsString]) -> bool {
     let is_special = |word: &[u8]| BASH_WORDS.split(' ').any(|name| name.as_bytes() == word);
     has_plain_syntax(text) && !words(text).any(is_special) && !has_echo_with_options(text) && {
@@ -55,7 +56,7 @@ fn has_plain_syntax(mut rest: &[u8]) -> bool {
     }
 }
 
-/// The words, roughly: quotes separate them too.
+/// Splits a script roughly into words. Quotes separate words too.
 fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> + Clone {
     text.split(|byte| b" \t\n;&|<>()'\"`".contains(byte)).filter(|word| !word.is_empty())
 }
@@ -76,7 +77,7 @@ pub(super) fn needs_sh(text: &[u8]) -> bool {
     words(text).any(sets) && !is_for_bash(text)
 }
 
-/// Whether `text` has one of the best-known things that `sh` lacks.
+/// Whether `text` uses one of the best-known features of bash that `sh` lacks.
 pub(super) fn is_for_bash(text: &[u8]) -> bool {
     const WORDS: [&str; 6] = ["source", "pushd", "==", "declare", "shopt", "function"];
     let has_list = |word: &[u8]| {
@@ -90,7 +91,8 @@ pub(super) fn is_for_bash(text: &[u8]) -> bool {
             .any(|word| WORDS.iter().any(|known| known.as_bytes() == word) || has_list(word))
 }
 
-/// The commands that make bash do what a script may expect of `sh`, to be put before it on its first line.
+/// The commands that make bash behave as the script `text` may expect of `sh`. They go before the script, on its first
+/// line.
 pub(super) fn options_for_bash(text: &[u8], is_sh_dash: bool) -> String {
     let mut options = String::new();
     if has_operators(text) {
@@ -105,7 +107,7 @@ pub(super) fn options_for_bash(text: &[u8], is_sh_dash: bool) -> String {
         options.push_str(OPTIONS[0]);
     }
     if words(text).any(|word| word == b"set") {
-        // `set -e` also holds within `$(...)`. Bash has the option since 4.4.
+        // As in `sh`, make `set -e` apply within `$(...)` too. Bash has this option since 4.4.
         options.push_str(OPTIONS[1]);
     }
     options

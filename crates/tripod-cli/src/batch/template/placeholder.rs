@@ -30,7 +30,7 @@ pub(crate) enum Placeholder {
     Value { which: ValueSelector, part: Part },
     /// `{#}`: the number of the command, from 1.
     Number,
-    /// `{%}`: the number of its job slot, from 1: no two that run at once have the same.
+    /// `{%}`: the number of the command's job slot, from 1. Commands that run at the same time have different slots.
     JobSlot,
 }
 
@@ -58,17 +58,18 @@ impl Placeholder {
     /// `{}`.
     pub(crate) const ALL: Self = Self::Value { which: ValueSelector::All, part: Part::Path(0) };
 
-    /// Whether only Tripod determines the text, so that it is harmless anywhere.
+    /// Whether the placeholder is `{#}` or `{%}`. Tripod alone determines these numbers, so they are harmless anywhere.
     pub(super) fn is_number(self) -> bool {
         matches!(self, Self::Number | Self::JobSlot)
     }
 
     /// Whether the placeholder stands for all values of a command.
-    pub(super) fn is_of_all(self) -> bool {
+    pub(super) fn stands_for_all_values(self) -> bool {
         matches!(self, Self::Value { which: ValueSelector::All, .. })
     }
 
-    /// The indexes of the referenced values, among `count`. In a repeated word, `index` is that of the current value.
+    /// The indexes of the values that the placeholder refers to, in a command with `count` values. In a repeated word,
+    /// `index` is the index of the current value.
     pub(super) fn indexes(self, count: usize, index: Option<usize>) -> Range<usize> {
         let index = match self {
             Self::Value { which: ValueSelector::All, .. } if index.is_none() => return 0..count,
@@ -129,8 +130,8 @@ impl Part {
 
 /// Prevents a file name from being parsed as an option.
 ///
-/// `-rf` becomes `./-rf` if it is a part of `value`, and that is a file. Other values, such as the
-/// number `-5`, stay unchanged.
+/// A `part` such as `-rf` becomes `./-rf` if the `value` that it comes from is an existing file. Other values, such as
+/// the number `-5`, stay unchanged.
 fn guard_leading_dash<'a>(part: &'a OsStr, value: &OsStr) -> Cow<'a, OsStr> {
     if part.as_bytes().starts_with(b"-") && std::fs::symlink_metadata(value).is_ok() {
         let mut guarded = OsString::from("./");

@@ -1,9 +1,8 @@
 //! Determines which words of a simple command are program text for a second interpreter.
 //!
-//! Follows the option grammars of common interpreters, since the program text of `bash -ceo
-//! pipefail TEXT` is not the word after the `c`. If in doubt, a word counts as program text: a
-//! refused command can be rewritten, but one that executes a file name cannot be undone. Quotes are
-//! already removed from the words.
+//! This module follows the option grammars of common interpreters, since the program text of `bash -ceo pipefail TEXT` is
+//! not the word after the `c`. If in doubt, a word counts as program text: a refused command can be rewritten, but a
+//! command that executes a file name cannot be undone. Quotes are already removed from the words.
 
 use super::TemplateError;
 use super::here_document::HereDocument;
@@ -15,9 +14,9 @@ struct Grammar {
     /// Options whose value is program text.
     text: &'static str,
     long_text: &'static [&'static str],
-    /// The value is the first operand, not the word after the option, as in `bash -c -x TEXT`.
+    /// Whether the program text is the first operand instead of the word after the option, as in `bash -c -x TEXT`.
     text_is_operand: bool,
-    /// Everything after the program text is data.
+    /// Whether everything after the program text is data.
     text_is_last: bool,
     /// Options whose value is a file with the program: then no operand is program text.
     file: &'static str,
@@ -95,7 +94,7 @@ const SU: Grammar = Grammar {
 };
 const PYTHON: Grammar =
     Grammar { text: "c", text_is_last: true, last: "m", valued: "QWX", runs_stdin: true, ..PLAIN };
-/// `-M`, `-m` and `-F` are written into the program by perl.
+/// The values of `-M`, `-m` and `-F` count as program text, because perl writes them into the program.
 const PERL: Grammar =
     Grammar { text: "eEFMm", valued: "I", attached: "CDVix:", runs_stdin: true, ..PLAIN };
 const RUBY: Grammar =
@@ -130,7 +129,7 @@ const AWK: Grammar = Grammar {
     operands: Operands::TextFirst,
     ..PLAIN
 };
-/// GNU sed has a command `e` and a flag `e`, which run what they are given.
+/// A sed script counts as program text, because GNU sed has a command `e` and a flag `e` that run shell commands.
 const SED: Grammar = Grammar {
     text: "e",
     long_text: &["expression"],
@@ -146,7 +145,7 @@ const SED: Grammar = Grammar {
 const TRAP: Grammar = Grammar { operands: Operands::TextFirst, ..PLAIN };
 const EVAL: Grammar = Grammar { operands: Operands::Text, ..PLAIN };
 
-/// Interpreters by name, without a version at its end.
+/// The interpreters by their names, without a version number at the end.
 const INTERPRETERS: [(&[&str], &Grammar); 14] = [
     (&["sh", "ash", "bash", "csh", "dash", "ksh", "mksh", "rbash", "tcsh", "yash", "zsh"], &SHELL),
     (&["$SHELL", "${SHELL}"], &SHELL),
@@ -170,7 +169,7 @@ const RUN_NOTHING: [&str; 16] = [
     "rm", "tee", "test",
 ];
 
-/// Words before the name of a command.
+/// Reserved words that can come before the name of a command.
 const RESERVED: [&str; 10] =
     ["!", "{", "if", "then", "elif", "else", "while", "until", "do", "time"];
 
@@ -259,9 +258,9 @@ pub(super) struct CommandWords {
     named: bool,
     runs_nothing: bool,
     declares: bool,
-    /// Whether the command runs a program such as `jq`, in whose arguments braces are common.
+    /// Whether the command runs a program such as `jq`, whose arguments often contain braces.
     has_filter: bool,
-    /// The next word is the `$0` of the program text, which is not executed.
+    /// Whether the next word is the `$0` of the program text, which is not executed.
     dollar_zero_next: bool,
     arguments: Option<InterpreterArgs>,
     /// An interpreter that runs its standard input.
@@ -272,7 +271,7 @@ pub(super) struct CommandWords {
 }
 
 impl CommandWords {
-    /// Where `word` would stand if it came next.
+    /// The position that `word` would have if it came next.
     pub(super) fn position_of(&self, word: &Word) -> WordPosition {
         let may_assign = !self.named || self.declares;
         match self.redirection {
@@ -327,7 +326,8 @@ impl CommandWords {
         Ok(())
     }
 
-    /// Check every word, not only the first: `env FOO=1 bash -c`, `sudo sh -c`.
+    /// Checks whether the word `text` names an interpreter. Every word is checked, not only the first, because of
+    /// commands such as `env FOO=1 bash -c` and `sudo sh -c`.
     fn look_for_interpreter(&mut self, text: &str) {
         if std::mem::take(&mut self.dollar_zero_next) {
             return;
@@ -376,11 +376,11 @@ enum WordRole {
     Plain,
     Operand,
     Text,
-    /// More program text, where even a single placeholder has text around it.
+    /// A further word of program text, as for `eval`. Even a lone placeholder here has other program text around it.
     MoreText,
 }
 
-/// The arguments of an interpreter, up to where its program is known.
+/// The state of reading an interpreter's arguments, up to the point where its program is known.
 #[derive(Debug, Default)]
 struct InterpreterArgs {
     name: &'static str,
@@ -390,12 +390,12 @@ struct InterpreterArgs {
     next: Option<OptionValue>,
     /// The number of values that are still due for earlier options: two after `bash -oO`.
     values_due: usize,
-    /// An option has said that the first operand is program text.
+    /// Whether an option has announced that the first operand is program text.
     text_announced: bool,
-    /// There is program text, or a file with it.
+    /// Whether program text, or a file with the program, has been given.
     has_text: bool,
     runs_stdin: bool,
-    /// The remaining words are not options of this interpreter.
+    /// Whether the interpreter's own options have ended, so that the remaining words are not options.
     over: bool,
 }
 
@@ -490,7 +490,7 @@ impl InterpreterArgs {
         WordRole::Plain
     }
 
-    /// Options of a shell, none of which has its value attached.
+    /// Reads a group of short options of a shell. None of a shell's options has its value attached.
     fn flags(&mut self, letters: &str) -> WordRole {
         let count = |of: &str| letters.chars().filter(|letter| of.contains(*letter)).count();
         self.values_due += count(self.grammar.valued);

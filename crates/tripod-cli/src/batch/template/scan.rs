@@ -305,7 +305,7 @@ impl<'a> Scanner<'a> {
         Ok(())
     }
 
-    /// Copies a byte with which no placeholder begins.
+    /// Copies a byte that does not begin a placeholder.
     fn take_other(&mut self) -> Result<(), TemplateError> {
         let missing = self.syntax.missing_column(self.source, self.position)?;
         self.word.missing_column = self.word.missing_column.take().or(missing);
@@ -355,7 +355,8 @@ impl<'a> Scanner<'a> {
         });
     }
 
-    /// Closes the frame and continues the word around it, which the output becomes part of.
+    /// Closes `(...)` or `$(...)`, and continues the word around it. The output of the inner commands becomes part of
+    /// that word.
     fn close_program(&mut self) {
         self.close(1);
         if let Some(outer) = self.outer.pop() {
@@ -371,7 +372,7 @@ impl<'a> Scanner<'a> {
         *self.frames.last_mut().expect("the frame is an arithmetic one") = Frame::Arithmetic(open);
     }
 
-    /// Ends the word being read: a space inside quotes never gets here.
+    /// Ends the word that is being read. This is never called for a space inside quotes.
     fn end_word(&mut self) -> Result<(), TemplateError> {
         let word = std::mem::take(&mut self.word);
         if !word.started {

@@ -54,8 +54,8 @@ pub(super) enum QuoteContext {
 }
 
 impl QuoteContext {
-    /// References to the parameters at `positions`, which begin at 1. Outside of quotes each is a word. With a
-    /// `prefix`, they are variables.
+    /// Shell references to the parameters at `positions`, which begin at 1. Outside of quotes, each reference is a word
+    /// of its own. With a `prefix`, the references name variables instead of positional parameters.
     pub(super) fn references(self, prefix: &str, positions: Range<usize>) -> Vec<u8> {
         let quote = if self == Self::Bare { "\"" } else { "" };
         let references = positions.map(|position| format!("{quote}${{{prefix}{position}}}{quote}"));
@@ -69,7 +69,7 @@ impl QuoteContext {
         format!("{quote}${{{SLOT}}}{quote}").into()
     }
 
-    /// The text of `values`, with the quoting that keeps it data.
+    /// The text of `values`, quoted so that the shell treats it as data.
     pub(super) fn literal(self, values: &[OsString]) -> Vec<u8> {
         if self == Self::Bare {
             return Vec::from_iter(values.iter().map(|value| quote(value.as_bytes()))).join(&b' ');

@@ -22,14 +22,14 @@ const DEFAULT: &str = "/bin/sh";
 /// Programs that are also built into shells, with small differences.
 const BUILTINS: [&str; 7] = ["[", "echo", "kill", "printf", "pwd", "test", "time"];
 
-/// Where bash is, if the machine has it.
+/// The path of bash, if the machine has it.
 static BASH: LazyLock<Option<Arc<OsStr>>> = LazyLock::new(|| {
-    // A command may have another PATH and another directory.
+    // Use an absolute path, because a command may have another PATH and another working directory.
     let found = find_executable("bash".as_ref()).filter(|path| path.is_absolute());
     found.or_else(|| find_executable("/bin/bash".as_ref())).map(|path| path.as_os_str().into())
 });
 
-/// Whether `echo` of `sh` replaces escapes such as `\t`.
+/// Whether `sh` is dash, whose `echo` replaces escapes such as `\t`.
 static IS_SH_DASH: LazyLock<bool> =
     LazyLock::new(|| Path::new(DEFAULT).canonicalize().is_ok_and(|path| path.ends_with("dash")));
 
@@ -37,12 +37,13 @@ static IS_SH_DASH: LazyLock<bool> =
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Shell {
     name: Arc<OsStr>,
-    /// Whether this shell runs every script. Otherwise bash runs those that `sh` might misread.
+    /// Whether this shell runs every script. Otherwise bash runs the scripts that `sh` might misread.
     is_fixed: bool,
 }
 
 impl Default for Shell {
-    /// Always `bash` if the caller has exported functions of bash, which other shells drop.
+    /// The shell is `sh`, unless the caller has exported bash functions. Other shells drop those functions, so bash then
+    /// runs every script.
     fn default() -> Self {
         let is_function = |(name, _): (OsString, OsString)| {
             name.as_bytes().starts_with(b"BASH_FUNC_") && name.as_bytes().ends_with(b"%%")
@@ -73,8 +74,8 @@ impl Shell {
 
     /// The program that runs the script `text`.
     ///
-    /// `sh` starts faster than bash, so it runs the scripts that surely mean the same to both. It would not refuse
-    /// the others, but misread them: `sort x &> y` leaves `y` empty.
+    /// `sh` starts faster than bash, so it runs the scripts that surely mean the same to both. `sh` would not refuse the
+    /// other scripts, but misread them: `sort x &> y` leaves `y` empty.
     pub(crate) fn program(&self, text: OsString, parameters: Vec<OsString>) -> Program {
         let script = text.as_bytes();
         let is_misprinted = cfg!(target_os = "macos") && dialect::has_echo_without_newline(script);
@@ -96,15 +97,15 @@ impl Shell {
         (!self.is_fixed && !dialect::is_for_bash(rest)).then_some(start)
     }
 
-    /// Whether `text` is written for bash, and would run in `sh` because there is none.
+    /// Whether `text` is written for bash, and would run in `sh` because bash is not installed.
     pub(super) fn lacks_bash_for(&self, text: &[u8]) -> bool {
         !self.is_fixed && BASH.is_none() && dialect::is_for_bash(text)
     }
 
-    /// Whether the shell would only start `program`: it is a plain name, and the user has not chosen a shell that
-    /// may have a function of that name. The program then starts faster without a shell, and gets all variables of
-    /// the environment.
-    pub(super) fn only_starts(&self, program: &OsStr) -> bool {
+    /// Whether the shell would do nothing but start `program`. That holds if `program` is a plain name, and the user has
+    /// not chosen a shell that may have a function of that name. The program can then start without a shell, which is
+    /// faster and passes on all variables of the environment.
+    pub(super) fn is_unneeded_for(&self, program: &OsStr) -> bool {
         let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._+-".contains(byte);
         *self.name == *DEFAULT
             && program.as_bytes().iter().all(is_plain)
@@ -126,7 +127,7 @@ pub(super) fn has_blank(word: &OsStr) -> bool {
 pub(super) fn find_program(name: &OsStr) -> Option<PathBuf> {
     find_executable(name).filter(|path| {
         let mut start = [0; 4];
-        // A script without a first line `#!...` is for a shell.
+        // A script without a first line `#!...` needs a shell.
         let is_read = File::open(path).and_then(|mut file| file.read_exact(&mut start));
         is_read.is_ok() && (start.starts_with(b"#!") || tripod_os::exec::is_binary(start))
     })

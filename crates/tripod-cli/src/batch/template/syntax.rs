@@ -10,25 +10,25 @@ use super::placeholder::{Part, Placeholder, ValueSelector};
 /// The spelling of placeholders, and the values that there are to refer to.
 #[derive(Debug, Clone)]
 pub(crate) struct Syntax {
-    /// What is replaced by the argument: `{}`, or the text that `-I` names.
+    /// The text that is replaced by the argument: `{}`, or the text that `-I` names.
     pub(crate) mark: Vec<u8>,
-    /// The number of values of each command, if it is known. Without any, only `{#}` and `{%}` are
-    /// placeholders.
+    /// The number of values of each command, if it is known. If it is zero, only `{#}` and `{%}` are placeholders.
     pub(crate) count: Option<usize>,
-    /// The names of the values, if they have any: `{name}` is the first with that name.
+    /// The names of the values, if they have any: `{name}` stands for the first value with that name.
     pub(crate) names: Vec<Vec<u8>>,
     /// Whether a template without a placeholder gets the argument at its end.
     pub(crate) appends: bool,
     /// How a command gets several arguments, if it does.
     pub(crate) batch: Option<Bundling>,
-    /// Whether `{1}` is `{}`: the only column of any number of arguments.
+    /// Whether `{1}` means the same as `{}`. This is the case if a command gets any number of arguments that have only
+    /// one column.
     pub(crate) is_first_all: bool,
     /// Whether placeholders for values are replaced by nothing, as for `-N0`.
     pub(crate) withholds: bool,
 }
 
 impl Default for Syntax {
-    /// For one list of arguments.
+    /// The syntax for a single list of arguments.
     fn default() -> Self {
         Self {
             mark: b"{}".to_vec(),
@@ -60,7 +60,7 @@ impl Syntax {
         Ok(found.map(|(placeholder, len)| (self.meaning(placeholder), len)))
     }
 
-    /// What a placeholder stands for with these options.
+    /// The meaning that the `written` placeholder has with these options.
     fn meaning(&self, written: Placeholder) -> Placeholder {
         match written {
             Placeholder::Value { part, .. } if self.withholds => {
@@ -116,7 +116,7 @@ impl Syntax {
         }
     }
 
-    /// `{name}`, `{name.}` ..., and its length.
+    /// The named placeholder at the start of `rest`, such as `{name}` or `{name.}`, and its length.
     fn named(&self, rest: &[u8]) -> Option<(Placeholder, usize)> {
         let rest = rest.strip_prefix(b"{")?;
         (1..).zip(&self.names).filter(|(_, name)| !name.is_empty()).find_map(|(position, name)| {
@@ -155,7 +155,8 @@ impl Syntax {
         self.count.is_none_or(|count| position.unsigned_abs() as usize <= count)
     }
 
-    /// Whether `{position}` after `before` is a repetition count of a regular expression, as in `[0-9]{4}`.
+    /// Whether `{position}` is a repetition count of a regular expression, as in `[0-9]{4}`. `before` is the byte before
+    /// the brace.
     fn is_repetition(&self, position: i32, before: Option<u8>) -> bool {
         let ends_group = matches!(before, Some(b']' | b')' | b'\\'));
         let ends_atom = before.is_some_and(|b| b.is_ascii_alphanumeric() || b == b'.');
@@ -224,7 +225,7 @@ fn split_part(inner: &[u8]) -> (&[u8], Part) {
     (&inner[..name_len], part)
 }
 
-/// `2` or `-1`, but not `0`.
+/// Parses a position such as `2` or `-1`. `0` is not a position.
 fn position_of(name: &[u8]) -> Option<i32> {
     let digits = name.strip_prefix(b"-").unwrap_or(name);
     let is_number = !digits.is_empty() && digits.iter().all(u8::is_ascii_digit);

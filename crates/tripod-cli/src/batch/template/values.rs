@@ -51,7 +51,7 @@ impl Values {
     }
 }
 
-/// The index of a position from 1, or from -1 at the end, among `count` values.
+/// Converts a position to an index among `count` values. Positions count from 1 at the start, or from -1 at the end.
 pub(crate) fn index_of_position(position: i64, count: usize) -> Option<usize> {
     let distance =
         usize::try_from(position.unsigned_abs()).ok().filter(|d| (1..=count).contains(d))?;

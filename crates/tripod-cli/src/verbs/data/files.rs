@@ -1,4 +1,4 @@
-//! The files in which a server keeps its data. Its directory may also have others, such as backups.
+//! The files in which a server keeps its data. Its directory may also contain other files, such as backups.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use crate::verbs::overwrite::ProtectedFiles;
 
 const LOCK: &str = "log.lock";
 
-/// Adds the data in `directory` to `files`.
+/// Protects the server's data files in `directory`, by adding them to `files`.
 pub(crate) fn protect<'a>(
     files: &'a mut ProtectedFiles,
     directory: &Path,

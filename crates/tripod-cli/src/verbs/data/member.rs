@@ -21,8 +21,8 @@ pub(super) struct MemberReport {
     pub(super) advice: String,
 }
 
-/// Finds the directory of the member that `path` names or lies in. For a detached copy of its folder `cluster`, that is
-/// `path` itself.
+/// Finds the directory of the member that `path` names or is inside. If `path` is a detached copy of a member's folder
+/// `cluster`, returns `path` itself.
 pub(super) fn directory_of(path: &Path) -> Option<PathBuf> {
     let is_of_member =
         |path: &Path| !matches!(Standing::of(path), Standing::Empty | Standing::Single);
@@ -34,7 +34,7 @@ pub(super) fn directory_of(path: &Path) -> Option<PathBuf> {
     Some(parent.unwrap_or(path).to_owned())
 }
 
-/// Reads all files of a member; returns `None` if `path` does not belong to one.
+/// Reads all files of a member; returns `None` if `path` does not belong to a member.
 pub(super) fn examine(path: &Path) -> io::Result<Option<MemberReport>> {
     let Some(directory) = directory_of(path) else { return Ok(None) };
     let log = directory.join(FOLDER);

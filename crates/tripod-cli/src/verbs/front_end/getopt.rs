@@ -1,7 +1,8 @@
 //! Reads options as getopt_long(3) and Perl's Getopt::Long do: letters in bundles, unique prefixes of long names,
 //! optional values, and no option after the first other word.
 //!
-//! clap reads some of those lines differently, such as `-d=` and `-i{}`. It only shows the help, from the same table.
+//! clap reads some command lines differently, such as `-d=` and `-i{}`. So clap is used only to show the help, which is
+//! built from the same table of options.
 
 use std::collections::VecDeque;
 use std::ffi::OsString;
@@ -27,11 +28,11 @@ pub(crate) enum OptionSpec {
 pub(crate) enum Takes {
     Nothing,
     Value(&'static str),
-    /// Optional, and only in the same word.
+    /// The value is optional, and must be in the same word as the option.
     Attached(&'static str),
-    /// Optional; the next word unless that is an option.
+    /// The value is optional. It is the next word, unless that word is an option.
     Optional(&'static str),
-    /// Optional; the next word if that is a number.
+    /// The value is optional. It is the next word, if that word is a number.
     OptionalNumber(&'static str),
 }
 
@@ -66,7 +67,7 @@ pub(crate) enum OptionError {
     MissingValue { flag: String, value_name: &'static str },
     #[error("{} needs {wanted}, not {value:?}", flag(name))]
     Invalid { name: &'static str, wanted: &'static str, value: String },
-    /// clap has refused one of Tripod's own options. Its first line says why.
+    /// clap has refused one of Tripod's own options. The first line of the error says why.
     #[error("{}", .0.to_string().lines().next().unwrap_or_default().trim_start_matches("error: "))]
     Own(clap::Error),
 }
@@ -241,12 +242,12 @@ impl GivenOptions {
         self.options.iter().map(|(name, value)| (*name, value.as_deref()))
     }
 
-    /// Tripod's own options among those given.
+    /// The given options that are Tripod's own.
     pub(super) fn own(&self) -> impl Iterator<Item = (&'static str, Option<&[u8]>)> {
         self.iter().filter(|(name, _)| OWN.iter().any(|own| own.name() == *name))
     }
 
-    /// The values of each use of an option; empty where it has none.
+    /// The value of each use of an option. A use without a value gives an empty slice.
     pub(crate) fn all(&self, name: &'static str) -> impl Iterator<Item = &[u8]> {
         debug_assert!(self.table.options.iter().chain(OWN).any(|known| known.name() == name));
         let uses = self.iter().filter(move |(given, _)| *given == name);
@@ -277,7 +278,7 @@ impl GivenOptions {
         })
     }
 
-    /// Adds options that override these.
+    /// Adds the `later` options, which override the present ones.
     pub(crate) fn extend(&mut self, later: Self) {
         self.options.extend(later.options);
     }

@@ -17,7 +17,7 @@ use crate::verbs::no_effect;
 /// The content of a key file, with its password.
 pub(super) struct KeyFile {
     path: PathBuf,
-    /// Locked if the keys will be changed.
+    /// The open file. It is locked if the keys will be changed.
     _file: File,
     pub(super) password: Option<Password>,
     pub(super) keyring: Keyring,
@@ -64,7 +64,7 @@ impl KeyFile {
         }
     }
 
-    /// Says that `option` has given a password in vain, if the keys have none.
+    /// Warns that `option` has no effect if the keys are not protected by a password.
     pub(super) fn warn_if_plain(&self, option: &str) {
         if self.password.is_none() {
             let path = self.path.display();
@@ -121,7 +121,7 @@ pub(super) struct NewKeyFile {
 }
 
 impl NewKeyFile {
-    /// Fails if the file already exists, before the user has to choose a password.
+    /// Prepares the file. If the file already exists, this fails at once, before the user has to choose a password.
     pub(super) fn create(path: &Path) -> Result<Self, KeyError> {
         let output =
             Output::create_new(path, FILE_MODE).map_err(|error| KeyError::write(path, error))?;
@@ -140,7 +140,7 @@ impl NewKeyFile {
         }
     }
 
-    /// Gives the file its name after the keys are written; fails if the name is in use by then.
+    /// Writes the keys, and only then gives the file its name. Fails if the name is in use by then.
     pub(super) fn write(
         mut self,
         keyring: &Keyring,

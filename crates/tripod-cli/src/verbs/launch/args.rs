@@ -210,7 +210,8 @@ impl BatchArgs {
             log,
             ignore_env,
             output,
-            // When and whether a command runs. If one has failed at a limit, `--resume-failed` repeats it.
+            // These options only decide when and whether a command runs. If a command has failed at a limit,
+            // `--resume-failed` repeats it.
             mem: _,
             task_mem: _,
             jobs: _,
@@ -225,7 +226,7 @@ impl BatchArgs {
             retry_delay: _,
             nice: _,
             no_learn: _,
-            // How the run is shown and recorded.
+            // These options only decide how the run is shown and recorded.
             tty: _,
             resume: _,
             resume_failed: _,

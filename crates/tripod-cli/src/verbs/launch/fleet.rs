@@ -122,10 +122,11 @@ fn parse_worker_memory(text: &str) -> Result<u64, String> {
 /// Where commands run on a worker.
 #[derive(Debug, Default)]
 pub(crate) enum WorkDirectory {
-    /// In the one where the worker starts.
+    /// In the directory where the worker starts.
     #[default]
     Own,
-    /// In the directory of the run. Unless that `is_required`, a machine without it uses its own.
+    /// In the directory of the run. A machine that lacks this directory uses the worker's own directory, unless
+    /// `is_required` is set.
     Shared {
         is_required: bool,
     },
@@ -160,7 +161,7 @@ impl FleetArgs {
             env,
             image,
             pod_template,
-            // Which machines do the work. A run may go on with others.
+            // These options only choose the machines that do the work. A resumed run may use other machines.
             on: _,
             workers: _,
             worker_cpus: _,
@@ -184,7 +185,8 @@ impl FleetArgs {
         !(self.send.is_empty() && self.send_all.is_empty() && self.returns.is_empty())
     }
 
-    /// `None` for a run on this machine, and for a dry run.
+    /// Checks the options, and builds the request for other machines; `None` for a run on this machine, and for a dry
+    /// run.
     pub(crate) fn request(
         &self,
         batch: &BatchArgs,
@@ -255,7 +257,7 @@ impl FleetRequest {
         self.plan.workers()
     }
 
-    /// How many commands will run at once, if machines of unknown size are like this one.
+    /// How many commands will run at once, if machines of unknown size are like this machine.
     pub(super) fn expected_jobs(&self, jobs: Option<&str>) -> NonZeroUsize {
         let each = self.plan.processors().map(|processors| {
             let processors = processors.unwrap_or_else(|| allocation::processors().get());
@@ -265,7 +267,7 @@ impl FleetRequest {
         NonZeroUsize::new(each.fold(0, usize::saturating_add)).unwrap_or(NonZeroUsize::MIN)
     }
 
-    /// Completes the request with the options of the run, which `halts` if a failure may end it.
+    /// Completes the request with the options of the run. `halts` says whether a failure may end the run.
     pub(super) fn into_plan(self, args: &BatchArgs, halts: bool) -> io::Result<FleetPlan> {
         let Self {
             plan,

@@ -66,7 +66,7 @@ impl OutputArgs {
     pub(crate) fn identify(&self, identity: &mut Identity) {
         let Self {
             results,
-            // These apply to saved results too.
+            // These options only change how results are printed, and apply to saved results too.
             keep_order: _,
             line_buffer: _,
             ungroup: _,

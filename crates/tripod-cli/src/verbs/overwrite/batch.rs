@@ -1,4 +1,5 @@
-//! The outputs of a batch, against the files that Tripod reads and those that its commands are given.
+//! Checks that the outputs of a batch do not replace the files that Tripod reads, or the files that its commands are
+//! given.
 //!
 //! An argument may name an output of an earlier run by chance, as with `::: *`. So a job log may replace a job log,
 //! and results may replace results. Standard output may be an argument too, as in `find . | xargs wc > counts`.
@@ -22,7 +23,7 @@ use crate::batch::output::results_dir::ResultFiles;
 use crate::batch::template::Template;
 use crate::settings;
 
-/// Enough of a table for its first row, up to the command.
+/// How many bytes of a table are read to recognise it. This is enough for the first row, up to the command.
 const ROW_BYTES: usize = 512;
 
 /// The files that the outputs of a batch must not replace.
@@ -31,12 +32,13 @@ pub(crate) struct BatchFiles {
     /// The files that Tripod itself reads.
     pub(crate) read: ProtectedFiles,
     arguments: HashSet<FileId>,
-    /// Whether an option names an output. Otherwise no argument is looked up.
+    /// Whether an option names an output file. If none does, the arguments are not looked up.
     has_outputs: bool,
 }
 
 impl BatchFiles {
-    /// Protects the settings, and the events of the run logs of this directory and in `log`.
+    /// Protects the settings files, and the event files of the run logs: the numbered logs of this directory, and the
+    /// named `log`.
     pub(crate) fn new(has_outputs: bool, log: Option<&Path>) -> Self {
         let mut read = ProtectedFiles::default();
         read.add_all("the settings file", settings::files());
@@ -73,7 +75,8 @@ impl BatchFiles {
         joblog.and_then(Joblog::path).map_or(Ok(()), |path| self.check_table("--joblog", path))
     }
 
-    /// Checks a job log that would replace another kind of file against the first arguments of `source`.
+    /// If the job log would replace a file that is not a job log, checks that this file is not among the first arguments
+    /// of `source`.
     pub(crate) fn check_first_arguments(
         &mut self,
         joblog: Option<&Joblog>,
@@ -123,7 +126,8 @@ impl BatchFiles {
                     self.check_results(&files)?;
                     written.add(&files[0]);
                 }
-                // `--send {} --return {}` is how a command changes its file on another machine.
+                // Do not check returned files against the arguments: `--send {} --return {}` is how a command changes its
+                // file on another machine.
                 for path in returned.iter().flat_map(|name| name.fill_each(values, number)) {
                     self.read.check("--return", path.as_ref())?;
                 }
@@ -147,7 +151,7 @@ impl BatchFiles {
     }
 }
 
-/// Names the first file of `--results` that two commands write.
+/// Warns about the first file of `--results` that two commands write.
 #[derive(Debug, Default)]
 struct WrittenFiles {
     hashes: HashSet<u64>,

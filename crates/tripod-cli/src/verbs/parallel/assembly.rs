@@ -1,4 +1,4 @@
-//! Puts a run of `tripod parallel` together from its command line, and refuses what cannot work.
+//! Builds a run of `tripod parallel` from its command line, and refuses options that cannot work.
 
 use std::ffi::OsString;
 use std::num::NonZeroUsize;
@@ -25,7 +25,8 @@ use crate::batch::input::ListSpec;
 use crate::verbs::front_end::getopt::GivenOptions;
 use crate::verbs::overwrite::BatchFiles;
 
-/// How many jobs to compose ahead of the running ones: of one row each, and of several rows.
+/// How many jobs to compose ahead of the running ones, if each job has one row. `AHEAD_MAX_OF_BATCHES` is the limit for
+/// jobs with several rows.
 const AHEAD_MAX: usize = 1024;
 const AHEAD_MAX_OF_BATCHES: usize = 8;
 

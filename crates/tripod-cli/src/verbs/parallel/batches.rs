@@ -1,4 +1,5 @@
-//! Decides how many rows a command of `tripod parallel` gets: by their number, by its length, and by the jobs.
+//! Decides how many rows a command of `tripod parallel` gets. That depends on the number that an option gives, on the
+//! length of the command, and on the number of jobs.
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,16 +11,17 @@ use super::template::LengthMeter;
 use super::transform::{Evaluator, PartialCommand};
 use crate::verbs::front_end::getopt::GivenOptions;
 
-/// The longest command line that GNU parallel finds possible on Linux, and the part of it that it uses.
+/// The longest command line that GNU parallel finds possible on Linux. `LINE_BYTES_MAX` is the length that GNU parallel
+/// actually uses.
 pub(super) const LINE_BYTES_POSSIBLE: usize = 130_329;
 const LINE_BYTES_MAX: usize = (LINE_BYTES_POSSIBLE - 3000) / 2;
 
 /// The options that decide how many rows a command gets.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RowGrouping {
-    /// `-n` or `-N`.
+    /// The number of rows that `-n` or `-N` gives.
     pub(super) rows: Option<usize>,
-    /// `-L` or `-l`.
+    /// The number of lines that `-L` or `-l` gives.
     pub(super) lines: Option<usize>,
     /// Whether a command gets as many rows as fit, unless a number is given.
     fills: bool,
@@ -68,7 +70,7 @@ impl RowGrouping {
         self.rows.or(self.lines)
     }
 
-    /// Whether rows only count commands, and are not passed to them, as with `-N0`.
+    /// Whether the rows only decide how many commands run, and are not passed to the commands, as with `-N0`.
     pub(super) fn withholds_values(&self) -> bool {
         self.count() == Some(0)
     }
@@ -84,7 +86,7 @@ impl RowBatches {
         Self { rows, ahead: VecDeque::new(), rows_max: grouping.rows_max(), grouping, meter }
     }
 
-    /// Reads all rows, and returns the number of commands, as far as the number of rows decides it.
+    /// Reads all rows, and returns the number of commands. That number ignores the limit on the length of a command.
     pub(super) fn read_all(&mut self, shuffles: bool) -> io::Result<u64> {
         self.ahead.extend(self.rows.by_ref().collect::<io::Result<Vec<_>>>()?);
         if shuffles {
@@ -93,7 +95,7 @@ impl RowBatches {
         Ok(self.ahead.len().div_ceil(self.grouping.count().unwrap_or(1).max(1)) as u64)
     }
 
-    /// Waits until there is a row; false after the last.
+    /// Waits for the next row, and returns whether there is one.
     pub(super) fn has_more(&mut self) -> io::Result<bool> {
         if self.ahead.is_empty() {
             self.ahead.extend(self.rows.next().transpose()?);
@@ -135,7 +137,7 @@ impl RowBatches {
         Ok(())
     }
 
-    /// Takes back all rows of `command` but the first `count`.
+    /// Keeps the first `count` rows of `command`, and puts the others back for the next command.
     fn keep(&mut self, count: usize, command: &mut PartialCommand) {
         for _ in count..command.widths.len() {
             self.ahead.push_front(command.pop().unwrap_or_default());

@@ -21,7 +21,7 @@ const WINDOW_BYTES: usize = 128 << 10;
 #[derive(Debug, Clone)]
 pub(super) struct RecordRules {
     boundary: Boundary,
-    /// Matches what `--rrs` removes: between records, at the start of a block, and at its end.
+    /// The patterns for the separators that `--rrs` removes: between records, at the start of a block, and at its end.
     removed: Vec<Regex>,
     header: Option<Regex>,
     skips_first_line: bool,
@@ -34,7 +34,7 @@ enum Boundary {
         both: Vec<u8>,
         end_len: usize,
     },
-    /// In `next` and `last`, the first group ends where the record does.
+    /// A boundary that is given by regular expressions. In `next` and `last`, the first group ends where the record ends.
     Pattern {
         next: Regex,
         last: Regex,
@@ -50,7 +50,7 @@ pub(super) struct BlockSplitter<R> {
     grouping: RowGrouping,
     block_bytes: usize,
     blank_lines: Option<Regex>,
-    /// `None` until the header is read.
+    /// The header of the input; `None` until it is read.
     header: Option<Vec<u8>>,
     buffer: Vec<u8>,
     ready: VecDeque<Vec<u8>>,
@@ -151,7 +151,7 @@ impl RecordRules {
         Ok(len)
     }
 
-    /// Reads and returns the header. What was read beyond it stays in `buffer`.
+    /// Reads and returns the header. The bytes that were read beyond it stay in `buffer`.
     fn read_header(
         &self,
         input: &mut impl BufRead,
@@ -179,7 +179,7 @@ impl Boundary {
         }
     }
 
-    /// The end of record number `count`. With a pattern, what is before the first record is a block of its own.
+    /// The end of record number `count`. With a pattern, any text before the first record is a block of its own.
     fn nth_end(&self, bytes: &[u8], count: usize) -> Option<usize> {
         match self {
             Self::Text { both, end_len } => {
@@ -220,7 +220,7 @@ impl<R: Read> BlockSplitter<R> {
         }
     }
 
-    /// The next block. It begins with the header if it is the first one for its command.
+    /// The next block. It begins with the header if it is the first block that its command gets.
     pub(super) fn next(&mut self, is_first_of_command: bool) -> io::Result<Option<Vec<u8>>> {
         if self.header.is_none() {
             let header =

@@ -37,15 +37,15 @@ pub(super) struct Composer {
     pub(super) protected: BatchFiles,
     pub(super) throttle: Option<LoadThrottle>,
     pub(super) slots: Slots,
-    /// How many jobs may exist at a time. If that is the number that run at once, each job's permit is its job
-    /// slot.
+    /// How many jobs may exist at a time. If that equals the number of jobs that run at once, each job's permit is its
+    /// job slot.
     pub(super) permits: NonZeroUsize,
 }
 
 /// Options that concern each job.
 #[derive(Debug)]
 pub(super) struct JobOptions {
-    /// Whether all rows are still to be read in advance, and whether to shuffle them.
+    /// Whether all rows have yet to be read in advance. `shuffles` says whether to shuffle them then.
     pub(super) reads_all: bool,
     pub(super) shuffles: bool,
     /// `-N0`: whether the commands get no values.
@@ -186,7 +186,7 @@ fn print_quoted(text: &[u8], count: usize, setup: &RunSetup) -> Vec<u8> {
     [b"printf '%s\\n' ".to_vec(), quoted].concat()
 }
 
-/// `--retries` counts all attempts, and 0 means no limit.
+/// Converts the value of `--retries` to a number of retries. That option counts all attempts, and 0 means no limit.
 fn retries(attempts: &[u8]) -> io::Result<u32> {
     let text = String::from_utf8_lossy(attempts);
     let attempts: u32 =

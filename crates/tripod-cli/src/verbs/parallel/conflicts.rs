@@ -1,11 +1,11 @@
-//! Options of `tripod parallel` that cannot be combined, in GNU parallel or here, and those that have no effect.
+//! Finds options of `tripod parallel` that cannot be combined, in GNU parallel or here, and options that have no effect.
 
 use super::error::ParallelError;
 use crate::verbs::front_end::getopt::GivenOptions;
 use crate::verbs::no_effect::Condition::{Always, With, Without};
 use crate::verbs::no_effect::{self, Rule};
 
-/// Options, those that they cannot be combined with, and a hint.
+/// Each entry has some options, the options that they cannot be combined with, and a hint.
 const CONFLICTS: [(&[&str], &[&str], &str); 11] = [
     (&["group"], &["ungroup", "line-buffer"], "choose one"),
     (&["ungroup"], &["line-buffer"], "choose one"),
@@ -42,7 +42,7 @@ const UNUSED: &[Rule] = &[
     (&["compress"], Always("here: output is not compressed")),
 ];
 
-/// Names the `typed` options that have no effect.
+/// Warns about the `typed` options that have no effect.
 pub(super) fn warn_of_unused(given: &GivenOptions, typed: &[&str]) {
     let apply = |rules: &[Rule]| no_effect::apply(rules, typed, |name| given.has(name));
     apply(UNUSED);

@@ -28,7 +28,8 @@ pub(super) struct JobCounter {
     /// The number of all commands, if they were read in advance.
     pub(super) total: OnceLock<u64>,
     counts: Mutex<Counts>,
-    /// With workers: the permits of the jobs, how many more there are than run at once, and the most.
+    /// For a run with workers: the permits of the jobs, how many permits there are beyond the jobs that run at once, and
+    /// the highest number of permits.
     permits: OnceLock<(Slots, usize, NonZeroUsize)>,
 }
 
@@ -76,7 +77,8 @@ impl JobCounter {
         self.counts().has_halted_now
     }
 
-    /// For `--keep-order`: records whether the next result `is_dropped`, and returns whether it or an earlier one is.
+    /// For `--keep-order`: records whether the next result `is_dropped`, and returns whether that result or an earlier
+    /// one was dropped.
     pub(super) fn has_gap(&self, is_dropped: bool) -> bool {
         let mut counts = self.counts();
         counts.has_gap |= is_dropped;
@@ -110,7 +112,7 @@ impl JobCounter {
             JobStatus { code: 0, signal: 1.. } if limit == 1.0 => 128 + end.signal as u8,
             // The kernel keeps the low byte, so -1 becomes 255.
             _ if limit == 1.0 => end.code as u8,
-            // This is what GNU parallel returns when it has no failure to count.
+            // GNU parallel returns this code when it has no failure to count.
             _ if counts.failed == 0 && !self.needs_total() => FAILURES_MAX as u8,
             _ => self.code_for(counts.failed, total),
         };
@@ -119,7 +121,7 @@ impl JobCounter {
         Some(halt.stop)
     }
 
-    /// Whether `end` is a failure that counts towards an early end, which the user then wants to see.
+    /// Whether `end` is a failure that counts towards `--halt`. The user then wants to see that failure.
     pub(super) fn halts_at(&self, end: JobStatus) -> bool {
         end != JobStatus::SUCCESS && self.halt.is_some_and(|halt| halt.what == HaltOn::Failures)
     }
@@ -135,7 +137,8 @@ impl JobCounter {
         self.counts().has_broken_pipe = true;
     }
 
-    /// The number of failures, or their share if `--halt` is about one.
+    /// The exit code for `failed` failures among `of` commands: their number, or their percentage if the limit of
+    /// `--halt` is a percentage.
     fn code_for(&self, failed: u64, of: u64) -> u8 {
         if self.needs_total() {
             (failed as f64 / of.max(1) as f64 * 100.0).ceil() as u8

@@ -61,10 +61,11 @@ pub(super) enum ParallelError {
     Io(#[from] io::Error),
 }
 
-/// A failure around a command rather than in it, which ends the run.
+/// A failure in starting a command or in handling its input or output. It ends the run.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum JobError {
-    /// The runner gets the original error, which cannot be cloned.
+    /// The command could not be started. This variant has only the message, because the runner gets the original error,
+    /// which cannot be cloned.
     #[error("{0}")]
     Start(String),
     #[error("its input is incomplete: {0}")]
@@ -75,7 +76,7 @@ pub(super) enum JobError {
     Output(io::Error),
 }
 
-/// The engine takes the errors of a front end's input as those of any other input.
+/// Lets the engine handle the errors of a front end's input like any other input error.
 impl From<ParallelError> for io::Error {
     fn from(error: ParallelError) -> Self {
         Self::other(error)
@@ -83,7 +84,7 @@ impl From<ParallelError> for io::Error {
 }
 
 impl ParallelError {
-    /// Turns the error of an `action` on the file at `path`, such as "open", into one that names both.
+    /// Returns a function that adds an `action`, such as "open", and the `path` of the file to an I/O error.
     pub(super) fn file(
         action: &'static str,
         path: impl Into<PathBuf>,

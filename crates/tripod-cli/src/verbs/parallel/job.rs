@@ -1,6 +1,7 @@
 //! A command of `tripod parallel`: its input, variables and files, and how its result is printed.
 //!
-//! As under GNU parallel, it writes to files and not to pipes, so processes that it leaves behind can go on writing.
+//! As under GNU parallel, the command writes to files and not to pipes, so processes that it leaves behind can continue
+//! to write.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
@@ -49,7 +50,7 @@ pub(super) struct ParallelJob {
     pub(super) results: Option<ResultFiles>,
     /// Files of `--template`, and their contents.
     pub(super) copies: Vec<(PathBuf, Vec<u8>)>,
-    /// The files that go to another machine, and those that come back.
+    /// The files that are sent to another machine, and the files that come back.
     pub(super) travelling: [Vec<PathBuf>; 2],
     /// The length of the job's data. The job log counts only `sent_bytes`, which leaves out parts of a file.
     pub(super) data_bytes: u64,
@@ -67,7 +68,7 @@ pub(super) struct JobResources {
     pub(super) data: Option<StdinData>,
     block_file: Option<BlockFile>,
     streams: Option<[Arc<File>; 2]>,
-    /// Only for a job that prints directly.
+    /// The state of standard output at the start of the job. It is set only for a job that prints directly.
     stdout_mark: Option<StdoutMark>,
     /// The file of `--files`, which is removed unless its name is printed.
     saved: Option<TempPath>,
@@ -87,7 +88,7 @@ impl BlockFile {
 }
 
 impl Drop for BlockFile {
-    /// Frees a writer that still waits for a reader.
+    /// Opens the named pipe, to unblock a writer that still waits for a reader.
     fn drop(&mut self) {
         let _ = fifo::open_no_link(&self.path(), true);
     }
@@ -134,7 +135,7 @@ impl ParallelJob {
 
     fn announce(&self) {
         if self.setup.announces {
-            // The command may run without a reader of its errors.
+            // Ignore errors: the command should run even if standard error has no reader.
             let _ = io::stderr().write_all(&[self.text.as_bytes(), b"\n"].concat());
         }
     }
@@ -174,7 +175,7 @@ impl ParallelJob {
         self.send(data, move || File::options().write(true).open(path))
     }
 
-    /// Writes `data` on a thread, since the command need not read them.
+    /// Writes `data` on a thread of its own, since the command may never read it.
     fn send<W: Write>(
         &self,
         data: StdinData,
@@ -241,7 +242,7 @@ impl ParallelJob {
         Ok(resources.streams.insert([out, err].map(Arc::new)))
     }
 
-    /// Puts the output of a command on a worker where a local one would have written it.
+    /// Copies the output of a command that ran on a worker into the files that a local command would have written.
     fn store(&self, finished: &Finished, resources: &mut JobResources) -> io::Result<()> {
         let copy = |(file, stream): (&Arc<File>, Stream)| {
             finished.output.stream(stream).copy_to(file.try_clone()?)
@@ -249,14 +250,15 @@ impl ParallelJob {
         self.open_streams(resources)?.iter().zip([Stream::Out, Stream::Err]).try_for_each(copy)
     }
 
-    /// The end as the job log shows it; `None` if the run has killed the command.
+    /// The status of the command as the job log shows it; `None` if the run has killed the command.
     fn end(&self, outcome: &Outcome) -> Option<JobStatus> {
         let (code, signal) = match *outcome {
             Outcome::Killed => return None,
             _ if self.problem.get().is_some() => (-1, 0),
             _ if self.is_skipped => return Some(JobStatus::SKIPPED),
             Outcome::Exited(ExitStatus::Code(code)) => (code.into(), 0),
-            // GNU parallel has a shell around a command that reads blocks.
+            // GNU parallel has a shell around a command that reads blocks, and that shell turns the signal into an exit
+            // code.
             Outcome::Exited(ExitStatus::Signal(signal)) if self.data_bytes > 0 => (128 + signal, 0),
             Outcome::Exited(ExitStatus::Signal(signal)) => (0, signal),
             Outcome::TimedOut => (-1, SIGTERM),
@@ -415,7 +417,7 @@ impl ComposedCommand for ParallelJob {
             finished.output.clear();
         }
         let Some([out, err]) = resources.streams.take() else { return };
-        // A command may not notice that its output was lost.
+        // Check for a full disk, because a command may not notice that its output was lost.
         if files::is_disk_full(&out)
             && tempfile::tempfile_in(&self.setup.temporary)
                 .and_then(|mut probe| probe.write_all(&[0; 8192]))
@@ -438,7 +440,7 @@ impl ComposedCommand for ParallelJob {
             resources.permit = None;
         }
         for (path, _) in self.copies.iter().filter(|_| self.setup.removes_copies) {
-            // The command may have removed it.
+            // The command may have removed the file already.
             let _ = fs::remove_file(path);
         }
         resources.is_late = self.setup.counter.has_halted_now();
@@ -486,7 +488,8 @@ impl ComposedCommand for ParallelJob {
     }
 }
 
-/// Adds the name of a file to an error. A shortage stays as it is, so that the runner recognises it and waits.
+/// Adds the name of a file to an error. An error that means a shortage of resources stays unchanged, so that the runner
+/// recognises it and waits.
 fn with_path(path: &Path, error: io::Error) -> io::Error {
     if tripod_os::process::is_shortage(&error) {
         error

@@ -30,13 +30,13 @@ pub(super) struct JobTemplates {
     pub(super) filters: Vec<TextTemplate>,
     /// The names and contents of the copies of `--template`.
     pub(super) copies: Vec<[TextTemplate; 2]>,
-    /// The files that travel to another machine, and back.
+    /// The files that are sent to another machine. `returned` has the files that come back.
     pub(super) sent: Vec<TextTemplate>,
     pub(super) returned: Vec<TextTemplate>,
 }
 
 impl JobTemplates {
-    /// Parses all texts, and also returns the meter for the command. A command that `reads_stdin`
+    /// Parses all texts, and also returns the meter that computes the length of the command. A command that `reads_stdin`
     /// gets no argument appended.
     pub(super) fn from_options(
         words: &[OsString],
@@ -128,7 +128,8 @@ impl JobTemplates {
     }
 }
 
-/// `NAME/VALUE/` for each value, sorted by the numbers in their names, then by the names.
+/// The path of a row's results: `NAME/VALUE/` for each value. The values are sorted by the numbers in their names, then
+/// by the names.
 fn folders(row: &[Vec<u8>], setup: &RunSetup) -> Vec<u8> {
     let name = |at: usize| setup.name_of(at).map_or_else(|| at.to_string().into(), <[u8]>::to_vec);
     let mut named: Vec<(Vec<u8>, &Vec<u8>)> = (1..).map(name).zip(row).collect();

@@ -1,4 +1,4 @@
-//! One list of arguments of `tripod parallel`: where it is, and how its arguments are read.
+//! One list of arguments of `tripod parallel`: where it comes from, and how its arguments are read.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -40,7 +40,7 @@ pub(super) struct ListReader {
     has_had_nul: bool,
 }
 
-/// Takes the lists from the end of `words`, and adds those of `-a`.
+/// Takes the lists from the end of `words`, and adds the lists of `-a`.
 pub(super) fn split_off(
     words: &mut Vec<OsString>,
     given: &GivenOptions,
@@ -80,7 +80,8 @@ pub(super) fn split_off(
 }
 
 impl ListSyntax {
-    /// `continues` is for `-L`.
+    /// Reads the syntax from the options. `continues` says that an argument that ends in a blank continues in the next
+    /// one, as with `-L`.
     pub(super) fn from_options(
         given: &GivenOptions,
         continues: bool,
@@ -119,7 +120,7 @@ impl ListReader {
         Ok(Self { reader, syntax, peeked, is_over: false, is_first: true, has_had_nul: false })
     }
 
-    /// Gives the list one empty argument if it has none, and returns whether that was so.
+    /// Gives the list one empty argument if it has none, and returns whether the list was empty.
     pub(super) fn pad_if_empty(&mut self) -> io::Result<bool> {
         let first = self.read_argument()?;
         let is_empty = first.is_none();

@@ -1,4 +1,4 @@
-//! `--sshlogin` and its relatives: the machines of a run, and where commands and files go there.
+//! `--sshlogin` and its related options: the machines of a run, and the directories that commands and files use on them.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -17,7 +17,7 @@ use crate::verbs::front_end::getopt::GivenOptions;
 use crate::verbs::launch::BatchArgs;
 use crate::verbs::launch::fleet::{FleetArgs, FleetRequest, WorkDirectory};
 
-/// What cannot work on another machine.
+/// The options that cannot work on another machine.
 const LOCAL_ONLY: [&str; 8] =
     ["tty", "open-tty", "cat", "fifo", "round-robin", "load", "memfree", "noswap"];
 
@@ -25,12 +25,14 @@ pub(super) fn is_remote(given: &GivenOptions) -> bool {
     (given.has("sshlogin") || given.has("sshloginfile")) && !given.has("dry-run")
 }
 
-/// Whether `--workdir` has one of the values that name no directory of the command's own.
+/// Whether a remote run has `--workdir .` or `--workdir ...`. These values have a special meaning, and are not used as
+/// the command's directory.
 pub(super) fn has_special_directory(given: &GivenOptions) -> bool {
     is_remote(given) && matches!(given.value("workdir"), Some(b"." | b"..."))
 }
 
-/// `None` for a run on this machine. Otherwise `--jobs` in `args` comes to hold for each machine.
+/// Builds the request for other machines; `None` for a run on this machine. In a remote run, `--jobs` in `args` is
+/// changed to apply to each machine.
 pub(super) fn request(
     given: &GivenOptions,
     args: &mut BatchArgs,
@@ -46,7 +48,7 @@ pub(super) fn request(
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
     let jobs = given.value("jobs").map(text).or_else(|| given.has("tee").then(|| "0".to_owned()));
     args.jobs = args.jobs.take().zip(jobs).map(|(mut here, jobs)| {
-        // Otherwise it names a file, which was read.
+        // If the value is not a number of jobs, it names a file, whose number was already read.
         if jobs_for_processors(&jobs, 1).is_some() {
             here.text = jobs;
         }
@@ -135,7 +137,8 @@ pub(super) fn files(given: &GivenOptions) -> impl Iterator<Item = PathBuf> {
     })
 }
 
-/// Standard input and pipes are read now, since they can be read only once.
+/// Collects the hosts of `--sshlogin` and `--sshloginfile`. Standard input and pipes are read now, since they can be read
+/// only once.
 fn host_list(given: &GivenOptions, ssh: Option<String>) -> Result<HostList, Failure> {
     let mut list = HostList { ssh, ..HostList::default() };
     for logins in given.all("sshlogin").filter(|it| !is_file(it)) {

@@ -6,7 +6,7 @@ use regex::bytes::{Regex, RegexBuilder};
 
 use super::error::ParallelError;
 
-/// A number with a unit, such as `10M` (powers of 1024), `10m` (of 1000) or `10mi`, or a product or sum of those.
+/// A number with a unit, such as `10M` (powers of 1024), `10m` (of 1000) or `10mi`, or a product or sum of such numbers.
 pub(super) fn size(text: &str) -> Option<f64> {
     let product = |term: &str| term.split('*').map(factor).product::<Option<f64>>();
     text.split('+').map(product).sum()
@@ -27,12 +27,12 @@ fn factor(text: &str) -> Option<f64> {
     Some(number * base.powi(power))
 }
 
-/// A [`size`] that counts something.
+/// Parses a count, which is written like a [`size`].
 pub(super) fn count(text: &str) -> Option<usize> {
     size(text).filter(|size| *size >= 0.0).map(|size| size as usize)
 }
 
-/// Seconds, or a sum such as `1d3.5h16m4s`.
+/// Parses a number of seconds, or a sum such as `1d3.5h16m4s`.
 pub(super) fn duration(text: &str) -> Option<Duration> {
     let part = |part: &str| {
         let digits = part.trim_end_matches(char::is_alphabetic);
@@ -49,8 +49,8 @@ pub(super) fn duration(text: &str) -> Option<Duration> {
     Duration::try_from_secs_f64(seconds).ok().filter(|_| !text.is_empty())
 }
 
-/// A number of jobs, perhaps relative to `processors`: `+2`, `-1`, `50%`. For `None`, the text may be the name of a
-/// file.
+/// Parses a number of jobs, which may be relative to `processors`: `+2`, `-1`, `50%`. If the result is `None`, the text
+/// may be the name of a file.
 pub(super) fn jobs(text: &str, processors: usize) -> Option<usize> {
     let text = text.trim();
     let whole = |digits: &str| digits.parse::<usize>().ok().filter(|_| !digits.starts_with('+'));
@@ -70,8 +70,8 @@ pub(super) fn unescape(text: &[u8]) -> Vec<u8> {
     decode(text, first_byte)
 }
 
-/// Like [`unescape`], for a separator of records. That also knows `\\`, `\'` and `\"`, but no octal code other than
-/// `\0`.
+/// Like [`unescape`], for a separator of records. This function also replaces `\\`, `\'` and `\"`, but no octal code
+/// other than `\0`.
 pub(super) fn unescape_separator(text: &[u8]) -> Vec<u8> {
     decode(text, |rest| match rest {
         [b'\\', quoted @ (b'\\' | b'\'' | b'"'), ..] => Some((*quoted, 2)),
@@ -89,7 +89,7 @@ fn decode(mut rest: &[u8], first_byte: fn(&[u8]) -> Option<(u8, usize)>) -> Vec<
     bytes
 }
 
-/// The byte that `text` begins with, and the length of its spelling.
+/// Decodes the first byte or escape of `text`. Returns the byte, and how many bytes of `text` stand for it.
 fn first_byte(text: &[u8]) -> Option<(u8, usize)> {
     Some(match *text {
         [] => return None,
@@ -111,7 +111,7 @@ pub(super) fn regex(pattern: &[u8]) -> Result<Regex, ParallelError> {
     while let Some(byte) = bytes.next() {
         let escaped = bytes.next_if(|_| byte == b'\\');
         match escaped.unwrap_or(byte) {
-            // The crate reads `\<` and `\>` as the ends of a word.
+            // Drop a backslash before `<` and `>`, because the regex crate reads `\<` and `\>` as word boundaries.
             literal @ (b'<' | b'>') => text.push(char::from(literal)),
             literal @ 0x80.. => text.push_str(&format!("\\x{literal:02x}")),
             _ => text.extend([byte].into_iter().chain(escaped).map(char::from)),

@@ -1,4 +1,4 @@
-//! All options of GNU parallel 20221122: those that `tripod parallel` takes, and hints for the others.
+//! All options of GNU parallel 20221122: the options that `tripod parallel` takes, and hints for the others.
 
 use crate::verbs::front_end::getopt::OptionSpec::{Gnu, Unsupported};
 use crate::verbs::front_end::getopt::OptionTable;

@@ -13,7 +13,8 @@ use crate::batch::output::joblog::Joblog;
 use crate::verbs::front_end::getopt::GivenOptions;
 use crate::verbs::overwrite::BatchFiles;
 
-/// Checks the outputs of the whole run, and returns the files against which to check those of each job.
+/// Checks the outputs of the whole run. Returns the protected files, against which the outputs of each job are checked
+/// later.
 pub(super) fn check(
     given: &GivenOptions,
     profiles: &[PathBuf],

@@ -1,7 +1,7 @@
-//! Evaluates `{= ... =}`, `--rpl` and `--filter` with the `perl` of the machine, which runs for as long as the run.
+//! Evaluates `{= ... =}`, `--rpl` and `--filter` with the machine's `perl`. One perl process serves the whole run.
 //!
-//! A message in either direction is a count of texts, then each text after its length, all in 32 bits, big-endian.
-//! `perl.pl` is the other end.
+//! A message in either direction begins with the number of its texts. Each text follows, preceded by its length. All
+//! numbers have 32 bits and are big-endian. `perl.pl` is the other end.
 
 use std::io::{self, BufReader, Read, Write};
 use std::os::fd::OwnedFd;
@@ -31,7 +31,7 @@ impl Perl {
         start().map_err(ParallelError::NoPerl)
     }
 
-    /// Runs `code` with `text` in `$_`, and returns what it leaves there.
+    /// Runs `code` with `text` in `$_`, and returns the value that the code leaves in `$_`.
     ///
     /// # Errors
     /// If the code is invalid or dies.

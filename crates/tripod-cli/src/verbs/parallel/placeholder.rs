@@ -1,4 +1,5 @@
-//! Finds the placeholders of `tripod parallel` in a text: the usual ones, those of `--plus` and `--rpl`, and Perl.
+//! Finds the placeholders of `tripod parallel` in a text: the standard ones, the ones that `--plus` and `--rpl` add, and
+//! Perl expressions.
 
 use memchr::memmem;
 
@@ -27,7 +28,7 @@ pub(super) struct Placeholder {
 pub(super) struct PlaceholderParser {
     /// The texts before and after Perl code.
     parens: (Vec<u8>, Vec<u8>),
-    /// In the order in which they are looked for.
+    /// The spellings of the placeholders, in the order in which they are looked for.
     tags: Vec<Spelling>,
     names: Names,
 }
@@ -42,9 +43,9 @@ struct Spelling {
 #[derive(Debug)]
 enum Meaning {
     Fixed(Transform),
-    /// Depends on the groups of the tag.
+    /// A function that makes the transform from the groups that the tag has matched.
     Made(fn(&[&[u8]]) -> Result<Transform, ParallelError>),
-    /// Code in which `$$1` is the first group.
+    /// Perl code, in which `$$1` is the first group that the tag has matched.
     Perl(Vec<u8>),
 }
 
@@ -149,7 +150,7 @@ impl PlaceholderParser {
         Ok(Self { parens: (left.to_vec(), right.to_vec()), tags, names })
     }
 
-    /// Finds the placeholders in the words of a command. The words of an expression become one.
+    /// Finds the placeholders in the words of a command. If a Perl expression spans several words, they become one word.
     pub(super) fn scan_words(&self, words: &[&[u8]]) -> Result<Vec<Vec<Piece>>, ParallelError> {
         let mut joined: Vec<Vec<u8>> = Vec::new();
         for word in words {
@@ -198,7 +199,7 @@ impl PlaceholderParser {
         Ok(pieces)
     }
 
-    /// Writes `{2.}` for `{name.}`.
+    /// Replaces the names of columns in placeholders by their positions, so that `{name.}` becomes `{2.}`.
     fn with_positions(&self, text: &[u8]) -> Vec<u8> {
         let mut text = text.to_vec();
         for (position, name) in &self.names {
@@ -248,7 +249,8 @@ impl Spelling {
         Ok(out)
     }
 
-    /// Searches from the end, so that a group cannot reach over the next use of the tag.
+    /// Splits `text` into plain text and uses of this tag. The search runs from the end, so that a group cannot reach
+    /// over the next use of the tag.
     fn split(&self, mut text: &[u8]) -> Result<Vec<Piece>, ParallelError> {
         let mut pieces = Vec::new();
         for start in (0..text.len()).rev() {
@@ -307,7 +309,7 @@ impl Spelling {
             Meaning::Made(make) => make(groups)?,
             Meaning::Perl(code) => return perl(position, &with_groups(code, groups)),
         };
-        // These have one value for a command, however many arguments it has.
+        // These placeholders have one value for a command, however many arguments the command has.
         let is_single = matches!(
             transform,
             Transform::Number { .. }

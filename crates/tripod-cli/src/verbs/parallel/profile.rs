@@ -11,12 +11,12 @@ use super::error::ParallelError;
 use super::options::TABLE;
 use crate::verbs::front_end::getopt::GivenOptions;
 
-/// A command line with all that was added to it.
+/// A command line, including the options from profiles and from `$PARALLEL`.
 pub(super) struct CommandLine {
     pub(super) given: GivenOptions,
     /// The names of the options that come neither from a profile nor from `$PARALLEL`.
     pub(super) typed: Vec<&'static str>,
-    /// The words after the options. A profile may have the first ones.
+    /// The words after the options. The first words may come from a profile.
     pub(super) words: Vec<OsString>,
     pub(super) profiles: Vec<PathBuf>,
 }

@@ -33,7 +33,7 @@ pub(super) struct JoblogRow<'a> {
 /// The job log of an earlier run.
 #[derive(Debug, Default)]
 pub(super) struct PastJoblog {
-    /// Where a last row begins that a crash has cut short.
+    /// The offset of the last row, if a crash has cut that row short.
     torn_at: Option<u64>,
     /// The numbers of the commands that are not run again.
     pub(super) done: BTreeSet<u64>,
@@ -85,7 +85,8 @@ impl JoblogRow<'_> {
     }
 }
 
-/// The file beside the job log in which a run on other machines records its workers; `None` if that is no plain file.
+/// The file beside the job log in which a run on other machines records its workers; `None` if the job log is not a
+/// regular file.
 pub(super) fn worker_file(given: &GivenOptions) -> Option<std::path::PathBuf> {
     let path = given.value("joblog")?;
     let path = std::path::Path::new(OsStr::from_bytes(path.strip_prefix(b"+").unwrap_or(path)));
@@ -179,7 +180,7 @@ fn create(name: &[u8], is_stdout: bool, appends: bool) -> Result<File, ParallelE
 }
 
 impl TableFormat {
-    /// `None` unless `name` has the extension of a table.
+    /// The format that the extension of `name` asks for; `None` if `name` has no table extension.
     pub(super) fn of_file(name: &[u8]) -> Option<Self> {
         match name.to_ascii_lowercase() {
             name if name.ends_with(b".csv") => Some(Self::Separated(b',')),

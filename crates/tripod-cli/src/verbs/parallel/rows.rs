@@ -1,4 +1,4 @@
-//! Combines the lists of `tripod parallel` to rows, and divides their arguments into columns.
+//! Combines the lists of `tripod parallel` into rows, and divides their arguments into columns.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -13,7 +13,7 @@ use super::notation::regex;
 use crate::batch::input::{Columns, Combinations, ListOrigin, ListSpec, warn_of_quotes};
 use crate::verbs::front_end::getopt::GivenOptions;
 
-/// An argument of each list, or its columns.
+/// One argument from each list. If arguments are divided into columns, the row has the columns instead.
 pub(super) type Row = Vec<Vec<u8>>;
 
 pub(super) type Rows = Box<dyn Iterator<Item = io::Result<Row>> + Send>;

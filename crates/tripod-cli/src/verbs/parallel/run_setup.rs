@@ -1,4 +1,4 @@
-//! What all commands of a run of `tripod parallel` share: shell, variables, streams and tables.
+//! The setup that all commands of a run of `tripod parallel` share: shell, variables, streams and tables.
 
 use std::env;
 use std::ffi::{OsStr, OsString};
@@ -26,7 +26,7 @@ pub(super) enum Printing {
     ByLine,
     /// The commands write to the streams of the run themselves.
     Direct,
-    /// Never: it stays in files, whose names may be printed.
+    /// The output is never printed. It stays in files, whose names may be printed.
     Saved {
         names_files: bool,
     },
@@ -47,7 +47,7 @@ pub(super) struct RunSetup {
     pub(super) slot_variable: Option<OsString>,
     /// The code of `env_parallel`, which runs before each command.
     pub(super) prelude: Vec<u8>,
-    /// How much nicer the commands are than this process.
+    /// How much higher the niceness of the commands is than the niceness of this process.
     pub(super) niceness: u8,
     pub(super) has_terminal: bool,
     /// Whether the commands run on workers.
@@ -162,7 +162,8 @@ pub(super) fn temporary(given: &GivenOptions) -> PathBuf {
         .into()
 }
 
-/// `waits_for_others` says that output has to keep its order, so that lines cannot be printed as they come.
+/// Decides when output is printed. `waits_for_others` says that output has to keep its order, so that lines cannot be
+/// printed as they come.
 fn printing(given: &GivenOptions, waits_for_others: bool) -> Result<Printing, ParallelError> {
     let is_direct = given.has("ungroup") || (given.has("tty") && !given.has("group"));
     let by_line = given.has("line-buffer");
@@ -196,7 +197,8 @@ fn stop_signals(text: &str) -> Option<Vec<(Signal, Duration)>> {
     text.split(',').collect::<Vec<_>>().chunks(2).map(step).collect()
 }
 
-/// `$PARALLEL_ENV` is the code or names its file, with 0x01 for line ends.
+/// The shell code to run before each command. `$PARALLEL_ENV` contains that code or names a file with it. The byte 0x01
+/// stands for a line end.
 fn prelude() -> Vec<u8> {
     let Some(value) = env::var_os("PARALLEL_ENV") else { return Vec::new() };
     let code = std::fs::read(&value).unwrap_or_else(|_| value.as_bytes().to_vec());

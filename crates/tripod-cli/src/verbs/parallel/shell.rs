@@ -1,4 +1,5 @@
-//! The shell that runs the commands of `tripod parallel`: that of its caller, with its rules for quotes.
+//! The shell that runs the commands of `tripod parallel`, and its rules for quotes. It is the shell from which the user
+//! has called `parallel`.
 
 use std::env;
 use std::ffi::OsString;
@@ -11,7 +12,7 @@ use tripod_os::process::table;
 use super::error::ParallelError;
 use crate::batch::template::find_executable;
 
-/// The names by which an ancestor is known as a shell.
+/// The program names that identify an ancestor process as a shell.
 const NAMES: [&str; 21] = [
     "ash", "bash", "bsd-csh", "csh", "dash", "fdsh", "fish", "fizsh", "ksh", "ksh93", "lksh",
     "mksh", "pdksh", "posh", "rbash", "rush", "rzsh", "sh", "tcsh", "yash", "zsh",
@@ -23,7 +24,7 @@ pub(super) struct CallerShell {
     pub(super) quoting: Quoting,
 }
 
-/// How a shell is kept from reading a text as code.
+/// How to quote a text so that a shell does not read it as code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Quoting {
     Posix,
@@ -53,7 +54,7 @@ impl CallerShell {
     }
 }
 
-/// The shell that a process runs, if it is one.
+/// The path of the shell that the process `pid` runs; `None` if the process is not a shell.
 fn shell_of(pid: i32) -> Option<OsString> {
     let first = PathBuf::from(exec::first_argument(pid)?);
     // The name of a login shell begins with a dash.
@@ -66,7 +67,7 @@ fn shell_of(pid: i32) -> Option<OsString> {
 }
 
 impl Quoting {
-    /// A word that the shell reads as `text`, spelt as by GNU parallel.
+    /// Quotes `text` as one word for the shell, in the same way as GNU parallel does.
     pub(super) fn quote(self, text: &[u8]) -> Vec<u8> {
         let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.+/".contains(byte);
         match self {

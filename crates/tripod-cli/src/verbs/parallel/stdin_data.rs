@@ -24,7 +24,7 @@ pub(super) enum StdinData {
         file: Arc<File>,
         range: Range<u64>,
     },
-    /// `--round-robin`: a first block, then those that no other command has taken.
+    /// `--round-robin`: a first block, followed by any blocks that no other command has taken.
     RoundRobin {
         first: Arc<Vec<u8>>,
         rest: Arc<Mutex<BlockSplitter<Stdin>>>,
@@ -41,7 +41,7 @@ pub(super) fn block_bytes(given: &GivenOptions) -> Result<usize, ParallelError> 
     Ok(bytes.map_or(1 << 20, |bytes| bytes as usize))
 }
 
-/// The blocks of standard input; with `--round-robin`, up to `jobs` shares of them.
+/// The blocks of standard input, one for each command. With `--round-robin`, up to `jobs` commands share all blocks.
 pub(super) fn of_stdin(
     given: &GivenOptions,
     grouping: RowGrouping,
@@ -105,7 +105,8 @@ pub(super) fn of_files(
     Ok(Box::new(stdin.into_iter()))
 }
 
-/// `--tee`: all of `file` for each command, or of standard input, which is kept in a file in `folder`.
+/// `--tee`: gives each command the whole of `file`. Without a file, standard input is first copied to a temporary file in
+/// `folder`.
 pub(super) fn whole(file: Option<File>, folder: PathBuf) -> StdinSource {
     let first = move || {
         let mut file = match file {

@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How much is read at a time. A longer line is printed in parts.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// How far one stream of a job was followed.
+/// How much of one stream of a running job was read and printed so far.
 #[derive(Debug, Default)]
 pub(super) struct TailState {
     read_bytes: u64,

@@ -1,4 +1,5 @@
-//! A command of `tripod parallel`, or another text, with placeholders: how it is filled, and how long it will be.
+//! A command of `tripod parallel`, or another text, with placeholders: how the placeholders are filled in, and how long
+//! the result will be.
 //!
 //! Unlike in `tripod map`, values become a part of the text that the shell reads, in quotes. So a placeholder that the
 //! user has put in quotes is as unsafe as in GNU parallel.
@@ -19,7 +20,7 @@ pub(super) struct TextTemplate {
     quotes: Quotes,
 }
 
-/// What is quoted for the shell.
+/// Which parts of the text are quoted for the shell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Quotes {
     None,
@@ -27,12 +28,13 @@ pub(super) enum Quotes {
     Words(Quoting),
 }
 
-/// Estimates the length of a command as GNU parallel does, so that both give it the same arguments.
+/// Estimates the length of a command as GNU parallel does, so that both programs give a command the same arguments.
 #[derive(Debug)]
 pub(super) struct LengthMeter {
     placeholders: Vec<Placeholder>,
     quotes: Quotes,
-    /// The length of the command without its values: with one value, and the increase for each further one.
+    /// The length of the command's text around its values, if it has one value. `further_bytes` is the increase for each
+    /// further value.
     first_bytes: usize,
     further_bytes: usize,
 }
@@ -40,7 +42,8 @@ pub(super) struct LengthMeter {
 pub(super) const WHOLE: Placeholder = Placeholder { position: 0, transform: Transform::Path(0) };
 
 impl TextTemplate {
-    /// With `repeats_text`, each value gets the text between the blanks around its placeholder.
+    /// Creates a template. With `repeats_text`, the text around a placeholder, up to the nearest blanks, is repeated for
+    /// each value.
     pub(super) fn new(words: Vec<Vec<Piece>>, repeats_text: bool, quotes: Quotes) -> Self {
         let parts = |word: Vec<Piece>| {
             if repeats_text {
@@ -124,7 +127,8 @@ impl Quotes {
 }
 
 impl LengthMeter {
-    /// The placeholders of `others`, such as a tag, count too.
+    /// Creates the meter for the command `words`. The placeholders in `others`, such as those in a tag, count towards the
+    /// length too.
     pub(super) fn new<'a>(
         words: &[Vec<Piece>],
         repeats_text: bool,
@@ -140,7 +144,7 @@ impl LengthMeter {
         let mut first_bytes = words.len().saturating_sub(1);
         let mut repeated_bytes = 0;
         for word in words {
-            // `None` for a placeholder.
+            // The bytes of the word, with `None` for each placeholder.
             let bytes = word.iter().flat_map(|piece| match piece {
                 Piece::Text(text) => text.iter().copied().map(Some).collect(),
                 Piece::Placeholder(_) => vec![None],
@@ -155,7 +159,7 @@ impl LengthMeter {
         Self { placeholders, quotes, first_bytes, further_bytes }
     }
 
-    /// The bytes that the values of `row`, the last one of `command`, add.
+    /// How many bytes the last row of `command` adds to its length. `row` is the range of that row's values.
     pub(super) fn bytes_of(
         &self,
         row: Range<usize>,
@@ -177,7 +181,7 @@ impl LengthMeter {
         Ok(bytes)
     }
 
-    /// The length of `command`, whose values have `values_bytes`.
+    /// The length of `command`, given that its values take `values_bytes`.
     pub(super) fn length(&self, command: &PartialCommand, values_bytes: usize) -> usize {
         let count = command.widths.len() * command.widths.first().copied().unwrap_or(0);
         let bytes = self.first_bytes + count.saturating_sub(1) * self.further_bytes + values_bytes;
@@ -206,7 +210,7 @@ pub(super) fn begins_with_placeholder(words: &[Vec<Piece>]) -> bool {
         .is_some_and(|word| placeholders(word.iter().take_while(is_in_name)).next().is_some())
 }
 
-/// Divides a word at its blanks. A tab begins the part after it.
+/// Divides a word into parts at its blanks. A space is a part of its own, and a tab begins the next part.
 fn between_blanks(word: Vec<Piece>) -> Vec<Vec<Piece>> {
     let mut parts = vec![Vec::new()];
     for piece in word {

@@ -51,7 +51,7 @@ impl LoadThrottle {
     fn obstacle(&mut self) -> Option<&'static str> {
         let free_bytes =
             || capacity::available_memory_bytes().map_or(f64::MAX, |bytes| bytes as f64);
-        // This thread is one of the busy ones.
+        // Subtract this thread, which is one of the busy threads.
         let busy = || load::busy_threads() as f64 - 1.0;
         let swaps = self.swapped.as_mut().is_some_and(|last| {
             let [pages_in, pages_out] = std::mem::replace(last, load::swapped_pages());

@@ -11,11 +11,11 @@ use crate::batch::template::dirname;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Transform {
-    /// The argument without this many extensions, if it has as many.
+    /// The argument without this many extensions. An argument that has fewer extensions stays whole.
     Path(usize),
     /// The last component of the argument, without this many extensions.
     Base(usize),
-    /// The last extensions of the argument, this many.
+    /// This many extensions from the end of the argument.
     Extensions(usize),
     /// The directory, as by `dirname`.
     Directory,
@@ -48,7 +48,7 @@ pub(super) struct Substitution {
     pub(super) pattern: Regex,
     pub(super) keeps_group: bool,
     pub(super) change: Replacement,
-    /// 0 for all.
+    /// How many matches are changed; 0 for all.
     pub(super) count_max: usize,
 }
 
@@ -91,7 +91,7 @@ pub(super) enum Value {
 /// Applies transforms in the context of a run.
 #[derive(Debug)]
 pub(super) struct Evaluator {
-    /// Whether blanks are removed on the left, and on the right.
+    /// Whether blanks are removed on the left of a value, and whether on its right.
     pub(super) trims: (bool, bool),
     pub(super) jobs: usize,
     /// The number of all commands, if a placeholder needs it.
@@ -143,7 +143,7 @@ impl PartialCommand {
 }
 
 impl Evaluator {
-    /// Applies `transform` to the value at `index`, which is empty if there is none.
+    /// Applies `transform` to the value at `index`. A missing value counts as empty.
     pub(super) fn apply(
         &mut self,
         transform: &Transform,
@@ -195,7 +195,7 @@ impl Evaluator {
     /// Whether Perl finds `condition` true.
     ///
     /// # Errors
-    /// If it is not valid Perl.
+    /// If `condition` is not valid Perl.
     pub(super) fn is_true(
         &mut self,
         condition: &[u8],
@@ -251,7 +251,7 @@ impl Substitution {
     }
 }
 
-/// Where the last `count` extensions of the last component begin, if it has as many.
+/// The position where the last `count` extensions of the path's last component begin; `None` if it has fewer.
 fn extensions_start(path: &[u8], count: usize) -> Option<usize> {
     (0..count).try_fold(path.len(), |end, _| {
         memchr::memrchr2(b'.', b'/', &path[..end]).filter(|at| path[*at] == b'.')
@@ -263,13 +263,14 @@ fn stem(path: &[u8], count: usize) -> &[u8] {
 }
 
 fn extensions(path: &[u8], count: usize) -> &[u8] {
-    // One extension is all after the last dot, even if that is in the name of a directory.
+    // A single extension is all text after the last dot, even if that dot is in the name of a directory.
     let start =
         if count == 1 { memchr::memrchr(b'.', path) } else { extensions_start(path, count) };
     start.map_or(&[], |dot| &path[dot + 1..])
 }
 
-/// Removes the directories. Of a name with several lines, GNU parallel changes only the first that has a slash.
+/// Removes the directories from `path`. If the path has several lines, GNU parallel changes only the first line that has
+/// a slash, and so does this function.
 fn base(path: &[u8]) -> Vec<u8> {
     let Some(slash) = memchr::memchr(b'/', path) else { return path.to_vec() };
     let start = memchr::memrchr(b'\n', &path[..slash]).map_or(0, |at| at + 1);

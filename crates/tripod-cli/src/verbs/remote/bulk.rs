@@ -108,7 +108,8 @@ async fn apply(
     Ok(if failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Finds the tasks that match. They are then changed by ID, so that only counted tasks are affected.
+/// Finds the tasks that match. They are then changed by ID, so that only the tasks that the user has confirmed are
+/// affected.
 async fn find(client: &Client, search: &TaskQuery) -> Result<Vec<u64>, ClientError> {
     let mut pages = TaskPages::new(client, search.clone(), None);
     let mut ids = Vec::new();

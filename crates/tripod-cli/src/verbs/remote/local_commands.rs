@@ -1,4 +1,4 @@
-//! The commands that use the budget of this machine. A server does not know those of `share`, `map` and `run`.
+//! The commands that use the budget of this machine. A server does not know the commands of `share`, `map` and `run`.
 
 use tripod_client::ClientError;
 use tripod_machine::ledger::Settings;
@@ -7,7 +7,7 @@ use tripod_text::failure::Failure;
 
 use super::EXIT_NO_SERVER;
 
-/// Where to find them.
+/// The hint that tells the user where to see the commands of this machine.
 pub(crate) const POINTER: &str =
     "`tripod top` and `tripod share ls` show the commands that run on this machine";
 
@@ -15,7 +15,8 @@ pub(crate) const POINTER: &str =
 #[error("{0}; {POINTER}")]
 struct OnlyCommands(ClientError);
 
-/// Reads the ledger. A problem with it is only shown in place of the totals, since a server can be watched without it.
+/// Reads the commands from the ledger. If that fails, the error is shown in place of the totals, since a server can be
+/// watched without the ledger.
 pub(crate) fn read() -> Listing {
     let listing = Settings::load().map_err(Failure::new).and_then(Listing::read);
     listing.unwrap_or_else(|failure| Listing { totals: failure.to_string(), rows: Vec::new() })
@@ -25,8 +26,9 @@ pub(crate) fn exist() -> bool {
     !read().rows.is_empty()
 }
 
-/// If there is no server but commands run, points to them instead of advising to start one.
-pub(crate) fn point_from(error: ClientError) -> Failure {
+/// Converts `error` to a failure. If there is no server but local commands run, the message points to those commands
+/// instead of advising to start a server.
+pub(crate) fn failure_with_pointer(error: ClientError) -> Failure {
     if matches!(error, ClientError::NoServer(_)) && exist() {
         Failure::new(OnlyCommands(error)).exit_code(EXIT_NO_SERVER)
     } else {

@@ -52,7 +52,7 @@ impl ServerArgs {
         Ok(self.client_and_variables()?.0)
     }
 
-    /// Also returns the variables that lead another program to the same server.
+    /// Returns a client, and the environment variables that lead another program to the same server.
     pub(crate) fn client_and_variables(
         &self,
     ) -> Result<(Client, Vec<(OsString, OsString)>), Failure> {
@@ -78,7 +78,7 @@ impl ServerArgs {
         files
     }
 
-    /// Names the options that are given, for a verb that asks no server. `when` ends the message.
+    /// Warns that the given server options have no effect, for a verb that contacts no server. `when` ends the message.
     pub(crate) fn warn_of_all(&self, when: &str) {
         let Self { server, token_file, stale } = self;
         let options = [

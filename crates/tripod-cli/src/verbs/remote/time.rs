@@ -27,7 +27,7 @@ pub(crate) enum TimeError {
     TooOld,
 }
 
-/// Parses a time. Without an offset it is local time, and without a time of day midnight.
+/// Parses a time. A time without an offset is local time, and a date without a time of day means midnight.
 fn parse_time(text: &str) -> Result<Time, TimeError> {
     parse_time_in(text.trim(), TimeZone::system())
 }
@@ -48,7 +48,7 @@ fn next_time_of_day(text: &str, now: &ZonedDateTime) -> Option<Time> {
 }
 
 /// Warns if the start that `--at` gives is long past.
-pub(crate) fn question_if_past(start: Option<Time>) {
+pub(crate) fn warn_if_long_past(start: Option<Time>) {
     let now = Time::from(SystemTime::now());
     let ago = start.map(|start| Duration::from_millis(now.as_ms().saturating_sub(start.as_ms())));
     if let Some(ago) = ago.filter(|ago| *ago > LONG_AGO) {

@@ -18,7 +18,7 @@ const TAIL_BYTES_MAX: u64 = 8 << 10;
 #[derive(Debug, Serialize)]
 pub(super) struct FailedOutput {
     number: u64,
-    /// Standard error first.
+    /// The ends of the command's two streams, with standard error first.
     outputs: Vec<OutputTail>,
 }
 

@@ -5,15 +5,16 @@ use serde::Serialize;
 use crate::batch::log::{AttemptEnd, RunLog, RunStatus};
 use crate::batch::output::Summary;
 
-/// The totals of the run. Its summary has the counts of commands; for a run without one, the events are counted.
+/// The totals of a run. The counts of commands come from the run's summary. If the run has no summary, they are counted
+/// from its events.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Totals {
     state: RunStatus,
-    /// Those that succeeded and those that failed.
+    /// The number of commands that have succeeded or failed.
     commands: u64,
     succeeded: u64,
     pub(super) failed: u64,
-    /// Commands that were started and have no final result. A summary counts those that were stopped as failed.
+    /// Commands that were started and have no final result. A summary counts the commands that were stopped as failed.
     unfinished: u64,
     not_run: u64,
     /// Tasks that did not have to run.

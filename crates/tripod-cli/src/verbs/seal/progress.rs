@@ -6,10 +6,10 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 const SHOW_AFTER: Duration = Duration::from_secs(1);
 
-/// The bar clears itself when it is dropped.
+/// A progress bar that counts bytes. It clears itself when it is dropped.
 pub(crate) struct ByteProgress {
     started: Instant,
-    /// Counts from the start, so that the speed is correct when the bar appears.
+    /// The bar is hidden at first, but counts from the start, so that the speed is correct when it appears.
     bar: ProgressBar,
     is_shown: bool,
 }

@@ -118,7 +118,7 @@ impl PublicKeys {
     /// Other lines are refused, since they may be damaged keys, whose owners could not open the
     /// file. Only a text with a wrapped key counts as a mail, where other lines are normal.
     fn parse(text: &str) -> Result<Self, (usize, LineProblem)> {
-        // Otherwise, each of these line ends would count as two.
+        // Convert CRLF first. Otherwise each CRLF would count as two line ends.
         let text = text.replace("\r\n", "\n");
         let mut words = words(&text).peekable();
         let mut keys = Self::default();
@@ -154,7 +154,7 @@ impl PublicKeys {
         }
     }
 
-    /// Adds the key that begins with `word`, if one does, and returns the line where it ends.
+    /// If a key begins with `word`, adds that key, and returns the line where it ends.
     fn take<'a>(
         &mut self,
         word: &Word<'a>,
@@ -224,7 +224,7 @@ fn continues(key: &str, word: &str) -> bool {
     key.len() + word.len() <= KEY_CHARS_MAX && word.bytes().all(is_key_char)
 }
 
-/// Whether `word` may be a key of another program, or a damaged or incomplete one. URLs are not.
+/// Whether `word` may be a key of another program, or a damaged or incomplete key. URLs do not count as keys.
 fn may_be_key(word: &str) -> bool {
     let is_key_char =
         |c: char| c.is_ascii_alphanumeric() || matches!(c, '+' | '/' | '=' | '-' | '_');

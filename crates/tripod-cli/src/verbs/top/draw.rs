@@ -23,7 +23,7 @@ const PLOT_LINES: u16 = 4;
 /// The lines above the commands of this machine: the totals, and the head of the table.
 const COMMANDS_HEAD_LINES: usize = 2;
 
-/// The maximum width of a column before the command.
+/// The maximum width of each column to the left of the command.
 const COLUMN_WIDTH_MAX: usize = 20;
 
 const KEYS: &str = "Tab list  \u{2191}\u{2193} line  c cancel  r retry  p pause  q quit";

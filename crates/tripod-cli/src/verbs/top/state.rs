@@ -18,7 +18,7 @@ pub(super) struct Snapshot {
     pub(super) queues: Vec<Queue>,
     pub(super) running: Vec<Task>,
     pub(super) dead: Vec<Task>,
-    /// How many tasks have ended since the last poll, a second ago, by queue.
+    /// For each queue, how many tasks have ended since the last poll, a second ago.
     pub(super) ended: BTreeMap<String, u32>,
 }
 

@@ -40,9 +40,9 @@ pub(super) struct CommandExplanation<'a> {
     ended_ms: Option<u64>,
     /// The position in the order of first starts, from 1.
     start_rank: Option<u64>,
-    /// Commands that were read earlier and started later.
+    /// How many commands were read before this command, but started after it.
     passed_older: u64,
-    /// Commands that were read later and started earlier.
+    /// How many commands were read after this command, but started before it.
     passed_by_younger: u64,
     /// The reasons why the first start was delayed.
     waited: LimitTimes,

@@ -21,7 +21,7 @@ pub(super) enum Limit {
     Others,
     /// There was room, but results had to be written first, or the system lacked a resource.
     Output,
-    /// No worker had come, or commands waited for the lease of a lost one.
+    /// No worker had arrived, or commands waited for the lease of a lost worker to expire.
     Workers,
     /// No command was ready yet.
     Input,
@@ -79,7 +79,7 @@ impl LimitTimes {
             Limit::End,
         ];
         let times = all.map(|limit| (limit, *self.ms_mut(limit)));
-        // Of equal limits, the first is more specific.
+        // Reverse the order, so that in a tie the earlier limit wins, which is more specific.
         times.into_iter().rev().max_by_key(|(_, ms)| *ms).unwrap_or(times[0])
     }
 

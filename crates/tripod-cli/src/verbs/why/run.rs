@@ -145,7 +145,7 @@ impl fmt::Display for RunExplanation<'_> {
         if let Some(learned) = &self.learned {
             writeln!(f, "Learned: {}", one_line(learned))?;
         }
-        // Those with problems come first.
+        // The machines with problems come first.
         let mut machines = self.machines.clone();
         machines.sort_by_key(|machine| machine.problem.is_none());
         machines.iter().take(MACHINES_MAX).try_for_each(|machine| write_machine(f, machine))?;

@@ -23,7 +23,7 @@ pub(super) struct CommandLines<R> {
     grouping: ItemGrouping,
     length: LengthLimits,
     is_strict: bool,
-    /// Whether the command is to run once even without items.
+    /// Whether the command still has to run once, even if there are no items.
     owes_run: bool,
     /// The item that did not fit into the last command line, or the error that ended it.
     held: Option<Result<Item, ItemError>>,

@@ -1,4 +1,4 @@
-//! A command of `tripod xargs`: how it starts, and what its end means for the exit code.
+//! A command of `tripod xargs`: how it starts, and how its result affects the exit code.
 //!
 //! As under `xargs`, it shares the output and the process group of its caller, so it can use the terminal.
 
@@ -46,7 +46,7 @@ pub(super) struct XargsCommand {
     text: OsString,
     slot: Slot,
     is_missing: AtomicBool,
-    /// `None` until the first attempt has started.
+    /// The state of standard output when the latest attempt started; `None` before the first attempt.
     started_at: Mutex<Option<StdoutMark>>,
     shared: Arc<XargsRun>,
 }
@@ -59,7 +59,7 @@ impl XargsRun {
 
 impl FrontEnd for XargsRun {
     fn stop_for(&self, signal: i32) -> Stop {
-        // A terminal sends these to the commands too, which may want to clean up.
+        // A terminal sends SIGINT and SIGHUP to the commands too. Let them run on, since they may want to clean up.
         if matches!(signal, SIGINT | SIGHUP) { Stop::Starts } else { Stop::Running }
     }
 
@@ -75,7 +75,7 @@ impl FrontEnd for XargsRun {
 }
 
 impl XargsCommand {
-    /// `words` has at least the name of the program.
+    /// Creates a command. `words` must contain at least the name of the program.
     pub(super) fn new(words: Vec<Vec<u8>>, slot: Slot, shared: Arc<XargsRun>) -> Self {
         let text = words.iter().map(|word| shown(word)).collect::<Vec<_>>().join(&b' ');
         let words = words.into_iter().map(OsString::from_vec).collect();
@@ -136,11 +136,11 @@ impl Starter for XargsCommand {
 
     fn spawn(&self, mut command: process::Command) -> io::Result<Child> {
         if self.shared.options.is_verbose {
-            // The command may run without a reader of its errors.
+            // Ignore errors: the command should run even if standard error has no reader.
             let _ = io::stderr().write_all(&[self.text.as_bytes(), b"\n"].concat());
         }
         match self.start(&mut command) {
-            // A script without `#!` is for the shell, as in execvp(3).
+            // Run a script without `#!` in the shell, as execvp(3) does.
             Err(error) if exec::is_unknown_format(&error) => {
                 let mut shell = process::Command::new("/bin/sh");
                 shell.args(["-c", r#"exec "$0" "$@""#]).args(&self.words);
@@ -198,7 +198,7 @@ impl ComposedCommand for XargsCommand {
     }
 }
 
-/// Whether standard input is something else than a terminal or `/dev/null`.
+/// Whether standard input is something other than a terminal or `/dev/null`.
 fn has_data_on_stdin() -> bool {
     files::file_type(io::stdin()).is_some_and(|kind| !kind.is_char_device())
 }

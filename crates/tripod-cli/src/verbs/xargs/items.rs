@@ -20,7 +20,7 @@ pub(super) enum ItemSyntax {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Item {
     pub(super) text: Vec<u8>,
-    /// Whether a line ends with it. A line that ends in a blank goes on in the next one.
+    /// Whether this item is the last of its line. A line that ends in a blank continues in the next line.
     pub(super) ends_line: bool,
 }
 
@@ -39,10 +39,10 @@ impl<R: BufRead + Seek> Items<R> {
         Self { input, syntax, is_over: false, is_in_line: false, has_warned: false }
     }
 
-    /// The next item, which may have `bytes_max` bytes.
+    /// The next item, which may have at most `bytes_max` bytes.
     ///
     /// # Errors
-    /// If it is longer, a quote is not closed on its line, or the input cannot be read.
+    /// If the item is longer, a quote is not closed on its line, or the input cannot be read.
     pub(super) fn next(&mut self, bytes_max: usize) -> Result<Option<Item>, ItemError> {
         let item = match self.syntax {
             _ if self.is_over => None,
@@ -50,7 +50,8 @@ impl<R: BufRead + Seek> Items<R> {
             ItemSyntax::Words { splits_at_blanks, .. } => self.word(splits_at_blanks, bytes_max)?,
         };
         if item.is_none() && !std::mem::replace(&mut self.is_over, true) {
-            // What follows the end marker in a file is for its next reader. A pipe cannot go back.
+            // Seek back to just after the end marker, so that the next reader of the file gets the rest. This fails for a
+            // pipe, which cannot seek.
             let _ =
                 self.input.stream_position().and_then(|at| self.input.seek(SeekFrom::Start(at)));
         }

@@ -54,7 +54,7 @@ pub(super) enum ItemGrouping {
     Fitting,
     Items(usize),
     Lines(usize),
-    /// One line, which replaces this text.
+    /// One line for each command. The line replaces this text in the command.
     Replacing(Vec<u8>),
 }
 
@@ -68,12 +68,12 @@ pub(super) struct LengthLimits {
 
 #[derive(Debug)]
 pub(super) struct XargsOptions {
-    /// `None` for standard input.
+    /// The file with the items; `None` for standard input.
     pub(super) file: Option<Vec<u8>>,
     pub(super) syntax: ItemSyntax,
     pub(super) grouping: ItemGrouping,
     pub(super) length: LengthLimits,
-    /// Whether a group that does not fit is an error, and not divided.
+    /// Whether it is an error if a group of items does not fit into one command line. Otherwise the group is divided.
     pub(super) is_strict: bool,
     pub(super) runs_without_items: bool,
     pub(super) jobs: NonZeroUsize,
@@ -108,7 +108,7 @@ impl XargsOptions {
     }
 }
 
-/// The last of `-I`, `-L` and `-n` counts.
+/// Which items a command gets. If several of `-I`, `-L` and `-n` are given, the last one counts.
 fn grouping(given: &GivenOptions) -> Result<ItemGrouping, OptionError> {
     let mut grouping = ItemGrouping::Fitting;
     for (name, value) in given.iter() {
@@ -156,7 +156,7 @@ fn syntax(given: &GivenOptions, grouping: &ItemGrouping) -> Result<ItemSyntax, O
     Ok(delimiter.map_or(ItemSyntax::Words { end, splits_at_blanks }, ItemSyntax::Delimited))
 }
 
-/// A byte, or its escape as in C.
+/// Parses a delimiter: one byte, or an escape as in C.
 fn character(text: &[u8]) -> Result<u8, OptionError> {
     let code = |digits, radix| u8::from_str_radix(str::from_utf8(digits).ok()?, radix).ok();
     let byte = match text {

@@ -17,12 +17,12 @@ use crate::batch::named_files::paths_in;
 
 /// Variables that say where a run takes place, and differ in each login, terminal or job. A name that ends in `_` is a
 /// prefix.
-const OF_SESSION: &str = "COLORTERM COLUMNS CUDA_VISIBLE_DEVICES DBUS_ DISPLAY GNOME_ GPG_TTY HOSTNAME \
+const SESSION_VARIABLES: &str = "COLORTERM COLUMNS CUDA_VISIBLE_DEVICES DBUS_ DISPLAY GNOME_ GPG_TTY HOSTNAME \
     INVOCATION_ID ITERM_ JOURNAL_STREAM KITTY_ KONSOLE_ KRB5CCNAME LINES LSB_ MAKEFLAGS OLDPWD PBS_ PWD SHLVL \
     SLURM_ SLURMD_ SSH_ STY SYSTEMD_ TERM TERM_ TMPDIR TMUX TMUX_ TRIPOD_ VSCODE_ WAYLAND_DISPLAY WINDOWID \
     XAUTHORITY XDG_RUNTIME_DIR XDG_SESSION_";
 
-/// Scripts that are often passed to their interpreter, and so lack a `#!`.
+/// The extensions of scripts that are often passed to their interpreter, and so lack a `#!`.
 const SCRIPT_EXTENSIONS: [&str; 12] =
     ["R", "awk", "bash", "jl", "js", "mjs", "php", "pl", "py", "rb", "sh", "ts"];
 const SCRIPT_BYTES_MAX: u64 = 1 << 20;
@@ -34,7 +34,8 @@ pub(super) struct HashedEnvironment {
 }
 
 impl HashedEnvironment {
-    /// The variables of a session count only if they are among the `passed` ones.
+    /// Hashes the present environment. Variables that belong to the login session are left out, unless they are in
+    /// `passed`.
     pub(super) fn now(passed: &[OsString]) -> Self {
         Self::with_salt(format!("{:016x}", fastrand::u64(..)), passed)
     }
@@ -47,11 +48,11 @@ impl HashedEnvironment {
             (name.to_string_lossy().into_owned(), short)
         };
         let counted =
-            env::vars_os().filter(|(name, _)| passed.contains(name) || !is_of_session(name));
+            env::vars_os().filter(|(name, _)| passed.contains(name) || !is_session_variable(name));
         Self { variables: counted.map(hash).collect(), salt }
     }
 
-    /// The variables that are new, gone or different. An exported function of bash counts by its own name.
+    /// The variables that are new, gone or different. An exported bash function is listed under the name of the function.
     pub(super) fn changed(&self, passed: &[OsString]) -> Vec<String> {
         let now = Self::with_salt(self.salt.clone(), passed).variables;
         let mut names = BTreeSet::from_iter(self.variables.keys().chain(now.keys()));
@@ -60,11 +61,11 @@ impl HashedEnvironment {
     }
 }
 
-fn is_of_session(name: &OsStr) -> bool {
+fn is_session_variable(name: &OsStr) -> bool {
     let matches = |known: &str| {
         name == known || known.ends_with('_') && name.as_bytes().starts_with(known.as_bytes())
     };
-    name == "_" || OF_SESSION.split(' ').any(matches)
+    name == "_" || SESSION_VARIABLES.split(' ').any(matches)
 }
 
 fn function_in(variable: &str) -> Option<&str> {
@@ -94,9 +95,10 @@ pub(super) fn first_used<'a>(
     names.find(|name| words.contains(name.as_bytes()))
 }
 
-/// Scripts name `PATH` in order to extend it, and it differs between two shells of one user.
+/// Whether a command that names this variable counts as using it. `PATH` does not count: scripts name it in order to
+/// extend it, and it differs between two shells of one user. Session variables do not count either.
 fn can_be_used(name: &str) -> bool {
-    name != "PATH" && !is_of_session(name.as_ref())
+    name != "PATH" && !is_session_variable(name.as_ref())
 }
 
 /// The command, and the scripts and exported functions that it names.

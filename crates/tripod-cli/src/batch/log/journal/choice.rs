@@ -1,5 +1,5 @@
-//! Chooses the run that `--resume` continues: among those of the same [work](Identity), the one that has most of the
-//! present arguments, and then the latest.
+//! Chooses the run that `--resume` continues. Among the runs with the same [work](Identity), it takes the run that has
+//! most of the present arguments. In a tie, it takes the latest run.
 
 use std::collections::{HashMap, HashSet};
 use std::ffi::OsString;
@@ -15,7 +15,7 @@ use crate::batch::log::identity::{Difference, Identity};
 use crate::batch::log::lines::EventLines;
 use crate::batch::log::location::{EVENTS, latest_begun, numbers, of_number};
 
-/// The number of the run to resume. If several have the same work, this reads ahead in `source`.
+/// The number of the run to resume. If several runs have the same work, this function reads ahead in `source`.
 pub(super) fn choose(identity: &Identity, source: &mut Source) -> Option<u64> {
     let mut runs = runs_of(&identity.command);
     runs.retain(|(_, run)| run.changes_to(identity).for_all.is_none());
@@ -27,7 +27,7 @@ pub(super) fn choose(identity: &Identity, source: &mut Source) -> Option<u64> {
         for (number, run) in runs.iter().rev() {
             let overlap = Overlap::of(*number, run, sample);
             overlaps.push(overlap);
-            // No older run can do better, and this one is no mere trial of the first arguments.
+            // Stop searching: this run has the whole sample, and was more than a trial with the first few arguments.
             if overlap.shared == sample.len() && overlap.total > sample.len() {
                 break;
             }
@@ -40,7 +40,8 @@ pub(super) fn choose(identity: &Identity, source: &mut Source) -> Option<u64> {
         let count = sample.len();
         let overlaps = overlaps(&sample.into_iter().collect());
         let best = overlaps.iter().max_by_key(|it| (it.shared, it.number))?;
-        // A slow input may so far have shown only what a trial had too.
+        // If the input is slow, the sample may so far contain only the arguments of a short trial run. A longer run may
+        // then match better once more is read.
         let may_be_overtaken = best.has_read_all
             && count <= 2 * best.total
             && overlaps.iter().any(|other| other.total > best.total);
@@ -85,8 +86,8 @@ impl Overlap {
     }
 }
 
-/// Why [`choose`] has found nothing, if there is a run that the user may have meant.
-pub(super) fn why_none(identity: &Identity) -> Option<String> {
+/// Why [`choose`] has found no run, if there is a run that the user may have meant.
+pub(super) fn explain_no_match(identity: &Identity) -> Option<String> {
     let other_work = runs_of(&identity.command).pop().and_then(|(number, run)| {
         Some(format!("run {number} had {}", run.changes_to(identity).for_all?))
     });
@@ -105,7 +106,8 @@ pub(super) fn why_none(identity: &Identity) -> Option<String> {
         .or_else(other_command)
 }
 
-/// A run of the same template with other variables that has been active since the one in `folder`. It may have replaced files.
+/// Finds a run that has the same template but other variables, and was active after the run in `folder`. Such a run may
+/// have replaced files.
 pub(super) fn later_variant(identity: &Identity, folder: &Path) -> Option<u64> {
     let mut runs = runs_of(&identity.command);
     runs.retain(|(number, run)| {
@@ -115,12 +117,13 @@ pub(super) fn later_variant(identity: &Identity, folder: &Path) -> Option<u64> {
     runs.pop().map(|(number, _)| number)
 }
 
-/// The starts in other runs of the template that may have replaced the files of a saved result: for each task or argument
-/// the time of the latest, and the number of its run.
+/// The starts in other runs of the template that may have replaced the files of a saved result. For each task or
+/// argument, the map has the time of the latest start and the number of its run.
 pub(super) type OtherStarts = HashMap<OsString, (SystemTime, u64)>;
 
-/// A task may have changed between two runs, so each start counts. A command of `map` is the same in all runs, so a start
-/// counts only if the command has not succeeded, and may have left half a file.
+/// Collects the starts in other runs of the template since the run `own` began. A task may have changed between two runs,
+/// so each of its starts counts. A command of `map` is the same in all runs. Its start counts only if the command has not
+/// succeeded, because it may then have left half a file.
 pub(super) fn other_starts(identity: &Identity, own: &RunBegan) -> OtherStarts {
     let began = UNIX_EPOCH + Duration::from_millis(own.started_unix_ms);
     let mut starts = OtherStarts::new();
@@ -140,7 +143,7 @@ fn add_starts(starts: &mut OtherStarts, number: u64, run: &RunBegan) {
     while let Ok(Some((_, line))) = lines.next_with(&["\"queued\"", "\"started\"", "\"ended\""]) {
         let time = UNIX_EPOCH + Duration::from_millis(run.started_unix_ms + line.at_ms);
         match line.event {
-            // These run each time, and say nothing about their dependents.
+            // Services and tasks with `always` start in every run, so their starts say nothing about their dependents.
             Event::Queued(queued) if queued.flags.service || queued.flags.always => {}
             Event::Queued(queued) => {
                 names.extend(queued.argument().map(|name| (queued.number, name)));
@@ -170,7 +173,8 @@ fn modified(folder: &Path) -> Option<SystemTime> {
 pub(super) fn runs_of(command: &[OsString]) -> Vec<(u64, RunBegan)> {
     let begun = numbers().into_iter().filter_map(|it| Some((it, first_run(&of_number(it))?)));
     let mut runs = Vec::from_iter(begun.filter(|(_, run)| run.words().as_deref() == Some(command)));
-    // If the template does not name the index in the job array, the tasks may be a chain that continues one run.
+    // Filter by the index in Slurm's job array only if the template names that index. Otherwise the array tasks may be a
+    // chain that continues one run.
     let names_index = command.iter().any(|word| word.to_string_lossy().contains(ARRAY_TASK));
     if let Some(task) = array_task().filter(|_| names_index) {
         // Old logs lack the index.

@@ -1,8 +1,8 @@
 //! Finds the directory of a run log, and locks it for one run at a time.
 //!
-//! It is opened and locked before the process splits into supervisor and runner process, so that both hold the
-//! lock. The lock is free only when both have ended, and with them all their commands. If both were
-//! killed at once, the next run stops their commands.
+//! The directory is opened and locked before the process splits into supervisor and runner process, so that both hold the
+//! lock. The lock is free only when both have ended, and with them all their commands. If both were killed at once, the
+//! next run stops their commands.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -32,9 +32,9 @@ use crate::batch::log::lock::{self, Holder, RunLock};
 use crate::batch::output::joblog;
 use crate::batch::template;
 
-/// How each log begins.
+/// The text with which every log begins.
 const FIRST_EVENT: &str = r#"{"type":"run""#;
-/// How much of a file shows whether it belongs to a log.
+/// How many bytes of a file are read to decide whether the file belongs to a log.
 const START_BYTES: u64 = 100;
 
 /// How to use an earlier run.
@@ -54,7 +54,7 @@ pub(crate) struct RunLogDir {
     /// The path for messages.
     pub(super) path: PathBuf,
     handle: File,
-    /// The directory with all numbered runs; `None` if the user has named this one.
+    /// The directory with all numbered runs; `None` if the user has named the log directory.
     runs: Option<File>,
     /// How much disk space the older runs in `runs` may take.
     old_bytes_max: u64,
@@ -65,7 +65,7 @@ pub(crate) struct RunLogDir {
     pub(super) identity: Identity,
 }
 
-/// Which directory to use.
+/// The user's settings that decide which directory the log uses.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LogDirChoice<'a> {
     /// The directory that the user has named. Without one, a new run gets the next number.
@@ -118,7 +118,7 @@ impl RunLogDir {
     /// Opens the directory. Waits until a run that still uses it has ended.
     ///
     /// # Errors
-    /// If it cannot be written, or contains a run that this one cannot resume.
+    /// If the directory cannot be written, or contains a run that this run cannot resume.
     pub(crate) fn open(
         choice: LogDirChoice<'_>,
         resume: Resume,
@@ -151,8 +151,9 @@ impl RunLogDir {
         Ok(log_dir)
     }
 
-    /// Kills the commands of runs whose processes were both killed at once: of the last `holder` of this log, and of the
-    /// latest runs beside it. They would write the same files as the commands of this run.
+    /// Kills the commands that earlier runs have left because their supervisor and their runner process were killed at
+    /// once. This covers the last `holder` of this log and the latest numbered runs. Their commands would write the same
+    /// files as the commands of this run.
     fn kill_leftovers(&self, holder: &Holder) {
         let beside = self.runs.iter().map(private::path_of).flat_map(|runs| {
             let numbers = BTreeSet::from_iter(numbers_in(&runs));
@@ -171,7 +172,8 @@ impl RunLogDir {
         private::path_of(&self.handle)
     }
 
-    /// Lets other runs go on looking for one to resume. The log must have its first event by now.
+    /// Unlocks the directory of all runs, so that other runs can continue to look for a run to resume. The log must have
+    /// its first event by now.
     pub(super) fn announce(&self) {
         // This fails only on a file system on which locking has failed too.
         let _ = self.runs.as_ref().map(File::unlock);
@@ -182,7 +184,7 @@ impl RunLogDir {
         self.runs.is_none()
     }
 
-    /// Such as "run 7", for messages.
+    /// The name of the run in messages, such as "run 7".
     pub(super) fn name(&self) -> String {
         match self.path.file_name().filter(|_| !self.is_named()) {
             Some(number) => format!("run {}", number.display()),
@@ -240,7 +242,7 @@ impl RunLogDir {
             let reason = if self.is_named() {
                 Some(format!("the directory {} has no log", self.path.display()))
             } else {
-                choice::why_none(&self.identity)
+                choice::explain_no_match(&self.identity)
             };
             let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
             say(format_args!("there is no run to resume{reason}; starting a new one"));
@@ -248,10 +250,10 @@ impl RunLogDir {
         Ok(())
     }
 
-    /// Whether there is a run that this one continues.
+    /// Whether the directory has an earlier run that this run continues.
     ///
     /// # Errors
-    /// If the directory has a run that this one cannot continue.
+    /// If the directory has a run that this run cannot continue.
     fn find_begun(&self) -> Result<bool, RunLogDirError> {
         let path = self.path.clone();
         let Some(run) = first_run(&self.files()) else { return Ok(false) };
@@ -322,7 +324,8 @@ fn choose_run(
         LogLocation::Home => private::create_folders(&path).map_err(unusable)?,
     }
     let runs = PrivateFolder::open(&path)?.handle;
-    // Another `--resume` may have found nothing too. It keeps this lock until `RunLogDir::announce`.
+    // Another `--resume` may have found no run too, and be about to create one. So look again under the lock, which a run
+    // keeps until `RunLogDir::announce`.
     if resume != Resume::No
         && lock::take_turn(&runs)
         && let Some(number) = same()
@@ -353,7 +356,7 @@ pub(crate) fn open_project_dir() -> Result<(), RunLogDirError> {
         ));
     }
     let ignore = private::path_of(&home.handle).join(".gitignore");
-    // Without this file, git would list the logs. Errors do no harm.
+    // Without this file, git would list the logs. A failure to create it does no harm.
     let _ = File::create_new(ignore).and_then(|mut file| file.write_all(b"*\n"));
     Ok(())
 }

@@ -19,9 +19,9 @@ use crate::batch::log::lock::RunLock;
 /// The maximum number of runs to keep for a directory.
 const RUNS_MAX: usize = 50;
 
-/// Removes the runs in `runs` that are older than the latest [`RUNS_MAX`], or that need more than `bytes_max`
-/// together with all later runs. Active runs stay. So do the latest two, because the user may be about to ask why
-/// the previous one failed.
+/// Removes the runs in `runs` that are older than the latest [`RUNS_MAX`], or that need more than `bytes_max` together
+/// with all later runs. Active runs stay. The latest two runs also stay, because the user may be about to ask why the
+/// previous run failed.
 pub(super) fn remove(runs: &File, bytes_max: u64) {
     const LATEST: usize = 2;
     let runs = private::path_of(runs);
@@ -38,21 +38,21 @@ pub(super) fn remove(runs: &File, bytes_max: u64) {
     }
 }
 
-/// About the space that [`remove_spare_output`] would free.
+/// Roughly the disk space that [`remove_spare_output`] would free.
 pub(super) fn spare_bytes(runs: &File) -> u64 {
-    with_spare_output(runs).map(|(_, bytes)| bytes).sum()
+    large_succeeded_runs(runs).map(|(_, bytes)| bytes).sum()
 }
 
-/// Makes room on a tight disk.
+/// Frees disk space by removing the saved output of large runs that have succeeded.
 pub(super) fn remove_spare_output(runs: &File) {
-    for (path, _) in with_spare_output(runs) {
-        // A failure only frees less.
+    for (path, _) in large_succeeded_runs(runs) {
+        // A failure only means that less space is freed.
         let _ = remove_run(&path, Part::Output);
     }
 }
 
-/// The large runs that nobody needs to resume, with their sizes.
-fn with_spare_output(runs: &File) -> impl Iterator<Item = (PathBuf, u64)> {
+/// The directories and sizes of the large runs that have succeeded, and so need not be resumed.
+fn large_succeeded_runs(runs: &File) -> impl Iterator<Item = (PathBuf, u64)> {
     const LARGE_BYTES: u64 = 1 << 20;
     let runs = private::path_of(runs);
     numbers_in(&runs).filter_map(move |number| {
@@ -99,7 +99,7 @@ fn remove_run(path: &Path, part: Part) -> io::Result<()> {
         return Ok(());
     }
     let lock = files.join(LOCK).exists().then(|| RunLock::open(&files)).transpose()?;
-    // A run without a lock is left over from an interrupted removal.
+    // Keep a run that is active. A run without a lock file is left over from an interrupted removal.
     if lock.as_ref().is_some_and(|lock| !lock.try_take(&files).unwrap_or(false)) {
         return Ok(());
     }

@@ -1,9 +1,9 @@
 //! Keeps the output of commands in the run log.
 //!
-//! Most outputs are short. They are copied, and the thread that writes the events appends them to two files that
-//! all commands share; waking another thread for each would take three times as long as writing it. A long output
-//! gets files of its own. So does every output in a directory that the user has named, because scripts look for it
-//! there.
+//! Most outputs are short. They are copied in memory, and the thread that writes the events appends them to two files
+//! that all commands share; waking another thread for each output would take three times as long as writing that output.
+//! A long output gets files of its own. So does every output in a directory that the user has named, because scripts look
+//! for it there.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -26,7 +26,7 @@ pub(super) const STREAMS: [Stream; 2] = [Stream::Out, Stream::Err];
 /// Copies of short outputs of one stream, which are appended to their shared file together.
 #[derive(Debug, Default)]
 pub(super) struct ShortOutputs {
-    /// The length of the file with all copies in it.
+    /// The length that the shared file has once all copies are written.
     end: u64,
     waiting: Vec<u8>,
 }
@@ -36,7 +36,7 @@ impl ShortOutputs {
         Self { end: file.initial_len, waiting: Vec::new() }
     }
 
-    /// Copies an output that [`is_short`], and returns where it will be.
+    /// Copies an output that [`is_short`], and returns the place that it will have in the shared file.
     pub(super) fn add(&mut self, stored: &CapturedStream) -> KeptOutput {
         let at = self.end;
         let mut checksum = 0;
@@ -63,8 +63,8 @@ pub(super) fn is_short(output: &Capture) -> bool {
     !output.is_in_files() && out + err <= SHORT_BYTES_MAX
 }
 
-/// Writes output of any length to files of its own, in place of those of an earlier attempt, and returns the
-/// checksums of both streams; may take long.
+/// Writes output of any length to files of its own, replacing the files of an earlier attempt. Returns the checksums of
+/// both streams. This may take long.
 pub(super) fn write(folder: &Path, number: u64, output: &Capture) -> io::Result<[u32; 2]> {
     let mut checksums = [0; 2];
     for (path, stream) in location::outputs(folder, number).iter().zip(STREAMS) {

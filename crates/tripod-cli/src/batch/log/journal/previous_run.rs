@@ -1,7 +1,7 @@
 //! Reads from the log of an earlier run which commands are already done.
 //!
-//! A command is identified by its argument and its text, and among equal ones by their order, so new
-//! arguments and another order do no harm. The variables of a task must match as well.
+//! A command is identified by its argument and its text. Equal commands are told apart by their order. So new arguments
+//! and a different order do no harm. The variables of a task must match as well.
 //!
 //! A log can have millions of commands, so only a hash and the position of the last event are kept for each.
 
@@ -32,18 +32,19 @@ use crate::batch::log::output::Outputs;
 use crate::batch::named_files::FileStamps;
 use crate::batch::output::{Capture, Finished};
 
-/// Fewer bytes of the log than any command takes.
+/// A lower bound for the bytes that one command takes in the log.
 const COMMAND_BYTES_MIN: u64 = 64;
 
-/// The commands of an earlier run, and which of them have appeared in this one.
+/// The commands of an earlier run, and which of them have appeared in the present run.
 #[derive(Debug)]
 pub(crate) struct PreviousRun {
-    /// Such as "run 7"; `None` if nothing is resumed.
+    /// The name of the earlier run, such as "run 7"; `None` if nothing is resumed.
     pub(crate) name: Option<String>,
     pub(crate) other_starts: OtherStarts,
     memory: MemoryManager,
     path: PathBuf,
-    /// Sorted by their keys. Among equal ones, those that are taken come first, and the others follow by number.
+    /// The earlier run, with its commands sorted by key. Among commands with equal keys, the taken commands come first,
+    /// and the others follow by number.
     past: PastEvents,
     events: Option<BufReader<File>>,
 }
@@ -57,11 +58,11 @@ pub(crate) struct JobHistory {
     pub(crate) is_resumed: bool,
     /// The number of attempts, except interrupted ones.
     pub(crate) attempts: u32,
-    /// How many of them were killed for memory.
+    /// How many attempts were killed for memory.
     pub(crate) memory_stops: u32,
     /// The final result with its output, if there is one.
     pub(crate) finished: Option<Finished>,
-    /// The position of that result in the log.
+    /// The position of the final result in the log.
     pub(crate) ended_at: u64,
     pub(crate) files: FileStamps,
 }
@@ -75,7 +76,7 @@ pub(crate) struct Counts {
 }
 
 impl Counts {
-    /// Counts a command. If it has a result, `is_success` describes that.
+    /// Counts a command. `is_success` is `None` if the command has no result yet.
     pub(crate) fn add(&mut self, is_success: Option<bool>) {
         match is_success {
             Some(true) => self.done += 1,
@@ -107,7 +108,8 @@ impl JobHistory {
 struct PastCommand {
     number: u64,
     key: Key,
-    /// Where the event with its final result begins. No such event is the first.
+    /// The offset in the log of the event with the command's final result. It is never zero, because a log begins with a
+    /// `run` event.
     ended_at: Option<NonZeroU64>,
     attempts: u32,
     memory_stops: u16,
@@ -143,7 +145,7 @@ pub(super) struct PastEvents {
     /// The time of the last event.
     pub(super) at_ms: u64,
     periods: Vec<Period>,
-    /// Sorted by their numbers.
+    /// The commands of the run, sorted by their numbers.
     commands: Vec<PastCommand>,
     variables_hashes: HashMap<u64, String>,
     /// The ended commands whose output is gone.
@@ -156,13 +158,13 @@ pub(super) struct PastEvents {
     task_names: HashMap<u64, OsString>,
     /// The number under which each task has last started.
     latest_tasks: HashMap<OsString, u64>,
-    /// Names the damaged lines.
+    /// A message that names the damaged lines, if there are any.
     pub(super) damage: Option<String>,
 }
 
 impl PastEvents {
-    /// Reads the log in `folder`, which messages call `shown`, and removes an incomplete last line.
-    /// `has_numbers` says whether the number of a command is part of it.
+    /// Reads the log in `folder`, which messages call `shown`, and removes an incomplete last line. `has_numbers` says
+    /// whether the text of a command may contain its number.
     ///
     /// # Errors
     /// If a file cannot be read or truncated.
@@ -174,7 +176,8 @@ impl PastEvents {
     ) -> io::Result<Self> {
         let mut past = Self { has_numbers, ..Self::default() };
         let events = folder.join(EVENTS);
-        // Room that is never used takes no memory, but a list that grows is copied.
+        // Reserve enough for all commands at once. Unused capacity takes no memory, whereas a growing list would be
+        // copied.
         let count_max = events.metadata().map_or(0, |file| file.len() / COMMAND_BYTES_MIN);
         let _ = past.commands.try_reserve_exact(usize::try_from(count_max).unwrap_or(0));
         let file = match private::open_own(&events, File::options().read(true).write(true)) {
@@ -193,8 +196,8 @@ impl PastEvents {
         Ok(past)
     }
 
-    /// Marks commands as not done if their output is missing, as after a power failure. The log must record this
-    /// before it gets more output, which would take the same positions in the shared files.
+    /// Marks commands as not done if their output is missing, as after a power failure. The log must record the loss
+    /// before it gets more output, because new output would take the positions of the lost output in the shared files.
     fn forget_lost(&mut self) {
         for record in self.commands.iter_mut().filter(|record| record.is_output_lost) {
             self.lost.extend(record.ended_at.map(|_| record.number));
@@ -233,7 +236,8 @@ impl PastEvents {
         self.periods[..count].last().expect("a result counts only after a `run` event")
     }
 
-    /// In a log without a context, the text of a command counts only if it has the number, and details never do.
+    /// The key that identifies a command. In an old log that lacks a `context`, the details are ignored, and the text of
+    /// the command counts only if it may contain the command's number.
     fn key(&self, argument: &OsStr, command: &OsStr, details: &[String]) -> Key {
         let has_context = self.run.as_ref().is_some_and(|run| run.context.is_some());
         let mut hash = Sha256::new_with_prefix(argument.as_bytes());
@@ -285,7 +289,8 @@ impl PastEvents {
         Ok(())
     }
 
-    /// A command that starts again overwrites the files of its earlier result, and so does another version of a task.
+    /// Records that a command has started, and forgets its earlier result, because the command overwrites its files. For
+    /// a task, this also forgets the result of the version of the task that started last.
     fn add_started(&mut self, number: u64) {
         self.forget_result(number);
         if let Some(name) = self.task_names.get(&number)
@@ -336,7 +341,7 @@ impl PastEvents {
 }
 
 impl PreviousRun {
-    /// For a run that resumes nothing.
+    /// An empty history, for a run that resumes nothing.
     pub(super) fn none(memory: MemoryManager) -> Self {
         PastEvents::default().into_previous_run(Path::new(""), memory)
     }
@@ -345,12 +350,12 @@ impl PreviousRun {
         std::mem::take(&mut self.past.workers)
     }
 
-    /// What has changed since the result at the position `ended_at`.
+    /// The differences between the present run and the run that wrote the result at the position `ended_at`.
     pub(crate) fn changes_since(&self, ended_at: u64) -> &Changes {
         &self.past.period_at(ended_at).changes
     }
 
-    /// Adds the commands that have not been [taken](Self::take).
+    /// Adds the commands that have not been [taken](Self::take) to `counts`.
     pub(crate) fn count_rest(&self, counts: &mut Counts) {
         for record in self.past.commands.iter().filter(|it| it.state != PastState::Taken) {
             counts.add(record.ended_at.map(|_| record.state == PastState::Succeeded));
@@ -445,7 +450,7 @@ fn outcome(ended: &Ended<'_>) -> Outcome {
     }
 }
 
-/// Puts the `name` of a file before an error.
+/// Returns a function that puts the `name` of a file before the message of an error.
 pub(super) fn in_file(name: &str) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{name}: {error}"))
 }

@@ -1,8 +1,8 @@
-//! The disk space of a log, which gives way to the work.
+//! Limits the disk space of a log, so that the log does not fill a disk that the commands need.
 //!
-//! Each byte in the log may be printed to the same disk, so the log leaves twice its own size free. Otherwise it removes
-//! its copies of output, and those commands run again after a `--resume`. That is too high a price for a small log, which
-//! therefore stays.
+//! Each byte in the log may also be printed to the same disk, so the log leaves twice its own size free. If it cannot, it
+//! removes its copies of output, and the affected commands run again after a `--resume`. That price is too high for a
+//! small log, which therefore always stays.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,9 +14,10 @@ use tripod_os::{files, private};
 use super::old_runs;
 use crate::batch::log::location;
 
-/// A log is small within one of so many parts of the space that was free at its start.
+/// A log counts as small while it takes at most the free space at its start divided by this number.
 const SMALL_PARTS: u64 = 16;
-/// No log has to leave more than this. The free space is read each second, and few disks write as much in that time.
+/// No log has to leave more free space than this. The free space is read each second, and few disks can write this much
+/// in a second.
 const RESERVE_BYTES_MAX: u64 = 4 << 30;
 
 #[derive(Debug)]
@@ -26,11 +27,12 @@ pub(super) struct Room {
     runs: Option<File>,
     small_bytes: u64,
     taken_bytes: u64,
-    /// What older runs could give up. It is counted when the disk first gets tight.
+    /// The disk space that removing the output of older runs would free. It is counted when the disk first gets tight.
     old_bytes: Option<u64>,
     /// The commands of this run whose output has files of its own.
     own_outputs: Vec<u64>,
-    /// The lengths of the shared files at the start. A resumed run has yet to print that part.
+    /// The lengths of the shared files at the start. A resumed run has yet to print the output in that part of the files,
+    /// so it is never removed.
     initial_bytes: [u64; 2],
     has_given_way: bool,
 }
@@ -38,7 +40,7 @@ pub(super) struct Room {
 impl Room {
     pub(super) fn new(folder: File, runs: Option<File>) -> Self {
         let shared = location::shared_outputs(&private::path_of(&folder));
-        let may_give_way = runs.is_some() || is_beside_stdout(&folder).unwrap_or(false);
+        let may_give_way = runs.is_some() || shares_disk_with_stdout(&folder).unwrap_or(false);
         let free_bytes = files::free_bytes(&folder).filter(|_| may_give_way);
         Self {
             folder,
@@ -55,7 +57,7 @@ impl Room {
     /// Asks for room before `bytes` are written.
     ///
     /// # Errors
-    /// If the log has to give way. Its copies of output are then removed.
+    /// If the log has to stop because the disk is nearly full. Its copies of output are then removed.
     pub(super) fn take(&mut self, bytes: u64) -> io::Result<()> {
         self.taken_bytes += bytes;
         let free_bytes = files::free_bytes(&self.folder).unwrap_or(u64::MAX);
@@ -90,7 +92,8 @@ impl Room {
         self.has_given_way && self.runs.is_some()
     }
 
-    /// A file that cannot be removed only keeps its space.
+    /// Removes this run's copies of output, unless the user has named the log. Errors are ignored: a file that cannot be
+    /// removed only keeps its space.
     fn remove_copies(&mut self) {
         if self.runs.is_none() {
             return;
@@ -106,7 +109,7 @@ impl Room {
     }
 }
 
-fn is_beside_stdout(folder: &File) -> io::Result<bool> {
+fn shares_disk_with_stdout(folder: &File) -> io::Result<bool> {
     let stdout = File::from(io::stdout().as_fd().try_clone_to_owned()?).metadata()?;
     Ok(stdout.is_file() && stdout.dev() == folder.metadata()?.dev())
 }

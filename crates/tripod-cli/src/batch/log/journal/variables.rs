@@ -13,7 +13,7 @@ use sha2::Sha256;
 
 const SALT_BYTES: usize = 16;
 
-/// Names and values.
+/// The names and values of a task's variables.
 pub(crate) type Variables = [(OsString, OsString)];
 
 /// The salt and the hash of `variables`; `None` if there are none.
@@ -22,7 +22,8 @@ pub(crate) fn hash(variables: &Variables) -> Option<String> {
         return None;
     }
     let mut salt = [0; SALT_BYTES];
-    // A task with variables and without a hash counts as changed, so a resumed run runs it again.
+    // If no salt is available, the task gets no hash. Its variables then count as changed, so a resumed run runs it
+    // again.
     tripod_os::random::fill(&mut salt).ok()?;
     let tag = tag(&salt, variables).finalize().into_bytes();
     Some(STANDARD.encode([&salt[..], &tag].concat()))
@@ -42,7 +43,8 @@ fn tag(salt: &[u8], variables: &Variables) -> Hmac<Sha256> {
     tag.chain_update(bytes_of(variables))
 }
 
-/// Unique for different variables, since neither names nor values contain a NUL byte.
+/// Encodes `variables` as bytes. Different variables give different bytes, since neither names nor values contain a NUL
+/// byte.
 fn bytes_of(variables: &Variables) -> Vec<u8> {
     let texts = variables.iter().flat_map(|(name, value)| [name, value]);
     texts.flat_map(|text| text.as_bytes().iter().copied().chain([0])).collect()

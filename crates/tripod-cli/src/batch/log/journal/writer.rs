@@ -33,7 +33,7 @@ pub(crate) type Sampler = Box<dyn Fn() -> Sample + Send>;
 pub(super) struct LogWriter {
     lines: Mutex<PendingLines>,
     room: Mutex<Room>,
-    /// Notified after the first line, and at the end.
+    /// Notified when the first line of a batch is added, and when the log is closed.
     woken: Condvar,
     /// The instant that corresponds to `began_ms` in the log's time.
     clock: Instant,
@@ -43,7 +43,7 @@ pub(super) struct LogWriter {
     written: Notify,
 }
 
-/// The next batch for the thread.
+/// The next batch of data for the writer thread.
 #[derive(Debug, Default)]
 pub(super) struct PendingLines {
     events: Vec<u8>,
@@ -149,7 +149,7 @@ impl LogWriter {
 
     /// Closes the log with its `last` event, and waits until the thread has written everything.
     pub(super) async fn close(&self, last: Event<'_>) {
-        // Under one lock, so that the thread cannot add a sample after the event.
+        // Add the event and close the log under one lock, so that the thread cannot add a sample after the event.
         self.add_with(|lines| {
             lines.is_closed = true;
             last

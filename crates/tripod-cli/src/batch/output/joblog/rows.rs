@@ -1,4 +1,4 @@
-//! The rows that a job log already has, so that a resumed run can restore those that a crash has torn or lost.
+//! The rows that a job log already has, so that a resumed run can restore the rows that a crash has torn or lost.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -33,14 +33,14 @@ impl KnownRows {
         Ok(known)
     }
 
-    /// Whether the log has such a `row` that no earlier call has taken.
+    /// Whether the job log already has this `row`. Each row in the log matches only one call.
     pub(crate) fn take(&mut self, row: &[u8]) -> bool {
         let count = key(row).and_then(|key| self.0.get_mut(&key));
         count.filter(|count| **count > 0).map(|count| *count -= 1).is_some()
     }
 }
 
-/// Whether `rest`, the text behind the last line feed, is the beginning of a row. A power failure may have zeroed it.
+/// Whether `rest`, the text after the last line feed, is the beginning of a row. A power failure may have zeroed it.
 pub(crate) fn is_torn(rest: &[u8]) -> bool {
     let mut number = rest.iter().take_while(|byte| ![b'\t', 0].contains(byte));
     !rest.is_empty() && (number.all(u8::is_ascii_digit) || HEADER.as_bytes().starts_with(rest))

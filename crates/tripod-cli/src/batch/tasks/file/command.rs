@@ -15,10 +15,10 @@ use super::vars::Scope;
 use crate::batch::log::identity::used_variables;
 use crate::batch::template::{interpreter_of, quote};
 
-/// Variables that a command does not inherit: its shell or its run sets them.
-const SET_ANEW: [&str; 6] = ["_", "OLDPWD", "PWD", "SHLVL", SLOT, MARKER];
+/// Variables that a command does not inherit, because its shell or the run sets them.
+const NOT_INHERITED: [&str; 6] = ["_", "OLDPWD", "PWD", "SHLVL", SLOT, MARKER];
 
-/// A shell without this option would exit on it, so a subshell tries it first.
+/// Turns on `pipefail`. A shell that lacks this option would exit when it is set, so a subshell tries it first.
 const PIPEFAIL: &str = "(set -o pipefail) 2>/dev/null && set -o pipefail; ";
 
 /// The field `command`.
@@ -49,8 +49,9 @@ impl TaskCommand {
         Ok(Self { vars: scope.for_script(&text), text, stops_on_error })
     }
 
-    /// The variables of the environment that the script names as `$NAME`, `${NAME}` or `$((NAME + 1))`, and those that
-    /// the `whole` script of the task uses in other ways, as in a script file.
+    /// The variables of the environment that the task uses, with their values. These are the variables that the script
+    /// names as `$NAME`, `${NAME}` or `$((NAME + 1))`, and any that the `whole` script of the task uses in other ways,
+    /// for example in a script file.
     pub(super) fn inherited(
         &self,
         whole: &OsStr,
@@ -61,7 +62,7 @@ impl TaskCommand {
             sums.flat_map(|sum| sum.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));
         let names = starts.map(|rest| split_name(rest).0).chain(operands);
         let is_own = |name: &str| self.vars.iter().any(|(own, _)| own == name);
-        let names = names.filter(|name| is_name(name) && !SET_ANEW.contains(name) && !is_own(name));
+        let names = names.filter(|name| is_name(name) && !NOT_INHERITED.contains(name) && !is_own(name));
         let named = names.filter_map(|name| Some((name.into(), env::var_os(name)?)));
         let mut others = used_variables(whole);
         others.retain(|(name, _)| !name.to_str().is_some_and(is_own));
@@ -73,7 +74,7 @@ impl TaskCommand {
     pub(super) fn script(&self, directory: Option<&str>, exports: &str) -> String {
         let mut script = String::new();
         if let Some(directory) = directory {
-            // A leading slash prevents `cd` from parsing it as an option or searching CDPATH.
+            // The prefix `./` keeps `cd` from parsing the directory as an option or searching CDPATH.
             let here = if directory.starts_with('/') { "" } else { "./" };
             script += &format!("cd {} || exit; ", quoted(&format!("{here}{directory}")));
         }
@@ -114,7 +115,8 @@ fn of_words(written: &[String], scope: Scope<'_>) -> Result<String, FieldError> 
     Ok(words.join(" "))
 }
 
-/// The references in program text are left to its interpreter, which knows only the environment.
+/// Quotes a `word` that is program text for `interpreter`, without replacing its references. The interpreter knows only
+/// the environment, so a reference to a variable of `vars` or of the matrix is refused.
 fn program_text(
     word: &str,
     interpreter: &'static str,
@@ -128,9 +130,10 @@ fn program_text(
     }
 }
 
-/// The shell inserts the variables of the environment: the script is logged, and they may be secret.
+/// Joins `parts` into one quoted word. Variables of the environment stay references for the shell to expand, because the
+/// script is logged and their values may be secret.
 fn shell_word(parts: &[ExpandedPart<'_>], scope: Scope<'_>) -> String {
-    let is_in_environment = |name: &&str| scope.var(name).is_none() && !SET_ANEW.contains(name);
+    let is_in_environment = |name: &&str| scope.var(name).is_none() && !NOT_INHERITED.contains(name);
     let mut word = String::new();
     let mut text = String::new();
     for part in parts {

@@ -34,7 +34,7 @@ enum DotenvValueError {
     Expand(#[from] ExpandError),
 }
 
-/// Adds the variables of `text` to `variables`. A variable that is `inherited` keeps that value.
+/// Adds the variables of `text` to `variables`. If `inherited` returns a value for a variable, that value wins.
 ///
 /// # Errors
 /// The first line that is not a variable, a comment or blank.
@@ -54,7 +54,7 @@ pub(super) fn read(
             continue;
         }
         let find = |name: &str, form| match variables.get(name) {
-            // A password may have a `$` before any word.
+            // An unknown `$NAME` stays text, because a password may have a `$` before any word.
             None if form == Form::Bare => None,
             known => inherited(name).or_else(|| known.cloned()),
         };
@@ -119,7 +119,7 @@ fn value(
     }
 }
 
-/// The text up to the closing `"`, split at each `\$`, and what follows it.
+/// Returns the unescaped text up to the closing `"`, split at each `\$`, and the text after that quote.
 fn unescape(inside: &str) -> Option<(Vec<String>, &str)> {
     let mut parts = Vec::new();
     let mut part = String::new();

@@ -1,4 +1,4 @@
-//! What can be wrong with a task file. Each message says what to write instead.
+//! The errors of a task file. Each message says what to write instead.
 
 use std::path::{Path, PathBuf};
 

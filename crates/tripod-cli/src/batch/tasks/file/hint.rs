@@ -1,4 +1,4 @@
-//! Suggests what was meant by an unknown field or name.
+//! Suggests the field or name that the user probably meant by an unknown one.
 
 use super::error::FieldError;
 use super::preamble;
@@ -28,13 +28,13 @@ const SYNONYMS: [(&str, &[&str]); 9] = [
     ("service", &["background", "daemon", "persistent"]),
 ];
 
-/// `fields` are those that a task can have.
+/// The error for a field with an unknown `name`. `fields` are the fields that a task can have.
 pub(super) fn unknown_field(name: &str, fields: &[&str]) -> FieldError {
     if preamble::KEYS.contains(&name) {
         return FieldError::ForWholeFile;
     }
     let remedy = match SYNONYMS.iter().find(|(_, others)| others.contains(&name)) {
-        // A list would be taken for a program and its arguments.
+        // Other task runners take a list of commands, but here a list means a program and its arguments.
         Some(("command", _)) => {
             "write `command`, with several commands as lines of one text".into()
         }
@@ -44,7 +44,7 @@ pub(super) fn unknown_field(name: &str, fields: &[&str]) -> FieldError {
     FieldError::Unknown { remedy }
 }
 
-/// Suggests the one of `names` that is most like `name`, or lists them all.
+/// Suggests the entry of `names` that is most like `name`, or lists them all.
 pub(super) fn suggest<'a>(name: &str, names: impl IntoIterator<Item = &'a str>) -> String {
     const ALIKE: f64 = 0.7;
     const LISTED_MAX: usize = 20;

@@ -6,10 +6,12 @@ use super::error::FieldError;
 use super::value::{self, Pairs};
 use super::vars::Scope;
 
-/// More combinations are surely a mistake, and a short file could fill the memory with them.
+/// The most combinations that a matrix may have. More are surely a mistake, and a short file could fill the memory with
+/// them.
 pub(super) const COMBINATIONS_MAX: usize = 100_000;
 
-/// All combinations of a table of lists, or those of several such tables one after the other.
+/// All combinations of the values in a table of lists. For several such tables, the combinations of each table follow one
+/// another.
 pub(super) fn combinations(matrix: &Value, scope: Scope<'_>) -> Result<Vec<Pairs>, FieldError> {
     let matrix = scope.fill(matrix)?;
     let tables = match &matrix {

@@ -7,7 +7,7 @@ use std::{fmt, iter};
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 
-/// The fields in their order; nested objects have no duplicate keys either.
+/// The fields of a JSON object, in their order. Neither the object nor any nested object has duplicate keys.
 pub(super) struct Object(pub(super) Vec<(String, Value)>);
 
 impl<'de> Deserialize<'de> for Object {

@@ -1,4 +1,4 @@
-//! Sorts tasks so that each one comes after its dependencies, and selects those of a run.
+//! Sorts tasks so that each task comes after its dependencies, and selects the tasks of a run.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -8,8 +8,8 @@ use super::hint::suggest;
 use super::task::FileTask;
 use crate::batch::tasks::positions::Positions;
 
-/// Sorts `tasks` topologically, by Kahn's algorithm. Otherwise they keep their order, except that those that always
-/// run come last.
+/// Sorts `tasks` topologically, by Kahn's algorithm. As far as dependencies allow, tasks keep their order, except that
+/// tasks with `always` come last.
 ///
 /// # Errors
 /// All duplicate and unknown names, or else a cycle.
@@ -127,7 +127,7 @@ fn needs(tasks: &[FileTask]) -> Result<Vec<Positions>, Vec<Problem>> {
     if problems.is_empty() { Ok(needs) } else { Err(problems) }
 }
 
-/// Follows unmet dependencies from `task` on, until a task appears again.
+/// Finds a dependency cycle: follows unmet dependencies from `task` until a task appears again.
 fn cycle(tasks: &[FileTask], needs: &[Positions], missing: &[usize], task: usize) -> Problem {
     let mut path = vec![task];
     let start = loop {
@@ -145,9 +145,9 @@ fn cycle(tasks: &[FileTask], needs: &[Positions], missing: &[usize], task: usize
     Problem { line: tasks[path[start]].after_line, text }
 }
 
-/// Keeps the tasks with `names` and all their dependencies, or all without names, but none that has
-/// no command. A task that always runs is kept if it depends on one of those, or on nothing; its
-/// other dependencies are dropped.
+/// Keeps the tasks with `names` and all their dependencies; without names, keeps all tasks. Tasks without a command are
+/// dropped. A task with `always` is kept if it depends on a kept task, or on nothing. Its other dependencies are then
+/// dropped.
 pub(super) fn select(
     mut tasks: Vec<FileTask>,
     names: &[String],

@@ -13,7 +13,7 @@ use super::{dotenv, value};
 
 pub(super) const KEYS: [&str; 4] = ["vars", "dotenv", "env", "stop_on_error"];
 
-/// More than the system allows for the environment of a program.
+/// The largest dotenv file that is read. This is more than the system allows for the environment of a program.
 const DOTENV_BYTES_MAX: u64 = 8 << 20;
 
 #[derive(Debug, Default)]
@@ -74,7 +74,8 @@ fn check_given(given: &[(String, String)], vars: &VariableValues) -> Result<(), 
     Err(FieldError::UnknownVariable { name: name.clone(), remedy })
 }
 
-/// A missing file is no error: secrets are in a file on one machine, and in the environment on another.
+/// Adds the variables of the dotenv file at `path`. A missing file is not an error, because secrets may be in a file on
+/// one machine and in the environment on another.
 fn add_dotenv(path: &str, variables: &mut VariableValues) -> Result<(), FieldError> {
     match text_file::read(Path::new(path), DOTENV_BYTES_MAX) {
         Ok(text) => dotenv::read(&text, variables, inherited)

@@ -1,11 +1,11 @@
 //! References to variables in a text: `${NAME}`, `${NAME:-default}`, and `$${` for a literal `${`.
 //!
-//! Braces that no shell would take for a named variable, such as `${1}` or `${a.b}`, are text. No
-//! message repeats a value, which may be a secret.
+//! Braces that do not contain the name of a variable, such as `${1}` or `${a.b}`, stay plain text. No message repeats a
+//! value, which may be a secret.
 
 use super::value::{is_in_name, is_name};
 
-/// How deep defaults can be nested, and variables can refer to each other.
+/// The greatest depth of nested defaults, and of variables that refer to other variables.
 pub(super) const DEPTH_MAX: usize = 100;
 
 /// Why a text cannot be expanded.
@@ -42,7 +42,7 @@ pub(super) struct ExpandedPart<'a> {
 /// Gives the value of a variable.
 pub(super) type Find<'f> = dyn FnMut(&str, Form) -> Result<Option<String>, ExpandError> + 'f;
 
-/// Replaces the references in `text`. Values are not searched again.
+/// Replaces the references in `text`. The inserted values are not searched for further references.
 pub(super) fn expand(text: &str, find: &mut Find<'_>) -> Result<String, ExpandError> {
     Ok(parts(text, find)?.into_iter().map(|part| part.text).collect())
 }
@@ -103,7 +103,7 @@ pub(super) fn split_name(text: &str) -> (&str, &str) {
     text.split_at(text.find(|letter| !is_in_name(letter)).unwrap_or(text.len()))
 }
 
-/// The text before and behind the `}` that closes a reference.
+/// The text before and after the `}` that closes a reference.
 fn split_at_brace(text: &str) -> Result<Option<(&str, &str)>, ExpandError> {
     let mut depth = 0;
     for (at, brace) in text.match_indices(['{', '}']) {

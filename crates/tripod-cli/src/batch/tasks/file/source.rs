@@ -1,4 +1,4 @@
-//! Finds and reads the task file: the one that the command line names, or the nearest `tasks.toml`.
+//! Finds and reads the task file: the file that the command line names, or the nearest `tasks.toml`.
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
@@ -13,12 +13,12 @@ use super::error::TaskFileError;
 use super::syntax::{self, Contents};
 
 const DEFAULT: &str = "tasks.toml";
-/// Room for a million tasks.
+/// The size limit of a task file, which leaves room for a million tasks.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
 #[derive(Debug)]
 pub(crate) struct TaskFile {
-    /// Relative to the directory in which the tasks run.
+    /// The path of the file, relative to the directory in which the tasks run.
     pub(crate) path: PathBuf,
     /// The directory in which the tasks run; `None` if it is the working directory.
     pub(crate) directory: Option<PathBuf>,
@@ -28,8 +28,8 @@ pub(crate) struct TaskFile {
 impl TaskFile {
     /// Finds and reads the task file for the `words` of the command line. Also returns the words that name tasks.
     ///
-    /// The first word names the task file if that file has tasks. Any other file does not hide a task, because a
-    /// task often creates a file of its own name.
+    /// The first word names the task file if that file has tasks. If the word names any other file, it can still name a
+    /// task, because a task often creates a file with its own name.
     pub(crate) fn find(words: &[OsString]) -> Result<(Self, &[OsString]), TaskFileError> {
         let Some((first, rest)) = words.split_first() else {
             return Ok((Self::nearest().ok_or(TaskFileError::NoFile)??, words));
@@ -65,7 +65,7 @@ impl TaskFile {
         Some(read(&file.shown()).map(|contents| Self { contents, ..file }))
     }
 
-    /// Whether the file has a task with this name, or one whose matrix may produce the name.
+    /// Whether the file has a task with this name, or a task whose matrix may produce the name.
     fn has(&self, name: &str) -> bool {
         let mut rests = self.contents.entries.iter().filter_map(|it| name.strip_prefix(&it.name));
         rests.any(|rest| rest.is_empty() || rest.starts_with(':'))

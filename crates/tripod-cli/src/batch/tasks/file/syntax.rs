@@ -37,7 +37,7 @@ pub(super) struct Field {
 }
 
 /// # Errors
-/// If it is neither TOML nor JSON, or contains anything but tasks and the keys of a file.
+/// If the text is neither TOML nor JSON, or contains anything but tasks and the keys of a file.
 pub(super) fn read(text: &str) -> Result<Contents, Problem> {
     let lines = Lines::of(text);
     let start = skip_comments(text);
@@ -59,7 +59,7 @@ fn skip_comments(text: &str) -> &str {
     rest
 }
 
-/// Whether `text` begins with a TOML comment, or one that users write in JSON.
+/// Whether `text` begins with a TOML comment, or with the `//` comment that users write in JSON.
 fn is_comment(text: &str) -> bool {
     text.starts_with('#') || text.starts_with("//")
 }
@@ -164,7 +164,7 @@ fn field_of_toml((name, value): TomlEntry<'_>, lines: &Lines) -> Field {
     Field { name: name.get_ref().to_string(), line, value: json(value.get_ref()) }
 }
 
-/// Numbers are converted to their text.
+/// Converts a TOML value to JSON. Numbers become strings.
 fn json(value: &DeValue<'_>) -> Value {
     match value {
         DeValue::String(text) => text.to_string().into(),

@@ -43,7 +43,7 @@ const FIELDS: &[&str] = &[
     "description",
 ];
 
-/// The fields that mean something without a command.
+/// The fields that a task without a command may have.
 const GROUP_FIELDS: [&str; 4] = ["after", "always", "description", "matrix"];
 
 /// The defaults and limits for all tasks of a file.
@@ -60,13 +60,13 @@ pub(super) struct FileContext<'a> {
 #[derive(Debug, Default)]
 pub(super) struct FileTask {
     pub(super) name: String,
-    /// The name that all tasks of its matrix share.
+    /// For a task of a matrix, the name that all tasks of that matrix share.
     pub(super) family: Option<String>,
     pub(super) line: usize,
-    /// The names of its dependencies, and their line.
+    /// The names of the task's dependencies. `after_line` is the line that lists them.
     pub(super) after: Vec<String>,
     pub(super) after_line: usize,
-    /// The positions of its dependencies, once the tasks are [sorted](super::order::sort).
+    /// The positions of the task's dependencies, once the tasks are [sorted](super::order::sort).
     pub(super) needs: Positions,
     pub(super) options: CommandOptions,
     pub(super) description: String,
@@ -80,7 +80,7 @@ pub(super) struct FileTask {
     /// Problems with variables that are not set. They count only if the task is selected to run.
     pub(super) unset: Vec<Problem>,
     ready: Option<Readiness>,
-    /// An empty list says that the task reads no files; `None` says nothing.
+    /// The files that the task reads. An empty set means that it reads no files, and `None` that this is unknown.
     inputs: Option<FileSet>,
     outputs: FileSet,
     command: TaskCommand,
@@ -159,7 +159,7 @@ impl FileTask {
         }
     }
 
-    /// Returns the invalid fields.
+    /// Sets all fields of `entry`, and returns a problem for each invalid field.
     fn set_all(
         &mut self,
         entry: &TaskEntry,
@@ -168,7 +168,8 @@ impl FileTask {
     ) -> Vec<Problem> {
         let mut problems = Vec::new();
         let mut own_env = Pairs::new();
-        // The other fields see the variables of `env`, and the command of `ready` runs in `directory`.
+        // Set `env` first, because the other fields see its variables. Set `ready` last, because its command runs in
+        // `directory`.
         let mut fields: Vec<_> = entry.fields.iter().collect();
         fields.sort_by_key(|field| (field.name != "env", field.name == "ready"));
         for field in fields {
@@ -250,13 +251,15 @@ impl FileTask {
         match self {
             Self { is_service: true, .. } => Tracking::Transparent,
             _ if self.has_files() => Tracking::Recorded,
-            // Without a record, its fingerprint would be the same after a failure.
+            // A task with `may_fail` is not transparent: without a record, its fingerprint would be the same after a
+            // failure.
             Self { inputs: Some(_), may_fail: false, .. } => Tracking::Transparent,
             _ => Tracking::Opaque,
         }
     }
 
-    /// `named` is the same task.
+    /// Converts this task into the spec for its up-to-date check. `named` is the same task, already converted for the
+    /// run.
     pub(super) fn into_spec(self, named: &NamedTask, shell: &Shell) -> TaskSpec {
         let is_own = |name: &OsString| named.variables.iter().any(|(own, _)| own == name);
         TaskSpec {
@@ -277,7 +280,7 @@ impl FileTask {
         }
     }
 
-    /// The variables that are added to the environment: those of the file, and its own.
+    /// The variables that are added to the task's environment: the variables of the whole file, and the task's own.
     pub(super) fn variables(&self, preamble: &Preamble) -> Vec<(OsString, OsString)> {
         let is_own = |name: &String| self.env.iter().any(|(own, _)| own == name);
         let shared = preamble.env.iter().filter(|(name, _)| !is_own(name));
@@ -308,7 +311,7 @@ fn problem(entry: &TaskEntry, field: &Field, error: &FieldError) -> Problem {
     Problem { line: field.line, text: format!("task `{}`: {}: {error}", entry.name, field.name) }
 }
 
-/// `"gpu=1"`, a list of such, or `{ gpu = 1 }`.
+/// Parses the field `use`: a text such as `"gpu=1"`, a list of such texts, or a table such as `{ gpu = 1 }`.
 fn requests(value: &Value) -> Result<Vec<Request>, FieldError> {
     match value {
         Value::Object(counts) => counts
@@ -319,7 +322,7 @@ fn requests(value: &Value) -> Result<Vec<Request>, FieldError> {
     }
 }
 
-/// `{ port = 5432 }` or `{ output = "listening" }`.
+/// Parses the table form of the field `ready`: `{ port = 5432 }` or `{ output = "listening" }`.
 fn readiness(table: &Value) -> Result<Readiness, FieldError> {
     let only = table.as_object().filter(|table| table.len() == 1).and_then(|it| it.iter().next());
     match only.and_then(|(name, value)| Some((name.as_str(), text(value).ok()?))) {

@@ -42,7 +42,7 @@ pub(super) fn variable(name: &str, value: &Value) -> Result<(String, String), Fi
     }
 }
 
-/// Whether a shell takes it as the name of a variable.
+/// Whether `name` is a valid name for a shell variable.
 pub(super) fn is_name(name: &str) -> bool {
     name.starts_with(|c: char| !c.is_ascii_digit()) && name.chars().all(is_in_name)
 }

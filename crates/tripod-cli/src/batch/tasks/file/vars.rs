@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::reference::{self, DEPTH_MAX, ExpandError, Form};
 use super::value::{Pairs, is_in_name};
 
-/// Values by name.
+/// The values of variables, by their names.
 pub(super) type VariableValues = BTreeMap<String, String>;
 
 /// The value of a variable in the environment of this process.
@@ -21,7 +21,7 @@ pub(super) fn inherited(name: &str) -> Option<String> {
     if name != "PWD" {
         return value;
     }
-    // Only a shell keeps `PWD` up to date.
+    // Only a shell keeps `PWD` up to date, so use the variable only if it names the working directory.
     let id = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
     let is_here = |path: &String| id(path.as_ref()) == id(".".as_ref());
     value.filter(is_here).or_else(|| env::current_dir().ok()?.into_os_string().into_string().ok())
@@ -45,7 +45,7 @@ pub(super) struct Resolver<'a> {
 }
 
 impl<'a> Resolver<'a> {
-    /// The values of `given` are taken literally, in place of those of `vars`.
+    /// Creates a resolver. The values in `given` override the entries of `vars`, and are not expanded.
     pub(super) fn new(
         [vars, env]: [&'a VariableValues; 2],
         given: &[(String, String)],
@@ -88,8 +88,8 @@ impl<'a> Resolver<'a> {
         Ok(value)
     }
 
-    /// An entry that refers to itself gets the value from outside. In `env` it may do so without braces, because
-    /// `PATH = "bin:$PATH"` is never meant as plain text.
+    /// Looks up a reference. An entry that refers to itself gets the value from outside its table. In `env`, such a
+    /// reference needs no braces, because `PATH = "bin:$PATH"` is never meant as plain text.
     fn find(&mut self, name: &str, form: Form) -> Result<Option<String>, ExpandError> {
         let from = self.open.last();
         let key = from.map(|from| from.0);
@@ -108,8 +108,8 @@ impl<'a> Resolver<'a> {
     }
 }
 
-/// The variables that one task sees. The fields are searched in their order, and then the environment of this
-/// process.
+/// The variables that one task sees. A name is looked up in the fields of this struct, in their order, and then in the
+/// environment of this process.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Scope<'a> {
     /// The task's values from the matrix.
@@ -157,8 +157,8 @@ impl Scope<'_> {
         written.into_iter().map(fill).collect()
     }
 
-    /// The variables to give to `script`: the values of the matrix, and the others that it names.
-    /// So a changed variable changes only the tasks that use it.
+    /// The variables to give to `script`: the values of the matrix, and the entries of `vars` that the script names. So a
+    /// changed variable affects only the tasks that use it.
     pub(super) fn for_script(&self, script: &str) -> Pairs {
         let words = script.split(|letter| !is_in_name(letter));
         let names = words.chain(self.combination.iter().map(|(name, _)| name.as_str()));

@@ -1,4 +1,4 @@
-//! Hashes the contents of files, except for those that surely have not changed since the last time.
+//! Hashes the contents of files, except for files that surely have not changed since they were last hashed.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};
@@ -12,18 +12,19 @@ use sha2::{Digest as _, Sha256};
 
 use super::file_set::Unreadable;
 
-/// The coarsest clock of a file system. A file that has changed within this time can change again and keep its times.
+/// The resolution of the coarsest file system clock. A file that has changed within this time can change again and keep
+/// its timestamps.
 const SETTLED_AFTER: Duration = Duration::from_secs(2);
 const READ_BYTES: usize = 64 << 10;
 
-/// By the [name](name_of) of the file.
+/// The digests of files, by the [name](name_of) of each file.
 pub(super) type Digests = BTreeMap<String, Digest>;
 pub(super) type Snapshot = BTreeMap<PathBuf, FileState>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Digest {
     sha256: String,
-    /// The permissions of a regular file. Records that lack them lack `link` as well.
+    /// The permissions of a regular file. Old records lack both this field and `link`.
     #[serde(skip_serializing_if = "Option::is_none")]
     mode: Option<u32>,
     /// The target of a link to a regular file.
@@ -38,7 +39,7 @@ pub(super) struct Digest {
 #[derive(Debug)]
 pub(super) struct FileState {
     pub(super) digest: Digest,
-    /// `None` unless it is a regular file.
+    /// The inode of the file; `None` unless it is a regular file.
     inode: Option<Inode>,
 }
 
@@ -133,7 +134,8 @@ fn of_file(now: SystemTime, path: &Path, known: Option<&Digest>) -> io::Result<F
     let target = own.is_symlink().then(|| fs::read_link(path)).transpose()?;
     let metadata = if target.is_some() { fs::metadata(path).ok() } else { Some(own) };
     let Some(metadata) = metadata.filter(Metadata::is_file) else {
-        // A link that leads to no file is known by its target. Reading a pipe may never end.
+        // Identify a link that leads to no regular file by its target. Do not read other kinds of file: reading a pipe
+        // may never end.
         let sha256 = of_bytes(target.unwrap_or_default().as_os_str().as_encoded_bytes());
         return Ok(FileState { digest: Digest { sha256, ..Digest::default() }, inode: None });
     };
@@ -161,8 +163,8 @@ fn of_contents(path: &Path) -> io::Result<String> {
     Ok(hex(&hash.finalize()))
 }
 
-/// The stamp includes the change time of the inode, which no program can set back. A file that has just changed
-/// gets none.
+/// The stamp of a file; `None` if the file has just changed. The stamp includes the change time of the inode, which no
+/// program can set back.
 fn stamp(now: SystemTime, file: &Metadata) -> Option<String> {
     let changed = Duration::new(file.ctime().try_into().ok()?, file.ctime_nsec().try_into().ok()?);
     let is_settled = UNIX_EPOCH + changed + SETTLED_AFTER < now;

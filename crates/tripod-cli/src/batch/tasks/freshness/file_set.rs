@@ -11,10 +11,10 @@ use crate::batch::log::location::PROJECT_DIR;
 
 /// Directories that change all the time. Only a pattern that spells out their name enters them.
 const SKIPPED: [&str; 2] = [".git", PROJECT_DIR];
-/// How many patterns the braces of one may stand for.
+/// How many alternatives the braces in one pattern may expand to.
 const ALTERNATIVES_MAX: usize = 1000;
 
-/// A list of patterns, of which a later one overrules the earlier ones.
+/// A list of patterns, in which a later pattern overrules the earlier ones.
 #[derive(Debug, Default)]
 pub(crate) struct FileSet(Vec<Pattern>);
 
@@ -38,7 +38,7 @@ enum PatternPart {
 /// The paths that a [`FileSet`] matches.
 #[derive(Debug, Default)]
 pub(super) struct Found {
-    /// Directories are among them only if they are empty.
+    /// The matched paths. Directories are among them only if they are empty.
     matches: BTreeMap<PathBuf, Match>,
     /// The patterns that match nothing, not even an empty directory.
     pub(super) unmatched: Vec<String>,
@@ -87,12 +87,13 @@ impl FileSet {
         self.0.is_empty()
     }
 
-    /// The files that [`find`](Self::find) finds; none if it fails.
+    /// The files that [`find`](Self::find) finds; an empty list if the search fails.
     pub(crate) fn files(&self, directory: &Path) -> Vec<PathBuf> {
         self.find(directory).iter().flat_map(Found::files).cloned().collect()
     }
 
-    /// Searches from `directory`, which is empty for the working directory.
+    /// Finds the paths that the patterns match, relative to `directory`. An empty `directory` means the working
+    /// directory.
     pub(super) fn find(&self, directory: &Path) -> Result<Found, Unreadable> {
         let mut found = Found::default();
         for pattern in &self.0 {
@@ -113,12 +114,12 @@ impl FileSet {
 }
 
 impl Found {
-    /// Files, and empty directories.
+    /// The matched files and empty directories.
     pub(super) fn paths(&self) -> impl Iterator<Item = &PathBuf> {
         self.matches.keys()
     }
 
-    /// Everything but directories.
+    /// The matched paths that are not directories.
     pub(super) fn files(&self) -> impl Iterator<Item = &PathBuf> {
         self.matches.iter().filter(|(_, found)| !found.is_directory).map(|(path, _)| path)
     }
@@ -200,7 +201,7 @@ struct Search {
     linked: HashSet<(DirectoryId, usize)>,
 }
 
-/// The device and the inode.
+/// The device and inode numbers of a directory.
 type DirectoryId = (u64, u64);
 
 impl Search {
@@ -217,7 +218,7 @@ impl Search {
             [] | [PatternPart::Deep] => self.add(path),
             [PatternPart::Name(name), rest @ ..] => self.follow(&path.join(name), rest),
             [PatternPart::Wildcard(wildcard), rest @ ..] => {
-                // Names such as `[id].tsx` also stand for themselves.
+                // A name such as `[id].tsx` also matches itself literally.
                 let matches = |name: &str| wildcard.matches(name) || wildcard.as_str() == name;
                 let mut entries = entries(path)?;
                 entries.retain(|(name, _)| matches(&name.to_string_lossy()));
@@ -230,7 +231,7 @@ impl Search {
         }
     }
 
-    /// Adds a file, or all that is in a directory.
+    /// Adds a file, or all files below a directory.
     fn add(&mut self, path: &Path) -> Result<(), Unreadable> {
         let metadata = if_present(path, fs::metadata)?;
         self.has_match |= metadata.is_some();
@@ -243,7 +244,8 @@ impl Search {
         Ok(())
     }
 
-    /// Searches a directory and all below it for the `rest` of a pattern, or adds all that is there.
+    /// Searches a directory and all directories below it for the `rest` of a pattern. If `rest` is `None`, adds all their
+    /// files.
     fn descend(
         &mut self,
         path: &Path,

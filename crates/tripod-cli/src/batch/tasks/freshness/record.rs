@@ -1,12 +1,12 @@
 //! The file that describes the last success of a task: a [`TaskRecord`] as JSON.
 //!
-//! It is `.tripod/tasks/KEY.json`, or `tripod/tasks/NAME-HASH/KEY.json` below `$XDG_STATE_HOME`
-//! with `--logs home`. `KEY` is the start of the SHA-256 of the path of the task file and the name
-//! of the task. An older record that lacks fields holds as long as its other fields match and no
-//! task before it has run, and gets the missing ones when the task is skipped.
+//! It is `.tripod/tasks/KEY.json`, or `tripod/tasks/NAME-HASH/KEY.json` below `$XDG_STATE_HOME` with `--logs home`. `KEY`
+//! is the start of the SHA-256 of the path of the task file and the name of the task. An older record that lacks fields
+//! stays valid as long as its other fields match and none of the task's dependencies has run. It gets the missing fields
+//! when the task is skipped.
 //!
-//! It is replaced as a whole, but not synced: without a readable record, the task runs.
-//! Runs in the same directory lock their tasks by one byte each of a common file.
+//! The file is replaced as a whole, but not synced: without a readable record, the task simply runs. Runs in the same
+//! directory share a lock file, in which each task locks one byte.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -26,8 +26,8 @@ use crate::batch::log::location::LogLocation;
 pub(super) const VERSION: u32 = 1;
 const NAME_DIGITS: usize = 32;
 const LOCKS: &str = "lock";
-/// How many hex digits of a record's name select its byte in the lock file. Offsets are signed, hence one less than
-/// fit.
+/// How many hex digits of a record's name select its byte in the lock file. File offsets are signed, so this is one digit
+/// less than a `usize` can hold.
 const LOCK_DIGITS: usize = usize::BITS as usize / 4 - 1;
 
 /// A salted hash for each name; the values may be secret.
@@ -41,9 +41,9 @@ pub(super) struct TaskRecord {
     pub(super) variables: Hashes,
     #[serde(default)]
     pub(super) inherited: Hashes,
-    /// The fingerprints of its dependencies. Records that lack them lack `inherited` as well.
+    /// The fingerprints of the task's dependencies. Old records lack both this field and `inherited`.
     pub(super) after: Option<Hashes>,
-    /// Whether this record was converted from one without `after`, and the task has not run since.
+    /// Whether this record was converted from an old record without `after`, and the task has not run since.
     #[serde(default)]
     pub(super) migrated: bool,
     pub(super) inputs: Digests,
@@ -60,7 +60,8 @@ pub(crate) struct RecordStore {
     locks: OnceLock<Option<Arc<ByteLocks>>>,
 }
 
-/// Keeps other runs from running a task until it is dropped, if the file system has locks.
+/// A lock that keeps other runs from running a task, until the lock is dropped. It has no effect if the file system has
+/// no locks.
 #[derive(Debug)]
 pub(super) struct TaskLock(Option<(Arc<ByteLocks>, usize)>);
 
@@ -71,7 +72,7 @@ impl RecordStore {
         Self { location, file, locks: OnceLock::new() }
     }
 
-    /// `None` if another run has locked the task.
+    /// Locks a task; `None` if another run has locked it.
     pub(super) fn lock(&self, task: &str) -> Option<TaskLock> {
         let locks = self.locks.get_or_init(|| self.open_locks().ok().map(Arc::new));
         let Some(file) = locks else { return Some(TaskLock(None)) };
@@ -82,7 +83,8 @@ impl RecordStore {
         }
     }
 
-    /// `None` if the record is missing, damaged, of another user or of a later version.
+    /// Reads the record of a task; `None` if the record is missing or damaged, belongs to another user, or has another
+    /// version.
     pub(super) fn read(&self, task: &str) -> Option<TaskRecord> {
         let path = self.folder().ok()?.join(self.name(task));
         let file = private::open_own(&path, File::options().read(true)).ok()?;
@@ -97,7 +99,7 @@ impl RecordStore {
         replace_file(&path, PRIVATE, Durability::Unsynced, |file| file.write_all(&text))
     }
 
-    /// Returns whether the task had a record.
+    /// Removes the record of a task, and returns whether there was one.
     pub(super) fn remove(&self, task: &str) -> io::Result<bool> {
         match fs::remove_file(self.folder()?.join(self.name(task))) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
@@ -136,7 +138,7 @@ impl RecordStore {
 impl Drop for TaskLock {
     fn drop(&mut self) {
         if let Some((file, byte)) = &self.0 {
-            // At the latest, the end of the run releases it.
+            // If unlocking fails, the end of the run releases the lock.
             file.unlock(*byte);
         }
     }

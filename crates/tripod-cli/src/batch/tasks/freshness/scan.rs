@@ -29,7 +29,8 @@ pub(super) struct TaskScan {
 }
 
 impl TaskScan {
-    /// Hashes the files of a task, except those whose stamps are in `old`. Without `old`, the outputs are left out.
+    /// Hashes the files of a task. A file whose stamp matches the record `old` is not read again. Without `old`, the
+    /// outputs are left out.
     ///
     /// # Errors
     /// Why the task cannot be up to date.
@@ -81,8 +82,8 @@ impl TaskScan {
         })
     }
 
-    /// Why the task is not up to date. If it `has_succeeded` since its dependencies last ran, they
-    /// need no fingerprints.
+    /// The reasons why the task is not up to date. If the task `has_succeeded` since its dependencies last ran, the
+    /// dependencies need no fingerprints.
     pub(super) fn changes(&self, old: &TaskRecord, has_succeeded: bool) -> Vec<Change> {
         let new = &self.record;
         let mut changes = Vec::new();
@@ -122,7 +123,7 @@ impl TaskScan {
         let new = self.record.after.as_ref().unwrap_or(&none);
         let changed = match &old.after {
             Some(old) => differing(old, new),
-            // An old record does not list dependencies, so it holds only until one of them runs.
+            // An old record does not list dependencies, so it is valid only until one of them runs.
             None if self.record.migrated || has_succeeded => BTreeSet::new(),
             None => new.keys().collect(),
         };
@@ -131,7 +132,7 @@ impl TaskScan {
         changed.chain(unknown.iter().map(|name| ChangeKind::DependencyUnknown.of(*name))).collect()
     }
 
-    /// An input that is not as it was `before` the task ran.
+    /// Finds an input that has changed since the scan `before`, which was taken before the task ran.
     ///
     /// A file may also have changed and changed back, which only its times show. Times are ignored for outputs,
     /// because tasks that share a directory would keep each other out of date.
@@ -152,8 +153,8 @@ impl TaskScan {
         self.inputs.contains_key(path) || self.outputs.contains_key(path)
     }
 
-    /// `None` if the task has no fingerprint. The fingerprint leaves out the outputs: those are inputs of the
-    /// dependents, unless these write them too.
+    /// The state that the task's dependents need; `None` if the task has no fingerprint. The fingerprint leaves out the
+    /// outputs. Those files count as inputs of each dependent, unless the dependent writes them too.
     pub(super) fn into_state(self) -> Option<Fingerprinted> {
         let inputs = self.record.inputs.iter().map(|(name, digest)| (name, digest.identity()));
         self.unknown.is_empty().then_some(Fingerprinted {
@@ -189,7 +190,7 @@ fn fingerprints(tasks: &[&TrackedNode]) -> Vec<(OsString, OsString)> {
     pairs
 }
 
-/// A value that has not changed keeps the hash that is `known`, and so its salt.
+/// Hashes each of `values`. A value that has not changed keeps its hash from `known`, and so its salt.
 fn hashes(values: &[(OsString, OsString)], known: Option<&Hashes>) -> Hashes {
     let hash = |pair: &(OsString, OsString)| {
         let name = pair.0.to_string_lossy();
@@ -205,7 +206,7 @@ fn differing<'a>(old: &'a Hashes, new: &'a Hashes) -> BTreeSet<&'a String> {
     old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name)).collect()
 }
 
-/// The files of `old` that have `changed` or are `gone`.
+/// A change for each file of `old` that differs in `new` or is missing there, with the kind `changed` or `gone`.
 fn differences(
     old: &Digests,
     new: &Digests,

@@ -76,7 +76,7 @@ const ADVICE: [(&[&str], &str); 21] = [
     ),
 ];
 
-/// What to type instead of an option that `error` complains about.
+/// Advice on what to type instead of the option that `error` complains about.
 pub(crate) fn advice(error: &clap::Error) -> Option<String> {
     let Some(ContextValue::String(option)) = error.get(ContextKind::InvalidArg) else {
         return None;

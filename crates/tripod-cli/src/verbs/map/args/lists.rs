@@ -89,7 +89,8 @@ pub(crate) struct ListArgs {
     mark: Option<String>,
 }
 
-/// If `word` begins a list after COMMAND: whether files follow, and whether the list is linked to the one before.
+/// Parses a separator such as `:::`, which begins a list after COMMAND. Returns whether files follow it, and whether the
+/// list is linked to the previous list.
 fn separator(word: &OsString) -> Option<(bool, bool)> {
     let word = word.to_str()?;
     matches!(word, ":::" | ":::+" | "::::" | "::::+")
@@ -119,7 +120,7 @@ pub(crate) fn split_lists(command: &mut Vec<OsString>) -> Vec<ListSpec> {
     lists
 }
 
-/// `-` is standard input.
+/// The list in the file at `path`; `-` is standard input.
 fn file(path: &Path) -> ListOrigin {
     if path == Path::new("-") { ListOrigin::Stdin } else { ListOrigin::File(path.to_owned()) }
 }
@@ -129,7 +130,7 @@ impl ListArgs {
     pub(crate) fn identify(&self, identity: &mut Identity) {
         let Self {
             mark,
-            // Their effect shows in the argument and the text of each command.
+            // The effect of these options already shows in the argument and the text of each command.
             arg_file: _,
             null: _,
             delimiter: _,
@@ -188,7 +189,7 @@ impl ListArgs {
         }
     }
 
-    /// Names the options that have no effect on these `lists`.
+    /// Warns about the options that have no effect on these `lists`.
     fn warn_of_unused(&self, lists: &[ListSpec]) {
         let are_given = lists.iter().all(|list| matches!(list.origin, ListOrigin::Given(_)));
         let formats = [
@@ -272,12 +273,12 @@ fn parse_separator(text: &str) -> Result<Regex, InvalidSeparator> {
     RegexBuilder::new(&pattern).unicode(false).build().map_err(InvalidSeparator)
 }
 
-/// Shows the last line of the error, without the drawing of the pattern above it.
+/// An invalid regular expression. The message is the last line of the error, without the drawing of the pattern above it.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", .0.to_string().lines().last().unwrap_or_default())]
 struct InvalidSeparator(regex::Error);
 
-/// A character of one byte, also written as `\t`, `\n`, `\0` or `\x1f`.
+/// Parses a character of one byte, which may also be written as `\t`, `\n`, `\0` or `\x1f`.
 fn parse_byte(text: &str) -> Result<u8, &'static str> {
     let escaped = match text {
         "\\t" => Some(b'\t'),

@@ -42,7 +42,7 @@ fn is_operator(word: &[u8]) -> bool {
         _ => word,
     };
     match redirection {
-        // A comparison, or a tag as in `<b>`.
+        // This is a comparison such as `>=`, not a redirection. The next arm excludes a tag such as `<b>`.
         [b'<' | b'>', b'=', ..] => false,
         [b'<', rest @ ..] => !rest.contains(&b'>'),
         [b'>', ..] => true,
@@ -50,7 +50,8 @@ fn is_operator(word: &[u8]) -> bool {
     }
 }
 
-/// A hint if `:::` lacks its blank, or if the last word is an existing file, and so probably an argument that lacks `:::`.
+/// A hint if the blank after `:::` is missing, or if the last word is an existing file. Such a file is probably an
+/// argument for which `:::` is missing.
 fn missing_separator(command: &[OsString]) -> Option<String> {
     if let Some(word) = command.iter().find(|word| word.as_bytes().starts_with(b":::")) {
         return Some(format!("{} is a word of the command; write a blank after :::", quoted(word)));
@@ -67,7 +68,8 @@ pub(crate) fn quoted(word: &OsStr) -> String {
 /// A hint if a word of the command looks like an option of `tripod map`.
 ///
 /// Such a word may also be meant for the program. So only words after the last placeholder count, because people append
-/// the options that they have forgotten. A short option counts only after a shell script, which contains its own.
+/// the options that they have forgotten. A short option counts only after a shell script, because a script contains the
+/// options of its programs itself.
 fn misplaced_option(command: &[OsString]) -> Option<String> {
     let has_placeholder = |word: &OsString| word.to_string_lossy().contains('{');
     let first = command.iter().rposition(has_placeholder).unwrap_or(0) + 1;

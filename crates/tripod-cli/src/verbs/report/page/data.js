@@ -2,7 +2,7 @@
 
 const data = JSON.parse(document.getElementById('data').textContent);
 
-/** Decodes a `Column`: each number is the difference from the previous one. */
+/** Decodes a `Deltas` column: each number is the difference from the previous one. */
 function numbers(differences) {
   let value = 0;
   return Float64Array.from(differences, (difference) => value += difference);
@@ -14,7 +14,7 @@ const [attempts, queue, memory] = [data.attempts, data.queue, data.memory].map((
     [name, ['reasons', 'pause_reasons', 'workers'].includes(name) ? values : numbers(values)])));
 const attemptsCount = attempts.number.length;
 
-/** The ends of an attempt, in the order of `End`. */
+/** The outcomes of an attempt, in the order of `AttemptEnd` in the Rust code. */
 const ENDS = [
   { name: 'succeeded', label: 'succeeded' },
   { name: 'failed', label: 'failed' },
