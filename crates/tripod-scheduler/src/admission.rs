@@ -1,8 +1,8 @@
 //! Gives a task its memory: first the reservation that it has asked for, then room for its [heap](crate::heap).
 //!
-//! The engine calls [`Admission::admit`] before a start, [`Admission::poll`] for each poll, and [`Admission::end_attempt`]. A
-//! task that has to wait goes back to the queue, and the [`requester`] brings it out again. [`deadlocks`] looks after the
-//! buffers and reservations that running code waits for.
+//! The engine calls [`Admission::admit`] before a start, [`Admission::poll`] for each poll, and [`Admission::end_attempt`].
+//! A task that has to wait goes back to the queue, and the [`requester`] makes it ready again once its memory is free.
+//! [`deadlocks`] handles running code that waits for buffers and reservations.
 //!
 //! This module knows the engine only through the trait [`Engine`].
 
@@ -32,7 +32,7 @@ use task_heap::TaskHeap;
 
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
-    /// `None` if the heap is not counted.
+    /// The accounting of the tasks' heap; `None` if the heap is not counted.
     pub(crate) heap: Option<Heap>,
     pub(crate) budget: Option<Budget>,
     requester: MemoryRequester,
@@ -50,7 +50,7 @@ impl Admission {
         self.heap.as_ref().is_some_and(Heap::is_limited)
     }
 
-    /// Refuses a task that needs more memory than there can ever be.
+    /// Refuses a task that needs more memory than the budget could ever provide.
     pub(crate) fn check(&self, needed_bytes: u64) -> Result<(), SubmitError> {
         if needed_bytes == 0 {
             return Ok(());
@@ -85,7 +85,8 @@ impl Admission {
             return true;
         }
         let waiting = uncounted(|| {
-            // A task whose priority was raised while it waited asks anew.
+            // If the task's priority was raised while it waited, it has an old attempt. Close that attempt and open a new
+            // one.
             self.close_heap(engine, holdings, false);
             let given_bytes = holdings.reserved_bytes();
             let attempt = open_attempt(heap, start, task, of_task, given_bytes);
@@ -101,7 +102,8 @@ impl Admission {
             if !start.may_overtake {
                 return Err(refused);
             }
-            // It refuses while others wait for memory, and this task may overtake them.
+            // A direct reservation is refused while others wait for memory. This task may overtake them, so grow an empty
+            // reservation instead.
             let reservation = budget.try_reserve(0)?;
             reservation.try_grow(start.memory_bytes)?;
             Ok(reservation)
@@ -122,14 +124,14 @@ impl Admission {
         else {
             return poll(cx);
         };
-        // A task that has to stop frees its memory by going on.
+        // Never pause a task that has to stop, because it frees its memory only by continuing.
         let pause_at = || (!task.is_stopping()).then(|| engine.now_ns());
         let Some(result) = heap.poll(&attempt, pause_at, cx, poll) else { return Poll::Pending };
         measure(engine, heap, task, &attempt, result.is_pending());
         result
     }
 
-    /// Does for blocking tasks what is done for the others after each poll.
+    /// Measures the heap of blocking tasks. Async tasks are measured after each poll instead.
     pub(crate) fn measure_blocking_tasks(&self, engine: &impl Engine) {
         let Some(heap) = &self.heap else { return };
         for attempt in heap.holders().iter().filter(|it| it.task.sort == Sort::Blocking) {
@@ -166,7 +168,7 @@ impl Admission {
         }
     }
 
-    /// Lets the tasks go on for whose heap there is room now. Returns when to do that again at the latest.
+    /// Starts or resumes the tasks whose heap now has room. Returns the latest time for the next review.
     fn review_heap(&self, engine: &impl Engine) -> u64 {
         let Some(heap) = &self.heap else { return NEVER };
         let review = heap.review(|| self.awaits(engine), engine.now_ns());
@@ -216,7 +218,7 @@ fn open_attempt<P>(
 /// Gives a task whose heap has no room back to the queue; false if it has to start after all.
 fn return_for_heap(engine: &impl Engine, heap: &Heap, attempt: &Attempt) -> bool {
     let id = attempt.task.id;
-    // Nothing runs alone in a budget of nothing.
+    // If the budget is zero, even a task that would run alone cannot start.
     if let Some(needed_bytes) = heap.need_in_closed_budget(attempt) {
         return engine.change_queue(|queue, now, effects| {
             let is_back = queue.return_for_memory(now, id, effects);
@@ -230,7 +232,7 @@ fn return_for_heap(engine: &impl Engine, heap: &Heap, attempt: &Attempt) -> bool
     })
 }
 
-/// Takes in what a task has allocated, and stops it if that exceeds its own limit.
+/// Records how much a task has allocated, and stops the task if it exceeds its own heap limit.
 fn measure<E: Engine>(
     engine: &E,
     heap: &Heap,

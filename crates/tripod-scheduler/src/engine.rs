@@ -6,14 +6,14 @@
 //!    blocked threads.
 //! 2. **[`shared`]** holds the queue behind one lock, carries out what the queue decides, and asks
 //!    [`admission`](crate::admission) for the memory of tasks.
-//! 3. **Parts** know neither of those.
+//! 3. **Parts** know neither the loops nor the shared state.
 //!    - A [`cell`] is a task in memory. Until its first poll it is in the queue, or in the [`inbox`] on its way there. Later
-//!      it waits in [`woken_tasks`]. Its waker needs the scheduler, so the cell alone points up to [`shared`].
+//!      it waits in [`woken_tasks`]. Its waker needs the scheduler, so the cell is the only part that refers to [`shared`].
 //!    - The [`driver_pool`] wakes drivers. Each has a [`run_queue`], from which others can steal, and a [`completion_ring`].
-//!    - [`blocking_pool`] and `compute_pool` have threads for code that would block a driver. If a task blocks one anyway,
-//!      the [`watchdog`] names it.
+//!    - [`blocking_pool`] and `compute_pool` have threads for code that would block a driver. If a task blocks a driver
+//!      anyway, the [`watchdog`] reports the task.
 //!
-//! Of the [`api`](crate::api) the engine uses only errors and reports, which are plain values.
+//! From the [`api`](crate::api) the engine uses only errors and reports, which are plain values.
 
 pub(crate) mod alarm;
 pub(crate) mod blocking_pool;

@@ -1,10 +1,11 @@
 //! Counts the heap of each task, and keeps the heap of the whole process within the budget.
 //!
-//! It is active only if the global allocator is a [`CountingAllocator`](tripod_memory::CountingAllocator).
-//! Before a task starts or is polled, its [`attempt`] asks for what the [`forecast`] of its [`class`] says, and the
-//! [`rule`] answers. This module knows nothing of the engine, which reaches it through [`admission`](crate::admission).
+//! The counting is active only if the global allocator is a [`CountingAllocator`](tripod_memory::CountingAllocator). Before
+//! a task starts or is polled, its [`attempt`] asks for as much memory as the [`forecast`] of its [`class`] predicts, and
+//! the [`rule`] decides whether it may proceed. This module knows nothing of the engine, which reaches it through
+//! [`admission`](crate::admission).
 //!
-//! No model of loom has such an allocator, so locks and atomics are those of the standard library.
+//! No loom model uses such an allocator, so this module uses the locks and atomics of the standard library.
 
 mod attempt;
 mod class;
@@ -37,8 +38,9 @@ pub(crate) use forecast::Ending;
 pub(crate) use rule::{Awaits, STALL_NS};
 use rule::{Gate, Grant, Situation};
 
-/// Nothing announces that memory was freed outside of a task. So waiters are reviewed after an eighth of the time that
-/// their line has stood still, but not sooner than this.
+/// The shortest interval between two reviews of the waiting tasks. Reviews are periodic, because nothing announces that
+/// memory was freed outside of a task. The interval is an eighth of the time for which the waiters' line has not moved, but
+/// at least this long.
 const REVIEW_NS: u64 = 10_000_000;
 
 /// The heap of all tasks of a scheduler.
@@ -49,22 +51,22 @@ pub(crate) struct Heap {
     places: Mutex<HashMap<(&'static Location<'static>, Priority), Arc<Class>>>,
     budget: Option<(HeapLoad, Mutex<GroupRoom>)>,
     gate: Mutex<Gate<Arc<Attempt>>>,
-    /// Notified when a [review](Self::review) may let a task go on.
+    /// Notified when a [review](Self::review) may be able to start or resume a task.
     pub(crate) changed: Notify,
     arrivals: AtomicU64,
     /// See [`Situation::initial_bytes`].
     initial_bytes: AtomicU64,
-    /// Whether the control group had too little room when it was last asked.
+    /// Whether the control group had too little room when it was last checked.
     lacks_room: AtomicBool,
-    /// How many attempts are for threads that they may block.
+    /// How many open attempts belong to blocking tasks.
     blocking: AtomicUsize,
     /// When a standstill was last logged.
     logged_ns: AtomicU64,
-    /// Whether there has been a request.
+    /// Whether any HTTP request has run as a task, which shows that the program is a service.
     is_service: AtomicBool,
 }
 
-/// The tasks that a review lets go on.
+/// The tasks that a review has started or resumed, and the time of the next review.
 #[derive(Debug, Default)]
 pub(crate) struct Review {
     pub(crate) started: Vec<Arc<Attempt>>,
@@ -77,7 +79,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Heap {
-    /// `None` if the allocator does not count.
+    /// Creates the heap accounting; `None` if the global allocator does not count allocations.
     pub(crate) fn new(budget: Option<&Budget>) -> Option<Self> {
         let total: Arc<HeapTotal> = tripod_memory::heap::is_counted().then(Arc::default)?;
         Some(Self {
@@ -131,7 +133,7 @@ impl Heap {
         )
     }
 
-    /// Lets an attempt start, or queues it until a [review](Self::review) does.
+    /// Returns true if an attempt may start now. Otherwise queues the attempt until a [review](Self::review) starts it.
     pub(crate) fn may_start(&self, attempt: &Arc<Attempt>, given_bytes: u64, now_ns: u64) -> bool {
         let mut course = attempt.course();
         attempt.set_given(&mut course, given_bytes);
@@ -144,7 +146,8 @@ impl Heap {
         true
     }
 
-    /// Polls a future as a part of `attempt`; `None` if that is paused. The caller then calls [`measure`](Self::measure).
+    /// Polls a future as a part of `attempt`; `None` if the attempt is paused. The caller then calls
+    /// [`measure`](Self::measure).
     pub(crate) fn poll<R>(
         &self,
         attempt: &Arc<Attempt>,
@@ -163,7 +166,8 @@ impl Heap {
             && let Some(now_ns) = pause_at()
         {
             drop(course);
-            // Its caller may poll it for the sake of another future. Asking then could make two tasks wake each other for ever.
+            // Ask only if the task itself was woken. Its caller may be polling it for the sake of another future, and asking
+            // then could make two tasks wake each other for ever.
             if !asks || !attempt.probe.is_due() || !uncounted(|| self.ask(attempt, None, now_ns)) {
                 return None;
             }
@@ -177,7 +181,8 @@ impl Heap {
         Some(attempt.probe.poll(|cx| attempt.account.count(|| poll(cx))))
     }
 
-    /// Takes in what an attempt has allocated, and what it has made of its reservation in the budget.
+    /// Records how much an attempt has allocated. `given_bytes` is the current size of its reservation in the budget, which
+    /// the task may have changed.
     pub(crate) fn measure(&self, attempt: &Arc<Attempt>, given_bytes: u64, is_pending: bool) {
         let mut course = attempt.course();
         if matches!(course.status, Status::Polled | Status::Running) {
@@ -188,7 +193,7 @@ impl Heap {
         }
     }
 
-    /// Ends an attempt. What it leaves on the heap goes on counting.
+    /// Ends an attempt. Memory that the attempt leaves on the heap still counts afterwards.
     pub(crate) fn close(&self, attempt: &Arc<Attempt>, is_complete: bool, now_ns: u64) {
         let mut course = attempt.course();
         let status = std::mem::replace(&mut course.status, Status::Ended);
@@ -219,7 +224,8 @@ impl Heap {
             load.set_wanted(0);
             return review;
         };
-        // If the control group is full, the room that is left in the budget is of no use.
+        // If the control group is full, the room that is left in the budget cannot be used, so it is added to the wanted
+        // bytes.
         let useless = self.lacks_room().then(|| load.now());
         let useless_bytes =
             useless.map_or(0, |it| it.limit_bytes.saturating_sub(it.used_bytes + it.outside_bytes));
@@ -251,8 +257,9 @@ impl Heap {
         gate.has_waiters().then(|| self.decide(now_ns, |at| gate.first_wait(at))).flatten()
     }
 
-    /// At a standstill, tasks give up what they have not allocated, before any goes beyond the budget. They may live for
-    /// ever on the forecast of one outlier. That is safe, because each asks again before its next poll.
+    /// Releases the memory that async tasks have reserved by forecast but not allocated. This happens at a standstill,
+    /// before any task may exceed the budget, because a long-lived task could otherwise hold the forecast of one outlier for
+    /// ever. It is safe, because each task asks again before its next poll.
     fn release_forecasts_of_tasks(&self) {
         for attempt in self.holders().iter().filter(|it| it.task.sort == Sort::Async) {
             let mut course = attempt.course();
@@ -267,7 +274,7 @@ impl Heap {
         let mut gate = self.gate();
         let mut course = attempt.course();
         match course.status {
-            // The task of a request can end on another thread.
+            // The task of a request can end on another thread, so the attempt may have ended meanwhile.
             Status::Ended => return true,
             Status::Unstarted => {}
             _ => course.status = Status::Paused,
@@ -325,7 +332,8 @@ impl Heap {
         gate.update(task.seniority, task, hold);
     }
 
-    /// Tells the gate what an attempt holds, if that has changed. `done_ns` is the time if it has finished its work.
+    /// Reports to the gate how much memory an attempt holds, if that has changed. `done_ns` is the current time if the
+    /// attempt has finished its work.
     fn report(&self, attempt: &Arc<Attempt>, course: MutexGuard<'_, Course>, done_ns: Option<u64>) {
         if course.reported == attempt.hold(&course) {
             return;
@@ -350,7 +358,7 @@ impl Heap {
         lock(&self.gate)
     }
 
-    /// Ends a change of the gate that may matter to its waiters.
+    /// Releases the lock of the gate after a change, and requests a review if any task waits.
     fn unlock(&self, gate: MutexGuard<'_, Gate<Arc<Attempt>>>) {
         let has_waiters = gate.has_waiters();
         drop(gate);
@@ -360,7 +368,7 @@ impl Heap {
     }
 }
 
-/// Figures.
+/// Queries about the state of the heap.
 impl Heap {
     fn limit_bytes(&self) -> u64 {
         self.budget.as_ref().map_or(u64::MAX, |(load, _)| load.limit_bytes())
@@ -371,12 +379,12 @@ impl Heap {
         self.limit_bytes() < u64::MAX
     }
 
-    /// What the heap of tasks takes of the budget beyond their reservations.
+    /// How much of the budget the heap of all tasks takes beyond their reservations.
     pub(crate) fn charged_bytes(&self) -> u64 {
         self.budget.as_ref().map_or(0, |_| self.total.excess_bytes())
     }
 
-    /// What an attempt needs, if the limit is 0 and that is anything.
+    /// The bytes that an attempt needs, if the budget's limit is 0 and the attempt needs any memory at all.
     pub(crate) fn need_in_closed_budget(&self, attempt: &Attempt) -> Option<u64> {
         (self.limit_bytes() == 0)
             .then(|| attempt.need(&attempt.course()).bytes())
@@ -387,7 +395,7 @@ impl Heap {
         self.lacks_room.load(Relaxed)
     }
 
-    /// Whether there are tasks that only another thread can watch.
+    /// Whether there are blocking tasks, whose heap only another thread can measure.
     pub(crate) fn has_blocking(&self) -> bool {
         self.blocking.load(SeqCst) > 0
     }
@@ -396,7 +404,8 @@ impl Heap {
         self.gate().paused()
     }
 
-    /// The attempts that block a thread, or have a reservation or a step of heap.
+    /// The attempts that the gate tracks: all that block a thread, have a reservation, or have at least `STEP_BYTES` of
+    /// heap.
     pub(crate) fn holders(&self) -> Vec<Arc<Attempt>> {
         self.gate().holders().cloned().collect()
     }

@@ -4,8 +4,8 @@
 //! options. More urgent tasks are polled first. A [`TaskHandle`] awaits the result and cancels the task.
 //!
 //! It guarantees that
-//! - an urgent task with a permit waits for the current polls, not for all tasks that have started. It gets the next
-//!   permit, of which there are as many as tasks may [run](TaskSchedulerBuilder::concurrency);
+//! - an urgent task with a permit waits for the current polls, not for all tasks that have started. An urgent task without a
+//!   permit gets the next free one. There is one permit for each task that may [run](TaskSchedulerBuilder::concurrency);
 //! - a task can await its children whatever the limits are: it lends them its permits;
 //! - no task starves;
 //! - permits and memory of a task are free before its handle resolves, whatever its outcome;
@@ -13,9 +13,9 @@
 //! - a panic in a future, a destructor or a callback affects only its own task;
 //! - every accepted task is in exactly one count of the [`ShutdownReport`].
 //!
-//! It can also [count the heap](TaskSchedulerBuilder::count_heap) of each task against the budget. A future that blocks
-//! its thread is [named](TaskSchedulerBuilder::report_blocking_after) but cannot be interrupted, and no task survives the process. [`TaskStatus`] shows the
-//! life of a task, and `docs/design/library.md` explains the design.
+//! The scheduler can also [count the heap](TaskSchedulerBuilder::count_heap) of each task against the budget. A future that
+//! blocks its thread is [reported](TaskSchedulerBuilder::report_blocking_after) but cannot be interrupted, and no task
+//! survives the process. [`TaskStatus`] shows the life of a task, and `docs/design/library.md` explains the design.
 //!
 //! # Features
 //! - `rayon`: `Task::compute` runs code on a rayon pool.
@@ -42,8 +42,9 @@
 //! # }
 //! ```
 
-// `queue` and `heap` decide, `admission` gives tasks their memory, `engine` runs them, and `api` is what users hold. Each may
-// import only those before it, and the errors and reports of `api`; `cargo xtask tidy` checks this.
+// `queue` and `heap` decide, `admission` gives tasks their memory, `engine` runs them, and `api` has the types that users
+// hold. Each module may import only the modules before it in this list, and the errors and reports of `api`;
+// `cargo xtask tidy` checks this.
 pub mod adaptive;
 mod admission;
 mod api;

@@ -1,12 +1,12 @@
 //! The scheduler's state machine: which tasks wait and for what, which run, and which one starts next.
 //!
-//! It is pure: it has no clock, lock, waker, future or randomness. Time is passed in as nanoseconds since an epoch of
-//! the caller. Each method changes the state and returns what the caller has to do, so tests can compare decisions
-//! exactly. It guarantees that
+//! The queue is pure: it has no clock, lock, waker, future or randomness. Time is passed in as nanoseconds since an
+//! epoch of the caller. Each method changes the state and returns what the caller has to do, so tests can compare
+//! decisions exactly. It guarantees that
 //!
 //! - a task is in exactly one place: in one list, running, or ended. None is lost or started twice;
 //! - no more tasks run than their executor, kind and key allow, and each permit is returned exactly once. A task that
-//!   awaits another one does not count while that runs with its permits, see [`loans`];
+//!   awaits another task does not count while the awaited task runs with its permits, see [`loans`];
 //! - the next task to start is the one that is due first in the highest priority that has any, except that every
 //!   [`OVERDUE_EVERY`](priority_queue::OVERDUE_EVERY)th start may be an overdue task;
 //! - while a permit is free and a task is queued, [`Queue::startable`] says so;
@@ -72,7 +72,7 @@ use wheel::Wheel;
 /// A time that is never reached.
 pub(crate) const NEVER: u64 = u64::MAX;
 
-/// Converts a duration to nanoseconds; one that is too long becomes [`NEVER`].
+/// Converts a duration to nanoseconds; a duration that is too long becomes [`NEVER`].
 pub(crate) fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(NEVER)
 }
@@ -85,7 +85,7 @@ const CHECKS_MAX: usize = 64;
 pub(crate) struct Rules {
     /// How many tasks may run on each executor.
     pub(crate) permits: [u32; Executor::COUNT],
-    /// How many more emergencies may run on each.
+    /// How many emergencies may run on each executor in addition to its permits.
     pub(crate) emergency_slots: u32,
     /// Whether any number of async tasks above `Normal` may run beyond the permits.
     pub(crate) is_urgent_unlimited: bool,
@@ -117,39 +117,39 @@ pub(crate) struct Start<P> {
     pub(crate) payload: P,
     pub(crate) priority: Priority,
     pub(crate) waited_ns: u64,
-    /// Memory that the caller must reserve. If that fails, it calls [`Queue::return_for_memory`].
+    /// Memory that the caller must reserve. If that fails, the caller calls [`Queue::return_for_memory`].
     pub(crate) memory_bytes: u64,
-    /// Whether it may take that memory before tasks that already wait for memory.
+    /// Whether the task may take that memory before tasks that already wait for memory.
     pub(crate) may_overtake: bool,
-    /// It is overdue, so it goes before all others.
+    /// Whether the task is overdue, so that it goes before all others.
     pub(crate) is_overdue: bool,
 }
 
-/// Why a task ended that nobody stopped and that has not run.
+/// Why a task ended without running, although it was not told to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
-    /// This task, on which it depends, did not succeed.
+    /// The given task, on which the ended task depends, did not succeed.
     Dependency(TaskId),
-    /// The tasks that await it hold memory without which it cannot start. It needs this many bytes.
+    /// The task needs this many bytes, and cannot get them because the tasks that await it hold too much memory.
     Memory(u64),
-    /// The queue for memory has stood still for too long, while it needed so many bytes.
+    /// The task needs this many bytes, and the queue for memory has not moved for too long.
     Stalled(u64),
-    /// The budget has become smaller than what it needs.
+    /// The budget has become smaller than the task's need.
     Budget { needed_bytes: u64, budget_bytes: u64 },
 }
 
 /// Something that the caller has to do for a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect<P> {
-    /// It ended without running. Drop its future and resolve its handle.
+    /// The task ended without running. Drop its future and resolve its handle.
     Discard { id: TaskId, payload: P, outcome: Outcome, cause: Option<Cause> },
-    /// It is running and has to stop.
+    /// The task is running and has to stop.
     Stop { payload: P, outcome: Outcome },
-    /// Its grace is over.
+    /// The task's grace period is over, so its future has to be dropped.
     Abort { payload: P },
-    /// Its priority was raised.
+    /// The task's priority was raised.
     Raise { payload: P, priority: Priority },
-    /// It starts at once, with the permits of tasks that await it.
+    /// The task starts at once, with the permits of tasks that await it.
     Start { start: Start<P>, executor: Executor },
 }
 
@@ -166,7 +166,7 @@ pub(crate) struct Finished {
 pub(crate) struct EndedAttempt {
     pub(crate) ended_ns: u64,
     pub(crate) ran_ns: u64,
-    /// How many tasks of its kind were running, including itself; 0 if it has no kind.
+    /// How many tasks of the task's kind were running, including the task itself; 0 if it has no kind.
     pub(crate) of_kind: u32,
 }
 
@@ -176,7 +176,7 @@ struct ExecutorQueue {
     /// Tasks that could start now.
     ready: PriorityQueue,
     permits: u32,
-    /// How many more urgent tasks may run.
+    /// How many urgent tasks may run in addition to `permits`.
     reserve: u32,
     /// The lowest priority that is urgent.
     urgent_from: Priority,
@@ -184,7 +184,7 @@ struct ExecutorQueue {
     /// How many of the running tasks are urgent, and how many are emergencies.
     urgent: u32,
     emergencies: u32,
-    /// How many more tasks have started and lent their permit.
+    /// How many started tasks have lent their permit, and so do not count in `running`.
     lent: u32,
 }
 
@@ -201,7 +201,7 @@ impl ExecutorQueue {
         self.emergencies -= u32::from(priority == Priority::Emergency);
     }
 
-    /// Takes the permit of a running task for another one.
+    /// Takes the permit of a running task so that another task can use it.
     fn lend(&mut self, priority: Priority) {
         self.leave(priority);
         self.lent += 1;
@@ -212,8 +212,8 @@ impl ExecutorQueue {
         self.enter(priority);
     }
 
-    /// Whether a permit is free for any task. Urgent tasks use the reserved permits first, so that many of them leave
-    /// the others to normal tasks.
+    /// Whether a permit is free for any task. Urgent tasks use the reserved permits first, so that they leave as many
+    /// ordinary permits as possible to normal tasks.
     #[inline]
     fn has_permit(&self) -> bool {
         self.running - self.urgent.min(self.reserve) < self.permits
@@ -233,15 +233,15 @@ pub(crate) struct Queue<P> {
     memory_waiters: [List; Priority::COUNT],
     /// How many tasks have got memory after a wait.
     memory_grants: u64,
-    /// Whether other tasks wait for memory than when the caller last asked.
+    /// Whether the set of tasks that wait for memory has changed since the caller last asked.
     have_memory_waiters_changed: bool,
-    /// How many tasks have overtaken the first of them.
+    /// How many tasks have overtaken the first task that waits for memory.
     overtakes: u32,
     /// Queued and throttled tasks by priority and age, if new tasks may replace them.
     oldest: BTreeSet<(Priority, u64, u32)>,
     /// When the latest task was queued.
     arrived_ns: u64,
-    /// Counts tasks with cold fields; may wrap.
+    /// Counts the arrivals of tasks with cold fields, to order tasks that arrive at the same time; may wrap.
     arrivals: u32,
     /// How many tasks of each priority or a higher one have started; may wrap.
     started: [u32; Priority::COUNT],
@@ -303,7 +303,7 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Accepts a task. If another one has to make room for it, that is in `effects`.
+    /// Accepts a task. If an older task is dropped to make room, `effects` reports it.
     pub(crate) fn submit(
         &mut self,
         now: u64,
@@ -367,7 +367,7 @@ impl<P: Copy> Queue<P> {
         self.arrive(now, slot)
     }
 
-    /// Notes when a task became ready, limits aside.
+    /// Records that a task has become ready to start, apart from its limits. Returns the time of its arrival.
     #[inline]
     fn arrive(&mut self, now: u64, slot: u32) -> u64 {
         // Callers read the clock before they have the lock, so a time may be earlier than the previous one.
@@ -382,12 +382,13 @@ impl<P: Copy> Queue<P> {
         self.arrived_ns
     }
 
-    /// Finds the oldest task of the lowest priority, unless that is above `priority`.
+    /// Finds the task to drop from a full queue: the oldest task of the lowest priority, unless that priority is
+    /// above `priority`.
     fn find_victim(&self, priority: Priority) -> Option<u32> {
         self.oldest.first().filter(|oldest| oldest.0 <= priority).map(|oldest| oldest.2)
     }
 
-    /// Returns a bit for each priority of which a task could start now.
+    /// Returns a bit for each priority at which a task could start now.
     #[inline]
     pub(crate) fn startable(&self, executor: Executor) -> u8 {
         let executor_queue = &self.executors[executor as usize];
@@ -402,7 +403,7 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Sets how many async tasks may run, of any priority. Those that run already go on.
+    /// Sets how many async tasks may run, of any priority. Tasks that are already running continue.
     pub(crate) fn set_concurrency(&mut self, permits: u32) {
         let drivers = &mut self.executors[Executor::Driver as usize];
         (drivers.permits, drivers.reserve) = (permits, self.rules.emergency_slots);
@@ -412,7 +413,7 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// No queued task of an executor is overdue before this time.
+    /// Returns a time before which no queued task of the executor is overdue.
     #[inline]
     pub(crate) fn overdue_ns(&self, executor: Executor) -> u64 {
         self.executors[executor as usize].ready.overdue_ns()
@@ -451,7 +452,7 @@ impl<P: Copy> Queue<P> {
             if self.slots[slot].cold.is_none() || self.may_start(now, slot, effects) {
                 starts.push(self.start(now, slot, is_overdue));
             } else {
-                // The task has not had its turn.
+                // The task did not start, so it must not use up a turn.
                 self.executors[executor as usize].ready.set_turns(turns);
             }
         }
@@ -461,7 +462,7 @@ impl<P: Copy> Queue<P> {
     fn may_start(&mut self, now: u64, slot: u32, effects: &mut Vec<Effect<P>>) -> bool {
         self.note_dequeued(slot);
         if self.waiting_ns(slot) <= now {
-            // Its timer is late.
+            // The task's time limit has passed, but its timer has not fired yet.
             let id = self.slots.id(slot);
             self.withdraw(slot);
             self.end_withdrawn(now, slot, self.late_event(now, slot), None, effects);
@@ -578,7 +579,7 @@ impl<P: Copy> Queue<P> {
         Finished { priority, outcome, attempt }
     }
 
-    /// Describes the attempt of a task that ends now.
+    /// Describes a task's attempt that ends now.
     #[inline]
     fn attempt(&self, now: u64, slot: u32) -> EndedAttempt {
         let entry = &self.slots[slot];
@@ -594,7 +595,7 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Postpones a task whose attempt failed until its next one; `None` if it was told to stop.
+    /// Postpones a task whose attempt failed until its next attempt; `None` if it was told to stop.
     pub(crate) fn retry(&mut self, now: u64, id: TaskId, due_ns: u64) -> Option<EndedAttempt> {
         let slot = self.slots.find(id)?;
         if self.slots[slot].state != State::Running {
@@ -629,7 +630,7 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Remembers an ended task, and forgets the oldest ones.
+    /// Remembers an ended task, and forgets the oldest ended tasks.
     #[inline]
     fn remember(&mut self, now: u64, slot: u32) {
         self.forget_awaits(slot);

@@ -36,13 +36,13 @@ impl<V> UnsafeCell<V> {
         Self(std::cell::UnsafeCell::new(value))
     }
 
-    /// For a thread that has exclusive access.
+    /// Returns a pointer for a thread that has exclusive access.
     #[inline]
     pub(crate) const fn get(&self) -> *mut V {
         self.0.get()
     }
 
-    /// For a thread that reads, perhaps together with others.
+    /// Returns a pointer for a thread that only reads, perhaps at the same time as other threads.
     #[inline]
     pub(crate) const fn read(&self) -> *const V {
         self.0.get()

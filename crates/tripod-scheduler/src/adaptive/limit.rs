@@ -6,8 +6,8 @@
 //! limit: if latency does not improve, no task had to wait. Every decrease is such a trial, and there are periodic
 //! ones as well.
 //!
-//! It uses no clock and no randomness, and constant space. `bench/results.md` has measurements. The limit settles
-//! slightly above the best one, and too low where durations vary widely.
+//! The algorithm needs constant space, and uses no clock and no randomness. `bench/results.md` has measurements. The
+//! limit settles slightly above the best one, and too low where durations vary widely.
 
 mod window;
 
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use window::Window;
 
-/// The default initial limit, as in Netflix's.
+/// The default initial limit, the same as in Netflix's library.
 const START: u32 = 20;
 /// Latencies up to this many times the floor count as noise. Envoy needed this much at Lyft (envoy#9038).
 const BUFFER: f64 = 1.25;
@@ -23,9 +23,9 @@ const BUFFER: f64 = 1.25;
 const FALL_MAX: f64 = 0.5;
 /// Failures up to this share do not affect the limit.
 const FAILURES_USUAL: f64 = 0.1;
-/// The limit falls when there were this many failures more than that.
+/// The limit falls once this many failures beyond the usual share have accumulated.
 const FAILURES_MAX: f64 = 5.0;
-/// It then falls to this share, as in Netflix's `AIMDLimit`.
+/// After too many failures the limit falls to this share of its value, as in Netflix's `AIMDLimit`.
 const BACK_OFF: f64 = 0.9;
 /// After this many windows the floor is measured again. In total a steady service loses 2 % of the throughput of the
 /// best fixed limit (`tripod-bench adaptive`).
@@ -34,13 +34,13 @@ const PROBE_WINDOWS: u32 = 50;
 /// An ended task, as reported to a [`ConcurrencyLimit`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sample {
-    /// When it ended, relative to a fixed moment.
+    /// When the task ended, relative to a fixed moment.
     pub ended: Duration,
-    /// How long it ran.
+    /// How long the task ran.
     pub ran: Duration,
-    /// How many ran when it ended, itself included.
+    /// How many tasks were running when the task ended, including the task itself.
     pub running: u32,
-    /// Whether it succeeded. Several errors or timeouts count as a sign of too much concurrency.
+    /// Whether the task succeeded. Several errors or timeouts count as a sign of too much concurrency.
     pub is_success: bool,
 }
 
@@ -50,16 +50,16 @@ struct Trial {
     /// The limit before the trial, and its latency.
     tasks: f64,
     latency_s: f64,
-    /// Whether to lower the limit further if they do.
+    /// Whether to lower the limit further if tasks become faster.
     goes_on: bool,
 }
 
 /// A concurrency limit that adapts to a database, a disk or a web service.
 ///
-/// Pass it to [`KindLimits::adaptive`](crate::KindLimits::adaptive), or report each ended task yourself. It rises by
-/// about its square root while it is reached and tasks are as fast as with little concurrency. It falls when they are
-/// slower, or when more than a tenth of them fail. While it is not reached it does not change. It compares tasks with
-/// each other, so they should be similar.
+/// Pass it to [`KindLimits::adaptive`](crate::KindLimits::adaptive), or report each ended task yourself. The limit
+/// rises by about its square root while it is fully used and tasks are as fast as with little concurrency. It falls
+/// when tasks are slower, or when more than a tenth of them fail. It does not change while fewer tasks run than it
+/// allows. The limit compares tasks with each other, so they should be similar.
 ///
 /// # Examples
 /// ```
@@ -91,15 +91,15 @@ pub struct ConcurrencyLimit {
     windows: u32,
     /// Failures beyond the usual share.
     failures: f64,
-    /// There were too many failures since the floor was last measured.
+    /// Whether there were too many failures since the floor was last measured.
     is_careful: bool,
 }
 
 impl ConcurrencyLimit {
     /// Creates a limit between `least` and `most`; 0 counts as 1. It starts at 20, or at the nearest allowed number.
     ///
-    /// For short times it is less than `least`, to measure how long tasks take when none has to wait. With equal
-    /// bounds it never changes.
+    /// For short periods the limit drops below `least`, to measure how long tasks take when none has to wait. With
+    /// equal bounds it never changes.
     pub fn between(least: u32, most: u32) -> Self {
         let least = least.max(1);
         let limit = Self {
@@ -180,8 +180,8 @@ impl ConcurrencyLimit {
     /// Moves the limit by the gradient.
     fn follow(&mut self, floor_s: f64, latency_s: f64) {
         let gradient = floor_s / latency_s;
-        // The number of tasks that wait at the service, by Little's law. Some should, so that its capacity is never
-        // idle.
+        // The number of tasks that wait at the service, by Little's law. A few tasks should wait, so that the service
+        // is never idle.
         let waiting = self.tasks * (1.0 - gradient);
         let allowance = self.tasks.sqrt();
         if gradient > BUFFER {
@@ -213,10 +213,10 @@ impl ConcurrencyLimit {
         }
     }
 
-    /// Ends a trial, and restores the limit unless tasks had to wait with it.
+    /// Ends a trial. Restores the earlier limit unless the trial shows that tasks had to wait under that limit.
     fn judge(&mut self, before: Trial, latency_s: f64) {
-        // If all tasks had waited, latency would fall with the limit; if none had, it would not change. This is
-        // halfway between.
+        // If all tasks had waited, latency would fall with the limit; if none had, it would not change. The threshold
+        // is halfway between these two cases.
         let is_faster = latency_s < before.latency_s * (self.tasks / before.tasks).sqrt();
         if !is_faster {
             self.floor_s = Some(latency_s);

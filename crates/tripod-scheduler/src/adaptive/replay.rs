@@ -27,13 +27,13 @@ use crate::queue::{ColdFields, Executor, NEVER, Queue, Rules, TaskId};
 /// A task in a log.
 #[derive(Clone, Debug)]
 pub struct LoggedTask {
-    /// When it arrived, since the start of the log.
+    /// When the task arrived, measured from the start of the log.
     pub arrived: Duration,
-    /// How long it ran.
+    /// How long the task ran.
     pub ran: Duration,
-    /// Its priority.
+    /// The task's priority.
     pub priority: Priority,
-    /// What was known about it when it arrived.
+    /// The features of the task that were known when it arrived.
     pub profile: TaskProfile,
 }
 
@@ -67,7 +67,7 @@ pub enum Forecasts {
 pub struct Outcome {
     /// How long each task waited until it started.
     pub waits: Vec<Duration>,
-    /// How long each took from its arrival to its end.
+    /// How long each task took from its arrival to its end.
     pub responses: Vec<Duration>,
 }
 
@@ -93,7 +93,7 @@ impl Outcome {
         self.waits.iter().max().copied().unwrap_or_default()
     }
 
-    /// Returns the outcome of the second half of the tasks, for which there was something to learn from.
+    /// Returns the outcome of the second half of the tasks, which had earlier tasks to learn from.
     #[must_use]
     pub fn second_half(&self) -> Self {
         let half = |times: &[Duration]| times[times.len() / 2..].to_vec();
@@ -211,7 +211,7 @@ impl Log {
     }
 }
 
-/// Allows as many tasks as there are workers, without other limits.
+/// The rules of a queue that runs as many tasks as there are workers, and has no other limits.
 fn rules(workers: u32, discipline: Discipline) -> Rules {
     Rules {
         permits: [workers, 0, 0],

@@ -1,11 +1,13 @@
-//! Ends the waits for buffers and reservations that depend on who waits, which the memory manager does not know.
+//! Resolves deadlocks among waits for buffers and reservations. This requires knowing which task waits, which the memory
+//! manager does not know.
 //!
 //! A task keeps its reservation while it waits for more, and so do the tasks that await it. If those reservations leave too
-//! little for the first request of the queue, a request of such a task goes ahead. If they leave too little for each of
-//! those requests, the youngest fails.
+//! little for the first request of the queue, the request of a task that holds a reservation goes ahead. If they leave too
+//! little for every such request, the youngest of these requests fails.
 //!
-//! Code also holds memory unseen. So in the open turns of a standstill, a request that fits may pass its own line too. It
-//! never passes a request of the same task, which may need their order.
+//! Code can also hold memory that the scheduler does not see. So while the queue stands still, a request that fits may at
+//! times also overtake requests of its own priority. It never overtakes a request of the same task, since the task may
+//! depend on their order.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -19,14 +21,14 @@ use crate::queue::{NEVER, TaskId, nanos};
 /// How many tasks a message names.
 const NAMED_TASKS: usize = 5;
 
-/// Who has polled a request.
+/// The task that has polled a request: a task of this scheduler, or any other tokio task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Owner {
     Task(TaskId),
     Tokio(Option<tokio::task::Id>),
 }
 
-/// The requests that have begun to wait. A review forgets those that wait no more.
+/// The requests that have begun to wait. A review forgets the requests that no longer wait.
 #[derive(Debug, Default)]
 pub(super) struct Waits(Mutex<Known>);
 
@@ -34,11 +36,11 @@ pub(super) struct Waits(Mutex<Known>);
 struct Known {
     owners: BTreeMap<Ticket, Owner>,
     stopwatch: Stopwatch,
-    /// When a wait has last begun.
+    /// When the most recent wait began.
     changed_ns: u64,
-    /// `None` while nothing waits.
+    /// When the next review is due; `None` while no request waits.
     review_ns: Option<u64>,
-    /// Whether the last review has let a request pass its line. The next request of that owner is then not delayed.
+    /// Whether the last review let a request overtake others. If so, the next request that waits is reviewed at once.
     is_passing: bool,
 }
 
@@ -57,7 +59,8 @@ fn end_deadlock(engine: &impl Engine, queue: QueueOf<'_>, waits: &[(WaitingReque
     for request in requests.iter().filter(|it| stuck_bytes > it.first_leaves_bytes) {
         queue.let_pass(request.ticket);
     }
-    // A task may wait under a timeout, or shrink its reservation in another branch. It gets a second for that.
+    // A task may wait under a timeout, or shrink its reservation in another branch. So a request fails only after the task
+    // has had a second to do so.
     if requests.iter().all(|it| stuck_bytes > it.leaves_bytes && it.has_had_a_turn)
         && let Some(youngest) = requests.last()
     {
@@ -71,7 +74,7 @@ pub(crate) fn describe_holders(engine: &impl Engine) -> Option<String> {
     (!held.is_empty()).then(|| describe(held))
 }
 
-/// The reservations that stay while a task waits: its own, and those of the tasks that await it.
+/// The reservations that stay held while a task waits: the task's own, and the reservations of all tasks that await it.
 fn reservations_behind(engine: &impl Engine, id: TaskId) -> Vec<(TaskId, u64)> {
     let family = engine.read_queue(|queue| queue.with_awaiters(id));
     with_reservations(family.into_iter().filter_map(|id| engine.task(id)))
@@ -157,7 +160,7 @@ impl Admission {
         let mut known = self.waits.lock();
         ended.iter().for_each(|ticket| _ = known.owners.remove(ticket));
         (known.stopwatch, known.is_passing) = (stopwatch, passed > 0);
-        // The turns grow with the wait, so the reviews can too.
+        // The turns of a standstill get longer as the wait goes on, so the reviews can become less frequent too.
         let next = now + nanos(REVIEW_EVERY).max(now.saturating_sub(known.changed_ns) / 8);
         known.review_ns = known.review_ns.or(is_active.then_some(next));
         known.review_ns.unwrap_or(NEVER)
@@ -173,7 +176,8 @@ impl Admission {
         waiting.collect()
     }
 
-    /// Says who holds the memory, if a task waits in a queue that stands still: for its start, or within a poll.
+    /// Describes who holds the memory, if the task waits in a memory queue that is not moving. The task may be waiting for
+    /// its start, or within a poll.
     pub(crate) fn standstill_for(&self, id: TaskId, waits_to_start: bool) -> Option<String> {
         let queue = QueueOf(self.budget.as_ref()?);
         let own = |(ticket, owner): (&Ticket, &Owner)| {

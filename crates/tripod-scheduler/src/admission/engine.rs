@@ -1,4 +1,4 @@
-//! All that admission needs of the engine.
+//! The interface through which admission uses the engine.
 
 use std::panic::Location;
 use std::sync::Arc;
@@ -8,9 +8,9 @@ use super::Holdings;
 use crate::heap::{Attempt, Class};
 use crate::queue::{Effect, Queue, TaskId};
 
-/// The scheduler around admission.
+/// The scheduler, as admission sees it.
 pub(crate) trait Engine {
-    /// What the queue stores for a task.
+    /// The value that the queue stores for each task.
     type Payload: Copy;
     type Task: Applicant;
 
@@ -42,7 +42,7 @@ pub(crate) trait Engine {
     /// Wakes a task after a pause.
     fn resume(&self, attempt: &Attempt);
 
-    /// Has [`Admission::review_soon`](super::Admission::review_soon) called at that time.
+    /// Schedules a call of [`Admission::review_soon`](super::Admission::review_soon) at `due_ns`.
     fn review_at(&self, due_ns: u64);
 
     /// Ends the waits of tasks whose memory is held by the tasks that await them.
@@ -53,16 +53,16 @@ pub(crate) trait Engine {
 pub(crate) trait Applicant {
     fn id(&self) -> TaskId;
 
-    /// `None` for a task that has no options, and whose heap is not counted.
+    /// The memory that the task holds; `None` if the task has no options and its heap is not counted.
     fn holdings(&self) -> Option<&Holdings>;
 
-    /// Whether it has been told to stop.
+    /// Whether the task has been told to stop.
     fn is_stopping(&self) -> bool;
 
-    /// Where it was submitted.
+    /// The place in the source code where the task was submitted.
     fn location(&self) -> &'static Location<'static>;
 
-    /// The name of its kind, and the class of that kind's heap.
+    /// The name of the task's kind, and the heap class of that kind.
     fn kind_and_class(&self) -> Option<(&Arc<str>, Option<&Arc<Class>>)>;
 
     fn input_bytes(&self) -> Option<u64>;

@@ -10,7 +10,7 @@ use crate::sync::{Mutex, lock};
 
 #[derive(Debug)]
 pub(crate) struct Holdings {
-    /// `None` if its heap is not counted.
+    /// The task's heap accounting; `None` if its heap is not counted.
     pub(crate) heap: Option<Box<TaskHeap>>,
     reservation: Mutex<Option<Arc<Reservation>>>,
 }

@@ -11,7 +11,8 @@ use crate::heap::{Class, Heap};
 const LARGEST: usize = 10;
 
 impl Admission {
-    /// `None` if the heap is not counted. `kinds` has the name and the class of each kind.
+    /// The heap statistics; `None` if the heap is not counted. `kinds` yields the name and the heap class of each
+    /// kind.
     pub(crate) fn heap_stats<'a>(
         &self,
         kinds: impl Iterator<Item = (&'a Arc<str>, &'a Class)>,
@@ -33,7 +34,7 @@ impl Admission {
         })
     }
 
-    /// The bytes of all tasks.
+    /// The total heap of all tasks; `None` if the heap is not counted.
     pub(crate) fn heap_bytes(&self) -> Option<u64> {
         Some(self.heap.as_ref()?.total.bytes())
     }

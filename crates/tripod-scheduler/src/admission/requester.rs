@@ -1,12 +1,12 @@
 //! Requests memory for waiting tasks, in a task of the user's runtime.
 //!
-//! The first waiting task of each priority has a request in the queue of the memory ledger. The memory of a task must
-//! be free before its end is reported. So the thread that ends it [cancels](MemoryRequester::cancel) its request, and
-//! waits while the requester is using it.
+//! The first waiting task of each priority has a request in the queue of the memory ledger. The memory of a task must be
+//! free before its end is reported. So the thread that ends a task [cancels](MemoryRequester::cancel) the task's
+//! request, and first waits if the requester is using that request.
 //!
-//! Buffers and reservations have the ledger's lowest priority by default. `Normal` tasks queue with them, or a stream of
-//! tasks would starve them. Such a request may wait for memory that is freed only after the task has run, though. So the
-//! task goes ahead if an awaited one lacks memory.
+//! Buffers and reservations have the ledger's lowest priority by default. `Normal` tasks queue at that same priority,
+//! because a stream of tasks would otherwise starve such requests. But a request ahead of a task may be waiting for
+//! memory that is freed only after the task has run. So the task goes ahead if any awaited task lacks memory.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -26,7 +26,7 @@ pub(super) struct MemoryRequester {
     requests: Mutex<Requests>,
     /// Notified when a request is no longer in use.
     released: Condvar,
-    /// Notified when other tasks wait for memory than before.
+    /// Notified when the set of tasks that wait for memory has changed.
     changed: Notify,
 }
 
@@ -35,14 +35,14 @@ pub(super) struct MemoryRequester {
 struct Request {
     task: TaskId,
     reserve: Reserve,
-    /// Whether it queues with plain requests.
+    /// Whether the request queues at the lowest priority, together with ordinary buffers and reservations.
     yields: bool,
 }
 
 #[derive(Debug, Default)]
 struct Requests {
     of_priority: [Option<Request>; Priority::COUNT],
-    /// The task whose request a thread has taken out, and that thread.
+    /// The task whose request a thread has temporarily taken out of `of_priority`, and the ID of that thread.
     in_use: Option<(TaskId, ThreadId)>,
 }
 
@@ -66,7 +66,7 @@ impl Admission {
         }
     }
 
-    /// Has the requester check which tasks wait for memory.
+    /// Wakes the requester, so that it checks which tasks wait for memory.
     pub(crate) fn review_soon(&self) {
         self.requester.changed.notify_one();
     }
@@ -88,7 +88,7 @@ fn refuse(engine: &impl Engine, budget: &Budget, id: TaskId, error: &ReserveErro
     let cause = match *error {
         ReserveError::Unsatisfiable { needed_bytes, .. } => {
             let budget_bytes = budget.limit_bytes();
-            // If the limit has risen again, the task asks anew.
+            // If the limit has risen again, the task is not refused, and requests its memory again.
             (needed_bytes > budget_bytes).then_some(Cause::Budget { needed_bytes, budget_bytes })
         }
         ReserveError::Stalled { needed_bytes, .. } => Some(Cause::Stalled(needed_bytes)),
@@ -104,7 +104,7 @@ impl MemoryRequester {
     pub(super) fn cancel(&self, task: TaskId) {
         let own = thread::current().id();
         let mut requests = self.lock();
-        // It may be this thread, if a waker that it woke has ended the task.
+        // Do not wait for this thread itself. It is using the request if it has woken a waker that then ended the task.
         while requests.in_use.is_some_and(|(at, by)| at == task && by != own) {
             requests = self.released.wait(requests).unwrap_or_else(PoisonError::into_inner);
         }
@@ -132,12 +132,14 @@ impl MemoryRequester {
                 self.lock().of_priority[level].as_ref().map(|it| (it.task, it.yields)).unzip();
             let is_same = has == wanted.map(|wanted| wanted.0);
             let goes_ahead = yields == Some(true) && !may_yield;
-            // The ledger cannot tell `Low` from a `Normal` that yields.
+            // Hold back `Low` while a `Normal` task waits. The ledger cannot distinguish `Low` from a `Normal` request
+            // that yields.
             is_held |= wanted.is_some() && level == normal;
             if is_same && !goes_ahead {
                 continue;
             }
-            // Memory that was granted goes to others, whose wakers are user code.
+            // Drop the old request without holding the lock. Its granted memory goes to other requests, whose wakers are
+            // user code.
             self.with_request(level, |_| None);
             let yields = level == normal && may_yield && !is_same;
             self.lock().of_priority[level] = wanted.map(|(task, bytes)| {
@@ -147,7 +149,7 @@ impl MemoryRequester {
         }
     }
 
-    /// Passes granted memory to its tasks; ready if there was any.
+    /// Passes granted memory to the waiting tasks. Returns `Ready` if any request was granted or refused.
     fn poll(&self, engine: &impl Engine, budget: &Budget, cx: &mut Context<'_>) -> Poll<()> {
         let mut answer = Poll::Pending;
         for level in (0..Priority::COUNT).rev() {

@@ -1,4 +1,4 @@
-//! What a task keeps about its heap, across its attempts.
+//! The heap accounting of one task, across all its attempts.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,11 +10,11 @@ use crate::heap::Attempt;
 #[derive(Debug, Default)]
 pub(crate) struct TaskHeap {
     pub(crate) limit_bytes: Option<u64>,
-    /// The route of a request.
+    /// The route, if the task serves an HTTP request.
     pub(crate) route: Option<String>,
     pub(crate) is_blocking: bool,
     attempt: Mutex<Option<Arc<Attempt>>>,
-    /// Its heap when it was cancelled for its limit.
+    /// The size of the task's heap when it was cancelled for exceeding its limit.
     exceeded_bytes: OnceLock<u64>,
     peak_bytes: AtomicU64,
 }
@@ -39,7 +39,7 @@ impl TaskHeap {
             .inspect(|attempt| self.peak_bytes.store(attempt.usage().peak_bytes, Relaxed))
     }
 
-    /// Whether the attempt has just been found beyond the limit.
+    /// Whether the attempt exceeds the task's heap limit. Returns true only the first time.
     pub(super) fn exceeds_limit(&self, attempt: &Attempt) -> bool {
         let bytes = self
             .limit_bytes
@@ -47,7 +47,7 @@ impl TaskHeap {
         bytes.is_some_and(|bytes| self.exceeded_bytes.set(bytes).is_ok())
     }
 
-    /// The error of a task that was cancelled for its limit.
+    /// The error of a task that was cancelled for exceeding its heap limit.
     pub(crate) fn error(&self) -> Option<TaskError> {
         Some(TaskError::HeapLimit {
             used_bytes: *self.exceeded_bytes.get()?,
@@ -55,7 +55,7 @@ impl TaskHeap {
         })
     }
 
-    /// What the running attempt has allocated.
+    /// How many bytes the running attempt has on the heap.
     pub(crate) fn bytes(&self) -> Option<u64> {
         Some(self.attempt().filter(|attempt| attempt.has_started())?.usage().bytes)
     }

@@ -36,7 +36,7 @@ const QUEUE_LIMIT: usize = 1_000_000;
 const REPORT_BLOCKING_AFTER: Duration = Duration::from_millis(100);
 const HISTORY_MAX: u32 = 10_000;
 const HISTORY: Duration = Duration::from_secs(3600);
-/// After how long tasks of each priority are overdue by default.
+/// How long a task of each priority may wait by default before it is overdue, from `Low` to `Emergency`.
 const MAX_WAIT: [Duration; Priority::COUNT] = [
     Duration::from_secs(60),
     Duration::from_secs(20),
@@ -131,8 +131,8 @@ pub enum Overflow {
     /// Refuses the new task; the default.
     #[default]
     Reject,
-    /// Drops the oldest queued task of the lowest priority, unless that is above the new task's. It ends as
-    /// [`Expired`](crate::TaskError::Expired). If there is no such task, the new one is refused.
+    /// Drops the oldest queued task of the lowest priority, unless that priority is above the new task's. The dropped task
+    /// ends as [`Expired`](crate::TaskError::Expired). If there is no such task, the new one is refused.
     DropOldest,
 }
 
@@ -195,8 +195,8 @@ pub struct TaskSchedulerBuilder {
 }
 
 impl TaskSchedulerBuilder {
-    /// Sets how many async tasks may run at the same time; default: the available parallelism, and any number of tasks
-    /// above [`Priority::Normal`] besides.
+    /// Sets how many async tasks may run at the same time; default: the available parallelism, with no limit for tasks above
+    /// [`Priority::Normal`].
     ///
     /// Tasks that wait for a socket or a timer count, too. Use the number of processors for CPU-bound tasks, and
     /// hundreds for I/O-bound ones. A limit that is set here or by [`emergency_slots`](Self::emergency_slots) is exact: an
@@ -210,7 +210,7 @@ impl TaskSchedulerBuilder {
     /// Sets how many tasks of [`Priority::Emergency`] may run beyond the
     /// [concurrency](Self::concurrency) and the number of [threads](Self::blocking_threads); default: 1.
     ///
-    /// Emergencies use these slots first, so that many of them leave other tasks their permits.
+    /// Emergencies use these slots first, so that they take as few permits as possible from other tasks.
     ///
     /// # Examples
     /// ```
@@ -252,7 +252,7 @@ impl TaskSchedulerBuilder {
         self
     }
 
-    /// Sets how many tasks may wait, without running ones; default: 1 000 000. Tasks that wait for a dependency, a
+    /// Sets how many tasks may wait, not counting running tasks; default: 1 000 000. Tasks that wait for a dependency, a
     /// time, a limit or their next attempt count too. With 0 every task is refused.
     pub fn queue_limit(mut self, tasks: usize) -> Self {
         self.queue_limit = Some(tasks);
@@ -305,8 +305,8 @@ impl TaskSchedulerBuilder {
     /// Sets after how long a waiting task of `priority` is overdue; default: 60, 20, 10, 5 and 1 s from `Low` to
     /// `Emergency`.
     ///
-    /// An overdue task starts before all others, whatever their priorities. At most every fifth start is an overdue
-    /// task, so they get a fifth of the starts even under many urgent tasks. The same applies to the polls of started
+    /// An overdue task starts before all others, whatever their priorities. At most every fifth start is an overdue task, so
+    /// overdue tasks get a fifth of the starts even when many urgent tasks wait. The same applies to the polls of started
     /// tasks.
     ///
     /// # Examples
@@ -340,22 +340,22 @@ impl TaskSchedulerBuilder {
         self
     }
 
-    /// Sets whether the heap of each task is counted; default: true. That needs a
+    /// Sets whether the heap of each task is counted; default: true. Counting needs a
     /// [`CountingAllocator`](tripod_memory::CountingAllocator) as the global allocator, and costs nothing without one.
     ///
-    /// All that a task allocates while it is polled counts for it until any thread frees it, and each allocation as at least
-    /// 32 bytes. With a [budget](Self::memory), the heap of the whole process counts against that:
+    /// Memory that a task allocates while it is polled counts for that task until any thread frees it. Each allocation
+    /// counts as at least 32 bytes. With a [budget](Self::memory), the heap of the whole process counts against the budget:
     ///
     /// - A task without [`memory_bytes`](crate::Task::memory_bytes) starts when the recent peak of its
     ///   [kind](crate::Task::kind) fits, adjusted to the [size of its input](crate::Task::profile) if it has one. While the
-    ///   kind is unknown, it reserves 128 times that size, up to half of the budget.
-    /// - A task that needs more is paused at its next `await` until that fits. No allocation, buffer or reservation
-    ///   fails or waits because the heap fills the budget.
-    /// - Tasks may wait for each other unseen, so each of these waits has an end.
+    ///   kind is unknown, the task reserves 128 times its input size, up to half of the budget.
+    /// - A task that needs more is paused at its next `await` until the extra memory fits. No allocation, buffer or
+    ///   reservation fails or waits because the heap fills the budget.
+    /// - Tasks may wait for each other in ways that the scheduler cannot see, so each of these waits is limited in time.
     ///
     /// `docs/guide/waiting.md` has the whole rule.
     ///
-    /// Turn it off if the tasks reserve their heap themselves, or that would count twice.
+    /// Turn counting off if the tasks make their own reservations for their heap, or their heap would count twice.
     ///
     /// # Examples
     /// ```standalone_crate
@@ -383,7 +383,7 @@ impl TaskSchedulerBuilder {
         self
     }
 
-    /// Sets those of these limits that are not set yet; for the builder of a `Tripod`.
+    /// Sets each of the two limits unless it is already set. The builder of a `Tripod` uses this.
     #[doc(hidden)]
     pub fn or_limits(
         mut self,
@@ -397,10 +397,11 @@ impl TaskSchedulerBuilder {
 
     /// Sets after how long a single poll counts as blocking its thread; default: 100 ms, and [`Duration::MAX`] is never.
     ///
-    /// While it blocks, the task is named with its kind and the place where it was submitted: in an
+    /// While a task blocks, it is reported with its kind and the place where it was submitted: in an
     /// [event](TaskScheduler::events), a warning in the log, [`why`](TaskScheduler::why), [`stats`](TaskScheduler::stats)
-    /// and the metrics. A thread looks every 10 ms while tasks are polled. It cannot tell `block_in_place` from other
-    /// blocking, although that holds up no other task; use [`Task::blocking`](crate::Task::blocking) instead.
+    /// and the metrics. A watchdog thread checks every 10 ms while tasks are polled. It cannot distinguish `block_in_place`
+    /// from other blocking, although `block_in_place` holds up no other task; use [`Task::blocking`](crate::Task::blocking)
+    /// instead.
     pub fn report_blocking_after(mut self, time: Duration) -> Self {
         self.report_blocking_after = Some(time);
         self
@@ -427,7 +428,7 @@ impl TaskSchedulerBuilder {
         self
     }
 
-    /// Sets the runtime that polls the tasks; default: the one that `build` is called in.
+    /// Sets the runtime that polls the tasks; default: the runtime that `build` is called in.
     ///
     /// Tasks with delays, deadlines or timeouts need its time driver.
     ///
@@ -450,7 +451,7 @@ impl TaskSchedulerBuilder {
         self
     }
 
-    /// Calls `call` when any task has ended, however it did; see [`Task::on_complete`](crate::Task::on_complete).
+    /// Calls `call` when any task has ended, whatever its outcome; see [`Task::on_complete`](crate::Task::on_complete).
     ///
     /// # Examples
     /// ```
@@ -562,11 +563,11 @@ impl TaskSchedulerBuilder {
         }
         let needs_watchdog =
             has_threads || shared.admission.heap.is_some() || report_after < Duration::MAX;
-        // Miri takes a thread that outlives the program for an error.
+        // Miri reports a thread that outlives the program as an error.
         if needs_watchdog && (cfg!(miri) || !patrol::start(&shared)) {
             shared.drivers.stand_ins.expect_blocking();
         }
-        // With a single worker, a search would block the tasks that could create work.
+        // With a single worker, a driver that spins in search of work would block the tasks that could create work.
         let may_search = has_threads && workers > 1;
         for number in 0..workers {
             let turns = Turns::new(self.policy, max_wait);

@@ -49,7 +49,7 @@ impl TaskContext {
     /// Returns the context of the task that this thread polls.
     ///
     /// # Panics
-    /// Outside of a poll. Only futures of the scheduler call it.
+    /// Outside of a poll. Only futures of the scheduler call this function.
     pub(crate) fn current() -> Self {
         let task = current::task().expect("the scheduler's futures are polled by it");
         let extra = task.extra();
@@ -133,8 +133,8 @@ impl TaskContext {
 
     /// Waits until the task is told to stop, by a cancellation or its timeout.
     ///
-    /// Cancel-safe; resolves at once if the task was told before. With a [grace](Task::cancel_grace) of zero the
-    /// future is dropped instead.
+    /// Cancel-safe; resolves at once if the task was already told to stop. With a [grace](Task::cancel_grace) of zero
+    /// the future is dropped instead.
     ///
     /// # Examples
     /// ```
@@ -154,7 +154,7 @@ impl TaskContext {
     pub async fn cancelled(&self) {
         if let Some(extra) = self.task.extra() {
             let token = extra.stop_token();
-            // The task may have been told before the token existed.
+            // The task may have been told to stop before the token existed.
             if !self.is_cancelled() {
                 token.cancelled().await;
             }
@@ -208,12 +208,12 @@ impl TaskContext {
         })
     }
 
-    /// Lets this attempt time out after `timeout` from now, for a task that first waits for something that should not
-    /// count.
+    /// Lets this attempt time out after `timeout` from now. Use it if the task begins with a wait that should not
+    /// count towards the timeout.
     ///
-    /// For a task without a [`timeout`](Task::timeout) of its own. Each call replaces the one before. The
-    /// [total timeout](Task::total_timeout) still applies, and a task that was told to stop keeps its grace. Takes the
-    /// scheduler's lock.
+    /// This is meant for a task without a [`timeout`](Task::timeout) of its own. Each call replaces the one before.
+    /// The [total timeout](Task::total_timeout) still applies, and a task that was told to stop keeps its grace. Takes
+    /// the scheduler's lock.
     ///
     /// # Examples
     /// ```
@@ -257,8 +257,8 @@ impl TaskContext {
         self.memory.as_deref()
     }
 
-    /// Returns the most that the running attempt has had allocated at once; `None` unless the
-    /// [heap is counted](crate::TaskSchedulerBuilder::count_heap).
+    /// Returns the peak heap of the running attempt, in bytes; `None` unless the [heap is
+    /// counted](crate::TaskSchedulerBuilder::count_heap).
     #[must_use]
     pub fn heap_peak_bytes(&self) -> Option<u64> {
         self.task.extra()?.holdings.heap.as_ref()?.running_peak_bytes()
@@ -342,7 +342,7 @@ impl TaskContext {
             .submit_to(self.task.shared())
     }
 
-    /// Returns how long to wait before the next attempt; `None` if there is none.
+    /// Returns how long to wait before the next attempt; `None` if the task is not retried.
     pub(crate) fn retry_delay(
         &self,
         retry: &Retry,
@@ -357,7 +357,8 @@ impl TaskContext {
         is_allowed.then(|| retry.delay(self.attempt, shared.random(self.id(), self.attempt)))
     }
 
-    /// Records an error. With a delay the task is postponed, and this returns true in its next attempt.
+    /// Records the error of this attempt. With a `delay`, postpones the task and returns true when its next attempt
+    /// starts. Without one, returns false.
     pub(crate) async fn fail(&self, error: String, delay: Option<Duration>) -> bool {
         let Some(extra) = self.task.extra() else { return false };
         extra.fail(error, delay.is_none());

@@ -50,15 +50,15 @@ pub enum SubmitError {
     /// A task that this one depends on never existed, or was forgotten.
     #[error("the task depends on task {task}, which is unknown or no longer retained")]
     UnknownDependency {
-        /// The other task.
+        /// The task that this task depends on.
         task: TaskId,
     },
     /// A key, kind, tenant or label is too long.
     #[error("the {what} of the task has {bytes} bytes; the limit is {limit}")]
     NameTooLong {
-        /// `key`, `kind`, `tenant` or `label`.
+        /// Which name is too long: `key`, `kind`, `tenant` or `label`.
         what: &'static str,
-        /// Its length in bytes.
+        /// The length of the name in bytes.
         bytes: usize,
         /// The limit in bytes.
         limit: usize,
@@ -69,21 +69,22 @@ pub enum SubmitError {
         "the scheduler accepts no tasks any more: it is shutting down, or its runtime has ended"
     )]
     ShuttingDown,
-    /// The task has a [limit for its heap](crate::Task::heap_limit_bytes), which nothing would enforce.
+    /// The task has a [limit for its heap](crate::Task::heap_limit_bytes), but the heap is not counted, so the limit
+    /// cannot be enforced.
     #[error(
         "the task has a limit for its heap, but that is not counted; install `CountingAllocator` as the global allocator"
     )]
     HeapNotCounted,
-    /// The bodies of waiting HTTP/2 requests take all the memory that they may. Only the layer for HTTP reports this.
+    /// The bodies of waiting HTTP/2 requests have reached their memory limit. Only the layer for HTTP reports this.
     #[error("the bodies of waiting requests exceed {limit_bytes} bytes")]
     BodiesFull {
-        /// How much they may take.
+        /// The memory limit for these bodies, in bytes.
         limit_bytes: u64,
     },
-    /// The line in which a request waits has stopped moving. Only the layer for HTTP reports this.
+    /// The queue in which a request waits has stopped moving. Only the layer for HTTP reports this.
     #[error("the service is overloaded: {cause}")]
     Overloaded {
-        /// What the request lacks, for a person.
+        /// A readable description of the resource that the request lacks.
         cause: String,
     },
 }
@@ -113,7 +114,7 @@ pub enum TaskError {
     /// A task that this one depends on did not succeed.
     #[error("the task was cancelled because task {task}, on which it depends, did not succeed")]
     DependencyFailed {
-        /// The other task.
+        /// The dependency that did not succeed.
         task: TaskId,
     },
     /// The task exceeded its time limit, for one attempt or in total.
@@ -122,7 +123,7 @@ pub enum TaskError {
         /// The limit of one attempt; `None` if there is none, so that the total limit applied.
         timeout: Option<Duration>,
     },
-    /// The task did not start in time, or newer ones replaced it.
+    /// The task did not start in time, or was dropped from a full queue to make room for a newer task.
     #[error("the task did not start in time")]
     Expired,
     /// The task panicked.
@@ -133,7 +134,7 @@ pub enum TaskError {
         /// File, line and column; `None` if the program replaced the panic hook after the first scheduler was built.
         location: Option<String>,
     },
-    /// The task needs memory that the tasks that await it hold, so it could never have started.
+    /// The task could never have started, because the tasks that await it hold the memory that it needs.
     #[error("the task needs {needed_bytes} bytes, and the tasks that await it leave less")]
     MemoryHeld {
         /// How many bytes the task needs.
@@ -142,9 +143,9 @@ pub enum TaskError {
     /// The task was cancelled because it exceeded its [limit](crate::Task::heap_limit_bytes).
     #[error("the task has {used_bytes} bytes on the heap, more than its limit of {limit_bytes}")]
     HeapLimit {
-        /// What it had allocated then.
+        /// The size of the task's heap when it was cancelled, in bytes.
         used_bytes: u64,
-        /// Its limit in bytes.
+        /// The task's heap limit in bytes.
         limit_bytes: u64,
     },
     /// The limit of the budget was lowered while the task waited, so it could never have started.

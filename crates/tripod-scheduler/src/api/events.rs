@@ -115,8 +115,8 @@ impl TaskWatch {
         Self { id, shared: Arc::clone(shared), changed, last: None, _listening }
     }
 
-    /// Returns the status at the first call, and then each time it has changed; `None` after a final status. Of quick
-    /// changes only the latest is returned. Cancel-safe.
+    /// Returns the status at the first call, and then each time it has changed; `None` after a final status. If the
+    /// status changes several times between two calls, only the latest is returned. Cancel-safe.
     pub async fn next(&mut self) -> Option<TaskStatus> {
         loop {
             if self.last.as_ref().is_some_and(TaskStatus::is_final) {

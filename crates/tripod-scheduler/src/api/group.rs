@@ -47,10 +47,11 @@ impl TaskGroup {
         self.shared.upgrade().map_or(0, |shared| shared.cancel_family(self.family()))
     }
 
-    /// Waits until all members have ended, also those that are added meanwhile; at once if there is none.
+    /// Waits until all members have ended, including members that are added meanwhile. Returns at once if the group is
+    /// empty.
     ///
-    /// Cancel-safe. A task that calls it lends its permits, as when it awaits a [handle](crate::TaskHandle). It must not be
-    /// a member itself, since it would wait for its own end.
+    /// Cancel-safe. A task that calls this method lends its permits to the members, as when it awaits a
+    /// [handle](crate::TaskHandle). That task must not be a member itself, since it would wait for its own end.
     ///
     /// # Examples
     /// ```
@@ -91,7 +92,7 @@ impl TaskGroup {
     }
 }
 
-/// Ends when the members of a family are not awaited any more.
+/// A guard that ends the loan of permits to the members of a family when it is dropped.
 struct Lending<'a> {
     shared: &'a Shared,
     family: Family,

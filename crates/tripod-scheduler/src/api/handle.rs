@@ -16,15 +16,14 @@ use crate::queue::TaskId;
 
 /// The handle of an accepted task; awaiting it returns the result.
 ///
-/// When it resolves, the future of the task has been dropped, and its permits and memory are free. Dropping the
-/// handle detaches the task: it continues, and its result is dropped. Awaiting is cancel-safe. A handle does not keep
-/// the scheduler open: when the last [`TaskScheduler`](crate::TaskScheduler) is dropped, the handle resolves to
+/// When the handle resolves, the future of the task has been dropped, and its permits and memory are free. Dropping
+/// the handle detaches the task: it continues, and its result is dropped. Awaiting is cancel-safe. A handle does not
+/// keep the scheduler open: when the last [`TaskScheduler`](crate::TaskScheduler) is dropped, the handle resolves to
 /// [`TaskError::Cancelled`].
 ///
-/// Awaiting the handle within another task of the scheduler raises the awaited task to the priority of that task, and
-/// lends it the permits of that task. So a task can await its children even where only one may run. It cannot lend its
-/// memory: if the awaited task could only get what it needs once that is free, it fails with
-/// [`TaskError::MemoryHeld`].
+/// If another task of the scheduler awaits the handle, the awaited task is raised to the awaiting task's priority and
+/// borrows its permits. So a task can await its children even where only one task may run. Memory is not lent. If the
+/// awaited task needs memory that the awaiting task holds, it fails with [`TaskError::MemoryHeld`].
 ///
 /// # Panics
 /// If polled again after it has resolved.
@@ -215,7 +214,7 @@ impl<T> Drop for TaskHandle<T> {
     }
 }
 
-/// The task that awaits another one, if the scheduler knows that it does.
+/// The task that awaits a handle, if the scheduler has been told of the wait.
 #[derive(Debug)]
 pub(crate) struct Awaiter(TaskId);
 
@@ -226,7 +225,7 @@ impl Default for Awaiter {
 }
 
 impl Awaiter {
-    /// Has `awaiter` lend its permits to the task `awaited`.
+    /// Makes `awaiter` lend its permits to the task `awaited`.
     #[inline]
     pub(crate) fn lend(&mut self, awaiter: &TaskRef, shared: &Arc<Shared>, awaited: TaskId) {
         if self.0 != awaiter.id() && Arc::ptr_eq(awaiter.shared(), shared) {
@@ -241,7 +240,7 @@ impl Awaiter {
         self.0 = TaskId::NONE;
     }
 
-    /// Notes that nobody awaits the task any more.
+    /// Notes that the task `awaited` is no longer awaited.
     #[inline]
     pub(crate) fn leave(&mut self, shared: &Arc<Shared>, awaited: TaskId) {
         if self.0 != TaskId::NONE {

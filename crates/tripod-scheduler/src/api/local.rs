@@ -1,7 +1,7 @@
 //! Tasks that cannot leave their thread.
 //!
-//! The scheduler cannot poll them, but it decides when they start. An ordinary task is queued for each, and holds its
-//! permits until the local future has ended.
+//! The scheduler cannot poll such futures, but it decides when they start. For each local future an ordinary task is
+//! queued, which holds the permits until the future has ended.
 
 use std::fmt;
 use std::pin::{Pin, pin};
@@ -54,7 +54,7 @@ impl<T> Future for LocalTaskHandle<T> {
             let id = self.id;
             self.awaiter.lend(&awaiter, &shared, id);
         }
-        // The thread has ended and dropped the future.
+        // A join error means that the thread has ended and dropped the future.
         joined.map(|joined| joined.unwrap_or(Err(TaskError::Cancelled)))
     }
 }

@@ -16,23 +16,24 @@ use crate::engine::cell::TaskRef;
 use crate::engine::driver::LONG_POLL_NS;
 use crate::engine::panics::Panic;
 
-/// The caller's side of such a task, before it has started.
+/// The caller's side of a placeholder task that has not started yet.
 #[derive(Debug)]
 pub(crate) struct Queued {
     started: oneshot::Receiver<TaskRef>,
     end: oneshot::Sender<Option<Panic>>,
 }
 
-/// The same after its start. Dropping it cancels the task.
+/// The caller's side of a placeholder task that has started. Dropping it cancels the task.
 #[derive(Debug)]
 pub(crate) struct Placeholder {
     task: TaskRef,
-    /// Before `end`, so that the task is cancelled before it can end by itself.
+    /// This field is declared before `end` and so is dropped first. The task is then cancelled before it can end by
+    /// itself.
     handle: CancelOnDrop<()>,
     end: oneshot::Sender<Option<Panic>>,
 }
 
-/// Creates the task, which the caller has to submit.
+/// Creates a placeholder task, which the caller has to submit.
 pub(crate) fn task() -> (Task<()>, Queued) {
     let (start, started) = oneshot::channel();
     let (end, ended) = oneshot::channel::<Option<Panic>>();
@@ -54,7 +55,7 @@ impl Queued {
     ) -> impl Future<Output = Result<Placeholder, TaskError>> {
         let mut handle = handle.cancel_on_drop();
         async move {
-            // Through the handle, a task that waits here lends its permits.
+            // Polling the handle makes a task that waits here lend its permits to the placeholder.
             tokio::select! {
                 biased;
                 Ok(task) = self.started => Ok(Placeholder { task, handle, end: self.end }),
@@ -77,7 +78,7 @@ impl Placeholder {
         let task = &self.task;
         let shared = self.task.shared();
         if task.stop().is_some() && !task.extra().is_some_and(|extra| extra.has_grace()) {
-            // A driver is about to drop it, which wakes this future.
+            // A driver is about to drop the placeholder task's future, which wakes this future.
             return Poll::Pending;
         }
         let begin_ns = shared.clock.now_ns();
@@ -113,9 +114,10 @@ impl Placeholder {
         self.handle.cancel();
     }
 
-    /// Lets the task end, as failed if there is a `panic`. Its handle says how it has ended, once its permits are free.
+    /// Lets the task end, as a failure if there is a `panic`. The returned handle resolves with the outcome once the
+    /// task's permits are free.
     pub(crate) fn finish(self, panic: Option<Panic>) -> TaskHandle<()> {
-        // Fails if it was stopped.
+        // Sending fails if the task was stopped, which is harmless.
         let _ = self.end.send(panic);
         self.handle.detach()
     }

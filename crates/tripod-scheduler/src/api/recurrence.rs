@@ -1,7 +1,7 @@
 //! When a recurring task runs: by the calendar of a time zone, or at a fixed rate.
 //!
-//! This is pure: it reads no clock and starts nothing. `plan` gets the last planned time and the current time, and
-//! returns which runs are due and when to call it again. Its caller has the timer.
+//! This module is pure: it reads no clock and starts nothing. `plan` gets the last planned time and the current time,
+//! and returns which runs are due and when to call it again. Its caller has the timer.
 //!
 //! No planned time of a cron expression runs twice, and none is lost except through the policy for [`MissedRuns`] ones.
 //! This also holds when the clock is set forward or back by up to three hours, and when summer time begins or ends.
@@ -74,7 +74,8 @@ enum Cadence {
 pub enum MissedRuns {
     /// Skips missed times.
     Skip,
-    /// Runs once for all missed times together, at once. If there is a run on time, that is the one. The default.
+    /// Runs once, immediately, for all missed times together. If a run is on time, no extra run is added. This is the
+    /// default.
     #[default]
     RunOnce,
     /// Runs once for each missed time, at once and in order.
@@ -119,9 +120,9 @@ pub enum RecurrenceError {
     Field {
         /// The name of the field, such as `minute`.
         field: &'static str,
-        /// The field.
+        /// The text of the field.
         text: String,
-        /// Its valid values.
+        /// The values that the field accepts.
         accepted: &'static str,
     },
     /// The cron expression is valid, but matches no day of the calendar.
@@ -145,7 +146,7 @@ pub enum RecurrenceError {
          MON-FRI, FRIL or FRI#2"
     )]
     AmbiguousWeekday {
-        /// The field.
+        /// The text of the weekday field.
         text: String,
     },
 }
@@ -164,11 +165,11 @@ pub(crate) struct Plan {
 impl Recurrence {
     /// Runs at the times of a cron expression, in a time zone.
     ///
-    /// The fields are minute, hour, day of the month, month and weekday. A sixth field at the beginning is the
-    /// second. Besides numbers, lists, ranges and steps there are names (`MON`, `JAN`), `L` for the last day of the
-    /// month, `15W` for the weekday nearest to the 15th, `FRIL` for the last Friday and `FRI#2` for the second. If
-    /// both a day and a weekday are given, either one is sufficient. If one of them begins with `*`, as in `0 0 */2 *
-    /// TUE`, both must match, as in cron(8). `+FRI` always requires both.
+    /// The fields are minute, hour, day of the month, month and weekday. A sixth field at the beginning is the second.
+    /// Besides numbers, lists, ranges and steps there are names (`MON`, `JAN`), `L` for the last day of the month,
+    /// `15W` for the weekday nearest to the 15th, `FRIL` for the last Friday and `FRI#2` for the second. If both a day
+    /// and a weekday are given, either one is sufficient. If one of these two fields begins with `*`, as in
+    /// `0 0 */2 * TUE`, both must match, as in cron(8). `+FRI` always requires both.
     ///
     /// Ranges can wrap around (`22-4`, `FRI-MON`), `0/5` means every fifth value from 0 on, and a leading
     /// `CRON_TZ=Europe/Berlin` replaces `zone`.
@@ -224,7 +225,8 @@ impl Recurrence {
     /// Runs at a fixed rate: each planned time is `interval` after the previous one, however long the runs take. The
     /// first is `interval` after the start.
     ///
-    /// It follows elapsed time, not the calendar: setting the clock back delays the next run by at most one interval.
+    /// The schedule follows elapsed time, not the calendar: setting the clock back delays the next run by at most one
+    /// interval.
     ///
     /// # Errors
     /// [`ZeroInterval`](RecurrenceError::ZeroInterval) if `interval` is zero.
@@ -335,7 +337,7 @@ impl Recurrence {
         (newest > previous).then_some(newest)
     }
 
-    /// Returns the planned time before `time`, which is one itself, if it is later than `previous`.
+    /// Returns the planned time that precedes the planned time `time`, if it is later than `previous`.
     fn due_before(&self, time: SystemTime, previous: SystemTime) -> Option<SystemTime> {
         let earlier = match &self.cadence {
             Cadence::Every(interval) => time.checked_sub(*interval)?,

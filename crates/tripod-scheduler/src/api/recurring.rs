@@ -24,7 +24,8 @@ const SLEEP_MAX: Duration = Duration::from_secs(600);
 pub struct RecurringTask(CancellationToken);
 
 impl RecurringTask {
-    /// Starts no further runs. Runs that wait or have started continue. True if it had not ended before.
+    /// Starts no further runs. Runs that wait or have started continue. Returns true if the repetition had not
+    /// already ended.
     pub fn cancel(&self) -> bool {
         let had_ended = self.has_ended();
         self.0.cancel();

@@ -1,6 +1,6 @@
 //! How often and when a failed task is retried.
 //!
-//! This is pure: the caller passes in the randomness, and decides which errors are worth a retry.
+//! This module is pure: the caller passes in the randomness, and decides which errors are worth a retry.
 
 use std::time::Duration;
 

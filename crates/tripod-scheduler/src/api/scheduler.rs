@@ -163,7 +163,7 @@ impl TaskScheduler {
             if !shared.is_nearly_full() {
                 task = match task.try_submit_to(shared) {
                     Ok(handle) => {
-                        // Several may have left the queue at once.
+                        // Several tasks may have left the queue at once, so the next waiter may have room too.
                         shared.notify_next_waiter();
                         return Ok(handle);
                     }
@@ -177,7 +177,7 @@ impl TaskScheduler {
 
     /// Changes how many async tasks may run at the same time, as [the builder](TaskSchedulerBuilder::concurrency) sets it.
     ///
-    /// If more are running, they go on, and no other starts until they are fewer.
+    /// If more tasks are running already, they continue. No other task starts until their number is below the new limit.
     pub fn set_concurrency(&self, tasks: NonZeroUsize) {
         let permits = u32::try_from(tasks.get()).unwrap_or(u32::MAX);
         self.shared().change(|state, _| state.queue.set_concurrency(permits));
@@ -329,10 +329,10 @@ impl TaskScheduler {
 
     /// Refuses new tasks, ends existing ones as `drain` says, and waits until all have ended.
     ///
-    /// The report counts every task that was ever accepted, and contains those that were not run. A further call
-    /// waits for the same counts. Its `drain` has an effect only if it is stricter. The shutdown begins when the
-    /// returned future is first polled, and continues even if that is dropped. A task that awaits the shutdown of its
-    /// own scheduler waits for itself.
+    /// The report counts every task that was ever accepted, and contains the tasks that were not run. A further call waits
+    /// for the same counts. Its `drain` has an effect only if it is stricter. The shutdown begins when the returned future
+    /// is first polled, and continues even if the future is dropped. A task that awaits the shutdown of its own scheduler
+    /// waits for itself.
     ///
     /// # Examples
     /// ```

@@ -87,7 +87,7 @@ pub struct Shutdown {
     shared: Arc<Shared>,
     drain: Drain,
     deadline: Option<Duration>,
-    /// Set by the first poll.
+    /// The future that carries out the shutdown. The first poll creates it.
     running: Option<Pin<Box<dyn Future<Output = ShutdownReport> + Send>>>,
 }
 
@@ -199,7 +199,7 @@ impl fmt::Debug for Shutdown {
 /// ```
 #[must_use = "dropping it cancels the task"]
 pub struct UnstartedTask {
-    /// `None` once it has ended.
+    /// The right to poll the task; `None` once the task has ended.
     token: Option<Token>,
     has_begun: bool,
 }

@@ -31,7 +31,7 @@ pub struct SchedulerStats {
     pub submitted: u64,
     /// Tasks that have not started, or wait for their next attempt.
     pub queued: usize,
-    /// The same for each priority, in the order of [`Priority::ALL`].
+    /// The number of queued tasks of each priority, in the order of [`Priority::ALL`].
     pub queued_by_priority: [usize; Priority::ALL.len()],
     /// Tasks that run, including those that were told to stop.
     pub running: usize,
@@ -39,7 +39,8 @@ pub struct SchedulerStats {
     pub cancelling: usize,
     /// The share of the concurrency for async tasks that is in use, from 0 to 1.
     pub saturation: f64,
-    /// The average cost of starting and finalizing an async task: lock, order, limits.
+    /// The average cost of starting and finalizing an async task, which includes taking the lock, choosing the task
+    /// and checking its limits.
     pub dispatch_overhead: Duration,
     /// Tasks that returned a result.
     pub succeeded: u64,
@@ -57,39 +58,42 @@ pub struct SchedulerStats {
     pub memory_waits: u64,
     /// Polls that blocked a worker of the runtime for more than a millisecond.
     pub long_polls: u64,
-    /// The same for each kind that has any, the highest first.
+    /// The number of long polls for each kind that has had any, the highest number first.
     pub long_polls_by_kind: Vec<(Arc<str>, u64)>,
-    /// The longest of those polls.
+    /// The longest poll among the long polls.
     pub longest_poll: Option<LongPoll>,
     /// The tasks that [block their threads](crate::TaskSchedulerBuilder::report_blocking_after) now.
     pub blocking: Vec<LongPoll>,
-    /// What tasks have allocated; `None` unless the heap is [counted](crate::TaskSchedulerBuilder::count_heap).
+    /// The heap that tasks have allocated; `None` unless the heap is
+    /// [counted](crate::TaskSchedulerBuilder::count_heap).
     pub heap: Option<HeapStats>,
 }
 
-/// A poll in which a task has kept its thread for long.
+/// A poll in which a task has kept its thread for a long time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LongPoll {
     /// The task.
     pub id: TaskId,
-    /// Its kind.
+    /// The task's kind.
     pub kind: Option<Arc<str>>,
-    /// Where it was submitted.
+    /// Where the task was submitted.
     pub location: &'static Location<'static>,
     /// How long the poll has taken, so far if it has not ended.
     pub duration: Duration,
 }
 
-/// The heap of a scheduler's tasks. Each other thread that is at work may have up to 128 KiB more or less.
+/// The heap of a scheduler's tasks. The figures may be off by up to 128 KiB for each other thread that is busy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HeapStats {
-    /// What tasks have allocated and nobody has freed, also tasks that have ended.
+    /// The bytes that tasks have allocated and that are not yet freed. This includes allocations of tasks that have
+    /// ended.
     pub bytes: u64,
-    /// How much of that is charged to the budget in addition to the reservations of the tasks.
+    /// The part of `bytes` that is charged to the budget in addition to the reservations of the tasks.
     pub charged_bytes: u64,
-    /// The heap of the process outside of tasks and of an `AllocationAccount`, beyond its first 2 MiB. It counts too.
+    /// The heap of the process outside of tasks and of an `AllocationAccount`, beyond its first 2 MiB. It also counts
+    /// against the budget.
     pub outside_bytes: u64,
     /// Tasks that are not polled, because they need more than they have reserved, and the budget is full.
     pub paused: usize,
@@ -105,9 +109,10 @@ pub struct HeapStats {
 pub struct KindHeapStats {
     /// The kind.
     pub kind: Arc<str>,
-    /// What its tasks have allocated and nobody has freed.
+    /// The bytes that tasks of this kind have allocated and that are not yet freed.
     pub bytes: u64,
-    /// What its next task is expected to need, unless that has a [size](crate::Task::profile).
+    /// The heap that the next task of this kind is expected to need, unless that task has an input
+    /// [size](crate::Task::profile).
     pub learned_bytes: Option<u64>,
 }
 
@@ -117,12 +122,12 @@ pub struct KindHeapStats {
 pub struct TaskHeapStats {
     /// The task.
     pub id: TaskId,
-    /// Its kind.
+    /// The task's kind.
     pub kind: Option<Arc<str>>,
-    /// Where it was submitted.
+    /// Where the task was submitted.
     pub location: &'static Location<'static>,
-    /// What this attempt has allocated and nobody has freed.
+    /// The bytes that the current attempt has allocated and that are not yet freed.
     pub bytes: u64,
-    /// The most that it has had at once.
+    /// The peak heap of the current attempt, in bytes.
     pub peak_bytes: u64,
 }

@@ -12,8 +12,8 @@ use crate::queue::{Seen, TaskId, WaitReason};
 
 /// The status of a task.
 ///
-/// The last five are final. When a task ends, its future, permits and memory are released, and its dependents are
-/// unblocked or cancelled, before its handle resolves.
+/// The last five variants are final. When a task ends, its future, permits and memory are released, and its dependents
+/// are unblocked or cancelled, before its handle resolves.
 ///
 /// # Transitions
 /// A task begins as *Queued*, or as *Blocked* if it depends on others. *Blocked*, *Delayed* and *Throttled* are the
@@ -57,15 +57,15 @@ use crate::queue::{Seen, TaskId, WaitReason};
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum TaskStatus {
-    /// It is ready to start, and waits for its turn.
+    /// The task is ready to start, and waits for its turn.
     Queued {
-        /// How many tasks go before it: those of higher priorities, and those of its own that are due earlier. With
-        /// tenants, only tasks of its own tenant count.
+        /// How many tasks start before this task: all tasks of higher priorities, and the tasks of the same priority
+        /// that are due earlier. With tenants, only tasks of the same tenant count.
         position: u64,
     },
-    /// It cannot start yet.
+    /// The task cannot start yet.
     WaitingFor(WaitReason),
-    /// It has started, and holds its permits and memory.
+    /// The task has started, and holds its permits and memory.
     Running {
         /// When this attempt started.
         since: Instant,
@@ -74,27 +74,27 @@ pub enum TaskStatus {
         /// The latest [progress](crate::TaskContext::set_progress) that the task reported.
         progress: Progress,
     },
-    /// It was told to stop while it ran, and still holds its permits and memory.
+    /// The task was told to stop while it ran, and still holds its permits and memory.
     Cancelling {
-        /// When it was told to stop.
+        /// When the task was told to stop.
         since: Instant,
     },
-    /// It was [given back](crate::UnstartedTask) by a shutdown, and has not ended.
+    /// The task was [given back](crate::UnstartedTask) by a shutdown, and has not ended.
     GivenBack,
-    /// It returned a result.
+    /// The task returned a result.
     Succeeded,
-    /// It panicked, or its last attempt returned an error.
+    /// The task panicked, or its last attempt returned an error.
     Failed {
         /// The message of the panic or error.
         error: Arc<str>,
         /// The number of the attempt that failed, from 1.
         attempt: u32,
     },
-    /// It was cancelled, or a task that it depends on did not succeed.
+    /// The task was cancelled, or a task that it depends on did not succeed.
     Cancelled,
-    /// It was stopped because it exceeded its time limit.
+    /// The task was stopped because it exceeded its time limit.
     TimedOut,
-    /// It did not start in time, or newer tasks replaced it.
+    /// The task did not start in time, or was dropped from a full queue to make room for a newer task.
     Expired,
 }
 
@@ -173,19 +173,20 @@ impl fmt::Display for TaskStatus {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct TaskInfo {
-    /// Its ID.
+    /// The task's ID.
     pub id: TaskId,
-    /// Its kind, if it has one.
+    /// The task's kind, if it has one.
     pub kind: Option<Arc<str>>,
-    /// Its labels, in the order they were given.
+    /// The task's labels, in the order they were given.
     pub labels: Vec<Arc<str>>,
-    /// Its priority, which may have been raised.
+    /// The task's priority, which may have been raised.
     pub priority: Priority,
-    /// Its status.
+    /// The task's status.
     pub status: TaskStatus,
-    /// When it was submitted, or last became due.
+    /// When the task was submitted, or last became due.
     pub queued_at: Instant,
-    /// What it has allocated and nobody has freed, if it runs and the heap is counted.
+    /// The bytes that the task has allocated and that are not yet freed, if the task is running and the heap is
+    /// counted.
     pub heap_bytes: Option<u64>,
 }
 
@@ -215,7 +216,7 @@ pub struct TaskInfo {
 pub struct Progress {
     /// The share that is done, from 0 to 1.
     pub fraction: f32,
-    /// A note on it.
+    /// A note that describes the progress.
     pub note: Option<Arc<str>>,
 }
 
@@ -225,11 +226,11 @@ pub struct Progress {
 pub struct TaskEvent {
     /// The ID of the task.
     pub id: TaskId,
-    /// Its kind, if it has one.
+    /// The task's kind, if it has one.
     pub kind: Option<Arc<str>>,
-    /// Its priority.
+    /// The task's priority.
     pub priority: Priority,
-    /// Its new status.
+    /// The task's new status.
     pub status: TaskStatus,
     /// Set if the event says that the task [blocks its thread](crate::TaskSchedulerBuilder::report_blocking_after).
     pub blocking: Option<LongPoll>,
@@ -266,12 +267,12 @@ impl From<TaskInfo> for TaskEvent {
 pub struct TaskEnd {
     /// The ID of the task.
     pub id: TaskId,
-    /// Its kind, if it has one.
+    /// The task's kind, if it has one.
     pub kind: Option<Arc<str>>,
-    /// Its priority when it ended.
+    /// The task's priority when it ended.
     pub priority: Priority,
-    /// How it ended; always [final](TaskStatus::is_final).
+    /// How the task ended; always [final](TaskStatus::is_final).
     pub status: TaskStatus,
-    /// The most that its last attempt had allocated at once, if the heap is counted.
+    /// The peak heap of the task's last attempt in bytes, if the heap is counted.
     pub heap_peak_bytes: Option<u64>,
 }

@@ -25,8 +25,8 @@ pub(crate) const NAME_BYTES_MAX: usize = 1024;
 
 /// A piece of work with its options: priority, limits, memory, time limits.
 ///
-/// A task runs only after it is [submitted](crate::TaskScheduler::submit); dropping it before drops its work. A task
-/// with no options except priority and timeout costs one allocation.
+/// A task runs only after it is [submitted](crate::TaskScheduler::submit); dropping it earlier drops its work. A task with
+/// no options except priority and timeout costs one allocation.
 ///
 /// # Examples
 /// ```
@@ -165,7 +165,7 @@ impl<T> Task<T> {
         Self::new(async move { code(TaskContext::current()) }).called_by(executor)
     }
 
-    /// Has the task run on threads that it may block.
+    /// Makes the task run on the threads of `executor`, which it may block.
     fn called_by(mut self, executor: Executor) -> Self {
         // Code that blocks cannot be dropped from outside, however long it takes.
         self.new_task.extra_mut().grace = Duration::MAX;
@@ -215,8 +215,8 @@ impl<T> Task<T> {
     }
 
     /// Sets how many bytes of memory are reserved before the task starts, and released when it has ended; default: 0,
-    /// which needs no memory budget. If the heap is [counted](crate::TaskSchedulerBuilder::count_heap), 0 reserves what
-    /// earlier tasks of its [kind](Self::kind) have needed.
+    /// which needs no memory budget. If the heap is [counted](crate::TaskSchedulerBuilder::count_heap), 0 reserves as much
+    /// as earlier tasks of its [kind](Self::kind) have needed.
     ///
     /// # Examples
     /// ```
@@ -228,8 +228,8 @@ impl<T> Task<T> {
         self
     }
 
-    /// Keeps the task from taking [memory](Self::memory_bytes) while one of higher priority waits for that. By default, up
-    /// to 16 tasks that fit go first, which suits only short ones.
+    /// Keeps the task from taking [memory](Self::memory_bytes) while a task of higher priority waits for memory. By
+    /// default, up to 16 tasks that fit may overtake the waiting task, which suits only short tasks.
     ///
     /// # Examples
     /// ```
@@ -244,9 +244,9 @@ impl<T> Task<T> {
     /// Limits how many bytes an attempt may have on the heap; default: no limit.
     ///
     /// No allocation fails. A task that has more at an `await` where it yields is cancelled, and ends as
-    /// [`HeapLimit`](crate::TaskError::HeapLimit). A [blocking](Self::blocking) one is told so within some milliseconds.
-    /// A collection counts whole for the task that makes it grow, also if it is shared.
-    /// The task is refused unless the heap is [counted](crate::TaskSchedulerBuilder::count_heap).
+    /// [`HeapLimit`](crate::TaskError::HeapLimit). A [blocking](Self::blocking) task is told to stop within a few
+    /// milliseconds. A collection counts in full for the task that makes it grow, even if the collection is shared. The
+    /// task is refused unless the heap is [counted](crate::TaskSchedulerBuilder::count_heap).
     pub fn heap_limit_bytes(mut self, bytes: u64) -> Self {
         self.new_task.extra_mut().holdings.heap.get_or_insert_default().limit_bytes = Some(bytes);
         self
@@ -431,9 +431,10 @@ impl<T> Task<T> {
         self
     }
 
-    /// Sets the tenant for whom the task runs; default: none. Tasks without one count as those of one more tenant.
+    /// Sets the tenant for whom the task runs; default: none. All tasks without a tenant are treated as one further
+    /// tenant.
     ///
-    /// The tenants of a priority take turns, so a burst of one does not delay the others.
+    /// The tenants of a priority take turns, so a burst from one tenant does not delay the others.
     ///
     /// # Examples
     /// ```
@@ -477,11 +478,11 @@ impl<T> Task<T> {
         self
     }
 
-    /// Makes the task wait until another one has succeeded. Can be called several times.
+    /// Makes the task wait until another task has succeeded. Can be called several times.
     ///
-    /// If one of them does not succeed, this task ends as
-    /// [`DependencyFailed`](crate::TaskError::DependencyFailed), unless it [runs anyway](Self::run_anyway).
-    /// A task can only depend on tasks that were submitted, so there are no cycles.
+    /// If any dependency does not succeed, this task ends as [`DependencyFailed`](crate::TaskError::DependencyFailed),
+    /// unless it [runs anyway](Self::run_anyway). A task can only depend on tasks that were submitted, so there are no
+    /// cycles.
     ///
     /// # Examples
     /// ```
@@ -500,7 +501,7 @@ impl<T> Task<T> {
         self
     }
 
-    /// Runs the task once those it [depends on](Self::after) have ended, whatever their outcome.
+    /// Runs the task once the tasks that it [depends on](Self::after) have ended, whatever their outcome.
     ///
     /// # Examples
     /// ```
@@ -578,7 +579,7 @@ impl<T> Task<T> {
         self.new_task.extra_mut().cold.get_or_insert_default()
     }
 
-    /// Takes over all options of another task. This one must not have any.
+    /// Takes over all options of another task. This task must not have any options yet.
     #[cfg(feature = "tower")]
     pub(crate) fn with_options_of<U>(mut self, other: Task<U>) -> Self {
         self.new_task.take_options(other.new_task);
@@ -590,13 +591,13 @@ impl<T> Task<T> {
         self.new_task.priority()
     }
 
-    /// Marks it as a task that only holds permits and memory for a future that is polled elsewhere.
+    /// Marks the task as a placeholder, which only holds permits and memory for a future that is polled elsewhere.
     pub(crate) fn into_placeholder(mut self) -> Self {
         self.new_task.extra_mut().is_placeholder = true;
         self
     }
 
-    /// Makes it a request, whose heap is learned for this route.
+    /// Marks the task as an HTTP request, whose heap need is learned separately for this route.
     #[cfg(feature = "tower")]
     pub(crate) fn on_route(mut self, route: String) -> Self {
         self.new_task.extra_mut().holdings.heap.get_or_insert_default().route = Some(route);
@@ -635,7 +636,7 @@ impl<T> Task<T> {
         if shared.admission.heap.is_none() {
             return self.enqueue(shared);
         }
-        // The scheduler's tables outlive the task that submits, and are not its memory.
+        // The scheduler's tables outlive the submitting task, so they must not count as that task's heap.
         tripod_memory::heap::uncounted(|| {
             self.new_task.extra_mut().holdings.heap.get_or_insert_default().is_blocking =
                 self.executor != Executor::Driver;

@@ -37,11 +37,11 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Runs each request as a task, so that urgent ones go first. Requires the feature `tower`.
 ///
-/// A request that cannot be queued fails with its [`SubmitError`]; one that was cancelled or took
-/// too long fails with its [`TaskError`](crate::TaskError). If the caller drops a request, its task is cancelled. The
-/// inner service must be `Clone`: each request gets a clone, and its task waits until that is ready.
+/// A request that cannot be queued fails with its [`SubmitError`]; a request that was cancelled or took too long fails
+/// with its [`TaskError`](crate::TaskError). If the caller drops a request, its task is cancelled. The inner service
+/// must be `Clone`: each request gets a clone, and its task waits until the clone is ready.
 ///
-/// The task ends when the response is there, and does not see the task-locals of its caller. For axum, tonic and hyper,
+/// The task ends when the response is ready, and does not see the task-locals of its caller. For axum, tonic and hyper,
 /// use [`http`](Self::http), which holds permit and memory until the body is sent.
 ///
 /// # Examples
@@ -68,7 +68,7 @@ pub struct SchedulerLayer<R> {
     timeout: Option<Duration>,
     priority: Arc<dyn Fn(&R) -> Priority + Send + Sync>,
     options: Arc<[Options<R>]>,
-    /// Where it was created, which counts as the place where its tasks are submitted.
+    /// Where the layer was created. Its tasks report this as the place where they were submitted.
     location: &'static Location<'static>,
 }
 
@@ -123,8 +123,8 @@ impl<R> SchedulerLayer<R> {
         self
     }
 
-    /// Sets any other option by the request, such as its tenant, its key or its memory; default: none. The functions of
-    /// several calls apply in turn.
+    /// Sets any other task option depending on the request, such as its tenant, its key or its memory; default: none.
+    /// The functions of several calls apply in turn.
     ///
     /// # Examples
     /// ```
@@ -152,7 +152,7 @@ impl<R> SchedulerLayer<R> {
         self
     }
 
-    /// Creates the task of a request, which `serve` serves.
+    /// Creates the task for a request. `serve` makes the future that answers the request.
     fn task<T, F>(&self, request: R, serve: impl FnOnce(R) -> F) -> Task<T>
     where
         F: Future<Output = T> + Send + 'static,
@@ -249,7 +249,7 @@ where
             std::future::poll_fn(|cx| service.poll_ready(cx)).await.map_err(Into::into)?;
             service.call(request).await.map_err(Into::into)
         });
-        // Also if the caller never polls it.
+        // Cancel the task when the returned future is dropped, even if the caller never polls that future.
         let submitted = self.layer.submit(task).map(TaskHandle::cancel_on_drop);
         Box::pin(async move { submitted?.await? })
     }

@@ -35,36 +35,38 @@ use crate::queue::{TaskId, WaitReason};
 pub struct Why {
     /// The task.
     pub id: TaskId,
-    /// Its priority.
+    /// The task's priority.
     pub priority: Priority,
-    /// Its status.
+    /// The task's status.
     pub status: TaskStatus,
     /// Queued tasks that have a higher priority.
     pub higher: u64,
-    /// Queued tasks that have its priority and tenant, and are due earlier.
+    /// Queued tasks that have the same priority and tenant as this task, and are due earlier.
     pub earlier: u64,
-    /// Tasks of its priority or a higher one that have started since it was queued.
+    /// Tasks of the same or a higher priority that have started since this task was queued.
     pub started_since: u32,
     /// Running tasks that compete for the same permits.
     pub running: u32,
-    /// How many of them may run at once.
+    /// How many tasks that compete for these permits may run at once.
     pub concurrency: u32,
     /// Queued tasks that compete for the same permits.
     pub in_line: u64,
-    /// The forecast for it, if the scheduler [learns](crate::Discipline) and knows similar tasks.
+    /// The forecast for the task, if the scheduler [learns](crate::Discipline) and knows similar tasks.
     pub forecast: Option<Forecast>,
-    /// Tasks of its priority that arrived earlier and still wait, because they take longer.
+    /// Tasks of the same priority that arrived earlier and still wait, because they take longer.
     pub passed: u64,
-    /// When it would have started in order of arrival; `None` if it would still wait, has ended, or the scheduler
-    /// does not learn.
+    /// When the task would have started in order of arrival; `None` if it would still wait, has ended, or the
+    /// scheduler does not learn.
     pub fifo_start: Option<Instant>,
-    /// Where it was submitted; `None` once it has ended.
+    /// Where the task was submitted; `None` once it has ended.
     pub location: Option<&'static Location<'static>>,
-    /// For how long it has been [blocking its thread](crate::TaskSchedulerBuilder::report_blocking_after), if it does.
+    /// For how long the task has been [blocking its thread](crate::TaskSchedulerBuilder::report_blocking_after), if it
+    /// does.
     pub blocking_for: Option<Duration>,
-    /// What it has allocated and nobody has freed, if it runs and the heap is counted.
+    /// The bytes that the task has allocated and that are not yet freed, if the task is running and the heap is
+    /// counted.
     pub heap_bytes: Option<u64>,
-    /// Whether it is not polled, because it needs more than it has reserved, and the budget is full.
+    /// Whether the task is paused, because it needs more than it has reserved, and the budget is full.
     pub is_paused: bool,
     /// How much of the budget the heap of all tasks takes beyond their reservations.
     pub charged_heap_bytes: u64,
@@ -72,14 +74,15 @@ pub struct Why {
     pub is_group_full: bool,
     /// The heap of the process outside of tasks, if the heap is counted.
     pub outside_heap_bytes: u64,
-    /// Who holds the memory, if it waits for a reservation or a buffer in a queue that has stood still for 8 seconds.
+    /// A description of who holds the memory, if the task waits for a reservation or a buffer in a queue that has not
+    /// moved for 8 seconds.
     pub standstill: Option<String>,
     /// The time of the query.
     pub(crate) asked: Instant,
 }
 
 impl Why {
-    /// Describes what it does to its thread and to the heap.
+    /// Describes whether the task blocks its thread, and how it uses or waits for memory.
     fn describe_resources(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mib = |bytes: u64| bytes as f64 / f64::from(1 << 20);
         if let Some((time, location)) = self.blocking_for.zip(self.location) {
@@ -167,7 +170,7 @@ impl fmt::Display for Why {
     }
 }
 
-/// Smaller differences are not mentioned.
+/// A difference from the start in order of arrival is mentioned only if it exceeds this time.
 const NOTABLE: Duration = Duration::from_millis(1);
 
 /// A duration for people: `12.4 s`, `4 min 12 s`.

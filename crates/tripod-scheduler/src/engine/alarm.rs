@@ -1,5 +1,5 @@
-//! The alarm: a task in the user's runtime that sleeps until the next timer of the queue is due, and uses no timer of
-//! the runtime while there is none.
+//! The alarm: a task in the user's runtime that sleeps until the next timer of the queue is due. While the queue has
+//! no timer, the alarm uses no timer of the runtime.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::engine::panics::catch;
 use crate::engine::shared::Shared;
 use crate::queue::NEVER;
 
-/// tokio has a limit of about two years.
+/// The longest single sleep. It stays well below tokio's limit of about two years.
 const SLEEP_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Fires the timers of the queue when they are due.
@@ -40,7 +40,7 @@ pub(crate) async fn ring(shared: Arc<Shared>) {
     }
 }
 
-/// Does the same on a separate thread, for a runtime without timers.
+/// Fires the timers of the queue from a separate thread, for a runtime without timers.
 fn start_alarm_thread(shared: Arc<Shared>) {
     tracing::warn!("the runtime has no timers; using a thread for the timeouts of tasks");
     let thread = std::thread::Builder::new().name("tripod-alarm".to_owned());

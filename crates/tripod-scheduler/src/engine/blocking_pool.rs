@@ -1,8 +1,8 @@
-//! Threads for blocking tasks. They are started on demand, up to the limit. A task that another one awaits on its thread
-//! gets one more if necessary.
+//! Threads for blocking tasks. They are started on demand, up to the limit. If a blocking task awaits another blocking
+//! task, the awaited task gets an extra thread if necessary.
 //!
-//! They take tasks from the same queue as the drivers, so the same order and limits apply. tokio's `spawn_blocking`
-//! has no order, and no limit on waiting tasks.
+//! The threads take tasks from the same queue as the drivers, so the same order and limits apply. tokio's
+//! `spawn_blocking` has no order, and no limit on waiting tasks.
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
@@ -11,7 +11,7 @@ use crate::engine::job::Jobs;
 
 #[derive(Debug, Default)]
 struct Threads {
-    /// Tasks that have started, and run before others.
+    /// Tasks that the queue has already started. Threads run these before they take new tasks.
     started: Vec<Token>,
     count: usize,
     /// How many threads should look for a task.
@@ -25,7 +25,7 @@ pub(crate) struct BlockingPool {
     threads_max: usize,
     threads: Mutex<Threads>,
     called: Condvar,
-    /// A job is the whole life of a thread.
+    /// Creates the jobs for new threads. Each thread runs one job for its whole life.
     pub(crate) jobs: Jobs,
 }
 
@@ -46,7 +46,8 @@ impl BlockingPool {
         self.call_thread(threads, self.threads_max);
     }
 
-    /// Runs a task that has started. All threads may be in use, since the task that awaits it blocks one.
+    /// Runs a task that the queue has already started. This may exceed the limit of threads, since the task that awaits
+    /// it is blocking a thread.
     pub(crate) fn run(&self, token: Token) {
         let mut threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
         threads.started.push(token);
@@ -54,7 +55,7 @@ impl BlockingPool {
         self.call_thread(threads, usize::MAX);
     }
 
-    /// Calls an idle thread, or starts one if there are fewer than `threads_max`.
+    /// Wakes an idle thread, or starts a new thread if there are fewer than `threads_max`.
     fn call_thread(&self, mut threads: MutexGuard<'_, Threads>, threads_max: usize) {
         if threads.idle >= threads.calls || threads.count >= threads_max {
             self.called.notify_one();
@@ -78,7 +79,8 @@ impl BlockingPool {
         }
     }
 
-    /// Waits for the next call; false if the thread has to end, because there are too many or the scheduler has ended.
+    /// Waits until this thread is woken to look for a task. Returns false if the thread has to end, because there are
+    /// too many threads or the scheduler has ended.
     pub(crate) fn wait(&self) -> bool {
         let mut threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
         while threads.calls == 0 && !threads.is_over {

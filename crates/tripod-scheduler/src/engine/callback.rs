@@ -9,7 +9,7 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use crate::api::status::{TaskEnd, TaskStatus};
 use crate::engine::panics::catch;
 
-/// The most callbacks that run at the same time.
+/// The maximum number of callbacks that run at the same time.
 const THREADS_MAX: usize = 4;
 
 /// The outcomes for which a callback is called.
@@ -97,7 +97,7 @@ impl CallbackThreads {
                     let message = panic.message;
                     tracing::error!(task = %end.id, message, "a callback panicked");
                 }
-                // Its destructor is user code, too.
+                // The callback's destructor is user code, too.
                 crate::engine::panics::drop_quietly(callback, "a callback");
                 calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
                 continue;

@@ -9,10 +9,10 @@
 //! | `waiter` | the handle while `WAITER` is not set, otherwise the thread that finalizes the task |
 //! | `id`, `shared`, `extra`, `location`, `timeout` | written by the [`NewTask`] before others see the cell; read-only afterwards |
 //!
-//! A *token* is a reference with the right to poll once. It exists while `SCHEDULED` or `RUNNING` is set, and is in
-//! exactly one place: with the queue (for a task that waits to start), among the woken tasks, in a run queue, or with
-//! the driver that polls. The entry in the queue has a reference of its own. Both are released when the task is
-//! finalized. Each waker, handle and context has one as well.
+//! A *token* is a reference with the right to poll once. It exists while `SCHEDULED` or `RUNNING` is set, and is in exactly
+//! one place: with the queue (for a task that waits to start), among the woken tasks, in a run queue, or with the driver
+//! that polls. The entry in the queue has a reference of its own. The token's reference and the entry's reference are
+//! released when the task is finalized. Each waker, handle and context has a reference as well.
 //!
 //! # Stopping
 //! `STOP` and `ABORT` are only set while `ENDED` is not. If an ended cell has `STOP`, the request came before the
@@ -81,13 +81,13 @@ const CANCELLED: u64 = 1 << 7;
 /// The task has to stop because it took too long.
 const TIMED_OUT: u64 = 1 << 8;
 const STOP: u64 = CANCELLED | TIMED_OUT;
-/// It was not started in time.
+/// The task was not started in time.
 const EXPIRED: u64 = 1 << 10;
-/// Its grace is over.
+/// The task's grace period is over, so its future has to be dropped.
 const ABORT: u64 = 1 << 9;
-/// `waiter` contains a waker, of this wait or of an earlier one.
+/// `waiter` contains a waker, from the current wait or from an earlier wait.
 const HAS_WAKER: u64 = 1 << 11;
-/// One reference.
+/// The amount that one reference adds to `state`. The reference count is in the bits from here upward.
 const REFERENCE: u64 = 1 << 16;
 
 /// The part of a cell that is independent of the type of its future.
@@ -102,13 +102,13 @@ pub(crate) struct Header {
     location: UnsafeCell<&'static Location<'static>>,
     /// The time limit of one attempt.
     timeout: UnsafeCell<Timeout>,
-    /// Whether the timeout has started. Only for the thread that has set `RUNNING`.
+    /// Whether the timeout has started. Only the thread that has set `RUNNING` may access this field.
     is_timed: UnsafeCell<bool>,
     priority: AtomicU8,
     is_long: AtomicBool,
 }
 
-/// Functions that depend on the type of the future. Each has the safety contract of the function of `Cell` with its
+/// Functions that depend on the type of the future. Each has the safety contract of the function of `Cell` that has the same
 /// name.
 struct VTable {
     poll: unsafe fn(NonNull<Header>, &mut Context<'_>) -> Result<Poll<()>, Panic>,
@@ -134,7 +134,7 @@ enum Stage<F: Future> {
 struct Cell<F: Future> {
     header: Header,
     stage: UnsafeCell<Stage<F>>,
-    /// Last, so that a small task that is not awaited uses only one cache line.
+    /// The waker of the handle. This field comes last, so that a small task that is not awaited uses only one cache line.
     waiter: Waiter,
 }
 
@@ -175,7 +175,7 @@ where
         unsafe { &mut *cell.stage.get() }
     }
 
-    /// Polls the future, and puts its output in its place.
+    /// Polls the future. If the future is ready, replaces it with its output.
     ///
     /// # Safety
     /// `header` must belong to a live `Cell<F>`, and the caller must own its stage.
@@ -303,7 +303,7 @@ impl TaskPtr {
         unsafe { self.share() }
     }
 
-    /// Whether a raw token or a raw ended task is this task.
+    /// Whether `header`, the raw pointer of a token or of an ended task, points to this task.
     pub(crate) fn is(self, header: *mut Header) -> bool {
         std::ptr::eq(self.0.as_ptr(), header)
     }
@@ -423,7 +423,7 @@ impl TaskRef {
         self.extra().and_then(Extra::error)
     }
 
-    /// Returns how an ended task has ended, for when the queue has forgotten it.
+    /// Returns the outcome of an ended task. This is used once the queue has forgotten the task.
     pub(crate) fn outcome(&self) -> Outcome {
         let state = self.header().state.load(Ordering::Acquire);
         match stop_of(state) {
@@ -444,12 +444,12 @@ impl TaskRef {
         self.header().state.load(Ordering::SeqCst) & WAITER != 0
     }
 
-    /// Whether the task waits to start, or may do so again.
+    /// Whether the task may be waiting to start, or may have to wait again for a later attempt.
     pub(crate) fn may_need_permits(&self) -> bool {
         self.extra().is_some() || self.header().state.load(Ordering::Relaxed) & SCHEDULED != 0
     }
 
-    /// Whether the last poll took long.
+    /// Whether the last poll took a long time.
     pub(crate) fn is_long(&self) -> bool {
         self.header().is_long.load(Ordering::Relaxed)
     }
@@ -464,7 +464,8 @@ impl TaskRef {
         self.header().state.load(Ordering::Acquire) & ENDED != 0
     }
 
-    /// Tells the task to stop; false if it has ended. The caller must schedule a returned token.
+    /// Tells the task to stop. Returns false if it has already ended, and a token if the task needs a poll. The caller must
+    /// schedule that token.
     pub(crate) fn request_stop(&self, outcome: Outcome) -> (bool, Option<Token>) {
         let flag = if outcome == Outcome::TimedOut { TIMED_OUT } else { CANCELLED };
         self.signal(flag)
@@ -499,7 +500,7 @@ impl TaskRef {
                 return None;
             }
             if now & SCHEDULED != 0 && now & wanted == wanted {
-                // Still a write, so that the next poll sees everything that this thread wrote before.
+                // Write the unchanged value anyway, so that the next poll sees everything that this thread wrote before.
                 match state.compare_exchange_weak(now, now, Ordering::AcqRel, Ordering::Relaxed) {
                     Ok(_) => return None,
                     Err(changed) => now = changed,
@@ -519,7 +520,7 @@ impl TaskRef {
 fn stop_of(state: u64) -> Option<Outcome> {
     match state & STOP {
         0 => None,
-        // Both may be set. The queue then keeps the one that reached it first.
+        // Both flags may be set. The queue then keeps the reason that reached it first.
         stop if stop & CANCELLED != 0 => Some(Outcome::Cancelled),
         _ => Some(Outcome::TimedOut),
     }
@@ -536,10 +537,10 @@ pub(crate) enum PollOutcome {
     Pending,
     /// The task was woken during the poll.
     Woken(Token),
-    /// The task asks to be postponed for that many nanoseconds.
+    /// The task asks to be postponed for the given number of nanoseconds.
     Postponed(Token, u64),
-    /// The task has ended and must be finalized. If it has a handle, the reference allows a check whether it is
-    /// awaited, even after another thread has finalized the task.
+    /// The task has ended and must be finalized. If it has a handle, the extra reference lets the caller check whether the
+    /// task is awaited, even after another thread has finalized the task.
     Ended(Ended, Option<TaskRef>),
 }
 
@@ -561,7 +562,7 @@ impl Token {
         NonNull::new(header).map(|header| Self(TaskRef(header)))
     }
 
-    /// Starts a poll, and returns the flags from before.
+    /// Starts a poll, and returns the state from before the poll began.
     #[inline]
     fn begin(&self) -> u64 {
         // Pairs with the `Release` of the thread that scheduled the task.
@@ -631,7 +632,7 @@ impl Token {
             match state.compare_exchange_weak(now, next, Ordering::AcqRel, Ordering::Relaxed) {
                 Ok(_) if is_woken => return PollOutcome::Woken(self),
                 Ok(_) => {
-                    // The step above released its reference. The entry in the queue has another.
+                    // The exchange above has released the token's reference. The entry in the queue still has a reference.
                     std::mem::forget(self);
                     return PollOutcome::Pending;
                 }
@@ -836,7 +837,7 @@ impl Drop for Finalized {
             // SAFETY: there is no handle, so the result belongs to `self`.
             unsafe { (header.vtable.clear)(self.task.0) };
         }
-        // The references of the token and of the entry in the queue.
+        // Release the two references of the token and of the entry in the queue.
         self.task.release(2);
     }
 }

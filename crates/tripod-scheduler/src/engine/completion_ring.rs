@@ -21,7 +21,7 @@ pub(crate) struct CompletionRing {
     slots: [(AtomicPtr<Header>, AtomicU64); BATCH_MAX],
     /// How many tasks were ever put in. Written by the driver.
     put: AtomicU64,
-    /// How many were ever taken out. Written under the lock of the scheduler state.
+    /// How many tasks were ever taken out. Written under the lock of the scheduler state.
     taken: AtomicU64,
 }
 
@@ -46,7 +46,7 @@ impl CompletionRing {
         self.put.load(Ordering::SeqCst) == self.taken.load(Ordering::Acquire)
     }
 
-    /// Puts a task in. Only for the driver, while the ring [is not full](Self::is_full).
+    /// Puts a task in. Only the driver may call this, and only while the ring [is not full](Self::is_full).
     ///
     /// A thread that waits for a task or a permit sets a flag first and then reads the rings. So the driver has to
     /// check for such flags after this call.
@@ -58,7 +58,7 @@ impl CompletionRing {
         self.put.store(put + 1, Ordering::SeqCst);
     }
 
-    /// Takes out all tasks. Only under the lock of the scheduler state.
+    /// Takes out all tasks. The caller must hold the lock of the scheduler state.
     pub(crate) fn take_all(&self, mut each: impl FnMut(Ended, u64)) {
         let put = self.put.load(Ordering::SeqCst);
         let taken = Cell::new(self.taken.load(Ordering::Relaxed));

@@ -7,12 +7,13 @@ use crate::engine::job::Jobs;
 
 #[derive(Debug)]
 pub(crate) struct ComputePool {
-    /// `None` for rayon's global pool.
+    /// The pool to use; `None` for rayon's global pool.
     pool: Option<Arc<rayon::ThreadPool>>,
     pub(crate) jobs: Jobs,
 }
 
-/// Returns whether rayon has a pool for this thread. Its first use would start the global one too, but panic on failure.
+/// Starts rayon's global pool if necessary, and returns whether rayon has a pool for this thread. Rayon would start the
+/// global pool on first use too, but would panic if that fails.
 pub(crate) fn start_default_pool() -> bool {
     static IS_RUNNING: OnceLock<bool> = OnceLock::new();
     // An error without a source says that the pool was started before.
@@ -33,7 +34,7 @@ impl ComputePool {
         Self { pool, jobs: Jobs::default() }
     }
 
-    /// Has the pool look for a task. Each task that ends looks for the next one.
+    /// Makes a thread of the pool look for a task. After each task, the thread looks for the next one.
     pub(crate) fn wake(&self) {
         let Some(job) = self.jobs.next() else { return };
         match &self.pool {

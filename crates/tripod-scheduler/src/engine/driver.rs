@@ -29,17 +29,19 @@ pub(crate) use stand_in::stand_in;
 /// How long a driver runs before it yields, while another driver sleeps. A worker of the runtime is then free to
 /// handle sockets and timers.
 const SLICE_NS: u64 = 100_000;
-/// The same while all drivers are awake. The runtime checks sockets and timers at every 61st yield.
+/// How long a driver runs before it yields, while all drivers are awake. The runtime checks sockets and timers at every
+/// 61st yield.
 const SLICE_BUSY_NS: u64 = 16_000;
 const SLICE_POLLS: u32 = 2_000;
 /// The tasks that a driver takes at once should need no more than this time to be polled.
 const BATCH_NS: u64 = 50_000;
-/// If a driver got fewer new tasks than this, it waits this long before it takes the lock again.
+/// If a driver last got fewer than `GATHER_MIN` new tasks, it waits for `GATHER_NS` before it takes the lock again.
 const GATHER_MIN: usize = 8;
 const GATHER_NS: u64 = 1_000;
-/// A longer poll delays other tasks on its worker, so the task then queues behind others of its priority.
+/// A poll that takes longer than this counts as long. It delays other tasks on its worker, so the task then queues behind
+/// other tasks of its priority.
 pub(crate) const LONG_POLL_NS: u64 = 1_000_000;
-/// How long a driver searches for work before it sleeps. Only one does at a time.
+/// How long a driver searches for work before it sleeps. Only one driver searches at a time.
 const SEARCH_NS: u64 = 30_000;
 /// Lower priorities are checked once in this many polls.
 const CHECK_LOWER_EVERY: u32 = 61;
@@ -55,13 +57,14 @@ pub(crate) struct Driver {
     /// The average duration of a poll.
     poll_ns: u64,
     polls: u32,
-    /// When it last took new tasks, and how many.
+    /// When the driver last took new tasks from the queue.
     last_visit_ns: u64,
-    /// The same, as a count of polls.
+    /// The value of `polls` when the driver last took new tasks from the queue.
     last_visit: u32,
     last_started: usize,
     search_policy: SearchPolicy,
-    /// Whether a completed task has to be reported soon. A thread that asks for one finalizes it anyway.
+    /// Whether a completed task has to be reported soon. Other completed tasks can wait, since a thread that asks about a
+    /// task finalizes it anyway.
     must_report: bool,
     starts: Vec<Start<TaskPtr>>,
     deferred: DeferredActions,
@@ -69,8 +72,8 @@ pub(crate) struct Driver {
 
 /// Decides whether to search for work before sleeping, by the success of earlier searches.
 ///
-/// Searching pays off while another thread submits tasks in a row. It does not while tasks wait for sockets, timers,
-/// or work that the runtime does on this worker once the driver sleeps.
+/// Searching pays off while another thread submits tasks in a row. It does not pay off while tasks wait for sockets,
+/// timers, or work that the runtime does on this worker once the driver sleeps.
 #[derive(Debug)]
 struct SearchPolicy {
     is_possible: bool,
@@ -78,7 +81,7 @@ struct SearchPolicy {
     sleeps: u8,
 }
 
-/// After this many failed searches in a row, only every 64th is made.
+/// After this many failed searches in a row, the driver searches only before every 64th sleep.
 const CREDIT_MAX: u8 = 4;
 
 impl SearchPolicy {
@@ -94,7 +97,7 @@ impl SearchPolicy {
 
 /// Why a driver stops polling.
 enum Pause {
-    /// It has run for a whole time slice.
+    /// The driver has run for a whole time slice.
     Yield,
     /// There is nothing to poll.
     Idle,
@@ -149,9 +152,9 @@ impl Driver {
         while let Some(token) = self.next() {
             self.run(token);
             polls_left -= 1;
-            // A paused clock never reaches the end.
+            // Count polls as well as time, because a paused clock never reaches the end of the slice.
             if self.now >= end || polls_left == 0 || !has_budget_remaining() {
-                // `is_cancelled` takes a lock that all drivers share.
+                // Check for completed tasks first, because `is_cancelled` takes a lock that all drivers share.
                 let has_completed = !self.remote().completed.is_empty();
                 if self.must_report || (has_completed && self.shared.closing.is_cancelled()) {
                     self.finalize();
@@ -180,7 +183,7 @@ impl Driver {
                 if self.shared.work(Ordering::SeqCst) != 0 {
                     continue;
                 }
-                // The poll may take long, and the other driver may have left more.
+                // Call a stand-in, because the poll may take a long time and the other driver may have left more tasks.
                 return self.steal().inspect(|_| self.shared.drivers.call_stand_in());
             }
             let row = self.turns.pick(own | shared);
@@ -191,7 +194,7 @@ impl Driver {
             let remote = &self.shared.drivers.remotes()[self.number];
             if let Some(token) = remote.run_queue.next(&mut self.cursor, row) {
                 if self.cursor.rows | shared != 0 {
-                    // The poll may take long, so another driver should take the rest.
+                    // The poll may take a long time, so another driver should take the remaining tasks.
                     self.shared.drivers.wake_helper();
                 }
                 return Some(token);
@@ -225,14 +228,14 @@ impl Driver {
     fn start_new(&mut self, priority: Priority, fair: usize) {
         let Self { shared, cursor, starts, deferred, .. } = self;
         let remote = &shared.drivers.remotes()[self.number];
-        // The first poll of a task shows how much heap it needs, and so whether the next one may start.
+        // The first poll of a task shows how much heap it needs, and so whether the next task may start.
         let is_one_by_one = shared.admission.limits_heap();
         let room = if is_one_by_one { 1 } else { fair }.min(remote.run_queue.room(cursor, OVERDUE));
         if room == 0 || remote.run_queue.room(cursor, priority.index()) == 0 {
             return;
         }
-        // Another thread submits one task after the other. Taking each at once would move the lock and the state
-        // between two processors every time.
+        // A small batch suggests that another thread is submitting tasks one by one. Wait a moment, because taking each
+        // task at once would move the lock and the state between two processors every time.
         let gathered_ns = if self.last_started < GATHER_MIN && !is_one_by_one {
             self.last_visit_ns + GATHER_NS
         } else {
@@ -247,7 +250,8 @@ impl Driver {
                 break;
             }
         }
-        // If there are few, tasks of lower priorities are taken too; the run queue keeps them apart.
+        // If there are few tasks of this priority, tasks of lower priorities are taken too. The run queue keeps the
+        // priorities apart.
         let room_at = |level, taken: usize| room.min(taken + remote.run_queue.room(cursor, level));
         shared.exchange(self.now, &remote.completed, priority, room_at, starts, deferred);
         self.last_started = starts.len();
@@ -257,7 +261,7 @@ impl Driver {
                 remote.run_queue.put(cursor, row, token);
             }
         }
-        // The time of what follows does not count as part of the last poll.
+        // Read the clock again, so that the time spent here does not count as part of the next poll.
         self.now = shared.clock.now_ns();
         (self.last_visit_ns, self.last_visit) = (self.now, self.polls);
         shared.telemetry.dispatched(self.last_started as u64, self.now.saturating_sub(begin));
@@ -278,7 +282,7 @@ impl Driver {
             return;
         }
         if self.shared.inbox.arrived(Ordering::Relaxed) != 0 {
-            // Without this, their waiting time would not count yet.
+            // Move new tasks from the inbox into the queue, because only tasks in the queue can become overdue.
             self.shared.finalize_all();
         }
         let pending = self.shared.pending();
@@ -376,7 +380,8 @@ impl Driver {
     }
 }
 
-/// Polls a task from `begin_ns` on, and returns the time after that. A task that has ended has released its memory.
+/// Polls a task once, beginning at `begin_ns`. Returns the outcome and the time after the poll. If the task has ended,
+/// its memory is released.
 #[inline]
 pub(crate) fn poll(
     shared: &Shared,

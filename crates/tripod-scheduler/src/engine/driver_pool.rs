@@ -34,9 +34,9 @@ pub(crate) struct DriverPool {
     remotes: Box<[Remote]>,
     sleepers: Mutex<Vec<usize>>,
     sleeping: AtomicUsize,
-    /// How many drivers poll.
+    /// How many drivers are polling tasks now.
     working: CachePadded<AtomicUsize>,
-    /// A driver searches for work, so none has to be woken.
+    /// Whether a driver is searching for work. If so, no other driver has to be woken.
     is_searching: AtomicBool,
     pub(crate) stand_ins: StandIns,
     runtime: Handle,
@@ -61,16 +61,17 @@ impl DriverPool {
         &self.remotes
     }
 
-    /// Wakes a driver, unless one is already searching. If none sleeps, all may be blocked, so it calls a stand-in.
+    /// Wakes a driver, unless one is already searching. If no driver sleeps, all may be blocked, so a stand-in is
+    /// called.
     #[inline]
     pub(crate) fn wake_one(&self) {
-        // Pairs with those of `add_sleeper` and `stop_search`.
+        // Pairs with the fences in `add_sleeper` and `stop_search`.
         fence(Ordering::SeqCst);
         self.wake_helper();
     }
 
-    /// Like [`wake_one`](Self::wake_one), for a driver that is about to poll one task and leaves others. It must have
-    /// run a fence after it took them.
+    /// Like [`wake_one`](Self::wake_one), for a driver that is about to poll one task while it holds further tasks.
+    /// The driver must have run a fence after it took these tasks.
     #[inline]
     pub(crate) fn wake_helper(&self) {
         if self.sleeping.load(Ordering::Relaxed) == 0 {
@@ -86,7 +87,7 @@ impl DriverPool {
         self.stand_ins.call(&self.runtime);
     }
 
-    /// Notes that a stand-in has begun; false if it is needless, because a driver is free.
+    /// Notes that a stand-in has begun. Returns false if the stand-in is not needed, because a driver is free.
     pub(crate) fn begin_stand_in(&self) -> bool {
         self.stand_ins.note_begin();
         let is_needed = self.are_all_working();
@@ -108,14 +109,14 @@ impl DriverPool {
         };
         if let Some(number) = sleeper {
             self.remotes[number].notify.notify_one();
-            // A task that is woken on a worker gets that worker's next turn, which other workers cannot steal. The
-            // driver would sleep until the current poll ends.
+            // If a worker wakes a tokio task, that task gets the worker's next turn, which other workers cannot
+            // steal. Without this call, the woken driver would not run until the current poll ends.
             self.wake_runtime();
         }
     }
 
-    /// Spawns two empty tasks. The first moves the task with the next turn to where all workers look, and the second
-    /// makes tokio wake a worker.
+    /// Spawns two empty tokio tasks. The first pushes the task that has this worker's next turn into the queue from
+    /// which all workers steal. The second makes tokio wake a worker.
     fn wake_runtime(&self) {
         if Handle::try_current().is_ok_and(|current| current.id() == self.runtime.id()) {
             self.runtime.spawn(async {});
@@ -192,9 +193,10 @@ impl DriverPool {
 
     /// Lets the runtime run other tasks, and continues.
     ///
-    /// With several workers it does not use `yield_now`: tokio resumes such a task only when this worker has nothing
-    /// else to do, and no other worker can take it over. A long poll of another driver on this worker would block
-    /// this one. It could also be resumed during its sleep, where it cannot be woken.
+    /// With several workers this does not use `yield_now`. After `yield_now`, tokio resumes a task only when its
+    /// worker has nothing else to do, and no other worker can take the task over. A long poll of another driver on
+    /// this worker would then block this driver. The driver could also be resumed during its sleep, where it cannot
+    /// be woken.
     pub(crate) async fn yield_to_runtime(&self) {
         if self.remotes.len() == 1 {
             return yield_now().await;
@@ -214,7 +216,7 @@ impl DriverPool {
     pub(crate) async fn sleep(&self, number: usize) {
         self.remotes[number].notify.notified().await;
         // The wake-up may have been for an earlier sleep. The driver would then still be registered, and would be
-        // woken in place of another.
+        // woken in place of another driver.
         self.remove_sleeper(number);
     }
 }
@@ -230,7 +232,7 @@ mod tests {
         drivers.add_sleeper(1);
         drivers.add_sleeper(0);
         drivers.wake_one();
-        // It had found work by itself.
+        // Driver 0 has found work by itself, and so does not sleep.
         drivers.remove_sleeper(0);
         drivers.add_sleeper(0);
         runtime.block_on(drivers.sleep(0));

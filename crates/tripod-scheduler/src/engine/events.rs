@@ -15,7 +15,7 @@ use crate::sync::{AtomicUsize, Mutex, Ordering, lock};
 /// How many events are kept for a slow listener.
 const EVENTS_MAX: usize = if cfg!(any(loom, miri)) { 1 } else { 4096 };
 
-/// Counts one listener.
+/// A guard that counts as one listener until it is dropped.
 pub(crate) struct Listener(Arc<AtomicUsize>);
 
 impl Drop for Listener {
@@ -28,7 +28,7 @@ impl Drop for Listener {
 #[derive(Default)]
 pub(crate) struct Events {
     listeners: Arc<AtomicUsize>,
-    /// Created for the first listener, since it takes 600 KiB.
+    /// The channel for the events of all tasks. It takes 600 KiB, so it is created only for the first listener.
     sender: OnceLock<broadcast::Sender<TaskEvent>>,
     watches: Mutex<HashMap<TaskId, Arc<Notify>>>,
 }
@@ -54,7 +54,8 @@ impl Events {
 
     pub(crate) fn unwatch(&self, id: TaskId, changed: &Arc<Notify>) {
         let mut watches = lock(&self.watches);
-        // One is in the map, the other belongs to the caller.
+        // One reference is in the map, and the other belongs to the caller. More references mean that there are other
+        // watchers.
         if Arc::strong_count(changed) <= 2 {
             watches.remove(&id);
         }
@@ -62,7 +63,7 @@ impl Events {
 
     pub(crate) fn send(&self, event: TaskEvent) {
         let watch = lock(&self.watches).get(&event.id).cloned();
-        // Fails if there are no listeners for all tasks.
+        // Sending fails if no listener has subscribed to all tasks, which is harmless.
         let _ = self.sender.get().map(|sender| sender.send(event).is_ok());
         if let Some(changed) = watch {
             changed.notify_waiters();

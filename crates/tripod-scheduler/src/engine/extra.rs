@@ -16,7 +16,7 @@ use crate::engine::times::Times;
 use crate::queue::{ColdFields, TaskId};
 use crate::sync::{AtomicBool, AtomicU32, AtomicU64, Mutex, Ordering, lock};
 
-/// The task does not ask to be postponed.
+/// The value of `postponed_ns` while the task does not ask to be postponed.
 const NOT_POSTPONED: u64 = u64::MAX;
 
 /// Options that are set before a task is submitted, and state that changes while it runs.
@@ -28,12 +28,12 @@ pub(crate) struct Extra {
     pub(crate) cold: Option<Box<ColdFields>>,
     pub(crate) kind: Option<Arc<Kind>>,
     pub(crate) labels: Vec<Arc<str>>,
-    /// Its features, for schedulers that learn.
+    /// The task's features, for schedulers that learn.
     pub(crate) profile: Option<Box<TaskProfile>>,
     pub(crate) callbacks: Vec<Callback>,
     pub(crate) times: Times,
     pub(crate) holdings: Holdings,
-    /// Whether it only holds permits and memory for a future that is polled elsewhere.
+    /// Whether the task only holds permits and memory for a future that is polled elsewhere.
     pub(crate) is_placeholder: bool,
     /// The span in which the task was submitted, if tracing is on.
     parent_span: Option<tracing::Span>,
@@ -41,7 +41,7 @@ pub(crate) struct Extra {
     span: Mutex<Option<tracing::Span>>,
     /// Whether the task was polled. Only then does its grace apply.
     has_begun: AtomicBool,
-    /// Created on first use.
+    /// The token that is cancelled when the task is told to stop. It is created on first use.
     stop: OnceLock<CancellationToken>,
     progress: Mutex<Progress>,
     attempt: AtomicU32,
@@ -81,7 +81,7 @@ impl Extra {
         !self.grace.is_zero() && self.has_begun.load(Ordering::Relaxed)
     }
 
-    /// The size of its input, if its profile has one.
+    /// The size of the task's input, if its profile gives a size.
     pub(crate) fn input_bytes(&self) -> Option<u64> {
         self.profile.as_ref()?.input_bytes()
     }
@@ -100,14 +100,14 @@ impl Extra {
         lock(&self.span).clone().map(tracing::Span::entered)
     }
 
-    /// Is cancelled when the task is told to stop.
+    /// Returns a token that is cancelled when the task is told to stop.
     pub(crate) fn stop_token(&self) -> &CancellationToken {
         self.stop.get_or_init(CancellationToken::new)
     }
 
     /// Wakes futures that wait for a stop request. Must not be called under a lock.
     pub(crate) fn announce_stop(&self) {
-        // User wakers may be among them.
+        // Cancelling the token calls wakers, which may be user code and may panic.
         if let Err(panic) = catch(|| self.stop_token().cancel()) {
             panic.log("a waker that waits for a cancellation");
         }
@@ -147,9 +147,9 @@ impl Extra {
         self.postponed_ns.store(delay_ns, Ordering::Relaxed);
     }
 
-    /// Returns for how long the last poll asked to be postponed.
+    /// Takes the delay in nanoseconds by which the last poll asked to postpone the task, if it did.
     pub(crate) fn take_postponement(&self) -> Option<u64> {
-        // Written by the same thread, during that poll.
+        // `Relaxed` is enough, because this same thread wrote the value during the last poll.
         match self.postponed_ns.load(Ordering::Relaxed) {
             NOT_POSTPONED => None,
             delay_ns => {

@@ -17,7 +17,7 @@ use crate::engine::watchdog::Watchdog;
 use crate::queue::discipline::Discipline;
 use crate::queue::{Executor, NEVER, Queue, Rules};
 
-/// Only its handle is used; nothing runs on it.
+/// A runtime that only provides a handle. Nothing runs on it.
 static RUNTIME: LazyLock<Runtime> =
     LazyLock::new(|| Builder::new_current_thread().build().unwrap());
 static METRICS: LazyLock<MetricsCollector> = LazyLock::new(MetricsCollector::default);

@@ -18,7 +18,7 @@ use crate::sync::{AtomicU32, CachePadded, Mutex, MutexGuard, Ordering, lock};
 
 /// How many threads can submit without contention.
 const SHARDS: usize = if cfg!(loom) { 2 } else { 8 };
-/// The bits of [`Inbox::arrived`] from here on stand for the shards.
+/// The index of the first bit in [`Inbox::arrived`] that stands for a shard. The lower bits stand for priorities.
 const SHARD_SHIFT: usize = 8;
 
 /// How many IDs are reserved for each shard.
@@ -30,7 +30,7 @@ pub(crate) struct Submission<P> {
     pub(crate) id: TaskId,
     pub(crate) payload: P,
     pub(crate) priority: Priority,
-    /// When it was submitted.
+    /// When the task was submitted.
     pub(crate) at_ns: u64,
 }
 
@@ -48,8 +48,8 @@ struct ShardContents<P> {
 #[derive(Debug)]
 pub(crate) struct Inbox<P> {
     shards: [SubmitShard<P>; SHARDS],
-    /// A bit for each priority of which tasks may have arrived, and one for each shard that is not empty. Bits of
-    /// shards change only under the lock of that shard, and none is cleared while one is set.
+    /// A bit for each priority at which tasks may have arrived, and a bit for each shard that is not empty. A shard's bit
+    /// changes only under the lock of that shard. No priority's bit is cleared while any shard's bit remains set.
     arrived: CachePadded<AtomicU32>,
 }
 
@@ -64,14 +64,14 @@ impl<P> Default for Inbox<P> {
 }
 
 impl<P> Inbox<P> {
-    /// Returns a bit for each priority of which tasks may have arrived.
+    /// Returns a bit for each priority at which tasks may have arrived.
     #[inline]
     pub(crate) fn arrived(&self, order: Ordering) -> u8 {
         self.arrived.0.load(order) as u8
     }
 
-    /// Adds the task that `make` creates for an ID; `None` if no ID is reserved. Also returns whether it is the first
-    /// of its priority.
+    /// Adds the task that `make` creates for an ID; `None` if no ID is reserved. Also returns whether the inbox had no task
+    /// of the same or a higher priority.
     pub(crate) fn push<R>(
         &self,
         shard: usize,
@@ -100,10 +100,11 @@ impl<P> Inbox<P> {
         !is_known(self.arrived.0.fetch_or(own | 1 << priority.index(), Ordering::SeqCst))
     }
 
-    /// Takes out all tasks, the oldest first. `lacks_ids` gets each of their shards that has used many IDs, and their
-    /// number. The shard is not locked then, so its thread goes on submitting. Called only under the lock of the scheduler state.
+    /// Takes out all tasks, the oldest first. For each emptied shard that is running low on IDs, calls `lacks_ids` with the
+    /// shard and the number of missing IDs. The shard is not locked during that call, so its thread can keep submitting. The
+    /// caller must hold the lock of the scheduler state.
     ///
-    /// If it takes a task, it also takes every task that any thread submitted before it.
+    /// If a call takes a task, it also takes every task that any thread submitted earlier.
     pub(crate) fn take_all(
         &self,
         submissions: &mut Vec<Submission<P>>,
@@ -146,7 +147,7 @@ impl<P> Inbox<P> {
         }
     }
 
-    /// Has `supply` reserve IDs for a shard.
+    /// Calls `supply` with the reserved IDs of a shard, so that it can add more.
     pub(crate) fn supply_ids(&self, shard: usize, supply: impl FnOnce(&mut VecDeque<TaskId>)) {
         supply(&mut lock(&self.shards[shard].0).ids);
     }

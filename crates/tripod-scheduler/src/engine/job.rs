@@ -1,4 +1,4 @@
-//! How a part of the engine has work done on another thread, without knowing the scheduler that does it.
+//! Lets a part of the engine run work of the scheduler on another thread, without depending on the scheduler's type.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -6,7 +6,8 @@ use std::sync::{Arc, OnceLock};
 /// One piece of work. It keeps the scheduler alive until it has run.
 type Job = Box<dyn FnOnce() + Send>;
 
-/// Makes the jobs of one part. It does not keep the scheduler alive itself, since the scheduler owns the part.
+/// Creates the jobs for one part of the engine. It does not keep the scheduler alive itself, since the scheduler owns
+/// the part.
 #[derive(Default)]
 pub(crate) struct Jobs(OnceLock<Box<dyn Fn() -> Option<Job> + Send + Sync>>);
 
@@ -20,7 +21,7 @@ impl Jobs {
         }));
     }
 
-    /// `None` if no work was set, or the scheduler is gone.
+    /// Creates a job; `None` if no work was set, or the scheduler is gone.
     pub(crate) fn next(&self) -> Option<Job> {
         self.0.get()?()
     }

@@ -14,7 +14,7 @@ use crate::queue::lifecycle::Outcome;
 use crate::queue::{EndedAttempt, Rate};
 use crate::sync::{AtomicBool, Mutex, Ordering, lock};
 
-/// Retries per second that a kind with limited retries always has, so that a quiet one can retry at all.
+/// Retries per second that a kind with limited retries always has, so that a kind with little load can retry at all.
 const RETRIES_PER_S: u32 = 10;
 
 /// The limits of a kind, and the callbacks for its tasks.
@@ -34,16 +34,16 @@ pub(crate) struct Limits {
 pub(crate) struct Kind {
     name: Arc<str>,
     limiter: u32,
-    /// It has limits, so it must not be forgotten.
+    /// Whether the kind has limits. If so, it must not be forgotten.
     is_limited: AtomicBool,
     callbacks: RwLock<Arc<[Callback]>>,
-    /// Set if retries are limited.
+    /// The kind's budget for retries; `None` if retries are not limited.
     retries: Mutex<Option<RetryBudget>>,
-    /// Whether `limit` is set; spares other kinds the lock.
+    /// Whether `limit` is set. This flag lets kinds without an adaptive limit avoid the lock.
     is_adaptive: AtomicBool,
     limit: Mutex<Option<ConcurrencyLimit>>,
     pub(crate) numbers: KindNumbers,
-    /// `None` if the heap is not counted.
+    /// The heap class of the kind; `None` if the heap is not counted.
     pub(crate) heap: Option<Arc<Class>>,
 }
 
@@ -68,7 +68,7 @@ impl Kind {
         }
     }
 
-    /// Takes over the limits, except those that the queue enforces.
+    /// Stores the limits, except the concurrency and the rate, which the queue enforces.
     pub(crate) fn set_limits(&self, limits: Limits) {
         self.is_limited.store(true, Ordering::Relaxed);
         let share_percent = limits.retry_share_percent;
@@ -78,7 +78,7 @@ impl Kind {
         *lock(&self.limit) = limits.adaptive;
     }
 
-    /// Whether it has neither tasks, nor limits, nor memory.
+    /// Whether the kind has no tasks, no limits and almost no heap.
     pub(crate) fn is_unused(self: &Arc<Self>) -> bool {
         Arc::strong_count(self) == 1
             && !self.is_limited.load(Ordering::Relaxed)
@@ -125,7 +125,7 @@ impl Kind {
         let is_success = match outcome {
             Outcome::Succeeded => true,
             Outcome::Failed | Outcome::TimedOut => false,
-            // How long it would have taken is unknown.
+            // How long the attempt would have taken is unknown, so there is nothing to learn.
             Outcome::Cancelled | Outcome::Expired => return false,
         };
         let mut limit = lock(&self.limit);

@@ -23,19 +23,19 @@ pub(crate) fn check(preemptions: usize, run: impl Fn() + Send + Sync + 'static) 
     check_for(Duration::MAX, preemptions, run);
 }
 
-/// Like [`check`], but tries only as many as it can in `longest`.
+/// Like [`check`], but tries only as many interleavings as it can within `longest`.
 pub(crate) fn check_for(
     longest: Duration,
     preemptions: usize,
     run: impl Fn() + Send + Sync + 'static,
 ) {
-    // Created outside of the model, whose runs must all do the same.
+    // Static data is created outside of the model, because every run of a model must do the same things.
     fixture::prepare();
     let mut model = loom::model::Builder::new();
     model.preemption_bound = Some(preemptions);
     model.max_branches = 20_000;
     model.max_duration = Some(longest);
-    // How often it looks at the time.
+    // How often loom checks the time limit, in runs.
     model.checkpoint_interval = 100;
     let run = Arc::new(run);
     model.check(move || {
@@ -50,7 +50,7 @@ pub(crate) fn spawn<R: Send + 'static>(
     loom::thread::Builder::new().stack_size(STACK).spawn(code).unwrap()
 }
 
-/// Remembers that it was woken, for a thread that waits for this.
+/// A waker that records that it was woken, so that a thread can wait for the wake-up.
 #[derive(Default)]
 pub(crate) struct TestWaker {
     is_woken: Mutex<bool>,

@@ -37,7 +37,7 @@ pub(crate) fn record_locations() {
         std::panic::set_hook(Box::new(move |info| {
             if crate::engine::current::is_any() {
                 let place = info.location().map(ToString::to_string);
-                // Fails on a thread that is ending.
+                // This fails on a thread that is ending, and the location is then lost.
                 let _ = LOCATION.try_with(|noted| *noted.borrow_mut() = place);
             }
             next(info);

@@ -1,7 +1,7 @@
-//! The thread that does what a blocked worker cannot.
+//! The watchdog's thread, which does the work that a blocked worker cannot do.
 //!
-//! It has the [watchdog](super::watchdog) look for long polls and reports them, measures the heap of blocking tasks, and keeps
-//! the series of single tasks in the metrics up to date. It sleeps while nothing is polled.
+//! The thread makes the [watchdog](super::watchdog) check for long polls, and reports them. It also measures the heap of
+//! blocking tasks, and updates the metric series of single tasks. It sleeps while nothing is polled.
 
 use std::collections::HashMap;
 use std::panic::Location;
@@ -13,9 +13,10 @@ use crate::engine::shared::{NamedTasks, Shared};
 use crate::engine::watchdog::TICK;
 use crate::heap::Heap;
 
-/// After this many ticks without work, the thread sleeps. Then the series of the largest tasks are renewed, too.
+/// After this many ticks without work, the thread sleeps. The metric series of the largest tasks are also renewed at this
+/// interval.
 const IDLE_TICKS: u32 = 20;
-/// The log names the same place in the source at most this often.
+/// The log reports blocking tasks from the same place in the source at most this often.
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
 /// Starts the thread; false if the system refuses.
@@ -34,7 +35,7 @@ pub(crate) fn start(shared: &Arc<Shared>) -> bool {
     }
 }
 
-/// What the thread remembers between ticks.
+/// The state that the thread keeps between ticks.
 #[derive(Default)]
 struct Rounds {
     ticks: u32,
@@ -57,7 +58,7 @@ fn watch(shared: &Weak<Shared>) {
 }
 
 impl Rounds {
-    /// Returns whether the thread may sleep until it is woken.
+    /// Does the checks of one tick. Returns whether the thread may sleep until it is woken.
     fn tick(&mut self, shared: &Arc<Shared>) -> bool {
         let (is_any_long, new) = shared.watchdog.look();
         shared.drivers.stand_ins.tick(is_any_long);

@@ -1,21 +1,21 @@
 //! Limits the retries of a kind of task to a share of its load.
 //!
-//! So clients that wait for a failing service do not keep it overloaded with their retries. The counts are kept per
-//! second in a ring of fixed size.
+//! With this limit, clients that wait for a failing service do not keep it overloaded with their retries. The counts
+//! are kept per second in a ring of fixed size.
 
-/// The length of the window in seconds, including the current one.
+/// The length of the window in seconds, including the current second.
 const WINDOW_S: u64 = 10;
 
-/// One second more than the window; `forget_until` explains why.
+/// The length of the ring in seconds, one more than the window; `forget_until` explains why.
 const RING_S: u64 = WINDOW_S + 1;
 
 const NANOS_PER_S: u64 = 1_000_000_000;
 
 /// Limits the retries of a kind of task to a share of its first attempts.
 ///
-/// In the 10 s before any retry there are at most `share_percent` of the first attempts of the same 10 s, plus
-/// `floor_per_s` for each second. The idea comes from Finagle, which uses 20 % and 10 per second: see
-/// [Retry Budgets](https://finagle.github.io/blog/2016/02/08/retry-budgets).
+/// In the 10 s before any retry the number of retries is at most `share_percent` of the first attempts in these 10 s,
+/// plus `floor_per_s` for each second. The idea comes from Finagle, which uses 20 % and 10 per second: see [Retry
+/// Budgets](https://finagle.github.io/blog/2016/02/08/retry-budgets).
 #[derive(Clone, Debug)]
 pub(crate) struct RetryBudget {
     share_percent: u32,
@@ -86,9 +86,9 @@ impl RetryBudget {
         slot(self.newest_s)
     }
 
-    /// The current second has only begun, so the window covers 9 to 10 s and the ring 10 to 11 s. Attempts are summed
-    /// over the window and retries over the ring. Both err towards fewer retries, so the limit holds for exactly 10
-    /// s.
+    /// Clears the counts that are too old at `now_s`. The current second has only begun, so the window covers 9 to 10
+    /// s and the ring 10 to 11 s. Attempts are summed over the window and retries over the ring. Both err towards
+    /// fewer retries, so the limit holds for exactly 10 s.
     #[cold]
     fn forget_until(&mut self, now_s: u64) {
         let passed_s = (now_s - self.newest_s).min(RING_S);

@@ -1,7 +1,7 @@
 //! A driver's local run queue: tasks that it has taken with one lock, and polls one by one.
 //!
-//! Other drivers can steal from it during a long poll. It has a row of slots for each priority. Only the owner puts
-//! a token into a slot; the owner or a thief takes it out, by swapping it for null.
+//! Other drivers can steal from the queue during a long poll. The queue has a row of slots for each priority. Only
+//! the owner puts a token into a slot; the owner or a thief takes it out, by swapping it for null.
 #![allow(
     unsafe_code,
     reason = "tokens are in atomic pointers, for the thread that takes them first"
@@ -19,14 +19,14 @@ use tripod_model::Priority;
 use crate::engine::cell::{Header, TaskPtr, Token};
 use crate::sync::{AtomicPtr, AtomicU8, Ordering};
 
-/// The most tasks that a driver takes at once.
+/// The maximum number of tasks that a driver takes at once.
 pub(crate) const BATCH_MAX: usize = if cfg!(loom) { 2 } else { 64 };
 
 /// The row of overdue tasks, above the rows of all priorities.
 pub(crate) const OVERDUE: usize = Priority::COUNT;
 const ROWS: usize = Priority::COUNT + 1;
 
-/// A row of slots. The owner fills it from the first to the last, and starts again once it is empty.
+/// A row of slots. The owner fills it from the first slot to the last, and starts again once it is empty.
 #[derive(Debug)]
 struct Row([AtomicPtr<Header>; BATCH_MAX]);
 
@@ -50,7 +50,7 @@ impl Default for RunQueue {
 pub(crate) struct RunQueueCursor {
     begin: [u8; ROWS],
     end: [u8; ROWS],
-    /// A bit for each row whose slots the owner has not all read.
+    /// A bit for each row that has slots which the owner has not read yet.
     pub(crate) rows: u8,
 }
 
@@ -60,7 +60,7 @@ impl RunQueue {
         BATCH_MAX - usize::from(cursor.end[row])
     }
 
-    /// Puts a token into a row that has room. Only for the owner.
+    /// Puts a token into a row that has room. Only the owner may call this.
     pub(crate) fn put(&self, cursor: &mut RunQueueCursor, row: usize, token: Token) {
         let slot = &self.rows[row].0[usize::from(cursor.end[row])];
         slot.store(token.into_raw(), Ordering::Release);
@@ -68,7 +68,7 @@ impl RunQueue {
         self.note_rows(cursor, cursor.rows | 1 << row);
     }
 
-    /// Takes the next token of a row that no thief has taken. Only for the owner.
+    /// Takes the next token of a row that no thief has taken. Only the owner may call this.
     pub(crate) fn next(&self, cursor: &mut RunQueueCursor, row: usize) -> Option<Token> {
         while cursor.begin[row] < cursor.end[row] {
             let slot = &self.rows[row].0[usize::from(cursor.begin[row])];

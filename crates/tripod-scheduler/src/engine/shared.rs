@@ -1,11 +1,11 @@
 //! The state that the scheduler, its drivers, tasks and handles share.
 //!
-//! One lock guards the [`SchedulerState`]. No user code runs under it: no future, destructor, waker or callback. What a
-//! change entails is collected in [`DeferredActions`] and done after the lock is released.
+//! One lock guards the [`SchedulerState`]. No user code runs under it: no future, destructor, waker or callback. The
+//! actions that follow from a change are collected in [`DeferredActions`] and run after the lock is released.
 //!
-//! A driver takes the lock once for up to 64 tasks, so the state lags behind the drivers. A thread that needs the
-//! permits or results of completed tasks therefore empties the drivers' completion rings first. All priorities share
-//! the lock, and it has been measured on two processors only.
+//! A driver takes the lock once for up to 64 tasks, so the state lags behind the drivers. A thread that needs the permits
+//! or results of completed tasks therefore empties the drivers' completion rings first. All priorities share the lock,
+//! whose performance has been measured on two processors only.
 #![allow(unsafe_code, reason = "the queue hands out pointers, whose references it owns")]
 
 mod drive;
@@ -84,17 +84,18 @@ impl SchedulerState {
 #[cfg(not(loom))]
 const LOCK_TRIES: u32 = 40;
 
-/// Aligned, so that the reference count, which changes with each task, has its own cache line.
+/// The state that all parts of a scheduler share. It is aligned so that the reference count, which changes with each task,
+/// has its own cache line.
 #[repr(align(128))]
 pub(crate) struct Shared {
     state: CachePadded<Mutex<SchedulerState>>,
-    /// A bit for each priority of which a queued task could start now.
+    /// A bit for each priority at which a queued task could start now.
     pending: AtomicU8,
     /// No queued task is overdue before this time.
     overdue_ns: AtomicU64,
-    /// The queue is almost full; see [`Shared::has_room`].
+    /// Whether the queue is almost full; see [`Shared::has_room`].
     is_nearly_full: AtomicBool,
-    /// Tasks wait for a permit, so completed ones are finalized at once.
+    /// Whether tasks wait for a permit. If so, completed tasks are finalized at once.
     is_scarce: AtomicBool,
     pub(crate) woken: WokenTasks,
     pub(crate) inbox: Inbox<TaskPtr>,
@@ -136,12 +137,12 @@ pub(crate) struct DeferredActions {
     woken: Vec<Token>,
     stopped: Vec<TaskRef>,
     raised: Vec<(TaskRef, Priority)>,
-    /// Tasks that start with the permits of others.
+    /// Tasks that start with permits that other tasks have lent them.
     started: Vec<(Start<TaskPtr>, Executor)>,
     /// Tasks that had ended before they could be told to stop.
     missed: Vec<TaskId>,
     wakes: bool,
-    /// Tasks wait for the blocking pool or the compute pool.
+    /// Whether tasks wait for the blocking pool or the compute pool.
     wakes_pools: bool,
     makes_room: bool,
     refreshes_memory_requests: bool,
@@ -176,7 +177,7 @@ pub(crate) struct Parts {
     pub(crate) compute_pool: Option<Arc<rayon::ThreadPool>>,
 }
 
-/// Learns from a task that ended by itself. The run time of one that was stopped says nothing.
+/// Learns from a task that ended by itself. The run time of a stopped task says nothing about its real duration.
 #[cold]
 fn learn(learner: &Learner, task: &TaskRef, ran_ns: u64, outcome: Outcome) {
     let profile = task.extra().and_then(|extra| extra.profile.as_ref());
@@ -243,20 +244,20 @@ impl Shared {
         lock(&self.state.0)
     }
 
-    /// Returns a bit for each priority of which a task could be polled now, queued or woken.
+    /// Returns a bit for each priority at which a task could be polled now, queued or woken.
     #[inline]
     pub(crate) fn work(&self, order: Ordering) -> u8 {
         // Tasks move from the inbox to the queue, so the inbox is read first.
         self.inbox.arrived(order) | self.pending.load(order) | self.woken.occupied(order)
     }
 
-    /// Whether any task could be polled now, also one that a driver has taken.
+    /// Whether any task could be polled now, including the tasks in the drivers' run queues.
     pub(crate) fn has_work(&self) -> bool {
         self.work(Ordering::SeqCst) != 0
             || self.drivers.remotes().iter().any(|remote| !remote.run_queue.is_empty())
     }
 
-    /// Returns a bit for each priority of which a queued task can probably start now.
+    /// Returns a bit for each priority at which a queued task can probably start now.
     #[inline]
     pub(crate) fn pending(&self) -> u8 {
         self.inbox.arrived(Ordering::Relaxed) | self.pending.load(Ordering::Relaxed)
@@ -273,7 +274,8 @@ impl Shared {
         self.is_scarce.load(Ordering::SeqCst)
     }
 
-    /// Shows the drivers which tasks could start; true if a priority is new among them.
+    /// Updates the atomic fields that tell the drivers which tasks could start. Returns true if a priority has newly
+    /// become able to start.
     #[inline]
     fn publish(&self, state: &mut SchedulerState) -> bool {
         let pending = state.queue.startable(Executor::Driver);
@@ -317,7 +319,7 @@ impl Shared {
         missed
     }
 
-    /// Updates what the drivers see, and collects the deferred actions.
+    /// Applies the queue's effects, updates the fields that the drivers read, and collects the deferred actions.
     fn apply(&self, state: &mut SchedulerState, now: u64, deferred: &mut DeferredActions) {
         self.apply_effects(state, now, deferred);
         deferred.wakes |= self.publish(state);
@@ -553,7 +555,8 @@ impl Shared {
     }
 
     fn discard(&self, token: Token, outcome: Outcome, cause: Option<Cause>) {
-        // Any thread can cancel, but destructors may need the runtime, as they have it after tokio's `abort`.
+        // Enter the runtime, because any thread can cancel a task and the task's destructors may need the runtime. They
+        // also have it after tokio's `abort`.
         let is_outside = Handle::try_current().is_err_and(|error| error.is_missing_context());
         let _runtime = is_outside.then(|| self.runtime.enter());
         let task = token.task().clone();
@@ -613,14 +616,15 @@ impl Shared {
     pub(crate) fn wake(&self, token: Token) {
         if self.woken.push(token) {
             self.drivers.wake_one();
-            // `end_with_runtime` finds the token, or this thread sees its flag: both use the lock of the woken queue.
+            // Either `end_with_runtime` finds the token, or this thread sees that the runtime has ended, because both use
+            // the lock of the woken queue.
             if self.has_runtime_ended.load(Ordering::Relaxed) {
                 self.drop_woken();
             }
         }
     }
 
-    /// Polls a task with a higher priority from now on, even if it was woken with its old one.
+    /// Polls a task with a higher priority from now on, even if it was woken with its old priority.
     fn raise_polls(&self, task: &TaskRef, priority: Priority) {
         let level = task.priority().index();
         task.set_priority(priority);
@@ -640,12 +644,12 @@ impl Shared {
         let mut state = self.state_with_submissions();
         let SchedulerState { queue, effects, .. } = &mut *state;
         let is_stopped = queue.stop(now, id, Event::CancelRequested, effects);
-        // Needed even if nothing was stopped, because tasks may have arrived.
+        // Conclude even if nothing was stopped, because new tasks may have entered the queue from the inbox.
         let missed = self.conclude(state, now);
         is_stopped && !missed.contains(&id)
     }
 
-    /// Notes that one task awaits another, and lends it its permits.
+    /// Notes that the task `awaiter` awaits the task `awaited`, and so lends its permits to that task.
     #[cold]
     pub(crate) fn add_await(&self, awaiter: TaskId, awaited: TaskId) {
         self.change(|state, _| state.queue.add_await(awaiter, awaited));
@@ -657,7 +661,8 @@ impl Shared {
         self.state().queue.remove_await(awaited);
     }
 
-    /// Lets another task have the permit of a request that waits for its client. Only a limited heap bounds such requests.
+    /// Frees the permit of a request that waits for its client, so that another task can have it. This is done only if the
+    /// heap is limited, because nothing else would bound the number of such requests.
     #[cfg(feature = "tower")]
     pub(crate) fn free_permit(&self, id: TaskId) {
         if self.admission.limits_heap() {

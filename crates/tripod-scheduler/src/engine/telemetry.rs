@@ -136,7 +136,7 @@ impl Telemetry {
     /// Exports the heap of a kind.
     pub(crate) fn observe_heap(&self, kind: &str, total: &Arc<HeapTotal>) {
         let total = Arc::downgrade(total);
-        // Fails only for a wrong number of labels, as the other call of `observe` here.
+        // This fails only for a wrong number of labels, which cannot happen here or in `observe_limit`.
         let _ =
             self.kind_heap_bytes.observe(&[kind], move || Some(total.upgrade()?.bytes() as f64));
     }
@@ -241,7 +241,7 @@ impl Telemetry {
 
 #[inline]
 pub(crate) fn seconds(ns: u64) -> f64 {
-    // A product instead of a quotient: precise enough for buckets, at a quarter of the cost.
+    // Multiply instead of dividing. This is precise enough for histogram buckets, at a quarter of the cost.
     ns as f64 * 1e-9
 }
 

@@ -35,7 +35,8 @@ pub(crate) struct Termination {
 impl Termination {
     /// Records that the last task has ended.
     pub(crate) fn finish(&self, tally: Tally) {
-        // Fails for a second shutdown of a drained scheduler, which has the same counts.
+        // Setting fails for a second shutdown of a drained scheduler. That is harmless, since the counts are the
+        // same.
         let _ = self.tally.set(tally);
         self.is_over.store(true, Ordering::SeqCst);
     }

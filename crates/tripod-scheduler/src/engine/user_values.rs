@@ -1,4 +1,4 @@
-//! Values of the user that all tasks of a scheduler can read, one of each type.
+//! User-supplied values that all tasks of a scheduler can read, one of each type.
 
 use std::any::{Any, TypeId};
 use std::collections::HashMap;

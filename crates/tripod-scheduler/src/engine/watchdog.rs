@@ -1,9 +1,9 @@
 //! Finds long polls while they last, since the worker that is blocked cannot report them.
 //!
-//! A thread that polls writes the task and a count into a [`CurrentPoll`]. The [patrol](super::patrol) has the watchdog look
-//! at those a hundred times a second, and it finds the same values again if a poll lasts.
+//! A thread that polls writes the task and a count into a [`CurrentPoll`]. The [patrol](super::patrol) makes the watchdog
+//! read these values a hundred times a second. If they have not changed, the same poll is still running.
 //!
-//! No model of loom starts it, so the atomics are those of the standard library.
+//! No loom model starts the watchdog, so this module uses the atomics of the standard library.
 
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -14,10 +14,11 @@ use std::time::{Duration, Instant};
 use crate::api::stats::LongPoll;
 use crate::queue::TaskId;
 
-/// How often the watchdog looks.
+/// How often the watchdog checks the polling threads.
 pub(crate) const TICK: Duration = Duration::from_millis(10);
 
-/// What one thread polls. Only that thread writes it, and a torn reading is gone at the next tick.
+/// The task that one thread is polling, and a count of that thread's polls. Only that thread writes these values. An
+/// inconsistent reading is corrected at the next tick.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub(crate) struct CurrentPoll {
@@ -46,7 +47,8 @@ impl CurrentPoll {
 struct Watched {
     current: Arc<CurrentPoll>,
     seen: (TaskId, u64),
-    /// When that poll was first seen, and for how many ticks since. Ticks leave out times in which the process was stopped.
+    /// When the poll in `seen` was first seen. `ticks` counts the ticks since then, and so leaves out times in which the
+    /// process was stopped.
     since: Instant,
     ticks: u32,
     is_reported: bool,
@@ -55,7 +57,7 @@ struct Watched {
 #[derive(Debug, Default)]
 struct Polls {
     watched: Vec<Watched>,
-    /// Those for threads without a driver: the unused ones, and how many are in use.
+    /// Unused records for threads that poll without a driver. `lent` counts the records that are in use.
     spare: Vec<Arc<CurrentPoll>>,
     lent: usize,
     longest: Option<LongPoll>,
@@ -84,7 +86,7 @@ impl Watchdog {
         let _ = self.thread.set(thread);
     }
 
-    /// Notes that the thread is about to park. It must check for work once more before it does.
+    /// Notes that the watchdog's thread is about to park. It must check for work once more before it does.
     pub(crate) fn fall_asleep(&self) {
         self.is_asleep.store(true, SeqCst);
     }
@@ -115,7 +117,7 @@ impl Watchdog {
 
     /// Watches a poll on a thread without a driver.
     pub(crate) fn watch<R>(&self, poll: impl FnOnce(&CurrentPoll) -> R) -> R {
-        /// Gives it back, even after a panic.
+        /// Returns the record to the spare list, even after a panic.
         struct Lent<'a>(&'a Watchdog, Arc<CurrentPoll>);
         impl Drop for Lent<'_> {
             fn drop(&mut self) {
@@ -134,7 +136,8 @@ impl Watchdog {
         poll(&lent.1)
     }
 
-    /// Called after a change that gives the thread work. The change must be sequentially consistent, or under the lock.
+    /// Wakes the watchdog's thread if it sleeps. Call this after a change that gives the thread work. The change must be
+    /// sequentially consistent, or made under the lock.
     #[inline]
     pub(crate) fn wake(&self) {
         if self.is_asleep.load(SeqCst) && self.is_asleep.swap(false, SeqCst) {
@@ -158,7 +161,7 @@ impl Watchdog {
         self.lock().longest.clone()
     }
 
-    /// The tasks whose poll was reported and has not ended, and how long that has taken so far.
+    /// The tasks whose poll was reported and has not ended, and how long each poll has taken so far.
     pub(crate) fn blocking(&self) -> Vec<(TaskId, Duration)> {
         let polls = self.lock();
         let lasting =
@@ -166,7 +169,7 @@ impl Watchdog {
         lasting.map(|it| (it.seen.0, it.since.elapsed())).collect()
     }
 
-    /// Looks at all threads. Returns whether a poll has lasted for a tick, and the tasks to report now.
+    /// Checks all polling threads. Returns whether a poll has lasted for a tick, and the tasks to report now.
     pub(crate) fn look(&self) -> (bool, Vec<(TaskId, Duration)>) {
         let now = Instant::now();
         let mut is_any_long = false;

@@ -8,10 +8,10 @@ use crate::engine::cell::{TaskPtr, Token};
 use crate::engine::current;
 use crate::sync::{AtomicU32, Mutex, Ordering, lock};
 
-/// One in this many takes comes from tasks with long polls, if there are others.
+/// Tasks with long polls get one in this many turns, while other woken tasks wait too.
 const LONG_EVERY: u32 = 4;
 
-/// How many successors in a row may overtake other woken tasks.
+/// How many successors, which are tasks that another task has woken, may overtake other woken tasks in a row.
 const SUCCESSORS_MAX: u32 = 3;
 
 /// The woken tasks of one priority.
@@ -24,7 +24,7 @@ struct WokenQueue {
     /// Tasks whose last poll was long. They queue behind the others, but do not starve.
     long: VecDeque<Token>,
     takes: u32,
-    /// How many successors have overtaken the first of `short`.
+    /// How many successors have overtaken the first task in `short`.
     overtaken: u32,
 }
 
@@ -66,7 +66,7 @@ pub(crate) struct WokenTasks {
 }
 
 impl WokenTasks {
-    /// Adds a woken task; true if there was none of its priority.
+    /// Adds a woken task; true if it is the only woken task of its priority.
     pub(crate) fn push(&self, token: Token) -> bool {
         let priority = token.task().priority();
         let is_long = token.task().is_long();

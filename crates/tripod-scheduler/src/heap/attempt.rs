@@ -1,4 +1,5 @@
-//! One attempt of a task: what it has allocated, what it is expected to need, and what it has reserved for that.
+//! One attempt of a task: the heap that it has allocated, the heap that it is expected to need, and the memory that it
+//! has reserved.
 
 use std::panic::Location;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -12,27 +13,27 @@ use super::probe::Probe;
 use super::rule::{Claim, Claimant, Hold, LITTLE_PARTS, Seniority};
 use crate::queue::TaskId;
 
-/// Until a similar task has ended, one is expected to need this many times its input. A tree of parsed JSON takes up to
-/// ninety times its text, and nothing can stop it while it is parsed.
+/// Until a similar task has ended, a task is expected to need this many times the size of its input. A tree of parsed
+/// JSON takes up to ninety times the size of its text, and a task cannot be paused while it parses.
 const GUESS_FACTOR: u64 = 128;
 
-/// What the heap needs to know of a task.
+/// The facts about a task that the heap accounting needs.
 #[derive(Debug)]
 pub(crate) struct Identity {
     pub(crate) id: TaskId,
     pub(crate) kind: Option<Arc<str>>,
     pub(crate) location: &'static Location<'static>,
     pub(crate) sort: Sort,
-    /// Whether the user has said how much memory it needs.
+    /// Whether the user has said how much memory the task needs.
     pub(crate) is_given: bool,
-    /// The size of its input, if that is known beforehand.
+    /// The size of the task's input, if that is known beforehand.
     pub(crate) size_bytes: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sort {
     Async,
-    /// It is polled only once, and so never paused.
+    /// A blocking task is polled only once, and so is never paused.
     Blocking,
     Request,
 }
@@ -44,63 +45,66 @@ pub(crate) struct Attempt {
     pub(super) account: HeapAccount,
     pub(super) probe: Arc<Probe>,
     class: Arc<Class>,
-    /// The budget at its start.
+    /// The limit of the budget when the attempt was opened.
     limit_bytes: u64,
     course: Mutex<Course>,
 }
 
-/// Where an attempt is with the gate.
+/// The state of an attempt with respect to the gate, which decides whether it may run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Status {
     #[default]
     Unstarted,
     Running,
     Paused,
-    /// Its pause has ended, and it has not been polled since.
+    /// The attempt's pause has ended, and it has not been polled since.
     Resumed,
     Polled,
     Ended,
 }
 
-/// What changes in an attempt. It is locked after the gate and before its class.
+/// The mutable state of an attempt. Lock order: first the gate, then this state, then the attempt's class.
 #[derive(Debug, Default)]
 pub(super) struct Course {
     pub(super) status: Status,
-    /// Its reservation in the budget, which the task can change.
+    /// The attempt's reservation in the budget, which the task can change.
     pub(super) given_bytes: u64,
-    /// What the gate has granted, and the part of its own bytes that it keeps between polls.
+    /// The memory that the gate has granted. `kept_bytes` is the part for the attempt's own heap that stays reserved
+    /// between polls.
     reserved: Need,
     kept_bytes: u64,
     /// See [`Claim::body_bytes`].
     body_bytes: u64,
     is_trial: bool,
-    /// Whether a poll was pending for anything but its input.
+    /// Whether any poll was pending for a reason other than waiting for the request's body.
     has_awaited: bool,
-    /// Its heap after the last poll, the most after any poll, and the peak that its class has been told.
+    /// The attempt's heap after the last poll. `high_bytes` is the highest such value, and `taught_bytes` is the peak
+    /// that was last reported to the attempt's class.
     used_bytes: u64,
     high_bytes: u64,
     taught_bytes: u64,
-    /// Whether its last poll has taken it further beyond its reservation than ever. One that only returns to an earlier
-    /// size may be a consumer, which frees the memory of others.
+    /// Whether the last poll has grown the heap to a new high beyond the reservation. Returning to an earlier size does
+    /// not count, because such a task may be a consumer that frees the memory of others.
     has_outgrown: bool,
-    /// Up to which size it may grow without asking, if that is less than its reservation.
+    /// The size up to which the attempt may grow without asking the gate again, if that is less than its reservation.
     checked_bytes: Option<u64>,
-    /// Whether it has gone on beyond the budget, so that it is not paused again. A request asks each time.
+    /// Whether the attempt was allowed to continue beyond the budget, so that it is not paused again. This is never set
+    /// for a request that can still be refused, which asks each time.
     is_beyond: bool,
-    /// What the gate knows it to hold; `None` if the gate does not know it.
+    /// The holdings that were last reported to the gate; `None` if the gate does not track the attempt.
     pub(super) reported: Option<Hold>,
     pub(super) exchange: Exchange,
 }
 
-/// How far a request is with its client.
+/// The progress of a request's exchange with its client.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Exchange {
     pub(super) received_bytes: u64,
     pub(super) waits_for_sender: bool,
     pub(super) is_sending: bool,
-    /// Whether the body of the response was whole from the start, so that sending it only frees memory.
+    /// Whether the body of the response was complete in memory from the start, so that sending it only frees memory.
     pub(super) is_whole: bool,
-    /// How much of such a body other threads have allocated.
+    /// How much of a complete response body was allocated by other threads.
     pub(super) body_outside_bytes: u64,
     pub(super) waits_for_reader: bool,
 }
@@ -138,12 +142,13 @@ impl Attempt {
         self.course().status == Status::Paused
     }
 
-    /// Wakes it after a pause. That runs user code.
+    /// Wakes the task after a pause. This calls its waker, which is user code.
     pub(crate) fn wake(&self) {
         self.probe.wake_task();
     }
 
-    /// Async tasks without a kind may be quite unlike. So they only start by their forecast, and do not keep it.
+    /// Whether this is an async task without a kind. Such tasks may differ widely, so their forecast only decides when
+    /// they start, and does not stay reserved.
     fn is_loose(&self) -> bool {
         self.task.kind.is_none() && self.task.sort == Sort::Async
     }
@@ -153,7 +158,7 @@ impl Attempt {
         self.task.size_bytes.unwrap_or(course.exchange.received_bytes).max(least_bytes)
     }
 
-    /// What it needs from now until its end.
+    /// The memory that the attempt is expected to need from now until its end.
     pub(super) fn need(&self, course: &Course) -> Need {
         if self.task.is_given || (self.is_loose() && course.status != Status::Unstarted) {
             return Need { is_known: true, ..Need::default() };
@@ -169,7 +174,7 @@ impl Attempt {
             true => work.own_bytes.max(sending.own_bytes),
             false => work.own_bytes.max(self.guess_bytes(course)),
         };
-        // What one unfinished task has reached may be an outlier, so it counts only up to half of the budget.
+        // The peak of a single unfinished task may be an outlier, so it counts only up to half of the budget.
         let usual_bytes = if work.is_known {
             work.usual_bytes.max(sending.usual_bytes)
         } else {
@@ -180,24 +185,27 @@ impl Attempt {
         Need { own_bytes, outside_bytes, usual_bytes, ..work }
     }
 
-    /// What its handler allocates and its response keeps. What a stream allocates later is work, which ends by itself.
+    /// The expected size of the response body: the memory that the handler allocates and the response keeps. Memory
+    /// that a stream allocates later does not count, because it belongs to work that ends by itself.
     fn body_bytes(&self, course: &Course) -> u64 {
         let forecasts = self.class.forecasts();
         let size_bytes = self.size_bytes(course);
         forecasts.work.need(size_bytes).bytes().min(forecasts.sending.need(size_bytes).bytes())
     }
 
-    /// A request may claim any length, or process its body as it comes. So only the input that it holds counts.
+    /// Guesses the need from the size of the input. A request may claim any length, or process its body as it arrives.
+    /// So for a request only the input that it actually holds counts.
     fn guess_bytes(&self, course: &Course) -> u64 {
         let input_bytes = match self.task.sort {
             Sort::Request => course.exchange.received_bytes.min(self.usage().bytes),
             Sort::Async | Sort::Blocking => self.size_bytes(course),
         };
-        // Two large guesses do not fit together, but one fits beside tasks that never end.
+        // Cap the guess at just over half of the budget. Two large guesses then do not fit together, but one fits
+        // beside tasks that never end.
         input_bytes.saturating_mul(GUESS_FACTOR).min(self.limit_bytes / 2 + STEP_BYTES)
     }
 
-    /// Whether it needs so little that it does not even ask the gate.
+    /// Whether the attempt needs so little memory that it does not even ask the gate.
     pub(super) fn is_tiny(&self, course: &Course) -> bool {
         let need = self.need(course);
         need.is_known
@@ -207,14 +215,14 @@ impl Attempt {
             && self.class.total.bytes() <= self.limit_bytes / LITTLE_PARTS
     }
 
-    /// Whether it has to ask the gate before its next poll.
+    /// Whether the attempt has to ask the gate before its next poll.
     pub(super) fn must_ask(&self, course: &Course) -> bool {
         if course.is_beyond || course.exchange.is_whole || self.task.sort == Sort::Blocking {
             return false;
         }
         let need = self.need(course);
         let held_bytes = course.reserved.own_bytes.max(course.used_bytes);
-        // A forecast wavers a little, and that is no reason to wait.
+        // A forecast fluctuates a little, which is no reason to wait. So allow a quarter more than the attempt holds.
         let lacks = need.own_bytes > held_bytes + held_bytes / 4;
         let is_new_trial = self.task.sort == Sort::Request
             && !need.is_known
@@ -226,7 +234,7 @@ impl Attempt {
             || is_new_trial
     }
 
-    /// Reserves what the gate has granted.
+    /// Reserves the memory that the gate has granted, and marks the attempt as started or resumed.
     pub(super) fn take(&self, course: &mut Course, claim: Claim, is_beyond: bool) {
         let is_start = course.status == Status::Unstarted;
         course.status = if is_start { Status::Running } else { Status::Resumed };
@@ -247,14 +255,15 @@ impl Attempt {
         }
     }
 
-    /// Lowers its reservation to `own_bytes`. It asks again before a poll that needs more.
+    /// Lowers the attempt's reservation to `own_bytes`. The attempt asks the gate again before a poll that needs more.
     pub(super) fn release_to(&self, course: &mut Course, own_bytes: u64) {
         course.kept_bytes = course.kept_bytes.min(own_bytes);
         (course.reserved.outside_bytes, course.is_trial, course.is_beyond) = (0, false, false);
         self.reserve(course, course.kept_bytes);
     }
 
-    /// Gives up the forecast of its own heap. A pause would not stop its work outside, so that stays reserved.
+    /// Releases the memory that is reserved for the attempt's own heap. The memory for its work on other threads stays
+    /// reserved, because a pause would not stop that work.
     pub(super) fn release_own(&self, course: &mut Course) {
         course.kept_bytes = 0;
         self.reserve(course, 0);
@@ -266,7 +275,8 @@ impl Attempt {
         }
     }
 
-    /// Looks at what it has allocated, and tells its class at once, so that others need not wait for its end to know.
+    /// Measures the attempt's heap. Reports a new peak to its class at once, so that similar tasks need not wait for
+    /// this attempt to end to learn of it.
     pub(super) fn measure(&self, course: &mut Course, is_pending: bool) {
         if is_pending
             && !course.has_awaited
@@ -295,7 +305,8 @@ impl Attempt {
             course.taught_bytes = usage.stage_peak_bytes;
             self.teach(course, None);
         }
-        // A forecast that has risen since its start is kept only if the task really follows it.
+        // If the forecast has risen since the attempt started, the higher amount stays reserved only if the task really
+        // grows.
         if has_grown && !self.is_loose() {
             course.kept_bytes = course.reserved.own_bytes;
         }
@@ -305,13 +316,14 @@ impl Attempt {
         }
     }
 
-    /// Tells its class the peak of this stage. Unless the stage has ended, that is
-    /// only a lower bound.
+    /// Reports the peak of the current stage to the attempt's class. Without an `ending` the stage is not over, and the
+    /// peak is only a lower bound.
     pub(super) fn teach(&self, course: &Course, ending: Option<Ending>) {
         let own_bytes = self.usage().stage_peak_bytes;
         let size_bytes = self.size_bytes(course);
         let mut forecasts = self.class.forecasts();
-        // A stream is woken so often that its probe would show the work of others.
+        // While sending, ignore the probe. A stream is woken so often that its probe would measure the work of other
+        // tasks.
         let (forecast, outside_bytes) = match course.exchange.is_sending {
             true => (&mut forecasts.sending, Some(course.exchange.body_outside_bytes)),
             false => (&mut forecasts.work, course.has_awaited.then(|| self.probe.peak_bytes())),
@@ -324,7 +336,7 @@ impl Attempt {
         }
     }
 
-    /// Ends the handler's stage, and keeps only what sending the body is expected to need.
+    /// Ends the handler's stage, and keeps only the memory that sending the body is expected to need.
     #[cfg(feature = "tower")]
     pub(super) fn begin_sending(&self, course: &mut Course, ending: Ending) {
         self.teach(course, Some(ending));
@@ -335,7 +347,7 @@ impl Attempt {
         self.release_to(course, self.need(course).own_bytes);
     }
 
-    /// What it holds; `None` if that is too little for the gate to know.
+    /// The memory that the attempt holds; `None` if that is too little for the gate to track.
     pub(super) fn hold(&self, course: &Course) -> Option<Hold> {
         let hold = Hold {
             own_bytes: in_steps(course.used_bytes)
@@ -346,7 +358,7 @@ impl Attempt {
             ..Hold::default()
         };
         let is_with_client = course.exchange.waits_for_sender || course.exchange.waits_for_reader;
-        // Only another thread can watch a blocking task grow.
+        // A blocking task is always tracked, because only another thread can watch it grow.
         (hold != Hold::default() || self.task.sort == Sort::Blocking).then_some(Hold {
             is_with_client,
             body_bytes: course.body_bytes.min(hold.bytes()),

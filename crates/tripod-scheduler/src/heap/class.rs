@@ -1,4 +1,5 @@
-//! Tasks that share a forecast: those of one route, of one kind, or else of one place in the source and one priority.
+//! A class is a set of tasks that share a forecast. Tasks are grouped by route, or else by kind, or else by priority
+//! and place in the source.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -8,9 +9,10 @@ use tripod_memory::heap::HeapTotal;
 use super::forecast::Forecast;
 use super::lock;
 
-/// A kind has at most this many routes. Further ones share the forecast of the kind.
+/// A kind has at most this many routes. Further routes share the forecast of the kind.
 const ROUTES_MAX: usize = 1000;
-/// A shorter body says nothing about the work of a request, and counts as this long.
+/// A request body that is shorter than this says nothing about the work of the request, and is treated as having this
+/// length.
 pub(super) const BODY_BYTES_MIN: u64 = 1024;
 
 #[derive(Debug)]
@@ -22,13 +24,13 @@ pub(crate) struct Class {
 
 #[derive(Debug, Default)]
 pub(super) struct Forecasts {
-    /// Of a task, or of a request until its handler returns.
+    /// The forecast for a task, or for a request until its handler returns.
     pub(super) work: Forecast,
-    /// Of a request while its body is sent.
+    /// The forecast for a request while its response body is sent.
     pub(super) sending: Forecast,
 }
 
-/// Each route with the number of its requests.
+/// The class of each route, with the number of requests that the route has had.
 type Routes = HashMap<String, (Arc<Class>, u64)>;
 
 impl Class {
@@ -53,7 +55,7 @@ impl Class {
             return Arc::clone(route);
         }
         if routes.len() >= ROUTES_MAX {
-            // Clients can make up paths. Those that are seldom asked for go first.
+            // Clients can make up paths, so routes have to be forgotten. Rarely requested routes are forgotten first.
             routes.retain(|_, (route, requests)| {
                 *requests /= 2;
                 *requests > 0 || Arc::strong_count(route) > 1
@@ -65,7 +67,8 @@ impl Class {
         Arc::clone(&routes.entry(name.to_owned()).or_insert((Self::within(&self.total), 1)).0)
     }
 
-    /// The forecast for a task without a size, or the highest for a request without a body.
+    /// The learned need of a task without an input size, or the highest need of any route for a request without a
+    /// body.
     pub(crate) fn learned_bytes(&self) -> Option<u64> {
         let routes = lock(&self.routes);
         let of_routes =

@@ -1,4 +1,4 @@
-//! Says why a task or request waits for heap: in a 503, in the log, and in `why`.
+//! Explains why a task or request waits for heap: in a 503, in the log, and in `why`.
 
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering::Relaxed;
@@ -14,7 +14,7 @@ pub(super) fn mib(bytes: u64) -> f64 {
 }
 
 impl Heap {
-    /// Says how full the budget is. It names no task, so clients may see it.
+    /// Describes how full the budget is. The text names no task, so it is safe to show to clients.
     pub(super) fn describe_load(&self) -> String {
         let load = self.budget.as_ref().map(|(load, _)| load.now()).unwrap_or_default();
         let [limit, used, outside] =
@@ -41,7 +41,7 @@ impl Heap {
         self.total.bytes().saturating_sub(held_bytes)
     }
 
-    /// Says who holds what, if the first waiter's line has stopped.
+    /// Describes which tasks hold how much memory, if the line of the first waiter has stopped moving.
     pub(crate) fn standstill(&self, now_ns: u64) -> Option<String> {
         let (lacking_bytes, since_ns) = self.first_wait(now_ns)?;
         let still_ns = now_ns.checked_sub(since_ns).filter(|ns| *ns >= STALL_NS)?;
@@ -67,7 +67,7 @@ impl Heap {
         Some(parts.join("; "))
     }
 
-    /// Logs the standstill that began at `since_ns`, unless the last entry is from within it.
+    /// Logs the standstill that began at `since_ns`, unless a warning was already logged during this standstill.
     pub(super) fn log_standstill(&self, since_ns: u64, now_ns: u64) {
         if since_ns >= self.logged_ns.load(Relaxed)
             && let Some(report) = self.standstill(now_ns)

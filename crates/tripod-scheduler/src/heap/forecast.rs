@@ -6,40 +6,41 @@
 
 use std::collections::BTreeMap;
 
-/// After each task that needs less, the forecast falls by this part of the difference.
+/// After each task that needs less than the forecast, the forecast falls by this share of the difference.
 const FADES_BY: f64 = 1.0 / 16.0;
-/// By how many doublings an input may be larger than all before, for a forecast from them.
+/// An input may be up to this many doublings larger than the known inputs and still get a forecast from them.
 const REACH: u32 = 2;
-/// A figure is *usual* if three of the last eight tasks have reached it.
+/// A value counts as *usual* if at least `USUAL_RANK` of the last `RECENT` tasks have reached it.
 const RECENT: usize = 8;
 const USUAL_RANK: usize = 3;
 
-/// What a task is expected to need.
+/// The memory that a task is expected to need.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Need {
-    /// The peak of its own heap.
+    /// The peak of the task's own heap.
     pub(crate) own_bytes: u64,
-    /// The same without outliers.
+    /// The usual peak of the task's own heap, which ignores outliers.
     pub(crate) usual_bytes: u64,
-    /// The heap of work that it passes to other threads or tokio tasks, and awaits.
+    /// The heap of the work that the task passes to other threads or tokio tasks, and awaits.
     pub(crate) outside_bytes: u64,
-    /// The part of that which only outliers need.
+    /// The part of `outside_bytes` that only outliers need.
     pub(crate) rare_outside_bytes: u64,
-    /// Whether it leaves a tokio task behind, whose size nothing shows.
+    /// Whether the task leaves a spawned tokio task behind, whose size cannot be measured.
     pub(crate) spawns: bool,
-    /// Whether it usually ends at once.
+    /// Whether the task usually ends at once.
     pub(crate) is_instant: bool,
     /// Whether a similar task has ended. Until then, `own_bytes` is a lower bound or a guess.
     pub(crate) is_known: bool,
 }
 
-/// What a task has needed.
+/// The memory that one task has actually needed.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Sample {
     pub(crate) own_bytes: u64,
-    /// `None` if it has awaited nothing, as after a hit in a cache. That says nothing about the work behind a miss.
+    /// The heap of the task's work on other threads. It is `None` if the task has awaited nothing, as after a cache hit,
+    /// because a hit says nothing about the work that a miss needs.
     pub(crate) outside_bytes: Option<u64>,
-    /// The part of that which cannot be the work of another task.
+    /// The part of `outside_bytes` that cannot be the work of another task.
     pub(crate) sure_outside_bytes: u64,
     pub(crate) ending: Ending,
 }
@@ -48,7 +49,7 @@ pub(crate) struct Sample {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Ending {
     pub(crate) has_spawned: bool,
-    /// Whether it has taken no time to speak of.
+    /// Whether the handler took almost no time.
     pub(crate) is_instant: bool,
 }
 
@@ -56,17 +57,17 @@ pub(crate) struct Ending {
 #[derive(Debug, Default)]
 pub(crate) struct Forecast(BTreeMap<Option<u32>, Entry>);
 
-/// Its figures are for one byte of input, or for a task without a size.
+/// The forecast for inputs of one magnitude. Its sizes are per byte of input, or per task if the tasks have no input size.
 #[derive(Debug, Default)]
 struct Entry {
     peak: f64,
     outside_peak: f64,
     own: Recent,
-    /// Other work in the process can get into these two, so only their usual values count.
+    /// Other work in the process can distort `outside` and `spawns`, so only their usual values count.
     outside: Recent,
     spawns: Recent,
     takes_time: Recent,
-    /// Whether a task awaits something, and none that did has ended.
+    /// Whether a task is awaiting something, and no task that awaited something has ended yet.
     is_in_doubt: bool,
 }
 
@@ -98,7 +99,7 @@ impl Need {
 }
 
 impl Forecast {
-    /// The need of a task whose input has `size_bytes`, or 0 if it has no size.
+    /// The need of a task whose input has `size_bytes`. Pass 0 for a task without an input size.
     pub(crate) fn need(&self, size_bytes: u64) -> Need {
         let scaled = |factor: f64| (factor * size_bytes.max(1) as f64) as u64;
         let bound_bytes =
@@ -132,7 +133,7 @@ impl Forecast {
         entry.peak = entry.peak.max(own_bytes as f64 / size_bytes.max(1) as f64);
     }
 
-    /// Notes that a task awaits something. If it is the first to do so, its need is unknown again.
+    /// Notes that a task awaits something. If no earlier task of this size has done so, the need counts as unknown again.
     pub(crate) fn note_await(&mut self, size_bytes: u64) {
         if let Some(entry) = self.0.get_mut(&size_bytes.checked_ilog2()) {
             entry.is_in_doubt = entry.outside.values.is_none();

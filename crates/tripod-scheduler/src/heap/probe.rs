@@ -1,7 +1,7 @@
 //! Measures the work that a task passes to `spawn_blocking`, `tokio::spawn` or a thread, and awaits.
 //!
-//! That work has no tag of the task. But when it is done, it frees its memory and wakes the task, on the same thread. So the
-//! task's waker asks what its thread has just freed.
+//! Such work is not tagged with the task. But when the work is done, the same thread frees its memory and wakes the task. So
+//! the task's waker checks how much its thread has just freed.
 
 use std::cell::Cell;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -14,17 +14,20 @@ use tripod_memory::heap::{allocated_outside_bytes, take_freed_outside_bytes};
 use super::lock;
 
 thread_local! {
-    /// A thread that polls tasks mixes the work of many, so what it has freed may be that of another.
+    /// Whether this thread polls tasks. Such a thread mixes the work of many tasks, so the memory that it has freed may
+    /// belong to another task.
     static POLLS_TASKS: Cell<bool> = const { Cell::new(false) };
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Probe {
     waker: Mutex<Option<Arc<Waker>>>,
-    /// [`allocated_outside_bytes`] at the first poll. What is freed beyond the growth since then belongs to older work.
+    /// [`allocated_outside_bytes`] at the first poll. Freed memory that exceeds the growth of this value since then belongs
+    /// to older work.
     began_at_bytes: AtomicU64,
     peak_bytes: AtomicU64,
-    /// The same on threads that do one job at a time.
+    /// Like `peak_bytes`, but measured only on threads that do one job at a time, where the memory certainly belongs to this
+    /// task.
     sure_bytes: AtomicU64,
     /// Whether the last poll was pending, and nothing has woken the task since that poll began.
     is_asleep: AtomicBool,
@@ -43,7 +46,8 @@ impl Probe {
         let _previous = lock(&self.waker).replace(waker);
     }
 
-    /// Polls with the probe as the waker. A result that was allocated outside and is freed in the poll counts too.
+    /// Polls with the probe as the waker. A result that was allocated outside of the task and is freed in the poll counts
+    /// too.
     pub(super) fn poll<R>(
         self: &Arc<Self>,
         poll: impl FnOnce(&mut Context<'_>) -> Poll<R>,
@@ -64,7 +68,7 @@ impl Probe {
         !self.is_asleep.load(SeqCst)
     }
 
-    /// The part of `bytes` that can have been allocated outside since the task began.
+    /// The part of `bytes` that can have been allocated outside of tasks since this task began.
     pub(super) fn newer_part(&self, bytes: u64) -> u64 {
         bytes.min(allocated_outside_bytes().wrapping_sub(self.began_at_bytes.load(Relaxed)))
     }

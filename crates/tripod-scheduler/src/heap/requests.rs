@@ -1,4 +1,4 @@
-//! What the layer for HTTP tells the heap about a request and its client.
+//! The calls through which the HTTP layer informs the heap accounting about a request and its client.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,7 +10,7 @@ use super::explain::mib;
 use super::{Attempt, Class, Ending, Heap, STALL_NS};
 
 impl Class {
-    /// Whether a request of this route needs next to no memory and time, as a health check does.
+    /// Whether a request of this route needs almost no memory and time, as a health check does.
     pub(crate) fn is_trivial(self: &Arc<Self>, route: &str, body_bytes: u64) -> bool {
         let need = self.route(route).forecasts().work.need(body_bytes.max(BODY_BYTES_MIN));
         need.is_known && need.is_instant && !need.spawns && need.bytes() < STEP_BYTES
@@ -18,7 +18,8 @@ impl Class {
 }
 
 impl Attempt {
-    /// Notes that the handler has got a part of the request's body, or has found none.
+    /// Notes that the handler has received `bytes` more of the request's body. `None` means that it has to wait for
+    /// the client.
     pub(crate) fn note_input(&self, bytes: Option<u64>) {
         let exchange = &mut self.course().exchange;
         exchange.received_bytes += bytes.unwrap_or(0);
@@ -29,12 +30,14 @@ impl Attempt {
         self.course().exchange.waits_for_sender
     }
 
-    /// Whether the input has raised its need, so that it has to yield and ask for more.
+    /// Whether the input received so far has raised the attempt's need, so that it has to yield and ask for more
+    /// memory.
     pub(crate) fn lacks_room_for_input(&self) -> bool {
         self.must_ask(&self.course())
     }
 
-    /// Notes the length of a body that is whole. What the task has not allocated of it, other threads have.
+    /// Notes the length of a response body that is complete in memory. Any part that the task has not allocated
+    /// itself was allocated by other threads.
     pub(crate) fn note_length(&self, bytes: u64) {
         let exchange = &mut self.course().exchange;
         exchange.is_whole = true;
@@ -42,7 +45,8 @@ impl Attempt {
             self.probe.newer_part(bytes.saturating_sub(self.usage().bytes));
     }
 
-    /// Notes that this poll hands a frame to the server, which asks for the next when the client has read enough.
+    /// Notes that this poll hands a frame to the server, which asks for the next frame when the client has read
+    /// enough.
     pub(crate) fn note_output(&self) {
         self.course().exchange.waits_for_reader = true;
     }
@@ -57,7 +61,7 @@ impl Heap {
         self.report(attempt, course, Some(now_ns));
     }
 
-    /// The allocator cannot log. This does it, at most once in the time of a standstill.
+    /// Logs a warning if threads wait in the allocator, which cannot log by itself. Logs at most once per `STALL_NS`.
     fn log_waiting_threads(&self, now_ns: u64) {
         let logged_ns = self.logged_ns.load(Relaxed);
         if waiting_threads() > 0 && (logged_ns == 0 || now_ns >= logged_ns + STALL_NS) {
@@ -66,12 +70,12 @@ impl Heap {
         }
     }
 
-    /// A number that changes while the line of a waiting request moves; `None` if it does not wait.
+    /// A number that changes while the line of a waiting request moves; `None` if the request does not wait.
     pub(crate) fn moves_for(&self, attempt: &Attempt) -> Option<u64> {
         self.gate().moves_for(attempt.seniority)
     }
 
-    /// Says why a request gets no memory, for its client.
+    /// Explains to the client why its request gets no memory.
     pub(crate) fn shortage(&self, attempt: &Attempt) -> String {
         let need_bytes = attempt.need(&attempt.course()).bytes();
         if self.gate().has_too_many_clients(attempt.seniority, self.limit_bytes()) {

@@ -1,10 +1,11 @@
-//! Which task goes on while the heap is counted. `docs/guide/waiting.md` has the rule in words.
+//! Decides which task may start or continue while the heap is counted. `docs/guide/waiting.md` has the rule in words.
 //!
-//! A task starts, and is polled, only while its forecast fits into the budget. Those that do not fit wait in a line for their
-//! class and size. The first of all lines goes next, and another may pass it if that leaves it room.
+//! A task starts, and is polled, only while its forecast fits into the budget. Tasks that do not fit wait in a line for
+//! their class and input size. The most senior task of all lines goes next. The first task of another line may overtake it,
+//! if enough room remains for the senior task.
 //!
-//! Waiting frees no memory by itself, and the holders may be waiting for a task in a line, on a channel or a lock. So
-//! [every wait ends](beyond): a task goes on beyond the budget, and a request is refused.
+//! Waiting frees no memory by itself, and the holders may be waiting for a task in a line, on a channel or a lock. So [every
+//! wait ends](beyond): in the end a task continues beyond the budget, and a request is refused.
 //!
 //! This is a plain state machine without clock, lock or waker.
 
@@ -22,20 +23,20 @@ mod members;
 #[cfg(test)]
 mod model;
 
-/// A need up to this part of the budget is *small*, and does not queue.
+/// A need of up to `1 / SMALL_PARTS` of the budget is *small*, and does not queue.
 const SMALL_PARTS: u64 = 64;
-/// Less than this part of the budget is *little*. The small tasks of one class may hold that much.
+/// Up to `1 / LITTLE_PARTS` of the budget counts as *little*. The small tasks of one class may hold that much together.
 pub(super) const LITTLE_PARTS: u64 = 16;
-/// Requests may exceed the budget by this part: small ones, and one that runs alone.
+/// Small requests, and a request that runs alone, may exceed the budget by `1 / HEADROOM_PARTS` of it.
 const HEADROOM_PARTS: u64 = 5;
-/// An unknown class runs one task at a time, as a *trial*, if a pause would not stop its work. The number doubles after each
-/// such time, since the tasks may be long polls that need nothing.
+/// An unknown class runs one task at a time, as a *trial*, if a pause would not stop its work. The number of trials that may
+/// run at once doubles each time this interval passes, since the tasks may be long polls that need nothing.
 const TRIAL_NS: u64 = 500_000_000;
 
 /// The order of tasks: by priority, then by arrival. The lowest value is the most senior.
 pub(crate) type Seniority = (Reverse<Priority>, u64);
 
-/// A class, and the binary logarithm of the input's size.
+/// Identifies a line of waiting tasks by their class and the binary logarithm of their input size.
 type LineId = (usize, Option<u32>);
 
 /// A task, as the rule sees it at the moment.
@@ -43,13 +44,13 @@ type LineId = (usize, Option<u32>);
 pub(crate) struct Claim {
     pub(crate) need: Need,
     pub(crate) size_bytes: u64,
-    /// What the body of its response is expected to hold.
+    /// The memory that the body of the task's response is expected to hold.
     pub(crate) body_bytes: u64,
-    /// The heap of its class, with what ended tasks have left behind.
+    /// The heap of the task's class, including memory that ended tasks have left behind.
     pub(crate) class_bytes: u64,
-    /// Whether it is a request that can still get a 503.
+    /// Whether the task is a request that can still be refused with a 503.
     pub(crate) may_refuse: bool,
-    /// Whether it is a [trial](TRIAL_NS).
+    /// Whether the task runs as a [trial](TRIAL_NS).
     pub(crate) is_trial: bool,
 }
 
@@ -58,32 +59,34 @@ pub(crate) trait Claimant: Clone {
     fn claim(&self) -> Claim;
 }
 
-/// What a started task holds.
+/// The memory that a started task holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Hold {
-    /// Its heap or its reservation, whichever is more.
+    /// The task's heap or its reservation, whichever is more.
     pub(crate) own_bytes: u64,
     pub(crate) outside_bytes: u64,
-    /// The part of both that is, or will be, the body of its response.
+    /// The part of `own_bytes` and `outside_bytes` that is, or will be, the body of the task's response.
     pub(crate) body_bytes: u64,
     pub(crate) is_trial: bool,
-    /// Whether it waits for its client to send or to read, which may take any time.
+    /// Whether the task waits for its client to send or to read, which may take any time.
     pub(crate) is_with_client: bool,
 }
 
-/// The moment of a decision.
+/// The time and the state of memory at the moment of a decision.
 pub(crate) struct Situation<'a> {
     pub(crate) now_ns: u64,
     pub(crate) load: Load,
-    /// The least heap that there has been outside of tasks, such as data that `main` has loaded.
+    /// The lowest value that the heap outside of tasks has had. It consists of data that stays, for example data that `main`
+    /// has loaded.
     pub(crate) initial_bytes: u64,
-    /// What tasks have reserved and not yet allocated.
+    /// The memory that tasks have reserved and not yet allocated.
     pub(crate) promised_bytes: u64,
-    /// Whether the control group of the process has room for so many more resident bytes.
+    /// Whether the control group of the process has room for the given number of additional resident bytes.
     pub(crate) fits_group: &'a dyn Fn(u64, Margin) -> bool,
 }
 
-/// A task that may go on. The caller reserves its need, and [reports](Gate::update) what it holds then.
+/// The permission for a task to start or continue. The caller reserves the task's need, and then [reports](Gate::update) how
+/// much the task holds.
 #[derive(Debug)]
 pub(crate) struct Grant<T> {
     pub(crate) task: T,
@@ -102,14 +105,15 @@ struct Waiter<T> {
     task: T,
     line: LineId,
     since_ns: u64,
-    /// What it has reserved in the budget for its start.
+    /// The memory that the task has already reserved in the budget for its start.
     given_bytes: u64,
 }
 
 #[derive(Debug, Default)]
 struct Line {
     keys: BTreeSet<Seniority>,
-    /// When its first task, or one that arrived before that, has last started or done its work.
+    /// When the line last moved. It moves when its first task, or any task that arrived earlier, starts or finishes its
+    /// work.
     moved_ns: u64,
 }
 
@@ -131,9 +135,9 @@ pub(crate) struct Gate<T> {
     holders: BTreeMap<Seniority, Holder<T>>,
     waiters: BTreeMap<Seniority, Waiter<T>>,
     lines: BTreeMap<LineId, Line>,
-    /// The waiters that have started.
+    /// The waiters that have already started, and so are paused.
     paused: BTreeSet<Seniority>,
-    /// The holders that have gone on beyond the budget.
+    /// The holders that were allowed to continue beyond the budget.
     beyond: BTreeSet<Seniority>,
     classes: BTreeMap<usize, ClassSums>,
     /// The sums of [`Waiter::given_bytes`] and [`Hold::outside_bytes`].
@@ -141,18 +145,19 @@ pub(crate) struct Gate<T> {
     outside_bytes: u64,
     /// The heap outside of tasks that no forecast explains.
     foreign_bytes: u64,
-    /// The task that has last gone on beyond the budget, unless one has found room since.
+    /// The task that was last allowed to continue beyond the budget; `None` if any task has found room within the budget
+    /// since.
     last_beyond: Option<Seniority>,
-    /// The request that has last started as the first of an unknown class, although the budget was full.
+    /// The latest request that started as the first of an unknown class, although the budget was full.
     last_scout: Option<Seniority>,
-    /// The heap when a task was last paused.
+    /// The size of the heap when a task was last paused.
     paused_at_bytes: u64,
-    /// The heap when it has last changed by more than a small need, and the time then.
+    /// The size of the heap when it last changed by more than a small need. `changed_ns` is the time of that change.
     seen_bytes: u64,
     changed_ns: u64,
 }
 
-/// A waiter, and what it lacks.
+/// A waiting task, and how much memory it lacks.
 #[derive(Clone, Copy)]
 struct Candidate {
     key: Seniority,
@@ -191,7 +196,8 @@ impl<T> Default for Gate<T> {
 
 /// The rule.
 impl<T: Claimant> Gate<T> {
-    /// Lets a task go on, or queues it. A task that has not started says what it has reserved in the budget.
+    /// Grants a task its memory, or queues the task. `given_bytes` is the reservation of a task that has not started, and
+    /// `None` for a task that has.
     pub(crate) fn ask(
         &mut self,
         key: Seniority,
@@ -209,13 +215,13 @@ impl<T: Claimant> Gate<T> {
         goes.then(|| self.grant(candidate, false, at))
     }
 
-    /// Returns a waiter that may go on now.
+    /// Returns a grant for a waiter that may start or continue now.
     pub(crate) fn next(&mut self, at: &Situation<'_>, awaits: &Awaits) -> Option<Grant<T>> {
         self.note_load(at);
         let heads = self.heads(at);
         let in_turn =
             heads.iter().find(|it| self.skips_the_line(it, at) || self.has_turn(it, &heads, at));
-        // The task that awaits it cannot free its memory before.
+        // An awaited task goes first, because the task that awaits it cannot free its memory until then.
         let awaited =
             self.first_awaited(awaits, at).filter(|it| self.fits(it, it.lacking_bytes, at));
         if let Some(candidate) = awaited.or(in_turn.copied()) {
@@ -228,7 +234,7 @@ impl<T: Claimant> Gate<T> {
         Some(self.grant(candidate, true, at))
     }
 
-    /// The first of each line, in order, unless its own class holds it back.
+    /// The first task of each line, by seniority. Tasks that the limits of their own class hold back are left out.
     fn heads(&self, at: &Situation<'_>) -> Vec<Candidate> {
         let heads =
             self.lines.values().filter_map(|line| Some(self.candidate(*line.keys.first()?, at)));
@@ -251,8 +257,9 @@ impl<T: Claimant> Gate<T> {
         Candidate { key, claim, lacking_bytes: lacking_bytes + waiter.given_bytes, class }
     }
 
-    /// An unknown class starts slowly, and the slow clients of one class get at most half of the budget. No request spawns more
-    /// work while threads wait in the allocator.
+    /// Whether the limits of its class allow a task to proceed. An unknown class starts only a few trials at a time. The
+    /// slow clients of one class get at most half of the budget. No request may spawn more work while threads wait in the
+    /// allocator.
     fn is_eligible(&self, it: &Candidate, at: &Situation<'_>) -> bool {
         let doublings = (at.now_ns.saturating_sub(it.class.trials_began.0) / TRIAL_NS).min(32);
         let is_new_trial = it.claim.is_trial && !self.is_trial(it.key);
@@ -268,8 +275,9 @@ impl<T: Claimant> Gate<T> {
             || (is_new_trial && it.class.trials >= 1 << doublings))
     }
 
-    /// Whether a waiter has not started, and the slow clients of its class hold half of the budget. Nothing shows beforehand
-    /// who will read slowly, so the bodies of all its running requests may take only three quarters.
+    /// Whether a waiter has not started, and the slow clients of its class hold half of the budget. It is not known
+    /// beforehand which clients will read slowly, so the response bodies of all running requests of a class may take only
+    /// three quarters of the budget.
     pub(crate) fn has_too_many_clients(&self, key: Seniority, limit_bytes: u64) -> bool {
         let waiter = self.waiters.get(&key).filter(|_| !self.paused.contains(&key));
         waiter.is_some_and(|it| {
@@ -280,7 +288,8 @@ impl<T: Claimant> Gate<T> {
         })
     }
 
-    /// Small needs do not queue, and neither does the first request or emergency of an unknown class.
+    /// Whether a task may proceed without queueing. Tasks with small needs may, and so may the first request or emergency of
+    /// an unknown class.
     fn skips_the_line(&self, it: &Candidate, at: &Situation<'_>) -> bool {
         let (Claim { need, class_bytes, may_refuse, .. }, limit_bytes) =
             (it.claim, at.load.limit_bytes);
@@ -299,7 +308,8 @@ impl<T: Claimant> Gate<T> {
         if !is_small || need.is_known || self.is_trial(it.key) {
             return is_small && has_headroom();
         }
-        // It may be the first health check. Beyond the headroom, one such request runs at a time.
+        // A request of an unknown class may be the first health check, so let it run. Beyond the headroom, only one such
+        // request runs at a time.
         let is_scouting = self.last_scout.is_some_and(|key| self.is_trial(key));
         it.class.trials == 0
             && (it.key.0 == Reverse(Priority::Emergency)
@@ -310,7 +320,8 @@ impl<T: Claimant> Gate<T> {
         self.holders.get(&key).is_some_and(|it| it.hold.is_trial)
     }
 
-    /// Whether it fits, and the first of the `heads` still does once the tasks before that one have ended.
+    /// Whether the candidate fits, and leaves enough room for the first of the `heads` once the tasks senior to that head
+    /// have ended.
     fn has_turn(&self, it: &Candidate, heads: &[Candidate], at: &Situation<'_>) -> bool {
         let mut earlier = heads.iter().take_while(|head| head.key < it.key);
         let kept_bytes = earlier.find(|first| self.has_hope(first, at)).map_or(0, |first| {
@@ -324,11 +335,12 @@ impl<T: Claimant> Gate<T> {
         self.fits(it, it.lacking_bytes + kept_bytes, at)
     }
 
-    /// Whether it could go on alone, after all tasks at work have ended. A request is refused rather than risk the process.
+    /// Whether the candidate could proceed alone, after all working tasks have ended. If a request could not, it is refused
+    /// rather than put the process at risk.
     fn has_hope(&self, it: &Candidate, at: &Situation<'_>) -> bool {
         let working_bytes: u64 = self.at_work().map(|(_, bytes)| bytes).sum();
         let beside_bytes = self.used_bytes(it, at).saturating_sub(working_bytes);
-        // A paused request frees what it holds by going on.
+        // A paused request is exempt from the ceiling, because it frees its memory only by continuing.
         let has_headroom =
             self.paused.contains(&it.key) || beside_bytes + it.usual_bytes() <= ceiling_bytes(at);
         let coming_bytes = (it.usual_bytes() + self.promised_bytes(at)).checked_sub(working_bytes);
@@ -337,7 +349,8 @@ impl<T: Claimant> Gate<T> {
                 && coming_bytes.is_none_or(|bytes| (at.fits_group)(bytes, it.margin_beyond())))
     }
 
-    /// The holders whose memory comes back without help, each with its bytes.
+    /// The holders that will free their memory by themselves, because they are neither paused nor waiting for a client. Each
+    /// comes with the bytes that it holds.
     fn at_work(&self) -> impl Iterator<Item = (Seniority, u64)> {
         let working = self
             .holders
@@ -355,13 +368,14 @@ impl<T: Claimant> Gate<T> {
         (at.fits_group)(bytes + self.promised_bytes(at), margin)
     }
 
-    /// What is reserved and not yet allocated, also for work outside of tasks.
+    /// The memory that is reserved and not yet allocated, including reservations for work outside of tasks.
     fn promised_bytes(&self, at: &Situation<'_>) -> u64 {
         at.promised_bytes
             + (self.foreign_bytes + self.outside_bytes).saturating_sub(at.load.outside_bytes)
     }
 
-    /// What counts against the budget. Foreign heap leaves a quarter of it to tasks that cannot be refused.
+    /// The memory that counts against the budget for this candidate. For a task that cannot be refused, foreign heap counts
+    /// as at most three quarters of the budget.
     fn used_bytes(&self, it: &Candidate, at: &Situation<'_>) -> u64 {
         let Load { limit_bytes, used_bytes, spare_bytes, .. } = at.load;
         let foreign_bytes_max =
@@ -382,19 +396,22 @@ impl<T: Claimant> Gate<T> {
     }
 }
 
-/// The most that requests may fill. What was there before the first of them must not shut all of them out.
+/// The most memory that requests may fill: the budget plus the headroom. The heap that existed before the first request is
+/// added, so that it cannot shut out all requests.
 fn ceiling_bytes(at: &Situation<'_>) -> u64 {
     let initial_bytes = at.initial_bytes.saturating_sub(at.load.spare_bytes);
     at.load.limit_bytes.saturating_add(at.load.limit_bytes / HEADROOM_PARTS + initial_bytes)
 }
 
 impl Candidate {
-    /// The one request that goes beyond the budget may come closer to the limit of the control group, if its need is known.
+    /// The margin to keep below the limit of the control group, for the one request that goes beyond the budget. It is
+    /// narrower if the request's need is known.
     fn margin_beyond(&self) -> Margin {
         if self.claim.need.is_known { Margin::Narrow } else { Margin::Usual }
     }
 
-    /// What it lacks without outliers. Refused requests teach nothing, so one outlier must not close a route for ever.
+    /// The memory that the task lacks if outliers are ignored. Refused requests teach the forecast nothing, so one outlier
+    /// could otherwise close a route for ever.
     fn usual_bytes(&self) -> u64 {
         let need = self.claim.need;
         self.lacking_bytes

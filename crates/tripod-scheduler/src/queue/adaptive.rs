@@ -4,14 +4,15 @@
 //! [simulated](SimulatedSchedule) with the real tasks, and the order in use is compared with the other one all the
 //! time:
 //!
-//! - shortest first stays in use while tasks spend at most 5 % more time here than in order of arrival;
+//! - shortest first stays in use while tasks spend at most 5 % more time in the real scheduler than in order of
+//!   arrival;
 //! - order of arrival stays in use until shortest first would save 5 %. This threshold doubles after each failure.
 //!
 //! A task that has waited twice as long as the longest recent wait in order of arrival goes before all others of its
 //! priority. Ageing the forecasts, or a regular turn for the oldest task, would lose more of the gain for the same
 //! longest wait.
 //!
-//! The simulation knows permits and priorities, but not memory, limits by kind, or tasks that slow each other down.
+//! The simulation models permits and priorities, but not memory, limits by kind, or tasks that slow each other down.
 
 mod observed_durations;
 mod peak;
@@ -29,11 +30,11 @@ use simulated_schedule::{SimulatedSchedule, SimulatedTask};
 
 /// The comparison fades over this many ended tasks.
 const WINDOW: f64 = 2000.0;
-/// The share of the time that an order must save, or may cost.
+/// The share of the total time that shortest first must save to be chosen, and may cost before it is given up.
 const MARGIN: f64 = 0.05;
 /// How many tasks must end before the order can change for the first time, and before shortest first is tried again.
 const ENDS_MIN: u32 = 200;
-/// A task may wait this many times as long as any task in order of arrival.
+/// A task goes first once it has waited this many times as long as the longest recent wait in order of arrival.
 const PATIENCE: u64 = 2;
 
 const ARRIVAL: usize = 0;
@@ -45,12 +46,12 @@ struct Record {
     priority: Priority,
     length: Magnitude,
     arrived_ns: u64,
-    /// When it really started, or [`NEVER`].
+    /// When the task really started, or [`NEVER`].
     started_ns: u64,
-    /// How long it really ran, once it has ended.
+    /// How long the task really ran, once it has ended.
     ran_ns: Option<u64>,
     places: [SimulatedTask; 2],
-    /// In how many of the real and the two simulated schedules it has not ended.
+    /// The number of schedules in which the task has not ended yet, out of the real schedule and the two simulations.
     left: u8,
 }
 
@@ -111,12 +112,12 @@ impl IndexMut<u32> for Records {
     }
 }
 
-/// Compares the time that tasks really spend here with the time in the simulations. Older values fade.
+/// Compares the time that tasks really spend in the scheduler with the time in the simulations. Older values fade.
 #[derive(Clone, Copy, Debug, Default)]
 struct Comparison {
     /// The time that tasks spend in each simulation, in seconds.
     spent_s: [f64; 2],
-    /// How much more time they really spent, since the order last changed.
+    /// How much more time tasks really spent than in each simulation, since the order last changed.
     excess_s: [f64; 2],
     /// How many tasks have ended, and how many had when the order last changed.
     ends: u32,
@@ -131,7 +132,8 @@ impl Comparison {
         self.ends = self.ends.saturating_add(1);
     }
 
-    /// Returns how much more time tasks spend than in a simulation, as a share of the time there in a whole window.
+    /// Returns how much more time tasks really spend than in the simulation `run`, as a share of the simulated time
+    /// over a whole window. `coming_s` is further excess time that is expected.
     fn excess(&self, run: usize, coming_s: f64) -> f64 {
         if self.ends < ENDS_MIN {
             return 0.0;
@@ -151,11 +153,12 @@ pub(super) struct Adaptive {
     now: u64,
     comparison: Comparison,
     is_shortest_first: bool,
-    /// The shortest task goes first, whatever that costs.
+    /// Whether the shortest task always goes first, whatever that costs.
     is_forced: bool,
     /// The share of the time that shortest first must save before it is tried again.
     proof: f64,
-    /// How many more tasks were here than in order of arrival when the order last changed.
+    /// How many more tasks were present in reality than in the simulated order of arrival, when the order last
+    /// changed.
     late_before: u64,
 }
 
@@ -182,7 +185,8 @@ impl Adaptive {
         self.simulations.iter_mut().for_each(|simulation| simulation.servers = permits as usize);
     }
 
-    /// Tasks that were queued before this time go first; [`NEVER`] if all go in order of arrival.
+    /// Returns a time such that tasks queued before it go ahead of shorter tasks; [`NEVER`] if all tasks go in order
+    /// of arrival.
     pub(super) fn late_ns(&mut self, now: u64, priority: Priority) -> u64 {
         self.advance(now);
         match self.is_shortest_first {
@@ -283,14 +287,15 @@ impl Adaptive {
         }
     }
 
-    /// Returns how many more tasks are here than there would be in order of arrival.
+    /// Returns how many more tasks are really waiting or running than there would be in order of arrival.
     fn late(&self) -> u64 {
         self.present.saturating_sub(self.simulations[ARRIVAL].present())
     }
 
     /// Returns the recent cost of shortest first, plus an estimate of its future cost: tasks that would have ended by
-    /// now still wait, for about half of the longest wait. Tasks that were here when the order last changed do not
-    /// count. When durations change, the simulations lag behind, and shortest first would be given up at once.
+    /// now still wait, for about half of the longest wait. Tasks that were already late when the order last changed
+    /// do not count. The simulations lag behind when durations change, so counting these tasks would end shortest
+    /// first at once.
     fn excess_over_arrival(&self) -> f64 {
         let arrival = &self.simulations[ARRIVAL];
         let longest_ns: u64 =

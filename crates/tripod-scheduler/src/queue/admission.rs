@@ -13,7 +13,7 @@ use super::wheel::Timer;
 use super::{Cause, Effect, Queue};
 use crate::queue::lifecycle::{Event, State};
 
-/// Marks timers of limiters. The others belong to slots.
+/// The bit that marks a timer's key as the number of a limiter. Keys without this bit are the slots of tasks.
 pub(super) const LIMITER_TIMER: u32 = 1 << 31;
 
 /// How many smaller tasks may overtake the task that has waited longest for memory.
@@ -22,7 +22,7 @@ pub(super) const OVERTAKES_MAX: u32 = 16;
 /// How many tasks a limiter admits at once. Each of them admits more when it starts.
 const ADMIT_MAX: u32 = 64;
 
-/// What a task waits for, where the wait shows overload.
+/// The queue in which a task waits, for the kinds of wait that indicate overload.
 #[cfg(feature = "tower")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Line {
@@ -88,11 +88,11 @@ impl<P: Copy> Queue<P> {
         (cold.lacks_memory() && !self.may_ask_for_memory(slot)).then_some(Hold::Memory)
     }
 
-    /// Puts a task aside that cannot start now.
+    /// Sets aside a task that cannot start now.
     pub(super) fn throttle(&mut self, now: u64, slot: u32, hold: Hold) {
         self.step(now, slot, Event::Refused);
         self.hold_at(now, slot, hold);
-        // This leaves room at limiters that would have admitted it.
+        // Limiters that had counted on this task now have room for another task.
         self.admit_waiters(now, self.slots[slot].limiter_ids());
     }
 
@@ -176,11 +176,11 @@ impl<P: Copy> Queue<P> {
             let candidate = self.slots[slot].candidate();
             if key.is_some_and(|key| self.limiters.limit(key).check_queued(now, candidate).is_err())
             {
-                // Others with its key were faster.
+                // Other tasks with the same key have taken the key's room meanwhile.
                 self.hold_at(now, slot, Hold::Limiter(BlockedBy::Key));
                 continue;
             }
-            // The next task with its key follows when this one has started.
+            // The next task with the same key is admitted when this task has started.
             self.admit(now, slot, is_overdue);
             left -= 1;
         }
@@ -213,8 +213,8 @@ impl<P: Copy> Queue<P> {
         if let Some(cold) = self.slots[slot].cold.as_deref_mut() {
             cold.hold = None;
         }
-        // The room for an overdue task must not go to more urgent ones. Emergencies are an exception: they can have
-        // permits that others cannot use, so they do not wait for those.
+        // Count an overdue task as at least `Critical`, so that more urgent tasks cannot take its room. Emergencies still
+        // can: they have permits that other tasks cannot use, so they must not wait for other tasks.
         let priority = self.slots[slot].priority;
         self.enqueue_as(slot, if is_overdue { priority.max(Priority::Critical) } else { priority });
     }
@@ -248,22 +248,23 @@ impl<P: Copy> Queue<P> {
         tasks_max: u32,
         rate: Option<Rate>,
     ) -> u32 {
-        // With a burst alone there is no rate.
+        // A burst that is set without a rate has an interval of 0, and limits nothing.
         let rate = rate.filter(|rate| rate.interval_ns > 0);
         let (limiter, has_changed) = self.limiters.join_key(now, key, tasks_max, rate);
         let is_first = self.limiters.users(limiter) == 1;
         if is_first || has_changed {
-            // A timer was set to forget the key, or for the earlier rate.
+            // Remove the old timer, which was set to forget the key or for the earlier rate.
             self.wheel.remove(std::mem::replace(self.limiters.timer(limiter), Timer::NONE));
         }
         if has_changed && !is_first {
-            // Those that wait are looked at again.
+            // Set a timer for now, so that the waiting tasks are checked against the new rate.
             *self.limiters.timer(limiter) = self.wheel.insert(now, limiter | LIMITER_TIMER);
         }
         limiter
     }
 
-    /// Removes a task from its key, which is forgotten with its last task, once its rate allows for that.
+    /// Removes a task from the limiter of its key. After its last task the key is forgotten, as soon as its rate would no
+    /// longer delay a new task.
     pub(super) fn leave_key(&mut self, now: u64, limiter: u32) {
         let Some(due_ns) = self.limiters.leave_key(limiter) else { return };
         self.wheel.remove(std::mem::replace(self.limiters.timer(limiter), Timer::NONE));
@@ -309,7 +310,7 @@ impl<P: Copy> Queue<P> {
         self.limiters.limit(kind).tasks_max()
     }
 
-    /// Whether a task may ask for memory although others wait for it.
+    /// Whether a task may ask for memory although other tasks already wait for memory.
     fn may_ask_for_memory(&self, slot: u32) -> bool {
         self.first_memory_waiter().is_none_or(|first| {
             let own = &self.slots[slot];
@@ -325,9 +326,9 @@ impl<P: Copy> Queue<P> {
         self.memory_waiters.iter().rev().find_map(List::first)
     }
 
-    /// Takes a start back because there is no memory. The task now waits for that.
+    /// Takes a start back because there is no memory. The task now waits for memory.
     ///
-    /// Returns false if it was told to stop in the meantime. It must then be polled, so that it ends.
+    /// Returns false if the task was told to stop in the meantime. It must then be polled, so that it ends.
     pub(crate) fn return_for_memory(
         &mut self,
         now: u64,
@@ -337,7 +338,7 @@ impl<P: Copy> Queue<P> {
         self.take_start_back(now, id, Hold::Memory, effects)
     }
 
-    /// The same for a task that has its reservation, but no room for its heap.
+    /// Like `return_for_memory`, for a task that has its reservation but no room for its heap.
     pub(crate) fn return_for_heap(
         &mut self,
         now: u64,
@@ -382,7 +383,7 @@ impl<P: Copy> Queue<P> {
         true
     }
 
-    /// Moves a task that waits for memory before the others of its priority.
+    /// Moves a task that waits for memory ahead of the other waiting tasks of its priority.
     pub(super) fn serve_first(&mut self, slot: u32) {
         let waiters = &mut self.memory_waiters[self.slots[slot].priority.index()];
         waiters.remove(&mut self.slots, slot);
@@ -410,13 +411,13 @@ impl<P: Copy> Queue<P> {
         })
     }
 
-    /// The line in which a task waits, and a number that changes while that moves. `None` for any other wait, such as one
-    /// for a limit of its kind.
+    /// The line in which a task waits, and a number that changes whenever that line moves. Returns `None` for any other
+    /// wait, such as a wait for the limit of the task's kind.
     #[cfg(feature = "tower")]
     pub(crate) fn line_of(&self, id: TaskId) -> Option<(Line, u64)> {
         let entry = &self.slots[self.slots.find(id)?];
         match entry.state {
-            // Emergencies have permits of their own, so their starts are no move for the others.
+            // Emergencies have permits of their own, so their starts do not count as progress for other tasks.
             State::Queued if entry.priority < Priority::Emergency => Some((
                 Line::Permits,
                 self.started[0].wrapping_sub(self.started[Priority::Emergency.index()]).into(),
@@ -426,7 +427,7 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Returns the task that waits for memory at each priority, and how many bytes it needs.
+    /// Returns the first task that waits for memory at each priority, and how many bytes it needs.
     pub(crate) fn wanted_memory(&self) -> [Option<(TaskId, u64)>; Priority::COUNT] {
         self.memory_waiters.each_ref().map(|list| {
             let slot = list.first()?;
@@ -446,7 +447,7 @@ impl<P: Copy> Queue<P> {
         self.end_hold(now, id, Hold::Memory)
     }
 
-    /// The same for a task that has got room for its heap.
+    /// Queues a task that has got room for its heap, before all others.
     pub(crate) fn got_heap(&mut self, now: u64, id: TaskId) {
         self.end_hold(now, id, Hold::Heap);
     }
@@ -463,7 +464,7 @@ impl<P: Copy> Queue<P> {
         true
     }
 
-    /// Lists a task among those that new ones may replace.
+    /// Lists a task as a candidate to be dropped when a new task finds the queue full.
     #[inline]
     pub(super) fn list_oldest(&mut self, slot: u32) {
         if self.rules.drops_oldest {

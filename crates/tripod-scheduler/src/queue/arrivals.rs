@@ -1,7 +1,7 @@
 //! Tasks in order of arrival.
 //!
 //! A task gets the next ticket, and can leave from any place. Slots are stored side by side, so the next tasks are
-//! known in advance, and a task that leaves touches no other one. It guarantees that
+//! known in advance, and a task that leaves touches no other task. The structure guarantees that
 //!
 //! - finding the first task, joining and leaving cost O(1);
 //! - counting the tasks before another one costs O(tickets / 1024);
@@ -19,16 +19,16 @@ const GAPS_FREE: usize = 4 * BLOCK;
 
 #[derive(Debug)]
 struct Block {
-    /// The slots with its tickets; [`NONE`] for tasks that have left.
+    /// The task's slot for each ticket of this block; [`NONE`] for tasks that have left.
     slots: [u32; BLOCK],
-    /// How many of them left before the first remaining task did.
+    /// How many tickets of this block are gaps, left by tasks that have gone while an earlier task remains.
     gaps: usize,
 }
 
-/// Empty by default.
+/// A queue of tasks in order of arrival. It is empty by default.
 #[derive(Debug, Default)]
 pub(super) struct Arrivals {
-    /// Starts with the block of the ticket `first`.
+    /// The blocks of tickets, beginning with the block that contains the ticket `first`.
     blocks: VecDeque<Box<Block>>,
     /// The ticket of the first task, if there is one. Tickets may wrap.
     first: u32,
@@ -36,7 +36,7 @@ pub(super) struct Arrivals {
     tickets: usize,
     /// How many of these tickets are gaps.
     gaps: usize,
-    /// Kept for reuse.
+    /// An emptied block that is kept for reuse.
     spare: Option<Box<Block>>,
     latest_ns: u64,
 }
@@ -57,7 +57,7 @@ impl Arrivals {
         (self.tickets > 0).then(|| self.slot(0))
     }
 
-    /// Returns a task that will be first soon, if there are enough.
+    /// Returns the task that is `ahead` tickets behind the first, if there is such a task.
     #[inline]
     pub(super) fn soon(&self, ahead: usize) -> Option<u32> {
         (self.tickets > ahead).then(|| self.slot(ahead)).filter(|slot| *slot != NONE)
@@ -139,8 +139,8 @@ impl Arrivals {
         self.members_before(self.index(ticket))
     }
 
-    /// Returns how many tasks are before the first one for which `is_before` is false. It must be true for all tasks
-    /// before that one, and false for all after it.
+    /// Returns how many tasks are before the first task for which `is_before` is false. `is_before` must be true for
+    /// all earlier tasks, and false for all later tasks.
     pub(super) fn count_while(&self, is_before: impl Fn(u32) -> bool) -> u64 {
         let mut low = 0;
         let mut high = self.tickets;
@@ -171,7 +171,7 @@ impl Arrivals {
         ticket.wrapping_sub(self.first) as usize
     }
 
-    /// Returns the block of a ticket, counted from the first one, and its place there.
+    /// Returns the block of the ticket that is `index` tickets behind the first, and its place within that block.
     #[inline]
     fn place(&self, index: usize) -> (usize, usize) {
         let place = self.first as usize % BLOCK + index;

@@ -1,7 +1,7 @@
 //! Tasks in order of expected length, and of arrival where that is similar.
 //!
 //! The shortest task is found from the set of lengths in use, the oldest from the first task of each length. So both
-//! cost the same for ten tasks and for a million.
+//! searches cost the same for ten tasks and for a million.
 
 use tripod_model::Magnitude;
 
@@ -9,17 +9,19 @@ use super::NEVER;
 use super::arrivals::Arrivals;
 use super::slots::Slots;
 
-/// Only a task that is expected to take half as long or less can overtake the oldest one: that is four steps.
-/// Otherwise small changes of a mean would let newer tasks overtake older ones of the same kind, without any gain.
+/// A task can overtake the oldest task only if it is expected to take at most half as long, which is this many steps
+/// of length. Otherwise small changes of a mean would let newer tasks overtake older tasks of the same kind, without
+/// any gain.
 const WORTH_IT: usize = 4;
 
-/// Greater than the times of all tasks.
+/// A sort key that is greater than the queueing time of every task.
 const LAST: (u64, u32) = (NEVER, u32::MAX);
 
 #[derive(Debug)]
 pub(super) struct ByLength {
     queues: [Option<Box<Arrivals>>; Magnitude::COUNT],
-    /// When the first task of each length was queued, and its number among those of the same time.
+    /// When the first task of each length was queued, and its number among the tasks that were queued at the same
+    /// time.
     firsts: [(u64, u32); Magnitude::COUNT],
     /// A bit for each length that has tasks.
     occupied: u128,
@@ -65,8 +67,8 @@ impl ByLength {
         }
     }
 
-    /// Returns the shortest task, or the oldest if it was queued before `late_ns` or takes hardly longer. With a
-    /// `late_ns` of 0 it is always the shortest.
+    /// Returns the shortest task, or the oldest if it was queued before `late_ns` or is expected to take only a
+    /// little longer. With a `late_ns` of 0 the result is always the shortest.
     pub(super) fn first(&self, late_ns: u64) -> Option<u32> {
         let shortest = self.occupied.trailing_zeros() as usize;
         let (oldest, queued_ns) = self.oldest()?;
@@ -76,7 +78,7 @@ impl ByLength {
         self.queues[next].as_ref()?.first()
     }
 
-    /// Returns the length of the oldest task, and when that was queued.
+    /// Returns the length of the oldest task, and when that task was queued.
     fn oldest(&self) -> Option<(usize, u64)> {
         let mut oldest = None;
         let mut first = LAST;
@@ -104,7 +106,7 @@ impl ByLength {
         queues.map(|queue| queue.count_while(|slot| slots[slot].queued() < queued)).sum()
     }
 
-    /// Returns how many tasks are expected to take less than this one, or as long and came before it.
+    /// Returns how many tasks are expected to take less time than this task, or equally long and arrived earlier.
     pub(super) fn before(&self, length: Magnitude, ticket: u32) -> u64 {
         let shorter = self.queues[..length.index()].iter().flatten();
         let shorter: usize = shorter.map(|queue| queue.len()).sum();

@@ -21,10 +21,10 @@ pub(crate) enum Family {
 /// Why a task is throttled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Hold {
-    /// Its kind or key is at its limit.
+    /// The task's kind or key is at its limit.
     Limiter(BlockedBy),
     Memory,
-    /// Its heap does not fit. The [`heap`](crate::heap) keeps the order of such tasks.
+    /// The task's heap does not fit. The [`heap`](crate::heap) keeps the order of such tasks.
     Heap,
 }
 
@@ -32,58 +32,59 @@ pub(super) enum Hold {
 #[derive(Clone, Debug)]
 pub(crate) struct ColdFields {
     pub(crate) memory_bytes: u64,
-    /// When it should start.
+    /// When the task should start.
     pub(crate) deadline_ns: u64,
-    /// When it may start.
+    /// When the task may start.
     pub(crate) run_at_ns: u64,
-    /// When it expires unless it has started.
+    /// When the task expires unless it has started.
     pub(crate) expires_ns: u64,
-    /// When it must have ended.
+    /// When the task must have ended.
     pub(crate) end_ns: u64,
     pub(crate) tenant: Option<Arc<str>>,
-    /// How many turns of its tenant it costs.
+    /// How many turns of its tenant the task costs.
     pub(crate) cost: u32,
-    /// The limiter of its kind.
+    /// The limiter of the task's kind.
     pub(crate) kind: Option<u32>,
     /// The key, and how many tasks with it may run.
     pub(crate) key: Option<(Arc<str>, u32)>,
     /// At which rate tasks with the key may start.
     pub(crate) key_rate: Option<Rate>,
     pub(crate) after: Vec<TaskId>,
-    /// Whether it runs even if a task that it depends on fails.
+    /// Whether the task runs even if a task that it depends on fails.
     pub(crate) runs_anyway: bool,
     pub(crate) families: Vec<Family>,
-    /// The name of its kind, for searches.
+    /// The name of the task's kind, for searches.
     pub(crate) kind_name: Option<Arc<str>>,
     pub(crate) labels: Vec<Arc<str>>,
 
-    /// The forecast of its duration, if there is one.
+    /// The forecast of the task's duration, if there is one.
     pub(crate) expected_ns: Option<u64>,
 
-    /// Its expected length while it is queued by that, and its record in the comparison of orders.
+    /// The task's expected length, while it is queued by length. `record` is the number of its record in the
+    /// comparison of orders.
     pub(super) length: Option<Magnitude>,
     pub(super) record: u32,
-    /// The queue of its tenant.
+    /// The number of the queue of the task's tenant.
     pub(super) tenant_queue: u32,
     pub(super) position: QueuePosition,
     /// Orders tasks that were queued at the same time.
     pub(super) arrival: u32,
-    /// It was throttled, so it goes before others that were queued at the same time.
+    /// Whether the task was throttled. If so, it goes before other tasks that were queued at the same time.
     pub(super) was_held: bool,
-    /// The priority with which it counts at its limiters while it is queued.
+    /// The priority with which the task counts at its limiters while it is queued.
     pub(super) rank: Priority,
     pub(super) hold: Option<Hold>,
     pub(super) key_limiter: Option<u32>,
-    /// It got its memory before a task that already waited for some.
+    /// Whether the task got its memory before a task that was already waiting for memory.
     pub(super) has_overtaken: bool,
-    /// Whether it takes no memory while a task of higher priority waits for that.
+    /// Whether the task takes no memory while a task of higher priority waits for memory.
     pub(crate) has_strict_priority: bool,
     pub(super) has_memory: bool,
-    /// How many tasks it still waits for.
+    /// How many of the task's dependencies have not ended yet.
     pub(super) missing: u32,
     pub(super) dependents: Vec<TaskId>,
     pub(super) error: Option<Arc<str>>,
-    /// When it was told to stop.
+    /// When the task was told to stop.
     pub(super) stop_requested_ns: u64,
 }
 

@@ -9,10 +9,10 @@
 /// | `Shadow` | the highest first | arrival, until shortest first would save 5 % |
 /// | `Adaptive` | the highest first | shortest first, until that costs 5 % |
 ///
-/// The last two compare the mean time from submission to end. They continue to do so, and change the order whenever the
-/// other one is better. No task waits much longer than twice the longest wait in order of arrival. A decision takes
-/// less than a microsecond, and learning from an ended task about two. `bench/results.md` has measurements. Without
-/// kinds there is nothing to learn, and tasks start in order of arrival.
+/// `Shadow` and `Adaptive` keep comparing the mean time from submission to end under both orders, and switch whenever
+/// the other order is better. No task waits much longer than twice the longest wait in order of arrival. A decision
+/// takes less than a microsecond, and learning from an ended task about two microseconds. `bench/results.md` has
+/// measurements. Without kinds there is nothing to learn, and tasks start in order of arrival.
 ///
 /// # Examples
 /// ```
@@ -38,7 +38,8 @@ pub enum Discipline {
     Shadow,
     /// The highest priority first, and the task with the shortest forecast.
     Adaptive,
-    /// The same, whatever it costs, so long tasks can starve. For comparisons only.
+    /// The highest priority first, and always the task with the shortest forecast, so long tasks can starve. For
+    /// comparisons only.
     Shortest,
 }
 

@@ -16,7 +16,7 @@ pub enum Drain {
     Finish,
     /// Gives back tasks that have not started, and lets running ones end by themselves.
     FinishRunning,
-    /// Gives back tasks that have not started, and cancels running ones. Those are dropped after their
+    /// Gives back tasks that have not started, and cancels running tasks. The cancelled tasks are dropped after their
     /// [grace](crate::Task::cancel_grace).
     Now,
 }

@@ -1,10 +1,10 @@
 //! The order of the tasks of one priority.
 //!
 //! A task is *due* when it has waited as long as its priority allows, or at its deadline if that is earlier. Within a
-//! tenant's queue the task that is due first goes next. Without deadlines this is the order of arrival. With them it
-//! is earliest deadline first, in which tasks without a deadline do not starve. Tenants take turns by deficit round
-//! robin (Shreedhar & Varghese 1995), so a burst of one does not delay the others. Rounds in which no tenant has
-//! enough credit are skipped: each queue knows the round in which it will.
+//! tenant's queue the task that is due first goes next. Without deadlines this is the order of arrival. With
+//! deadlines it is earliest deadline first, in which tasks without a deadline do not starve. Tenants take turns by
+//! deficit round robin (Shreedhar & Varghese 1995), so a burst from one tenant does not delay the others. Rounds in
+//! which no tenant has enough credit are skipped: each queue knows the round in which it will have enough.
 //!
 //! Inserting, taking and removing a task cost O(1) without deadline and tenant, and O(log n) in the number of
 //! deadlines and tenants.
@@ -33,20 +33,20 @@ pub(super) enum QueuePosition {
     ByLength,
     /// In order of the time at which it is due.
     Sorted,
-    /// Before all queues, because it holds memory.
+    /// Before all queues, because the task already holds memory.
     First,
 }
 
-/// The tasks of one tenant, or the tasks without one.
+/// The tasks of one tenant, or all tasks without a tenant.
 #[derive(Debug, Default)]
 struct TenantQueue {
     arrivals: Arrivals,
     /// Tasks that are ordered by length, if there have been any.
     by_length: Option<Box<ByLength>>,
     sorted: Sorted<DueKey>,
-    /// The round up to which the queue has paid.
+    /// The round up to which the queue has used its credit.
     paid: u64,
-    /// Its next turn, as listed among all tenants.
+    /// The queue's next turn, as it is listed in the turns of all tenants.
     listed: Option<Turn>,
 }
 
@@ -70,11 +70,11 @@ impl DueKey {
 /// The next turn of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Turn {
-    /// The round in which it has enough credit.
+    /// The round in which the queue has enough credit.
     round: u64,
     due_ns: u64,
     slot: u32,
-    /// The round up to which it had paid.
+    /// The round up to which the queue had used its credit when this turn was computed.
     paid: u64,
 }
 
@@ -125,7 +125,7 @@ impl TenantQueue {
 
     /// Returns the next task and when it is due. Of several that are due at the same time, the oldest goes first.
     ///
-    /// Where tasks are ordered by length, this is the shortest, unless one was queued before `late_ns`.
+    /// Where tasks are ordered by length, the next task is the shortest, unless a task was queued before `late_ns`.
     #[inline]
     fn front<P>(&self, slots: &Slots<P>, late_ns: u64) -> Option<(u64, u32)> {
         let by_length = self.by_length.as_ref().and_then(|queue| queue.first(late_ns));
@@ -165,7 +165,7 @@ impl TenantQueue {
         Some(Turn { round, due_ns, slot, paid: self.paid })
     }
 
-    /// Returns how many tasks of the queue go before one of them.
+    /// Returns how many tasks of the queue go before the task in `slot`.
     fn before<P>(&self, slots: &Slots<P>, slot: u32) -> u64 {
         let entry = &slots[slot];
         let due_ns = slots.due_ns(slot);
@@ -182,7 +182,7 @@ impl TenantQueue {
         sorted + self.arrivals.before(entry.ticket)
     }
 
-    /// Returns how many tasks in order of arrival go before one with these times.
+    /// Returns how many of the tasks in `arrivals` go before a task with these times.
     fn arrived_before<P>(&self, slots: &Slots<P>, due_ns: u64, queued_ns: u64) -> u64 {
         let Some(first) = self.arrivals.first() else { return 0 };
         let max_wait_ns = slots.max_wait_ns(slots[first].priority);
@@ -274,9 +274,9 @@ impl Tenants {
 #[derive(Debug, Default)]
 pub(super) struct Level {
     first: List,
-    /// Tasks without a tenant. They take turns with the tenants like those of one more tenant.
+    /// Tasks without a tenant. They take turns with the tenants as if they belonged to one more tenant.
     common: TenantQueue,
-    /// Created for the first task with a tenant.
+    /// The queues of the tenants. They are created for the first task that has a tenant.
     tenants: Option<Box<Tenants>>,
     /// The latest round in which a queue had its turn.
     round: u64,
@@ -317,8 +317,8 @@ impl Level {
         self.common.arrivals.push(slot, now)
     }
 
-    /// Takes out the next task. Where tasks are ordered by length, one that was queued before `late_ns` goes before
-    /// shorter ones.
+    /// Takes out the next task. Where tasks are ordered by length, a task that was queued before `late_ns` goes
+    /// before shorter ones.
     #[inline]
     pub(super) fn pop<P>(&mut self, slots: &mut Slots<P>, late_ns: u64) -> Option<u32> {
         if let Some(slot) = self.first.first() {
@@ -400,14 +400,15 @@ impl Level {
         }
     }
 
-    /// Returns how many tasks without a tenant came before this one but go after it.
+    /// Returns how many tasks without a tenant arrived before this task but go after it.
     pub(super) fn passed<P>(&self, slots: &Slots<P>, slot: u32) -> u64 {
         let length = slots[slot].cold.as_deref().and_then(|cold| cold.length);
         let by_length = self.common.by_length.as_ref();
         by_length.map_or(0, |queue| queue.passed(slots, length, slots[slot].queued()))
     }
 
-    /// Returns how many tasks go before this one: earlier ones of its tenant, and those before all queues.
+    /// Returns how many tasks go before this task: the earlier tasks of its tenant, and the tasks that go before all
+    /// queues because they hold memory.
     pub(super) fn before<P>(&self, slots: &Slots<P>, slot: u32) -> u64 {
         let first = u64::from(self.first.len);
         match (slots[slot].cold.as_deref(), &self.tenants) {

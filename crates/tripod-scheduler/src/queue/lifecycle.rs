@@ -21,9 +21,9 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum StopReason {
-    /// It was cancelled, or the scheduler is shutting down at once.
+    /// The task was cancelled, or the scheduler is shutting down at once.
     Cancelled,
-    /// It exceeded its time limit.
+    /// The task exceeded its time limit.
     TimedOut,
 }
 
@@ -66,13 +66,13 @@ impl From<StopReason> for Outcome {
 /// The state of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
-    /// It waits for other tasks.
+    /// The task waits for the tasks that it depends on.
     Blocked,
-    /// It waits for the time of its first run or of its next attempt.
+    /// The task waits for the time of its first run or of its next attempt.
     Delayed,
-    /// It is in the ready queue.
+    /// The task is in the ready queue.
     Queued,
-    /// It was its turn, but a limit or a lack of memory prevented the start.
+    /// It was the task's turn, but a limit or a lack of memory prevented the start.
     Throttled,
     Running,
     Stopping(StopReason),
@@ -82,31 +82,31 @@ pub(crate) enum State {
 /// An event in the life of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
-    /// The tasks that it depends on have ended as required.
+    /// The task's dependencies have ended as required.
     Unblocked,
-    /// It must not run yet.
+    /// The task must not run yet.
     Postponed,
-    /// The time has come at which it may run.
+    /// The time has come at which the task may run.
     Due,
-    /// Its kind or key is at its limit, or there is no memory for it.
+    /// The task's kind or key is at its limit, or there is no memory for it.
     Refused,
-    /// There is room again.
+    /// The limit or the memory that the task waited for has room again.
     Admitted,
-    /// It has everything that it needs.
+    /// The task has everything that it needs, and starts.
     Started,
-    /// Its attempt failed, and there will be another.
+    /// The task's attempt failed, and there will be another.
     RetryPlanned,
-    /// It was cancelled, or a task that it depends on failed.
+    /// The task was cancelled, or a task that it depends on failed.
     CancelRequested,
-    /// It exceeded its time limit.
+    /// The task exceeded its time limit.
     TimeoutPassed,
-    /// It did not start in time, or a newer task replaced it.
+    /// The task did not start in time, or a newer task replaced it.
     Expired,
-    /// It returned a value, and had not been told to stop before.
+    /// The task returned a value, and had not been told to stop before.
     Returned,
-    /// It panicked, or its last attempt returned an error.
+    /// The task panicked, or its last attempt returned an error.
     Failed,
-    /// It was dropped, or returned after it was told to stop.
+    /// The task's future was dropped, or returned after it was told to stop.
     Stopped,
 }
 

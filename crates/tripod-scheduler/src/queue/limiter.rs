@@ -1,12 +1,13 @@
 //! Limits for tasks with the same kind or key.
 //!
-//! A limiter bounds how many tasks run at a time, and can also bound how many start per second. A
-//! task that is blocked by one waits there, in the same order as in the ready queue, and delays no other task. Queued
-//! tasks count as if they had started, so that no more are admitted than can start.
+//! A limiter bounds how many tasks run at a time, and can also bound how many start per second. A task that is
+//! blocked by a limiter waits at that limiter, in the same order as in the ready queue, and delays no other task.
+//! Queued tasks count as if they had started, so that no more are admitted than can start.
 //!
-//! A task with a kind and a key first waits for its key, among those of its kind. When the key has room, only one of
-//! them moves on to wait for the kind. So of thousands of tasks with one key only one moves when something changes,
-//! and tasks of other kinds with that key are not blocked by a kind that is full.
+//! A task with a kind and a key first waits for its key, together with the other tasks of that kind and key. When the
+//! key has room, only one of these tasks moves on to wait for the kind. So even if thousands of tasks have the same
+//! key, only one moves when something changes. And a full kind does not block tasks of other kinds that have the same
+//! key.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -34,7 +35,8 @@ struct RateLimiter {
 }
 
 impl RateLimiter {
-    /// Returns when one more start is allowed after `ahead` others; at once if that is not after `now`.
+    /// Returns when one more start is allowed after `ahead` other starts. A time that is not after `now` means at
+    /// once.
     fn allowed_ns(&self, now: u64, ahead: u32) -> u64 {
         let Rate { interval_ns, burst } = self.rate;
         let due_ns = match ahead {
@@ -44,7 +46,8 @@ impl RateLimiter {
         due_ns.saturating_sub(interval_ns.saturating_mul(u64::from(burst.max(1) - 1)))
     }
 
-    /// When the next start is due once `rate` applies: as many starts as now are ahead of it.
+    /// Converts `due_ns` to a new `rate`, so that the next start is as many intervals away as it is at the current
+    /// rate.
     fn at_rate(&self, now: u64, rate: Rate) -> u64 {
         let ahead_ns = u128::from(self.due_ns.saturating_sub(now));
         let ahead_ns =
@@ -96,7 +99,7 @@ impl Limit {
         self.check_behind(now, 0)
     }
 
-    /// Whether one more task may be queued, behind those that will start before it.
+    /// Whether one more task may be queued, behind the queued tasks that will start before it.
     ///
     /// Tasks of other executors do not count. Their executor may be full, and the first task that can start may do
     /// so.
@@ -155,7 +158,7 @@ impl Limit {
         self.running -= 1;
     }
 
-    /// Counts a running task again that had [left](Self::leave) for another one.
+    /// Counts a running task again, after it had [left](Self::leave) to lend its permit to another task.
     pub(super) fn resume(&mut self) {
         self.running += 1;
     }
@@ -197,19 +200,21 @@ struct WaiterGroup {
     kind: Option<u32>,
     executor: Executor,
     held: PriorityQueue,
-    /// A bit for each priority of which one task waits for the kind. The others wait behind it.
+    /// A bit for each priority at which one task of this group has moved on to wait for the kind. The other tasks of
+    /// that priority wait behind it.
     sent: u8,
 }
 
 impl WaiterGroup {
-    /// Returns the priorities of which a task may be admitted.
+    /// Returns the priorities at which a task may be admitted.
     fn open(&self, limit: &Limit, now: u64) -> u8 {
         let open = self.held.occupied() & !self.sent;
         let has_room = |priority| {
             limit.check_queued(now, Candidate { executor: self.executor, priority }).is_ok()
         };
         match top(open) {
-            // An overdue task also goes before queued ones, so there must be room in addition to them.
+            // An overdue task of any priority goes before the queued tasks. So all priorities are open only if there
+            // is room beyond all queued tasks.
             Some(_) if has_room(Priority::Low) => open,
             Some(priority) if has_room(priority) => bit(priority),
             _ => 0,
@@ -222,9 +227,9 @@ struct Limiter {
     limit: Limit,
     groups: Vec<WaiterGroup>,
     overdue_rule: OverdueRule,
-    /// Set for when the rate allows the next start.
+    /// The timer that fires when the rate allows the next start.
     timer: Timer,
-    /// The key, and how many tasks that have not ended name it.
+    /// How many tasks have this limiter's key and have not ended.
     users: u32,
     key: Option<Arc<str>>,
 }
@@ -298,10 +303,10 @@ impl Limiter {
     }
 }
 
-/// All limiters. Those of keys exist as long as they have tasks, or their rate would delay the next one.
+/// All limiters. The limiter of a key exists as long as the key has tasks, or its rate would delay the next task.
 #[derive(Debug, Default)]
 pub(super) struct Limiters {
-    /// `None` where the number is free.
+    /// The limiters by number; `None` where a number is free.
     limiters: Vec<Option<Box<Limiter>>>,
     free: Vec<u32>,
     keys: HashMap<Arc<str>, u32>,
@@ -324,7 +329,7 @@ impl Limiters {
         self.limiters[number as usize].as_deref_mut().expect("a limiter with a valid number exists")
     }
 
-    /// Changes the limits of a task.
+    /// Calls `change` for the limits of a task's kind and of its key.
     #[inline]
     pub(super) fn for_each(&mut self, limiter_ids: LimiterIds, mut change: impl FnMut(&mut Limit)) {
         for number in [limiter_ids.kind, limiter_ids.key].into_iter().flatten() {
@@ -350,7 +355,7 @@ impl Limiters {
         limiter_ids.kind.is_some_and(|kind| must_wait(kind, None)).then_some(BlockedBy::Kind)
     }
 
-    /// Adds a task to those that wait at a limiter.
+    /// Adds a task to the tasks that wait at a limiter.
     pub(super) fn hold<P>(&mut self, slots: &mut Slots<P>, slot: u32, blocked_by: BlockedBy) {
         self.held += 1;
         self.group_of(slots, slot, blocked_by).held.push(slots, slot);
@@ -381,7 +386,7 @@ impl Limiters {
         self.get_mut(limiter).group_mut(kind, executor)
     }
 
-    /// Returns the bits at its key that show that a task waits for its kind.
+    /// For a task that has a key and waits for its kind, returns the `sent` bits of its group at the key's limiter.
     fn sent_from<P>(
         &mut self,
         slots: &Slots<P>,
@@ -414,7 +419,7 @@ impl Limiters {
         Some(taken)
     }
 
-    /// Returns when the rate of a limiter allows the next start, if tasks wait for that.
+    /// Returns when the rate of a limiter allows the next start, if tasks wait for the rate.
     pub(super) fn reopens_ns(&self, now: u64, limiter: u32) -> Option<u64> {
         let limiter = self.get(limiter);
         match limiter.limit.check(now) {
@@ -458,8 +463,8 @@ impl Limiters {
         self.get_mut(limiter).limit.rate_limiter = rate.map(|rate| RateLimiter { rate, due_ns: 0 });
     }
 
-    /// Adds a task to the limiter of a key, and returns whether its rate has changed. The latest limit and the latest
-    /// rate apply to all tasks with the key.
+    /// Adds a task to the limiter of a key, and returns the limiter's number and whether its rate has changed. The
+    /// latest limit and the latest rate apply to all tasks with the key.
     pub(super) fn join_key(
         &mut self,
         now: u64,
@@ -484,8 +489,8 @@ impl Limiters {
         (number, has_changed)
     }
 
-    /// Removes a task from the limiter of a key. After the last one it returns until when the limiter has to stay,
-    /// since later tasks with the key may not start earlier for that.
+    /// Removes a task from the limiter of a key. If it was the last task, returns until when the limiter has to be
+    /// kept. Removing the limiter sooner would let later tasks with the key start too early.
     pub(super) fn leave_key(&mut self, number: u32) -> Option<u64> {
         let limiter = self.get_mut(number);
         limiter.users -= 1;
@@ -502,7 +507,7 @@ impl Limiters {
         self.free.push(number);
     }
 
-    /// Whether a limiter is that of a key, and not of a kind.
+    /// Whether a limiter belongs to a key, and not to a kind.
     pub(super) fn is_of_key(&self, number: u32) -> bool {
         self.get(number).key.is_some()
     }
@@ -518,7 +523,7 @@ mod tests {
     use super::*;
 
     impl Limiters {
-        /// Panics if a key is left, or anything that tasks held or waited for.
+        /// Panics if any key is left, or if any task still runs, is queued or waits at a limiter.
         pub(in crate::queue) fn assert_idle(&self) {
             assert_eq!((self.held, self.keys.len()), (0, 0));
             for limiter in self.limiters.iter().flatten() {

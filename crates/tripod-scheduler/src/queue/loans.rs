@@ -1,12 +1,13 @@
 //! Permits that a task lends to the task that it awaits.
 //!
-//! A task that awaits another one does nothing itself. If the other one waits to start, it starts at once, with the
-//! permits of the first: that of the executor, and those of the kind and key that both have. Without this, tasks that
-//! await their children could hold all permits, and no child would ever start. A lender gets its permits back when the
-//! borrower stops running, so the number of tasks that do something stays within all limits. Freeing the permits for
-//! any task would be simpler, but parents that wake up together would then exceed the limits.
+//! A task that awaits another task does nothing itself. If the awaited task waits to start, it starts at once with the
+//! permits of the awaiting task: the executor's permit, and the permits of the kind and key if both tasks share them.
+//! Without this, tasks that await their children could hold all permits, and no child would ever start. A lender gets
+//! its permits back when the borrower stops running, so the number of tasks that do something stays within all limits.
+//! Freeing the permits for any task would be simpler, but parents that wake up together would then exceed the limits.
 //!
-//! Compute tasks neither lend nor borrow: the threads of their pool are not ours, and a waiting one blocks its thread.
+//! Compute tasks neither lend nor borrow: the threads of their pool are not ours, and a waiting compute task blocks its
+//! thread.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -17,8 +18,8 @@ use super::slots::{Executor, TaskId};
 use super::{Cause, Effect, Queue};
 use crate::queue::lifecycle::{Event, State};
 
-/// How far awaited tasks are followed when a lender gets its permits back. Every task on the way has started, so it
-/// looks for a permit itself when it awaits another one.
+/// How deep a chain of awaited tasks is followed when a lender gets its permits back. Every task on the way has
+/// started, so it looks for a permit itself when it awaits another task.
 const DEPTH_MAX: u32 = 32;
 
 /// Something that a task needs to run, and that others lack meanwhile.
@@ -33,12 +34,12 @@ impl Permit {
     const ALL: [Self; 3] = [Self::Executor, Self::Kind, Self::Key];
 }
 
-/// Who awaits whom, and who has lent a permit to whom.
+/// Which tasks await which, and which tasks have lent permits to which.
 #[derive(Debug, Default)]
 pub(super) struct Loans {
-    /// The task that awaits another one, by the awaited task.
+    /// For each awaited task, the task that awaits it.
     awaiters: HashMap<TaskId, TaskId>,
-    /// The same, by the task that awaits.
+    /// For each task that awaits others, the tasks that it awaits.
     awaited: HashMap<TaskId, BTreeSet<TaskId>>,
     /// The task that awaits all members of a family.
     families: HashMap<Family, TaskId>,
@@ -93,10 +94,10 @@ impl Loans {
         self.families.retain(|_, awaiter| *awaiter != id);
     }
 
-    /// The tasks that wait for a task: the one that awaits it, the one that awaits that one, and so on.
+    /// The chain of tasks that wait for the task `id`: its awaiter, the awaiter of that task, and so on.
     fn ancestors(&self, id: TaskId) -> impl Iterator<Item = TaskId> {
         let next = |id: &TaskId| self.awaiters.get(id).copied();
-        // Two tasks can have handles of each other.
+        // Limit the length of the chain, because two tasks can await each other's handles.
         std::iter::successors(next(&id), next).take(self.awaiters.len())
     }
 }
@@ -116,7 +117,7 @@ impl<P: Copy> Queue<P> {
         self.loans.remove_await(awaited);
     }
 
-    /// Notes that a task awaits all members of a family, also later ones.
+    /// Notes that a task awaits all members of a family, including members that are added later.
     pub(crate) fn add_await_of_all(&mut self, awaiter: TaskId, family: Family) {
         self.loans.families.insert(family, awaiter);
         for member in self.families.get(&family).cloned().unwrap_or_default() {
@@ -139,7 +140,7 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Has [`lend`](Self::lend) look at a task that waits to start.
+    /// Marks a task that waits to start, so that [`lend`](Self::lend) checks it if the task is awaited.
     #[inline]
     pub(super) fn note_waiting(&mut self, slot: u32) {
         if !self.loans.is_empty() {
@@ -150,7 +151,7 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Starts awaited tasks with the permits of those that await them. Called after every other change.
+    /// Starts awaited tasks with the permits of the tasks that await them. Called after every other change.
     #[inline]
     pub(crate) fn lend(&mut self, now: u64, effects: &mut Vec<Effect<P>>) {
         while let Some(id) = self.loans.due.pop() {
@@ -158,7 +159,7 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Starts a task with a loan, or one for which it waits; false if there is none that can start.
+    /// Starts the task `id` with a loan, or else a task that it awaits. Returns false if no such task can start.
     fn lend_to(&mut self, now: u64, id: TaskId, depth: u32, effects: &mut Vec<Effect<P>>) -> bool {
         let Some(slot) = self.slots.find(id).filter(|_| depth > 0) else { return false };
         let hold = self.slots[slot].cold.as_deref().and_then(|cold| cold.hold);
@@ -171,7 +172,7 @@ impl<P: Copy> Queue<P> {
                 }
             }
             (State::Throttled, Some(Hold::Memory | Hold::Heap)) => {
-                // The caller has to check whether the tasks that await it leave it enough.
+                // The caller has to check whether the tasks that await this task leave it enough memory.
                 self.have_memory_waiters_changed = true;
                 false
             }
@@ -202,7 +203,7 @@ impl<P: Copy> Queue<P> {
         self.loans.awaited.get(&id)?.range((Excluded(last), Unbounded)).next().copied()
     }
 
-    /// Returns who can lend a task the permit that it needs.
+    /// Returns the nearest awaiting task that can lend `permit` to the task in `slot`.
     fn find_lender(&self, slot: u32, permit: Permit) -> Option<TaskId> {
         let entry = &self.slots[slot];
         if entry.executor == Executor::Compute {
@@ -295,12 +296,12 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// To whom a task has lent a permit.
+    /// The task to which the task in `slot` has lent `permit`.
     pub(super) fn borrower(&self, slot: u32, permit: Permit) -> Option<TaskId> {
         self.loans.borrowers.get(&(self.slots.id(slot), permit)).copied()
     }
 
-    /// Returns what a task has borrowed. Its lenders may then lend to others.
+    /// Gives the permits that a task has borrowed back to their lenders, which may then lend them to other tasks.
     fn give_back(&mut self, borrower: TaskId) {
         for (lender, permit) in self.loans.borrowed.remove(&borrower).unwrap_or_default() {
             self.loans.borrowers.remove(&(lender, permit));
@@ -309,8 +310,8 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Settles the loans of a task that is about to stop running: it returns what it has borrowed, and takes back what
-    /// it has lent. Its borrowers then run with permits of their own.
+    /// Settles the loans of a task that is about to stop running: the task returns the permits that it has borrowed,
+    /// and takes back the permits that it has lent. Its borrowers then run with permits of their own.
     #[inline]
     pub(super) fn settle_loans(&mut self, slot: u32) {
         if !self.loans.is_empty() {
@@ -331,7 +332,7 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Forgets whom a task that has ended awaited, and who awaited it.
+    /// Removes an ended task from the records of which tasks await which.
     #[inline]
     pub(super) fn forget_awaits(&mut self, slot: u32) {
         if !self.loans.is_empty() {
@@ -340,8 +341,8 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Returns the awaited tasks that wait for memory, in order of arrival, with what they need; and the running tasks
-    /// that wait for them, which may hold memory.
+    /// Returns two lists. The first has the awaited tasks that wait for memory, in order of arrival, each with the
+    /// bytes that it needs. The second has the running tasks that await them, which may hold memory.
     pub(crate) fn awaited_memory(&self) -> (Vec<(TaskId, u64)>, Vec<P>) {
         let lacks_memory = |id: &TaskId| {
             let slot = self.slots.find(*id)?;
@@ -364,8 +365,9 @@ impl<P: Copy> Queue<P> {
         (waiting, holders.into_iter().filter_map(payload).collect())
     }
 
-    /// Lets one of the `waiting` tasks go first, or ends one, if the task that gets memory next needs more than
-    /// `free_bytes`: all that there can be before one of them has ended.
+    /// Resolves a deadlock over memory. `free_bytes` is the most memory that can be free before one of the awaited
+    /// `waiting` tasks has ended. If the task that gets memory next needs more, a `waiting` task that fits goes first.
+    /// If none fits, the last one is ended.
     pub(crate) fn resolve_memory_waits(
         &mut self,
         now: u64,
@@ -386,19 +388,20 @@ impl<P: Copy> Queue<P> {
             }
             return;
         };
-        // The next one waits for it, so it gets that priority.
+        // The task that gets memory next has to wait for the task that fits, so that task inherits its priority.
         self.raise(now, *fits, self.slots[next].priority, effects);
         if let Some(slot) = self.slots.find(*fits) {
             self.serve_first(slot);
         }
     }
 
-    /// A task, and those that await it directly or through others.
+    /// A task, and all tasks that await it directly or through others.
     pub(crate) fn with_awaiters(&self, id: TaskId) -> Vec<TaskId> {
         self.loans.ancestors(id).chain([id]).collect()
     }
 
-    /// The tasks that await others, and for each of them the first of those that wait for their heap, and all that run.
+    /// Returns the tasks that await others, and a list of awaited tasks. For each awaiter, that list has all awaited
+    /// tasks that run, and the first awaited task that waits for room for its heap.
     pub(crate) fn awaits(&self) -> (Vec<TaskId>, Vec<TaskId>) {
         let runs = |id: &&TaskId| {
             self.slots.find(**id).is_some_and(|slot| !self.slots[slot].state.is_waiting())
@@ -411,7 +414,8 @@ impl<P: Copy> Queue<P> {
         (self.loans.awaited.keys().copied().collect(), awaited.copied().collect())
     }
 
-    /// Gives the executor's permit of a running task to whoever is next, for the rest of its run.
+    /// Gives the executor's permit of a running task to the next queued task. The running task continues without a
+    /// permit for the rest of its run.
     #[cfg(feature = "tower")]
     pub(crate) fn free_permit(&mut self, id: TaskId) {
         let runs = self.slots.find(id).is_some_and(|slot| self.slots[slot].state == State::Running);

@@ -38,16 +38,16 @@ pub enum Policy {
 #[derive(Debug)]
 pub(crate) struct Turns {
     policy: Policy,
-    /// The time polled, divided by the weight.
+    /// For each priority, the time for which it was polled, divided by its weight.
     spent: [u64; Priority::COUNT],
-    /// The least time of any priority that had work, at the latest check.
+    /// The lowest value of `spent` among the priorities that had work at the latest check.
     floor: u64,
     max_wait_ns: [u64; Priority::COUNT],
     /// When the woken tasks of a priority were last polled, or when there were none.
     served_ns: [u64; Priority::COUNT],
 }
 
-/// Preserves fractions of a nanosecond.
+/// The factor by which `spent` is scaled, so that dividing by a weight keeps fractions of a nanosecond.
 const SCALE: u64 = 1 << 10;
 
 impl Turns {
@@ -88,15 +88,15 @@ impl Turns {
     #[inline]
     pub(crate) fn charge(&mut self, level: usize, took_ns: u64) {
         if let Policy::Weighted(weights) = self.policy {
-            // A poll that is too short for the clock has a cost, too.
+            // Add a nanosecond, so that a poll that is too short for the clock also has a cost.
             let cost = (took_ns + 1).saturating_mul(SCALE) / u64::from(weights[level].max(1));
             self.spent[level] = self.spent[level].saturating_add(cost);
         }
     }
 
-    /// Returns a priority below the highest one whose woken tasks have waited too long.
+    /// Returns a priority whose woken tasks have waited too long, because a higher priority keeps going first.
     ///
-    /// `woken` has a bit for each priority with woken tasks, and `busy` for each priority of which tasks are being
+    /// `woken` has a bit for each priority with woken tasks, and `busy` for each priority at which tasks are being
     /// polled.
     pub(crate) fn overdue(&mut self, woken: u8, busy: u8, now: u64) -> Option<usize> {
         let top = 7_usize.checked_sub((woken | busy).leading_zeros() as usize);

@@ -1,7 +1,8 @@
 //! Tasks in the order in which they start or are admitted.
 //!
-//! The highest priority goes first; [`level`](super::level) defines the order within one. Every [`OVERDUE_EVERY`]th
-//! task may be the one that is overdue longest, whatever its priority, which prevents starvation.
+//! The highest priority goes first; [`level`](super::level) defines the order within a priority. Every
+//! [`OVERDUE_EVERY`]th task may be the task that has been overdue longest, whatever its priority, which prevents
+//! starvation.
 
 use tripod_model::Priority;
 
@@ -11,7 +12,7 @@ use super::level::Level;
 use super::slots::Slots;
 use crate::queue::discipline::Discipline;
 
-/// One in this many tasks may be an overdue one.
+/// One in this many tasks may be an overdue task that goes out of order.
 pub(super) const OVERDUE_EVERY: u32 = 5;
 
 pub(super) const fn bit(priority: Priority) -> u8 {
@@ -33,16 +34,17 @@ pub(super) fn top(bits: u8) -> Option<Priority> {
 /// Decides when an overdue task may go first.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct OverdueRule {
-    /// How many tasks have gone since the last overdue one.
+    /// How many tasks have been taken since the last overdue task.
     others: u32,
-    /// How many emergencies have gone since the last other task.
+    /// How many emergencies have been taken in a row.
     emergencies: u32,
 }
 
 impl OverdueRule {
-    /// Whether an overdue task may go before one of `priority`.
+    /// Whether an overdue task may go before a task of `priority`.
     ///
-    /// It may go before an emergency only if several emergencies went before, so a single emergency never waits.
+    /// An overdue task may go before an emergency only if several emergencies went before, so a single emergency
+    /// never waits.
     #[inline]
     pub(super) fn is_open(&self, priority: Priority) -> bool {
         let is_emergency = priority == Priority::Emergency;
@@ -66,9 +68,9 @@ pub(super) struct PriorityQueue {
     /// No task is overdue before this time.
     overdue_ns: u64,
     overdue_rule: OverdueRule,
-    /// Decides whether shorter tasks go first. Without it none does.
+    /// Decides whether shorter tasks go first. If this is `None`, the length of tasks is ignored.
     adaptive: Option<Box<Adaptive>>,
-    /// The task that is due first always goes first, whatever its priority.
+    /// Whether the task that is due first always goes first, whatever its priority.
     is_fifo: bool,
 }
 
@@ -123,7 +125,7 @@ impl PriorityQueue {
         self.occupied
     }
 
-    /// No task is overdue before this time.
+    /// Returns a time before which no task is overdue.
     #[inline]
     pub(super) fn overdue_ns(&self) -> u64 {
         self.overdue_ns
@@ -138,7 +140,7 @@ impl PriorityQueue {
         self.register(slots, slot);
         let priority = slots[slot].priority;
         if self.occupied & bit(priority) == 0 || slots[slot].cold.is_some() {
-            // Otherwise the task came last, and another one is due before it.
+            // In all other cases the new task is the last of its priority, and another task is due before it.
             self.overdue_ns = self.overdue_ns.min(slots.due_ns(slot));
         }
         self.occupied |= bit(priority);
@@ -160,7 +162,8 @@ impl PriorityQueue {
         self.withdraw(slots, slot);
     }
 
-    /// Takes out a task that is about to start. If it does not, the caller must [withdraw](Self::withdraw) it.
+    /// Takes out a task that is about to start. If the task then does not start, the caller must
+    /// [withdraw](Self::withdraw) it.
     pub(super) fn take_out<P>(&mut self, slots: &mut Slots<P>, slot: u32) {
         let priority = slots[slot].priority;
         self.change(priority, |level| level.remove(slots, slot));
@@ -199,19 +202,19 @@ impl PriorityQueue {
         allowed.filter_map(|p| Some((self.level(p)?.first_due(slots)?.0, p))).min()
     }
 
-    /// Returns the turns so far.
+    /// Returns the counters that decide when an overdue task may go first.
     #[inline]
     pub(super) fn turns(&self) -> OverdueRule {
         self.overdue_rule
     }
 
-    /// Restores earlier turns.
+    /// Restores the counters that `turns` returned earlier.
     pub(super) fn set_turns(&mut self, turns: OverdueRule) {
         self.overdue_rule = turns;
     }
 
-    /// Takes out the next task of a priority, or the one that is overdue longest if it may go first. Also returns
-    /// whether it is overdue. Considers only priorities in `allowed`.
+    /// Takes out the next task of a priority, or the task that has been overdue longest if it may go first. Also
+    /// returns whether it is overdue. Considers only priorities in `allowed`.
     #[inline]
     pub(super) fn take<P>(
         &mut self,
@@ -233,7 +236,8 @@ impl PriorityQueue {
         self.pop(slots, now, priority).map(|slot| (slot, false))
     }
 
-    /// Returns the bit of a priority whose tasks have no fixed longest wait, because shorter tasks go first.
+    /// Returns the bit of `priority` if its tasks have no fixed longest wait, which is the case when the queue orders
+    /// tasks by length. Otherwise returns 0.
     fn patient(&self, priority: Priority) -> u8 {
         if self.adaptive.is_some() { bit(priority) } else { 0 }
     }

@@ -50,7 +50,7 @@ impl<P: Copy> Queue<P> {
         } else {
             self.queue_or_postpone(now, slot);
         }
-        // Its key may have a higher limit now.
+        // The new task may have raised the limit of its key, so waiting tasks may have room now.
         self.admit_waiters(now, self.slots[slot].limiter_ids());
         if let Some(cause) = failed {
             self.end_waiting(
@@ -144,7 +144,7 @@ impl<P: Copy> Queue<P> {
         }
         let dependents = std::mem::take(&mut cold.dependents);
         cold.after = Vec::new();
-        // Only fields for searches are kept.
+        // Keep the cold fields only if they hold something that a search can show: an error, a kind or labels.
         let is_remarkable =
             cold.error.is_some() || cold.kind_name.is_some() || !cold.labels.is_empty();
         self.slots[slot].cold = is_remarkable.then_some(cold);

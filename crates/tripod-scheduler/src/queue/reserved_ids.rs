@@ -1,6 +1,6 @@
 //! IDs that are reserved for future tasks, which are queued later.
 //!
-//! Each of them counts as a waiting task, so the queue limit holds.
+//! Each reserved ID counts as a waiting task, so the queue limit holds.
 
 use std::collections::VecDeque;
 
@@ -9,14 +9,15 @@ use tripod_model::Priority;
 use super::{Queue, TaskId};
 
 impl<P: Copy> Queue<P> {
-    /// Whether a new task would exceed the limit, or replace another one.
+    /// Whether a new task would exceed the limit, or replace an older task.
     pub(crate) fn is_full(&self) -> bool {
         self.waiting() + self.reserved >= self.rules.waiting_max
     }
 
     /// Reserves IDs until there are `count`, or fewer if the queue limit does not allow more.
     pub(crate) fn reserve_ids(&mut self, ids: &mut VecDeque<TaskId>, count: usize) {
-        // A task that may replace others must be queued at once.
+        // Reserve no IDs during a shutdown, or if new tasks may replace older tasks. Such tasks must enter the queue
+        // at once.
         if self.drain.is_some() || self.rules.drops_oldest {
             return;
         }

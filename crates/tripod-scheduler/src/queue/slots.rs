@@ -1,8 +1,8 @@
 //! The entries of tasks, in slots that are reused under new IDs.
 //!
 //! Slots are allocated in chunks, so a growing queue never moves its entries. A chunk is freed once none of its slots
-//! is used. Each slot counts its users. An ID consists of the slot and that count, so it becomes invalid when the
-//! slot gets another user.
+//! is used. Each slot counts how many tasks have used it. An ID consists of the slot and that count, so the ID
+//! becomes invalid when another task gets the slot.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -18,8 +18,8 @@ use crate::queue::prefetch::prefetch;
 
 /// Identifies a task within its scheduler; never reused.
 ///
-/// Its text is the number of a slot and, if the slot was reused, the number of its user: `17`,
-/// `17.2`. IDs do not reflect the order of submission.
+/// An ID is shown as the number of a slot and, if the slot was reused, a count of the slot's uses: `17`, `17.2`. IDs
+/// do not reflect the order of submission.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TaskId(u64);
 
@@ -99,20 +99,20 @@ impl Executor {
 /// The queue's entry for a task. It fits into a cache line.
 #[derive(Debug)]
 pub(super) struct Entry<P> {
-    /// `None` once the task has ended.
+    /// The caller's data for the task; `None` once the task has ended.
     pub(super) payload: Option<P>,
     /// Fields that only some tasks have.
     pub(super) cold: Option<Box<ColdFields>>,
-    /// When it was submitted, or became due.
+    /// When the task was submitted, or became due.
     pub(super) queued_at: u64,
-    /// When it entered its state. For a task that was told to stop, when it started.
+    /// When the task entered its current state. For a task that was told to stop, when it started.
     pub(super) changed_at: u64,
-    /// Its neighbours in the list that it is in, if any.
+    /// The slots of the task's neighbours in the list that it is in, if any.
     pub(super) previous: u32,
     pub(super) next: u32,
-    /// The low half of its ticket in its queue.
+    /// The task's ticket in its queue of arrivals.
     pub(super) ticket: u32,
-    /// How many tasks of its priority or a higher one had started when it was queued.
+    /// How many tasks of the same or a higher priority had started when this task was queued.
     pub(super) started_before: u32,
     pub(super) timer: Timer,
     user: u32,
@@ -155,7 +155,7 @@ impl<P> Entry<P> {
         self.changed_at = now;
     }
 
-    /// Prepares the entry for another task. IDs of the last one become invalid.
+    /// Prepares the entry for another task. IDs of the previous task become invalid.
     #[inline]
     fn renew(&mut self) {
         self.payload = None;
@@ -167,7 +167,8 @@ impl<P> Entry<P> {
         self.executor = Executor::Driver;
     }
 
-    /// Stores its number among all ended tasks. It is not in a list any more.
+    /// Stores the task's number among all ended tasks. This reuses the links `previous` and `next`, since an ended
+    /// task is in no list.
     #[inline]
     fn set_past(&mut self, number: u64) {
         (self.previous, self.next) = (number as u32, (number >> 32) as u32);
@@ -191,7 +192,7 @@ impl<P> Entry<P> {
         Candidate { executor: self.executor, priority: self.priority }
     }
 
-    /// Returns when it was queued, and its number among those of the same time.
+    /// Returns when the task was queued, and its number among the tasks that were queued at the same time.
     pub(super) fn queued(&self) -> (u64, u32) {
         (self.queued_at, self.cold.as_ref().map_or(0, |cold| cold.arrival))
     }
@@ -209,19 +210,20 @@ const CHUNK_SLOTS: usize = 1 << CHUNK_BITS;
 
 #[derive(Debug)]
 struct Chunk<P> {
-    /// `None` while the chunk is freed.
+    /// The entries of the chunk's slots; `None` while the chunk is freed.
     entries: Option<Box<[Entry<P>; CHUNK_SLOTS]>>,
     /// Free slots. They are not linked through their entries, because taking one would then wait for an entry from
     /// another processor's cache.
     free: Vec<u16>,
-    /// The highest user count of its slots when the chunk was freed.
+    /// The highest use count of any of the chunk's slots when the chunk was freed. Counts continue from here, so that
+    /// no ID is reused.
     last_user: u32,
 }
 
 #[derive(Debug)]
 pub(super) struct Slots<P> {
     chunks: Vec<Chunk<P>>,
-    /// Chunks with a free slot, without freed ones.
+    /// The chunks that have a free slot. Freed chunks are not listed here.
     open: Vec<u32>,
     /// Freed chunks.
     gone: Vec<u32>,
@@ -280,7 +282,8 @@ impl<P> Slots<P> {
         slot
     }
 
-    /// Remembers an ended task. Forgets all but the latest `count`, and those that ended more than `time_ns` ago.
+    /// Remembers an ended task. Then forgets all but the latest `count` tasks, and all tasks that ended more than
+    /// `time_ns` ago.
     ///
     /// Forgetting a task does not read its entry.
     #[inline]
@@ -301,7 +304,7 @@ impl<P> Slots<P> {
                 self[slot].cold = None;
             }
             self.give_back(slot);
-            // The entry has left the caches, and will be used soon if more tasks arrive.
+            // Prefetch the entry. It has left the caches, and will be used soon if more tasks arrive.
             self.prefetch(slot);
         }
     }
@@ -375,7 +378,8 @@ impl<P> Slots<P> {
         }
     }
 
-    /// Returns the number of slots, used or not, for searches that hold the lock only for a part at a time.
+    /// Returns the number of slots, used or not. Searches use it to go through the slots in parts, releasing the lock
+    /// in between.
     pub(super) fn len(&self) -> u32 {
         (self.chunks.len() * CHUNK_SLOTS) as u32
     }
@@ -404,7 +408,7 @@ impl<P> IndexMut<u32> for Slots<P> {
     }
 }
 
-/// Holds for every slot that the queue uses.
+/// The message for a missing entry, which cannot happen for a slot that the queue uses.
 const IN_USE: &str = "a slot in use has its entry";
 
 /// A list of slots, linked through their entries. A slot is in at most one list.

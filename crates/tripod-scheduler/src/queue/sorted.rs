@@ -5,12 +5,13 @@
 
 use std::collections::VecDeque;
 
-/// A larger block is split.
+/// The maximum number of members in a block. A larger block is split.
 const BLOCK_MAX: usize = 256;
 
 #[derive(Debug)]
 pub(super) struct Sorted<T> {
-    /// No block is empty, and all members of a block are less than those of the next.
+    /// The members, in blocks. No block is empty, and all members of a block are less than the members of the next
+    /// block.
     blocks: VecDeque<VecDeque<T>>,
 }
 
@@ -29,7 +30,7 @@ impl<T: Ord + Copy> Sorted<T> {
         self.blocks.front()?.front().copied()
     }
 
-    /// Returns the block that contains `member`, or would.
+    /// Returns the block that contains `member`, or would contain it.
     fn block_of(&self, member: &T) -> usize {
         self.blocks.partition_point(|block| block.back() < Some(member))
     }

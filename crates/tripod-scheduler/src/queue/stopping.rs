@@ -65,7 +65,7 @@ impl<P: Copy> Queue<P> {
             State::Running => {
                 let started_at = self.slots[slot].changed_at;
                 self.step(now, slot, event);
-                // The run time counts from the start.
+                // Restore the start time, because the run time is measured from `changed_at`.
                 let entry = &mut self.slots[slot];
                 entry.changed_at = started_at;
                 entry.cold.get_or_insert_default().stop_requested_ns = now;
@@ -84,7 +84,7 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Ends a waiting task, and those that cannot run without it.
+    /// Ends a waiting task, and the tasks that depend on it.
     pub(super) fn end_waiting(
         &mut self,
         now: u64,
@@ -111,7 +111,7 @@ impl<P: Copy> Queue<P> {
         effects: &mut Vec<Effect<P>>,
     ) {
         let outcome = self.drop_withdrawn(now, slot, event, cause, effects);
-        // A limiter may have admitted it, and now has room for another task.
+        // A limiter may have admitted the task, and now has room for another task.
         self.admit_waiters(now, self.slots[slot].limiter_ids());
         self.unlink_related(now, slot, outcome, effects);
     }
@@ -255,14 +255,14 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Replaces the timeout of a running task. One that was told to stop keeps its grace.
+    /// Replaces the timeout of a running task. A task that was told to stop keeps its grace.
     pub(crate) fn set_timeout(&mut self, id: TaskId, due_ns: u64) {
         if self.slots.find(id).is_some_and(|slot| self.slots[slot].state == State::Running) {
             self.limit_run(id, due_ns);
         }
     }
 
-    /// Queues a delayed task before it is due. Like a throttled one, it keeps its time of arrival.
+    /// Queues a delayed task before it is due. Like a throttled task, it keeps its time of arrival.
     pub(crate) fn end_delay(&mut self, now: u64, id: TaskId) {
         if let Some(slot) = self.slots.find(id).filter(|it| self.slots[*it].state == State::Delayed)
         {
@@ -297,7 +297,7 @@ impl<P: Copy> Queue<P> {
         };
     }
 
-    /// Raises the priority of a task that a more urgent one awaits, and of the tasks that it depends on.
+    /// Raises the priority of a task that a more urgent task awaits, and of the tasks that it depends on.
     pub(crate) fn raise(
         &mut self,
         now: u64,
@@ -343,7 +343,8 @@ impl<P: Copy> Queue<P> {
         }
         self.unlist_oldest(slot);
         self.slots[slot].priority = priority;
-        // The order assumes that tasks without cold fields are younger than all queued ones.
+        // Give the task cold fields, because the queue assumes that a task without them is younger than all queued
+        // tasks.
         self.slots[slot].cold.get_or_insert_default();
         self.waiting[earlier.index()] -= 1;
         self.waiting[priority.index()] += 1;

@@ -25,17 +25,17 @@ use crate::queue::lifecycle::State;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum WaitReason {
-    /// The memory that it needs is not free.
+    /// The memory that the task needs is not free.
     Memory,
-    /// Its kind is at its limit of running tasks.
+    /// The task's kind is at its limit of running tasks.
     Kind,
-    /// Its key is at its limit of running tasks.
+    /// The task's key is at its limit of running tasks.
     Key,
-    /// Its kind or key has reached its rate limit.
+    /// The task's kind or key has reached its rate limit.
     Rate,
-    /// A task that it depends on has not ended.
+    /// A task that this task depends on has not ended.
     Dependency,
-    /// Its first run or its next attempt is not due yet.
+    /// The task's first run or its next attempt is not due yet.
     Delay,
 }
 
@@ -56,14 +56,14 @@ impl fmt::Display for WaitReason {
 #[derive(Clone, Debug)]
 pub(crate) struct Seen<P> {
     pub(crate) id: TaskId,
-    /// `None` once the task has ended.
+    /// The caller's data for the task; `None` once the task has ended.
     pub(crate) payload: Option<P>,
     pub(crate) state: State,
     pub(crate) waits_for: Option<WaitReason>,
     pub(crate) priority: Priority,
     pub(crate) attempt: u16,
     pub(crate) queued_ns: u64,
-    /// When it entered its state.
+    /// When the task entered its current state.
     pub(crate) changed_ns: u64,
     pub(crate) kind: Option<Arc<str>>,
     pub(crate) labels: Vec<Arc<str>>,
@@ -75,17 +75,18 @@ pub(crate) struct Seen<P> {
 pub(crate) struct TaskPosition {
     /// Queued tasks with a higher priority.
     pub(crate) above: u64,
-    /// Tasks of its priority and tenant that go before it.
+    /// Tasks of the same priority and tenant that go before this task.
     pub(crate) before: u64,
-    /// Tasks of its priority or a higher one that have started since it was queued.
+    /// Tasks of the same or a higher priority that have started since this task was queued.
     pub(crate) started_since: u32,
-    /// Tasks of its priority and without a tenant that came before it but go after it.
+    /// Tasks of the same priority and without a tenant that arrived before this task but go after it.
     pub(crate) passed: u64,
-    /// Queued tasks of its executor.
+    /// All queued tasks of the task's executor.
     pub(crate) queued: u64,
-    /// When it would have started in order of arrival, if that time has passed and is known.
+    /// When the task would have started in order of arrival, if that time has passed and is known.
     pub(crate) fifo_start_ns: Option<u64>,
-    /// The number of running tasks on its executor, without those that have lent their permit, and the limit.
+    /// The number of running tasks on the task's executor, not counting tasks that have lent their permit. `permits`
+    /// is the limit.
     pub(crate) running: u32,
     pub(crate) permits: u32,
 }
@@ -144,7 +145,8 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Returns which limit blocks a task. It may wait behind others with its key although its kind is the cause.
+    /// Returns which limit blocks a task. A task may wait at the limiter of its key although the limit of its kind is
+    /// the real cause.
     fn blocking_limit(&self, limiter_ids: LimiterIds, blocked_by: BlockedBy) -> WaitReason {
         let key = limiter_ids.key.map(|key| self.limiters.limit(key));
         let is_kind_full = limiter_ids.kind.is_some_and(|kind| self.limiters.limit(kind).is_full());

@@ -1,7 +1,7 @@
 //! A hierarchical timer wheel.
 //!
-//! It is pure: it has no clock and no lock. Times are nanoseconds since an epoch of the caller, and the wheel's own
-//! time changes only in [`Wheel::pop_due`]. It guarantees that
+//! The wheel is pure: it has no clock and no lock. Times are nanoseconds since an epoch of the caller, and the
+//! wheel's own time changes only in [`Wheel::pop_due`]. It guarantees that
 //!
 //! - a timer never fires early, and the first call at or after its time finds it;
 //! - timers fire in the order of their times. Timers with equal times, or that were overdue when they were inserted,
@@ -12,7 +12,7 @@
 //! It follows Varghese and Lauck, "Hashed and hierarchical timing wheels" (SOSP 1987): the later a timer is due, the
 //! wider is its slot. When the time reaches a slot, its timers move to finer ones. This wheel does not advance tick
 //! by tick: each slot knows its earliest time, and bitmaps lead to the next slot with timers. The finest slots are
-//! one nanosecond wide. With wider ones each call would have to search the current slot.
+//! one nanosecond wide. With wider slots each call would have to search the current slot.
 //!
 //! The work of one call is limited. A slot with a million timers is moved over several calls, because moving it at
 //! once would take 20 ms or more.
@@ -21,14 +21,14 @@
 
 use std::mem;
 
-/// Bits of a digit. A level has a slot for each value of one.
+/// The number of bits in one digit of a time. Each level handles one digit, and has a slot for each of its values.
 const DIGIT_BITS: u32 = 6;
 const SLOTS_PER_LEVEL: usize = 1 << DIGIT_BITS;
 const LEVELS: usize = u64::BITS.div_ceil(DIGIT_BITS) as usize;
 
 /// The index of no node. The node with this index is a sentinel, whose links are written but never followed.
 const NONE: u32 = 0;
-/// The slot of a node without a timer.
+/// The value of `slot` in a node that holds no timer.
 const FREE: u32 = u32::MAX;
 
 /// Identifies a timer from [`Wheel::insert`] until it fires or is removed.
@@ -40,10 +40,10 @@ impl Timer {
     pub(crate) const NONE: Self = Self(NONE);
 }
 
-/// The pending timers. Without timers it has allocated nothing.
+/// The pending timers. Without timers the wheel has allocated nothing.
 #[derive(Debug, Default)]
 pub(crate) struct Wheel {
-    /// The wheel's time: of the latest call, or of the timer that it has reached.
+    /// The wheel's current time: the time of the latest call, or of the timer that the call has reached.
     elapsed_ns: u64,
     /// One bit for each slot that has a timer, by level.
     occupied: [u64; LEVELS],
@@ -96,7 +96,7 @@ impl Wheel {
 
     /// Removes a timer before it fires. [`Timer::NONE`] is allowed.
     ///
-    /// The caller must forget a timer that has fired, because another one may have its index.
+    /// The caller must forget a timer that has fired, because another timer may have its index.
     pub(crate) fn remove(&mut self, timer: Timer) {
         if timer != Timer::NONE {
             self.take(timer.0);
@@ -145,7 +145,7 @@ impl Wheel {
         self.len
     }
 
-    /// Returns the slot with the earliest time, the finest one of several.
+    /// Returns the slot with the earliest time, and the finest such slot if there are several.
     fn first_slot(&self) -> Option<usize> {
         (0..LEVELS)
             .filter(|&level| self.occupied[level] != 0)
@@ -160,9 +160,9 @@ impl Wheel {
 
     /// Moves timers of a slot to finer levels. The wheel's time must be within the slot.
     ///
-    /// Timers that are left when `work` is used up keep the slot's earliest time, which is now the wheel's. So they
-    /// move before any later timer fires. No timer is added to them, because the slot of the wheel's time takes no
-    /// new timers.
+    /// Timers that are left when `work` is used up keep the slot's earliest time, which is now the wheel's time. So
+    /// they move before any later timer fires. No timer is added to them, because the slot of the wheel's time takes
+    /// no new timers.
     fn cascade(&mut self, slot: usize, work: &mut u32) {
         let mut index = self.slots[slot].head;
         while index != NONE && *work > 0 {
@@ -184,7 +184,7 @@ impl Wheel {
         let mut level = ((due_ns - self.elapsed_ns) | 1).ilog2() / DIGIT_BITS;
         let shift = level * DIGIT_BITS;
         let slots_ahead = (due_ns >> shift) - (self.elapsed_ns >> shift);
-        // A full turn ahead would be the slot of the wheel's time.
+        // A timer that is a full turn ahead would land in the slot of the wheel's own time, so it goes one level up.
         level += u32::from(slots_ahead >= SLOTS_PER_LEVEL as u64);
         let digit = (due_ns >> (level * DIGIT_BITS)) as usize % SLOTS_PER_LEVEL;
         let place = level as usize * SLOTS_PER_LEVEL + digit;
@@ -232,7 +232,7 @@ impl Wheel {
         self.occupied[level] &= !(1 << (slot % SLOTS_PER_LEVEL));
     }
 
-    /// Adds a free node. Before the first one it adds the slots and the sentinel.
+    /// Adds a free node. Before the first node, also adds the slots and the sentinel.
     #[cold]
     fn grow(&mut self) -> u32 {
         let free = Node { due_ns: 0, key: 0, slot: FREE, next: NONE, prev: NONE };
@@ -254,7 +254,7 @@ mod tests {
 
     use super::*;
 
-    /// More than any call here needs.
+    /// A limit of work that no call in these tests reaches.
     const WORK: u32 = u32::MAX;
 
     #[derive(Clone, Copy, Debug)]
@@ -397,7 +397,8 @@ mod tests {
             assert_eq!(wheel.pop_due(start_ns, &mut { WORK }), None);
             let due_ns = start_ns + (1 << bit) + (1 << bit) / 3;
             wheel.insert(due_ns, 7);
-            // Each of these leaves its time behind in a slot that the timer may share.
+            // Each of these removed timers leaves its time behind as the earliest time of a slot, which the remaining
+            // timer may share.
             let earlier =
                 (0..=bit).map(|bit| wheel.insert(due_ns - (1 << bit), 0)).collect::<Vec<_>>();
             earlier.into_iter().for_each(|timer| wheel.remove(timer));
@@ -429,7 +430,7 @@ mod tests {
                 .map(|key| wheel.insert(u64::from(key % 1000) << 25, key))
                 .collect();
             assert_eq!(wheel.len(), TIMERS);
-            // 7919 is prime, so this takes each timer once and no neighbours in turn.
+            // 7919 is prime, so this takes each timer once and never two neighbours in a row.
             (0..TIMERS).for_each(|step| wheel.remove(timers[step * 7919 % TIMERS]));
 
             assert_eq!((wheel.len(), wheel.next_ns()), (0, None));

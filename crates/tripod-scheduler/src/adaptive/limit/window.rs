@@ -1,4 +1,4 @@
-//! The latency under one limit.
+//! Measures the latency of tasks while the limit stays the same.
 
 use std::time::Duration;
 
@@ -6,19 +6,20 @@ use super::Sample;
 
 /// The fewest tasks in a window.
 const TASKS_MIN: u32 = 10;
-/// A window needs more tasks until the error of its latency is at most a tenth, half of what counts as noise.
+/// A window needs more tasks until the error of its latency is at most this share, which is about half of the
+/// variation that counts as noise.
 const ERROR_MAX: f64 = 0.1;
-/// The most tasks in a window, for latencies that vary too much for that.
+/// The maximum number of tasks in a window. It applies if latencies vary too much to reach `ERROR_MAX`.
 const TASKS_MAX: u32 = 200;
 
 /// Statistics since the limit last changed.
 ///
-/// Only tasks count that began after the change, and after the number of running tasks was within the limit. It is
-/// unknown what the others waited for (envoy#11579). As many tasks as may run at once are skipped as well, because
-/// the first ones to end are short, and have begun together.
+/// A task counts only if it began after the change, and after the number of running tasks had fallen within the
+/// limit. It is unknown what earlier tasks waited for (envoy#11579). The first tasks to end, as many as the limit,
+/// are skipped as well, because they are short and began together.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Window {
-    /// `None` while more tasks run than may.
+    /// When the window began; `None` while more tasks run than the limit allows.
     began: Option<Duration>,
     left_out: u32,
     tasks: u32,
@@ -29,7 +30,7 @@ pub(super) struct Window {
 }
 
 impl Window {
-    /// Adds an ended task; false if it says nothing about this limit.
+    /// Adds an ended task. Returns false if the task says nothing about the current limit.
     pub(super) fn note(&mut self, sample: &Sample, limit: u32) -> bool {
         let Some(began) = self.began else {
             if sample.running <= limit.saturating_add(1) {

@@ -1,22 +1,22 @@
-//! Compares orders of starting tasks.
+//! Compares different orders in which tasks can be started.
 
 use std::time::Duration;
 
 use super::{Forecasts, Log, Outcome};
 use crate::queue::discipline::Discipline;
 
-/// The results of an order, relative to the order of arrival. Only the second half of a log counts, when there was
-/// something to learn from.
+/// The results of one start order, compared with starting tasks in order of arrival. Only the second half of a log
+/// counts, because the first half is needed for learning.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Row {
-    /// The order.
+    /// The order in which tasks were started.
     pub discipline: Discipline,
-    /// The source of its forecasts.
+    /// The source of the forecasts that the order used.
     pub forecasts: Forecasts,
     /// The mean time from arrival to end.
     pub mean_response: Duration,
-    /// The same for the whole log, as a multiple of its value in order of arrival.
+    /// The mean time from arrival to end over the whole log, as a multiple of its value in order of arrival.
     pub whole_ratio: f64,
     /// The share of the possible gain: 0 in order of arrival, 1 with the shortest first by exact forecasts; `None` if
     /// no gain is possible.
@@ -32,15 +32,16 @@ pub struct Row {
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Comparison {
-    /// The mean time from arrival to end in order of arrival.
+    /// The mean time from arrival to end, if tasks start in order of arrival.
     pub fifo_response: Duration,
-    /// The same with the shortest first by exact forecasts, which do not exist in reality.
+    /// The mean time from arrival to end, if the shortest task starts first. This uses exact forecasts, which do not
+    /// exist in reality.
     pub oracle_response: Duration,
     /// The compared orders.
     pub rows: Vec<Row>,
 }
 
-/// A smaller gain, as a share of the mean, does not count.
+/// A possible gain counts only if it exceeds this share of the mean time from arrival to end.
 const WORTH_IT: f64 = 0.02;
 
 impl Comparison {

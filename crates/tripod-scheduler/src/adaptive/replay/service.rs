@@ -42,9 +42,9 @@ pub struct Service {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Served {
-    /// How many succeeded per second.
+    /// How many calls succeeded per second.
     pub throughput_per_s: f64,
-    /// The time from call to response that 99 of 100 of them did not exceed.
+    /// The time from call to response that 99 of 100 successful calls did not exceed.
     pub latency_p99: Duration,
     /// The share of calls that were refused.
     pub refused: f64,
@@ -72,7 +72,8 @@ impl Service {
         self
     }
 
-    /// Sets the share by which all work slows down when the requests are twice the capacity, and so on; default: 0.
+    /// Sets how much overload slows all work down; default: 0. Work takes `part` longer when there are twice as many
+    /// requests as the capacity, twice `part` longer with three times as many, and so on.
     ///
     /// # Examples
     /// ```
@@ -160,7 +161,7 @@ impl Service {
 struct Run<'s> {
     service: &'s Service,
     now: u64,
-    /// When each place is free.
+    /// When each of the service's places for a request becomes free.
     places: BinaryHeap<Reverse<u64>>,
     /// When each call ends, when it began, and whether it succeeds.
     calls: BinaryHeap<Reverse<(u64, u64, bool)>>,

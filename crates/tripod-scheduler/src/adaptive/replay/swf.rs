@@ -1,6 +1,7 @@
 //! The Standard Workload Format of the Parallel Workloads Archive, version 2.2 (Chapin et al. 1999; Feitelson).
 //!
-//! One job a line, 18 numbers separated by blanks, -1 for what is unknown; lines that begin with `;` are comments.
+//! Each line describes one job with 18 numbers, separated by blanks. An unknown value is -1. Lines that begin with `;`
+//! are comments.
 
 use std::time::Duration;
 
@@ -27,7 +28,7 @@ pub enum SwfError {
     Fields {
         /// The number of the line, from 1.
         line: usize,
-        /// How many fields it has.
+        /// How many fields the line has.
         found: usize,
     },
     /// A field is not a number.
@@ -37,7 +38,7 @@ pub enum SwfError {
         line: usize,
         /// The number of the field, from 1.
         field: usize,
-        /// What is there.
+        /// The text of the field.
         text: String,
     },
     /// No job ran.
@@ -73,7 +74,7 @@ impl Log {
     }
 }
 
-/// The beginning of a field, which in a binary file may be as long as that.
+/// Shortens a field for an error message. In a binary file, one field may be as long as the whole file.
 fn shortened(field: &str) -> String {
     const CHARS_MAX: usize = 30;
     match field.char_indices().nth(CHARS_MAX) {

@@ -40,7 +40,7 @@ impl Calendar {
         Self::of(cron, expression, own_zone.as_deref().unwrap_or(zone))
     }
 
-    /// The expression in the syntax of `croner`.
+    /// Creates a calendar from an expression that is already in the syntax of `croner`, without translating it.
     pub(super) fn verbatim(expression: &str, zone: &str) -> Result<Self, RecurrenceError> {
         let cron = parser(false).parse(expression).map_err(|_| explain(expression, expression))?;
         Self::of(cron, expression, zone)

@@ -1,6 +1,7 @@
 //! Translates cron expressions of cron, Quartz and others to the syntax of `croner`.
 //!
-//! A text that means different days in two of them is refused. For example, Quartz counts weekdays from 1.
+//! An expression that means different days in two of these dialects is refused. For example, Quartz counts weekdays
+//! from 1.
 
 use super::RecurrenceError;
 
@@ -8,7 +9,7 @@ use super::RecurrenceError;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Translated {
     pub(super) expression: String,
-    /// From a leading `CRON_TZ=`.
+    /// The time zone from a leading `CRON_TZ=`.
     pub(super) zone: Option<String>,
     /// Whether both day and weekday must match. In cron(8) a field that begins with `*` does not restrict the other.
     pub(super) wants_both_days: bool,
@@ -69,8 +70,8 @@ fn split_zone(expression: &str) -> (Option<String>, &str) {
     }
 }
 
-/// Whether a number in the weekday field may come from Quartz, which counts from 1 for Sunday, while cron counts from
-/// 0. This is so beside `?`, and in `6L` and `6#2`.
+/// Whether a number in the weekday field may come from Quartz, where Sunday is 1 instead of 0 as in cron. This is the
+/// case if the day field is `?`, and in forms such as `6L` and `6#2`.
 fn counts_weekdays(text: &str, is_beside_question_mark: bool) -> bool {
     let counts = |item: &str| item.starts_with(|first: char| first.is_ascii_digit());
     let is_of_quartz = |item: &str| is_beside_question_mark || item.contains(['L', 'l', '#']);

@@ -1,6 +1,6 @@
-//! What a client of HTTP or gRPC is told when its request is refused or stopped.
+//! The response that an HTTP or gRPC client gets when its request is refused or stopped.
 //!
-//! The headers are those of the document "gRPC over HTTP2".
+//! The headers follow the document "gRPC over HTTP2".
 
 use std::fmt::Display;
 
@@ -10,10 +10,11 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode};
 
 use crate::api::error::{SubmitError, TaskError};
 
-/// A refused request has had its wait, and the next one gets another.
+/// The value of `Retry-After`. It is short, because a refused request has already waited in the queue, and the retry
+/// can wait there again.
 const RETRY_AFTER_SECONDS: u16 = 1;
 
-/// With the numbers of gRPC.
+/// The class of a failure. The values are gRPC status codes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Code {
     DeadlineExceeded = 4,
@@ -49,7 +50,7 @@ impl Failure for TaskError {
     }
 }
 
-/// gRPC-Web does not count, because it has its status in the body.
+/// Whether the request is a gRPC call. gRPC-Web does not count, because it sends its status in the body.
 pub(super) fn is_grpc(headers: &HeaderMap) -> bool {
     let rest =
         headers.get(CONTENT_TYPE).and_then(|it| it.as_bytes().strip_prefix(b"application/grpc"));

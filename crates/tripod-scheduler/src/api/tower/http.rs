@@ -30,7 +30,7 @@ use crate::api::placeholder;
 const READ_AHEAD_BYTES: u64 = 64 << 20;
 
 impl<B> SchedulerLayer<Request<B>> {
-    /// Turns it into a layer for HTTP, which axum and tonic take as it is.
+    /// Turns this layer into a layer for HTTP, which axum and tonic accept directly.
     ///
     /// - A request holds its permit and its memory until the body of its response has ended or is dropped. A
     ///   [timeout](Self::timeout) includes that time. If the heap is [counted](crate::TaskSchedulerBuilder::count_heap)
@@ -60,7 +60,7 @@ impl<B> SchedulerLayer<Request<B>> {
     /// ```
     #[must_use]
     pub fn http(mut self) -> HttpSchedulerLayer<B> {
-        // This thread usually goes on to accept the connections, in `block_on`.
+        // This thread usually goes on to accept the connections in `block_on`, so mark it as a thread that runs async code.
         tripod_memory::heap::note_async_thread();
         self.kind.get_or_insert_with(|| "request".into());
         let budget =
@@ -82,9 +82,9 @@ impl<B> HttpSchedulerLayer<B> {
     /// Sets how many bytes the bodies of all waiting or paused HTTP/2 requests may take, beside the budget; default: a quarter of the
     /// budget, or 64 MiB without one.
     ///
-    /// These bodies have to be read, or they would block the running requests of their connection. A request with
-    /// 16 KiB or more that does not fit gets the status 503, with [`SubmitError::BodiesFull`]. Those above
-    /// [`Priority::Normal`] may fill twice as much.
+    /// These bodies have to be read, or they would block the running requests of their connection. A request with 16 KiB or
+    /// more that does not fit gets the status 503, with [`SubmitError::BodiesFull`]. Requests above [`Priority::Normal`] may
+    /// use twice the limit.
     ///
     /// # Examples
     /// ```
@@ -101,9 +101,9 @@ impl<B> HttpSchedulerLayer<B> {
         Self { allowance: Allowance::new(bytes), ..self }
     }
 
-    /// Sets after how long a request gets the status 503, with [`SubmitError::Overloaded`], if the line in which it waits
-    /// for memory or a permit does not move. Default: 5 seconds if the heap is counted against a budget, and otherwise never.
-    /// Raise it if requests should wait for handlers that take longer.
+    /// Sets after how long a request gets the status 503, with [`SubmitError::Overloaded`], if the queue in which it waits
+    /// for memory or a permit does not move. Default: 5 seconds if the heap is counted against a budget, and otherwise
+    /// never. Raise it if requests should wait for handlers that take longer.
     ///
     /// # Examples
     /// ```

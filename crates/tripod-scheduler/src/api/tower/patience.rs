@@ -1,4 +1,4 @@
-//! Refuses a request whose line has stopped moving, and keeps permits from being the reason for a needless wait.
+//! Refuses a request whose queue has stopped moving. Also keeps requests from waiting needlessly for permits.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -12,17 +12,19 @@ use crate::engine::cell::TaskRef;
 use crate::engine::panics::catch;
 use crate::queue::{Executor, Line};
 
-/// How often a request without a response is looked at. The first look comes sooner, to find the start of a standstill.
+/// How often a request without a response is checked. The first check comes sooner, to find out when a standstill
+/// began.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const FIRST_LOOK: Duration = Duration::from_millis(100);
 
 pub(super) struct Patience {
     task: TaskRef,
     timeout: Duration,
-    /// `None` if the request is never refused.
+    /// The timer for the next check; `None` if the request is never refused.
     next_look: Option<Pin<Box<Sleep>>>,
     began: Instant,
-    /// Its line and the moves of that line at the last look, and since when they have been the same.
+    /// The queue that the request waited in at the last check and the number of times that queue had moved, with the
+    /// time since which both are unchanged.
     seen: Option<((Line, u64), Instant)>,
 }
 
@@ -40,7 +42,7 @@ impl Patience {
         }
     }
 
-    /// It is ready when the request has to be refused.
+    /// Returns `Ready` with the error when the request has to be refused.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<SubmitError> {
         while let Some(next_look) = &mut self.next_look {
             ready!(next_look.as_mut().poll(cx));
@@ -83,7 +85,8 @@ impl Patience {
     }
 }
 
-/// While permits are scarce, a request that would hold one for next to no time gets that of an emergency.
+/// While permits are scarce, raises a request that is known to be very short to `Emergency`, so that it can use an
+/// emergency slot.
 fn hurry_if_trivial(task: &TaskRef) {
     let shared = task.shared();
     let is_trivial = || {

@@ -1,7 +1,7 @@
 //! Reads the body of an HTTP/2 request while its task waits or is paused.
 //!
-//! The streams of a connection share one window (RFC 9113, section 5.2). Unread data of such requests would fill it, and
-//! the running ones would never get theirs.
+//! The streams of a connection share one window (RFC 9113, section 5.2). Unread data of such requests would fill the
+//! window, and running requests would never get their data.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -14,7 +14,7 @@ use http_body::{Body, Frame, SizeHint};
 
 use crate::api::error::SubmitError;
 
-/// What it costs to keep a frame, besides its data.
+/// The memory overhead of keeping a frame, in addition to its data.
 const FRAME_BYTES: u64 = 128;
 /// A request with a smaller body is never refused, so that large uploads do not shut out small calls.
 const REFUSED_FROM_BYTES: u64 = 16 << 10;
@@ -40,9 +40,10 @@ pub(super) struct Source<B: Body> {
     ahead: VecDeque<Result<Frame<Bytes>, B::Error>>,
     has_ended: bool,
     allowance: Allowance,
-    /// The part of the allowance that `ahead` has.
+    /// The part of the allowance that the frames in `ahead` use.
     taken_bytes: u64,
-    /// Who waits for a frame. Reading ahead replaces that waker in the body.
+    /// The waker of the task that waits for a frame. It is kept here because reading ahead replaces the waker that the
+    /// body has stored.
     reader: Option<Waker>,
 }
 
@@ -50,12 +51,13 @@ pub(super) fn lock<T: ?Sized>(source: &Mutex<T>) -> MutexGuard<'_, T> {
     source.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A frame may be a small part of a large buffer, which the server has allocated outside of any task.
+/// Copies the data of a frame. A frame may be a small part of a large buffer, which the server has allocated outside of
+/// any task.
 pub(super) fn copy(frame: Frame<Bytes>) -> Frame<Bytes> {
     frame.map_data(|data| Bytes::copy_from_slice(&data))
 }
 
-/// The hint for a body that has `bytes` more.
+/// Returns `hint` with both of its bounds increased by `bytes`.
 pub(super) fn longer(hint: &SizeHint, bytes: usize) -> SizeHint {
     let mut longer = SizeHint::new();
     longer.set_lower(hint.lower().saturating_add(bytes as u64));
@@ -109,7 +111,8 @@ impl<B: Body> Drop for Source<B> {
 
 /// A [`Source`] of any type.
 trait Fill: Send {
-    /// Takes in what has arrived. Returns the waker of the reader, and whether it all fits.
+    /// Reads the frames that have arrived. Returns the waker of the reader, and an error if the frames exceed the
+    /// allowance.
     fn fill(&mut self, cx: &mut Context<'_>) -> (Option<Waker>, Result<(), SubmitError>);
 }
 
@@ -143,7 +146,7 @@ impl ReadAhead {
         Self(Some(source))
     }
 
-    /// Takes in what arrives. It is ready only if that does not fit.
+    /// Reads frames as they arrive. Returns `Ready` only if they exceed the allowance.
     pub(super) fn poll(&self, cx: &mut Context<'_>) -> Poll<SubmitError> {
         let Some(source) = self.0.as_ref().and_then(Weak::upgrade) else { return Poll::Pending };
         let (reader, fits) = lock(&source).fill(cx);

@@ -16,9 +16,9 @@ use crate::engine::current;
 /// it gets a copy.
 pub struct CountedBody<B: Body> {
     pub(super) source: Arc<Mutex<Source<B>>>,
-    /// False after the last data, or if the heap is not counted.
+    /// Whether reads still count for the task's heap. False after the last data, or if the heap is not counted.
     is_counted: bool,
-    /// Held back while the task waits for memory.
+    /// The trailers, which are held back while the task waits for memory.
     trailers: Option<HeaderMap>,
 }
 
@@ -50,7 +50,8 @@ impl<B: Body<Data = Bytes>> Body for CountedBody<B> {
         match next {
             Some(Ok(frame)) if frame.is_data() => Poll::Ready(Some(Ok(copy(frame)))),
             Some(Err(error)) => Poll::Ready(Some(Err(error))),
-            // The handler would go on to parse in this very poll, and a task can be paused only between two.
+            // Yield before the end of the body. The handler would otherwise start parsing in this same poll, and a task can
+            // be paused only between two polls.
             end if attempt.lacks_room_for_input() => {
                 self.trailers = end.and_then(|frame| frame.ok()?.into_trailers().ok());
                 cx.waker().wake_by_ref();

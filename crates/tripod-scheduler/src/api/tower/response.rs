@@ -1,4 +1,4 @@
-//! A request from its start: its handler, and then the body of its response.
+//! Runs a request that has started: first its handler, and then the body of its response.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -19,7 +19,8 @@ use crate::api::handle::TaskHandle;
 use crate::api::placeholder::Placeholder;
 use crate::heap::{Attempt, Ending};
 
-/// The largest frame. A server takes the next one only when it has sent most of the last, so the task outlasts its data.
+/// The maximum size of a response frame. A server takes the next frame only when it has sent most of the previous one,
+/// so the task lasts until nearly all its data is sent.
 const FRAME_BYTES_MAX: usize = 256 << 10;
 
 /// A handler that returns within this time, at its first poll, is instant.
@@ -29,7 +30,7 @@ const INSTANT_NS: u64 = 1_000_000;
 pub(super) struct Running {
     placeholder: Placeholder,
     ahead: ReadAhead,
-    /// Why it was cancelled, if the layer has done that.
+    /// Why the request was cancelled, if the layer cancelled it.
     refusal: Option<SubmitError>,
     is_grpc: bool,
     /// Whether the body of the response has been polled.
@@ -112,7 +113,8 @@ impl Running {
         self.placeholder.task().extra()?.holdings.attempt()
     }
 
-    /// `length` is that of the body, if it is known.
+    /// Notes that the response body is being sent, and frees the permit if the body may be large. `length` is the length
+    /// of the body, if known.
     fn begin_sending(&mut self, length: Option<u64>) {
         self.is_sending = true;
         if let Some((attempt, bytes)) = self.attempt().zip(length) {
@@ -131,11 +133,12 @@ pub(super) fn failed<R>(error: impl Failure, is_grpc: bool) -> Response<Schedule
     })
 }
 
-/// The body of a response, which holds the permit and the memory of its request. It fails if that task is stopped.
+/// The body of a response, which holds the permit and the memory of its request. The body fails if the request's task is
+/// stopped.
 pub struct ScheduledBody<R>(Stage<R>);
 
 enum Stage<R> {
-    /// `rest` is what is left of a large frame.
+    /// The body is being sent. `rest` is the unsent remainder of a large frame.
     Sending {
         rest: Bytes,
         body: Pin<Box<R>>,
@@ -145,10 +148,10 @@ enum Stage<R> {
     Ending {
         handle: TaskHandle<()>,
         was_stopped: bool,
-        /// Whether the error can be sent as a status of gRPC, which must not cut a message.
+        /// Whether the error can be sent as a gRPC status in the trailers. It cannot if that would cut a message short.
         has_trailers: bool,
     },
-    /// The text for the client.
+    /// The request was refused, and this is the text for the client.
     Refused(Bytes),
     Ended,
 }
@@ -170,7 +173,7 @@ impl<R> ScheduledBody<R> {
 }
 
 impl<R> Drop for ScheduledBody<R> {
-    /// A server need not poll a body to its end, so this is no cancellation.
+    /// Ends the task normally. A server need not poll a body to its end, so a drop does not count as a cancellation.
     fn drop(&mut self) {
         self.finish(false);
     }

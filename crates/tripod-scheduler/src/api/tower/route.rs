@@ -6,8 +6,8 @@ use http::Request;
 /// Of a path that no router has matched, only this many bytes count.
 const PATH_BYTES_MAX: usize = 200;
 
-/// The method and the pattern that axum has matched. Without a pattern, a segment with a digit is taken for a parameter,
-/// except in the name of a gRPC method.
+/// Returns the route of a request: its method and the pattern that axum has matched. Without a pattern, a path segment
+/// with a digit is treated as a parameter, except in the name of a gRPC method.
 pub(super) fn of<B>(request: &Request<B>, is_grpc: bool) -> String {
     let method = request.method().as_str();
     let path = request.uri().path();

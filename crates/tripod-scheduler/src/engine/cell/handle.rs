@@ -1,4 +1,4 @@
-//! The side of a task that waits for its result.
+//! The handle's side of a task, which waits for the result.
 
 use std::marker::PhantomData;
 use std::mem::{ManuallyDrop, MaybeUninit};
@@ -23,7 +23,7 @@ impl<T> HandleRef<T> {
         &self.task
     }
 
-    /// Takes the result, or has `cx` woken when it is there.
+    /// Takes the result if it is ready. Otherwise registers the waker of `cx`.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<T, TaskError>> {
         let header = self.task.header();
         let now = header.state.load(Ordering::Acquire);
@@ -42,7 +42,8 @@ impl<T> HandleRef<T> {
         self.take()
     }
 
-    /// Finalizes the task if it has ended, because its driver may be in a long poll.
+    /// Checks for the result once more. If the task has ended, finalizes it here, because its driver may be busy with
+    /// a long poll.
     fn look_again(&mut self) -> Poll<Result<T, TaskError>> {
         let state = &self.task.header().state;
         if state.load(Ordering::SeqCst) & (ENDED | FINALIZED) == ENDED {

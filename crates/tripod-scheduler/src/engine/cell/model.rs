@@ -1,4 +1,4 @@
-//! A task whose waker, handle and canceller race with its poll; see [`crate::engine::model`].
+//! A loom model of a task whose waker, handle and canceller race with its poll; see [`crate::engine::model`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

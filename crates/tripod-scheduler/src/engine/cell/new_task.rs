@@ -111,7 +111,7 @@ impl<T> NewTask<T> {
     pub(crate) unsafe fn offer(&mut self, shared: &Arc<Shared>) {
         // SAFETY: no other thread has the cell.
         unsafe { *self.task.header().shared.get() = Some(Arc::clone(shared)) };
-        // The lock of the scheduler state publishes it.
+        // The lock of the scheduler state publishes this store, so `Relaxed` is enough.
         self.task.header().state.store(SCHEDULED | HANDLE | (3 * REFERENCE), Ordering::Relaxed);
     }
 

@@ -2,7 +2,7 @@
 //!
 //! A task is often allocated on one thread and freed on another, which is slow with general allocators. So each
 //! thread keeps some free blocks of each size, and threads exchange them in batches. Blocks come from the global
-//! allocator. Most go back to it when a scheduler is idle.
+//! allocator. Most blocks are returned to the allocator when a scheduler is idle.
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::cell::RefCell;
@@ -14,7 +14,7 @@ use crate::queue::prefetch::prefetch;
 
 /// Block sizes are multiples of this, a cache line.
 const STEP_BYTES: usize = 64;
-/// Larger cells are not kept.
+/// The number of size classes. Larger cells are allocated directly, and their memory is not reused.
 const CLASSES: usize = 16;
 /// How many blocks threads exchange at a time.
 const BATCH: usize = 32;
@@ -67,7 +67,7 @@ fn block_layout(class: usize) -> Layout {
     layout.expect("blocks are small, and aligned at a power of two")
 }
 
-/// Creates a cell in a block. `make` is called there, which saves a copy.
+/// Creates a cell in a block. `make` is called only once the block is known, which saves a copy of the cell.
 #[inline]
 pub(super) fn store<C>(make: impl FnOnce() -> C) -> NonNull<C> {
     let layout = Layout::new::<C>();
@@ -83,14 +83,14 @@ pub(super) fn store<C>(make: impl FnOnce() -> C) -> NonNull<C> {
 #[inline]
 fn take(own: &mut Batch) -> Option<Block> {
     let block = own.pop();
-    // Usually another processor used it last.
+    // Prefetch a block that is needed soon, since usually another processor has used it last.
     if let Some(soon) = own.len().checked_sub(AHEAD).and_then(|place| own.get(place)) {
         prefetch(soon.0.as_ptr());
     }
     block
 }
 
-/// Drops a cell, and keeps its memory for the next one.
+/// Drops a cell, and keeps its memory for the next cell.
 ///
 /// # Safety
 /// `cell` must come from [`store`], and nothing may use it any more.
@@ -134,7 +134,7 @@ fn fetch(class: usize) -> Block {
     if let Some(mut batch) = batch {
         BATCHES.fetch_sub(1, Ordering::Relaxed);
         let first = batch.pop();
-        // Appends to the existing allocation, and leaves the empty batch with its own to the next thread.
+        // Append the rest of the batch to this thread's list, which keeps the list's existing allocation.
         let rest = BLOCKS.try_with(|own| own.0[class].borrow_mut().append(&mut batch));
         if rest.is_err() {
             batch.into_iter().for_each(|block| free_block(class, block));
@@ -149,7 +149,7 @@ fn fetch(class: usize) -> Block {
     Block(block.unwrap_or_else(|| handle_alloc_error(layout)))
 }
 
-/// Moves a part of a thread's blocks to the shared ones.
+/// Moves one batch of a thread's blocks to the depot that all threads share.
 #[cold]
 fn pass_on(class: usize, own: &mut Batch) {
     let batch = own.split_off(own.len() - BATCH);
@@ -162,7 +162,7 @@ fn free_block(class: usize, block: Block) {
     unsafe { dealloc(block.0.as_ptr(), block_layout(class)) };
 }
 
-/// Frees some unused memory; true if there is more.
+/// Frees one batch of unused blocks. Returns false if there was nothing to free.
 pub(crate) fn tidy_up() -> bool {
     if BATCHES.load(Ordering::Relaxed) <= BATCHES_KEPT {
         return false;

@@ -1,4 +1,4 @@
-//! A completion ring that another thread empties; see [`crate::engine::model`].
+//! A loom model of a completion ring that another thread empties; see [`crate::engine::model`].
 
 use std::sync::Arc;
 

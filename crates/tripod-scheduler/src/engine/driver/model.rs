@@ -1,4 +1,4 @@
-//! Drivers, submitters and waiting handles on threads of their own; see [`crate::engine::model`].
+//! Loom models of drivers, submitters and waiting handles on threads of their own; see [`crate::engine::model`].
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -54,7 +54,7 @@ fn a_permit_is_never_left_in_a_completion_ring_while_a_task_waits_for_it() {
             let shared = Arc::clone(&shared);
             spawn(move || {
                 let second = submit(&shared, async { 8 });
-                // The next thread that locks the state adds it to the queue.
+                // The next thread that locks the state adds the task to the queue.
                 shared.change(|_, _| {});
                 second
             })
@@ -88,7 +88,7 @@ fn a_task_that_is_woken_while_its_runtime_ends_ends_with_it() {
     });
 }
 
-/// Fails if only the first driver that goes drops the tasks.
+/// Fails if only the first driver to shut down drops the tasks.
 #[test]
 fn a_task_that_is_polled_while_another_driver_goes_ends_with_its_own() {
     check(2, || {
@@ -105,7 +105,7 @@ fn a_task_that_is_polled_while_another_driver_goes_ends_with_its_own() {
     });
 }
 
-/// Runs `code` while drivers on threads of their own do the work, and then ends these.
+/// Runs `code` while drivers on threads of their own do the work, and then ends the drivers.
 fn with_drivers(drivers: usize, code: impl FnOnce(&Arc<Shared>)) {
     let shared = shared(drivers, 2);
     let threads: Vec<_> = (0..drivers)

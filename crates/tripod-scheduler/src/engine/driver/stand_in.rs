@@ -27,7 +27,8 @@ pub(crate) fn stand_in(shared: &Shared) {
     }
 }
 
-/// Takes the most urgent task: one that a blocked driver has left, a woken one, or a new one.
+/// Takes the most urgent task. It may be a task that a blocked driver has left in its run queue, a woken task, or a new
+/// task.
 fn take(shared: &Shared) -> Option<Token> {
     let top = |rows: u8| rows.checked_ilog2().map(|row| row as usize);
     let level = top(shared.work(SeqCst));

@@ -1,4 +1,4 @@
-//! Drivers that go to sleep while others make work; see [`crate::engine::model`].
+//! Loom models of drivers that go to sleep while other threads add work; see [`crate::engine::model`].
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! An inbox that is emptied while tasks arrive; see [`crate::engine::model`].
+//! A loom model of an inbox that is emptied while tasks arrive; see [`crate::engine::model`].
 
 use std::sync::Arc;
 
@@ -29,8 +29,6 @@ fn who_takes_a_task_takes_all_that_came_before_it() {
         let inbox = inbox();
         let leaver = {
             let inbox = Arc::clone(&inbox);
-            // Multiplying is precise enough for buckets, and takes a quarter of the time of a
-            // division.
             spawn(move || {
                 for (shard, number) in [(1, 1), (0, 2), (1, 3)] {
                     let left = inbox.push(shard, Priority::Normal, number, |_| (number as u32, ()));
@@ -46,7 +44,7 @@ fn who_takes_a_task_takes_all_that_came_before_it() {
     });
 }
 
-/// Fails if `announce` is called without the lock of the shard, or if `take_all` clears the bits without it.
+/// Fails if `announce` is called without the lock of the shard, or if `take_all` clears the bits without that lock.
 #[test]
 fn for_all_tasks_that_are_taken_together_somebody_was_told_to_wake_a_driver() {
     check(3, || {

@@ -1,4 +1,4 @@
-//! A run queue with a thief; see [`crate::engine::model`].
+//! A loom model of a run queue from which another thread steals; see [`crate::engine::model`].
 
 use std::sync::Arc;
 

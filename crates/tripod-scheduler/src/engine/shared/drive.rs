@@ -1,4 +1,4 @@
-//! What drivers do under the lock: they hand in completed tasks, and take new ones.
+//! The operations that drivers run under the lock: handing in completed tasks, and taking new tasks.
 
 use tripod_model::Priority;
 
@@ -28,7 +28,7 @@ impl Shared {
             let room = room_at(level, starts.len());
             queue.dispatch(now, Executor::Driver, Priority::ALL[level], room, starts, effects);
         }
-        // Another thread has written these tasks, so they are not in this processor's caches.
+        // Prefetch the tasks. Another thread has written them, so they are not in this processor's caches.
         starts.iter().for_each(|start| start.payload.prefetch());
         self.apply(&mut state, now, deferred);
         drop(state);

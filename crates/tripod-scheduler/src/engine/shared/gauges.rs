@@ -12,32 +12,32 @@ use super::Shared;
 use crate::api::error::TelemetryError;
 use crate::queue::TaskId;
 
-/// A task gets a series for its heap only once it has been this large for this long, since each series costs a history
-/// memory.
+/// A task gets a metric series for its heap only once it has been at least this large for `NAMED_AFTER`. Each series
+/// costs memory in a metrics history.
 const NAMED_HEAP_BYTES_MIN: u64 = 1 << 20;
 const NAMED_AFTER: Duration = Duration::from_secs(1);
 
-/// The tasks that have a series in a family, with its label values.
+/// The tasks that have a series in a family, each with the label values of its series.
 type TaskSeries = HashMap<TaskId, [String; 3]>;
 
-/// The tasks that the metrics name.
+/// The tasks that have metric series of their own.
 #[derive(Debug, Default)]
 pub(crate) struct NamedTasks {
     blocking: TaskSeries,
     largest: TaskSeries,
-    /// Since when each of the largest tasks has been one.
+    /// Since when each of the largest tasks has been among the largest.
     large_since: HashMap<TaskId, Instant>,
 }
 
 impl NamedTasks {
-    /// Whether a large task is yet to be named.
+    /// Whether a large task has no series yet, because it has not been large for long enough.
     pub(crate) fn has_pending(&self) -> bool {
         self.large_since.len() > self.largest.len()
     }
 }
 
 impl Shared {
-    /// Has the collector read the lengths of the queue while the scheduler exists.
+    /// Registers gauges that read the lengths of the queue for as long as the scheduler exists.
     pub(crate) fn observe(
         self: &Arc<Self>,
         metrics: &MetricsCollector,
@@ -96,7 +96,8 @@ impl Shared {
         move || read(&*shared.upgrade()?)
     }
 
-    /// Gives a series to each task that blocks its thread or is among the largest, and takes it from all others.
+    /// Gives a metric series to each task that blocks its thread or is among the largest, and removes the series of
+    /// all other tasks.
     pub(crate) fn name_tasks(self: &Arc<Self>, named: &mut NamedTasks) {
         let tasks = self.blocking_tasks().into_iter().map(|it| (it.id, it.kind, it.location));
         self.renew(

@@ -7,7 +7,7 @@ use super::Shared;
 use crate::engine::kind::{Kind, Limits};
 use crate::heap::Heap;
 
-/// From this number on, unused kinds are forgotten.
+/// Once there are this many kinds, unused kinds are forgotten.
 const KINDS_MAX: usize = 1_000;
 
 /// All kinds of a scheduler, by name.
@@ -74,7 +74,7 @@ impl Shared {
 
     /// Returns how many tasks of a kind may run at once, if that is limited.
     pub(crate) fn kind_concurrency(&self, name: &str) -> Option<u32> {
-        // Held until the end, so that the kind and its limiter are not removed.
+        // Hold `kind` until the function returns, so that the kind and its limiter are not removed.
         let kind = self.kinds.find(name)?;
         Some(self.state().queue.running_max(kind.limiter())).filter(|tasks| *tasks < u32::MAX)
     }

@@ -95,8 +95,8 @@ impl Engine for Shared {
         self.change(|state, _| state.review_ns = due_ns);
     }
 
-    /// If one of the waiting tasks needs no more than there will be, it goes first. Otherwise the latest fails, so that the
-    /// task that awaits it can go on.
+    /// Resolves the waits of awaited tasks for memory. If one of these tasks fits beside the memory that the awaiting tasks
+    /// hold, it goes first. Otherwise the latest task fails, so that the task that awaits it can continue.
     fn resolve_memory_waits(&self, limit_bytes: u64) {
         self.change(|state, now| {
             let (waiting, holders) = state.queue.awaited_memory();

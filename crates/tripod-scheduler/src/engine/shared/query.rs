@@ -17,7 +17,8 @@ use crate::sync::{MutexGuard, Ordering};
 const SEARCH_SLOTS: u32 = 4096;
 
 impl Shared {
-    /// Returns all numbers of one moment: counters change only under the lock.
+    /// Returns a consistent snapshot of the statistics. It is consistent because the counters change only under the
+    /// lock.
     pub(crate) fn stats(&self) -> SchedulerStats {
         let mut stats = {
             let queue = &self.current_state().queue;
@@ -67,7 +68,8 @@ impl Shared {
         }
     }
 
-    /// Locks the state, after adding all tasks that arrived and recording all that ended. For reading only.
+    /// Locks the state, after adding all tasks that arrived and recording all that ended. The caller must only read
+    /// the state.
     pub(crate) fn current_state(&self) -> MutexGuard<'_, SchedulerState> {
         self.finalize_all();
         self.state()
@@ -97,7 +99,7 @@ impl Shared {
         self.look_up(id)
     }
 
-    /// Returns what the state says now, without finalizing completed tasks first.
+    /// Returns the information that the state has on a task now, without finalizing completed tasks first.
     fn look_up(&self, id: TaskId) -> Option<TaskInfo> {
         let now = self.clock.now_ns();
         let state = self.state();
@@ -195,21 +197,21 @@ impl Shared {
         Duration::from_nanos(oldest_ns.map_or(0, |oldest| now.saturating_sub(oldest)))
     }
 
-    /// Wakes the next thread that waits for capacity, if there is more of it.
+    /// Wakes the next thread that waits for capacity, if the queue still has room.
     pub(crate) fn notify_next_waiter(&self) {
         if self.capacity_waiters.is_wanted() && self.has_room(&self.state()) {
             self.capacity_waiters.notify();
         }
     }
 
-    /// Whether the queue is almost full. Patient submitters then wait until a quarter of it is free, so that they
-    /// submit many tasks at once and not one for each that leaves.
+    /// Whether the queue is almost full. Callers of `submit_when_free` then wait until a quarter of the queue is
+    /// free, so that they submit many tasks at once instead of one for each task that leaves.
     #[inline]
     pub(crate) fn is_nearly_full(&self) -> bool {
         self.is_nearly_full.load(Ordering::Relaxed)
     }
 
-    /// Whether a patient submitter should try now.
+    /// Whether a caller of `submit_when_free` should try to submit now.
     pub(crate) fn has_room(&self, state: &SchedulerState) -> bool {
         state.queue.is_closed()
             || !self.is_nearly_full() && state.queue.waiting() < self.queue_limit

@@ -18,7 +18,8 @@ use crate::queue::{Executor, Family, NEVER, Start, TaskId};
 use crate::sync::Ordering;
 
 impl Shared {
-    /// Takes over a task that starts. `None` if its memory is not free; the task then waits for that.
+    /// Prepares a task that the queue has started, and returns its token. Returns `None` if the task's memory is not free;
+    /// the task then waits for the memory.
     pub(crate) fn begin(&self, start: &Start<TaskPtr>) -> Option<Token> {
         // SAFETY: this is the only token of this start.
         let token = unsafe { start.payload.token() };
@@ -31,7 +32,7 @@ impl Shared {
         if let Some(extra) = token.task().extra() {
             extra.begin_attempt(start.id, start.priority);
             if extra.holdings.heap.as_ref().is_some_and(|heap| heap.is_blocking) {
-                // Only the watchdog can see such a task grow.
+                // Wake the watchdog, because only the watchdog can see the heap of a blocking task grow.
                 self.watchdog.wake();
             }
             if let Some(kind) = &extra.kind {
@@ -42,7 +43,7 @@ impl Shared {
         Some(token)
     }
 
-    /// Counts a poll that blocked a worker of the runtime for long.
+    /// Counts a poll that blocked a worker of the runtime for a long time.
     #[cold]
     pub(crate) fn note_long_poll(
         &self,
@@ -63,7 +64,8 @@ impl Shared {
         });
     }
 
-    /// Puts a task back until its next attempt. Returns it if it was told to stop in the meantime: it must then be polled.
+    /// Puts a task back into the queue until its next attempt. If the task was told to stop in the meantime, returns its
+    /// token, and the caller must poll it.
     #[must_use]
     pub(crate) fn postpone(&self, token: Token, now: u64, delay_ns: u64) -> Option<Token> {
         let task = token.task().clone();
@@ -81,7 +83,7 @@ impl Shared {
         Some(token)
     }
 
-    /// The life of a thread of the blocking pool.
+    /// The main loop of a thread of the blocking pool.
     pub(crate) fn run_blocking_tasks(&self) {
         let _runtime = self.runtime.enter();
         while self.blocking_pool.wait() {
@@ -117,7 +119,7 @@ impl Shared {
         true
     }
 
-    /// Runs a task that has started on this thread, to its end.
+    /// Runs a started task to its end on this thread.
     fn call(&self, token: Token) {
         let id = token.task().id();
         let timeout_ns = token.task().timeout_ns();
@@ -135,7 +137,7 @@ impl Shared {
                 PollOutcome::Postponed(token, delay_ns) => {
                     self.postpone(token, self.clock.now_ns(), delay_ns)
                 }
-                // It was told to stop between two attempts.
+                // The task was told to stop between two attempts.
                 PollOutcome::Woken(token) => Some(token),
                 PollOutcome::Pending => unreachable!("the call has completed"),
             };
@@ -179,7 +181,7 @@ impl Shared {
         self.return_unused_ids(&mut state);
         let live =
             if state.queue.is_closed() { 0 } else { state.queue.waiting() + state.queue.running() };
-        // Also applies to tasks that find no memory when they are about to start.
+        // This flag also applies to tasks that find no memory when they are about to start.
         state.gives_back = gives_back && drain > Drain::Finish;
         let super::SchedulerState { queue, effects, .. } = &mut *state;
         queue.close(now, drain, effects);
@@ -227,7 +229,8 @@ impl Shared {
         });
     }
 
-    /// Notes that a driver is gone. Its runtime ends then, unless it has panicked and others remain.
+    /// Notes that a driver was dropped. This means that the runtime is ending, unless the driver has panicked and other
+    /// drivers remain.
     pub(crate) fn remove_driver(&self) {
         let is_last = self.drivers_left.fetch_sub(1, Ordering::SeqCst) == 1;
         if is_last || !std::thread::panicking() {
@@ -235,8 +238,9 @@ impl Shared {
         }
     }
 
-    /// Returns a future for the runtime to drop at its end. It cannot drop drivers within `block_in_place`, and their
-    /// tasks may wait for the destructor of another one.
+    /// Returns a future that ends all tasks when the runtime drops it at shutdown. The drivers are not enough for this:
+    /// the runtime cannot drop a driver that is within `block_in_place`, and that driver's task may be waiting for the
+    /// destructor of another task.
     pub(crate) fn watch_runtime(self: Arc<Self>) -> impl Future<Output = ()> {
         struct Guard(Arc<Shared>);
         impl Drop for Guard {
@@ -251,7 +255,7 @@ impl Shared {
         }
     }
 
-    /// Drops all tasks. One that is being polled is dropped after that poll.
+    /// Drops all tasks. A task that is being polled is dropped after that poll.
     fn end_with_runtime(&self) {
         if self.termination.is_over() {
             return;
@@ -261,7 +265,8 @@ impl Shared {
             let (_, token) = task.request_stop(Outcome::Cancelled);
             [token, task.abort()].into_iter().flatten().for_each(|token| self.wake(token));
         }
-        // As late as possible: from now on a thread that wakes a task drops it, whatever locks it holds.
+        // Set the flag as late as possible, because from now on a thread that wakes a task drops it, whatever locks it
+        // holds.
         self.has_runtime_ended.store(true, Ordering::SeqCst);
         self.drop_woken();
     }

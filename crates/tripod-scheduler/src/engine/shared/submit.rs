@@ -23,7 +23,7 @@ impl Shared {
         state
     }
 
-    /// Adds all tasks that have arrived, and reserves up to `ids` for each shard that lacks them.
+    /// Adds all tasks that have arrived, and reserves up to `ids` IDs for each shard that is running low.
     fn enter_submissions(&self, state: &mut SchedulerState, ids: usize) {
         let SchedulerState { queue, submissions, new_ids, .. } = state;
         self.inbox.take_all(submissions, |shard, missing| {
@@ -62,7 +62,7 @@ impl Shared {
     ) -> Result<HandleRef<T>, (Refusal, NewTask<T>)> {
         let cold = new_task.take_cold_fields();
         let now = self.clock.now_ns();
-        // Listeners get an event for each task once it is in the queue.
+        // With listeners the inbox is skipped, because they get an event for each task as soon as it is in the queue.
         let is_plain = cold.is_none() && executor == Executor::Driver && self.learner.is_none();
         if is_plain && !self.events.has_listeners() {
             new_task = match self.submit_to_inbox(now, new_task) {
@@ -115,7 +115,7 @@ impl Shared {
             self.return_unused_ids(&mut state);
         }
         let SchedulerState { queue, effects, .. } = &mut *state;
-        // The caller can submit a task again that was refused because the queue is full, so its options are kept.
+        // Keep a copy of the options if the queue is full, because the caller can submit the refused task again.
         let spare = if queue.is_full() { cold.clone() } else { None };
         match queue.submit(now, priority, executor, cold, new_task.ptr(), effects) {
             Ok(id) => {

@@ -7,7 +7,7 @@
 //! | a paused task | after [`STALL_NS`] in which the line has not moved; after a second if the heap rests too, and the task is not expected to grow |
 //! | a task that has not started | after four times that, and four times again for each task that takes the tasks' own heap beyond the budget |
 //!
-//! A request starts only within the headroom. Otherwise its layer refuses it after [`STALL_NS`].
+//! A request starts only within the headroom. Otherwise the HTTP layer refuses it after [`STALL_NS`].
 
 use std::collections::BTreeSet;
 
@@ -15,17 +15,17 @@ use super::{
     Candidate, Claimant, Gate, LITTLE_PARTS, SMALL_PARTS, Seniority, Situation, ceiling_bytes,
 };
 
-/// A line that has not moved for this long has stopped. Most queries are shorter, and most clients more patient.
+/// A line that has not moved for this long counts as stalled. Most queries take less time, and most clients wait longer.
 pub(crate) const STALL_NS: u64 = 5_000_000_000;
-/// The short wait, in which a consumer may free what earlier tasks have left.
+/// The short wait before going beyond the budget. During it, a consumer may free the memory that earlier tasks have left.
 const SETTLE_NS: u64 = 1_000_000_000;
 
-/// Who is known to wait for whom.
+/// The tasks that are known to await other tasks, and the tasks that they await.
 #[derive(Debug, Default)]
 pub(crate) struct Awaits {
     pub(crate) awaiting: BTreeSet<Seniority>,
     pub(crate) awaited: BTreeSet<Seniority>,
-    /// The tasks that wait for a buffer or a reservation, which a paused one may hold.
+    /// The tasks that wait for a buffer or a reservation, whose memory a paused task may hold.
     pub(crate) in_queue: BTreeSet<Seniority>,
 }
 
@@ -72,9 +72,10 @@ impl<T: Claimant> Gate<T> {
                     && self.has_hope(it, at)
                     && (at.fits_group)(it.usual_bytes(), it.margin_beyond())
             }
-            // Waiting has not helped the last one, and that has ended.
+            // Waiting did not help the last task that went beyond the budget, and that task has ended. So do not wait again.
             _ if self.last_beyond.is_some_and(|last| !self.beyond.contains(&last)) => true,
-            // If the heap grows in spite of the pause, this may be the task that frees what the others allocate.
+            // If the heap grows in spite of the pause, the paused task may be the consumer that frees the memory that other
+            // tasks allocate.
             (false, true) => {
                 is_alone
                     || still_ns >= self.pause_ns(it, at)
@@ -90,13 +91,15 @@ impl<T: Claimant> Gate<T> {
         }
     }
 
-    /// A pause is there to stop growth. It is short if neither the forecast nor the other tasks show any.
+    /// How long a paused task waits before it continues beyond the budget. A pause is meant to stop growth, so it is short
+    /// if the forecast predicts no growth and the heap has stopped changing.
     fn pause_ns(&self, it: &Candidate, at: &Situation<'_>) -> u64 {
         let heap_rests = at.now_ns >= self.changed_ns + SETTLE_NS;
         if heap_rests && it.lacking_bytes == 0 { SETTLE_NS } else { STALL_NS }
     }
 
-    /// Only the tasks' own heap lengthens this wait. Heap outside of tasks may stay for good, while they wait for each other.
+    /// How long an unstarted task waits before it starts beyond the budget. Only the tasks' own heap lengthens this wait.
+    /// Heap outside of tasks does not, because it may stay for ever while tasks wait for each other.
     fn wait_to_start_ns(&self, at: &Situation<'_>) -> u64 {
         let mut held_bytes = 0;
         let mut wait_ns = 4 * STALL_NS;
@@ -109,7 +112,8 @@ impl<T: Claimant> Gate<T> {
         wait_ns
     }
 
-    /// Whether a request may be done growing, or waits only for the forecast of an outlier. The headroom is for one of those.
+    /// Whether a request probably needs little more memory: it may have finished growing, or wait only because of the
+    /// forecast of an outlier. One such request at a time may use the headroom.
     fn may_need_little(&self, it: &Candidate, at: &Situation<'_>) -> bool {
         (it.claim.need.is_known || (it.lacking_bytes == 0 && self.paused.contains(&it.key)))
             && it.usual_bytes() <= at.load.limit_bytes / SMALL_PARTS

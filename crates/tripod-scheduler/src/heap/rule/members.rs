@@ -1,4 +1,4 @@
-//! The bookkeeping of the gate: who waits, who holds what, and the sums over them.
+//! The bookkeeping of the gate: which tasks wait, how much each task holds, and the totals of these amounts.
 
 use super::{Candidate, Claimant, Gate, Grant, Hold, Holder, Seniority, Situation, Waiter};
 
@@ -42,7 +42,8 @@ impl<T: Claimant> Gate<T> {
         let task = self.waiters[&it.key].task.clone();
         let is_start = !self.paused.contains(&it.key);
         if is_beyond && !it.claim.may_refuse {
-            // The next task that goes beyond the budget has its own wait first, whatever its line.
+            // Mark all lines as moved, so that the next task has to wait its full time before it also goes beyond the
+            // budget.
             self.note_move(0, at.now_ns);
         } else if is_start {
             self.note_move(it.key.1, at.now_ns);
@@ -74,7 +75,7 @@ impl<T: Claimant> Gate<T> {
         });
     }
 
-    /// Notes what a started task holds now.
+    /// Records how much memory a started task holds now.
     pub(crate) fn update(&mut self, key: Seniority, task: &T, hold: Hold) {
         self.join(key, task);
         let Some(holder) = self.holders.get_mut(&key) else { return };
@@ -116,7 +117,7 @@ impl<T: Claimant> Gate<T> {
         }
     }
 
-    /// Moves the lines that stand behind the task with this number of `arrival`.
+    /// Marks as moved each line whose first task did not arrive before the task with the number `arrival`.
     fn note_move(&mut self, arrival: u64, now_ns: u64) {
         let behind = self
             .lines
@@ -125,13 +126,13 @@ impl<T: Claimant> Gate<T> {
         behind.for_each(|line| line.moved_ns = now_ns);
     }
 
-    /// A number that changes while the line of a waiter moves; `None` if it does not wait.
+    /// A number that changes while the line of a waiter moves; `None` if the task does not wait.
     #[cfg(any(test, feature = "tower"))]
     pub(crate) fn moves_for(&self, key: Seniority) -> Option<u64> {
         self.waiters.contains_key(&key).then(|| self.still_since_ns(key))
     }
 
-    /// What the first waiter lacks, and since when nothing has changed for it; `None` if nobody waits.
+    /// How many bytes the first waiter lacks, and since when its line has not moved; `None` if no task waits.
     pub(crate) fn first_wait(&self, at: &Situation<'_>) -> Option<(u64, u64)> {
         let key = *self.waiters.keys().next()?;
         Some((self.candidate(key, at).lacking_bytes, self.still_since_ns(key)))

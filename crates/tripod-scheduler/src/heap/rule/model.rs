@@ -19,7 +19,7 @@ enum End {
     Frees,
     Leaks,
     Never,
-    /// When the next task has ended, which nothing shows.
+    /// The task ends when the next task has ended. The gate cannot see this dependency.
     AfterNext,
 }
 
@@ -32,7 +32,7 @@ struct Task {
     is_waiting: bool,
     is_beyond: bool,
     has_ended: bool,
-    /// The moves of its line, and since when.
+    /// The last value of `moves_for` for this task, and since when it has been unchanged.
     seen: (Option<u64>, u64),
 }
 

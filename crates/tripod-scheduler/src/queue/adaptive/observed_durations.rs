@@ -1,7 +1,7 @@
 //! The real durations of tasks, by expected length.
 //!
 //! Forecasts can be biased, and the tasks that wait longest are often the ones whose forecast was too long. So the
-//! simulations use the durations that such forecasts led to.
+//! simulations use the real durations of earlier tasks with a similar forecast.
 
 use tripod_model::Magnitude;
 
@@ -30,13 +30,14 @@ impl Default for ObservedDurations {
 }
 
 impl ObservedDurations {
-    /// Returns the mean of tasks of the same length. With few of them it is close to the mean of all.
+    /// Returns the mean duration of tasks with this expected length. If there were few such tasks, the result is
+    /// close to the mean of all tasks.
     pub(super) fn ns(&self, length: Magnitude) -> u64 {
         let class = class(length);
         self.sum_ns[class].saturating_add(self.mean_ns()) / (self.count[class] + 1)
     }
 
-    /// Returns the mean of all tasks; a second before any has ended.
+    /// Returns the mean duration of all tasks, or one second if no task has ended yet.
     pub(super) fn mean_ns(&self) -> u64 {
         self.sum_ns[CLASSES].checked_div(self.count[CLASSES]).unwrap_or(1_000_000_000)
     }

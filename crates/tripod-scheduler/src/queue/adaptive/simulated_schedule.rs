@@ -14,9 +14,9 @@ use super::{ObservedDurations, Peak, Records};
 /// A task in this simulation.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SimulatedTask {
-    /// When it started, or [`NEVER`].
+    /// When the task started in this simulation, or [`NEVER`].
     pub(super) started_ns: u64,
-    /// When it ends, as far as is known.
+    /// When the task ends in this simulation, as far as is known.
     ends_ns: u64,
     pub(super) has_ended: bool,
 }
@@ -39,7 +39,7 @@ pub(super) struct SimulatedSchedule {
     now: u64,
     /// The sum of the errors that later tasks have to make up for, in nanoseconds.
     owed_ns: i64,
-    /// The time that tasks have spent here, in seconds.
+    /// The time that tasks have spent in this simulation, in seconds.
     spent_s: f64,
     /// The recent waiting times.
     waits: [Peak; Priority::COUNT],
@@ -65,7 +65,7 @@ impl SimulatedSchedule {
         }
     }
 
-    /// Returns the time that tasks have spent here since the last call, in seconds.
+    /// Returns the time that tasks have spent in this simulation since the last call, in seconds.
     pub(super) fn take_spent_s(&mut self) -> f64 {
         std::mem::take(&mut self.spent_s)
     }
