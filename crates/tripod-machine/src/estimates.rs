@@ -192,7 +192,7 @@ impl UnsavedEstimates {
     /// Merges the results into the file, which other runs may have changed meanwhile. May block.
     ///
     /// # Errors
-    /// Those of reading and writing the file.
+    /// If the file cannot be read or written.
     pub fn save(self) -> io::Result<()> {
         let has_news = !self.measurements.is_empty() || !self.peaks.is_empty();
         let Some(file) = self.file.filter(|_| has_news) else {

@@ -1,10 +1,12 @@
 //! A page that shows what goes on in this process, live in a browser.
 //!
-//! It has the memory budget, the tasks of the scheduler, and every metric of the collector. It names tasks while they
-//! block their threads. If the heap is counted, it shows that by kind, and the largest tasks. With the feature `promql`
-//! it also has queries over the last hours. It needs no other server, and its browser no connection to any other site.
+//! The page shows the memory budget, the tasks of the scheduler, and every metric of the collector. It names tasks
+//! while they block their threads. If the heap is counted, the page shows the heap of each kind and the largest tasks.
+//! With the feature `promql` it also offers queries over the last hours. The page needs no other server, and the
+//! browser connects to no other site.
 //!
-//! There is no authentication and no TLS. Bind it to an address that only you can reach, or add layers to the router.
+//! There is no authentication and no TLS. Bind the server to an address that only you can reach, or add layers to the
+//! router.
 
 use std::io;
 use std::sync::Arc;
@@ -14,9 +16,10 @@ use tripod_dashboard::Host;
 
 use crate::metrics::{MetricsCollector, http};
 
-/// Creates a router with the page at `/`, and what it needs: the metrics at `/metrics` and their live stream.
+/// Creates a router with the page at `/`, and the routes that the page needs: the metrics at `/metrics` and their live
+/// stream.
 ///
-/// The collector is read each second by a thread that ends with the router. Below a path, use
+/// The collector is read each second by a thread that ends with the router. To serve the page below a path, use
 /// `nest("/status/", router)`: the page needs the slash at the end.
 ///
 /// # Errors

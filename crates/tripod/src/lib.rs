@@ -151,8 +151,8 @@ impl TripodBuilder {
         self
     }
 
-    /// Sets the memory manager; default: a new one. [`memory_budget_bytes`](Self::memory_budget_bytes)
-    /// changes its limit.
+    /// Sets the memory manager; default: a new manager. [`memory_budget_bytes`](Self::memory_budget_bytes) changes its
+    /// limit.
     ///
     /// The `Tripod` reports to the manager's own collector, so one page shows all components. To use
     /// another collector, give it to both builders.
@@ -209,8 +209,8 @@ impl TripodBuilder {
         self
     }
 
-    /// Sets the collector that all components report to; default: a new one. Each
-    /// `Tripod` needs a collector of its own: the figures of two in one would add up.
+    /// Sets the collector that all components report to; default: a new one. Each `Tripod` needs a collector of its own: if
+    /// two shared a collector, their figures would add up.
     pub fn metrics(mut self, metrics: MetricsCollector) -> Self {
         self.metrics = Some(metrics);
         self
@@ -274,8 +274,8 @@ impl TripodBuilder {
 
 /// A memory manager, a task scheduler and a metrics collector that work together.
 ///
-/// Cheap to clone; clones share the same components. When the last one is dropped without a
-/// [`shutdown`](Self::shutdown), every task is cancelled.
+/// Cheap to clone; clones share the same components. When the last clone is dropped without a [`shutdown`](Self::shutdown),
+/// every task is cancelled.
 ///
 /// A program that daemonizes must fork first and build this in the child, as with a tokio runtime.
 ///
