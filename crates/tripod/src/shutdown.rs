@@ -27,10 +27,10 @@ use crate::scheduler::{self, ShutdownReport};
 /// ```
 #[derive(Debug)]
 #[must_use = "a shutdown begins when it is awaited"]
-pub struct Shutdown(Legs);
+pub struct Shutdown(ComponentShutdown);
 
 #[derive(Debug)]
-enum Legs {
+enum ComponentShutdown {
     Scheduler(scheduler::Shutdown),
     Queue(queue::Shutdown),
 }
@@ -39,21 +39,21 @@ impl Shutdown {
     /// Limits the time to wait for tasks; default: no limit. See [`scheduler::Shutdown::within`].
     pub fn within(self, time: Duration) -> Self {
         Self(match self.0 {
-            Legs::Scheduler(shutdown) => Legs::Scheduler(shutdown.within(time)),
-            Legs::Queue(shutdown) => Legs::Queue(shutdown.within(time)),
+            ComponentShutdown::Scheduler(shutdown) => ComponentShutdown::Scheduler(shutdown.within(time)),
+            ComponentShutdown::Queue(shutdown) => ComponentShutdown::Queue(shutdown.within(time)),
         })
     }
 }
 
 impl From<scheduler::Shutdown> for Shutdown {
     fn from(shutdown: scheduler::Shutdown) -> Self {
-        Self(Legs::Scheduler(shutdown))
+        Self(ComponentShutdown::Scheduler(shutdown))
     }
 }
 
 impl From<queue::Shutdown> for Shutdown {
     fn from(shutdown: queue::Shutdown) -> Self {
-        Self(Legs::Queue(shutdown))
+        Self(ComponentShutdown::Queue(shutdown))
     }
 }
 
@@ -62,8 +62,8 @@ impl Future for Shutdown {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<ShutdownReport> {
         match &mut self.0 {
-            Legs::Scheduler(shutdown) => Pin::new(shutdown).poll(cx),
-            Legs::Queue(shutdown) => Pin::new(shutdown).poll(cx),
+            ComponentShutdown::Scheduler(shutdown) => Pin::new(shutdown).poll(cx),
+            ComponentShutdown::Queue(shutdown) => Pin::new(shutdown).poll(cx),
         }
     }
 }

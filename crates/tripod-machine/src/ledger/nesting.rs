@@ -25,7 +25,7 @@ pub(super) fn variable() -> (OsString, OsString) {
 }
 
 /// Whether the environment variable names a command that encloses this process.
-pub(super) fn is_told() -> bool {
+pub(super) fn is_nested_by_variable() -> bool {
     // A daemon, such as tmux, keeps the variable after the command has ended. A sandbox hides its ancestors.
     told().is_some_and(|(pid, is_visible)| !is_visible || table::is_ancestor(pid))
 }

@@ -156,7 +156,7 @@ impl Settings {
                 set.map_err(|error| SettingsError::InVariable { name, error })?;
             }
         }
-        settings.is_nested = nesting::is_told();
+        settings.is_nested = nesting::is_nested_by_variable();
         if !settings.is_nested {
             let enclosing = nesting::enclosing(&settings.directory);
             settings.is_nested = !enclosing.is_empty();
@@ -179,7 +179,7 @@ impl Settings {
     pub fn after_enclosing_command(&self) -> Option<Self> {
         let has_left = self.is_enabled
             && self.is_nested
-            && !nesting::is_told()
+            && !nesting::is_nested_by_variable()
             && nesting::enclosing(&self.directory).is_empty();
         has_left.then(|| Self { accounts: true, is_nested: false, ..self.clone() })
     }

@@ -18,7 +18,7 @@ impl Entry {
     /// The pools that bind the command, the smaller one first.
     pub(super) fn pools(&self) -> impl Iterator<Item = Pool> + use<> {
         let machine = Pool { group: MACHINE, budget_bytes: self.machine_budget_bytes() };
-        let has_both = self.group != MACHINE && !self.has_earlier_rules();
+        let has_both = self.group != MACHINE && !self.lacks_machine_budget();
         let own = Pool { group: self.group, budget_bytes: self.budget_bytes };
         [own].into_iter().chain(has_both.then_some(machine))
     }
@@ -34,7 +34,7 @@ impl Entry {
 
     /// Whether the entry was written by an older release, which recorded no machine budget. Only the budget of its
     /// group limits such a member, and it waits for holders however long they run.
-    pub(super) fn has_earlier_rules(&self) -> bool {
+    pub(super) fn lacks_machine_budget(&self) -> bool {
         self.machine_budget_mib == 0
     }
 

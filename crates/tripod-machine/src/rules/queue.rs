@@ -269,7 +269,7 @@ impl PoolMemory {
             if entry.is_guess { kept_for_small_bytes(entry.budget_bytes) } else { u64::MAX };
         // Other members must not count on a start that may never happen, and they cannot measure another control group.
         let is_certain =
-            [MACHINE, ledger.readings.group].contains(&pool.group) && !entry.has_earlier_rules();
+            [MACHINE, ledger.readings.group].contains(&pool.group) && !entry.lacks_machine_budget();
         is_certain && entry.share_bytes().min(least_bytes) <= room_bytes
     }
 

@@ -120,7 +120,7 @@ impl LedgerView {
         };
         let largest = self.holders_in(group).filter(has_outgrown).max_by_key(|it| it.used_bytes);
         left_bytes < self.least_available_bytes()
-            && self.used_bytes(group) > worth_a_kill_bytes(own)
+            && self.used_bytes(group) > least_use_for_kill_bytes(own)
             && !self.holders_in(group).any(makes_way)
             && largest.is_some_and(|it| it.id() == own.id())
     }
@@ -158,7 +158,7 @@ impl LedgerView {
             limit_bytes: self
                 .capacity_bytes()
                 .saturating_sub(self.least_available_bytes())
-                .max(worth_a_kill_bytes(own)),
+                .max(least_use_for_kill_bytes(own)),
         })
     }
 
@@ -183,7 +183,7 @@ impl LedgerView {
 
 /// The least total use of all commands that justifies a kill. If they use less, other programs have caused the shortage,
 /// and a kill would not end it.
-fn worth_a_kill_bytes(own: &Entry) -> u64 {
+fn least_use_for_kill_bytes(own: &Entry) -> u64 {
     tuning::floor_bytes(own.budget_bytes)
 }
 

@@ -18,7 +18,7 @@ use window::Window;
 /// The default initial limit, the same as in Netflix's library.
 const START: u32 = 20;
 /// Latencies up to this many times the floor count as noise. Envoy needed this much at Lyft (envoy#9038).
-const BUFFER: f64 = 1.25;
+const NOISE_FACTOR: f64 = 1.25;
 /// The limit never falls below this share at once, so that one bad moment has little effect. Netflix does the same.
 const FALL_MAX: f64 = 0.5;
 /// Failures up to this share do not affect the limit.
@@ -184,10 +184,10 @@ impl ConcurrencyLimit {
         // is never idle.
         let waiting = self.tasks * (1.0 - gradient);
         let allowance = self.tasks.sqrt();
-        if gradient > BUFFER {
+        if gradient > NOISE_FACTOR {
             self.floor_s = Some(latency_s);
         }
-        if gradient * BUFFER < 1.0 {
+        if gradient * NOISE_FACTOR < 1.0 {
             let fewer = (self.tasks * gradient.max(FALL_MAX)).max(self.least.into());
             self.try_fewer(fewer, latency_s, false);
         } else if waiting < allowance {

@@ -79,7 +79,7 @@ impl ShutdownReport {
 }
 
 /// How long a shutdown waits after its deadline for tasks that were dropped.
-const PATIENCE: Duration = Duration::from_millis(100);
+const WAIT_AFTER_DEADLINE: Duration = Duration::from_millis(100);
 
 /// A shutdown that begins when it is awaited; created by [`TaskScheduler::shutdown`](crate::TaskScheduler::shutdown).
 #[must_use = "a shutdown begins when it is awaited"]
@@ -138,7 +138,7 @@ impl Shutdown {
                 Err(_) => {
                     shared.close(Drain::Now, true);
                     shared.abort_all();
-                    timeout(PATIENCE, shared.termination.tally()).await.ok()
+                    timeout(WAIT_AFTER_DEADLINE, shared.termination.tally()).await.ok()
                 }
             },
         };

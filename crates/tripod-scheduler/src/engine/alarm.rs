@@ -44,12 +44,12 @@ pub(crate) async fn ring(shared: Arc<Shared>) {
 fn start_alarm_thread(shared: Arc<Shared>) {
     tracing::warn!("the runtime has no timers; using a thread for the timeouts of tasks");
     let thread = std::thread::Builder::new().name("tripod-alarm".to_owned());
-    if let Err(error) = thread.spawn(move || keep_time(&shared)) {
+    if let Err(error) = thread.spawn(move || run_alarm_thread(&shared)) {
         tracing::error!(%error, "cannot create a thread for timers; timeouts of tasks have no effect");
     }
 }
 
-fn keep_time(shared: &Shared) {
+fn run_alarm_thread(shared: &Shared) {
     let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
     let mut cx = Context::from_waker(&waker);
     while !shared.termination.is_over() {

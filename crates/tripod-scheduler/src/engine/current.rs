@@ -17,13 +17,13 @@ loom::thread_local! {
 #[inline]
 pub(crate) fn within<R>(task: &TaskRef, poll: impl FnOnce() -> R) -> R {
     /// Restores the previous task, even if the poll panics.
-    struct Back(Option<TaskPtr>);
-    impl Drop for Back {
+    struct RestorePrevious(Option<TaskPtr>);
+    impl Drop for RestorePrevious {
         fn drop(&mut self) {
             CURRENT.with(|current| current.set(self.0));
         }
     }
-    let _back = Back(CURRENT.with(|current| current.replace(Some(task.ptr()))));
+    let _back = RestorePrevious(CURRENT.with(|current| current.replace(Some(task.ptr()))));
     poll()
 }
 

@@ -37,7 +37,7 @@ pub(crate) fn start(shared: &Arc<Shared>) -> bool {
 
 /// The state that the thread keeps between ticks.
 #[derive(Default)]
-struct Rounds {
+struct PatrolState {
     ticks: u32,
     idle_ticks: u32,
     logged: HashMap<&'static Location<'static>, Instant>,
@@ -45,7 +45,7 @@ struct Rounds {
 }
 
 fn watch(shared: &Weak<Shared>) {
-    let mut rounds = Rounds::default();
+    let mut rounds = PatrolState::default();
     while let Some(shared) = shared.upgrade().filter(|shared| !shared.termination.is_over()) {
         let sleeps = {
             // Tasks may end here, and their destructors may need the runtime.
@@ -57,7 +57,7 @@ fn watch(shared: &Weak<Shared>) {
     }
 }
 
-impl Rounds {
+impl PatrolState {
     /// Does the checks of one tick. Returns whether the thread may sleep until it is woken.
     fn tick(&mut self, shared: &Arc<Shared>) -> bool {
         let (is_any_long, new) = shared.watchdog.look();
@@ -76,7 +76,7 @@ impl Rounds {
             shared.admission.measure_blocking_tasks(&**shared);
         }
         let is_busy =
-            || shared.drivers.is_any_working() || has_blocking() || shared.watchdog.is_lent();
+            || shared.drivers.is_any_working() || has_blocking() || shared.watchdog.has_driverless_poll();
         self.ticks = self.ticks.wrapping_add(1);
         self.idle_ticks = if is_busy() { 0 } else { self.idle_ticks + 1 };
         if has_new || self.ticks.is_multiple_of(IDLE_TICKS) {

@@ -92,7 +92,7 @@ impl Watchdog {
     }
 
     /// Whether a thread without a driver polls a task.
-    pub(crate) fn is_lent(&self) -> bool {
+    pub(crate) fn has_driverless_poll(&self) -> bool {
         self.lock().lent > 0
     }
 

@@ -149,7 +149,7 @@ impl Attempt {
 
     /// Whether this is an async task without a kind. Such tasks may differ widely, so their forecast only decides when
     /// they start, and does not stay reserved.
-    fn is_loose(&self) -> bool {
+    fn is_async_without_kind(&self) -> bool {
         self.task.kind.is_none() && self.task.sort == Sort::Async
     }
 
@@ -160,7 +160,7 @@ impl Attempt {
 
     /// The memory that the attempt is expected to need from now until its end.
     pub(super) fn need(&self, course: &Course) -> Need {
-        if self.task.is_given || (self.is_loose() && course.status != Status::Unstarted) {
+        if self.task.is_given || (self.is_async_without_kind() && course.status != Status::Unstarted) {
             return Need { is_known: true, ..Need::default() };
         }
         let forecasts = self.class.forecasts();
@@ -170,7 +170,7 @@ impl Attempt {
             if course.exchange.is_sending { sending } else { forecasts.work.need(size_bytes) };
         drop(forecasts);
         let own_bytes = match work.is_known {
-            _ if self.is_loose() => work.usual_bytes,
+            _ if self.is_async_without_kind() => work.usual_bytes,
             true => work.own_bytes.max(sending.own_bytes),
             false => work.own_bytes.max(self.guess_bytes(course)),
         };
@@ -240,7 +240,7 @@ impl Attempt {
         course.status = if is_start { Status::Running } else { Status::Resumed };
         course.reserved.outside_bytes = course.reserved.outside_bytes.max(claim.need.outside_bytes);
         self.reserve(course, claim.need.own_bytes.max(course.kept_bytes));
-        if (is_start && !self.is_loose()) || claim.may_refuse {
+        if (is_start && !self.is_async_without_kind()) || claim.may_refuse {
             course.kept_bytes = course.reserved.own_bytes;
         }
         course.body_bytes = claim.body_bytes;
@@ -307,7 +307,7 @@ impl Attempt {
         }
         // If the forecast has risen since the attempt started, the higher amount stays reserved only if the task really
         // grows.
-        if has_grown && !self.is_loose() {
+        if has_grown && !self.is_async_without_kind() {
             course.kept_bytes = course.reserved.own_bytes;
         }
         self.reserve(course, course.kept_bytes);

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 /// After each task that needs less than the forecast, the forecast falls by this share of the difference.
 const FADES_BY: f64 = 1.0 / 16.0;
 /// An input may be up to this many doublings larger than the known inputs and still get a forecast from them.
-const REACH: u32 = 2;
+const DOUBLINGS_MAX: u32 = 2;
 /// A value counts as *usual* if at least `USUAL_RANK` of the last `RECENT` tasks have reached it.
 const RECENT: usize = 8;
 const USUAL_RANK: usize = 3;
@@ -120,7 +120,7 @@ impl Forecast {
     }
 
     fn similar(&self, magnitude: Option<u32>) -> Option<&Entry> {
-        let smallest = magnitude.map(|it| it.saturating_sub(REACH));
+        let smallest = magnitude.map(|it| it.saturating_sub(DOUBLINGS_MAX));
         let larger = self.0.range(magnitude..).filter(|_| magnitude.is_some());
         let mut near =
             self.0.range(smallest..=magnitude).rev().chain(larger).map(|(_, entry)| entry);

@@ -324,7 +324,7 @@ impl<T: Claimant> Gate<T> {
     /// have ended.
     fn has_turn(&self, it: &Candidate, heads: &[Candidate], at: &Situation<'_>) -> bool {
         let mut earlier = heads.iter().take_while(|head| head.key < it.key);
-        let kept_bytes = earlier.find(|first| self.has_hope(first, at)).map_or(0, |first| {
+        let kept_bytes = earlier.find(|first| self.could_run_alone(first, at)).map_or(0, |first| {
             let ending_bytes = self
                 .at_work()
                 .take_while(|(key, _)| *key < first.key)
@@ -337,7 +337,7 @@ impl<T: Claimant> Gate<T> {
 
     /// Whether the candidate could proceed alone, after all working tasks have ended. If a request could not, it is refused
     /// rather than put the process at risk.
-    fn has_hope(&self, it: &Candidate, at: &Situation<'_>) -> bool {
+    fn could_run_alone(&self, it: &Candidate, at: &Situation<'_>) -> bool {
         let working_bytes: u64 = self.at_work().map(|(_, bytes)| bytes).sum();
         let beside_bytes = self.used_bytes(it, at).saturating_sub(working_bytes);
         // A paused request is exempt from the ceiling, because it frees its memory only by continuing.

@@ -35,7 +35,7 @@ const MARGIN: f64 = 0.05;
 /// How many tasks must end before the order can change for the first time, and before shortest first is tried again.
 const ENDS_MIN: u32 = 200;
 /// A task goes first once it has waited this many times as long as the longest recent wait in order of arrival.
-const PATIENCE: u64 = 2;
+const LONGEST_WAIT_FACTOR: u64 = 2;
 
 const ARRIVAL: usize = 0;
 const SHORTEST: usize = 1;
@@ -193,7 +193,7 @@ impl Adaptive {
             true if self.is_forced => 0,
             true => {
                 let longest_ns = self.simulations[ARRIVAL].longest_wait_ns(priority);
-                now.saturating_sub(longest_ns.saturating_mul(PATIENCE))
+                now.saturating_sub(longest_ns.saturating_mul(LONGEST_WAIT_FACTOR))
             }
             false => NEVER,
         }

@@ -93,7 +93,7 @@ impl Arrivals {
         block.gaps += 1;
         self.gaps += 1;
         if self.gaps > self.len() + GAPS_FREE {
-            self.close_ranks(renew);
+            self.remove_gaps(renew);
         }
     }
 
@@ -125,7 +125,7 @@ impl Arrivals {
     }
 
     #[cold]
-    fn close_ranks(&mut self, mut renew: impl FnMut(u32, u32)) {
+    fn remove_gaps(&mut self, mut renew: impl FnMut(u32, u32)) {
         let members: Vec<u32> = (0..self.tickets).map(|index| self.slot(index)).collect();
         let latest_ns = self.latest_ns;
         *self = Self::default();

@@ -12,7 +12,7 @@ use super::slots::Slots;
 /// A task can overtake the oldest task only if it is expected to take at most half as long, which is this many steps
 /// of length. Otherwise small changes of a mean would let newer tasks overtake older tasks of the same kind, without
 /// any gain.
-const WORTH_IT: usize = 4;
+const OVERTAKE_STEPS_MIN: usize = 4;
 
 /// A sort key that is greater than the queueing time of every task.
 const LAST: (u64, u32) = (NEVER, u32::MAX);
@@ -72,7 +72,7 @@ impl ByLength {
     pub(super) fn first(&self, late_ns: u64) -> Option<u32> {
         let shortest = self.occupied.trailing_zeros() as usize;
         let (oldest, queued_ns) = self.oldest()?;
-        let lead = if late_ns == 0 { 0 } else { WORTH_IT };
+        let lead = if late_ns == 0 { 0 } else { OVERTAKE_STEPS_MIN };
         let is_passed = queued_ns >= late_ns && oldest >= shortest + lead;
         let next = if is_passed { shortest } else { oldest };
         self.queues[next].as_ref()?.first()

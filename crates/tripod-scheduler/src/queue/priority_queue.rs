@@ -225,7 +225,7 @@ impl PriorityQueue {
     ) -> Option<(u32, bool)> {
         if now >= self.overdue_ns
             && (self.is_fifo || self.overdue_rule.is_open(priority))
-            && let Some(slot) = self.take_overdue(slots, now, allowed & !self.patient(priority))
+            && let Some(slot) = self.take_overdue(slots, now, allowed & !self.exempt_from_overdue(priority))
         {
             return Some((slot, true));
         }
@@ -238,7 +238,7 @@ impl PriorityQueue {
 
     /// Returns the bit of `priority` if its tasks have no fixed longest wait, which is the case when the queue orders
     /// tasks by length. Otherwise returns 0.
-    fn patient(&self, priority: Priority) -> u8 {
+    fn exempt_from_overdue(&self, priority: Priority) -> u8 {
         if self.adaptive.is_some() { bit(priority) } else { 0 }
     }
 

@@ -42,14 +42,14 @@ pub struct Comparison {
 }
 
 /// A possible gain counts only if it exceeds this share of the mean time from arrival to end.
-const WORTH_IT: f64 = 0.02;
+const GAIN_SHARE_MIN: f64 = 0.02;
 
 impl Comparison {
     /// Returns whether another order could gain anything: not if tasks hardly wait, or all run equally long.
     #[must_use]
     pub fn has_something_to_gain(&self) -> bool {
         let saved = self.fifo_response.saturating_sub(self.oracle_response);
-        saved.as_secs_f64() > WORTH_IT * self.fifo_response.as_secs_f64()
+        saved.as_secs_f64() > GAIN_SHARE_MIN * self.fifo_response.as_secs_f64()
     }
 }
 

@@ -14,7 +14,7 @@ use tower_service::Service;
 use tripod_model::Priority;
 
 use super::failure;
-use super::patience::Patience;
+use super::patience::StallWatch;
 use super::read_ahead::{Allowance, ReadAhead, Source};
 use super::request_body::CountedBody;
 use super::{SchedulerLayer, route};
@@ -216,7 +216,7 @@ where
         };
         Box::pin(async move {
             let (mut patience, started) = match submitted {
-                Ok((task, started)) => (Patience::new(task, stall_timeout), started),
+                Ok((task, started)) => (StallWatch::new(task, stall_timeout), started),
                 Err(error) => return Ok(failed(error, is_grpc)),
             };
             let started = tokio::select! {

@@ -17,7 +17,7 @@ use crate::queue::{Executor, Line};
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const FIRST_LOOK: Duration = Duration::from_millis(100);
 
-pub(super) struct Patience {
+pub(super) struct StallWatch {
     task: TaskRef,
     timeout: Duration,
     /// The timer for the next check; `None` if the request is never refused.
@@ -28,9 +28,9 @@ pub(super) struct Patience {
     seen: Option<((Line, u64), Instant)>,
 }
 
-impl Patience {
+impl StallWatch {
     pub(super) fn new(task: TaskRef, timeout: Option<Duration>) -> Self {
-        hurry_if_trivial(&task);
+        raise_if_trivial(&task);
         // tokio panics here if the runtime was built without timers.
         let next_look = timeout.and_then(|_| catch(|| Box::pin(sleep(FIRST_LOOK))).ok());
         Self {
@@ -58,7 +58,7 @@ impl Patience {
     fn look(&mut self, now: Instant) -> Option<String> {
         let shared = self.task.shared();
         let id = self.task.id();
-        hurry_if_trivial(&self.task);
+        raise_if_trivial(&self.task);
         let counted = shared
             .admission
             .heap
@@ -87,7 +87,7 @@ impl Patience {
 
 /// While permits are scarce, raises a request that is known to be very short to `Emergency`, so that it can use an
 /// emergency slot.
-fn hurry_if_trivial(task: &TaskRef) {
+fn raise_if_trivial(task: &TaskRef) {
     let shared = task.shared();
     let is_trivial = || {
         let extra = task.extra()?;

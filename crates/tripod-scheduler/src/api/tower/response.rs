@@ -12,7 +12,7 @@ use http_body::{Body, Frame, SizeHint};
 
 use super::BoxError;
 use super::failure::{self, Failure};
-use super::patience::Patience;
+use super::patience::StallWatch;
 use super::read_ahead::{ReadAhead, longer};
 use crate::api::error::{SubmitError, TaskError};
 use crate::api::handle::TaskHandle;
@@ -46,7 +46,7 @@ impl Running {
     pub(super) async fn respond<R, E>(
         mut self,
         serve: impl Future<Output = Result<Response<R>, E>>,
-        mut patience: Patience,
+        mut patience: StallWatch,
     ) -> Result<Response<ScheduledBody<R>>, E> {
         let runtime = self.placeholder.task().shared().runtime.metrics();
         let began_ns = self.placeholder.task().shared().clock.now_ns();

@@ -119,7 +119,7 @@ fn keep(class: usize, block: Block) {
         let mut own = own.0[class].borrow_mut();
         own.extend(block.take());
         if own.len() >= 2 * BATCH {
-            pass_on(class, &mut own);
+            move_batch_to_depot(class, &mut own);
         }
     });
     if let (Err(_), Some(block)) = (is_kept, block) {
@@ -151,7 +151,7 @@ fn fetch(class: usize) -> Block {
 
 /// Moves one batch of a thread's blocks to the depot that all threads share.
 #[cold]
-fn pass_on(class: usize, own: &mut Batch) {
+fn move_batch_to_depot(class: usize, own: &mut Batch) {
     let batch = own.split_off(own.len() - BATCH);
     lock(&DEPOT[class]).push(batch);
     BATCHES.fetch_add(1, Ordering::Relaxed);

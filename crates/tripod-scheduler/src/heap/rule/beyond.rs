@@ -1,11 +1,11 @@
 //! The part of the rule that ends a wait for which there will be no room.
 //!
-//! | who | goes on beyond the budget |
+//! | waiter | when it continues beyond the budget |
 //! |---|---|
-//! | anyone | *alone*: if the tasks at work hold little, and none is beyond the budget already |
+//! | any task | *alone*: if the working tasks hold little memory, and none is beyond the budget already |
 //! | a request | one at a time, if it probably needs little more and has waited for a second |
-//! | a paused task | after [`STALL_NS`] in which the line has not moved; after a second if the heap rests too, and the task is not expected to grow |
-//! | a task that has not started | after four times that, and four times again for each task that takes the tasks' own heap beyond the budget |
+//! | a paused task | after [`STALL_NS`] in which the line has not moved; after a second if the heap has not changed either, and the task is not expected to grow |
+//! | a task that has not started | after four times `STALL_NS`, and four times as long again for each task that takes the tasks' own heap beyond the budget |
 //!
 //! A request starts only within the headroom. Otherwise the HTTP layer refuses it after [`STALL_NS`].
 
@@ -69,7 +69,7 @@ impl<T: Claimant> Gate<T> {
             }
             (true, _) => {
                 is_alone
-                    && self.has_hope(it, at)
+                    && self.could_run_alone(it, at)
                     && (at.fits_group)(it.usual_bytes(), it.margin_beyond())
             }
             // Waiting did not help the last task that went beyond the budget, and that task has ended. So do not wait again.

@@ -6,7 +6,7 @@
 use tripod_model::Magnitude;
 
 /// The mean follows a change within about this many tasks.
-const MEMORY: u64 = 100;
+const TASKS_IN_MEAN: u64 = 100;
 
 /// How many lengths form a class, so that each has enough tasks for a mean.
 const STEPS: usize = 2;
@@ -46,8 +46,8 @@ impl ObservedDurations {
         for set in [class(length), CLASSES] {
             let count = &mut self.count[set];
             let sum_ns = &mut self.sum_ns[set];
-            if *count == MEMORY {
-                *sum_ns -= *sum_ns / MEMORY;
+            if *count == TASKS_IN_MEAN {
+                *sum_ns -= *sum_ns / TASKS_IN_MEAN;
                 *count -= 1;
             }
             *count += 1;
