@@ -1,4 +1,4 @@
-//! Applies logged commands to the table, and collects what callers and subscribers have to be told.
+//! Applies logged commands to the table, and collects the answers for callers and the changes for subscribers.
 
 use std::sync::Arc;
 
@@ -16,7 +16,8 @@ pub(crate) struct Applier {
 }
 
 impl Applier {
-    /// Applies the next commands. Leases are delivered, or else released, only if their workers `are_here`.
+    /// Applies the next commands. New leases get a `Grant` only if their workers `are_here`, in this process. A grant
+    /// delivers its leases, or releases them when it is dropped.
     pub(crate) fn apply(
         &mut self,
         now: Timestamp,

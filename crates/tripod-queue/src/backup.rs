@@ -1,8 +1,8 @@
 //! Backups: the whole state of a queue at one moment, as one stream of bytes with checksums.
 //!
-//! A backup has the blocks of a [snapshot] and one more in front, under another magic. So its version is that of
-//! snapshots. The magic is `TRPDBACK`, and the first block has the number of tasks and the notes, in which a server
-//! keeps its `tokens.json`. A restore writes the other blocks as a snapshot with a far higher index and last ID.
+//! A backup has the blocks of a [snapshot] and one more in front, under another magic. So backups and snapshots share
+//! one format version. The magic is `TRPDBACK`, and the first block has the number of tasks and the notes, in which a
+//! server keeps its `tokens.json`. A restore writes the other blocks as a snapshot with a far higher index and last ID.
 //!
 //! # Examples
 //! ```
@@ -49,16 +49,16 @@ pub enum BackupError {
     /// An I/O error.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The bytes are something else.
+    /// The input does not begin with the magic bytes of a backup.
     #[error("it does not begin as a backup does")]
     NoBackup,
-    /// It has the format of a newer version.
+    /// The backup was written in a newer format than this version supports.
     #[error(
         "it has format version {version}, but this version of tripod supports only up to {VERSION}; use the version \
          that wrote it, or a newer one"
     )]
     Newer {
-        /// Its format.
+        /// The format version of the backup.
         version: u16,
     },
     /// A part is changed or missing.
@@ -67,10 +67,10 @@ pub enum BackupError {
         /// The start of the first block that is not intact.
         offset: u64,
     },
-    /// It is intact, but this version cannot read it.
+    /// The backup is intact, but this version cannot decode it.
     #[error("a block {0}; it was probably written by another version of tripod")]
     Foreign(#[from] DecodeError),
-    /// The queue has failed, or its member of a cluster has taken over the state of another.
+    /// The queue has failed. Or, in a cluster, this member's table was replaced by a snapshot from another member.
     #[error("the queue has failed or was replaced meanwhile; try again")]
     Interrupted,
 }
@@ -106,8 +106,8 @@ impl Backup {
         backup
     }
 
-    /// Returns how much memory the queue spends on the old states of tasks, for this and all other backups under way.
-    /// A caller that cannot pass the parts on should drop the backup when that grows too large.
+    /// Returns how much memory the queue spends on the old states of tasks, for this and all other backups under way. A
+    /// caller that cannot pass the parts on should drop the backup when this number grows too large.
     #[must_use]
     pub fn kept_bytes(&self) -> u64 {
         self.engine.state().table.kept_bytes()
@@ -172,7 +172,7 @@ pub fn verify(input: impl Read) -> Result<u64, BackupError> {
     Ok(tasks)
 }
 
-/// What a backup has.
+/// The tasks and notes of a backup, read into memory.
 #[derive(Debug)]
 pub struct Contents {
     table: Table,
@@ -198,29 +198,31 @@ impl Contents {
         Ok(Self { table, commands: blocks.index, notes })
     }
 
-    /// Returns its tasks.
+    /// Returns the table with the tasks of the backup.
     #[must_use]
     pub fn table(&self) -> &Table {
         &self.table
     }
 
-    /// Returns the notes that it was made with.
+    /// Returns the notes that were stored with the backup.
     #[must_use]
     pub fn notes(&self) -> &[u8] {
         &self.notes
     }
 
-    /// Pauses its queues, so that the restored copy starts no task. Returns those that were not paused before.
+    /// Pauses all queues, so that the restored copy starts no task. Returns the names of the queues that were not
+    /// paused before.
     pub fn pause(&mut self) -> Vec<Arc<str>> {
         self.table.pause_all()
     }
 
-    /// Makes a directory that of a single queue with these contents, in one step.
+    /// Writes these contents to `directory` in one atomic step, so that a single queue (not a cluster) can open it.
     ///
-    /// New tasks get IDs of 16 digits there, which no task has had since the backup was made.
+    /// New tasks of the restored queue get IDs of 16 digits, so they cannot repeat an ID that was issued after the
+    /// backup was made.
     ///
     /// # Errors
-    /// If it cannot be written, or a queue has used it.
+    /// If the directory cannot be written, or a queue has already used it.
     pub fn restore(self, directory: &Path) -> io::Result<()> {
         let _lock = log::lock(&RealDisk, directory).map_err(io::Error::other)?;
         if log::check(directory).map_or(true, |log| log.segments > 0 || log.damage.is_some())
@@ -247,7 +249,7 @@ impl<R: Read> Blocks<R> {
         if !header.starts_with(MAGIC) {
             return Err(BackupError::NoBackup);
         }
-        // That of a later version may be longer.
+        // The header of a later format version may be longer.
         if let Some(&[low, high]) = header.get(10..12) {
             let len = usize::from(u16::from_le_bytes([low, high]));
             header.extend(blocks.read(len.saturating_sub(header.len()))?);
@@ -281,7 +283,8 @@ impl<R: Read> Blocks<R> {
         Ok(Some(block))
     }
 
-    /// Reads less at the end. The length may be damaged, so memory is taken only for what comes.
+    /// Reads `len` bytes, or fewer at the end of the input. `len` may come from a damaged header, so memory is
+    /// allocated only for bytes that really arrive.
     fn read(&mut self, len: usize) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         self.input.by_ref().take(len as u64).read_to_end(&mut bytes)?;

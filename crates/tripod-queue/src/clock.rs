@@ -45,7 +45,7 @@ impl Watch for SystemWatch {
 /// adjusted, the time follows and reports the jump.
 #[derive(Clone, Debug)]
 pub(crate) struct Clock {
-    /// When the time last matched the wall clock, or the start.
+    /// The time at which this clock last matched the wall clock, or else at which it started.
     anchor: Reading,
     now: Timestamp,
     steady: Duration,
@@ -72,7 +72,7 @@ impl Clock {
         Self { anchor: Reading { wall: now, steady }, now, steady }
     }
 
-    /// Advances without the wall clock.
+    /// Advances the time by the monotonic clock alone, and ignores the wall clock.
     pub(crate) fn pass(&mut self, reading: Reading) -> ClockReading {
         let now = self.now + reading.steady.saturating_sub(self.steady);
         *self = Self::new(now, reading.steady);

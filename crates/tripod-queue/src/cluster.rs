@@ -1,10 +1,10 @@
 //! One queue on three or five machines, which agree on its commands by Raft (the crate `openraft`).
 //!
 //! Each member has the whole table and a [`DurableQueue`]. A change returns when a majority has it on disk and this
-//! member has applied it. Methods that only look answer from this member's copy; after [`Cluster::catch_up`], that has
-//! every change that was acknowledged before.
+//! member has applied it. Methods that only read answer from this member's copy of the table. After
+//! [`Cluster::catch_up`], the copy has every change that was acknowledged before.
 //!
-//! The program brings the network, as a [`Transport`], and with it the keys by which members know each other.
+//! The program provides the network, as a [`Transport`], and the keys by which members authenticate each other.
 //! `docs/design/cluster.md` explains the rest.
 
 mod confirmed;
@@ -65,12 +65,12 @@ pub const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// A server of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Member {
-    /// Its name, which no other member has at the same time.
+    /// The member's name, which no other member has at the same time.
     pub name: Arc<str>,
-    /// Where the [`Transport`] reaches it.
+    /// The address at which the [`Transport`] reaches the member.
     pub address: Arc<str>,
-    /// Its public key. The last 8 bytes are its number, so they must be random. A key that was removed cannot join
-    /// again.
+    /// The member's public key. Its last 8 bytes are the member's ID, so they must be random. A key that was removed
+    /// cannot join again.
     pub key: Arc<[u8]>,
 }
 
@@ -86,17 +86,17 @@ fn id_of(key: &[u8]) -> u64 {
     key.iter().fold(0, |id, byte| id << 8 | u64::from(*byte))
 }
 
-/// The answer to a message, on its way.
+/// A future that yields the answer to a message.
 pub type Call<'a> = Pin<Box<dyn Future<Output = io::Result<Vec<u8>>> + Send + 'a>>;
 
 /// Carries messages between members. It may lose, delay and repeat them.
 pub trait Transport: Debug + Send + Sync + 'static {
-    /// Passes `message` to [`Cluster::answer`] of the owner of the member's key, and returns the result. The future is
-    /// dropped if that takes too long.
+    /// Passes `message` to [`Cluster::answer`] on the server that owns the key of `to`, and returns the result. The
+    /// future is dropped if the call takes too long.
     fn call<'a>(&'a self, to: &'a Member, message: Vec<u8>) -> Call<'a>;
 
     /// Returns the time since a part of a long message has last moved to or from a member. Calls are not dropped while
-    /// bytes flow. Without this method, a line must carry 1 MB/s.
+    /// bytes flow. Without this method, timeouts assume that the network carries 1 MB/s.
     fn since_flow(&self, _member: &Member) -> Option<Duration> {
         None
     }
@@ -110,8 +110,8 @@ pub struct Cluster {
 }
 
 impl DurableQueueBuilder {
-    /// Sets how long a member waits for a silent leader, from 200 ms to a minute; default: 1 s. Requests wait longer with
-    /// it, and all timeouts grow with the time that syncs and messages take.
+    /// Sets how long a member waits for a silent leader, from 200 ms to a minute; default: 1 s. A longer setting also
+    /// makes requests wait longer for a majority. All timeouts grow with the time that syncs and messages take.
     pub fn election_timeout(mut self, timeout: Duration) -> Self {
         self.election_timeout = timeout.clamp(Duration::from_millis(200), Duration::from_secs(60));
         self
@@ -131,7 +131,7 @@ impl DurableQueueBuilder {
     ) -> Result<(DurableQueue, Cluster), OpenError> {
         let lock = log::lock(&RealDisk, &self.directory)?;
         let (settings, (started, has_started)) = (self.clone(), mpsc::channel());
-        // A runtime of its own, so that no request of a client holds up a heartbeat.
+        // The member gets a runtime of its own, so that no client request can delay a heartbeat.
         let thread = queue::spawn("queue-cluster", move || {
             let _lock = lock;
             let runtime = match start_runtime() {
@@ -187,7 +187,8 @@ impl Cluster {
     /// Answers a message. The transport must have verified that its sender owns `key`.
     ///
     /// # Errors
-    /// If the sender is not a member, or this one cannot do what is asked. The transport should pass the text on.
+    /// If the sender is not a member, or this member cannot carry out the request. The transport should pass the
+    /// error's text to the sender.
     pub async fn answer(&self, key: &[u8], message: &[u8]) -> io::Result<Vec<u8>> {
         message::answer(&self.node, key, message).await
     }
@@ -200,15 +201,15 @@ impl Cluster {
         self.node.reads.catch_up(&self.node).await
     }
 
-    /// Returns for how long this member has not been sure to be up to date; it checks each second. `None` if it has not
-    /// been since its start.
+    /// Returns the time since this member was last known to be up to date, which it checks every second. Returns `None`
+    /// if no check has succeeded since its start.
     #[must_use]
     pub fn staleness(&self) -> Option<Duration> {
         self.node.reads.staleness()
     }
 
-    /// Waits until this member has been out of touch with the majority for 5 s, and returns why. It then hears of no
-    /// changes, so whoever waits for one should ask another member.
+    /// Waits until this member has been out of touch with the majority for 5 s, and returns why. The member then
+    /// receives no changes, so a caller that waits for a change should ask another member.
     pub async fn cut_off(&self) -> QueueError {
         self.node.reads.cut_off().await;
         contacts::outage(&self.node)
@@ -228,19 +229,19 @@ impl Cluster {
         self.node.replica.engine.state().applied
     }
 
-    /// Returns the members as of the last second.
+    /// Returns the status of all members, as of the last probe. A probe runs every second.
     #[must_use]
     pub fn status(&self) -> Status {
         contacts::status(&self.node)
     }
 
-    /// Asks all members how they are now, for [`status`](Self::status).
+    /// Probes all members now, so that [`status`](Self::status) is fresh.
     pub async fn probe(&self) {
         let node = Arc::clone(&self.node);
-        let _ = self.at_home(async move { contacts::probe(&node).await }).await;
+        let _ = self.on_own_runtime(async move { contacts::probe(&node).await }).await;
     }
 
-    /// Returns whether this member's copy has reached its admission.
+    /// Returns whether this member has applied the log entry that admitted it to the cluster.
     #[must_use]
     pub fn has_joined(&self) -> bool {
         locked(&self.node.replica.machine).roster.contains(self.own())
@@ -271,8 +272,8 @@ impl Cluster {
         engine.has_failed().then(|| engine.stopped())
     }
 
-    /// Returns a channel that changes when this member was so far behind that its table was replaced.
-    /// [`DurableQueue::changes`] has no changes for that span.
+    /// Returns a channel that signals whenever this member was so far behind that a snapshot replaced its table.
+    /// [`DurableQueue::changes`] does not report the changes that were skipped in this way.
     #[must_use]
     pub fn gaps(&self) -> watch::Receiver<()> {
         self.node.replica.gaps.subscribe()
@@ -287,8 +288,8 @@ impl Cluster {
     /// Replaces the settings, if they are still `old`.
     ///
     /// # Errors
-    /// [`QueueError::Refused`] if they are not, and the errors of every change: [`QueueError::NoMajority`],
-    /// [`QueueError::Unconfirmed`].
+    /// [`QueueError::Refused`] if the settings are no longer `old`. Like every change, the call can also fail with
+    /// [`QueueError::NoMajority`], [`QueueError::Unconfirmed`].
     pub async fn change_settings(&self, old: &[u8], new: &[u8]) -> Result<(), QueueError> {
         self.node.operate(Operation::Settle { old: old.into(), new: new.into() }).await
     }
@@ -296,7 +297,7 @@ impl Cluster {
     /// Creates a queue unless it exists. Its name may have characters that [`DurableQueue::configure`] refuses.
     ///
     /// # Errors
-    /// Those of every change.
+    /// If no majority is reached, or the change is not confirmed in time.
     pub async fn reserve_queue(&self, name: &str) -> Result<(), QueueError> {
         self.catch_up().await?;
         if self.node.replica.engine.state().table.queue(name).is_some() {
@@ -309,16 +310,17 @@ impl Cluster {
     /// Lets one server join with `secret` within an hour.
     ///
     /// # Errors
-    /// Those of every change.
+    /// If no majority is reached, or the change is not confirmed in time.
     pub async fn invite(&self, secret: &[u8]) -> Result<(), QueueError> {
         self.node.operate(Operation::Invite { secret: secret.into() }).await
     }
 
-    /// Adds a member, and returns all. It votes once it has caught up and all others know it. Repeating the call has no
-    /// effect.
+    /// Adds a member, and returns the list of all members. The new member votes once it has caught up and all others
+    /// know it. Repeating the call has no effect.
     ///
     /// # Errors
-    /// [`QueueError::Refused`] if the secret is unknown or the name is taken, and those of every change.
+    /// [`QueueError::Refused`] if the secret is unknown or the name is taken. The call also fails if no majority is
+    /// reached, or the change is not confirmed in time.
     pub async fn admit(&self, secret: &[u8], member: Member) -> Result<Vec<Member>, QueueError> {
         roster::admit(&self.node, secret, member).await
     }
@@ -326,32 +328,35 @@ impl Cluster {
     /// Removes a member for good.
     ///
     /// # Errors
-    /// [`QueueError::Refused`] if there is none of this name, or no majority would be left; and those of every change.
+    /// [`QueueError::Refused`] if no member has this name, or no majority would be left. The call also fails if no
+    /// majority is reached, or the change is not confirmed in time.
     pub async fn remove(&self, name: &str) -> Result<(), QueueError> {
         self.remove_member(roster::named(&self.node, name).await?).await
     }
 
-    /// Removes the member with this key, and never a later one of its name.
+    /// Removes the member with the key of `member`. A member that has joined later under the same name is never
+    /// removed.
     ///
     /// # Errors
     /// As [`remove`](Self::remove).
     pub async fn remove_member(&self, member: Member) -> Result<(), QueueError> {
         let node = Arc::clone(&self.node);
-        self.at_home(async move { roster::remove(&node, &member).await }).await?
+        self.on_own_runtime(async move { roster::remove(&node, &member).await }).await?
     }
 
     /// Makes a member the leader.
     ///
     /// # Errors
-    /// [`QueueError::Refused`] if it cannot lead now, and [`QueueError::NoMajority`].
+    /// [`QueueError::Refused`] if the named member cannot lead now, or [`QueueError::NoMajority`].
     pub async fn lead(&self, name: &str) -> Result<(), QueueError> {
         let node = Arc::clone(&self.node);
         let name = name.to_owned();
-        self.at_home(async move { roster::lead(&node, &name).await }).await?
+        self.on_own_runtime(async move { roster::lead(&node, &name).await }).await?
     }
 
-    /// Runs work that uses the transport, whose connections belong to the runtime that has opened them.
-    async fn at_home<T: Send + 'static>(
+    /// Runs `work` on the member's own runtime. Work that uses the transport needs this, because connections belong to
+    /// the runtime that opened them.
+    async fn on_own_runtime<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, QueueError> {

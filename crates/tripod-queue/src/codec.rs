@@ -61,7 +61,7 @@ macro_rules! record {
     };
 }
 
-/// An enum as the number of its variant, then the fields.
+/// Encodes an enum as the number of its variant, followed by the fields.
 pub(crate) trait Variants: Sized {
     fn encode_variant(&self, out: &mut Vec<u8>);
     fn decode_variant(input: &mut &[u8]) -> Result<Self, DecodeError>;
@@ -208,7 +208,8 @@ impl Decode for Timestamp {
     }
 }
 
-/// The byte of a priority in files. It stays the same whatever priorities are added between two.
+/// The byte that stands for a priority in files. These bytes must not change, even if a priority is added between two
+/// others.
 fn priority_byte(priority: Priority) -> u8 {
     match priority {
         Priority::Low => 0,

@@ -27,8 +27,7 @@ record!(Command { now, action });
 pub struct Claim {
     /// The task.
     pub task: TaskId,
-    /// The token of the lease. Tokens increase: each is larger than that of any earlier lease of
-    /// any task.
+    /// The token of the lease. Tokens increase: each is larger than all earlier tokens, of any task.
     pub token: u64,
 }
 
@@ -64,7 +63,8 @@ pub(crate) enum Action {
     Release {
         held: Vec<Claim>,
     },
-    /// Releases tasks that have not begun, and refunds their rates and the time of their keys.
+    /// Releases tasks that have not begun, and undoes what their start was charged: the rate limits, and the time
+    /// counted against their keys.
     Decline {
         held: Vec<Claim>,
     },
@@ -120,8 +120,7 @@ pub(crate) enum Action {
     },
     /// Ends expired leases, but removes nothing.
     EndLeases {},
-    /// The queue was closed for this long while workers continued, so they could not renew their
-    /// leases.
+    /// The `DurableQueue` was closed for `after_ms` while workers kept running, so they could not renew their leases.
     Resumed {
         after_ms: u64,
     },
@@ -135,8 +134,8 @@ pub(crate) enum Action {
         at: Timestamp,
         next: Timestamp,
     },
-    /// Removes tasks that succeeded or were cancelled, to free their memory. They are chosen among
-    /// those that no other task needs.
+    /// Removes tasks that succeeded or were cancelled, to free their memory. The command lists only tasks that no other
+    /// task needs.
     Shed {
         tasks: Vec<TaskId>,
     },
@@ -169,7 +168,7 @@ pub(crate) enum Action {
         count: u64,
         payload: Arc<[u8]>,
     },
-    /// An action of level 2, by the rules of level 1. Only [`Action::lowered`] makes one.
+    /// An action of level 2 that is applied by the rules of level 1. Only [`Action::lowered`] makes one.
     Lowered(Box<Action>),
 }
 
@@ -185,13 +184,13 @@ pub(crate) struct Wanted {
 const LEVEL_2: u8 = 25;
 
 impl Action {
-    /// The rules that a table must know for this action.
+    /// The level of the rules that a table must support to apply this action.
     ///
-    /// A log must always give the same table, so the rules of a level never change. Level 2 keeps
-    /// the tasks that others need, and retries none whose dependency is lost. It concerns all
-    /// actions that can end a task, since each end applies the retention. Level 3 has steps,
-    /// children and leases by kind. It changes nothing for tasks without steps or a parent. Level 4
-    /// has turns and notices, and changes nothing while no queue has a policy. Level 5 can decline a lease.
+    /// A log must always give the same table, so the rules of a level never change. Level 2 keeps the tasks that others
+    /// need, and does not retry a task whose dependency is lost. It concerns all actions that can end a task, since
+    /// each end applies the retention. Level 3 has steps, children and leases by kind. It changes nothing for tasks
+    /// without steps or a parent. Level 4 has turns and notices, and changes nothing while no queue has a policy. Level
+    /// 5 can decline a lease.
     pub(crate) const fn level(&self) -> u8 {
         match self {
             Self::Complete { .. }
@@ -210,12 +209,14 @@ impl Action {
         }
     }
 
-    /// The same request at level 1, which every version can read. Those above level 2 have no such form, and stay.
+    /// The same request at level 1, which every version can read. Actions above level 2 have no such form, and are
+    /// returned unchanged.
     pub(crate) fn lowered(self) -> Self {
         if self.level() == 2 { Self::Lowered(Box::new(self)) } else { self }
     }
 
-    /// The nearest request that a table of this level knows, if there is one.
+    /// The closest equivalent of this action that a table of `level` supports. Returns the action unchanged if there is
+    /// none.
     #[cfg(feature = "cluster")]
     pub(crate) fn at_level(self, level: u8) -> Self {
         match self {
@@ -225,7 +226,7 @@ impl Action {
         }
     }
 
-    /// What it asks for, if it is a request for tasks.
+    /// The queues and kinds that this action asks for, if it is a request for leases.
     pub(crate) fn wanted(&self) -> Option<Wanted> {
         let (queues, kinds) = match self {
             Self::Lease { queues, .. } => (queues, None),
@@ -235,7 +236,7 @@ impl Action {
         Some(Wanted { queues: queues.clone(), kinds: kinds.cloned() })
     }
 
-    /// The number of tasks that it asks for.
+    /// The number of tasks that this action asks to lease; 0 for other actions.
     pub(crate) fn tasks_max(&self) -> usize {
         match self {
             Self::Lease { tasks_max, .. } | Self::LeaseKinds { tasks_max, .. } => {
@@ -302,15 +303,15 @@ variants!(only Action {
 /// What happens to a task after a failed attempt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AfterFailure {
-    /// It is retried after its backoff, if it has attempts left.
+    /// The task is retried after its backoff, if it has attempts left.
     #[default]
     Backoff,
-    /// It is retried after this delay, if it has attempts left.
+    /// The task is retried after this delay, if it has attempts left.
     After {
         /// The delay in milliseconds.
         delay_ms: u64,
     },
-    /// It is dead at once, because a retry would not help.
+    /// The task is dead at once, because a retry would not help.
     Never,
 }
 
@@ -347,8 +348,8 @@ impl Rate {
 
 /// How long ended tasks are kept: at most `tasks_max` of them, and none longer than its `age`.
 ///
-/// A task stays, and is not counted, while an unfinished or dead one comes
-/// [after](crate::NewTask::after) it or is its parent.
+/// A task stays, and is not counted, while an unfinished or dead task comes [after](crate::NewTask::after) it or is its
+/// parent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
     /// The maximum number of tasks; the oldest are removed first.

@@ -40,12 +40,13 @@ pub(crate) trait Disk: Debug + Send + Sync {
     /// Locks a file against other processes, and creates it if necessary.
     fn lock(&self, path: &Path) -> Result<Lock, LockError>;
 
-    /// The size of the file system that has `directory`, and what is free; `None` if it does not tell.
+    /// The size of the file system that has `directory`, and its free space; `None` if the system does not report them.
     fn capacity(&self, _directory: &Path) -> Option<Capacity> {
         None
     }
 
-    /// A number that a copy of a file does not share, if the file system can tell. A symbolic link may be made at `link`.
+    /// A number that identifies `file` and differs in any copy of it, if the file system can provide one. A symbolic
+    /// link may be created at `link`.
     #[cfg(feature = "cluster")]
     fn born(&self, _file: &Path, _link: &Path) -> Option<u64> {
         None
@@ -119,7 +120,7 @@ impl Lock {
 /// Why a file was not locked.
 #[derive(Debug)]
 pub(crate) enum LockError {
-    /// Another process holds the lock; with the text that it wrote into the file.
+    /// Another process holds the lock. The string is the text that this process wrote into the file.
     Held(String),
     Io(io::Error),
 }
@@ -129,14 +130,15 @@ pub(crate) enum LockError {
 pub(crate) struct RealDisk;
 
 impl Disk for RealDisk {
-    /// `cp` writes into a file that exists, but it makes a symbolic link anew. So their times of creation both count.
+    /// Adds the creation times of the file and of the link. `cp` overwrites an existing file in place, which keeps its
+    /// creation time, but it creates a symbolic link again.
     #[cfg(feature = "cluster")]
     fn born(&self, file: &Path, link: &Path) -> Option<u64> {
         let time = |path: &Path| {
             let time = path.symlink_metadata().ok()?.created().ok()?;
             u64::try_from(time.duration_since(std::time::UNIX_EPOCH).ok()?.as_nanos()).ok()
         };
-        // It exists, or the file system has no links.
+        // An error means that the link exists already, or that the file system has no links.
         let _ = disk::symlink(file.file_stem()?, link);
         Some(time(file)?.wrapping_add(time(link).unwrap_or(0)))
     }
@@ -195,7 +197,7 @@ impl Disk for RealDisk {
 
     fn lock(&self, path: &Path) -> Result<Lock, LockError> {
         let mut options = disk::private_file();
-        // Any process that can open the file can lock it.
+        // The file is private, because any process that can open it can lock it.
         let open = options.create(true).truncate(false).write(true).open(path);
         let mut file = open.map_err(LockError::Io)?;
         match file.try_lock() {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::task::{TaskId, TaskState};
 
-/// A change made by a command, or the reason why there was none.
+/// A change made by a command, or the reason why nothing changed.
 ///
 /// The effects begin with one for each item of the command, in the same order; further changes
 /// follow.
@@ -61,13 +61,13 @@ pub enum Refusal {
     /// The queue is closed for new tasks.
     #[error("queue {queue:?} is closed and accepts no new tasks")]
     QueueClosed {
-        /// Its name.
+        /// The name of the queue.
         queue: Arc<str>,
     },
     /// The queue has reached its limit of unfinished tasks.
     #[error("queue {queue:?} is full: it takes {tasks_max} unfinished tasks")]
     QueueFull {
-        /// Its name.
+        /// The name of the queue.
         queue: Arc<str>,
         /// The limit.
         tasks_max: u32,
@@ -78,13 +78,13 @@ pub enum Refusal {
         /// The given ID.
         task: TaskId,
     },
-    /// The task depends on one that will never succeed.
+    /// The task depends on a task that will never succeed.
     #[error("its dependency, task {task}, was cancelled")]
     NeedsCancelled {
         /// The task that was cancelled.
         task: TaskId,
     },
-    /// The task depends on one that does not precede it in the batch.
+    /// The task depends on a task that does not precede it in the batch.
     #[error("it depends on task {place} of the same batch, which must come before it")]
     NeedsLater {
         /// The given index in the batch, from 0.
@@ -124,18 +124,18 @@ pub enum Refusal {
     /// The queue cannot be removed.
     #[error("queue {queue:?} is in use: {reason}")]
     QueueInUse {
-        /// Its name.
+        /// The name of the queue.
         queue: Arc<str>,
-        /// What uses it.
+        /// What still uses the queue, as a phrase.
         reason: Arc<str>,
     },
     /// A change of the members or settings of a cluster is not possible.
     #[error("{reason}")]
     Cluster {
-        /// Why not, as a phrase.
+        /// The reason, as a phrase.
         reason: Arc<str>,
     },
-    /// The task cannot be retried, because one that it depends on can never succeed.
+    /// The task cannot be retried, because a task that it depends on can never succeed.
     #[error(
         "task {task} comes after task {needed}, which had not succeeded and is no longer kept; \
          add both anew"
@@ -146,12 +146,12 @@ pub enum Refusal {
         /// Its dependency.
         needed: TaskId,
     },
-    /// The task cannot be removed, because an unfinished or dead one may still read its result.
+    /// The task cannot be removed, because an unfinished or dead task may still read its result.
     #[error("task {task} is kept for task {by}, which comes after it; let that end, or cancel it")]
     StillNeeded {
         /// The task.
         task: TaskId,
-        /// The first such task.
+        /// The first task that may still read the result.
         by: TaskId,
     },
     /// The task has another step of this name.
@@ -163,7 +163,7 @@ pub enum Refusal {
     /// A step exceeds a limit, alone or with the others of its task.
     #[error("cannot save step {step:?}: {reason}")]
     StepTooLarge {
-        /// Its name.
+        /// The name of the step.
         step: Arc<str>,
         /// The limit, as a phrase.
         reason: Arc<str>,
@@ -181,7 +181,7 @@ pub enum Refusal {
     ChildLost {
         /// The task.
         task: TaskId,
-        /// The first such child.
+        /// The first child that is no longer kept.
         child: TaskId,
     },
     /// The task cannot be retried yet, because a cancelled child still has its worker.
@@ -189,7 +189,7 @@ pub enum Refusal {
     ChildStops {
         /// The task.
         task: TaskId,
-        /// The first such child.
+        /// The first child that is still stopping.
         child: TaskId,
     },
     /// The task cannot be retried while its parent reads its outcome.

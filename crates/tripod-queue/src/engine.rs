@@ -1,4 +1,4 @@
-//! What callers, the writer and the snapshot thread share: the request queue and the table.
+//! The state that callers, the writer and the snapshot thread share: the request queue and the table.
 //!
 //! Any thread may submit requests and read the table; only the writer changes it.
 
@@ -49,7 +49,7 @@ pub enum Durability {
 #[derive(Debug)]
 pub(crate) enum Request {
     Act(Ask),
-    /// Waits for a task if there is none and `waits` is set.
+    /// Asks for leases. If there is no task and `waits` is set, the request waits for one.
     Lease {
         ask: Ask,
         waits: bool,
@@ -87,7 +87,7 @@ pub struct Lease {
     pub claim: Claim,
     /// The task.
     pub task: TaskInfo,
-    /// The steps that earlier attempts have saved, in that order. All their children have ended.
+    /// The steps that earlier attempts have saved, in the order of saving. All their children have ended.
     pub steps: Vec<Step>,
 }
 
@@ -143,8 +143,8 @@ pub(crate) struct Engine {
     pub(crate) snapshot_bytes: AtomicU64,
     pub(crate) memory: Memory,
     pub(crate) disk: DiskLimit,
-    /// In a member of a cluster, a task takes the requests in place of the writer. Each request or other news adds
-    /// a permit, so it can sleep until several have come.
+    /// Only set in a member of a cluster, where an async task takes the requests in place of the writer thread. Each
+    /// request or applied entry adds a permit, so that task can sleep until several have arrived.
     pub(crate) front: OnceLock<Semaphore>,
 }
 
@@ -160,12 +160,12 @@ pub(crate) struct State {
     pub(crate) is_over: bool,
 }
 
-/// Makes the writer take the gathered requests when it is dropped, so also if its runtime shuts down.
+/// When dropped, makes the writer take the gathered requests. Doing this on drop also covers a runtime that shuts down.
 struct Announcement(Arc<Engine>);
 
 impl Announcement {
-    /// Lets the tasks run first that are ready now. Tokio may start a new task before them, and `yield_now` would also
-    /// wait for up to 61 polls of tasks that become ready later.
+    /// Lets the async tasks that are ready now run first, and then drops the announcement. Tokio may start a new task
+    /// before them, and `yield_now` would also wait for up to 61 polls of tasks that become ready later.
     async fn after_ready_tasks(self) {
         let mut has_queued = false;
         poll_fn(|context| {
@@ -204,8 +204,8 @@ impl Engine {
     }
 
     /// The action that forgets ended tasks early, if memory or disk are short.
-    pub(crate) fn relief(&self, table: &Table) -> Option<Action> {
-        self.memory.relief(table).or_else(|| self.disk.relief(table))
+    pub(crate) fn shed_action(&self, table: &Table) -> Option<Action> {
+        self.memory.shed_action(table).or_else(|| self.disk.shed_action(table))
     }
 
     /// Queues a request. If the queue is closed, the reply channel is dropped.

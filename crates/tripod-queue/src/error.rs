@@ -83,7 +83,7 @@ pub enum QueueError {
     /// A handler without a kind would take the tasks of those with one.
     #[error("queue {queue:?} would have handlers with and without a kind; give each a kind")]
     MixedHandlers {
-        /// Its name.
+        /// The name of the queue.
         queue: Arc<str>,
     },
     /// A server has answered with an error.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 /// The maximum wait, even if the disk is slow.
 const WAIT_MAX: Duration = Duration::from_millis(10);
 
-/// The maximum number of syncs between two attempts.
+/// The maximum number of syncs between two attempts to wait for callers.
 const REST_MAX: u32 = 128;
 
 /// Statistics about recent syncs and their callers.
@@ -20,9 +20,9 @@ pub(crate) struct GroupCommit {
     callers: usize,
     /// The duration of the last sync.
     sync: Duration,
-    /// How long to wait for the callers who then got a response.
+    /// The time until which to wait for the callers that the last sync has answered.
     until: Option<Instant>,
-    /// The remaining syncs before the next attempt, and the number between the last two.
+    /// The number of syncs left before the next attempt to wait. `rested` is the full length of this pause.
     rest: u32,
     rested: u32,
 }
@@ -58,7 +58,7 @@ impl GroupCommit {
         }
     }
 
-    /// How many more callers end the wait. A few may be late.
+    /// The number of callers that must still arrive to end the wait. An eighth of the expected callers may stay away.
     pub(crate) fn missing(&self, present: usize) -> usize {
         (self.callers - self.callers / 8).saturating_sub(present)
     }

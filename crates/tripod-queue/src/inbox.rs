@@ -24,7 +24,8 @@ struct State<T> {
     waiting: Vec<T>,
     /// The receiver must take the waiting items before it sleeps.
     is_announced: bool,
-    /// The threads that have added items quietly since the last announcement. None relies on another, which may be busy.
+    /// The threads that have added items quietly since the last announcement. Each arranges its own announcement, since
+    /// another thread may be busy.
     announcers: Vec<ThreadId>,
     is_closed: bool,
     /// The receiver has ended.
@@ -65,7 +66,7 @@ impl<T> Inbox<T> {
         }
     }
 
-    /// As [`post`](Self::post), but the receiver may sleep on. Returns whether the caller has to arrange a call of
+    /// As [`post`](Self::post), but does not wake the receiver. Returns whether the caller has to arrange a call of
     /// [`announce`](Self::announce); otherwise the thread `sender` has one under way.
     #[must_use]
     pub(crate) fn post_quietly(&self, item: T, sender: ThreadId) -> bool {
@@ -167,7 +168,7 @@ impl<T> Inbox<T> {
         (state.is_closed, state.is_over) = (true, true);
         let waiting = state.take();
         let is_idle = std::mem::take(&mut state.is_idle);
-        // Dropping an item may call `put_back`.
+        // Unlock first, because dropping an item may call `put_back`.
         drop(state);
         if is_idle {
             self.wake.notify_one();

@@ -1,8 +1,8 @@
 //! The memory limit for tasks.
 //!
-//! The table knows the memory of its tasks, and the writer publishes it after each change. Callers compare it with the
-//! limit before they send a new task to the writer. So the log has no refusals, and replaying it gives the same table
-//! under any limit.
+//! The table knows the memory of its tasks, and the writer publishes that number after each change. Callers compare the
+//! number with the limit before they send a new task to the writer. So a refusal for lack of memory never enters the
+//! log, and replaying the log gives the same table under any limit.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -19,11 +19,12 @@ const RESULT_BYTES_MAX_IF_FULL: usize = 1 << 10;
 #[derive(Debug)]
 pub(crate) struct Memory {
     bytes_max: u64,
-    /// Written by the writer alone. It orders no other memory: all accesses are Relaxed.
+    /// The memory of all tasks. Only the writer changes it. It orders no other memory: all accesses are Relaxed.
     bytes: AtomicU64,
-    /// The size of the last tasks that were refused, until there is room for them. Relaxed as well.
+    /// The size of the last batch of tasks that was refused; 0 once there is room for it. All accesses are Relaxed.
     refused_bytes: AtomicU64,
-    /// The root of the family that may use the last reserve. Only accessed under the lock of the table.
+    /// The ID of the root task of the one family that may exceed the limit by half. Only accessed under the lock of the
+    /// table.
     favoured: AtomicU64,
 }
 
@@ -50,11 +51,13 @@ impl Memory {
         self.bytes().saturating_add(new_bytes) <= self.bytes_max
     }
 
-    /// Reports that less than a sixteenth is free, or too little for tasks that were refused.
+    /// Returns a trouble if less than a sixteenth of the limit is free, or too little for the last tasks that were
+    /// refused.
     pub(crate) fn trouble(&self) -> Option<Trouble> {
         let bytes = self.bytes();
         let bytes_max = self.bytes_max;
-        // A request for more than half of it is too large, however much is free.
+        // A refused request counts with at most half the limit. If it was larger, the request is at fault, not the
+        // memory.
         let refused_bytes = self.refused_bytes.load(Ordering::Relaxed).min(bytes_max / 2);
         let is_full = !self.has_room(refused_bytes.max(bytes_max / 16));
         is_full.then_some(Trouble::MemoryFull { bytes, bytes_max })
@@ -96,7 +99,8 @@ impl Memory {
         }
     }
 
-    /// The same for the results of steps.
+    /// Refuses long results of steps once the tasks that cannot be forgotten exceed the limit by a quarter. One family
+    /// at a time may go further: see `admit_one_family`.
     pub(crate) fn admit_steps(
         &self,
         table: &Table,
@@ -106,7 +110,7 @@ impl Memory {
         if bytes <= RESULT_BYTES_MAX_IF_FULL {
             return Ok(());
         }
-        self.admit_beyond(table, 0, 4).or_else(|full| self.favour(table, task, 0, full))
+        self.admit_beyond(table, 0, 4).or_else(|full| self.admit_one_family(table, task, 0, full))
     }
 
     /// Children may exceed the limit by an eighth, so that parents can end while producers keep the queue full.
@@ -124,12 +128,12 @@ impl Memory {
             );
             return Err(Refusal::StepTooLarge { step: step.into(), reason: reason.into() }.into());
         }
-        self.admit_beyond(table, bytes, 8).or_else(|full| self.favour(table, task, bytes, full))
+        self.admit_beyond(table, bytes, 8).or_else(|full| self.admit_one_family(table, task, bytes, full))
     }
 
-    /// Lets one family at a time exceed the limit by half. Otherwise, many could each hold a part of what they need, and
-    /// wait for the rest.
-    fn favour(
+    /// Lets one family at a time exceed the limit by half. Otherwise, many families could each hold a part of the
+    /// memory that they need, and wait for the rest.
+    fn admit_one_family(
         &self,
         table: &Table,
         task: TaskId,
@@ -145,7 +149,7 @@ impl Memory {
             .map(|()| self.favoured.store(root.get(), Ordering::Relaxed))
     }
 
-    /// Refuses if the tasks that cannot be forgotten would exceed the limit by more than one of so many `parts` of it.
+    /// Refuses if the tasks that cannot be forgotten would exceed the limit by more than the fraction `1 / parts`.
     fn admit_beyond(&self, table: &Table, new_bytes: u64, parts: u64) -> Result<(), QueueError> {
         let bytes = table.bytes();
         let bytes_max = self.bytes_max;
@@ -156,12 +160,12 @@ impl Memory {
         }
     }
 
-    /// Returns the action that frees memory, if it is short: forgetting the oldest tasks that succeeded or were cancelled,
-    /// and that no other needs.
+    /// Returns the action that frees memory if memory is short. It removes the oldest tasks that succeeded or were
+    /// cancelled, and that no other task needs.
     ///
-    /// That keeps an eighth of the limit free for new tasks. But it never leaves less than an eighth of the limit to ended
-    /// tasks, so that clients have time to fetch results.
-    pub(crate) fn relief(&self, table: &Table) -> Option<Action> {
+    /// The aim is to keep an eighth of the limit free for new tasks. But ended tasks may always keep an eighth of the
+    /// limit, so that clients have time to fetch results.
+    pub(crate) fn shed_action(&self, table: &Table) -> Option<Action> {
         let share = self.bytes_max / 8;
         let over = table.bytes().saturating_sub(self.bytes_max - share);
         let spare = table.history_bytes().saturating_sub(share);

@@ -26,12 +26,12 @@ pub fn repair(directory: impl AsRef<Path>) -> Result<Option<Repaired>, LogError>
     let directory = directory.as_ref();
     let lock = log::lock(&RealDisk, directory)?;
     let report = log::check(directory)?;
-    // This comes first, since the queue can be opened as soon as the log is truncated.
+    // The IDs are skipped before the log is truncated, since the queue can be opened as soon as that is done.
     if report.damage.is_some() {
         match read_intact(directory, &report) {
             Ok(Restored { table, applied }) => renumber::save(table, applied, directory)?,
             Err(OpenError::Log(error)) => return Err(error),
-            // No queue can open this directory, so none gives IDs.
+            // No queue can open this directory anyway, so no ID can be issued twice.
             Err(_) => {}
         }
     }
@@ -61,7 +61,7 @@ fn read_intact(directory: &Path, report: &Report) -> Result<Restored, OpenError>
     }
 }
 
-/// Reads the newest snapshot that a log can continue whose first entry is `log_first`.
+/// Reads the newest snapshot that leaves no gap to a log whose first entry is `log_first`.
 fn read_snapshot(directory: &Path, log_first: u64) -> Result<Restored, OpenError> {
     let Some(mut snapshot) = snapshot::newest(directory, log_first)? else {
         return Ok(Restored { table: Table::default(), applied: log_first - 1 });

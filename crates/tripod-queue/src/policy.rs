@@ -1,4 +1,5 @@
-//! The rules of a queue beyond its limits: whether keys take turns, and who hears of dead and late tasks.
+//! The rules of a queue beyond its limits: whether keys take turns, and which queues get notices of dead and late
+//! tasks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use serde_json::{Map, Value};
 use crate::codec::{record, variants};
 use crate::task::whole_ms;
 
-/// Whether the keys of a queue take turns, and who hears of its dead and late tasks.
+/// Whether the keys of a queue take turns, and which queues get notices of its dead and late tasks.
 ///
 /// A *notice* is a task of the highest priority, with the kind `on_dead` or `on_late`. Its payload is a JSON object:
 ///
@@ -21,7 +22,8 @@ use crate::task::whole_ms;
 /// | `text` | a sentence for people |
 ///
 /// The next notice of the same kind follows after a minute at the earliest, and not before a worker has taken this one.
-/// It includes all deaths in between. Notices and their children have the label `tripod.notice`, and cause no notices.
+/// It covers all tasks that died in between. Notices and their children have the label `tripod.notice`, and cause no
+/// notices.
 ///
 /// # Examples
 /// ```
@@ -35,9 +37,9 @@ use crate::task::whole_ms;
 pub struct Policy {
     /// Whether keys take turns.
     pub fair: bool,
-    /// Who gets notices of dead tasks.
+    /// The queue that gets notices of dead tasks.
     pub on_dead: Option<Recipient>,
-    /// Who gets notices of late tasks.
+    /// The queue that gets notices of late tasks.
     pub on_late: Option<Recipient>,
     /// How long a task can wait before it is late, in milliseconds.
     pub late_after_ms: u64,
@@ -79,7 +81,7 @@ impl Policy {
         Self { late_after_ms: whole_ms(age), ..self }
     }
 
-    /// Returns all who get notices.
+    /// Returns the recipients of both kinds of notices.
     pub fn recipients(&self) -> impl Iterator<Item = &Recipient> {
         self.on_dead.iter().chain(&self.on_late)
     }
@@ -96,19 +98,20 @@ impl Policy {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recipient {
     pub(crate) queue: Arc<str>,
-    /// A JSON object.
+    /// The extra fields for the payload of each notice, as the text of a JSON object.
     pub(crate) fields: Arc<str>,
 }
 
 record!(Recipient { queue, fields });
 
 impl Recipient {
-    /// Sends notices to `queue`, which may be the one that they are about.
+    /// Sends notices to `queue`. That may be the same queue that the notices are about.
     pub fn new(queue: impl Into<Arc<str>>) -> Self {
         Self::with_fields(queue, Map::new())
     }
 
-    /// The same, with further fields for the payload of each notice. They cannot replace its own.
+    /// Sends notices to `queue`, and adds `fields` to the payload of each. They cannot replace the standard fields of a
+    /// notice.
     pub fn with_fields(queue: impl Into<Arc<str>>, fields: Map<String, Value>) -> Self {
         Self { queue: queue.into(), fields: Value::Object(fields).to_string().into() }
     }
@@ -119,7 +122,7 @@ impl Recipient {
         &self.queue
     }
 
-    /// Returns the further fields.
+    /// Returns the extra fields that are added to the payload of each notice.
     #[must_use]
     pub fn fields(&self) -> Map<String, Value> {
         serde_json::from_str(&self.fields).unwrap_or_default()
@@ -138,7 +141,7 @@ variants!(Topic { 0 => Dead {}, 1 => Late {} });
 impl Topic {
     pub(crate) const ALL: [Self; 2] = [Self::Dead, Self::Late];
 
-    /// The kind of its notices.
+    /// The task kind of the notices about this topic.
     pub(crate) const fn kind(self) -> &'static str {
         match self {
             Self::Dead => "on_dead",

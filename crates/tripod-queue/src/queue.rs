@@ -70,16 +70,15 @@ pub struct DurableQueueBuilder {
 }
 
 impl DurableQueueBuilder {
-    /// Sets the size of the log files; default: 32 MiB. One or two more are preallocated, so a
-    /// queue takes at least about three times as much disk space.
+    /// Sets the size of the log files; default: 32 MiB. One or two more files are preallocated, so a queue takes at
+    /// least about three times this size on disk.
     pub fn segment_bytes(mut self, bytes: u64) -> Self {
         self.log.segment_bytes = bytes;
         self
     }
 
-    /// Sets the minimum amount of log data between snapshots; default: 64 MiB.
-    /// If twice the size of the last snapshot is more, that applies. The next start reads up to this
-    /// much of the log.
+    /// Sets the minimum amount of log data between snapshots; default: 64 MiB. The queue also waits until the log has
+    /// twice the size of the last snapshot. The next start reads up to this much of the log.
     pub fn snapshot_after_bytes(mut self, bytes: u64) -> Self {
         self.snapshot_after_bytes = bytes;
         self
@@ -93,16 +92,17 @@ impl DurableQueueBuilder {
 
     /// Sets the approximate memory limit for tasks; default: none.
     ///
-    /// New tasks beyond it are refused with [`QueueError::MemoryFull`]. Workers can still end their tasks. To make room for
-    /// the results, the queue forgets the oldest tasks that succeeded or were cancelled before their retention ends; it
-    /// begins at seven eighths of the limit, and stops when such tasks take only an eighth. Unfinished and dead tasks
-    /// stay. Beyond the limit, errors are cut to 1 KiB, and new progress of a task is not stored.
+    /// New tasks beyond the limit are refused with [`QueueError::MemoryFull`]. Workers can still end their tasks. To
+    /// make room for the results, the queue forgets the oldest tasks that succeeded or were cancelled before their
+    /// retention ends. It begins to do so when tasks take seven eighths of the limit, and stops when those ended tasks
+    /// take only an eighth. Unfinished and dead tasks stay. Beyond the limit, errors are cut to 1 KiB, and new progress
+    /// of a task is not stored.
     pub fn memory_bytes_max(mut self, bytes: u64) -> Self {
         self.memory_bytes_max = bytes;
         self
     }
 
-    /// Sets whether a call waits for those of the other tokio tasks that are ready on its thread; default: no.
+    /// Sets whether a call waits until the other ready tokio tasks on its thread have made their calls; default: no.
     ///
     /// The calls then share one write, which saves processor time if each task has other work too, as in a server. A task
     /// must not block its thread until its call has taken effect, except within `block_in_place`: it would wait for
@@ -189,7 +189,7 @@ impl DurableQueueBuilder {
         Ok(self.into_queue(engine, vec![writer, syncer, snapshots]))
     }
 
-    /// The handle to an engine that these threads drive.
+    /// Creates the handle to an engine that `threads` drive.
     pub(crate) fn into_queue(
         self,
         engine: Arc<Engine>,
@@ -222,11 +222,11 @@ pub(crate) fn spawn(
 /// changes.
 ///
 /// # Failures
-/// - When the disk fills up, new tasks are refused first: the queue keeps room for its next snapshot and four segments of
-///   the log. Tasks can still be leased, ended and pruned, and on a disk that is mostly the queue's own, ended ones are
-///   forgotten early. If another program takes that room, the log has one spare
-///   segment, of which results above 1 KiB get nothing. Once that is used up too, each change fails as a whole, and the
-///   time until there is room does not count against leases.
+/// - When the disk fills up, new tasks are refused first: the queue keeps room for its next snapshot and four segments
+///   of the log. Tasks can still be leased, ended and pruned. If the queue's own files take most of the disk, ended
+///   tasks are forgotten early. If another program takes the reserved room, the log still has one spare segment, which
+///   accepts no results above 1 KiB. Once that segment is full too, each change fails as a whole, and the time until
+///   there is room does not count against leases.
 /// - A failed `fdatasync` is not retried, since the kernel may have dropped the pages and marked them clean. Callers
 ///   learn that the result is unknown, and the queue must be reopened.
 /// - Changes of the clock below 2 s are smoothed. After a jump forward, leases move with the clock, and no task is
@@ -300,8 +300,8 @@ impl Inner {
         is_first.then(last)
     }
 
-    /// Stops, and writes a snapshot, unless the table may contain more than is on disk. A member of a cluster has
-    /// snapshots of its own kind.
+    /// Stops, and writes a snapshot, unless the table may contain more than is on disk. A member of a cluster writes no
+    /// snapshot here, since its snapshots have another layout.
     fn close(&self) -> Result<(), SnapshotError> {
         let snapshot = || {
             if self.engine.has_failed() || self.engine.front.get().is_some() {
@@ -367,9 +367,8 @@ impl LeaseRequest {
 
     /// Sets the owner of the leases, any number; default: none.
     ///
-    /// The queue stores it with each lease, even across restarts, but does not check it: anyone who
-    /// has the claim can end the task. A server with several clients can check the owner first; see
-    /// [`Table::lease_of`].
+    /// The queue stores the owner with each lease, even across restarts, but does not check it: anyone who has the
+    /// claim can end the task. A server with several clients can check the owner first; see [`Table::lease_of`].
     #[must_use]
     pub fn owner(mut self, owner: u64) -> Self {
         self.owner = Some(owner);
@@ -497,7 +496,8 @@ impl DurableQueue {
     /// [`TaskState::Stopping`] asks the worker to stop: the task was cancelled.
     ///
     /// # Errors
-    /// The errors of every call. If a lease is no longer valid, that is in the result for its task.
+    /// The errors of every call. A lease that is no longer valid does not fail the call; the result for its task has
+    /// the refusal.
     pub async fn heartbeat(
         &self,
         claims: &[Claim],
@@ -580,8 +580,9 @@ impl DurableQueue {
         self.each(Action::Release { held: claims.to_vec() }, claims.len()).await
     }
 
-    /// [Releases](Self::release) tasks of which no code has run. Their keys keep their turn, and rate limits get the starts
-    /// back, less the time that has passed. Until all members of a cluster are upgraded, it only releases them.
+    /// [Releases](Self::release) leased tasks that the worker has not begun to run. Their keys keep their turn. Rate
+    /// limits get the starts back, less the part that they have regained since. Until all members of a cluster are
+    /// upgraded, this is a plain release.
     ///
     /// # Errors
     /// As [`heartbeat`](Self::heartbeat).
@@ -598,8 +599,8 @@ impl DurableQueue {
         self.act(Action::Abandon { worker: worker.into() }).await.map(drop)
     }
 
-    /// Cancels tasks. Leased ones are cancelled when their workers have stopped, all others at
-    /// once. So are their unfinished children. Returns a result for each.
+    /// Cancels tasks. A leased task is cancelled when its worker has stopped, any other task at once. Unfinished
+    /// children are cancelled with their parent. Returns a result for each task.
     ///
     /// # Errors
     /// As [`heartbeat`](Self::heartbeat).
@@ -609,9 +610,9 @@ impl DurableQueue {
 
     /// Requeues dead and cancelled tasks with a fresh set of attempts; returns a result for each.
     ///
-    /// Each waits again for its dependencies. It is refused if one of them had not succeeded and is
-    /// no longer kept. Saved steps stay, and so does the rest of a sleep. Dead and cancelled children are
-    /// retried too, unless the task has saved a step after them.
+    /// Each task waits again for its dependencies. The retry is refused if a dependency had not succeeded and is no
+    /// longer kept. Saved steps stay, and so does the rest of a sleep. Dead and cancelled children are retried too,
+    /// unless the task has saved a step after them.
     ///
     /// # Errors
     /// As [`heartbeat`](Self::heartbeat).
@@ -634,8 +635,8 @@ impl DurableQueue {
 
     /// Removes ended tasks before their retention ends; returns a result for each.
     ///
-    /// One that has succeeded is refused while an unfinished task depends on it. Tasks that wait
-    /// for any other are cancelled.
+    /// A task that has succeeded cannot be removed while an unfinished task depends on it. Removing a task that has not
+    /// succeeded cancels the tasks that wait for it.
     ///
     /// # Errors
     /// As [`heartbeat`](Self::heartbeat).
@@ -654,7 +655,8 @@ impl DurableQueue {
         settings: QueueSettings,
     ) -> Result<(), QueueError> {
         let queue = queue.into();
-        // A cluster has queues whose names no caller can take.
+        // An existing queue may have an invalid name: a cluster reserves such names, so that no caller can create these
+        // queues.
         if !is_queue_name(&queue) && self.look(|table| table.queue(&queue).is_none()) {
             return Err(QueueError::BadName { name: queue });
         }
@@ -663,11 +665,11 @@ impl DurableQueue {
         self.remove_surplus(&queue).await
     }
 
-    /// Removes the ended tasks beyond the limits of a queue. These are changes of their own, so that each version replays
-    /// the log to the same table.
+    /// Removes the ended tasks beyond the limits of a queue. The removals are separate log entries, so that each
+    /// version replays the log to the same table.
     async fn remove_surplus(&self, queue: &str) -> Result<(), QueueError> {
         let mut last = None;
-        // A task that cannot be removed would be named again.
+        // Stop if the same action comes twice: its tasks cannot be removed, and the loop would never end.
         while let Some(action) = self.look(|table| table.surplus(queue))
             && last.replace(action.clone()).as_ref() != Some(&action)
         {
@@ -717,7 +719,7 @@ impl DurableQueue {
     /// Removes a queue that has no schedule and no tasks, not even ended ones, and gets no notices from others.
     ///
     /// # Errors
-    /// [`QueueError::Refused`] if it is in use or does not exist, and the errors of every call.
+    /// [`QueueError::Refused`] if the queue is in use or does not exist, and the errors of every call.
     pub async fn remove_queue(&self, queue: impl Into<Arc<str>>) -> Result<(), QueueError> {
         self.act(Action::RemoveQueue { queue: queue.into() }).await.map(drop)
     }
@@ -725,7 +727,7 @@ impl DurableQueue {
     /// Adds `task` at each time of a cron expression in the time zone `zone`. Replaces a schedule
     /// of the same name. Returns the first time.
     ///
-    /// If several times pass while the queue is closed, the task is added once for all of them.
+    /// If several scheduled times pass while this `DurableQueue` is not open, the task is added once for all of them.
     ///
     /// # Errors
     /// [`QueueError::Recurrence`] if the expression or the zone is invalid, and as
@@ -758,7 +760,7 @@ impl DurableQueue {
         self.enqueue(task).await
     }
 
-    /// Pauses or resumes a schedule. A paused one skips its times, and stays paused if it is replaced.
+    /// Pauses or resumes a schedule. A paused schedule skips its times, and stays paused if it is replaced.
     ///
     /// # Errors
     /// [`QueueError::Refused`] if the schedule does not exist, and the errors of every call.
@@ -856,8 +858,7 @@ impl DurableQueue {
         self.look(|table| table.schedules().collect())
     }
 
-    /// Calls `look` with the table and returns its result. The table is locked meanwhile, so it
-    /// should be quick.
+    /// Calls `look` with the table and returns its result. The table is locked meanwhile, so `look` should be quick.
     pub fn look<T>(&self, look: impl FnOnce(&Table) -> T) -> T {
         look(&self.inner.engine.state().table)
     }
@@ -885,8 +886,8 @@ impl DurableQueue {
         self.task(id)
     }
 
-    /// Begins a backup with every change that was acknowledged so far, while the queue goes on. A member of a cluster
-    /// should catch up first. `notes` are bytes of the program's choice, which the backup keeps.
+    /// Begins a backup with every change that was acknowledged so far, while the queue keeps running. A member of a
+    /// cluster should catch up first. `notes` are bytes of the program's choice, which the backup keeps.
     #[must_use]
     pub fn backup(&self, notes: &[u8]) -> Backup {
         Backup::begin(Arc::clone(&self.inner.engine), notes)
@@ -961,7 +962,8 @@ impl DurableQueue {
         self.ask_disk(|| disk.admit_tasks(memory.bytes(), new_bytes)).await
     }
 
-    /// Repeats a question that the last look at the disk has denied, after a new look. Space may have been freed since.
+    /// Runs a check against the last measurement of the disk. If it fails, measures the disk again and repeats the
+    /// check, since space may have been freed.
     async fn ask_disk(&self, ask: impl Fn() -> Result<(), QueueError>) -> Result<(), QueueError> {
         if ask().is_ok() {
             return Ok(());
@@ -977,7 +979,7 @@ impl DurableQueue {
         self.inner.engine.memory.is_over() || !self.inner.engine.disk.takes_large_results()
     }
 
-    /// The length of all payloads and names, if each is within its limit.
+    /// Returns the total length of all payloads and names. Fails if any of them, or the total, exceeds its limit.
     fn text_bytes(&self, tasks: &[NewTask]) -> Result<usize, QueueError> {
         let mut all_bytes = 0;
         for task in tasks {
@@ -1023,8 +1025,8 @@ fn limit(what: &'static str, bytes: usize, bytes_max: usize) -> Result<(), Queue
     if bytes > bytes_max { Err(QueueError::TooLarge { what, bytes, bytes_max }) } else { Ok(()) }
 }
 
-/// Cuts the middle out of a text that is too long, and adds a note at its end. Some tracebacks tell their error first,
-/// and others last.
+/// Cuts the middle out of a text that is too long, and adds a note at its end. Both ends stay, because some tracebacks
+/// have their error first, and others last.
 fn shortened(text: &str, bytes_max: usize) -> Arc<str> {
     if text.len() <= bytes_max {
         return text.into();
@@ -1033,7 +1035,7 @@ fn shortened(text: &str, bytes_max: usize) -> Arc<str> {
     let half = (bytes_max - note.len() - LEFT_OUT.len() - 2) / 2;
     let head = &text[..text.floor_char_boundary(half)];
     let tail = &text[text.ceil_char_boundary(text.len() - half)..];
-    // A part of a line could pass for the error.
+    // The tail begins at a whole line, since a partial line could be mistaken for the error.
     let tail = tail.trim_end().split_once('\n').map_or(tail, |(_, lines)| lines);
     format!("{head}\n{LEFT_OUT}\n{tail}{note}").into()
 }

@@ -9,12 +9,14 @@
 //! | below the tasks and four segments | 228 MiB | refuses new tasks |
 //! | below the tasks and a segment and a quarter | 140 MiB | refuses large results, so that the next snapshot still fits |
 //!
-//! If most of the disk is the queue's own, it also forgets ended tasks early, so that a backlog can drain with any results.
+//! If the queue's own files take most of the disk, the queue also forgets ended tasks early. A backlog can then drain,
+//! however large its results are.
 //!
-//! Another program can take the free space at any time. Against that, the log owns a spare segment. Large results go on
-//! until the log has begun that last segment, and the rest is left to small changes.
+//! Another program can take the free space at any time. To guard against that, the log owns a spare segment. Large
+//! results are accepted until the log begins this last segment, which is then kept for small changes.
 //!
-//! As with [memory](crate::memory), callers compare before they send a change, so the log has no refusals.
+//! As with [memory](crate::memory), callers check the room before they send a change, so a refusal never enters the
+//! log.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -31,13 +33,14 @@ const SMALL_CHANGE_BYTES: u64 = 1 << 10;
 /// The disk counts as full once it has no room for a task of this size.
 const LARGE_TASK_BYTES: u64 = 1 << 20;
 
-/// What a task takes in a snapshot, without its texts.
+/// The bytes that a task takes in a snapshot, without its texts.
 const STORED_TASK_BYTES: u64 = 64;
 
-/// What the tasks need on disk.
+/// The disk space that the tasks need.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Need {
-    /// Their memory, which is about as much as a snapshot and the entries that lease and end them.
+    /// The memory of all tasks. It is roughly the size of a snapshot plus the log entries that will lease and end the
+    /// tasks.
     pub(crate) tasks_bytes: u64,
     pub(crate) snapshot_bytes: u64,
 }
@@ -50,10 +53,10 @@ impl Need {
     }
 }
 
-/// What is known of the disk of a log.
+/// The known facts about the disk of a log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Space {
-    /// `None` if the system does not tell.
+    /// The size and free space of the disk; `None` if the system does not report them.
     pub(crate) disk: Option<Capacity>,
     pub(crate) segment_bytes: u64,
     pub(crate) has_spare: bool,
@@ -62,18 +65,19 @@ pub(crate) struct Space {
 /// The size of the files that a snapshot can replace.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Files {
-    /// Segments, spare ones and snapshots.
+    /// The total size of segments, spare segments and snapshots.
     pub(crate) bytes: u64,
-    /// A snapshot that is being written, or that a crash has left.
+    /// The size of any snapshot that is being written, or that a crash has left unfinished.
     pub(crate) unfinished_bytes: u64,
 }
 
 /// What a disk has room for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Room {
-    /// New tasks may take the memory of all tasks up to this.
+    /// New tasks are accepted as long as the memory of all tasks stays within this limit.
     pub(crate) tasks_bytes_max: u64,
-    /// Ended tasks are forgotten to stay below this size of all tasks, but keep `history_bytes_min`.
+    /// Ended tasks are forgotten early while the memory of all tasks exceeds this size, but `history_bytes_min` of them
+    /// stay.
     pub(crate) forgets_above_bytes: u64,
     pub(crate) history_bytes_min: u64,
     pub(crate) free_bytes: u64,
@@ -95,7 +99,7 @@ impl Room {
         wants_snapshot: false,
     };
 
-    /// Calls `measure_files` only if the disk is tight.
+    /// Works out what a disk has room for. Calls `measure_files` only if space is tight.
     pub(crate) fn of(space: Space, need: Need, measure_files: impl FnOnce() -> Files) -> Self {
         let Space { disk, segment_bytes, has_spare } = space;
         let free_bytes = disk.map_or(u64::MAX, |disk| disk.free_bytes);
@@ -111,12 +115,14 @@ impl Room {
         // The log itself leaves half a segment free, so less means that another program has taken the rest.
         let is_taken_by_others = free_bytes < segment_bytes / 2;
         let leaves_snapshot = free_bytes >= need.tasks_bytes + segment_bytes + segment_bytes / 4;
-        // The snapshot, the last segment and a spare one stay.
+        // A new snapshot frees nothing below this size, since the snapshot itself, the last segment and a spare segment
+        // stay.
         let files_bytes_max = need.tasks_bytes + 2 * segment_bytes + segment_bytes / 2;
         let is_own_disk = is_tight
             && disk
                 .is_some_and(|it| 2 * files.bytes >= it.total_bytes.saturating_sub(it.free_bytes));
-        // Two snapshots of this size fit, with the segments above. An eighth of it is left to new tasks.
+        // The largest size of all tasks at which two snapshots and seven segments fit. An eighth of that size is left
+        // to new tasks.
         let fitting_bytes =
             free_bytes.saturating_add(files.bytes).saturating_sub(7 * segment_bytes) / 2;
         Self {
@@ -134,7 +140,7 @@ impl Room {
         }
     }
 
-    /// Whether new tasks are refused, beside tasks that have `tasks_bytes`.
+    /// Whether new tasks are refused, given that the existing tasks take `tasks_bytes`.
     #[cfg(any(test, feature = "cluster"))]
     pub(crate) fn is_full(self, tasks_bytes: u64) -> bool {
         tasks_bytes + LARGE_TASK_BYTES > self.tasks_bytes_max
@@ -180,8 +186,9 @@ impl DiskLimit {
         self.takes_large_results.load(Relaxed)
     }
 
-    /// Returns the action that makes the next snapshot smaller, if that is needed: forgetting the oldest ended tasks.
-    pub(crate) fn relief(&self, table: &Table) -> Option<Action> {
+    /// Returns the action that makes the next snapshot smaller, if the disk requires that. The action removes the
+    /// oldest ended tasks.
+    pub(crate) fn shed_action(&self, table: &Table) -> Option<Action> {
         let over_bytes = table.bytes().saturating_sub(self.forgets_above_bytes.load(Relaxed));
         let spare_bytes =
             table.history_bytes().saturating_sub(self.history_bytes_min.load(Relaxed));
@@ -189,7 +196,8 @@ impl DiskLimit {
         (!tasks.is_empty()).then_some(Action::Shed { tasks })
     }
 
-    /// Refuses new tasks with `new_bytes`, beside tasks that have `tasks_bytes`.
+    /// Refuses new tasks of `new_bytes` if the disk has no room for them, given that the existing tasks take
+    /// `tasks_bytes`.
     pub(crate) fn admit_tasks(&self, tasks_bytes: u64, new_bytes: u64) -> Result<(), QueueError> {
         if tasks_bytes + new_bytes <= self.tasks_bytes_max.load(Relaxed) {
             return Ok(());

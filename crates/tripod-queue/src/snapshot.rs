@@ -8,8 +8,8 @@
 //!
 //! A snapshot consists of blocks of bytes; this module does not interpret them.
 //!
-//! The file is `snapshot-INDEX.tqs`, with the index of that entry in 20 digits. Its name ends in `.tmp` while it is
-//! written, and gets the suffix `.damaged` if it cannot be read.
+//! The file is `snapshot-INDEX.tqs`, with the index of its last log entry in 20 digits. Its name ends in `.tmp` while
+//! it is written, and gets the suffix `.damaged` if it cannot be read.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -28,7 +28,8 @@ use format::{BLOCK_HEADER_BYTES, BlockHeader, FileHeader, NoHeader};
 /// The number of snapshots to keep.
 const KEPT: usize = 2;
 
-/// How much is written between two syncs, so that a sync of the log never waits for more.
+/// The number of bytes written between two syncs of a snapshot. It bounds the data that a sync of the log may have to
+/// wait for.
 const SYNCED_BYTES: u64 = 8 << 20;
 
 /// Why a snapshot could not be written or read.
@@ -51,7 +52,7 @@ pub enum SnapshotError {
     Newer {
         /// The file.
         file: PathBuf,
-        /// Its format.
+        /// The format version of the file.
         version: u16,
         /// The newest supported format.
         supported: u16,
@@ -75,7 +76,7 @@ pub enum SnapshotError {
          directory from a copy", directory.display()
     )]
     Missing {
-        /// The directory that should contain it.
+        /// The directory that should contain the snapshot.
         directory: PathBuf,
         /// The oldest entry of the log.
         log_first: u64,
@@ -112,8 +113,7 @@ pub struct SnapshotWriter {
 }
 
 impl SnapshotWriter {
-    /// Starts a snapshot of the state after entry `index`, in an existing directory, such as that
-    /// of the log.
+    /// Starts a snapshot of the state after entry `index`, in an existing directory, usually the log's directory.
     ///
     /// The entry must be durable before [`finish`](Self::finish) is called. Only one snapshot can
     /// be written at a time; unfinished ones are removed.
@@ -144,7 +144,7 @@ impl SnapshotWriter {
     /// few MiB are a good size.
     ///
     /// # Errors
-    /// [`SnapshotError::Io`] if it cannot be written. The snapshot is then unusable.
+    /// [`SnapshotError::Io`] if the block cannot be written. The snapshot is then unusable.
     ///
     /// # Panics
     /// If the block has 4 GiB or more.
@@ -170,7 +170,7 @@ impl SnapshotWriter {
     /// needed: `log.release(index + 1)`.
     ///
     /// # Errors
-    /// [`SnapshotError::Io`] if it cannot be written. The earlier snapshots then remain.
+    /// [`SnapshotError::Io`] if the snapshot cannot be written. The earlier snapshots then remain.
     pub fn finish(self) -> Result<u64, SnapshotError> {
         self.finish_on_disk(false)
     }
@@ -198,7 +198,8 @@ impl SnapshotWriter {
 
 impl Drop for SnapshotWriter {
     fn drop(&mut self) {
-        // A finished snapshot has no such file, and a leftover is removed before the next snapshot.
+        // An error can be ignored: after `finish` the temporary file is gone, and a leftover is removed before the next
+        // snapshot.
         let _ = self.disk.remove(&self.unfinished);
     }
 }
@@ -218,9 +219,8 @@ fn begin(disk: &dyn Disk, directory: &Path, path: &Path) -> io::Result<Box<dyn D
 /// returned, so a damaged one is never partly used.
 ///
 /// # Errors
-/// [`SnapshotError::Damaged`] or [`SnapshotError::Missing`] if entries would be lost,
-/// [`SnapshotError::Newer`] if it has the format of a newer version, and [`SnapshotError::Io`] if
-/// it cannot be read.
+/// [`SnapshotError::Damaged`] or [`SnapshotError::Missing`] if entries would be lost, [`SnapshotError::Newer`] if a
+/// snapshot has the format of a newer version, and [`SnapshotError::Io`] if a snapshot cannot be read.
 pub fn newest(
     directory: impl AsRef<Path>,
     log_first: u64,
@@ -319,8 +319,7 @@ impl SnapshotReader {
     /// Reads the next block; `None` after the last.
     ///
     /// # Errors
-    /// [`SnapshotError::Io`] if it cannot be read, or the file has changed since the snapshot was
-    /// opened.
+    /// [`SnapshotError::Io`] if the block cannot be read, or the file has changed since the snapshot was opened.
     pub fn next_block(&mut self) -> Result<Option<&[u8]>, SnapshotError> {
         match self.read_block().map_err(at(&self.path))? {
             Read::Block => Ok(Some(&self.block)),
@@ -342,7 +341,7 @@ impl SnapshotReader {
         if header.is_end(self.blocks) {
             return Ok(if start == self.file_bytes { Read::End } else { Read::Damaged });
         }
-        // Checked before memory is allocated for it.
+        // The length is checked before memory is allocated for the block.
         if start + u64::from(header.length) > self.file_bytes {
             return Ok(Read::Damaged);
         }
@@ -357,7 +356,7 @@ impl SnapshotReader {
     }
 }
 
-/// Reads the blocks of a damaged snapshot. `None` stands for one that is damaged, or for the rest of the file.
+/// Reads the blocks of a damaged snapshot. `None` stands for a damaged block, or for the unreadable rest of the file.
 #[cfg(feature = "cluster")]
 pub(crate) fn salvage(disk: &dyn Disk, path: &Path) -> Vec<Option<Vec<u8>>> {
     let Ok(file) = disk.open_to_read(path) else { return vec![None] };
@@ -367,7 +366,7 @@ pub(crate) fn salvage(disk: &dyn Disk, path: &Path) -> Vec<Option<Vec<u8>>> {
     };
     let mut blocks = Vec::new();
     let mut offset = format::FILE_HEADER_BYTES as u64;
-    // After two in a row, the damage was probably in a length.
+    // Stop after two damaged blocks in a row: a length field is probably damaged, so the later blocks cannot be found.
     while !blocks.ends_with(&[None, None]) {
         let header = read(offset, BLOCK_HEADER_BYTES).and_then(|bytes| bytes.try_into().ok());
         let header = header.map(BlockHeader::decode);
@@ -413,7 +412,7 @@ pub(crate) fn indices(disk: &dyn Disk, directory: &Path) -> io::Result<Vec<u64>>
     Ok(indices)
 }
 
-/// Adds the file to an I/O error.
+/// Returns a function that adds the path `file` to an I/O error.
 fn at(file: &Path) -> impl Fn(io::Error) -> SnapshotError {
     let file = file.to_path_buf();
     move |source| SnapshotError::Io { file: file.clone(), source }

@@ -7,17 +7,17 @@ use crate::command::AfterFailure;
 use crate::task::{NewTask, TaskId};
 use crate::time::Timestamp;
 
-/// The results of steps, each after its name.
+/// The results of steps, as pairs of the step's name and its result.
 pub(crate) type Results = Vec<(Arc<str>, Arc<[u8]>)>;
 
-/// Tasks to add as the children of another, after the name of their step.
+/// The name of a step, and the tasks that the step adds as children.
 pub(crate) type Group = (Arc<str>, Vec<NewTask>);
 
 /// A part of a task that later attempts need not repeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Step {
-    /// Its name, which is unique within the task.
+    /// The name of the step, which is unique within the task.
     pub name: Arc<str>,
     /// When it was saved.
     pub saved_at: Timestamp,
@@ -27,20 +27,20 @@ pub struct Step {
 
 record!(Step { name, saved_at, content });
 
-/// What a [`Step`] has left behind.
+/// The saved content of a [`Step`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StepContent {
     /// A result, in a format of the worker's choice.
     Result {
-        /// Its bytes.
+        /// The bytes of the result.
         bytes: Arc<[u8]>,
     },
     /// Children, which have consecutive IDs.
     Children {
-        /// The ID of the first.
+        /// The ID of the first child.
         first: TaskId,
-        /// Their number, which can be 0.
+        /// The number of children, which can be 0.
         count: u32,
     },
 }
@@ -51,7 +51,7 @@ impl Step {
     /// The beginning of the name of a [note](Self::is_note).
     pub const NOTE_PREFIX: &str = "(tripod) ";
 
-    /// Returns whether Tripod has saved it for its own use, such as the digests of the items of a `map`.
+    /// Returns whether Tripod has saved this step for its own use, such as the digests of the items of a `map`.
     #[must_use]
     pub fn is_note(&self) -> bool {
         self.name.starts_with(Self::NOTE_PREFIX)
@@ -86,27 +86,27 @@ impl Step {
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum AfterSave {
-    /// It continues, and its lease is renewed.
+    /// The attempt continues, and its lease is renewed.
     Renew {
         /// How long the lease lasts from now on, in milliseconds.
         duration_ms: u64,
         /// New progress, if there is any.
         progress: Option<Arc<[u8]>>,
     },
-    /// It has failed.
+    /// The attempt has failed.
     Fail {
         /// The error.
         error: Arc<str>,
         /// Whether and when the task is retried.
         retry: AfterFailure,
     },
-    /// It ends without counting. The task starts again once the delay is over and all its children have ended, however
-    /// they end.
+    /// The attempt ends, and does not count against the task's attempts. The task starts again once the delay is over
+    /// and all its children have ended, however they end.
     Release {
         /// The delay in milliseconds.
         delay_ms: u64,
-        /// Children to add, after the name of their step. They get the key and labels of their parent, except where they
-        /// have their own. They can have no unique key and no dependencies.
+        /// The children to add, in groups that each have the name of a step. They get the key and labels of their
+        /// parent, except where they have their own. They can have no unique key and no dependencies.
         children: Vec<(Arc<str>, Vec<NewTask>)>,
     },
 }

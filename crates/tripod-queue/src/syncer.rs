@@ -1,8 +1,7 @@
 //! The thread that syncs the log and then sends responses, while the writer continues.
 //!
-//! One sync covers everything that the writer has done since the last one, so the number of
-//! commands per sync grows with the load. It may [wait](crate::group_commit) briefly for the
-//! callers who just got a response.
+//! One sync covers everything that the writer has done since the last one, so the number of commands per sync grows
+//! with the load. A sync may [wait](crate::group_commit) briefly for the callers who just got a response.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +13,7 @@ use crate::group_commit::GroupCommit;
 use crate::inbox::Inbox;
 use crate::log::{LogError, Syncing};
 
-/// The maximum sleep without a wake-up.
+/// The longest time that the syncer sleeps if nothing wakes it.
 const PATIENCE: Duration = Duration::from_secs(3_600);
 
 /// Responses to send once the entries before them are durable.
@@ -30,7 +29,7 @@ pub(crate) struct Group {
 pub(crate) type SyncInbox = Inbox<(Syncing, Group)>;
 
 impl Group {
-    /// Whether a caller waits for it to be durable.
+    /// Whether any caller waits for the entries of this group to become durable.
     pub(crate) fn is_awaited(&self) -> bool {
         self.callers() > 0
     }
@@ -92,8 +91,7 @@ pub(crate) fn run(engine: &Engine, inbox: &SyncInbox, seconds: Option<&Histogram
         if let Some(seconds) = seconds {
             seconds.observe(took.as_secs_f64());
         }
-        // Counted before responses are sent, so that repeated requests of the same callers are not
-        // included.
+        // Count the callers before answering, so that a caller who returns at once is not counted twice.
         groups = inbox.take(Duration::ZERO);
         let callers = covered.iter().map(Group::callers).sum::<usize>() + callers(&groups);
         covered.into_iter().for_each(|group| group.tell(engine));

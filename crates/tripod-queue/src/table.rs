@@ -87,19 +87,20 @@ pub struct Table {
     /// The ID of the newest task.
     last_id: u64,
     tasks: Tasks,
-    /// Tasks refer to their queue by its index here.
+    /// The queues. A task refers to its queue by an index into this list.
     queues: Vec<Queue>,
     names: BTreeMap<Arc<str>, u32>,
-    /// The queues that send notices, by index.
+    /// The indices of the queues that send notices.
     watched: Vec<usize>,
-    /// The leased tasks, by end of the lease.
+    /// The leased tasks, ordered by the end of their leases.
     leases: BTreeSet<(Timestamp, TaskId)>,
-    /// Ended tasks that are kept only for their unique key, by the end of its window.
+    /// Ended tasks that are kept only for their unique key, ordered by the time at which the key expires.
     stubs: BTreeSet<(Timestamp, TaskId)>,
     need_index: NeedIndex,
-    /// The rules of the current command. Not part of the state.
+    /// Whether the level of the current command keeps tasks that others need. Not part of the state.
     needs: Needs,
-    /// When the retention of the oldest ended task that no other needs may end.
+    /// The earliest time at which the retention of an ended task may run out. Tasks that others need are not
+    /// considered.
     prune_at: Timestamp,
     schedules: BTreeMap<Arc<str>, Schedule>,
     paused_schedules: BTreeSet<Arc<str>>,
@@ -111,12 +112,13 @@ pub struct Table {
     unkept: BTreeMap<TaskId, (u32, bool)>,
     /// The leases that the last command has ended. For the metrics; not part of the state.
     ended_leases: Vec<EndedLease>,
-    /// How long after its start a lease has last reported new progress. For incidents; not part of the state.
+    /// For each leased task, the time from the start of its lease to its last report of new progress. For incidents;
+    /// not part of the state.
     progressed_after: BTreeMap<TaskId, Duration>,
     /// Interned kinds of tasks, so that each text is in memory once. Not part of the state.
     kinds: BTreeSet<Arc<str>>,
     kinds_max: usize,
-    /// Shared by all empty texts and payloads.
+    /// An empty text, shared to avoid allocations. `no_bytes` is the same for empty payloads and results.
     no_text: Arc<str>,
     no_bytes: Arc<[u8]>,
 }
@@ -164,7 +166,8 @@ impl Table {
         self.now = self.now.max(command.now);
         self.unkept.clear();
         self.ended_leases.clear();
-        // A member may still propose at level 1 just after another has added children.
+        // Once there are children, even a command of level 1 keeps needed tasks. A member may still propose at level 1
+        // just after another member has added children.
         let is_old = command.action.level() == 1 && !self.need_index.has_children();
         self.needs = if is_old { Needs::Ignored } else { Needs::Kept };
         let effects = self.carry_out(index, command.action);
@@ -215,7 +218,8 @@ impl Table {
                 effects
             }
             Action::ClockSet { forward_ms } => {
-                // Both, so that an attempt has the same time left until its timeout.
+                // Move the start of each lease as well as its end, so that an attempt has the same time left until its
+                // timeout.
                 self.move_leases(|started_at, until| {
                     (started_at.plus_ms(forward_ms), until.plus_ms(forward_ms))
                 });

@@ -49,19 +49,19 @@ impl Decode for TaskId {
 /// The state of a task; `docs/task-lifecycle.md` lists the transitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TaskState {
-    /// It depends on tasks that have not succeeded yet, or waits for its children.
+    /// The task depends on tasks that have not succeeded yet, or waits for its children.
     Blocked,
-    /// It waits until it is due, for a limit, or for a worker.
+    /// The task waits for its due time, for a limit, or for a worker.
     Queued,
-    /// A worker has leased it.
+    /// A worker has leased the task.
     Running,
-    /// It is being cancelled, but its worker has not confirmed that yet.
+    /// The task is being cancelled, but its worker has not confirmed that yet.
     Stopping,
-    /// A worker completed it.
+    /// A worker has completed the task.
     Succeeded,
-    /// All of its attempts have failed; also known as a dead letter.
+    /// All attempts at the task have failed; also known as a dead letter.
     Dead,
-    /// It was cancelled, or one of its dependencies was.
+    /// The task was cancelled, or one of its dependencies was.
     Cancelled,
 }
 
@@ -114,7 +114,7 @@ impl fmt::Display for TaskState {
     }
 }
 
-/// The byte of a state in files. It stays the same whatever states are added between two.
+/// The byte that stands for a state in files. These bytes must not change, even if a state is added between two others.
 fn state_byte(state: TaskState) -> u8 {
     match state {
         TaskState::Blocked => 0,
@@ -161,7 +161,7 @@ impl Default for Attempts {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Unique {
     pub(crate) key: Arc<str>,
-    /// How long the key is in effect after the task was added, even if it has ended.
+    /// How long the key is in effect after the task was added, even if the task has ended.
     pub(crate) window_ms: u64,
 }
 
@@ -173,7 +173,7 @@ pub(crate) enum After {
     Task {
         id: TaskId,
     },
-    /// By its index in the same batch.
+    /// An earlier task of the same batch, given by its index.
     Earlier {
         place: u32,
     },
@@ -204,7 +204,7 @@ pub struct NewTask {
     pub(crate) run_at: Timestamp,
     pub(crate) delay_ms: u64,
     pub(crate) attempts: Attempts,
-    /// The time limit of an attempt; 0 for none while its lease is renewed.
+    /// The time limit of an attempt. With 0 there is no limit, and the attempt lasts as long as its lease is renewed.
     pub(crate) timeout_ms: u64,
     pub(crate) key: Option<Arc<str>>,
     pub(crate) unique: Option<Unique>,
@@ -278,8 +278,8 @@ impl NewTask {
         self
     }
 
-    /// Sets the maximum delay after the first failure and after any failure; default: 1 s and 1 h.
-    /// The maximum doubles with each failure, and the actual delay is a random part of it.
+    /// Sets the maximum delay before a retry: `initial` after the first failure, doubled with each further failure, up
+    /// to `cap`; default: 1 s and 1 h. The actual delay is a random part of that maximum.
     pub fn backoff(mut self, initial: Duration, cap: Duration) -> Self {
         let short = |duration| u32::try_from(whole_ms(duration)).unwrap_or(u32::MAX);
         self.attempts.initial_ms = short(initial);
@@ -308,13 +308,13 @@ impl NewTask {
         self
     }
 
-    /// Makes it start only after `task` has succeeded; can be called repeatedly.
+    /// Makes this task start only after `task` has succeeded; can be called repeatedly.
     pub fn after(mut self, task: TaskId) -> Self {
         self.after.push(After::Task { id: task });
         self
     }
 
-    /// Makes it start only after another task of the same batch, given by its index from 0.
+    /// Makes this task start only after another task of the same batch, given by its index from 0.
     pub fn after_earlier(mut self, place: u32) -> Self {
         self.after.push(After::Earlier { place });
         self
@@ -344,7 +344,7 @@ pub(crate) fn whole_ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
 
-/// The state of a task.
+/// A copy of a task's data and state at one moment.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct TaskInfo {
@@ -364,7 +364,7 @@ pub struct TaskInfo {
     pub added_at: Timestamp,
     /// The earliest start.
     pub run_at: Timestamp,
-    /// The number of attempts started, counted from the one that saved the last step.
+    /// The number of attempts started. Saving a step resets it to one.
     pub attempts: u32,
     /// The maximum number of attempts.
     pub attempts_max: u32,
@@ -382,7 +382,7 @@ pub struct TaskInfo {
     pub after: Vec<TaskId>,
     /// Its labels.
     pub labels: Vec<(Arc<str>, Arc<str>)>,
-    /// The task that has added it as a child.
+    /// The parent task, if this task was added as a child.
     pub parent: Option<TaskId>,
 }
 
@@ -390,7 +390,7 @@ pub struct TaskInfo {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LeaseInfo {
-    /// The token that proves the lease, larger than that of any earlier lease.
+    /// The token that proves the lease, larger than the token of any earlier lease.
     pub token: u64,
     /// The name of the worker.
     pub worker: Arc<str>,
@@ -410,7 +410,8 @@ pub struct LeaseInfo {
 pub struct EndInfo {
     /// The time of the end.
     pub at: Timestamp,
-    /// The token of its lease; 0 if the task was never leased.
+    /// The token of the attempt's lease; 0 if the task ended outside an attempt, as when it is cancelled while it
+    /// waits.
     pub token: u64,
     /// The result; empty if the attempt failed.
     pub result: Arc<[u8]>,

@@ -3,7 +3,7 @@
 //! A [`TaskQueue`] connects a [`DurableQueue`] with a [`TaskScheduler`]. Leased tasks run in the
 //! scheduler, with their own priority and timeout, and with the memory that their handler needs.
 //!
-//! It is part of this crate because it manages leases; the crate `tripod` only connects components.
+//! This module is part of this crate because it manages leases; the crate `tripod` only connects components.
 
 mod attempt;
 mod failure;
@@ -50,9 +50,8 @@ use source::Source;
 /// Each handler serves the queue of its name. A task runs again if the process dies or the attempt
 /// fails, so handlers should be idempotent, or save their [steps](Attempt::step).
 ///
-/// - Tasks start by priority, as many as the limits of their handler and the scheduler allow. Tasks
-///   that should start within 20 ms are leased ahead, and start before an urgent one that comes
-///   later.
+/// - Tasks start by priority, as many as the limits of their handler and the scheduler allow. Tasks that should start
+///   within 20 ms are leased ahead, and so start before an urgent task that is added later.
 /// - A handler keeps its task as long as the process lives, even if it blocks its thread.
 /// - After a crash, the next `TaskQueue` for the directory immediately retries the tasks that were
 ///   running. That counts as an attempt, so a task that crashes its process is eventually
@@ -110,7 +109,7 @@ struct Owner {
     has_kinds: Mutex<BTreeMap<Arc<str>, bool>>,
     scheduler: TaskScheduler,
     lease_worker: Events,
-    /// The runtime of that thread.
+    /// The runtime of the lease thread.
     #[cfg(feature = "remote")]
     runtime: tokio::runtime::Handle,
     thread: Mutex<Option<JoinHandle<()>>>,
@@ -189,7 +188,7 @@ impl TaskQueue {
     /// has failed; see [`Failure`].
     ///
     /// # Errors
-    /// [`QueueError::BadName`], [`QueueError::Refused`] if there are too many queues, and the
+    /// [`QueueError::BadName`] if the name is invalid, [`QueueError::Refused`] if there are too many queues, and the
     /// errors of every call.
     pub fn register<A, R, W>(
         &self,
@@ -325,8 +324,8 @@ impl<'a> Registration<'a> {
     /// Gives the handler only the tasks of this [kind](NewTask::kind); default: all tasks of its queue.
     ///
     /// A queue can have a handler for each kind, and other kinds are left to other workers. In the scheduler, the tasks
-    /// have the kind `QUEUE/KIND`. The registration fails with [`QueueError::MixedHandlers`] unless all handlers of the
-    /// queue have a kind, or none.
+    /// have the kind `QUEUE/KIND`. The registration fails with [`QueueError::MixedHandlers`] if the queue would have
+    /// handlers both with and without a kind.
     pub fn kind(mut self, kind: impl Into<Arc<str>>) -> Self {
         let kind = kind.into();
         self.handler.name = format!("{}/{kind}", self.handler.queue).into();

@@ -26,7 +26,7 @@ use kinds::KindMetrics;
 const SECONDS: [f64; 13] =
     [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 1.0, 5.0];
 
-/// Why the metrics of a queue could not be registered: the collector has conflicting ones.
+/// Why the metrics of a queue could not be registered: the collector has conflicting metrics.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TelemetryError {
@@ -122,7 +122,7 @@ impl Telemetry {
         for action in actions {
             match action {
                 Action::Configure { queue, .. } => note(self.show(queue)),
-                // Its series disappear automatically, and another queue may get the name.
+                // The removed queue's series disappear automatically. Forget its name, since a new queue may get it.
                 Action::RemoveQueue { queue } => drop(self.shown.remove(queue)),
                 _ => {}
             }
@@ -134,7 +134,7 @@ impl Telemetry {
         if !self.shown.insert(Arc::clone(name)) {
             return Ok(());
         }
-        // A counter that first appears with a count shows no increase.
+        // Start the counters at 0. If a counter first appears with a higher value, queries do not see that increase.
         self.added.add(&[name], 0)?;
         self.failed.add(&[name], 0)?;
         outcomes().try_for_each(|state| self.finished.add(&[name, state.as_str()], 0))?;
@@ -200,7 +200,8 @@ fn outcomes() -> impl Iterator<Item = TaskState> {
     TaskState::ALL.into_iter().filter(|state| state.is_final())
 }
 
-/// Only wrong labels cause errors here, which any test would find.
+/// Checks the result of a metric update in debug builds. Only wrong labels cause errors here, and any test would find
+/// those.
 fn note(counted: Result<(), LabelError>) {
     debug_assert!(counted.is_ok(), "{counted:?}");
 }

@@ -33,7 +33,7 @@ impl Timestamp {
         self.0
     }
 
-    /// Returns the time since `earlier`; zero if it is later.
+    /// Returns the time since `earlier`; zero if `earlier` is in fact later.
     #[must_use]
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))

@@ -1,6 +1,7 @@
-//! Decides what time asks of a table: adjustments after the clock was set, ends of leases, schedules and notices.
+//! Decides which actions time has made due in a table: adjustments after the clock was set, ends of leases, schedules
+//! and notices.
 //!
-//! It changes nothing itself. The writer of a single queue, or the leader of a cluster, logs its actions.
+//! The timekeeper changes nothing itself. The writer of a single queue, or the leader of a cluster, logs the actions.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use crate::time::Timestamp;
 /// often corrected soon.
 const DISTRUST_MAX: Duration = Duration::from_secs(3_600);
 
-/// How long a clock must be behind before it is believed, if commands were executed after the time
+/// How long the wall clock must stay behind before the table follows it, if tasks were added or ended after the time
 /// that it shows.
 const BELIEVE_AFTER: Duration = Duration::from_secs(3_600);
 
@@ -26,17 +27,17 @@ const REPEATED_MAX: Duration = Duration::from_secs(3 * 3_600);
 #[derive(Debug)]
 pub(crate) struct Timekeeper {
     clock: Clock,
-    /// The clock before the last reading.
+    /// A copy of `clock` from before the last reading, so that the reading can be undone.
     before: Clock,
     /// Whether the clock was read before.
     has_looked: bool,
-    /// Since when the wall clock is behind without being believed.
+    /// Since when, in monotonic time, the wall clock has been behind without the table following it.
     behind_since: Option<Duration>,
     /// When removal by age resumes, in monotonic time.
     distrusted_until: Duration,
 }
 
-/// The time, and what makes the table follow if the clock was set.
+/// The current time, and the actions that adjust the table if the clock was set.
 #[derive(Debug)]
 pub(crate) struct Advance {
     pub(crate) now: Timestamp,
@@ -47,7 +48,8 @@ pub(crate) struct Advance {
 
 impl Timekeeper {
     pub(crate) fn new(table: &Table, steady: Duration) -> Self {
-        // The previous writer distrusted its clock and ended before that period was over.
+        // If removals are overdue, the previous writer had suspended them after a jump of the clock, and ended before
+        // resuming them. Keep them suspended.
         let distrusted_until =
             if table.overdue() >= JUMP_MIN { steady + DISTRUST_MAX } else { Duration::ZERO };
         let clock = Clock::new(table.now(), steady);
@@ -81,9 +83,10 @@ impl Timekeeper {
             }
             Jump::Back(by) => {
                 tracing::warn!(?by, "the clock was set back; adjusting the times of tasks");
-                // A schedule time that occurs twice within a few hours counts once.
+                // After a smaller jump back, schedules are not recomputed, so a time that the clock shows twice adds
+                // its task only once.
                 if by > REPEATED_MAX {
-                    adjustments = table.schedules_anew(now);
+                    adjustments = table.recomputed_schedules(now);
                 }
                 adjustments.push(Action::ClockSetBack { by_ms: whole_ms(by) });
                 adjusted_at = now + by;
@@ -97,7 +100,8 @@ impl Timekeeper {
         self.clock = self.before.clone();
     }
 
-    /// The current time: that of the wall clock, unless it is only briefly behind.
+    /// Returns the current time. This is the wall clock's time, unless that clock has gone back and is not believed
+    /// yet.
     fn tell(&mut self, reading: Reading, table: &Table) -> ClockReading {
         let tell = self.clock.tell(reading);
         let Jump::Back(by) = tell.jump else {
@@ -141,7 +145,7 @@ impl Timekeeper {
         if self.is_distrusted(steady) { table.next_lease_end() } else { table.next_tick() }
     }
 
-    /// Whether nothing is removed for its age at present.
+    /// Whether removal by age is suspended, because the clock was recently set forward.
     pub(crate) fn is_distrusted(&self, steady: Duration) -> bool {
         steady < self.distrusted_until
     }

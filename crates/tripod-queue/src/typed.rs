@@ -51,7 +51,7 @@ pub enum ResultError {
     NotSucceeded {
         /// The task.
         task: TaskId,
-        /// Its state.
+        /// The state of the task.
         state: TaskState,
         /// The error of its last attempt; empty if none has failed.
         error: Arc<str>,
@@ -70,7 +70,7 @@ impl TaskInfo {
     /// Deserializes the JSON result of the task.
     ///
     /// # Errors
-    /// [`ResultError`] if it has not succeeded, or its result has another type.
+    /// [`ResultError`] if the task has not succeeded, or its result has another type.
     pub fn result<R: DeserializeOwned>(&self) -> Result<R, ResultError> {
         let task = self.id;
         let state = self.state;

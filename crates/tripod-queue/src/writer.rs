@@ -31,13 +31,14 @@ const SYNC_AFTER: Duration = Duration::from_millis(50);
 
 /// The maximum sleep if nothing is scheduled.
 const PATIENCE_MAX: Duration = Duration::from_secs(3_600);
-/// The minimum and maximum sleep if something is scheduled, since the clock may be adjusted
-/// meanwhile.
+/// The minimum sleep of the writer.
 const PATIENCE_MIN: Duration = Duration::from_millis(1);
+/// The maximum sleep if something is scheduled, since the clock may be adjusted meanwhile.
 const CLOCK_PATIENCE: Duration = Duration::from_secs(10);
 
-/// A round looks at the disk if this much time has passed, or this much was logged, since the last look.
+/// A round measures the free disk space if this much time has passed since the last measurement.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// A round also measures the free disk space if this much was logged since the last measurement.
 const LOOK_EVERY_BYTES: u64 = 256 << 10;
 
 /// A log that knows what its disk has room for.
@@ -61,17 +62,17 @@ pub(crate) struct Writer {
     timekeeper: Timekeeper,
     batch: Batch,
     waiting: BTreeMap<Wanted, Workers>,
-    /// Responses to send immediately, and those to send when everything is durable.
+    /// The responses to send immediately. `late` has the responses to send when everything is durable.
     early: Vec<(Reply, Answer)>,
     late: Group,
     syncer: Arc<SyncInbox>,
     unsynced_since: Option<Instant>,
     /// The bytes logged since the last snapshot began.
     logged_bytes: u64,
-    /// When the disk was last looked at, and what was logged since.
+    /// When the free disk space was last measured. `unseen_bytes` counts the bytes that were logged since.
     looked_at: Instant,
     unseen_bytes: u64,
-    /// Since when the log has taken nothing, in monotonic time.
+    /// Since when the log has refused entries because the disk is full, in monotonic time.
     full_since: Option<Duration>,
     /// The minimum log size between snapshots; twice the last snapshot if that is more.
     snapshot_after_bytes: u64,
@@ -132,8 +133,8 @@ impl Writer {
 
     /// Runs until the queue is closed or the disk fails.
     pub(crate) fn run(mut self) {
-        // Dropped before the writer and its replies, because waiting callers then ask for the
-        // reason.
+        // The guard is dropped before the writer and its reply channels, because callers ask for the reason as soon as
+        // their channel closes.
         let guard = StopGuard(Arc::clone(&self.engine), Arc::clone(&self.syncer));
         if let Err(error) = self.work() {
             tracing::error!(%error, "the queue has stopped");
@@ -155,8 +156,8 @@ impl Writer {
         }
     }
 
-    /// Waits until everything is durable and all responses are sent. Leases without a receiver are
-    /// queued again by then.
+    /// Waits until everything is durable and all responses are sent. By then, a request to release each lease whose
+    /// worker is gone has been queued.
     fn flush(&mut self) -> Result<(), LogError> {
         let (reply, told) = oneshot::channel();
         self.late.syncs.push(reply);
@@ -173,7 +174,7 @@ impl Writer {
         if self.apply(adjusted_at, adjustments)?.is_err() {
             self.timekeeper.take_back();
         }
-        self.keep_up(now, reading.steady)?;
+        self.apply_due_actions(now, reading.steady)?;
         let mut asks = Vec::with_capacity(requests.len());
         let mut lookers = Vec::new();
         for request in requests {
@@ -202,7 +203,7 @@ impl Writer {
         Ok(now)
     }
 
-    /// Tells callers what the disk has room for, and asks for a snapshot if that makes more.
+    /// Measures the disk and publishes what it has room for. Asks for a snapshot if that would free space.
     fn look_at_disk(&mut self) {
         let need = Need::of(&self.engine.state().table);
         let room = self.log.room(need);
@@ -221,12 +222,13 @@ impl Writer {
     }
 
     /// Executes everything that is due.
-    fn keep_up(&mut self, now: Timestamp, steady: Duration) -> Result<(), LogError> {
+    fn apply_due_actions(&mut self, now: Timestamp, steady: Duration) -> Result<(), LogError> {
         let state = self.engine.state();
         let mut actions = self.timekeeper.duties(now, steady, &state.table);
-        actions.extend(self.engine.relief(&state.table));
+        actions.extend(self.engine.shed_action(&state.table));
         drop(state);
-        // So that the time without a log ends when there is room, and not at the next request.
+        // While the disk is full, keep trying to log something, so that the outage ends as soon as there is room, and
+        // not only at the next request.
         if self.full_since.is_some() && actions.is_empty() {
             actions.push(Action::EndLeases {});
         }
@@ -262,7 +264,7 @@ impl Writer {
     }
 
     /// Logs actions and applies them. If the disk is full, it applies none. No worker can then renew its lease, so the
-    /// next entry extends all leases by the time that this has lasted.
+    /// next entry extends all leases by the time for which the disk was full.
     fn apply(
         &mut self,
         now: Timestamp,
@@ -291,7 +293,8 @@ impl Writer {
                 Ok(Err(QueueError::DiskFull(error.to_string())))
             }
             Err(error) => {
-                // Set before the replies of callers are dropped, because they ask for the reason.
+                // Record the failure before the reply channels are dropped, because the callers then ask for the
+                // reason.
                 self.engine.fail(error.to_string());
                 Err(error)
             }
@@ -398,7 +401,8 @@ impl Writer {
                 self.log.begin_sync().inspect_err(|error| self.engine.fail(error.to_string()))?;
             self.syncer.post((sync, late));
         } else {
-            // They must follow those that the syncer has not sent yet.
+            // Keep the changes for the next sync, since they must not overtake changes that the syncer has not sent
+            // yet.
             self.late.changes = std::mem::take(&mut late.changes);
             late.tell(&self.engine);
         }
@@ -415,7 +419,7 @@ impl Writer {
             return LOOK_EVERY;
         }
         let state = self.engine.state();
-        if self.engine.relief(&state.table).is_some() {
+        if self.engine.shed_action(&state.table).is_some() {
             return PATIENCE_MIN;
         }
         let ready = self.waiting.keys().filter_map(|wanted| state.table.ready_for(wanted).ok()?);
@@ -429,7 +433,7 @@ impl Writer {
         let until_sync = self
             .unsynced_since
             .map_or(PATIENCE_MAX, |since| SYNC_AFTER.saturating_sub(since.elapsed()));
-        // A snapshot may come to fit, or a spare segment.
+        // While the disk is tight, keep measuring it: a snapshot or a spare segment may fit soon.
         let until_look = if self.engine.disk.is_tight() { LOOK_EVERY } else { PATIENCE_MAX };
         until_next.min(until_sync).min(until_look).clamp(PATIENCE_MIN, PATIENCE_MAX)
     }

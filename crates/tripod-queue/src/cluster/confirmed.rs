@@ -1,10 +1,12 @@
-//! The file `confirmed`: what a member has promised to the others, apart from the files that should have it. It shows
-//! when those have lost something.
+//! The file `confirmed`: a separate record of the vote and the last log entry that a member has promised to the others.
+//! It reveals when the log or the file `marks` has lost data.
 //!
-//! It is written before the others are told, and synced soon after: a second sync in each round would double its time.
+//! The file is written before the other members get their answer, and synced soon after. A second sync in each round
+//! would double the time of a round.
 //!
-//! A copy of the file promises nothing. So it records the sum of the creation times of itself and of `confirmed.link`,
-//! a symbolic link that `cp` creates again even where it overwrites the file.
+//! A copy of the file may be out of date, so copies must be detected. For that, the file records the sum of two
+//! creation times: its own and the one of the symbolic link `confirmed.link`. `cp` creates the link again even when it
+//! overwrites the file in place.
 
 use std::io;
 use std::path::Path;
@@ -21,7 +23,7 @@ use crate::disk::DiskFile;
 
 const NAME: &str = "confirmed";
 const LINK: &str = "confirmed.link";
-/// Within one sector, which a power failure leaves whole.
+/// The promises fit in one sector, so a power failure cannot tear them.
 const PROMISES: Slot = Slot { offset: 0, bytes: 128 };
 const MEMBERS: Slot = Slot { offset: 4096, bytes: 8192 };
 
@@ -31,11 +33,11 @@ pub(super) struct Promises {
     /// When the file was created, as a number that differs in a copy.
     pub(super) born: Option<u64>,
     pub(super) vote: Option<Vote>,
-    /// The last entry that the others may count on.
+    /// The last log entry that this member has confirmed to the others.
     pub(super) last: Option<LogId>,
-    /// Whether the member may have promised more than this.
+    /// Whether the member may have made promises that this record does not show.
     pub(super) has_forgotten: bool,
-    /// The level of the rules that all members have known at some time.
+    /// The highest level of the rules that all members have been seen to support.
     pub(super) level: u8,
 }
 
@@ -44,9 +46,10 @@ record!(Promises { member, born, vote, last, has_forgotten, level });
 /// Why a member cannot vote as others do.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Doubt {
-    /// It lacks entries up to this one, and votes only for a member that has it.
+    /// The member has lost confirmed entries up to this one. It votes only for a candidate whose log reaches this
+    /// entry.
     Lacks(LogId),
-    /// It takes no part until the others have told it what it may have promised.
+    /// The member does not know what it has confirmed. It takes no part until it has asked all other voters.
     Forgotten,
 }
 
@@ -63,7 +66,7 @@ struct State {
     durable: Option<LogId>,
 }
 
-/// What a directory has of the file.
+/// The contents of the file `confirmed`, as found when the member starts.
 #[derive(Debug, Default)]
 pub(super) struct Found {
     pub(super) exists: bool,
@@ -140,7 +143,7 @@ impl Confirmed {
         }
     }
 
-    /// Whether it is known to have lost entries, or has none at all.
+    /// Whether the member is known to have lost entries, or has no entries at all.
     pub(super) fn is_incomplete(&self) -> bool {
         let State { promises, durable } = *locked(&self.state);
         durable.is_none() || promises.last > durable
@@ -161,7 +164,8 @@ impl Confirmed {
         self.change(|promises| promises.last = promises.last.max(last))
     }
 
-    /// Notes that a leader replaces the entries after `last`. Entries that were lost before stay owed.
+    /// Notes that a leader replaces the entries after `last`. If the member has lost entries before, its promise to
+    /// have them is not withdrawn.
     pub(super) fn withdraw(&self, last: Option<LogId>) -> io::Result<()> {
         let is_whole = self.doubt().is_none();
         let mut state = locked(&self.state);
@@ -173,7 +177,7 @@ impl Confirmed {
         self.change(|promises| promises.last = promises.last.min(last))
     }
 
-    /// A member that loses its snapshot must still know the keys of the others.
+    /// Saves the list of members, since a member that loses its snapshot must still know the keys of the others.
     pub(super) fn note_members(&self, members: &StoredMembership) -> io::Result<()> {
         MEMBERS.write(&*self.file, members)
     }

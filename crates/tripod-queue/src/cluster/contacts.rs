@@ -1,6 +1,6 @@
-//! How the members are: each is asked every second, and the leader says which it gets no entries to. Raft does not
-//! depend on it. A member that answers may still be of no use, so health also requires that it is up to date and saves
-//! entries.
+//! The health of the members. Each member is probed every second, and the leader reports the members to which it cannot
+//! replicate entries. Raft does not depend on this module. A member that answers may still be of no use, so it counts
+//! as healthy only if it is also up to date and saves entries.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -23,7 +23,7 @@ use crate::time::Timestamp;
 
 const PROBE_EVERY: Duration = Duration::from_secs(1);
 
-const SOUND_PATIENCE: Duration = Duration::from_secs(10);
+const SILENT_MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A cluster as one member sees it.
 #[derive(Clone, Debug)]
@@ -33,27 +33,27 @@ pub struct Status {
     pub term: u64,
     /// All members, by name.
     pub members: Vec<MemberStatus>,
-    /// Whether any member is up to date, which takes a leader that works.
+    /// Whether any member is up to date, which proves that there is a working leader.
     is_led: bool,
 }
 
-/// How a member is.
+/// The status of one member.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct MemberStatus {
     /// The member.
     pub member: Member,
-    /// Whether it counts for the majority. A new one first learns.
+    /// Whether the member counts for the majority. A new member votes only after it has caught up.
     pub votes: bool,
-    /// Whether it leads.
+    /// Whether the member is the leader.
     pub leads: bool,
-    /// How many commands it was behind the most advanced member.
+    /// The number of commands by which the member was behind the most advanced member.
     pub behind: u64,
     /// How far its clock is ahead of this member's, in milliseconds.
     pub clock_ahead_ms: i64,
     /// The version of its program; empty if it has not answered yet.
     pub version: Arc<str>,
-    /// Why it is of no use now, as a phrase.
+    /// Why the member does not work at present, as a phrase; `None` if it is healthy.
     pub trouble: Option<String>,
     /// Whether its disk has no room for new tasks. It still works until its reserve is used up.
     pub is_short_of_disk: bool,
@@ -67,14 +67,14 @@ impl Status {
         working.checked_sub(voters / 2 + 1).filter(|_| self.is_led)
     }
 
-    /// The number of voters that work, and of all.
+    /// The number of voters that work, and the number of all voters.
     fn voters(&self) -> (usize, usize) {
         let voters = self.members.iter().filter(|member| member.votes);
         (voters.clone().filter(|member| member.trouble.is_none()).count(), voters.count())
     }
 }
 
-/// What a member of any level says of itself.
+/// The basic status of a member, which all versions can report.
 #[derive(Debug, Default)]
 pub(super) struct Report {
     commands: u64,
@@ -85,14 +85,14 @@ pub(super) struct Report {
 
 record!(Report { commands, clock, is_full, version });
 
-/// What a member says of itself and, if it leads, of the others.
+/// A member's report of its own health. The leader's report also lists the members that are stalled.
 #[derive(Debug, Default)]
 pub(super) struct Health {
     report: Report,
-    /// The level of the rules that it knows, and the one that it knows all to know.
+    /// The level of the rules that the member supports, and the level that it has seen all members support.
     levels: (u8, u8),
     trouble: Option<Arc<str>>,
-    /// Whether it has not been up to date for too long.
+    /// Whether the member has been out of date for too long.
     is_stale: bool,
     /// See [`Progress::stalled`].
     stalled: Vec<(u64, u64)>,
@@ -104,7 +104,7 @@ record!(Health { report, levels, trouble, is_stale, stalled });
 struct Contact {
     health: Health,
     clock_ahead_ms: i64,
-    /// Since when it does not answer, and why.
+    /// Since when the member has not answered, and the last error.
     silence: Option<(Instant, String)>,
 }
 
@@ -139,22 +139,24 @@ pub(super) async fn run(node: Arc<Node>) {
             tracing::warn!("{} saves no changes", member.name);
         }
         stalled = now;
-        // The others can commit without its disk only until it needs a new file.
+        // This member's own disk has stalled. The others can commit without it only until its log needs a new file, so
+        // another member should lead.
         if stalled.contains(&node.own.id()) {
             roster::hand_over(&node).await;
         }
-        // The end of an outage should show soon.
+        // Probe more often during an outage, so that its end is noticed soon.
         tokio::time::sleep(if works { PROBE_EVERY } else { PROBE_EVERY / 4 }).await;
     }
 }
 
-/// Gives silent members more time than a probe does. On a long line, every timeout would run out before it is measured.
-pub(super) async fn sound(node: Arc<Node>) {
-    let sound_one = async |member: &Member| {
+/// Measures the round trip to silent members, with a longer timeout than a probe has. Otherwise, on a slow network,
+/// every call would time out before the delay could be measured.
+pub(super) async fn measure_silent_members(node: Arc<Node>) {
+    let measure_one = async |member: &Member| {
         let ask = async || {
-            Message::Report {}.send_within::<Report>(SOUND_PATIENCE, &node.pace, member).await
+            Message::Report {}.send_within::<Report>(SILENT_MEMBER_TIMEOUT, &node.pace, member).await
         };
-        // The first question also waits for a connection, and for the end of an outage.
+        // The first call is not timed, because it also waits for a connection and for the end of an outage.
         ask().await.ok()?;
         let begin = Instant::now();
         ask().await.ok().map(|_| node.pace.delays.add(begin.elapsed()))
@@ -165,7 +167,7 @@ pub(super) async fn sound(node: Arc<Node>) {
         let is_silent =
             |id| locked(&node.contacts.all).get(id).is_some_and(|own| own.silence.is_some());
         let silent = members.nodes().filter(|(id, _)| is_silent(*id));
-        let soundings = Vec::from_iter(silent.map(|(_, member)| sound_one(member)));
+        let soundings = Vec::from_iter(silent.map(|(_, member)| measure_one(member)));
         join_all(soundings).await;
     }
 }
@@ -202,7 +204,7 @@ pub(super) async fn probe(node: &Node) {
     let levels = || contacts.values().map(|contact| contact.health.levels);
     let common = levels().map(|(known, _)| known).min().filter(|_| node.has_all_members());
     let level = levels().map(|(_, agreed)| agreed).chain(common).max().unwrap_or(0).min(LEVEL);
-    // The next write to that file reports an error.
+    // An error can be ignored here: the next write to the file `confirmed` reports it.
     let _ = node.store.confirmed.change(|promises| promises.level = promises.level.max(level));
 }
 
@@ -248,7 +250,8 @@ async fn probe_one(node: &Node, member: &Member) {
 }
 
 impl Contact {
-    /// Why the member is of no use, given for how many seconds the leader has seen it stall.
+    /// Why the member does not work, if so. `stalled` is the number of seconds for which the leader has seen it save no
+    /// entries.
     fn trouble(&self, stalled: Option<u64>, is_led: bool) -> Option<String> {
         if let Some((since, why)) = &self.silence {
             return Some(format!("no answer for {} ({why})", span(since.elapsed())));
@@ -266,7 +269,8 @@ impl Contact {
     }
 }
 
-/// The members that the leader gets no entries to, by its last answer.
+/// The members to which the leader cannot replicate entries, according to its last answer, each with the seconds of the
+/// stall.
 fn stalled(node: &Node, contacts: &BTreeMap<u64, Contact>) -> BTreeMap<u64, u64> {
     let leader = node.leader().and_then(|id| contacts.get(&id));
     let leader = leader.filter(|contact| contact.silence.is_none());
@@ -276,7 +280,7 @@ fn stalled(node: &Node, contacts: &BTreeMap<u64, Contact>) -> BTreeMap<u64, u64>
 pub(super) fn status(node: &Node) -> Status {
     let all = node.members();
     let term = node.raft.server_metrics().borrow_watched().vote.leader_id.term;
-    // Without a majority, Raft remembers a leader that is none.
+    // Without a majority, Raft still names the old leader, which no longer leads.
     let leader = node.leader().filter(|_| !is_stale(node));
     let own = Contact { health: health(node), ..Contact::default() };
     let mut contacts = locked(&node.contacts.all);
@@ -310,7 +314,7 @@ pub(super) fn check(node: &Node) -> Result<(), QueueError> {
     let is_removed = locked(&node.replica.machine).removed.contains(&node.own.id());
     let contacts = locked(&node.contacts.all);
     let stalled = stalled(node, &contacts);
-    // Not by their troubles: the end of a wait for a leader shows there only at the next probe.
+    // This does not use the members' `trouble`, which shows the end of a wait for a leader only after the next probe.
     let saves = |id| {
         !stalled.contains_key(&id) && contacts.get(&id).is_none_or(|own| own.silence.is_none())
     };
@@ -333,7 +337,7 @@ fn span(time: Duration) -> String {
     }
 }
 
-/// Says why this member cannot go on, with a line for each member in trouble.
+/// Builds the error that explains why this member cannot serve requests, with a line for each member in trouble.
 pub(super) fn outage(node: &Node) -> QueueError {
     let status = status(node);
     let (working, all) = status.voters();

@@ -26,26 +26,27 @@ use crate::engine::Engine;
 use crate::log::{self, LogOptions, SegmentLog};
 use crate::{OpenError, Table, open, renumber, snapshot};
 
-/// The contents of a directory that is about to become a member. It is locked meanwhile.
+/// The contents of a directory that is about to become a member. The directory is locked while this value exists.
 pub struct Seed {
     directory: PathBuf,
     image: Image,
     findings: Findings,
-    /// The last entry that the files of a member speak of; `None` if the image is not from them.
+    /// The index of the last entry that any of the member's files mentions; `None` if the image was not read from a
+    /// member's files.
     end: Option<u64>,
     _lock: Box<dyn Send>,
 }
 
 impl Seed {
-    /// Reads a directory: a new one, that of a single queue, or that of a member. Of a member it takes all entries, since
-    /// the others may have committed those that it does not know to be.
+    /// Reads a directory that is new, or belongs to a single queue or to a member. From a member's log it applies all
+    /// entries, even those not known to be committed, since the other members may have committed them.
     ///
     /// # Errors
-    /// [`OpenError`], for example if another process uses the directory, or damage has cost a part of it.
+    /// [`OpenError`], for example if another process uses the directory, or damage has destroyed a part of its data.
     pub fn read(directory: &Path) -> Result<Self, OpenError> {
         match Standing::of(directory) {
             Standing::Member | Standing::Unmarked => return Self::salvage(directory)?.if_whole(),
-            // They are kept, but they are not its contents.
+            // The remaining files are kept, but the seed starts empty.
             Standing::Remains => {
                 let lock = log::lock(&RealDisk, directory)?;
                 return Ok(Self::new(directory, Image::default(), Box::new(lock)));
@@ -60,10 +61,12 @@ impl Seed {
         Ok(Self::new(directory, image, Box::new(log)))
     }
 
-    /// Reads whatever is intact in the directory of a member. [`findings`](Self::findings) has the rest.
+    /// Reads whatever is intact in the directory of a member. [`findings`](Self::findings) lists the damage and the
+    /// losses.
     ///
     /// # Errors
-    /// [`OpenError`], for example if another process uses the directory, or it has nothing of a member's tasks.
+    /// [`OpenError`], for example if another process uses the directory, or it has neither the log nor a snapshot of a
+    /// member.
     pub fn salvage(directory: &Path) -> Result<Self, OpenError> {
         let lock = log::lock(&RealDisk, directory)?;
         let Remnants { image, findings, end, .. } =
@@ -97,33 +100,34 @@ impl Seed {
         &self.findings
     }
 
-    /// Returns its tasks.
+    /// Returns the table with the tasks that were read.
     #[must_use]
     pub fn table(&self) -> &Table {
         &self.image.table
     }
 
-    /// Returns the number of its last command.
+    /// Returns the number of the last command that was applied to the table.
     #[must_use]
     pub fn index(&self) -> u64 {
         self.image.commands
     }
 
-    /// Returns the term and the index of a member's last entry. Of several copies, the one with the highest term knows
-    /// most, and of those the one with the highest index: a longer log of an older term ends in entries that were
-    /// never acknowledged.
+    /// Returns the term and the index of a member's last entry. The most complete of several directories is the one
+    /// with the highest term, and then the highest index. A longer log of an older term ends in entries that were never
+    /// acknowledged.
     #[must_use]
     pub fn rank(&self) -> (u64, u64) {
         self.image.machine.meta.last_log_id.map_or((0, 0), |id| (id.leader_id.term, id.index))
     }
 
-    /// Returns the [settings](super::Cluster::settings) of a member; none if they are lost.
+    /// Returns the [settings](super::Cluster::settings) of a member; empty if they are lost.
     #[must_use]
     pub fn settings(&self) -> &[u8] {
         &self.image.machine.settings
     }
 
-    /// Makes a backup of it instead, as [`DurableQueue::backup`](crate::DurableQueue::backup) does.
+    /// Turns the contents into a backup instead of a member, as [`DurableQueue::backup`](crate::DurableQueue::backup)
+    /// does.
     #[must_use]
     pub fn into_backup(self, notes: &[u8]) -> Backup {
         let Image { table, commands, .. } = self.image;
@@ -135,7 +139,8 @@ impl Seed {
         self.image.machine.settings = settings.into();
     }
 
-    /// Gives a queue a [reserved](super::Cluster::reserve_queue) name, if it exists and no other has that name.
+    /// Gives a queue a [reserved](super::Cluster::reserve_queue) name, if the queue exists and no other queue has that
+    /// name.
     pub fn rename_queue(&mut self, old: &str, new: &str) {
         if self.image.table.queue(new).is_none() {
             self.image.table.rename_queue(old, new);
@@ -143,7 +148,7 @@ impl Seed {
     }
 
     /// Returns the folder in which [`found`](Self::found) and [`join`](Self::join) keep the present files of a member,
-    /// if these may have more than was read.
+    /// or `None` if these files hold nothing beyond the data that was read.
     #[must_use]
     pub fn keeps_files_in(&self) -> Option<PathBuf> {
         let folder = self.directory.join(FOLDER);
@@ -161,10 +166,11 @@ impl Seed {
         names.find(|name| !name.exists()).filter(|_| has_more)
     }
 
-    /// Makes the directory the only member of a new cluster, with all its tasks. One that was a member needs a new key.
+    /// Makes the directory the only member of a new cluster, with all its tasks. A directory that was a member before
+    /// needs a new key.
     ///
     /// # Errors
-    /// If it cannot be written. No task is lost then, and it can be tried again.
+    /// If the directory cannot be written. No task is lost then, and the call can be tried again.
     pub fn found(mut self, member: &Member) -> io::Result<()> {
         let host = Host::real(&self.directory);
         self.keep_files(&host.folder)?;
@@ -184,10 +190,11 @@ impl Seed {
         mark(&self.directory)
     }
 
-    /// Makes the directory an empty member, which gets its tasks from the others. What it had is lost.
+    /// Makes the directory an empty member, which gets its tasks from the others. The tasks that the directory had are
+    /// dropped.
     ///
     /// # Errors
-    /// If it cannot be written, or is a member already.
+    /// If the directory cannot be written, or is a member already.
     pub fn join(self) -> io::Result<()> {
         if is_member(&self.directory) {
             return Err(io::Error::other("it is a member already"));
@@ -200,7 +207,8 @@ impl Seed {
         mark(&self.directory)
     }
 
-    /// The files stay where they are, too, until a snapshot has taken their place.
+    /// Links or copies the member's files into a folder for safe keeping. The originals stay until a snapshot has
+    /// replaced them.
     fn keep_files(&self, folder: &Path) -> io::Result<()> {
         let Some(kept) = self.keeps_files_in() else { return Ok(()) };
         RealDisk.create_dir(&kept)?;
@@ -246,13 +254,13 @@ impl fmt::Debug for Seed {
     }
 }
 
-/// Removes what an interrupted attempt or an earlier member has left.
+/// Removes the data files left by an interrupted attempt or by an earlier member.
 fn clear(host: &Host) -> io::Result<()> {
     host.disk.create_dir(&host.folder)?;
     remove_data(&host.folder, standing::is_data, None)
 }
 
-/// They were made with another key.
+/// Removes the files with the vote and the confirmed entries, because those promises were made under another key.
 fn forget_promises(host: &Host) -> io::Result<()> {
     let paths = standing::PROMISES.map(|name| host.folder.join(name));
     paths.iter().filter(|path| path.exists()).try_for_each(fs::remove_file)
@@ -263,10 +271,11 @@ pub(super) fn prepare(host: &Host) -> io::Result<()> {
     MarksFile::create(host, Marks::default())
 }
 
-/// The entry with which a cluster begins, unless it is recovered.
+/// The index of the first entry of a new cluster. A recovered cluster continues after its old entries instead.
 pub(super) const FIRST_INDEX: u64 = 2;
 
-/// Writes a snapshot with one member, beyond all entries so far.
+/// Writes the first snapshot of a cluster whose only member is `member`. Its term and index are above all earlier
+/// entries.
 pub(super) fn found(host: &Host, image: &mut Image, member: &Member) -> io::Result<()> {
     let last = image.machine.meta.last_log_id;
     let (term, index) =
@@ -275,7 +284,7 @@ pub(super) fn found(host: &Host, image: &mut Image, member: &Member) -> io::Resu
     let first = Some(LogId::new_term_index(term, index));
     let members = Membership::from(BTreeMap::from([(id, member.clone())]));
     if last.is_some() {
-        // The other members may have got further.
+        // The other members of the old cluster may have issued higher task IDs and lease tokens.
         image.commands = renumber::skip_lost(&mut image.table, image.commands);
     }
     image.machine = Machine {
@@ -292,7 +301,8 @@ pub(super) fn found(host: &Host, image: &mut Image, member: &Member) -> io::Resu
     MarksFile::create(host, Marks { vote: Some(Vote::new(term, id)), purged: first })
 }
 
-/// Closes a directory to single queues in one step, and removes the files that one has left.
+/// Writes the mark that keeps single queues out of a directory, in one atomic step. Then removes the files that a
+/// single queue has left there.
 fn mark(directory: &Path) -> io::Result<()> {
     let ((path, mark), unfinished) = (log::member_mark(directory), directory.join("mark.tmp"));
     let file = RealDisk.create(&unfinished)?;

@@ -1,8 +1,8 @@
-//! What keeps one damaged disk from spoiling the others. Raft assumes that no member forgets.
+//! Keeps a member with a damaged disk from corrupting the cluster. Raft itself assumes that no member ever loses data.
 //!
-//! A member that lacks entries which it has confirmed votes as if it had them, and does not stand, until a leader has
-//! sent them again. One that does not even know what it has confirmed asks all others first: whatever was committed with
-//! its help, one of them has it too.
+//! A member that has lost entries which it had confirmed is "in doubt". It votes as if it still had them, and does not
+//! stand for election until a leader has sent them again. A member that does not even know what it has confirmed first
+//! asks all others. Any entry that was committed with its help is also on one of them.
 
 use std::cmp::Ordering;
 use std::convert::Infallible;
@@ -23,17 +23,18 @@ use crate::codec::record;
 
 const ASK_EVERY: Duration = Duration::from_millis(500);
 
-/// Why a member stops. The leader gets it as an answer.
+/// The error with which a member stops when the leader's log contradicts its own. The leader gets this text as the
+/// answer.
 pub(super) const CONTRADICTED: &str = "the leader lacks changes that this member has applied, so the other members \
     have lost data or were restored from a copy. This directory is unchanged, and may be the only one with those \
     changes: keep it. Stop all members, and run `tripod cluster recover` on the one whose tasks should stay";
 
-/// What a member has, and should have.
+/// A member's report of the last entry that it has, and the last entry that it should have.
 #[derive(Debug)]
 pub(super) struct Account {
     term: u64,
     has: Option<LogId>,
-    /// The entry that it has confirmed, if it is in doubt.
+    /// The last entry that the member has confirmed. Only set while the member is in doubt.
     owes: Option<LogId>,
     is_sure: bool,
     members: StoredMembership,
@@ -48,7 +49,7 @@ pub(super) async fn account(node: &Node) -> io::Result<Account> {
     Ok(Account { term, has, owes, is_sure, members: StoredMembership::clone(&node.members()) })
 }
 
-/// Why this member does not count, as a phrase.
+/// Why this member does not count for the majority, as a phrase.
 pub(super) fn trouble(node: &Node) -> Option<&'static str> {
     Some(match node.store.doubt()? {
         Doubt::Lacks(_) => "it has lost changes, and waits for a leader that has them",
@@ -67,7 +68,8 @@ pub(super) fn may_support(node: &Node, last: Option<LogId>) -> bool {
     }
 }
 
-/// Ends the doubt with which a member has started, and keeps the file `confirmed` durable. Ends if the member must.
+/// Resolves the doubt with which a member may have started, and syncs the file `confirmed` regularly. Returns only
+/// after an error, which stops the member.
 pub(super) async fn run(node: Arc<Node>) {
     let Err(error) = tokio::try_join!(settle(&node), keep(&node));
     node.replica.engine.fail(error.to_string());
@@ -93,7 +95,7 @@ async fn keep(node: &Node) -> io::Result<Infallible> {
         if noted.replace(*members.log_id()) != Some(*members.log_id()) {
             node.store.note_members(&members)?;
         }
-        // A slow disk should spend its time on the log.
+        // The pause grows with the time of the sync, since a slow disk should spend its time on the log.
         let took = node.store.sync_notes().await?;
         sleep(UPKEEP + 2 * took).await;
     }
@@ -121,7 +123,8 @@ async fn inquire(node: &Node) -> io::Result<()> {
     if node.store.doubt() != Some(Doubt::Forgotten) {
         last = last.min(own.owes);
     } else {
-        // It may have voted in any of their terms. A vote for nobody takes the place of that.
+        // This member may have voted in any of these terms. A vote for nobody in the highest term keeps it from voting
+        // there twice.
         let term = others.iter().map(|other| other.term).fold(own.term, u64::max);
         let vote = Vote::new(term, NOBODY);
         vote_without_lease(node, VoteRequest::new(vote, own.has)).await?;
@@ -145,7 +148,8 @@ fn owed(own: &Account, others: &[Account]) -> Option<LogId> {
     }
 }
 
-/// Stops this member before a leader with `vote` and the entries `theirs` could replace what it has applied.
+/// Stops this member if a leader with `vote` and the entries `theirs` would overwrite entries that the member has
+/// applied.
 pub(super) fn check_leader(
     node: &Node,
     vote: &Vote,
@@ -165,7 +169,7 @@ pub(super) fn check_leader(
     Ok(())
 }
 
-/// Whether two entries cannot be in one log, in which terms only grow.
+/// Whether two entries cannot belong to the same log, given that the terms in a log never decrease.
 fn contradicts(one: LogId, other: LogId) -> bool {
     let by_term = one.leader_id.term.cmp(&other.leader_id.term);
     by_term != Ordering::Equal && by_term != one.index.cmp(&other.index)

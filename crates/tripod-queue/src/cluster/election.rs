@@ -1,9 +1,10 @@
-//! When to look for another leader, and whom to support. `openraft` counts the votes; its own timers are fixed at the
-//! start, so they are off.
+//! Decides when to start an election, and which candidate to support. `openraft` counts the votes. Its own timers
+//! cannot be changed after the start, so they are switched off.
 //!
-//! A member stands only if a majority says that it would vote for it (a pre-vote; Ongaro, "Consensus: Bridging Theory
-//! and Practice", 9.6). Members refuse while their leader works: it is heard, and answers their questions. A follower
-//! checks the latter with regular reads, since a leader that is heard may still be out of reach.
+//! A member stands for election only if a majority says that it would vote for it (a pre-vote; Ongaro, "Consensus:
+//! Bridging Theory and Practice", 9.6). Members refuse while their leader works, which means that its messages arrive
+//! and that it answers their requests. A follower checks the latter with regular reads, since the network may work in
+//! only one direction.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -22,7 +23,7 @@ use super::{ELECTION_TIMEOUT, doubt, locked};
 
 const HEARTBEAT_MAX: Duration = Duration::from_millis(100);
 
-/// Each election that fails doubles the time for the next, up to this often.
+/// Each failed election doubles the time allowed for the next one, at most this many times.
 const DOUBLINGS_MAX: u32 = 4;
 
 pub(super) type Elections = Mutex<Signs>;
@@ -31,13 +32,13 @@ pub(super) type Elections = Mutex<Signs>;
 pub(super) struct Signs {
     /// The vote of the leader, and when it was last heard.
     heard: Option<(Vote, Instant)>,
-    /// When it has last answered a question, or was first heard.
+    /// When the leader last answered a request, or else when its first message arrived.
     served: Option<Instant>,
     /// When this member has last voted, for itself or another.
     voted: Option<Instant>,
-    /// When it has first promised its vote, since it last stood.
+    /// When this member first granted a pre-vote to another, since its own last attempt to stand for election.
     yielded: Option<Instant>,
-    /// How often it has voted since it last had a leader.
+    /// How many times this member has voted since it last had a leader.
     attempts: u32,
 }
 
@@ -64,7 +65,7 @@ pub(super) fn served(node: &Node) {
     *signs = Signs { heard: signs.heard, served: Some(Instant::now()), ..Signs::default() };
 }
 
-/// Whether this member leads, and a majority has answered of late.
+/// Whether this member leads, and a majority has answered recently.
 pub(super) fn has_majority(node: &Node) -> bool {
     let acked = node.raft.data_metrics().borrow_watched().last_quorum_acked;
     let signs =
@@ -86,7 +87,7 @@ fn has_leader(node: &Node) -> bool {
     let silence = node.pace.silence();
     let patience = node.pace.stretch(node.pace.with_election(STALE));
     if node.since_flow().is_some_and(|age| age < silence) {
-        // Short messages suffer on a full line.
+        // A long message is in transit, and delays the short ones. So allow more time.
         unserved < 5 * patience
     } else {
         heard.elapsed() < silence && unserved < patience
@@ -102,11 +103,11 @@ fn is_under_way(node: &Node, since: impl Fn(&Signs) -> Option<Instant>) -> bool 
     since(&signs).is_some_and(|begin| begin.elapsed() < time)
 }
 
-fn is_content(node: &Node) -> bool {
+fn has_leader_or_election(node: &Node) -> bool {
     has_leader(node) || is_under_way(node, |signs| signs.voted)
 }
 
-/// Keeps the others from electing, while this member leads.
+/// Sends heartbeats while this member leads, so that the others start no election.
 pub(super) async fn beat(node: Arc<Node>) {
     loop {
         sleep(HEARTBEAT_MAX.min(node.pace.election_timeout / 10)).await;
@@ -120,7 +121,7 @@ pub(super) async fn beat(node: Arc<Node>) {
 pub(super) async fn run(node: Arc<Node>) {
     let is_due = || {
         !node.raft.is_leader()
-            && !is_content(&node)
+            && !has_leader_or_election(&node)
             && !is_under_way(&node, |signs| signs.yielded)
             && node.store.doubt().is_none()
     };
@@ -129,7 +130,7 @@ pub(super) async fn run(node: Arc<Node>) {
             sleep(HEARTBEAT_MAX / 2).await;
             continue;
         }
-        // Members that miss their leader at the same time should not split the vote.
+        // Wait for a random time, so that members that lose their leader together do not split the vote.
         let dice = crc32c::crc32c(&bytes_of(&(node.replica.host.session, turn))) % 256;
         let spread = if node.is_alone() { HEARTBEAT_MAX / 10 } else { node.pace.silence() / 2 };
         sleep(spread * (dice + 16) / 272).await;
@@ -148,14 +149,16 @@ async fn would_win(node: &Node) -> bool {
     let members = node.membership();
     let own = node.own.id();
     let Ok((_, last_log_id)) = node.position().await else { return false };
-    // No member keeps this vote. With any lower term, one of the first release could refuse it.
+    // No member stores this vote. It has the highest term, because a member that runs the first release could refuse
+    // any lower one.
     let vote = Vote::new(u64::MAX, own);
     let ask = async |id: u64| {
         let request = VoteRequest::new(vote, last_log_id);
         let answer = node.ask(members.get_node(&id)?, Message::PreVote { request }).await;
         answer.is_ok_and(|answer: VoteResponse| answer.vote_granted).then_some(id)
     };
-    // One that is being removed may have the only copy of its removal.
+    // A member that is being removed may still stand until the removal is committed, since it may have the only copy of
+    // that entry.
     let committed =
         Arc::clone(&node.raft.server_metrics().borrow_watched().committed_membership_config);
     if !members.voter_ids().chain(committed.voter_ids()).any(|id| id == own) {
@@ -177,11 +180,11 @@ async fn would_win(node: &Node) -> bool {
 
 pub(super) async fn pre_vote(node: &Node, request: VoteRequest) -> io::Result<VoteResponse> {
     let (_, last) = node.position().await?;
-    let is_granted = !is_content(node)
+    let is_granted = !has_leader_or_election(node)
         && request.last_log_id >= last
         && doubt::may_support(node, request.last_log_id);
     if is_granted {
-        // Only once, since that member may never win.
+        // Hold back for another candidate only once, since that candidate may never win.
         locked(&node.elections).yielded.get_or_insert_with(Instant::now);
     }
     Ok(VoteResponse::new(node.store.vote().unwrap_or(Vote::new(0, 0)), last, is_granted))
@@ -200,7 +203,8 @@ pub(super) async fn vote(node: &Node, request: VoteRequest) -> io::Result<VoteRe
     Ok(answer)
 }
 
-/// Lets `openraft` answer as if the leader had handed over. That lifts its lease, whose place [`has_leader`] has taken.
+/// Lets `openraft` answer a vote request as if the leader had handed over. This bypasses the leader lease of
+/// `openraft`, which [`has_leader`] replaces.
 pub(super) async fn vote_without_lease(
     node: &Node,
     request: VoteRequest,

@@ -1,8 +1,8 @@
 //! Takes the requests of this member's callers, proposes them to the leader, and answers from this member's table.
 //!
-//! One proposal is under way at a time; the requests that come meanwhile are the next. That may
-//! [wait](crate::group_commit) briefly for the callers who just got an answer. Workers wait here, and their request is
-//! proposed again when this table has a task for them.
+//! One proposal is under way at a time. The requests that arrive meanwhile form the next proposal, which may
+//! [wait](crate::group_commit) briefly for the callers who just got an answer. Workers without a task wait here, and
+//! their request is proposed again when this member's table has a task for them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ const PROPOSAL_BYTES: usize = 1 << 20;
 struct Caller {
     operation: Operation,
     reply: Reply,
-    /// Whether it is a worker that waits if there is no task.
+    /// Whether the caller is a worker that waits if there is no task.
     waits: bool,
     since: Instant,
 }
@@ -38,7 +38,7 @@ struct Front {
     node: Arc<Node>,
     operations: mpsc::UnboundedReceiver<(Operation, Reply)>,
     next: VecDeque<Caller>,
-    /// Workers by what they want, first come, first served.
+    /// The waiting workers, grouped by the queues and kinds that they ask for, each group in order of arrival.
     waiting: BTreeMap<Wanted, VecDeque<Caller>>,
     group_commit: GroupCommit,
     last_number: u64,
@@ -79,12 +79,12 @@ pub(super) async fn run(
 }
 
 impl Front {
-    /// Has a permit for each request or other news since the last sleep or round.
+    /// A semaphore that gains a permit for each request or applied entry since the last sleep or round.
     fn news(&self) -> &Semaphore {
         self.node.replica.engine.front.get().expect("the replica has set it")
     }
 
-    /// Waits for so many requests or other news, up to `patience`.
+    /// Waits until `count` requests or other events have arrived, but at most for `patience`.
     async fn sleep(&self, patience: Duration, count: usize) {
         let count = u32::try_from(count).unwrap_or(u32::MAX);
         let _ = timeout(patience, self.news().acquire_many(count)).await;
@@ -116,7 +116,7 @@ impl Front {
         let (Ask { action, reply, .. }, waits) = match request {
             Request::Act(ask) => (ask, false),
             Request::Lease { ask, waits } => (ask, waits),
-            // A member looks several times a second.
+            // Nothing to do: a member checks its disk several times a second anyway.
             Request::LookAtDisk(_) => return,
             Request::Sync(_) | Request::Release(_) => {
                 unreachable!("only the snapshots of a single queue ask for that")
@@ -134,7 +134,8 @@ impl Front {
         });
     }
 
-    /// Lets as many workers ask as there are tasks, and returns the time until more are due.
+    /// Moves as many waiting workers into the next proposal as there are ready tasks. Returns the time until more tasks
+    /// are due.
     fn wake_workers(&mut self) -> Duration {
         let tasks_max = |caller: &Caller| match &caller.operation {
             Operation::Act { action } => action.tasks_max(),
@@ -151,7 +152,7 @@ impl Front {
                     patience = patience.min(at.since(now));
                     table.count_ready(wanted, now, workers.iter().map(tasks_max).sum())
                 }
-                // A queue was removed, and all have to hear of it.
+                // A queue was removed, so wake all of its workers to let them get the error.
                 Err(_) => usize::MAX,
             };
             while ready > 0
@@ -178,7 +179,7 @@ impl Front {
         }
         let answers = self.propose(operations.into()).await;
         self.news().forget_permits(usize::MAX);
-        // Counted before the answers, so that no caller counts twice.
+        // Count the callers before answering, so that a caller who returns at once is not counted twice.
         self.take_all();
         let took = begin.elapsed();
         let all = callers.len() + self.next.len();
@@ -217,10 +218,11 @@ impl Front {
         let last = || locked(&replica.machine).ticket_of(member);
         let mut applied = replica.applied.subscribe();
         let mut may_be_logged = false;
-        // To the leader, and from there to the others.
+        // The bytes travel twice: to the leader, and from there to the other members.
         let effort = (node.pace.with_election(PATIENCE), 2 * operations.len());
         let attempts = async {
-            // Another proposal may come first: one that was given up, or one of an earlier process.
+            // Another proposal of this member may take effect first: one that was given up, or one from an earlier
+            // process. This proposal must then be sent again.
             while last() != ticket {
                 let after = last();
                 let proposal =
@@ -228,17 +230,17 @@ impl Front {
                 tokio::select! {
                     biased;
                     _ = applied.wait_for(|_| last() != after) => {}
-                    error = insist(node, &proposal, &mut may_be_logged) => return Err(error),
+                    error = send_until_refused(node, &proposal, &mut may_be_logged) => return Err(error),
                 }
             }
-            // A snapshot may have brought the effects, and not the answers.
+            // The answers are missing if the proposal's effects arrived in a snapshot.
             let answers = locked(&replica.answers).take();
             answers
                 .filter(|(own, _)| *own == ticket)
                 .map(|(_, answers)| answers)
                 .ok_or(QueueError::Unconfirmed)
         };
-        match node.patiently(effort, attempts).await {
+        match node.with_timeout(effort, attempts).await {
             Some(answers) => answers,
             None if may_be_logged => Err(QueueError::Unconfirmed),
             None => Err(contacts::outage(node)),
@@ -246,8 +248,8 @@ impl Front {
     }
 }
 
-/// Sends a proposal to one leader after the other. Returns only if it is certain not to take effect.
-async fn insist(node: &Node, proposal: &Proposal, may_be_logged: &mut bool) -> QueueError {
+/// Keeps sending a proposal to the current leader. Returns only if the proposal is certain not to take effect.
+async fn send_until_refused(node: &Node, proposal: &Proposal, may_be_logged: &mut bool) -> QueueError {
     loop {
         let leader = node.leader();
         let before = std::mem::replace(may_be_logged, true);

@@ -1,4 +1,4 @@
-//! What a member needs of its machine: a disk, a clock and threads. The simulation has its own.
+//! The disk, the clock and the threads that a member uses. The simulation replaces them.
 
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
@@ -19,9 +19,9 @@ pub(super) struct Host {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) folder: PathBuf,
     pub(super) watch: Arc<dyn Watch + Sync>,
-    /// A random number that tells this process from earlier ones of the same member.
+    /// A random number that distinguishes this process from earlier ones of the same member.
     pub(super) session: u64,
-    /// Without threads: how long the next piece of slow work takes.
+    /// Set in the simulation, which has no threads: returns how long the next piece of blocking work takes.
     pub(super) latency: Option<Arc<dyn Fn() -> Duration + Send + Sync>>,
 }
 
@@ -36,8 +36,8 @@ impl Host {
         }
     }
 
-    /// Does work that waits for the disk, while the member goes on.
-    pub(super) async fn slowly<T: Send + 'static>(
+    /// Runs blocking disk work on another thread, so that the member keeps running.
+    pub(super) async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {

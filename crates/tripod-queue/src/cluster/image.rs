@@ -1,4 +1,4 @@
-//! The whole state of a member as a snapshot: a block with its machine, then those of its table.
+//! The whole state of a member as a snapshot: one block with its `Machine`, then the blocks of its table.
 
 use std::io;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use crate::table::Table;
 #[derive(Debug, Default)]
 pub(super) struct Image {
     pub(super) machine: Machine,
-    /// The number of the last command. An entry has many.
+    /// The number of the last command. It differs from the index in Raft's log, where one entry holds many commands.
     pub(super) commands: u64,
     pub(super) table: Table,
-    /// How much was loaded.
+    /// The number of blocks loaded so far.
     pub(super) blocks: u64,
     pub(super) bytes: u64,
 }
@@ -24,7 +24,7 @@ pub(super) struct Image {
 /// The contents of a snapshot.
 #[derive(Debug)]
 pub(super) enum Source {
-    /// The file after this entry, which is opened once somebody is there to take it.
+    /// The file of the snapshot after the entry with this index. It is opened only once the receiver has answered.
     Stored(Host, u64),
     Received(Box<Image>),
 }
@@ -33,7 +33,7 @@ pub(super) enum Source {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Written {
     pub(super) bytes: u64,
-    /// The entry of the oldest snapshot that is kept.
+    /// The index of the oldest snapshot that is kept.
     pub(super) oldest: u64,
 }
 
@@ -64,7 +64,8 @@ impl Image {
     }
 }
 
-/// The beginning of a snapshot, whose tasks the table keeps as they were.
+/// The first two blocks of a snapshot. Until the rest is written, the table keeps the old state of each task that
+/// changes.
 #[derive(Debug)]
 pub(super) struct Frozen {
     index: u64,
@@ -96,13 +97,14 @@ impl Frozen {
 
 pub(super) async fn open(host: &Host, index: u64) -> io::Result<SnapshotReader> {
     let own = host.clone();
-    host.slowly(move || SnapshotReader::at(&*own.disk, &own.folder, index).map_err(plain)).await
+    host.run_blocking(move || SnapshotReader::at(&*own.disk, &own.folder, index).map_err(plain)).await
 }
 
 pub(super) fn plain(error: SnapshotError) -> io::Error {
     match &error {
         SnapshotError::Io { source, .. } => io::Error::new(source.kind(), error),
-        // The advice of a single queue, an old copy, would lack entries that this member has confirmed.
+        // The error's own text advises restoring an old copy. That is wrong for a member, since the copy would lack
+        // confirmed entries.
         SnapshotError::Damaged { file, .. } => {
             io::Error::other(format!("{} is damaged", file.display()))
         }

@@ -1,7 +1,8 @@
-//! What the leader adds to Raft: it gathers the proposals of all members into rounds, and gives them their time.
+//! The leader's work on top of Raft: it gathers the proposals of all members into rounds, and gives each round its
+//! timestamp.
 //!
-//! One round is under way at a time. So the leader decides from a table that has every earlier entry, as the writer of a
-//! single queue does. A round is bound to the term in which that was so.
+//! One round is under way at a time. So the leader decides from a table that has every earlier entry, as the writer of
+//! a single queue does. A round is only written in the term in which it was planned.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,8 +21,9 @@ use crate::command::{Action, Command};
 use crate::task::whole_ms;
 use crate::timekeeper::{Advance, Timekeeper};
 
-/// How often the time is logged while tasks are leased. The next leader extends leases by all the time since.
-const PULSE: Duration = Duration::from_secs(1);
+/// How often the time is logged while tasks are leased. The next leader extends leases by all the time since the last
+/// logged time.
+const TIME_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A round that takes longer means an outage, in which no worker can renew its lease.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -30,9 +32,9 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Committed {},
-    /// It was not logged; another leader may take it.
+    /// The proposal was not logged; another leader may take it.
     Declined {},
-    /// It was not logged, and no other member can lead.
+    /// The proposal was not logged, because the leader's disk is full and no other member can take over.
     Full {},
     Unknown {},
 }
@@ -41,13 +43,13 @@ variants!(Verdict { 0 => Committed {}, 1 => Declined {}, 2 => Full {}, 3 => Unkn
 
 pub(super) type Waiting = (Proposal, oneshot::Sender<Verdict>);
 
-/// A span in which this member has committed every round.
-struct Office {
-    /// The entry that began it.
+/// A period of leadership in which every round of this member was committed.
+struct Leadership {
+    /// The empty entry that began this period.
     first: LogId,
     timekeeper: Timekeeper,
     is_new: bool,
-    /// The time until something is due.
+    /// How long to wait for proposals before the next timed duty is due.
     patience: Duration,
 }
 
@@ -58,10 +60,10 @@ pub(super) async fn propose(node: &Node, proposal: Proposal) -> Verdict {
 }
 
 pub(super) async fn run(node: Arc<Node>, mut proposed: mpsc::UnboundedReceiver<Waiting>) {
-    let mut office: Option<Office> = None;
+    let mut office: Option<Leadership> = None;
     loop {
         let mut waiting = Vec::new();
-        let patience = office.as_ref().map_or(PULSE / 4, |office| office.patience);
+        let patience = office.as_ref().map_or(TIME_LOG_INTERVAL / 4, |office| office.patience);
         let _ = timeout(patience, proposed.recv_many(&mut waiting, 16)).await;
         let (proposals, replies): (Vec<_>, Vec<_>) = waiting.into_iter().unzip();
         let verdict = match lead(&node, office.take(), proposals).await {
@@ -76,20 +78,21 @@ pub(super) async fn run(node: Arc<Node>, mut proposed: mpsc::UnboundedReceiver<W
     }
 }
 
-/// Commits a round, if there is anything to do. Returns the office, unless the round took as long as an outage.
+/// Commits a round, if there is anything to do. Returns the leadership, unless the round took as long as an outage.
 async fn lead(
     node: &Node,
-    office: Option<Office>,
+    office: Option<Leadership>,
     mut proposals: Vec<Proposal>,
-) -> Result<Option<Office>, Verdict> {
+) -> Result<Option<Leadership>, Verdict> {
     if !election::has_majority(node) {
         return Err(Verdict::Declined {});
     }
     let mut office = match office {
         Some(office) => office,
-        None => Office::begin(node).await?,
+        None => Leadership::begin(node).await?,
     };
-    // One that was sent again while its round was under way need not cross the network a second time.
+    // Drop proposals that were sent again while their round was under way. They need not cross the network a second
+    // time.
     proposals.retain(|proposal| locked(&node.replica.machine).is_next(proposal));
     let round = office.plan(node, proposals);
     let begin = Instant::now();
@@ -102,17 +105,17 @@ async fn lead(
     let replica = &node.replica;
     let state = replica.engine.state();
     let next = office.timekeeper.next_duty(replica.host.watch.read().steady, &state.table);
-    let next = replica.engine.relief(&state.table).map_or(next, |_| Some(round.now));
+    let next = replica.engine.shed_action(&state.table).map_or(next, |_| Some(round.now));
     office.patience =
-        next.map_or(PULSE, |at| at.since(round.now)).clamp(Duration::from_millis(1), PULSE);
+        next.map_or(TIME_LOG_INTERVAL, |at| at.since(round.now)).clamp(Duration::from_millis(1), TIME_LOG_INTERVAL);
     Ok(Some(office))
 }
 
-impl Office {
+impl Leadership {
     /// Commits an empty entry, after which no earlier round is still under way.
     async fn begin(node: &Node) -> Result<Self, Verdict> {
         node.store.make_room(ENTRY_BYTES).await.map_err(|_| Verdict::Full {})?;
-        let Some(Ok(written)) = node.patiently((COMMIT_TIMEOUT, 0), node.raft.write_blank()).await
+        let Some(Ok(written)) = node.with_timeout((COMMIT_TIMEOUT, 0), node.raft.write_blank()).await
         else {
             return Err(Verdict::Declined {});
         };
@@ -129,14 +132,15 @@ impl Office {
         let reading = replica.host.watch.read();
         let table = &replica.engine.state().table;
         let Advance { now, adjusted_at, mut adjustments } = self.timekeeper.advance(reading, table);
-        // Nobody knows how much of the gap is an outage, and how much another clock. So leases end late, never early.
+        // After a change of leader, the gap in time may be an outage or a difference between clocks. Extend leases by
+        // the whole gap, so that they end late, never early.
         if std::mem::take(&mut self.is_new) && now > table.now() {
             adjustments = vec![Action::ClockSet { forward_ms: whole_ms(now.since(table.now())) }];
         }
         let mut actions = self.timekeeper.duties(now, reading.steady, table);
-        actions.extend(replica.engine.relief(table));
-        // The others learn the time only from rounds.
-        if (table.has_leases() && now.since(table.now()) >= PULSE)
+        actions.extend(replica.engine.shed_action(table));
+        // The other members learn the time only from rounds, so log one even if nothing else is to be done.
+        if (table.has_leases() && now.since(table.now()) >= TIME_LOG_INTERVAL)
             || now.since(replica.now()) >= JUMP_MIN
         {
             actions.push(Action::EndLeases {});
@@ -158,6 +162,6 @@ impl Office {
             write.responder(responder).await.ok()?;
             result.await.ok()?.ok()
         };
-        node.patiently(effort, write).await.flatten().map(drop).ok_or(Verdict::Unknown {})
+        node.with_timeout(effort, write).await.flatten().map(drop).ok_or(Verdict::Unknown {})
     }
 }

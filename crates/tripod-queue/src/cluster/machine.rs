@@ -18,23 +18,24 @@ use crate::syncer::Group;
 use crate::time::Timestamp;
 
 /// The highest level of the rules that this version knows. A request that an earlier version does not know, or applies
-/// otherwise, needs a new level, and is only proposed once all members have reported that.
+/// differently, needs a new level. Such a request is only proposed once all members have reported that they support its
+/// level.
 pub(super) const LEVEL: u8 = 5;
 
-/// Why a removal must be thought over.
+/// The refusal of a removal that must be checked again, because another removal came first.
 pub(super) const OVERTAKEN: &str = "another member was removed meanwhile";
 
 const INVITATION_MS: u64 = 3_600_000;
 const MEMBERS_MAX: usize = 9;
 
-/// An entry of the log: all that the leader has gathered while the last one was committed.
+/// An entry of the log: all proposals that the leader gathered while the previous entry was being committed.
 #[derive(Debug)]
 pub(super) struct Round {
     pub(super) level: u8,
     /// The leader's [`Machine::checksum`] before this round.
     pub(super) checksum: u32,
     pub(super) now: Timestamp,
-    /// What the time asks for; it comes first.
+    /// Commands that time has made due, such as ending expired leases. They are applied before the proposals.
     pub(super) duties: Vec<Command>,
     pub(super) proposals: Vec<Proposal>,
 }
@@ -43,8 +44,8 @@ record!(Round { level, checksum, now, duties, proposals });
 
 /// The requests that one member has gathered.
 ///
-/// It takes effect only if it is the first of its member to name `after`. So it can be sent any number of times, and
-/// one that was given up cannot take effect behind a later one.
+/// A proposal takes effect only if `after` names the last proposal of its member that took effect. So it can be sent
+/// any number of times, and a proposal that was given up cannot take effect after a later one.
 #[derive(Clone, Debug)]
 pub(super) struct Proposal {
     pub(super) member: u64,
@@ -85,7 +86,7 @@ pub(super) enum Operation {
     Remove {
         member: u64,
     },
-    /// Of level 2: removes a member, unless the number of removals so far has changed.
+    /// Removes a member, unless the number of removals so far has changed. Needs level 2 of the rules.
     RemoveAfter {
         member: u64,
         removals: u64,
@@ -103,23 +104,23 @@ variants!(Operation {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Machine {
-    /// The last entry that was applied, and the members by Raft.
+    /// The last entry that was applied, and Raft's list of members.
     pub(super) meta: SnapshotMeta,
-    /// Covers the effects of all commands so far.
+    /// A checksum of the effects of all commands so far.
     pub(super) checksum: u32,
-    /// The members that are wanted. The leader makes Raft follow.
+    /// The members that the cluster should have. The leader changes Raft's list of members to match.
     pub(super) roster: Vec<Member>,
     pub(super) removed: BTreeSet<u64>,
     /// The last proposal of each member.
     pub(super) tickets: Vec<(u64, Ticket)>,
-    /// Secrets, and when they expire.
+    /// The secrets of open invitations, each with its expiry time.
     pub(super) invitations: Vec<(Arc<[u8]>, Timestamp)>,
     pub(super) settings: Arc<[u8]>,
 }
 
 record!(Machine { meta, checksum, roster, removed, tickets, invitations, settings });
 
-/// What an entry means for the callers of one process.
+/// The results of applying an entry, for the callers and subscribers in this process.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
     pub(super) news: Group,
@@ -205,7 +206,7 @@ impl Machine {
         is_next
     }
 
-    /// Passes the actions to the table, as many at once as follow each other.
+    /// Carries out the operations of a proposal. Consecutive actions on the table are passed to `act` as one batch.
     fn carry_out(
         &mut self,
         now: Timestamp,

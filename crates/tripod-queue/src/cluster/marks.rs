@@ -17,7 +17,7 @@ const NAME: &str = "marks";
 const FILE_BYTES: usize = 3 * 4096;
 const COPIES: [Slot; 2] = [Slot { offset: 0, bytes: 64 }, Slot { offset: 4096, bytes: 64 }];
 const COMMITTED: Slot = Slot { offset: 8192, bytes: 64 };
-/// Whether the directory must have the file `confirmed`.
+/// The slot that says whether the directory must have the file `confirmed`.
 const HAS_CONFIRMED: Slot = Slot { offset: 8192 + 512, bytes: 64 };
 
 /// A place in a file, with a checksum and a value that is padded with zeros.
@@ -42,7 +42,7 @@ impl Slot {
     }
 }
 
-/// What a member must not forget.
+/// The state that a member must keep across restarts, besides its log.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Marks {
     pub(super) vote: Option<Vote>,
@@ -78,7 +78,7 @@ impl MarksFile {
         let marks = COPIES.into_iter().find_map(|slot| slot.read(&*file.0));
         let marks = marks
             .ok_or_else(|| lost(io::Error::new(io::ErrorKind::InvalidData, "it is damaged")))?;
-        // The last process may have ended between the copies.
+        // Write both copies again, since the last process may have ended after writing only the first.
         file.save(marks)?;
         Ok((file, marks))
     }
@@ -101,7 +101,7 @@ impl MarksFile {
         self.0.sync_data()
     }
 
-    /// Not synced at once: after a power failure, the leader tells it again.
+    /// Writes the last committed entry without a sync. If a power failure loses it, the leader sends it again.
     pub(super) fn note_committed(&self, committed: Option<LogId>) -> io::Result<()> {
         COMMITTED.write(&*self.0, &committed)
     }
@@ -114,7 +114,7 @@ impl MarksFile {
         HAS_CONFIRMED.read(&*self.0).unwrap_or(false)
     }
 
-    /// From now on, a missing file `confirmed` is damage.
+    /// Records that the file `confirmed` exists, so that from now on its absence counts as damage.
     pub(super) fn expect_confirmed(&self) -> io::Result<()> {
         if self.has_confirmed() {
             return Ok(());

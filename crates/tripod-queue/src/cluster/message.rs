@@ -47,7 +47,7 @@ pub(super) enum Message {
         to: u64,
         last: Option<LogId>,
     },
-    /// The rest is not part of Raft.
+    /// Asks the leader to log a proposal. This message and the following ones are not part of Raft.
     Propose {
         proposal: Proposal,
     },
@@ -56,10 +56,10 @@ pub(super) enum Message {
     HandOver {
         to: u64,
     },
-    /// Members of level 1 do not know the rest.
+    /// Asks for a member's health. Members of level 1 know neither this message nor the following ones.
     Health {},
     Account {},
-    /// Not known to members of the first releases.
+    /// Asks for the room on a member's disk. Older members do not know this message.
     Room {},
 }
 
@@ -90,24 +90,24 @@ pub(super) enum Appended {
 
 variants!(Appended { 0 => All {}, 1 => Conflict {}, 2 => HigherVote { vote } });
 
-/// A snapshot that is being received, with its sender and its entry.
+/// A snapshot that is being received, with its sender and the index of its last entry.
 pub(super) type Incoming = Option<((u64, u64), Image)>;
 
 impl Message {
-    /// How long its answer may take, if disks and network are fast.
+    /// How long the answer to this message may take, if disks and network are fast.
     fn patience(&self) -> Duration {
         Duration::from_millis(match self {
             Self::Install { blocks, .. } => 5_000 + 100 * blocks,
             Self::Propose { .. } | Self::Block { .. } => 2_000,
             Self::Append { request } if !request.entries.is_empty() => 2_000,
             Self::Append { .. } => 500,
-            // It takes two syncs, of which this member knows nothing.
+            // A vote takes two syncs on the voter's disk, whose speed this member does not know.
             Self::Vote { .. } => 30_000,
             _ => 1_000,
         })
     }
 
-    /// The member in whose name it speaks.
+    /// The member that the message claims to come from, if it names one.
     fn speaker(&self) -> Option<u64> {
         match self {
             Self::Append { request: AppendRequest { vote, .. } }
@@ -181,7 +181,7 @@ pub(super) async fn handle(node: &Node, sender: u64, message: Message) -> io::Re
                 return Err(io::Error::other(trouble));
             }
             let transfer = raft.handle_transfer_leader(TransferLeaderRequest::new(vote, to, last));
-            let done = node.patiently((STALE, 0), transfer).await.ok_or(io::ErrorKind::TimedOut)?;
+            let done = node.with_timeout((STALE, 0), transfer).await.ok_or(io::ErrorKind::TimedOut)?;
             done.map_err(io::Error::other)?.map_err(io::Error::other)?;
             bytes_of(&true)
         }
@@ -195,7 +195,7 @@ pub(super) async fn handle(node: &Node, sender: u64, message: Message) -> io::Re
     })
 }
 
-/// Takes the snapshot that is being received, if it is this one and has so many blocks.
+/// Takes the snapshot that is being received, if its sender and index match `whose` and it has exactly `blocks` blocks.
 fn incoming(node: &Node, whose: (u64, u64), blocks: u64) -> io::Result<Image> {
     let taken =
         locked(&node.incoming).take_if(|(own, image)| *own == whose && image.blocks == blocks);
@@ -223,7 +223,7 @@ async fn append(node: &Node, request: AppendRequest) -> io::Result<Appended> {
         node.store.make_room(request.entries.iter().map(weight).sum()).await?;
     }
     let answer = node.raft.append_entries(request).await.map_err(io::Error::other)?;
-    // The leader has waited for the answer.
+    // Note the leader again: it sent nothing meanwhile only because it was waiting for this answer.
     election::heard(node, vote);
     Ok(match answer {
         Ok(_) => Appended::All {},

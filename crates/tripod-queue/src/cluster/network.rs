@@ -54,7 +54,7 @@ impl Peer {
         };
         self.ask::<bool>(Message::Offer { index }).await?;
         let unreadable = |error| {
-            self.network.replica.distrust_snapshot(index, &error);
+            self.network.replica.replace_unreadable_snapshot(index, &error);
             failed(error)
         };
         let mut reader = image::open(&host, index).await.map_err(unreadable)?;

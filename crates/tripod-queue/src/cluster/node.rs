@@ -39,16 +39,17 @@ pub(super) const STALE: Duration = Duration::from_secs(3);
 /// The pause before the same leader is asked again.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// How often to look after snapshots and members.
+/// The interval between checks of whether a snapshot or a change of members is due.
 pub(super) const UPKEEP: Duration = Duration::from_millis(200);
 
-/// Why a member does not start.
+/// The error of a member that cannot start, because it has lost entries and knows no other member.
 pub(super) const LOST: &str = "this member has lost changes, and knows no other member that could have them. \
     If there are others, remove it and add a new one; if not, `tripod cluster recover` goes on with the rest";
 
 pub(super) struct Node {
     pub(super) own: Member,
-    /// The members while its own log cannot tell: as of its admission, its last run, or the word of another.
+    /// The list of members to use while this member's log has no reliable one. It comes from the admission, from the
+    /// last run, or from another member.
     remembered: Mutex<Arc<StoredMembership>>,
     pub(super) pace: Arc<Pace>,
     pub(super) elections: Elections,
@@ -87,7 +88,7 @@ impl Node {
             Arc::clone(&replica),
         );
         let raft = raft.await.map_err(|error| OpenError::Member(io::Error::other(error)))?;
-        // Only now, so that the entries that were read again do not count.
+        // Metrics are registered only now, so that the entries replayed at the start are not counted.
         let telemetry = settings
             .metrics
             .as_ref()
@@ -128,7 +129,7 @@ impl Node {
             Types::spawn(election::beat(own())),
             Types::spawn(doubt::run(own())),
             Types::spawn(contacts::run(own())),
-            Types::spawn(contacts::sound(own())),
+            Types::spawn(contacts::measure_silent_members(own())),
             Types::spawn(rooms::run(own())),
             Types::spawn(roster::run(own())),
             Types::spawn(own().compact(settings.snapshot_after_bytes)),
@@ -144,8 +145,8 @@ impl Node {
         roster::hand_over(&self).await;
         tasks.iter().for_each(|task| task.abort());
         self.replica.engine.leave();
-        // It does not end while it waits for room on the disk.
-        // As a task, since its other calls panic if this one is dropped.
+        // The shutdown has a timeout, since it never ends while Raft waits for room on the disk. It runs as a task,
+        // since other calls of Raft panic if its future is dropped.
         let shutdown = Types::spawn(async move {
             let _ = self.raft.shutdown().await;
             self.store.sync_notes().await
@@ -153,33 +154,34 @@ impl Node {
         let _ = tokio::time::timeout(Duration::from_secs(1), shutdown).await;
     }
 
-    /// Keeps the log short, and ends if Raft does.
+    /// Keeps the log short by snapshots and purges. Stops the member if Raft fails.
     async fn compact(self: Arc<Self>, snapshot_after_bytes: u64) {
         let failure = loop {
             tokio::time::sleep(UPKEEP).await;
             if let Err(failure) = self.raft.with_raft_state(|_| ()).await {
                 break failure;
             }
-            let can_purge = self.replica.needless() > self.store.first();
+            let can_purge = self.replica.purgeable_index() > self.store.first();
             let needs_room = rooms::review(&self).await && !can_purge;
-            // The next turn reports errors.
+            // Errors can be ignored here: the next pass of the loop reports a failure of Raft.
             if needs_room || self.replica.needs_snapshot(snapshot_after_bytes) {
                 let _ = self.raft.trigger().snapshot().await;
             }
             if can_purge {
-                let _ = self.raft.trigger().purge_log(self.replica.needless()).await;
+                let _ = self.raft.trigger().purge_log(self.replica.purgeable_index()).await;
             }
         };
         self.replica.engine.fail(failure.to_string());
     }
 
-    /// The members by the last entry of the log, which may not be committed yet.
+    /// Raft's latest list of members, which may not be committed yet.
     pub(super) fn membership(&self) -> Arc<StoredMembership> {
         Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config)
     }
 
-    /// Whether the log cannot tell who the members are: it is from before the admission, or has lost its end.
-    fn relies_on_memory(&self) -> bool {
+    /// Whether the log has no reliable list of members, because it does not reach this member's admission yet or has
+    /// lost its end.
+    fn log_lacks_members(&self) -> bool {
         let committed = self.raft.server_metrics();
         let committed = &committed.borrow_watched().committed_membership_config;
         committed.get_node(&self.own.id()).is_none() || self.store.doubt().is_some()
@@ -191,29 +193,30 @@ impl Node {
         let remembered = Arc::clone(&locked(&self.remembered));
         let is_newer =
             logged.get_node(&self.own.id()).is_none() || remembered.log_id() > logged.log_id();
-        if self.relies_on_memory() && is_newer { remembered } else { logged }
+        if self.log_lacks_members() && is_newer { remembered } else { logged }
     }
 
-    /// Takes the word of another member for who the members are.
+    /// Remembers a list of members that another member has reported.
     pub(super) fn learn(&self, members: StoredMembership) {
         *locked(&self.remembered) = Arc::new(members);
     }
 
-    /// Whether its list of members was complete when it was last up to date, and is not that of a new one.
+    /// Whether this member's list of members can be trusted to be complete: it comes from the log, and the member has
+    /// been up to date at least once.
     pub(super) fn has_all_members(&self) -> bool {
-        !self.relies_on_memory() && self.reads.staleness().is_some()
+        !self.log_lacks_members() && self.reads.staleness().is_some()
     }
 
     fn knows_no_other(&self) -> bool {
         self.members().nodes().all(|(id, _)| *id == self.own.id())
     }
 
-    /// Whether this member is the majority.
+    /// Whether this member is the only voter.
     pub(super) fn is_alone(&self) -> bool {
         self.membership().voter_ids().eq([self.own.id()])
     }
 
-    /// Its term, and the last entry that it has.
+    /// This member's term, and the last entry in its log.
     pub(super) async fn position(&self) -> io::Result<(u64, Option<LogId>)> {
         let position = self.raft.with_raft_state(|state| {
             (state.vote_ref().leader_id.term, state.log_ids.last().copied())
@@ -221,7 +224,8 @@ impl Node {
         position.await.map_err(io::Error::other)
     }
 
-    /// The time since a long message has last moved between this member and one that its requests depend on.
+    /// The time since a long message has last moved between this member and a member that its requests depend on: the
+    /// leader, or any voter if this member leads.
     pub(super) fn since_flow(&self) -> Option<Duration> {
         let members = self.membership();
         let leader = self.leader()?;
@@ -229,8 +233,9 @@ impl Node {
         self.pace.since_flow(needed.filter_map(|id| members.get_node(&id)))
     }
 
-    /// Gives `work`, which moves so many bytes, some time; more if the members are slow or busy.
-    pub(super) async fn patiently<T>(
+    /// Awaits `work` with a timeout, and returns `None` if it expires. The timeout is `time`, extended for the `bytes`
+    /// to transfer and for slow or busy members.
+    pub(super) async fn with_timeout<T>(
         &self,
         (time, bytes): (Duration, usize),
         work: impl Future<Output = T>,
@@ -243,21 +248,22 @@ impl Node {
         self.store.confirmed.promises().level.max(1)
     }
 
-    /// The same request by those rules, if it has such a form.
+    /// Converts an action to the level of the rules that all members know, if it has a form at that level.
     pub(super) fn fit(&self, action: Action) -> Action {
         action.at_level(self.level())
     }
 
-    /// Finds a member. One that is being removed counts until that is committed, since it may be the leader.
+    /// Finds a member. A member that is being removed counts until its removal is committed, since it may be the
+    /// leader.
     fn find(&self, is_it: impl Fn(&Member) -> bool) -> Option<Member> {
-        if self.relies_on_memory()
+        if self.log_lacks_members()
             && let Some((_, peer)) = locked(&self.remembered).nodes().find(|(_, peer)| is_it(peer))
         {
             return Some(peer.clone());
         }
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
-        // A new member passes through lists from before its time, whose members may be gone.
+        // A new member replays lists from before its admission, whose members may be gone. Ignore those lists.
         let lists = [&metrics.membership_config, &metrics.committed_membership_config].into_iter();
         let lists = lists.filter(|list| list.get_node(&self.own.id()).is_some());
         lists
@@ -293,7 +299,8 @@ impl Node {
         }
     }
 
-    /// Asks the leader, and gives up when there is another. `None` if nothing was sent, since none is known.
+    /// Sends a message to the leader, and gives up when the leader changes. Returns `None` if no leader is known, so
+    /// that nothing was sent.
     pub(super) async fn ask_leader<T: Decode>(&self, message: Message) -> Option<io::Result<T>> {
         let id = self.leader();
         let leader = self.find(|member| Some(member.id()) == id)?;

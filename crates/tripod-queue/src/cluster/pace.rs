@@ -1,5 +1,5 @@
-//! How long to wait. A timeout grows with what disk and network have taken of late, and does not
-//! run out while bytes flow.
+//! Adaptive timeouts. A timeout grows with the recent delays of disk and network, and does not expire while bytes are
+//! flowing.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -9,15 +9,17 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{ELECTION_TIMEOUT, Member, Transport, locked};
 
-/// For how long a measurement counts, and the most that counts of it.
+/// A measured delay is forgotten after this time.
 const MEMORY: Duration = Duration::from_secs(15);
+/// Longer delays are treated as this long.
 const DELAY_MAX: Duration = Duration::from_secs(10);
 
-/// The speed that is assumed where a transport does not report its flow, and the slowest flow that is waited for.
+/// The network speed that a timeout assumes, to allow for the size of a message.
 const ASSUMED_BYTES_PER_MS: u64 = 1_000;
+/// A message that flows more slowly than this times out, even though its bytes still move.
 const FLOW_BYTES_PER_MS_MIN: u64 = 8;
 
-/// How long the flow of other messages may hold one up.
+/// The longest time by which the flow of other messages may extend the timeout of a message.
 pub(super) const CROWDED_MAX: Duration = Duration::from_secs(60);
 
 /// The longest of recent delays.
@@ -58,22 +60,24 @@ impl Delays {
 pub(super) struct Pace {
     pub(super) transport: Arc<dyn Transport>,
     pub(super) election_timeout: Duration,
-    /// Of this member's syncs, and of questions to the others.
+    /// The recent delays of this member's syncs and of its calls to other members.
     pub(super) delays: Arc<Delays>,
 }
 
 impl Pace {
-    /// The silence after which a leader counts as gone. It may be waiting for this member's last answer.
+    /// The silence after which a leader counts as gone. It includes recent delays, since the leader may be waiting for
+    /// this member's last answer.
     pub(super) fn silence(&self) -> Duration {
         self.election_timeout + 2 * self.delays.longest()
     }
 
-    /// Adapts a time that is enough with fast disks and a fast network.
+    /// Extends a timeout that suits fast disks and a fast network, to allow for the recent delays.
     pub(super) fn stretch(&self, time: Duration) -> Duration {
         time + 4 * self.delays.longest()
     }
 
-    /// Adapts a time that outlasts an election with the default setting. Reports of health do not wait for that.
+    /// Extends a timeout that outlasts an election with the default setting, to allow for a longer `election_timeout`.
+    /// Health reports do not use this extension.
     pub(super) fn with_election(&self, time: Duration) -> Duration {
         time + 2 * self.election_timeout.saturating_sub(ELECTION_TIMEOUT)
     }
@@ -86,7 +90,8 @@ impl Pace {
         members.into_iter().filter_map(|member| self.transport.since_flow(member)).min()
     }
 
-    /// Gives `work`, which moves so many `bytes`, the stretched `time` from its start, or from the last flow.
+    /// Awaits `work`, which transfers `bytes`, with a timeout. The stretched `time` counts from the start, or from the
+    /// last moment at which bytes flowed.
     pub(super) async fn wait<T>(
         &self,
         (time, bytes): (Duration, usize),

@@ -1,4 +1,4 @@
-//! Which members the leader gets no entries to, although they may answer: its view of the replication.
+//! The leader's view of replication. It finds the members that save no new entries, even though they may answer probes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,12 +10,13 @@ use tokio::time::Instant;
 use super::node::{Node, STALE};
 use super::pace::CROWDED_MAX;
 
-/// For each member that lacks entries: how many it has, and since when.
+/// For each member that lacks entries: how many entries it has, and since when that number is unchanged.
 #[derive(Debug, Default)]
 pub(super) struct Progress(BTreeMap<u64, (u64, Instant)>);
 
 impl Progress {
-    /// The members that have made no progress for too long, with the seconds. Empty unless this member leads.
+    /// The members that have made no progress for too long, each with the seconds since its last progress. Empty unless
+    /// this member leads.
     pub(super) fn stalled(&mut self, node: &Node) -> Vec<(u64, u64)> {
         let metrics = node.raft.metrics().borrow_watched().clone();
         let matched = metrics.replication.unwrap_or_default().into_iter();

@@ -1,5 +1,5 @@
-//! The types of `openraft`, and their bytes. Disk and network have only our own encoding, which an upgrade of that
-//! crate cannot change.
+//! The types of `openraft`, and their encoding. Disk and network carry only our own encoding, so an upgrade of
+//! `openraft` cannot change the formats.
 //!
 //! An entry is a term, an index, and a tag: 0 for an empty entry, 1 before a round, or 2 before the members.
 
@@ -36,12 +36,13 @@ pub(super) type AppendRequest = openraft::raft::AppendEntriesRequest<Types>;
 pub(super) type VoteRequest = openraft::raft::VoteRequest<Types>;
 pub(super) type VoteResponse = openraft::raft::VoteResponse<Types>;
 
-/// The number of no member.
+/// An ID that no member has.
 pub(super) const NOBODY: u64 = u64::MAX;
 
 pub(super) fn config() -> Config {
     Config {
-        // `election` has the timers. These times only limit calls, which `pace` ends sooner.
+        // The module `election` has the timers. These times only limit calls, and the timeouts of `pace` end calls
+        // sooner.
         enable_elect: false,
         enable_heartbeat: false,
         heartbeat_interval: 60_000,
@@ -51,9 +52,10 @@ pub(super) fn config() -> Config {
         allow_log_reversion: Some(true),
         max_payload_entries: 4_096,
         backoff: Some("50ms 100ms ...400ms".to_owned()),
-        // A leader may have sent entries that a power failure has taken from it, so it must be elected again.
+        // A restarted leader must be elected again, since a power failure may have lost entries that it had already
+        // sent.
         enable_leader_restore: Some(false),
-        // Snapshots follow the bytes of the log, and the log follows the snapshots: see `node`.
+        // The module `node` triggers snapshots by the size of the log, and purges the log after them.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         ..Config::default()
@@ -92,7 +94,7 @@ pub(super) fn foreign(what: &str, error: DecodeError) -> std::io::Error {
     std::io::Error::other(format!("{what} {error}; it may be of a newer version of tripod"))
 }
 
-/// More than an entry takes in the log besides its round.
+/// An upper bound for the bytes that an entry takes in the log, not counting its round.
 pub(super) const ENTRY_BYTES: usize = 128;
 
 /// The approximate size of an entry.
@@ -135,7 +137,8 @@ converted!(Vote, |vote| ((vote.leader_id.term, vote.leader_id.voted_for), vote.c
 )| {
     Vote { committed, ..Vote::new(term, member) }
 });
-// It says only whether a leader has handed over. The voter puts in its own vote for that leader's: see `election`.
+// The encoding says only whether a leader has handed over, not which leader. The voter fills in its own current vote:
+// see `election`.
 converted!(
     VoteRequest,
     |request| ((request.vote, request.last_log_id), request.leadership_transfer_from.is_some()),

@@ -1,7 +1,7 @@
 //! Linearizable reads: the leader names its last committed entry once a majority has confirmed that it still leads, and
 //! this member waits until it has applied that (Ongaro, "Consensus: Bridging Theory and Practice", 6.4).
 //!
-//! All readers that came before a question share its answer.
+//! All readers that arrived before a request to the leader share the answer to that request.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -16,7 +16,7 @@ use super::node::{Node, PATIENCE};
 use super::{contacts, election, locked};
 use crate::error::QueueError;
 
-/// How often to check without a reader, and how long each step of a check may take.
+/// How often a member checks that it is up to date when no reader asks. Also the timeout for each step of a check.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 type Reader = oneshot::Sender<Result<(), QueueError>>;
@@ -86,10 +86,10 @@ async fn check(node: &Node) -> Option<()> {
     timeout(node.pace.stretch(CHECK_EVERY), caught_up).await.ok()?.ok().map(drop)
 }
 
-/// The leader's part.
+/// Runs on the leader: returns the index that a reader must wait for, once a majority has confirmed the leadership.
 pub(super) async fn read_index(node: &Node) -> io::Result<u64> {
     let linearizer = node.raft.get_read_linearizer(ReadPolicy::ReadIndex);
     let linearizer =
-        node.patiently((CHECK_EVERY, 0), linearizer).await.ok_or(io::ErrorKind::TimedOut)?;
+        node.with_timeout((CHECK_EVERY, 0), linearizer).await.ok_or(io::ErrorKind::TimedOut)?;
     Ok(linearizer.map_err(io::Error::other)?.read_log_id().index())
 }

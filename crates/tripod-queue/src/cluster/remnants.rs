@@ -1,7 +1,8 @@
-//! Reads the state of a stopped member from whatever is intact in its folder, and says what is not. It changes nothing.
+//! Reads the state of a stopped member from the intact files in its folder, and reports the damage. It changes nothing.
 //!
-//! The state is a snapshot and the entries after it, up to the first that is missing: later ones depend on that one.
-//! Files that a start has set aside count too, since that start may have waited for a leader in vain.
+//! The state is a snapshot and the entries after it, up to the first missing entry, on which the later ones depend.
+//! Files that an earlier start has set aside are read too, since that start may never have found a leader to replace
+//! them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -28,7 +29,7 @@ use crate::{TaskId, log};
 pub struct Findings {
     /// The files that are damaged or missing.
     pub damage: Vec<String>,
-    /// What the member had, and the intact files do not.
+    /// The data that the member had, and that the intact files lack.
     pub losses: Vec<String>,
 }
 
@@ -36,7 +37,7 @@ impl Findings {
     /// Reads all files of the member in a directory.
     ///
     /// # Errors
-    /// If they cannot be read, or are of a newer version.
+    /// If the files cannot be read, or were written by a newer version.
     pub fn of(directory: &Path) -> io::Result<Self> {
         Ok(Remnants::read(&Host::real(directory))?.findings)
     }
@@ -52,9 +53,10 @@ impl Findings {
 pub(super) struct Remnants {
     pub(super) image: Image,
     pub(super) findings: Findings,
-    /// The last entry that any file speaks of.
+    /// The index of the last entry that any file mentions.
     pub(super) end: u64,
-    /// Whether the image lacks parts of its snapshot, so that entries may have other effects than they had.
+    /// Whether the image lacks parts of its snapshot, so that replayed entries may have other effects than they had
+    /// originally.
     is_partial: bool,
 }
 
@@ -107,7 +109,7 @@ impl Remnants {
             self.note_damage(&damage.file, damage.offset);
         }
         for entry in read_set_aside(host)?.into_values() {
-            // Otherwise a later leader has replaced it.
+            // Use the entry only if it continues the log. Otherwise a later leader has replaced it.
             let before = entries.range(..entry.log_id.index).next_back();
             if before.is_none_or(|(_, before)| before.log_id < entry.log_id) {
                 entries.entry(entry.log_id.index).or_insert(entry);
@@ -117,7 +119,7 @@ impl Remnants {
         Ok(entries)
     }
 
-    /// Loads the snapshot that leads furthest, and returns its entry.
+    /// Loads the snapshot from which the most can be recovered, and returns its index.
     fn read_snapshot(&mut self, host: &Host, entries: &Entries) -> io::Result<u64> {
         let indices = snapshot::indices(&*host.disk, &host.folder)?;
         let mut intact = None;
@@ -148,7 +150,8 @@ impl Remnants {
         } else {
             Vec::new()
         };
-        // Without the queues, which are in its second block, an old state is worth more than a new one.
+        // The second block of a snapshot holds the queues. If the newest snapshot has lost that block, an older intact
+        // snapshot is worth more.
         if let Some(reader) = intact.filter(|_| !matches!(blocks.get(1), Some(Some(_)))) {
             let index = reader.index();
             self.image = Image::read(reader)?;
@@ -158,7 +161,7 @@ impl Remnants {
         Ok(newest)
     }
 
-    /// Returns the entry before the log.
+    /// Records that the member has no snapshot, and returns the index before the first entry of the log.
     fn lack_snapshot(&mut self, host: &Host, entries: &Entries) -> u64 {
         let before = entries.keys().next().map_or(self.end, |first| first.saturating_sub(1));
         // A member that has just joined has nothing yet.
@@ -203,7 +206,7 @@ impl Remnants {
         self.findings.losses.push(text);
     }
 
-    /// Applies the entries that follow `after` without a gap, and returns the last.
+    /// Applies the entries that follow `after` without a gap, and returns the index of the last one.
     fn replay(&mut self, host: &Host, mut entries: Entries, after: u64) -> io::Result<u64> {
         let Image { mut machine, commands, table, .. } = std::mem::take(&mut self.image);
         let engine = Arc::new(Engine::new(table, commands, u64::MAX));
@@ -249,7 +252,8 @@ impl Remnants {
     }
 }
 
-/// The entries of segments that are no longer part of the log; of several with one index, the latest.
+/// The entries of segments that were set aside. If several entries have the same index, the one with the latest term
+/// wins.
 fn read_set_aside(host: &Host) -> io::Result<Entries> {
     let mut entries = Entries::new();
     let is_aside = |name: &String| name.starts_with("log-") && name.contains(".tql.");
@@ -266,7 +270,7 @@ fn read_set_aside(host: &Host) -> io::Result<Entries> {
     Ok(entries)
 }
 
-/// Completes a machine that was lost with what a round says of the time before it.
+/// Rebuilds parts of a lost `Machine` from a round: the last ticket of each proposing member, and the earlier settings.
 fn infer(machine: &mut Machine, round: &Round) {
     for proposal in &round.proposals {
         if machine.tickets.iter().all(|(member, _)| *member != proposal.member) {

@@ -1,6 +1,6 @@
 //! A member's copy of the state, as the state machine of `openraft`.
 //!
-//! The lock of the machine comes before that of the table. Whoever has both sees the state between two entries.
+//! The machine is locked before the table. A thread that holds both locks sees the state between two entries.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,10 +22,10 @@ use crate::engine::{Answer, Engine};
 use crate::snapshots::BLOCK_BYTES;
 use crate::time::Timestamp;
 
-/// After applying this much, a member that catches up answers messages.
+/// After applying this many bytes of entries, a member that is catching up yields, so that it can answer messages.
 const TURN_BYTES: usize = 256 << 10;
 
-/// More bytes than any log has between two snapshots.
+/// A value for `logged_bytes` that forces a snapshot: more than any log has between two snapshots.
 const OVERDUE: u64 = u64::MAX / 2;
 
 #[derive(Debug)]
@@ -34,7 +34,7 @@ pub(super) struct Replica {
     pub(super) engine: Arc<Engine>,
     pub(super) machine: Mutex<Machine>,
     pub(super) applier: Mutex<Applier>,
-    /// Those of the machine, for readers that should not wait for an entry.
+    /// A copy of the machine's settings, so that readers need not wait while an entry is applied.
     pub(super) settings: Mutex<Arc<[u8]>>,
     /// The last entry that was applied.
     pub(super) applied: watch::Sender<u64>,
@@ -78,7 +78,8 @@ impl Replica {
         time + since.elapsed()
     }
 
-    /// Whether the log since the last snapshot has `bytes_min`, and twice the size of that snapshot.
+    /// Whether the log since the last snapshot has at least `bytes_min` bytes, and at least twice the size of that
+    /// snapshot.
     pub(super) fn needs_snapshot(&self, bytes_min: u64) -> bool {
         self.logged_bytes.load(Ordering::Relaxed)
             >= bytes_min.max(2 * locked(&self.snapshot).1.bytes)
@@ -90,7 +91,7 @@ impl Replica {
     }
 
     /// Asks for a new snapshot, if the newest is the one that cannot be read.
-    pub(super) fn distrust_snapshot(&self, index: u64, error: &io::Error) {
+    pub(super) fn replace_unreadable_snapshot(&self, index: u64, error: &io::Error) {
         if self.snapshot_last().is_some_and(|last| last.index == index)
             && self.logged_bytes.swap(OVERDUE, Ordering::Relaxed) < OVERDUE
         {
@@ -99,7 +100,7 @@ impl Replica {
     }
 
     /// The last entry that neither of the snapshots on disk needs.
-    pub(super) fn needless(&self) -> u64 {
+    pub(super) fn purgeable_index(&self) -> u64 {
         locked(&self.snapshot).1.oldest
     }
 
@@ -127,7 +128,7 @@ impl Replica {
         self.engine.wake_front();
     }
 
-    /// Takes over the state of another member, and returns the old one.
+    /// Replaces this member's state with a snapshot from another member, and returns the old state.
     fn replace(&self, mut image: Image) -> Image {
         let queues: Vec<_> = image.table.queues().map(|queue| queue.name).collect();
         *locked(&self.time) = (image.table.now(), Instant::now());
@@ -208,7 +209,7 @@ impl RaftStateMachine<Types> for Arc<Replica> {
         let written = loop {
             let host = self.host.clone();
             let written;
-            (written, image) = self.host.slowly(move || Ok((image.write(&host), image))).await?;
+            (written, image) = self.host.run_blocking(move || Ok((image.write(&host), image))).await?;
             match written {
                 Err(error) if crate::log::is_full(&error) => tokio::time::sleep(FULL_PAUSE).await,
                 written => break written?,
@@ -216,9 +217,9 @@ impl RaftStateMachine<Types> for Arc<Replica> {
         };
         *locked(&self.snapshot) = (meta.clone(), written);
         let old = self.replace(image);
-        // A million tasks take a while to free.
+        // Free the old table on another thread, since a million tasks take a while to free.
         self.host
-            .slowly(move || {
+            .run_blocking(move || {
                 drop(old);
                 Ok(())
             })
@@ -250,7 +251,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
             let next_block = || own.engine.state().table.next_block(BLOCK_BYTES);
             frozen.write(&own.host, own.engine.disk.is_tight(), next_block)
         };
-        match self.replica.host.slowly(write).await {
+        match self.replica.host.run_blocking(write).await {
             Ok(written) => *locked(&self.replica.snapshot) = (meta, written),
             Err(error) => {
                 self.replica.engine.state().table.melt();

@@ -30,11 +30,11 @@ record!(Room {
     wants_snapshot
 });
 
-/// What a member says of its disk.
+/// A member's report of the room on its disk.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct DiskReport {
     room: Room,
-    /// Whether it takes no more entries.
+    /// Whether the disk is so full that the member accepts no more entries.
     is_out: bool,
 }
 
@@ -49,7 +49,7 @@ impl Default for DiskReport {
 #[derive(Debug, Default)]
 pub(super) struct Rooms {
     own: Mutex<DiskReport>,
-    /// Of the other members that answer.
+    /// The latest reports of the other members that answer.
     others: Mutex<BTreeMap<u64, DiskReport>>,
 }
 
@@ -72,7 +72,7 @@ pub(super) fn is_short(node: &Node, id: u64) -> bool {
     report_of(node, id).is_some_and(|report| report.room.is_full(tasks_bytes))
 }
 
-/// Keeps asking the other members.
+/// Asks the other members for their disk reports, once a second.
 pub(super) async fn run(node: Arc<Node>) {
     let ask = async |member: &Member| {
         let report = match node.ask(member, Message::Room {}).await {
@@ -91,7 +91,8 @@ pub(super) async fn run(node: Arc<Node>) {
     }
 }
 
-/// Looks at this member's disk, and publishes what the cluster has room for. Returns whether to write a snapshot.
+/// Looks at this member's disk, and publishes the room that a majority of the cluster has. Returns whether to write a
+/// snapshot.
 pub(super) async fn review(node: &Node) -> bool {
     let engine = &node.replica.engine;
     let need = Need::of(&engine.state().table);
@@ -109,7 +110,7 @@ pub(super) async fn review(node: &Node) -> bool {
     own.wants_snapshot || helps_another
 }
 
-/// Whether this member leads, and sends entries to one that has room only for a snapshot.
+/// Whether this member leads, and sends entries to a member that has room only for a snapshot.
 fn would_a_snapshot_help_another(node: &Node, need: Need) -> bool {
     let metrics = node.raft.metrics();
     let metrics = metrics.borrow_watched();

@@ -1,9 +1,9 @@
-//! Changes of members. A request only changes the list of those that are wanted, and whoever leads makes Raft follow,
-//! so a change survives the leader that began it.
+//! Changes of members. A request only changes the roster, the list of members that the cluster should have. The current
+//! leader then changes Raft's list to match, so a change survives the leader that began it.
 //!
-//! A member's number comes from its key, and a removed member is refused for ever, because a number that comes again
-//! could split the cluster. A removal names the number of removals before it, so each is checked against the members
-//! that the earlier ones leave.
+//! A member's ID comes from its key. A removed member is refused for ever, because a reused ID could split the cluster.
+//! Each removal states how many removals came before it, so it is checked against the members that the earlier removals
+//! leave.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,19 +31,19 @@ pub(super) async fn run(node: Arc<Node>) {
         let change =
             next_change(&node.raft.metrics().borrow_watched(), &locked(&node.replica.machine));
         if let Some(change) = change {
-            // What fails is due again at the next turn.
-            let _ = node.patiently((PATIENCE, 0), node.raft.change_membership(change, false)).await;
+            // If the change fails, the next pass of the loop tries it again.
+            let _ = node.with_timeout((PATIENCE, 0), node.raft.change_membership(change, false)).await;
         }
     }
 }
 
-/// The next step from the members of Raft to the wanted ones; `None` for all but the leader.
+/// The next change that brings Raft's list of members closer to the roster; `None` unless this member leads.
 fn next_change(
     metrics: &RaftMetrics<Types>,
     machine: &Machine,
 ) -> Option<ChangeMembers<u64, Member>> {
     let matched = metrics.replication.as_ref()?;
-    // Otherwise the list of wanted members may be older than those of Raft.
+    // Wait until Raft's latest list of members has been applied. Before that, the roster may be older than that list.
     let stored =
         Some(&machine.meta.last_membership).filter(|own| **own == *metrics.membership_config)?;
     let members = stored.membership();
@@ -79,7 +79,8 @@ pub(super) async fn admit(
     secret: &[u8],
     member: Member,
 ) -> Result<Vec<Member>, QueueError> {
-    // Tried on a copy first, so that a stranger can neither fill the log nor learn of the members.
+    // Try the admission on a copy of the machine first, so that a caller without an invitation can neither fill the log
+    // nor learn who the members are.
     let caught_up = node.reads.catch_up(node).await;
     locked(&node.replica.machine).clone().admit(node.replica.now(), secret, member.clone())?;
     caught_up?;
@@ -99,8 +100,8 @@ fn unknown(name: &str) -> Refusal {
     refusal(format!("there is no member {name:?}"))
 }
 
-/// How a member is now, and all the others.
-async fn single_out(node: &Node, member: &Member) -> Result<(MemberStatus, Status), QueueError> {
+/// Probes all members. Returns the status of `member`, and the status of the cluster without it.
+async fn status_and_rest(node: &Node, member: &Member) -> Result<(MemberStatus, Status), QueueError> {
     node.reads.catch_up(node).await?;
     contacts::probe(node).await;
     let mut status = contacts::status(node);
@@ -108,10 +109,10 @@ async fn single_out(node: &Node, member: &Member) -> Result<(MemberStatus, Statu
     Ok((status.members.remove(place.ok_or_else(|| unknown(&member.name))?), status))
 }
 
-/// Takes a member off the list of the wanted ones, if a majority of the rest works.
-async fn strike(node: &Node, leaving: &Member) -> Result<(), QueueError> {
-    let (_, mut rest) = single_out(node, leaving).await?;
-    // Raft may not have followed an earlier removal yet.
+/// Takes a member off the roster, if a majority of the remaining members works.
+async fn remove_from_roster(node: &Node, leaving: &Member) -> Result<(), QueueError> {
+    let (_, mut rest) = status_and_rest(node, leaving).await?;
+    // Raft's list may still contain members that were removed earlier.
     let removed = locked(&node.replica.machine).removed.clone();
     rest.members.retain(|own| !removed.contains(&own.member.id()));
     if rest.spare().is_none() {
@@ -129,18 +130,18 @@ async fn strike(node: &Node, leaving: &Member) -> Result<(), QueueError> {
 pub(super) async fn remove(node: &Node, leaving: &Member) -> Result<(), QueueError> {
     let member = leaving.id();
     loop {
-        match strike(node, leaving).await {
+        match remove_from_roster(node, leaving).await {
             Err(QueueError::Refused(why)) if why == refusal(OVERTAKEN) => {}
             struck => break struck?,
         }
     }
-    // The one that leaves may not hear of the last step.
+    // A member that removes itself does not wait, since it may never receive the entry that completes its removal.
     let is_done = |_: &u64| {
         member == node.own.id()
             || locked(&node.replica.machine).meta.last_membership.get_node(&member).is_none()
     };
     let mut applied = node.replica.applied.subscribe();
-    node.patiently((PATIENCE, 0), applied.wait_for(is_done))
+    node.with_timeout((PATIENCE, 0), applied.wait_for(is_done))
         .await
         .map(drop)
         .ok_or(QueueError::Unconfirmed)
@@ -148,7 +149,7 @@ pub(super) async fn remove(node: &Node, leaving: &Member) -> Result<(), QueueErr
 
 pub(super) async fn lead(node: &Node, name: &str) -> Result<(), QueueError> {
     let (MemberStatus { member, votes, trouble, .. }, _) =
-        single_out(node, &named(node, name).await?).await?;
+        status_and_rest(node, &named(node, name).await?).await?;
     if let Some(trouble) = trouble.or_else(|| (!votes).then(|| "it does not vote yet".to_owned())) {
         return Err(refusal(format!("{name} cannot lead: {trouble}")).into());
     }
@@ -159,7 +160,7 @@ pub(super) async fn lead(node: &Node, name: &str) -> Result<(), QueueError> {
     }
 }
 
-/// Lets another member lead, if this one does; returns whether there was one to ask.
+/// If this member leads, hands the leadership to another. Returns whether a suitable member was found and asked.
 pub(super) async fn hand_over(node: &Node) -> bool {
     let members = contacts::status(node).members;
     let metrics = node.raft.metrics().borrow_watched().clone();
@@ -181,5 +182,5 @@ async fn transfer(node: &Node, to: u64, patience: Duration) -> bool {
             node.pause(node.leader()).await;
         }
     };
-    node.patiently((patience, 0), transfer).await.is_some()
+    node.with_timeout((patience, 0), transfer).await.is_some()
 }

@@ -1,7 +1,8 @@
 //! Opens the files of a member, whatever has happened to them.
 //!
-//! What cannot be read is set aside, and the rest is made a consistent, older state. Before that, the file `confirmed`
-//! says what the member owes, so that it does not [vote](super::doubt) as if that state were all.
+//! Unreadable files are set aside, and the rest becomes a consistent but older state. Before that, the file `confirmed`
+//! records which entries the member should have, so that it does not [vote](super::doubt) as if the older state were
+//! complete.
 
 use std::io;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use crate::snapshot;
 pub(super) struct Opened {
     pub(super) store: Arc<Store>,
     pub(super) image: Image,
-    /// The members when it last ran.
+    /// The list of members from this member's last run.
     pub(super) members: Option<StoredMembership>,
 }
 
@@ -33,7 +34,7 @@ pub(super) fn open(host: &Host, options: &LogOptions, member: u64) -> io::Result
     }
     let confirmed = Confirmed::open(host, &found, promises(marked.as_ref(), &found, member))?;
     let mut log = open_log(host, options, || {
-        // Without the file, nobody knows how much of the log was confirmed.
+        // Without the file `confirmed`, it is unknown how much of the log was confirmed.
         confirmed.change(|promises| promises.has_forgotten |= !found.exists)?;
         confirmed.sync()
     })?;
@@ -81,7 +82,7 @@ fn write_marks(host: &Host, old: Option<(MarksFile, Marks)>, new: Marks) -> io::
     Ok(file)
 }
 
-/// The most that either file knows.
+/// Combines the files `marks` and `confirmed`, taking the later vote and the later entry.
 fn promises(marked: Option<&(MarksFile, Marks)>, found: &Found, member: u64) -> Promises {
     let is_first_start = !found.exists && marked.is_some_and(|(file, _)| !file.has_confirmed());
     let noted = found.promises.unwrap_or(Promises {
@@ -99,7 +100,7 @@ fn promises(marked: Option<&(MarksFile, Marks)>, found: &Found, member: u64) -> 
     }
 }
 
-/// The second vote only if it came after the first.
+/// Returns the second vote if it is later than the first, and otherwise the first.
 fn latest([first, second]: [Option<Vote>; 2]) -> Option<Vote> {
     if second > first { second } else { first }
 }

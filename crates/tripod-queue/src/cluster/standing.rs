@@ -1,7 +1,8 @@
-//! Tells whose a directory is, even if some of its files are gone. It only looks.
+//! Finds out whether a directory belongs to a single queue or to a member, even if some of its files are gone. It
+//! changes nothing.
 //!
-//! The mark keeps single queues out of the directory of a member. Without it they would find an empty directory, so the
-//! folder of the member counts as well.
+//! A mark keeps single queues out of a member's directory. If the mark were lost, they would take the directory for
+//! empty. So the member's folder counts as evidence too.
 
 use std::fs;
 use std::io::{self, Read};
@@ -13,32 +14,33 @@ use crate::log::{self, LogError};
 /// The folder with the files of a member, in its directory.
 pub const FOLDER: &str = "cluster";
 
-/// The file in that folder in which a program may keep the key of the member.
+/// The file in the member's folder in which a program may keep the member's key.
 pub const IDENTITY: &str = "member.json";
 
 const MARKS: &str = "marks";
 
-/// The files with what a member has promised to the others.
+/// The files that record a member's vote and the entries that it has confirmed.
 pub(super) const PROMISES: [&str; 2] = [MARKS, "confirmed"];
 
-/// Whose a directory is.
+/// The kind of owner that a directory has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Standing {
-    /// It has no tasks, or does not exist.
+    /// The directory has no tasks, or does not exist.
     Empty,
-    /// That of a single queue.
+    /// The directory belongs to a single queue.
     Single,
-    /// That of a member.
+    /// The directory belongs to a member of a cluster.
     Member,
-    /// That of a member whose mark is damaged or gone; [`restore_mark`](super::restore_mark) mends it.
+    /// The directory belongs to a member whose mark is damaged or gone; [`restore_mark`](super::restore_mark) mends it.
     Unmarked,
-    /// Too little of a member to start it: it has lost most of its files, or has not finished joining.
+    /// The directory has too few files to start a member. The member has lost most of its files, or has not finished
+    /// joining.
     Remains,
 }
 
 impl Standing {
-    /// Looks at a directory.
+    /// Finds out from its files whom a directory belongs to.
     #[must_use]
     pub fn of(directory: &Path) -> Self {
         let (path, mark) = log::member_mark(directory);
@@ -50,7 +52,7 @@ impl Standing {
         let names = names(&folder);
         let has = |name: &str| names.iter().any(|own| own == name);
         let has_run = has("log.lock") || names.iter().any(|name| name.starts_with("log-"));
-        // A link that leads nowhere, or a mount point, stands for the folder.
+        // An empty folder, such as a mount point, or a dangling link still shows that a member was here.
         let is_hollow = names.is_empty() && (folder.is_dir() || folder.is_symlink());
         let standing = if has_run && (has(MARKS) || has(IDENTITY)) {
             Self::Unmarked
@@ -61,10 +63,10 @@ impl Standing {
         } else if is_hollow || has_run || has(IDENTITY) || names.iter().any(|name| is_data(name)) {
             Self::Remains
         } else {
-            // A log that is damaged beyond recognition is still refused as a log.
+            // A log that is damaged beyond recognition counts as a single queue, so that opening it reports the damage.
             return if path.exists() { Self::Single } else { Self::Empty };
         };
-        // The same holds for the mark of a later version.
+        // A mark of a later version also counts as a single queue, so that opening it reports the newer format.
         let is_newer = !is_single && matches!(log::check(directory), Err(LogError::Newer { .. }));
         if is_newer { Self::Single } else { standing }
     }
@@ -90,7 +92,7 @@ pub fn is_in_member(path: &Path) -> bool {
     path.ancestors().take(2).any(is_folder)
 }
 
-/// Refuses a single queue the files of a member that no mark protects.
+/// Fails if a single queue would open a directory that has files of a member but no mark to protect them.
 pub(crate) fn keep_out(directory: &Path) -> Result<(), OpenError> {
     let shown = directory.display();
     let folder = directory.join(FOLDER);
@@ -109,7 +111,8 @@ pub(crate) fn keep_out(directory: &Path) -> Result<(), OpenError> {
     Err(OpenError::Member(io::Error::other(text)))
 }
 
-/// Whether the directory itself has a log or a snapshot. The mark is only a header.
+/// Whether the directory itself has a log or a snapshot. A member's mark, which is only the header of a segment, does
+/// not count.
 pub(super) fn has_single_queue(directory: &Path) -> bool {
     let (mark, header) = log::member_mark(directory);
     let paths = names(directory).into_iter().filter(|name| is_live_data(name));
@@ -119,7 +122,7 @@ pub(super) fn has_single_queue(directory: &Path) -> bool {
     })
 }
 
-/// Whether a name is that of a segment or a snapshot, even of one that was set aside.
+/// Whether a file name belongs to a segment or a snapshot, including those that were set aside.
 pub(super) fn is_data(name: &str) -> bool {
     [("log-", ".tql"), ("snapshot-", ".tqs")]
         .iter()
@@ -139,7 +142,7 @@ fn names(folder: &Path) -> Vec<String> {
 /// The first bytes of a file; none if it cannot be read.
 fn start_of(path: &Path) -> Vec<u8> {
     let mut start = Vec::new();
-    // Opening a pipe would wait.
+    // Only regular files are opened, since opening a pipe would block.
     if path.is_file() {
         let _ = fs::File::open(path).and_then(|file| file.take(64).read_to_end(&mut start));
     }

@@ -1,4 +1,4 @@
-//! The segmented log as the store of `openraft`, whose indices are one lower.
+//! The segmented log as the store of `openraft`. Entry `n` of Raft is entry `n + 1` of the segmented log.
 //!
 //! An append returns at once, and a task syncs. Votes, truncations and purges first wait for the syncs under way. A
 //! full disk makes the store wait, since `openraft` would end at an error. To avoid that wait, a follower with a full
@@ -27,7 +27,7 @@ use crate::codec::Encode;
 use crate::log::{self, Batch, Log, LogError, LogOptions, SegmentLog, Syncing};
 use crate::room::{Need, Room};
 
-/// How much to send to another member at once.
+/// The approximate number of bytes of entries to send to another member in one message.
 const SENT_BYTES: usize = 2 << 20;
 
 #[derive(Debug)]
@@ -37,19 +37,20 @@ pub(super) struct Store {
     file: MarksFile,
     marks: Mutex<Marks>,
     pub(super) confirmed: Arc<Confirmed>,
-    /// What `marks` and `confirmed` had at their last sync.
+    /// The contents of the files `marks` and `confirmed` at their last sync.
     synced: Mutex<Option<(Option<LogId>, Promises)>>,
     pub(super) delays: Arc<Delays>,
-    /// The newest entries, and those that were read from the disk last.
+    /// A cache of the newest entries. `older` caches the entries that were last read from the disk.
     recent: Mutex<Window>,
     older: Mutex<Window>,
-    /// The size of each. A read scans a segment from its start, so it is a part of that.
+    /// The size of each of the two caches. A read scans a segment from its start, so this size is a fixed fraction of a
+    /// segment.
     window_bytes: usize,
     syncs: mpsc::UnboundedSender<Flush>,
     is_full: AtomicBool,
 }
 
-/// A sync, the last entry that it makes durable, and whom to tell.
+/// A sync, the last entry that it makes durable, and the callback for its result.
 type Flush = (Syncing, Option<LogId>, IOFlushed<Types>);
 
 /// Consecutive entries in memory.
@@ -81,7 +82,7 @@ impl Window {
         let mut window = Self::default();
         let read = log.read((from + 1).max(log.first()), &mut |_, entry| {
             window.push(parse("an entry of the log", entry)?);
-            // Only an error stops the reading.
+            // `log.read` can only be stopped by an error, so return a dummy one when the window is full.
             if window.bytes < bytes { Ok(()) } else { Err(LogError::Broken(String::new())) }
         });
         if window.bytes < bytes { read.map(|()| window) } else { Ok(window) }
@@ -130,14 +131,14 @@ impl Store {
         self.confirmed.note_members(members)
     }
 
-    /// Makes durable what was noted without a sync, and returns how long that took.
+    /// Syncs the files `marks` and `confirmed` if they have changed, and returns how long that took.
     pub(super) async fn sync_notes(&self) -> io::Result<Duration> {
         let begin = Instant::now();
         let notes = (self.file.committed(), self.confirmed.promises());
         if locked(&self.synced).replace(notes) != Some(notes) {
             let confirmed = Arc::clone(&self.confirmed);
             let file = self.file.clone();
-            self.host.slowly(move || confirmed.sync().and_then(|()| file.sync())).await?;
+            self.host.run_blocking(move || confirmed.sync().and_then(|()| file.sync())).await?;
         }
         Ok(begin.elapsed())
     }
@@ -170,7 +171,7 @@ impl Store {
         work: impl FnOnce(&mut SegmentLog) -> Result<T, LogError> + Send + 'static,
     ) -> io::Result<T> {
         let mut log = Arc::clone(&self.log).lock_owned().await;
-        self.host.slowly(move || work(&mut log).map_err(plain)).await
+        self.host.run_blocking(move || work(&mut log).map_err(plain)).await
     }
 
     /// Removes entries at the end, or all, as soon as the disk has room for a new segment.
@@ -213,7 +214,7 @@ impl Store {
         let file = self.file.clone();
         let mut marks = *locked(&self.marks);
         change(&mut marks);
-        self.delays.measure(self.host.slowly(move || file.save(marks))).await?;
+        self.delays.measure(self.host.run_blocking(move || file.save(marks))).await?;
         *locked(&self.marks) = marks;
         self.confirmed.change(|promises| promises.vote = marks.vote)
     }
@@ -222,7 +223,8 @@ impl Store {
     async fn entries(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let mut found = Window::default();
         let mut index = range.start.max(self.first());
-        // Once the disk is needed, the log is held to the end, so nothing is cut in between.
+        // Once an entry must be read from the disk, the log stays locked until the end, so that it cannot be truncated
+        // in between.
         let mut held = None;
         while index < range.end && found.bytes < bytes_max {
             let known = locked(&self.recent).get(index).or_else(|| locked(&self.older).get(index));
@@ -238,7 +240,7 @@ impl Store {
             };
             let bytes = self.window_bytes;
             let read = move || Ok((Window::read(&mut log, index, bytes).map_err(plain)?, log));
-            let (window, log) = self.host.slowly(read).await?;
+            let (window, log) = self.host.run_blocking(read).await?;
             let Some(first) = window.entries.front() else { break };
             (index, held) = (first.log_id.index, Some(log));
             *locked(&self.older) = window;
@@ -259,7 +261,7 @@ async fn sync_all(
     mut asked: mpsc::UnboundedReceiver<Flush>,
 ) {
     while let Some((sync, last, callback)) = asked.recv().await {
-        let synced = delays.measure(host.slowly(move || sync.finish().map_err(plain))).await;
+        let synced = delays.measure(host.run_blocking(move || sync.finish().map_err(plain))).await;
         let synced = synced.and_then(|()| confirmed.reach(last));
         let has_failed = synced.is_err();
         callback.io_completed(synced);
@@ -280,7 +282,7 @@ pub(super) fn id_in(log: &mut SegmentLog, index: u64) -> io::Result<Option<LogId
 pub(super) fn plain(error: LogError) -> io::Error {
     match error {
         LogError::Full(error) | LogError::Io(error) => error,
-        // The advice of a single queue would give up entries that this member has confirmed.
+        // The error's own text advises a repair. That is wrong for a member, since it would drop confirmed entries.
         LogError::Damaged(damage) => io::Error::other(format!(
             "{} is damaged at byte {}; start this member again, and it gets the rest from the others",
             damage.file.display(),
@@ -341,7 +343,8 @@ impl RaftLogStorage<Types> for Arc<Store> {
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         let Some(committed) = self.file.committed() else { return Ok(None) };
-        // The log may end before it, and the member is then in doubt. Earlier entries of the same term are committed too.
+        // The log may end before the committed entry, and the member is then in doubt. Earlier entries of the same term
+        // are committed too.
         let last = self.get_log_state().await?.last_log_id.map_or(0, |id| id.index);
         Ok(self
             .id_at(committed.index.min(last))
@@ -357,7 +360,7 @@ impl RaftLogStorage<Types> for Arc<Store> {
         let mut batch = Batch::default();
         entries.iter().for_each(|entry| batch.push(|out| entry.encode(out)));
         let next = self.log.lock().await.next();
-        // A snapshot has taken the place of the entries in between.
+        // The new entries do not continue the log, because a snapshot has replaced the entries in between.
         if let Some(first) =
             entries.first().map(|entry| entry.log_id.index + 1).filter(|first| *first != next)
         {
@@ -381,11 +384,12 @@ impl RaftLogStorage<Types> for Arc<Store> {
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
-        // First, or a crash would look like a loss.
+        // Withdraw the promise before truncating. Otherwise, after a crash, the truncation would look like a loss of
+        // entries.
         self.settle().await?;
         self.confirmed.withdraw(last)?;
         let confirmed = Arc::clone(&self.confirmed);
-        self.host.slowly(move || confirmed.sync()).await?;
+        self.host.run_blocking(move || confirmed.sync()).await?;
         self.cut(move |log| log.truncate(last.next_index() + 1)).await
     }
 

@@ -41,7 +41,7 @@ struct State {
     /// The file number of each name.
     names: BTreeMap<PathBuf, usize>,
     names_on_medium: BTreeMap<PathBuf, usize>,
-    /// Name changes since the last sync of the directory.
+    /// The changes of file names since the last sync of the directory.
     renamed: Vec<Renamed>,
     faults: Faults,
     /// The number of syncs so far.
@@ -75,7 +75,7 @@ struct Content {
     on_medium: Vec<u8>,
     /// The changes since the last sync.
     changes: Vec<Change>,
-    /// The length up to which it can grow on a full disk.
+    /// The length up to which the file can grow on a full disk.
     reserved: usize,
 }
 

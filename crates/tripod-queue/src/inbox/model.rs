@@ -82,7 +82,7 @@ fn what_is_put_back_before_the_end_is_taken() {
         let closer = thread::spawn(move || closer.close());
         let mut taken = Vec::new();
         while let Some(items) = inbox.receive(LONG) {
-            // Like a lease whose worker is gone.
+            // Put an item back, as happens with a lease whose worker is gone.
             items.iter().filter(|item| **item == 1).for_each(|_| inbox.put_back(2));
             taken.extend(items);
         }

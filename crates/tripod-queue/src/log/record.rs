@@ -1,8 +1,7 @@
 //! The format of a record: a header of 32 bytes and the entry.
 //!
-//! The header has its own checksum, so its length field can be trusted even if the entry is
-//! damaged. Both checksums are CRC-32C. That of an entry is computed when it is pushed, while it is
-//! in the CPU cache.
+//! The header has its own checksum, so its length field can be trusted even if the entry is damaged. Both checksums are
+//! CRC-32C. The checksum of an entry is computed when the entry is pushed, while it is still in the CPU cache.
 //!
 //! ```text
 //!  0  u32  checksum of the bytes 4 to 31, followed by the salt of the segment
@@ -24,12 +23,12 @@ pub(super) const EPOCH_OFFSET: usize = 24;
 /// The value of the length field in an end mark.
 const MARK: u32 = u32::MAX;
 
-/// Ties records to one use of a file.
+/// Identifies the records of one segment, so that old records in a reused file are not mistaken for new ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Key {
     /// Increases with each opening and each truncation, so that old records never match.
     pub(super) epoch: u64,
-    /// Random, and part of each header's checksum, so that an entry cannot forge records.
+    /// A random number that is part of each header's checksum, so that bytes inside an entry cannot pass for a record.
     pub(super) salt: u64,
 }
 
@@ -44,7 +43,8 @@ pub(super) struct Header {
 }
 
 impl Header {
-    /// A mark that the log ends before `index`, and that all but `pending` entries are durable.
+    /// Creates an end mark. It says that the log ends before `index`, and that all but the last `pending` entries are
+    /// durable.
     pub(super) fn mark(index: u64, pending: u32) -> Self {
         Self { body_crc: 0, length: MARK, pending, index }
     }
@@ -74,7 +74,7 @@ impl Header {
         seal(bytes, key, self.index, self.pending);
     }
 
-    /// Reads a header that belongs to `key`; `None` if the bytes are not one.
+    /// Reads a header that belongs to `key`; `None` if the bytes are not such a header.
     pub(super) fn read(bytes: &[u8; HEADER_BYTES], key: Key) -> Option<Self> {
         if u64_at(bytes, EPOCH_OFFSET) != key.epoch {
             return None;
@@ -102,7 +102,7 @@ pub(super) fn describe(record: &mut [u8]) {
     header[8..12].copy_from_slice(&length.to_le_bytes());
 }
 
-/// The length of the entry in such a record.
+/// The length of the entry in a record whose header `describe` has filled in.
 pub(super) fn described_bytes(record: &[u8]) -> usize {
     u32_at(record, 8) as usize
 }

@@ -43,8 +43,7 @@ impl Report {
 /// A log that is in use may appear to have an incomplete end.
 ///
 /// # Errors
-/// [`LogError::Newer`] if it has the format of a newer version, and [`LogError::Io`] if it cannot
-/// be read.
+/// [`LogError::Newer`] if the log has the format of a newer version, and [`LogError::Io`] if it cannot be read.
 pub fn check(directory: impl AsRef<Path>) -> Result<Report, LogError> {
     check_on(&RealDisk, directory.as_ref())
 }
@@ -68,7 +67,7 @@ fn report(found: Scan) -> Report {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Repaired {
-    /// Where the log was truncated. The entry named here is now the next one.
+    /// Where the log was truncated. The next appended entry gets the index of the damaged one.
     pub damage: Damage,
     /// The files with the removed part, which no longer belong to the log.
     pub set_aside: Vec<PathBuf>,

@@ -1,12 +1,11 @@
 //! Scans the directory of a log without changing anything.
 //!
-//! Valid segments: they are sorted by first index. A truncation starts a new segment with a higher
-//! epoch, so a segment with a lower epoch than an earlier one is obsolete. Each valid segment ends
-//! at the first index of the next one. A restart marks its new segment, and none before that is
-//! valid.
+//! Which segments are valid: segments are sorted by first index. A truncation starts a new segment with a higher epoch,
+//! so a segment with a lower epoch than an earlier one is obsolete. Each valid segment ends at the first index of the
+//! next one. A restart marks its new segment, and no earlier segment is valid.
 //!
-//! Damage: the first index of a segment proves that all earlier entries were durable. In the last
-//! segment, each record proves the same for earlier ones, except those that it lists as pending. A
+//! What counts as damage: the first index of a segment proves that all earlier entries were durable. In the last
+//! segment, each record proves that the entries before it were durable, except those that it counts as pending. A
 //! missing entry without such a proof was never acknowledged, so the log ends there.
 
 use std::io;
@@ -50,7 +49,7 @@ pub struct TornTail {
     pub file: PathBuf,
     /// The position in the file, in bytes.
     pub offset: u64,
-    /// The number of complete entries in it.
+    /// The number of complete entries in the incomplete write.
     pub entries: u64,
 }
 
@@ -111,8 +110,9 @@ fn headers(disk: &dyn Disk, directory: &Path) -> Result<Vec<Found>, LogError> {
     Ok(found)
 }
 
-/// After a failed sync, the system may keep pages in memory that never reached the medium, and
-/// treat them as clean. Entries that only exist there are not valid.
+/// Syncs a file and drops its cached pages, so that it is read from the medium. After a failed sync, the system may
+/// keep pages in memory that never reached the medium, and treat them as clean. Entries that exist only in such pages
+/// are not valid.
 fn settle_file(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     // Windows syncs only files that are open for writing.
     let file = disk.open_to_write(path)?;

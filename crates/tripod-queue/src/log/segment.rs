@@ -1,7 +1,7 @@
 //! A segment: a file with consecutive entries, all written with one key.
 //!
-//! Its header is written and synced before the file gets its segment name, and never changes. All
-//! earlier entries were durable at that time.
+//! A segment's header is written and synced before the file gets its segment name, and never changes. All earlier
+//! entries were durable at that time.
 //!
 //! The file is `log-FIRST.tql`, with the index of its first entry in 20 digits. [Records](record) begin at byte 4096,
 //! and the header is:
@@ -54,7 +54,7 @@ pub(super) struct SegmentHeader {
 /// Why a header could not be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NoHeader {
-    /// It has this newer version.
+    /// The header has this format version, which is newer than the supported one.
     Newer(u16),
     Damaged,
 }
@@ -110,8 +110,8 @@ impl SegmentHeader {
     }
 }
 
-/// The only segment in the directory of a member of a cluster: a header of version 2. Every program that would
-/// write there past the cluster refuses it.
+/// The path and contents of the mark in the directory of a member of a cluster: a segment that is only a header, of
+/// version 2. A single queue refuses that version, so it cannot write to the directory behind the cluster's back.
 #[cfg(feature = "cluster")]
 pub(crate) fn member_mark(directory: &Path) -> (PathBuf, [u8; SEGMENT_HEADER_BYTES]) {
     let mut bytes =
@@ -122,7 +122,7 @@ pub(crate) fn member_mark(directory: &Path) -> (PathBuf, [u8; SEGMENT_HEADER_BYT
     (path(directory, 1), bytes)
 }
 
-/// The checksum of a header, computed with its own four bytes as 0.
+/// The checksum of a header, computed with the four bytes of the checksum field set to 0.
 fn checksum(header: &[u8]) -> u32 {
     let before = crc32c::crc32c_append(crc32c::crc32c(&header[..12]), &[0; 4]);
     crc32c::crc32c_append(before, &header[16..])
@@ -211,7 +211,7 @@ impl Records {
     pub(super) fn find(&mut self) -> io::Result<Option<record::Header>> {
         let epoch = memmem::Finder::new(&self.key.epoch.to_le_bytes()).into_owned();
         while self.fill(HEADER_BYTES)? {
-            // The epoch rules out nearly all positions.
+            // Search for the bytes of the epoch first, which rules out nearly all positions.
             let rest = &self.buffer[self.start..];
             let Some(place) = epoch.find(&rest[record::EPOCH_OFFSET..]) else {
                 self.skip(rest.len() - HEADER_BYTES + 1);

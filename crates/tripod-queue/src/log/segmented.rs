@@ -1,8 +1,7 @@
 //! The log on disk: a directory of segments; entries are appended to the last one.
 //!
-//! An opened log never appends to existing segments. Its first entry starts a new one with a higher
-//! epoch, as does a truncation. Both take effect when that segment gets its name, and no valid data
-//! is ever overwritten.
+//! An opened log never appends to existing segments. The first append starts a new segment with a higher epoch, and so
+//! does a truncation. Both take effect when that segment gets its name, and no valid data is ever overwritten.
 
 use std::io;
 use std::ops::Range;
@@ -22,7 +21,7 @@ use crate::snapshot;
 /// The file that is locked while a log is open.
 const LOCK: &str = "log.lock";
 
-/// A disk has room for at least so many segments.
+/// On a small disk, segments shrink so that at least this many fit.
 const SEGMENTS_PER_DISK_MIN: u64 = 16;
 
 /// The options of a log.
@@ -30,9 +29,9 @@ const SEGMENTS_PER_DISK_MIN: u64 = 16;
 pub struct LogOptions {
     /// The size of a segment file in bytes, at least 8 KiB; default: 32 MiB.
     ///
-    /// On a small disk, segments have a sixteenth of its size or less.
+    /// On a small disk, a segment takes at most a sixteenth of the disk.
     ///
-    /// A batch is always in one segment. If it is larger than this, it gets a file of its own size.
+    /// A batch is never split across segments. A batch that is larger than `segment_bytes` gets a file of its own size.
     pub segment_bytes: u64,
 }
 
@@ -72,7 +71,7 @@ pub struct SegmentLog {
     epoch: u64,
     next: u64,
     progress: Arc<Progress>,
-    /// Dropped last, after all writes.
+    /// The lock on the directory. It is the last field, so that it is released after all writes.
     _lock: Lock,
 }
 
@@ -115,7 +114,8 @@ impl SegmentLog {
         lock: Lock,
         found: Scan,
     ) -> Result<Self, LogError> {
-        // A power of two, so that the size stays the same if that of the disk varies a little.
+        // Round down to a power of two, so that the segment size stays the same if the reported size of the disk varies
+        // a little.
         let disk_bytes = disk.capacity(directory).map_or(u64::MAX, |it| it.total_bytes);
         let part_bytes = 1 << (disk_bytes / SEGMENTS_PER_DISK_MIN).max(1).ilog2();
         let segment_bytes = options.segment_bytes.min(part_bytes).max(2 * RECORDS_START);
@@ -181,11 +181,11 @@ impl SegmentLog {
         Ok(())
     }
 
-    /// Finds a smaller file on a full disk, for a log that must leave its last segment although that is not full. The
-    /// unused part of that segment is given back first.
+    /// Creates a smaller file on a full disk, when the log must start a new segment although the last one is not full.
+    /// The unused end of the last segment is freed first.
     fn take_rest(&mut self, bytes: u64) -> io::Result<PathBuf> {
         if let Some(last) = self.segments.last_mut() {
-            // The end mark stays.
+            // Keep room for the end mark.
             let used_bytes = last.end + HEADER_BYTES as u64;
             if used_bytes < last.file_bytes {
                 let path = segment::path(&self.directory, last.header.first);
@@ -196,7 +196,7 @@ impl SegmentLog {
         self.preallocated.take_rest(bytes)
     }
 
-    /// Looks at the disk. If that is tight, only one spare segment stays.
+    /// Measures what the disk has room for. If space is tight, removes all spare segments but one.
     pub(crate) fn room(&mut self, need: Need) -> Room {
         let space = Space {
             has_spare: self.preallocated.has_spare(),
@@ -367,7 +367,7 @@ impl SegmentLog {
 impl Drop for SegmentLog {
     fn drop(&mut self) {
         if !self.progress.has_failed() {
-            // Without the mark, the log is in the same state as after a power failure.
+            // An error can be ignored: without the mark, the log is in the same state as after a power failure.
             let _ = self.mark_end();
         }
     }

@@ -12,7 +12,7 @@ use crate::disk::DiskFile;
 #[derive(Debug)]
 pub(super) struct Progress {
     directory: PathBuf,
-    /// All entries before this index are durable. No other data depends on when threads see it.
+    /// All entries before this index are durable. It orders no other memory, so all accesses are Relaxed.
     durable: AtomicU64,
     /// Why the log accepts no more entries.
     failure: OnceLock<String>,
@@ -74,7 +74,7 @@ impl Syncing {
         Self(Some(Part { file, progress, next }))
     }
 
-    /// Returns when all entries that were appended before it began are durable.
+    /// Returns when all entries that were appended before this sync began are durable.
     ///
     /// # Errors
     /// If the sync fails. The log then accepts no more entries, as after

@@ -9,13 +9,14 @@ use crate::error::QueueError;
 use crate::table::{LastRuns, Search, Survey, Trouble};
 use crate::task::{TaskId, TaskState};
 
-/// What it means to cancel or delete tasks.
+/// The tasks that would be affected by cancelling or deleting some tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Reach {
-    /// The number of other tasks that wait for them or are their children, directly or not, and would be cancelled.
+    /// The number of other tasks that would be cancelled, because they wait for the given tasks or are their children,
+    /// directly or indirectly.
     pub dependents: u32,
-    /// The number of tasks and dependents in each queue.
+    /// For each queue, the number of its affected tasks: the given ones plus their dependents.
     pub queues: BTreeMap<Arc<str>, u32>,
 }
 
@@ -36,7 +37,7 @@ impl DurableQueue {
         }
     }
 
-    /// Returns those of `tasks` that exist and match, in their order.
+    /// Returns the IDs in `tasks` whose task exists and matches, in the given order.
     ///
     /// # Errors
     /// [`QueueError::Refused`] if the filter names a queue that does not exist.
@@ -52,7 +53,7 @@ impl DurableQueue {
         Ok(found)
     }
 
-    /// Returns what else it would change to cancel or delete `tasks`.
+    /// Returns the tasks that would be affected by cancelling or deleting `tasks`, as counts.
     #[must_use]
     pub fn reach(&self, tasks: &[TaskId]) -> Reach {
         let mut open = tasks.to_vec();
@@ -89,8 +90,8 @@ impl DurableQueue {
 
     /// Returns the newest task of each schedule that is still kept, by the name of the schedule.
     ///
-    /// Any task with the queue, kind and payload of a schedule counts. Checks all tasks up to once. Other calls can use
-    /// the table in between.
+    /// Any task with the queue, kind and payload of a schedule counts. Checks each task at most once. Other calls can
+    /// use the table in between.
     #[must_use]
     pub fn last_runs(&self) -> BTreeMap<Arc<str>, TaskId> {
         let mut runs = self.look(LastRuns::new);
@@ -107,9 +108,10 @@ impl DurableQueue {
         self.ask_disk(|| engine.disk.check(engine.memory.bytes())).await
     }
 
-    /// Returns what is going wrong with queues, schedules and memory. A paused queue neither fails nor falls behind.
+    /// Returns what is going wrong with queues, schedules and memory. A paused queue is never reported as failing or as
+    /// falling behind.
     ///
-    /// Checks all tasks up to twice. Other calls can use the table in between.
+    /// Checks each task at most twice. Other calls can use the table in between.
     #[must_use]
     pub fn troubles(&self) -> Vec<Trouble> {
         let mut survey = self.look(|table| Survey::new(SystemTime::now().into(), table));

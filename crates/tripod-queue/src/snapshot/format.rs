@@ -38,7 +38,7 @@ pub(crate) struct FileHeader {
 /// Why a header could not be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NoHeader {
-    /// It has this newer version.
+    /// The header has this format version, which is newer than the supported one.
     Newer(u16),
     Damaged,
 }
@@ -85,7 +85,7 @@ impl FileHeader {
     }
 }
 
-/// The checksum of a header, computed with its own four bytes as 0.
+/// The checksum of a header, computed with the four bytes of the checksum field set to 0.
 fn checksum(header: &[u8]) -> [u8; 4] {
     let before = crc32c::crc32c_append(crc32c::crc32c(&header[..12]), &[0; 4]);
     crc32c::crc32c_append(before, &header[16..]).to_le_bytes()

@@ -1,4 +1,4 @@
-//! What workers do: the leases that they hold, and those that the last command has ended.
+//! The activity of workers: the leases that they hold, and the leases that the last command has ended.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,14 +21,14 @@ pub(crate) struct EndedLease {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum LeaseOutcome {
     Succeeded,
-    /// Also by a time limit, or because the lease has expired.
+    /// The attempt failed, exceeded its timeout, or lost its lease by expiry.
     Failed,
     /// The task waits, or was returned or cancelled.
     Released,
 }
 
 impl Table {
-    /// Returns all leases, each after the name of its queue. Those that expire last come first.
+    /// Returns all leases, each with the name of its queue. The leases that expire last come first.
     pub fn leases(&self) -> impl Iterator<Item = (&str, &LeaseInfo)> {
         self.leases.iter().rev().filter_map(|(_, id)| {
             let task = self.tasks.get(*id)?;
@@ -45,9 +45,11 @@ impl Table {
             .map(|task| &task.kind)
     }
 
-    /// Returns the kinds of a queue whose tasks could start at `now`, each with the time since which the oldest is due.
+    /// Returns the kinds of a queue whose tasks could start at `now`, each with the time since which its oldest task
+    /// has been due.
     ///
-    /// It is empty for a paused queue, and until a worker that names its kinds has found tasks there.
+    /// The result is empty for a paused queue. It is also empty until a worker has leased from the queue by kind, which
+    /// builds the index of kinds.
     pub fn due_kinds(
         &self,
         queue: &str,

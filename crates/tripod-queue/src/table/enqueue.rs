@@ -52,7 +52,7 @@ impl Table {
         Ok(())
     }
 
-    /// Whether a queue has room for those of `tasks` that belong to it and do not exist yet.
+    /// Whether a queue has room for all of the `tasks` that belong to it and do not exist yet.
     fn has_room<'a>(&self, name: &Arc<str>, tasks: &'a [NewTask]) -> Result<(), Refusal> {
         let id = self.queue_id(name)?;
         let queue = &self.queues[id as usize];
@@ -141,7 +141,7 @@ impl Table {
         self.find(*self.names.get(&new.queue)?, new.unique.as_ref()?)
     }
 
-    /// The task whose unique key blocks another one.
+    /// The task in `queue` that holds this unique key, if the key is still in effect.
     pub(super) fn find(&self, queue: u32, unique: &Unique) -> Option<TaskId> {
         let id = *self.queues[queue as usize].unique.get(&unique.key)?;
         self.tasks.get(id)?.is_unique_at(self.now).then_some(id)
@@ -172,8 +172,8 @@ impl Table {
         }))
     }
 
-    /// Registers `id` with each dependency in `after` that has not succeeded yet; returns these.
-    /// One that is no longer kept counts as succeeded, so callers check that first.
+    /// Registers `id` with each dependency in `after` that has not succeeded yet; returns these dependencies. A
+    /// dependency that is no longer kept counts as succeeded, so callers check that first.
     pub(super) fn wait_for(&mut self, id: TaskId, after: &[TaskId]) -> BTreeSet<TaskId> {
         let mut waits_for = BTreeSet::new();
         for needed in after {
@@ -228,7 +228,7 @@ impl Table {
         Ok(())
     }
 
-    /// Adds the task of a schedule that is due at `at`, once. A paused one skips that time.
+    /// Adds the task of a schedule that is due at `at`, once. A paused schedule skips that time.
     pub(super) fn fire(&mut self, name: &Arc<str>, at: Timestamp, next: Timestamp) -> Vec<Effect> {
         let schedule = self.schedules.get_mut(name).filter(|schedule| schedule.next == at);
         let Some(schedule) = schedule else {

@@ -1,4 +1,4 @@
-//! The failed attempts of a task, which outlast its later ones.
+//! The record of a task's failed attempts, which is kept across later attempts.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ const ERROR_BYTES_MAX: usize = 1 << 10;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FailedAttempt {
-    /// Its number, from 1. A task that is retried by hand counts from 1 again.
+    /// The number of the attempt, from 1. A task that is retried by hand counts from 1 again.
     pub attempt: u32,
     /// The name of its worker.
     pub worker: Arc<str>,
@@ -33,7 +33,7 @@ pub struct FailedAttempt {
 record!(FailedAttempt { attempt, worker, at, duration_ms, error });
 
 impl Task {
-    /// The error of its last attempt, or why it was cancelled.
+    /// The error of the task's last attempt, or the reason why the task was cancelled.
     pub(super) fn error(&self) -> Option<&str> {
         self.end.as_ref().map(|end| &*end.error).filter(|error| !error.is_empty())
     }
@@ -54,7 +54,7 @@ impl Task {
         if failures.len() >= FAILURES_MAX {
             failures.remove(1);
         }
-        // Most tasks fail once or not at all.
+        // Grow by only one, since most tasks fail once or not at all.
         failures.reserve_exact(1);
         failures.push(FailedAttempt {
             attempt: self.attempts,

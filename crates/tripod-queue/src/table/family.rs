@@ -14,21 +14,23 @@ use crate::step::{Group, Step, StepContent};
 use crate::task::{TaskId, TaskState};
 use crate::time::Timestamp;
 
-/// The most ancestors of a task. It ends a recursion without end, and bounds those in this module.
+/// The maximum number of ancestors of a task. It stops tasks that add children endlessly, and bounds the recursive
+/// functions in this module.
 const DEPTH_MAX: u32 = 100;
 
 /// The fields of a task that has steps or a parent, or has slept.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Family {
     pub(super) parent: Option<TaskId>,
-    /// The number of its ancestors.
+    /// The number of the task's ancestors.
     depth: u32,
     pub(super) steps: Vec<Step>,
-    /// The number of steps before the last save. The task has seen their outcomes, and has gone on.
+    /// The number of steps that were saved before the last save. The task has seen their outcomes and continued, so a
+    /// retry leaves their children alone.
     pub(super) settled: u32,
-    /// The number of its children that have not ended.
+    /// The number of the task's children that have not ended.
     unfinished: u32,
-    /// When its last sleep began.
+    /// When the task's last sleep began.
     pub(super) slept_at: Timestamp,
 }
 
@@ -63,14 +65,15 @@ impl Task {
         self.family().map_or(0, |family| family.unfinished)
     }
 
-    /// Whether it is due at the end of a sleep, rather than of a backoff.
+    /// Whether the task's due time is the end of a sleep, rather than the end of a backoff.
     pub(super) fn has_slept_last(&self) -> bool {
         let slept_at = self.family().map(|family| family.slept_at).unwrap_or_default();
         slept_at > Timestamp::default()
             && self.failures().last().is_none_or(|failure| failure.at <= slept_at)
     }
 
-    /// Whether its parent is older than `id`, its own, and its children are younger.
+    /// Checks a task from a snapshot, whose ID is `id`: its parent must have a lower ID, and its children must have
+    /// higher IDs and be within their limit.
     pub(super) fn has_possible_family(&self, id: TaskId) -> bool {
         self.child_count() <= super::steps::CHILDREN_MAX
             && self.parent().is_none_or(|parent| parent < id)
@@ -81,7 +84,7 @@ impl Task {
 impl Table {
     /// Checks everything that could prevent children from being added.
     ///
-    /// The parent's own queue takes them even if it is closed or full, or its tasks could never end.
+    /// The parent's own queue accepts children even if it is closed or full. Otherwise the parent could never end.
     pub(super) fn may_adopt(&self, parent: &Task, groups: &[Group]) -> Result<(), Refusal> {
         let mut elsewhere = Vec::new();
         for (step, tasks) in groups.iter().filter(|(_, tasks)| !tasks.is_empty()) {
@@ -101,8 +104,8 @@ impl Table {
 
     /// Adds checked children to a leased task.
     ///
-    /// In its own queue they start just before its place in line. So a family that has begun ends before later ones
-    /// begin, and few of them take memory at a time.
+    /// In the parent's queue, the children are placed in line just before the parent's own position. So a family that
+    /// has begun ends before later families begin, and only a few families take memory at a time.
     pub(super) fn adopt(&mut self, id: TaskId, (name, tasks): Group) -> Vec<Effect> {
         let first = TaskId::new(self.last_id + 1);
         let count = tasks.len() as u32;
@@ -128,7 +131,7 @@ impl Table {
         added.collect()
     }
 
-    /// Tells a parent that a child has ended, and wakes it after the last.
+    /// Counts an ended child of the parent `id`, and queues the parent after its last child.
     pub(super) fn child_has_ended(&mut self, id: TaskId, consequences: &mut Vec<Effect>) {
         let parent = self.tasks.get_mut(id).filter(|parent| parent.unfinished_children() > 0);
         let Some(parent) = parent else { return };
@@ -139,7 +142,7 @@ impl Table {
         }
     }
 
-    /// Tells a parent that a child is retried.
+    /// Counts a retried child of the parent `id` as unfinished again, and blocks the parent if it is queued.
     pub(super) fn child_is_retried(&mut self, id: TaskId, consequences: &mut Vec<Effect>) {
         let Some(parent) = self.tasks.get_mut(id).filter(|parent| !parent.is_stub()) else {
             return;
@@ -165,7 +168,7 @@ impl Table {
         children.filter(|child| self.is_unfinished(*child)).collect()
     }
 
-    /// Cancels the children of a task that has just been cancelled, and may be gone.
+    /// Cancels the children of a task that has just been cancelled. The task itself may already have been removed.
     pub(super) fn cancel_children(
         &mut self,
         children: Vec<TaskId>,
@@ -177,7 +180,8 @@ impl Table {
         }
     }
 
-    /// The dead and cancelled children of the last save. A task may have made up for earlier ones in its later steps.
+    /// The dead and cancelled children that the task's last save has added. Earlier children are left out, since later
+    /// steps may have handled their failure.
     pub(super) fn children_to_retry(&self, id: TaskId) -> Vec<TaskId> {
         let Some(family) = self.tasks.get(id).and_then(Task::family) else { return Vec::new() };
         let children = family.steps.iter().skip(family.settled as usize).flat_map(Step::children);
@@ -186,7 +190,8 @@ impl Table {
             .collect()
     }
 
-    /// Refuses to retry a task whose outcome its parent is reading, or whose children could not all give theirs.
+    /// Refuses to retry a task while its parent is running, or if one of its children is no longer kept or is still
+    /// stopping.
     pub(super) fn may_retry_family(&self, id: TaskId) -> Result<(), Refusal> {
         let Some(task) = self.tasks.get(id) else { return Ok(()) };
         let is_leased =
@@ -204,7 +209,7 @@ impl Table {
         self.children_to_retry(id).into_iter().try_for_each(|child| self.may_retry_family(child))
     }
 
-    /// Refuses to remove a child that its parent needs, unless that is dead and among `all` that are removed.
+    /// Refuses to remove a child that its parent needs, unless the parent is dead and is removed too, as one of `all`.
     pub(super) fn may_prune_child(&self, id: TaskId, all: &[TaskId]) -> Result<(), Refusal> {
         let task = self.tasks.get(id).filter(|task| task.state.is_final());
         let Some(parent) = task.and_then(Task::parent) else { return Ok(()) };

@@ -43,9 +43,10 @@ impl Table {
             deaths.add(id, task);
         }
         let needed_by = task.cold.as_mut().map(|cold| match state {
-            // Dependent tasks keep waiting, since it may be retried.
+            // Dependent tasks keep waiting, since the dead task may be retried.
             TaskState::Dead => Default::default(),
-            // They are cancelled too, but must learn if it is retried and succeeds.
+            // Dependent tasks are cancelled too. The links stay, so that they are unblocked if all are retried and this
+            // task succeeds.
             TaskState::Cancelled if needs == Needs::Kept => cold.needed_by.clone(),
             _ => std::mem::take(&mut cold.needed_by),
         });
@@ -66,7 +67,7 @@ impl Table {
         self.keep_at_most(queue, state, consequences);
     }
 
-    /// Begins the retention of a task that has ended `at` this time.
+    /// Puts an ended task on the retention list of its queue. Its age counts from `at`.
     pub(super) fn shelve(&mut self, id: TaskId, queue: u32, state: TaskState, at: Timestamp) {
         let is_needed = self.is_needed(id);
         let (kept, retention) = shelf(&mut self.queues[queue as usize], state);
@@ -93,20 +94,20 @@ impl Table {
         while let Some((id, needed)) = self.doomed.pop_front() {
             if self.tasks.get(id).is_some_and(|task| task.state == TaskState::Blocked) {
                 let error = format!("its dependency, task {needed}, was cancelled");
-                let end = self.unrun(error.into());
+                let end = self.end_without_attempt(error.into());
                 self.end_alone(id, TaskState::Cancelled, end, consequences);
                 consequences.push(Effect::Moved(id, TaskState::Cancelled));
             }
         }
     }
 
-    /// Ends a task as cancelled that is neither leased nor queued.
+    /// Cancels a task that is neither leased nor queued.
     pub(super) fn cancel_now(&mut self, id: TaskId, consequences: &mut Vec<Effect>) {
-        let end = self.unrun(Arc::clone(&self.no_text));
+        let end = self.end_without_attempt(Arc::clone(&self.no_text));
         self.end(id, TaskState::Cancelled, end, consequences);
     }
 
-    fn unrun(&self, error: Arc<str>) -> EndInfo {
+    fn end_without_attempt(&self, error: Arc<str>) -> EndInfo {
         EndInfo { at: self.now, token: 0, result: Arc::clone(&self.no_bytes), error }
     }
 
@@ -123,8 +124,8 @@ impl Table {
         }
     }
 
-    /// The action that removes the oldest ended tasks of a queue whose limits have been lowered. Pruning would drop a unique
-    /// key that is still in effect, so such a dead task stays until the next one dies.
+    /// The action that removes the oldest ended tasks of a queue whose limits have been lowered. Pruning would drop a
+    /// unique key that is still in effect, so a dead task with such a key stays until the next task dies.
     pub(crate) fn surplus(&self, name: &str) -> Option<Action> {
         let queue = &self.queues[*self.names.get(name)? as usize];
         let oldest = |shelf: &Shelf, retention: Retention| {
@@ -205,7 +206,7 @@ impl Table {
             self.stubs.pop_first();
             self.forget(id, &mut effects);
         }
-        // `prune_at` says nothing of the tasks that others need.
+        // `prune_at` ignores the tasks that others need, so it cannot be trusted when those are removed too.
         if self.prune_at <= self.now || self.needs == Needs::Ignored {
             self.forget_old(&mut effects);
         }
@@ -236,8 +237,8 @@ impl Table {
         }
     }
 
-    /// How long the removal of the oldest ended task is overdue. That is almost nothing, unless the
-    /// removal was suspended because the clock was not trusted.
+    /// How long the removal of the oldest ended task is overdue. This is close to zero, unless removals were suspended
+    /// because the clock was not trusted.
     pub(crate) fn overdue(&self) -> Duration {
         let shelves = self.queues.iter().flat_map(|queue| {
             let history = queue.settings.history;

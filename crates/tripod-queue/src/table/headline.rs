@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-/// Stands between an error and its first cause.
+/// The separator between an error and its root cause in a headline.
 pub(crate) const CAUSED_BY: &str = "; caused by ";
 
 /// The line that replaces the middle of an error that is too long.
@@ -13,7 +13,7 @@ pub(crate) const LEFT_OUT: &str = "[...]";
 /// An error, and the cause at the root of its chain.
 type Found<'a> = (&'a str, Option<&'a str>);
 
-/// Returns what an error says in one line: the exception of a traceback with its root cause, or else the first line.
+/// Sums up an error in one line: the exception of a traceback with its root cause, or else the first line.
 ///
 /// # Examples
 /// ```
@@ -37,7 +37,7 @@ pub(crate) fn with_cause(error: &str) -> Found<'_> {
     let lines: Vec<_> = error.lines().map(str::trim_end).filter(|line| !line.is_empty()).collect();
     let found = [python, rust, go, node_or_java].iter().find_map(|find| find(&lines));
     let (line, cause) = found.unwrap_or((lines[0], None));
-    // Wrappers often repeat their cause.
+    // Leave out a cause that the error's own line already contains, as wrapping errors often do.
     (line.trim(), cause.map(str::trim).filter(|cause| !line.contains(cause)))
 }
 
@@ -45,7 +45,8 @@ fn is_indented(line: &str) -> bool {
     line.starts_with([' ', '\t'])
 }
 
-/// Each exception follows its frames, and causes come first. A group comes before its members, all behind a bar.
+/// Finds the error in a Python traceback. Each exception follows its frames, and causes come first. An exception group
+/// comes before its members, and all its lines begin with `|`.
 fn python<'a>(lines: &[&'a str]) -> Option<Found<'a>> {
     let mut frame = None;
     let mut cause = None;
@@ -65,11 +66,12 @@ fn python<'a>(lines: &[&'a str]) -> Option<Found<'a>> {
             }
         }
     }
-    // A traceback that has lost its end tells at least where it was.
+    // If the traceback has lost its end, use its last frame, which at least shows where the error was.
     Some((last.map(|(line, _)| line).or(frame)?, cause))
 }
 
-/// The message of a panic follows its place. The crates `anyhow` and `eyre` list causes below a heading.
+/// Finds the error in the output of a Rust program. The message of a panic follows the line with its location. The
+/// crates `anyhow` and `eyre` list causes below a heading.
 fn rust<'a>(lines: &[&'a str]) -> Option<Found<'a>> {
     let is_panic = |line: &&str| line.contains("panicked at ") && line.ends_with(':');
     let message = lines.iter().position(is_panic).and_then(|place| lines.get(place + 1));
@@ -85,7 +87,7 @@ fn rust<'a>(lines: &[&'a str]) -> Option<Found<'a>> {
     Some((message.or_else(first).unwrap_or(&lines[0]), root))
 }
 
-/// A panic during another one is indented below it.
+/// Finds the error in a Go panic. A second panic that happens during the first is indented below it.
 fn go<'a>(lines: &[&'a str]) -> Option<Found<'a>> {
     let is_end = |line: &&str| line.starts_with("panic: ") || line.starts_with("fatal error: ");
     let rest = &lines[lines.iter().position(is_end)?..];
@@ -96,7 +98,8 @@ fn go<'a>(lines: &[&'a str]) -> Option<Found<'a>> {
     })
 }
 
-/// The exception comes before its frames, and causes after them. Node begins with the source and a caret below it.
+/// Finds the error in a Node or Java stack trace. The exception comes before its frames, and causes come after them.
+/// Node begins with a line of source code and a caret below it.
 fn node_or_java<'a>(lines: &[&'a str]) -> Option<Found<'a>> {
     let is_frame = |line: &&str| is_indented(line) && line.trim_start().starts_with("at ");
     let frames = lines.iter().position(is_frame);
@@ -116,7 +119,7 @@ fn node_or_java<'a>(lines: &[&'a str]) -> Option<Found<'a>> {
     Some((line, cause))
 }
 
-/// The thread that a task happens to run on says nothing about its error.
+/// Removes Java's prefix `Exception in thread "NAME"`, since the thread says nothing about the error.
 fn without_thread(line: &str) -> &str {
     let named = line.strip_prefix("Exception in thread \"");
     named.and_then(|rest| rest.split_once("\" ")).map_or(line, |(_, rest)| rest)

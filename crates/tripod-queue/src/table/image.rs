@@ -23,7 +23,7 @@ use crate::time::Timestamp;
 /// The maximum task ID in a snapshot, so that there are always IDs left.
 const LAST_ID_MAX: u64 = u64::MAX >> 1;
 
-/// The reader of the snapshots in a directory. Each backup has another number.
+/// The reader ID that is used for the queue's own snapshots. Each backup reads the table under another ID.
 const SNAPSHOT: u64 = 0;
 
 /// Everything except the tasks.
@@ -50,13 +50,14 @@ record!(QueueImage { name, settings, paused, closed, pace_us, key_paces_us });
 impl Table {
     /// Starts a snapshot of the current table, and returns its first block.
     ///
-    /// The time it takes depends on the queues and their keys. [`next_block`](Self::next_block)
-    /// returns the tasks, while the table can change.
+    /// The time of this call grows with the number of queues and keys. [`next_block`](Self::next_block) returns the
+    /// tasks, while the table can change.
     pub(crate) fn freeze(&mut self) -> Vec<u8> {
         self.freeze_for(SNAPSHOT)
     }
 
-    /// The same for one of several readers.
+    /// Starts a snapshot for `reader`, and returns its first block. Several readers, such as backups, can read at the
+    /// same time.
     pub(crate) fn freeze_for(&mut self, reader: u64) -> Vec<u8> {
         self.tasks.freeze(reader, self.last_id);
         let queues = self.queues.iter().map(|queue| {
@@ -97,7 +98,7 @@ impl Table {
 
     pub(crate) fn next_block_for(&mut self, reader: u64, enough: usize) -> Option<Vec<u8>> {
         let mut out = Vec::with_capacity(enough + enough / 8);
-        self.tasks.thaw(reader, &mut out, enough);
+        self.tasks.read_frozen(reader, &mut out, enough);
         (!out.is_empty()).then_some(out)
     }
 
@@ -110,7 +111,7 @@ impl Table {
         self.tasks.melt(reader);
     }
 
-    /// The memory of the old tasks that readers have yet to read, added up for all of them.
+    /// The memory of the old task states that are kept for unfinished snapshots and backups, added up for all readers.
     pub(crate) fn kept_bytes(&self) -> u64 {
         self.tasks.kept_bytes()
     }
@@ -163,13 +164,13 @@ impl Table {
                 return Err(DecodeError::Invalid("task"));
             }
             task.kind = self.kind(task.kind);
-            self.find_place(id, &task);
+            self.add_to_indexes(id, &task);
             if let Some(lease) = task.lease.as_ref().filter(|lease| !lease.progress.is_empty()) {
-                // A snapshot does not say when that was reported.
+                // A snapshot does not record when progress was reported, so assume that it was just now.
                 self.progressed_after.insert(id, self.now.since(lease.started_at));
             }
             if task.parent().is_some() {
-                // Its parent was loaded first, and may need it.
+                // Weigh the child again: its parent was loaded first, and may need it.
                 self.tasks.touch(id);
             }
             self.tasks.insert(id, task);
@@ -178,17 +179,17 @@ impl Table {
         Ok(())
     }
 
-    /// The ID that was given last.
+    /// The last task ID that was issued.
     pub(crate) fn last_id(&self) -> u64 {
         self.last_id
     }
 
-    /// Gives no ID up to `last_id` any more.
+    /// Ensures that all new tasks get IDs above `last_id`.
     pub(crate) fn continue_after(&mut self, last_id: u64) {
         self.last_id = self.last_id.max(last_id.min(LAST_ID_MAX));
     }
 
-    /// Pauses all queues for the next snapshot, and returns those that were not paused before.
+    /// Pauses all queues for the next snapshot, and returns the names of the queues that were not paused before.
     pub(crate) fn pause_all(&mut self) -> Vec<Arc<str>> {
         let mut names = Vec::new();
         for queue in self.queues.iter_mut().filter(|queue| !queue.paused) {
@@ -198,14 +199,14 @@ impl Table {
         names
     }
 
-    /// The highest ID of a task that is there; 0 without any.
+    /// The highest ID among the tasks in the table; 0 if there are none.
     #[cfg(feature = "cluster")]
     pub(crate) fn highest_id(&self) -> u64 {
         self.tasks.down_from(self.last_id).next().map_or(0, |(id, _)| id.get())
     }
 
     /// Adds a task to the indexes for its state.
-    fn find_place(&mut self, id: TaskId, task: &Task) {
+    fn add_to_indexes(&mut self, id: TaskId, task: &Task) {
         if task.has_needs() {
             self.begin_needs(id, &task.needed());
         }

@@ -1,17 +1,17 @@
-//! Finds the newest task of each schedule, in one round over the tasks.
+//! Finds the newest task of each schedule, in one pass over the tasks.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use super::trouble::likeness;
+use super::trouble::schedule_identity;
 use super::{Search, Table};
 use crate::task::{NewTask, TaskId};
 
-/// A search that can let go of the table between its parts.
+/// A search for the newest task of each schedule. It works in parts, so that the table can be unlocked in between.
 #[derive(Debug)]
 pub(crate) struct LastRuns {
-    /// The schedules whose task was not seen yet, sorted by [`likeness`].
+    /// The schedules whose task was not seen yet, sorted by [`schedule_identity`].
     open: Vec<(Arc<str>, NewTask)>,
     below: Option<TaskId>,
     pub(crate) found: BTreeMap<Arc<str>, TaskId>,
@@ -21,15 +21,15 @@ impl LastRuns {
     pub(crate) fn new(table: &Table) -> Self {
         let all = table.schedules.iter();
         let mut open = Vec::from_iter(all.map(|(name, own)| (Arc::clone(name), own.task.clone())));
-        open.sort_by(|one, other| likeness(&one.1).cmp(&likeness(&other.1)));
+        open.sort_by(|one, other| schedule_identity(&one.1).cmp(&schedule_identity(&other.1)));
         Self { open, below: None, found: BTreeMap::new() }
     }
 
-    /// Looks at `looks_max` more tasks; returns whether to go on.
+    /// Looks at `looks_max` more tasks; returns whether the search must continue.
     pub(crate) fn advance(&mut self, table: &Table, looks_max: usize) -> bool {
         let below = table.visit(&Search::default(), self.below, looks_max, |id, task| {
             let own = (&*table.queues[task.queue as usize].name, &*task.kind, &*task.payload);
-            while let Ok(place) = self.open.binary_search_by(|(_, new)| likeness(new).cmp(&own)) {
+            while let Ok(place) = self.open.binary_search_by(|(_, new)| schedule_identity(new).cmp(&own)) {
                 self.found.insert(self.open.remove(place).0, id);
             }
             ControlFlow::Continue(())

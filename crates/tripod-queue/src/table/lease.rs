@@ -50,7 +50,8 @@ impl Table {
         effects
     }
 
-    /// The next task to start in any of `queues`. A fair queue competes with its first task in line, as others do.
+    /// The next task to start in any of `queues`. The queue whose first task is furthest ahead wins. If that queue is
+    /// fair, it then picks a task by the turns of its keys.
     fn first_due(&self, queues: &[u32], kinds: Kinds<'_>) -> Option<TaskId> {
         let firsts = queues.iter().filter_map(|place| {
             Some((self.queues[*place as usize].first_due(self.now, kinds)?, *place))
@@ -62,7 +63,7 @@ impl Table {
             .map_or(Some(id), |turns| turns.first(priority, kinds))
     }
 
-    /// Builds the index by kind for those of `queues` that have none.
+    /// Builds the index by kind for each of `queues` that has none.
     fn index_kinds(&mut self, queues: &[u32]) {
         let lacking = queues.iter().filter(|queue| self.queues[**queue as usize].by_kind.is_none());
         let mut indexes: BTreeMap<_, _> =
@@ -161,7 +162,8 @@ impl Table {
         effects
     }
 
-    /// Repeating the call with the same token has no effect, for example after a lost response.
+    /// Ends one task as succeeded. Repeating the call with the same token, for example after a lost response, has no
+    /// effect.
     fn complete_one(
         &mut self,
         held: Claim,
@@ -276,7 +278,8 @@ impl Table {
         Ok(self.put_in_line(held.task))
     }
 
-    /// The task has waited all along, so it can still be late, and the metrics of its kind leave the lease out.
+    /// Returns a leased task that has not begun to its queue. The task counts as having waited all along, so it can
+    /// still be late, and the metrics of its kind leave the lease out.
     fn decline_one(
         &mut self,
         held: Claim,
@@ -319,7 +322,7 @@ impl Table {
         (lease.token, state)
     }
 
-    /// Queues a task, or blocks it if it waits for others; returns that state.
+    /// Queues a task, or blocks it if it waits for other tasks. Returns the new state.
     pub(super) fn put_in_line(&mut self, id: TaskId) -> TaskState {
         let now = self.now;
         let (task, queue) = self.task_mut(id).expect("it is there");
@@ -408,7 +411,7 @@ pub(super) fn backoff_ms(rule: Attempts, failed: u32, id: TaskId) -> u64 {
     u64::try_from(delay.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The finalizer of SplitMix64 (Steele, Lea and Flood, 2014): each bit depends on all.
+/// The finalizer of SplitMix64 (Steele, Lea and Flood, 2014): each output bit depends on all input bits.
 fn mixed(value: u64) -> u64 {
     let value = value.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -1,4 +1,4 @@
-//! How long the tasks of a queue take, to tell a slow one from one that hangs.
+//! Records how long the tasks of a queue take, to distinguish a slow task from a hung one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,16 +6,17 @@ use std::time::Duration;
 
 const KINDS_MAX: usize = 1_000;
 
-/// Each success shortens the longest time of its kind by this part, so that an outlier is forgotten.
+/// Each success shortens the longest time of its kind by one part in this many, so that an outlier is gradually
+/// forgotten.
 const FADING_PARTS: u32 = 256;
 
-/// A task may go without progress for so many times the longest time of its kind.
+/// A task counts as hung after it has shown no progress for this multiple of the longest time of its kind.
 const MARGIN: u32 = 3;
 const PATIENCE_MIN: Duration = Duration::from_secs(60);
-/// For a kind of which no task has succeeded since the queue was opened.
+/// How long a task may go without progress if no task of its kind has succeeded since the queue was opened.
 const PATIENCE_IF_UNKNOWN: Duration = Duration::from_secs(600);
 
-/// The longest recent lease of each kind that has ended in a success.
+/// For each kind, the duration of the longest recent lease that ended in success.
 #[derive(Debug, Default)]
 pub(super) struct LeaseTimes(BTreeMap<Arc<str>, Duration>);
 

@@ -25,7 +25,7 @@ impl Table {
             }
             TaskState::Queued => queue.remove(now, id, task),
             TaskState::Blocked => {}
-            // As for a retry.
+            // Only the unique key of this task is kept, so it counts as unknown, as it does for a retry.
             TaskState::Dead if task.is_stub() => return Err(Refusal::UnknownTask { task: id }),
             // Dead tasks can be cancelled too, which also cancels their dependents.
             TaskState::Dead => {
@@ -52,7 +52,7 @@ impl Table {
         let unique = task.unique().cloned();
         let is_stub = task.is_stub();
         if !state.can_be_retried() {
-            // The same command may have retried it with its parent.
+            // The same command may already have retried this task together with its parent.
             let is_done =
                 task.parent().is_some() && consequences.contains(&Effect::Moved(id, state));
             return if is_done { Ok(state) } else { Err(Refusal::WrongState { task: id, state }) };
@@ -62,7 +62,7 @@ impl Table {
             return Err(Refusal::KeyTaken { task });
         }
         if is_stub {
-            // Its payload is no longer kept.
+            // The task's payload is no longer kept.
             return Err(Refusal::UnknownTask { task: id });
         }
         self.may_retry(id)?;
@@ -70,7 +70,7 @@ impl Table {
         Ok(self.revive(id, consequences))
     }
 
-    /// Retries a checked task, with the children that it has failed on.
+    /// Retries a task that has passed the checks, together with the dead and cancelled children of its last save.
     fn revive(&mut self, id: TaskId, consequences: &mut Vec<Effect>) -> TaskState {
         for child in self.children_to_retry(id) {
             let state = self.revive(child, consequences);
@@ -83,7 +83,8 @@ impl Table {
             queue.unique.insert(Arc::clone(&unique.key), id);
         }
         task.attempts = 0;
-        // The step of a sleep is saved when it begins, so the task would not sleep again.
+        // A task that is in the middle of a sleep keeps its due time. The sleep's step is already saved, so the task
+        // would otherwise skip the rest of it.
         if task.due <= now || !task.has_slept_last() {
             task.due = now;
             if task.family().is_some() {
@@ -192,7 +193,7 @@ impl Table {
         Err(Refusal::QueueInUse { queue: Arc::clone(name), reason: use_.into() })
     }
 
-    /// Gives a queue, if it exists, a name that none has.
+    /// Renames the queue `old`, if it exists. No queue may have the name `new` yet.
     #[cfg(feature = "cluster")]
     pub(crate) fn rename_queue(&mut self, old: &str, new: &str) {
         let Some(place) = self.names.remove(old) else { return };
@@ -218,7 +219,7 @@ impl Table {
     }
 }
 
-/// Returns whether the task was there.
+/// Removes an ended task from the retention list of its queue. Returns whether the task was on that list.
 fn take_from_shelf(
     queue: &mut super::queue::Queue,
     state: TaskState,

@@ -10,9 +10,10 @@ const FOLD_COST: usize = 16;
 /// A text to search for.
 pub(super) struct Needle {
     exact: Finder<'static>,
-    /// Its longest word, without which a plain text cannot match in another spacing either.
+    /// Finds the longest word of the text. An ASCII text without escapes that lacks this word cannot match in any
+    /// spacing.
     word: Finder<'static>,
-    /// With its backslashes taken as they are, and as escapes.
+    /// The folded text in two forms: with its backslashes taken literally, and read as JSON escapes.
     folded: [String; 2],
     buffer: Vec<u8>,
     /// The work so far, in bytes searched.
@@ -51,7 +52,8 @@ impl Needle {
     }
 }
 
-/// In lower case, with one space for many, and none beside the punctuation of JSON.
+/// Normalizes a text for comparison: lower case, one space for each run of whitespace, and no space beside the
+/// punctuation of JSON.
 fn fold(letters: impl Iterator<Item = char>) -> String {
     const PUNCTUATION: [char; 6] = ['{', '}', '[', ']', ':', ','];
     let mut out = String::new();
@@ -65,13 +67,13 @@ fn fold(letters: impl Iterator<Item = char>) -> String {
         if PUNCTUATION.contains(&letter) && out.ends_with(' ') {
             out.pop();
         }
-        // The capital sigma has two small forms.
+        // The Greek sigma has two lower-case forms; use only one of them.
         out.extend(letter.to_lowercase().map(|small| if small == 'ς' { 'σ' } else { small }));
     }
     out
 }
 
-/// The letters of a text, with those that JSON has escaped.
+/// The characters of a text, with JSON escapes decoded.
 fn unescaped(text: &str) -> impl Iterator<Item = char> {
     let mut letters = text.chars();
     std::iter::from_fn(move || {
@@ -82,7 +84,7 @@ fn unescaped(text: &str) -> impl Iterator<Item = char> {
     })
 }
 
-/// Reads what follows a backslash.
+/// Decodes the JSON escape that follows a backslash.
 fn escape(letters: &mut Chars<'_>) -> Option<char> {
     let unit = |letters: &mut Chars<'_>| {
         (0..4).try_fold(0, |unit, _| Some(unit << 4 | letters.next()?.to_digit(16)? as u16))

@@ -1,8 +1,8 @@
 //! Keeps the tasks that others need.
 //!
-//! A task needs its children and all that it comes after, since it may read their results. That lasts while it is
-//! unfinished, and while it is dead and can be retried. The index follows from the tasks alone, so
-//! snapshots do not contain it, and it is maintained under commands of every level.
+//! A task needs its children and its dependencies, since it may read their results. It needs them while it is
+//! unfinished, and while it is dead and can be retried. The index can be derived from the tasks, so snapshots do not
+//! contain it. It is maintained under commands of every level.
 
 use std::collections::BTreeSet;
 
@@ -15,14 +15,15 @@ use crate::task::{TaskId, TaskState};
 
 #[derive(Debug, Default)]
 pub(super) struct NeedIndex {
-    /// Pairs of a task and one that needs it.
+    /// Pairs of a needed task and a task that needs it.
     pairs: BTreeSet<(TaskId, TaskId)>,
-    /// How many of them are a child and its parent. Only there is the first task the younger one.
+    /// The number of pairs that are a child and its parent. These are the only pairs in which the first task has the
+    /// higher ID.
     children: usize,
 }
 
 impl NeedIndex {
-    /// The tasks that need this one.
+    /// The tasks that need task `id`.
     fn of(&self, id: TaskId) -> impl Iterator<Item = TaskId> {
         self.pairs.range((id, TaskId::new(0))..=(id, TaskId::new(u64::MAX))).map(|(_, by)| *by)
     }
@@ -39,7 +40,7 @@ impl NeedIndex {
         self.children += usize::from(self.pairs.insert((id, by)) && id > by);
     }
 
-    /// Returns whether the pair was there.
+    /// Removes the record that task `by` needs task `id`. Returns whether it existed.
     fn remove(&mut self, id: TaskId, by: TaskId) -> bool {
         let was_there = self.pairs.remove(&(id, by));
         self.children -= usize::from(was_there && id > by);
@@ -52,13 +53,13 @@ impl Task {
         self.cold.as_ref().map_or(&[], |cold| &cold.after)
     }
 
-    /// The tasks whose results it may read.
+    /// The tasks whose results this task may read: its dependencies and its children.
     pub(super) fn needed(&self) -> Vec<TaskId> {
         let Some(cold) = &self.cold else { return Vec::new() };
         cold.after.iter().copied().chain(self.children()).collect()
     }
 
-    /// Whether it still needs them.
+    /// Whether this task still needs its dependencies and children, because it is unfinished or can be retried.
     pub(super) fn has_needs(&self) -> bool {
         !self.state.is_final() || (self.state == TaskState::Dead && !self.is_stub())
     }
@@ -93,7 +94,8 @@ impl Table {
         }
     }
 
-    /// Puts a task where it belongs on its shelf, if it is on one; returns its queue and state then.
+    /// Moves an ended task between the needed and the spare part of its retention list. Returns its queue and state if
+    /// it is on such a list.
     fn reshelve(&mut self, id: TaskId) -> Option<(u32, TaskState)> {
         let task = self.tasks.get(id).filter(|task| task.state.is_final())?;
         let queue = task.queue;
@@ -106,7 +108,8 @@ impl Table {
         })
     }
 
-    /// Refuses to remove a result that a task may still read, unless that is dead and among `all` that are removed.
+    /// Refuses to remove a result that another task may still read, unless that task is dead and is removed too, as one
+    /// of `all`.
     pub(super) fn may_prune(&self, id: TaskId, all: &[TaskId]) -> Result<(), Refusal> {
         let has_result = |task: &Task| task.state == TaskState::Succeeded && !task.is_stub();
         if self.needs == Needs::Ignored || !self.tasks.get(id).is_some_and(has_result) {
@@ -119,7 +122,7 @@ impl Table {
         by.map_or(Ok(()), |by| Err(Refusal::StillNeeded { task: id, by }))
     }
 
-    /// Refuses to retry a task that comes after one that can never succeed.
+    /// Refuses to retry a task if one of its dependencies can never succeed.
     pub(super) fn may_retry(&self, id: TaskId) -> Result<(), Refusal> {
         let cold = self.tasks.get(id).and_then(|task| task.cold.as_deref());
         let Some(cold) = cold.filter(|_| self.needs == Needs::Kept) else { return Ok(()) };

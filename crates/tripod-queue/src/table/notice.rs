@@ -1,7 +1,8 @@
-//! Adds tasks that tell of dead and late ones.
+//! Adds notices: tasks that report dead and late tasks.
 //!
-//! A death is counted by the entry that causes it, and stays counted until the entry that adds its notice. That entry
-//! brings the payload along, so a new version can word it differently, or send it at other times, without a new level.
+//! A death is counted by the entry that causes it, and stays counted until the entry that adds its notice. The second
+//! entry contains the notice's payload, so a new version can word notices differently, or send them at other times,
+//! without a new level of the rules.
 
 use std::sync::Arc;
 
@@ -19,10 +20,10 @@ use crate::policy::Topic;
 use crate::task::{NewTask, TaskId, TaskState, whole_ms};
 use crate::time::Timestamp;
 
-/// The least time between two notices of one queue and topic.
+/// The minimum time between two notices of one queue and topic.
 const PAUSE_MS: u64 = 60_000;
 
-/// The most errors in a notice.
+/// The maximum number of errors that a notice lists.
 const ERRORS_MAX: usize = 5;
 
 impl Table {
@@ -37,7 +38,8 @@ impl Table {
         due.filter_map(move |(_, queue, topic)| self.compose(now, queue, topic))
     }
 
-    /// Adds a notice about `count` tasks. No limit refuses it, since only one waits at a time.
+    /// Adds a notice about `count` tasks. The recipient's limits do not apply, since only one notice per queue and
+    /// topic waits at a time.
     pub(super) fn notify(
         &mut self,
         name: Arc<str>,
@@ -112,7 +114,7 @@ impl Table {
         Some(Action::Notify { queue: Arc::clone(&queue.name), topic, count, payload })
     }
 
-    /// The most frequent errors of those tasks that are still kept.
+    /// The most frequent errors among `tasks`, skipping tasks that are no longer kept.
     fn errors_of(&self, tasks: &[TaskId]) -> Vec<ErrorCount> {
         let mut summary = Summarizer::default();
         for id in tasks {

@@ -1,4 +1,5 @@
-//! What errors have in common if they differ only in numbers and IDs: `order … not found`.
+//! Reduces an error to a pattern, so that errors that differ only in numbers and IDs form one group:
+//! `order … not found`.
 
 use super::headline::{CAUSED_BY, with_cause};
 
@@ -8,14 +9,14 @@ pub(super) const MASK: char = '…';
 /// The maximum length of a pattern, in characters.
 pub(super) const CHARS_MAX: usize = 200;
 
-/// How much of that an error leaves to its cause.
+/// The number of characters of a pattern that are reserved for the error's cause, if it has one.
 const CAUSE_CHARS_MIN: usize = 80;
 
-/// Words after which a number of any size tells errors apart.
+/// Words after which a number is an error code. Such a number distinguishes errors, so it is not masked.
 const CODES: [&str; 9] =
     ["exit", "exited", "exitcode", "returncode", "rc", "signal", "errno", "sqlstate", "winerror"];
 
-/// Words after which a number from 400 to 599 is a status of HTTP.
+/// Words after which a number from 400 to 599 is an HTTP status.
 const ANSWERS: [&str; 9] = [
     "returned",
     "responded",
@@ -28,7 +29,7 @@ const ANSWERS: [&str; 9] = [
     "error",
 ];
 
-/// Words before which it is one.
+/// Words before which a number from 400 to 599 is an HTTP status, as in `404 Not Found`.
 const REASONS: [&str; 10] = [
     "Bad",
     "Client",
@@ -42,7 +43,7 @@ const REASONS: [&str; 10] = [
     "Unauthorized",
 ];
 
-/// Words that can stand between a code and its name.
+/// Words that are skipped between the name of a code and its number, as in `exit code was 3`.
 const FILLERS: [&str; 6] = ["a", "is", "of", "value", "was", "with"];
 
 /// Returns the headline of an error with numbers and IDs masked. Exit codes, signals and statuses stay.
@@ -86,7 +87,7 @@ fn is_letter(letter: char) -> bool {
     letter.is_ascii_alphanumeric()
 }
 
-/// The length of the first word. A UUID is one, since some of its groups may have no digit.
+/// The length of the first word. A whole UUID counts as one word, since some of its groups may have no digit.
 fn word_len(text: &str) -> usize {
     let fits = |(place, byte): (usize, &u8)| match place {
         8 | 13 | 18 | 23 => *byte == b'-',
@@ -110,7 +111,8 @@ fn is_name(word: &str) -> bool {
         && !is_hex(word)
 }
 
-/// Whether `number` tells errors apart, between the last two words and the `rest` of its line.
+/// Whether `number` is a code that distinguishes errors. This is judged by the two words before the number, and by the
+/// `rest` of its line.
 fn is_code([first, last]: [&str; 2], gap: &str, number: &str, rest: &str) -> bool {
     let goes_on = |rest: &str| rest.starts_with(|letter: char| letter.is_ascii_digit());
     let value = number.parse::<u32>().ok().filter(|_| !rest.strip_prefix('.').is_some_and(goes_on));
@@ -122,13 +124,14 @@ fn is_code([first, last]: [&str; 2], gap: &str, number: &str, rest: &str) -> boo
     };
     CODES.contains(&&*last)
         || last.ends_with("status")
-        // Long ones may be those of places or coupons.
+        // A long number after "code" may be a postal code or a coupon code.
         || last.ends_with("code") && (value < 1_000 || ["exit", "error"].contains(&&*first))
         || (last == "error" || last == "http") && gap == " "
         || (400..600).contains(&value) && is_status()
 }
 
-/// Masks a word. One mask covers all parts of `-1,204.5`, of a time and of an address.
+/// Replaces a word with a mask. A single mask covers all parts of a number such as `-1,204.5`, of a time or of an
+/// address.
 fn push_mask(out: &mut String, word: &str) {
     let stem = word.trim_end_matches(|letter: char| letter.is_ascii_digit());
     if !stem.is_empty() && stem.bytes().all(|byte| byte.is_ascii_lowercase()) && !is_hex(word) {

@@ -1,4 +1,4 @@
-//! Changes the policy of a queue, and stores it in snapshots with the state that it needs.
+//! Changes the policy of a queue, and stores policies and their state in snapshots.
 
 use std::sync::Arc;
 
@@ -12,7 +12,8 @@ use crate::policy::{Policy, Topic};
 use crate::task::TaskState;
 
 impl Table {
-    /// Rules that stay keep their state, so a program can set its policy at each start.
+    /// Replaces the policy of a queue. Parts of the policy that stay switched on keep their state, so a program can set
+    /// its policy at each start.
     pub(super) fn set_policy(&mut self, name: &Arc<str>, policy: Policy) -> Result<(), Refusal> {
         let place = self.queue_id(name)?;
         self.check_recipients(&policy)?;
@@ -26,7 +27,7 @@ impl Table {
         watch.deaths = policy.on_dead.as_ref().map(|_| watch.deaths.take().unwrap_or_default());
         watch.waits = policy.on_late.as_ref().map(|_| watch.waits.take().unwrap_or_default());
         for topic in Topic::ALL {
-            // A notice that the old recipient never takes must not hold up those for the new one.
+            // A notice that the old recipient never takes must not hold up notices for the new recipient.
             if policy.recipient(topic) != queue.policy.recipient(topic) {
                 watch.set_last(topic, None);
             }
@@ -51,7 +52,7 @@ impl Table {
         policy.recipients().try_for_each(|recipient| self.queue_id(&recipient.queue).map(drop))
     }
 
-    /// Another queue that sends its notices to this one.
+    /// The name of another queue that sends its notices to the queue `name`, if there is one.
     pub(super) fn sender_to(&self, name: &str) -> Option<&Arc<str>> {
         let mut others = self.queues.iter().filter(|queue| *queue.name != *name);
         let sender = others.find(|queue| queue.policy.recipients().any(|to| to.queue() == name));
@@ -63,8 +64,8 @@ impl Table {
         self.watched = (0..self.queues.len()).filter(is_watched).collect();
     }
 
-    /// Writes the name, the [`Policy`], the [`Watch`] and, if it is fair, the [`Usage`] of each queue that has a policy.
-    /// Without any, the snapshot is one that earlier versions can read.
+    /// Writes the name, the [`Policy`], the [`Watch`] and, if it is fair, the [`Usage`] of each queue that has a
+    /// policy. If no queue has a policy, nothing is written, so versions without policies can read the snapshot.
     pub(super) fn encode_policies(&self, out: &mut Vec<u8>) {
         for queue in self.queues.iter().filter(|queue| queue.policy != Policy::default()) {
             queue.name.encode(out);
@@ -74,7 +75,8 @@ impl Table {
         }
     }
 
-    /// Reads them, after the queues and before the tasks.
+    /// Reads the policies that `encode_policies` has written. Call it after the queues are restored, and before the
+    /// tasks are loaded.
     pub(super) fn restore_policies(&mut self, mut input: &[u8]) -> Result<(), DecodeError> {
         const INVALID: DecodeError = DecodeError::Invalid("policy");
         while !input.is_empty() {

@@ -20,17 +20,17 @@ use crate::time::Timestamp;
 /// Selects tasks that match all given criteria.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
-    /// In this queue.
+    /// Only tasks in this queue.
     pub queue: Option<Arc<str>>,
-    /// In any of these states; empty for all states.
+    /// Only tasks in one of these states; empty for all states.
     pub states: Vec<TaskState>,
-    /// Of this kind.
+    /// Only tasks of this kind.
     pub kind: Option<Arc<str>>,
-    /// With all of these labels.
+    /// Only tasks with all of these labels.
     pub labels: Vec<(Arc<str>, Arc<str>)>,
-    /// Added at this time or later.
+    /// Only tasks that were added at this time or later.
     pub added_from: Option<Timestamp>,
-    /// Added before this time.
+    /// Only tasks that were added before this time.
     pub added_before: Option<Timestamp>,
 }
 
@@ -48,11 +48,11 @@ pub struct Page {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QueueInfo {
-    /// Its name.
+    /// The name of the queue.
     pub name: Arc<str>,
-    /// Its settings.
+    /// The settings of the queue.
     pub settings: QueueSettings,
-    /// Its policy.
+    /// The policy of the queue.
     pub policy: Policy,
     /// Whether it is paused, so workers get no tasks.
     pub paused: bool,
@@ -60,7 +60,7 @@ pub struct QueueInfo {
     pub closed: bool,
     /// The number of tasks in each state.
     pub counts: [(TaskState, u32); TaskState::ALL.len()],
-    /// When its next task could or can start; `None` if no task waits for a worker.
+    /// The time, past or future, from which the queue's next task can start; `None` if no task waits for a worker.
     pub ready_at: Option<Timestamp>,
 }
 
@@ -76,7 +76,7 @@ impl QueueInfo {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ScheduleInfo {
-    /// Its name.
+    /// The name of the schedule.
     pub name: Arc<str>,
     /// The cron expression.
     pub cron: Arc<str>,
@@ -84,9 +84,9 @@ pub struct ScheduleInfo {
     pub zone: Arc<str>,
     /// The queue that the tasks are added to.
     pub queue: Arc<str>,
-    /// When it adds the next task.
+    /// When the schedule adds its next task.
     pub next: Timestamp,
-    /// Whether it is paused, so it skips its times.
+    /// Whether the schedule is paused, so that it adds no tasks.
     pub paused: bool,
 }
 
@@ -174,7 +174,7 @@ impl Table {
         Some((task.state, task.end.as_deref().filter(|_| task.state.is_final()).cloned()))
     }
 
-    /// Returns the first `tasks_max` tasks that wait for this one, by ID.
+    /// Returns the first `tasks_max` tasks that wait for task `id`, in the order of their IDs.
     #[must_use]
     pub fn needed_by(&self, id: TaskId, tasks_max: usize) -> Vec<TaskId> {
         let cold = self.tasks.get(id).and_then(|task| task.cold.as_ref());
@@ -249,7 +249,8 @@ impl Table {
         })
     }
 
-    /// Returns when a worker could get a task from one of `queues`, if time is all that is missing.
+    /// Returns the earliest time at which a worker could get a task from one of `queues`. Returns `None` if waiting
+    /// alone would not make any task available.
     ///
     /// # Errors
     /// [`Refusal::UnknownQueue`] if a queue does not exist.
@@ -257,7 +258,8 @@ impl Table {
         self.ready_for(&Wanted { queues: queues.to_vec(), kinds: None })
     }
 
-    /// The same for a worker that may know only some kinds. The time may be too early until it has tried.
+    /// The earliest time at which a worker could get one of the `wanted` tasks. If the worker names kinds, the time may
+    /// be too early until its first lease request has built the index of kinds.
     pub(crate) fn ready_for(&self, wanted: &Wanted) -> Result<Option<Timestamp>, Refusal> {
         let mut earliest = None;
         for name in &wanted.queues {
@@ -281,7 +283,8 @@ impl Table {
         !self.leases.is_empty()
     }
 
-    /// The queue of a task that has ended now, or whose attempt has, and whether that was an attempt.
+    /// If task `id` or its attempt ended at the table's current time, returns the task's queue and whether an attempt
+    /// ended.
     pub(crate) fn ended_now(&self, id: TaskId) -> Option<(&Arc<str>, bool)> {
         let (queue, is_attempt) = match self.tasks.get(id) {
             Some(task) => task.ended_at(self.now)?,
@@ -306,7 +309,7 @@ impl Table {
     }
 
     /// Recomputes schedules whose next time was computed while the clock was ahead.
-    pub(crate) fn schedules_anew(&self, now: Timestamp) -> Vec<Action> {
+    pub(crate) fn recomputed_schedules(&self, now: Timestamp) -> Vec<Action> {
         let anew = self.schedules.iter().filter_map(|(name, schedule)| {
             let next = next_time_of(schedule, now);
             let anew = || Box::new(Schedule { next, ..schedule.clone() });

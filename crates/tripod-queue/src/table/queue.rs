@@ -24,7 +24,7 @@ use crate::policy::Policy;
 use crate::task::{TaskId, TaskState};
 use crate::time::Timestamp;
 
-/// The kinds that a worker knows; `None` for all.
+/// The kinds of tasks that a worker accepts; `None` for all.
 pub(super) type Kinds<'a> = Option<&'a [Arc<str>]>;
 
 #[derive(Debug)]
@@ -32,7 +32,7 @@ pub(super) struct Queue {
     pub(super) name: Arc<str>,
     pub(super) settings: QueueSettings,
     pub(super) policy: Policy,
-    /// Present while the policy is fair.
+    /// The order in which keys take turns. Present only while the policy is fair.
     pub(super) turns: Option<Box<Turns>>,
     pub(super) watch: Watch,
     pub(super) paused: bool,
@@ -40,13 +40,13 @@ pub(super) struct Queue {
     pub(super) rate_limiter: RateLimiter,
     pub(super) keys: BTreeMap<Arc<str>, Key>,
     ready: ReadyQueue,
-    /// Present once a worker has named kinds.
+    /// The queued tasks by kind. Present once a worker has asked for specific kinds.
     pub(super) by_kind: Option<KindIndex>,
-    /// For incidents; not part of the state.
+    /// How long tasks of each kind take. Used to detect hung tasks; not part of the state.
     pub(super) lease_times: LeaseTimes,
-    /// When to check a key again, by reason.
+    /// The times at which keys must be checked again, with one set for each `Wake` reason.
     wakes: [BTreeSet<(Timestamp, Arc<str>)>; 2],
-    /// The task with each unique key, which may no longer be in effect.
+    /// For each unique key, the task that has it. The key may no longer be in effect.
     pub(super) unique: BTreeMap<Arc<str>, TaskId>,
     counts: [u32; TaskState::ALL.len()],
     /// Tasks that succeeded or were cancelled.
@@ -66,9 +66,9 @@ pub(super) struct Key {
 /// Why a key is checked again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wake {
-    /// It has tasks that can start then.
+    /// The key's rate limit will then let one of its tasks start.
     Open,
-    /// It has no tasks, and can be removed then.
+    /// The key has no tasks, and its rate limit will then have no effect, so the key can be removed.
     Idle,
 }
 
@@ -181,7 +181,8 @@ impl Queue {
         }
     }
 
-    /// Takes back what a lease of `held_ms` has cost, since its task has not begun. [`stopped`](Self::stopped) must follow.
+    /// Refunds the rate limits and the key's usage for a lease that lasted `held_ms` and whose task never began.
+    /// [`stopped`](Self::stopped) must follow.
     pub(super) fn refund(&mut self, now: Timestamp, key: Option<&Arc<str>>, held_ms: u64) {
         if let Some(turns) = &mut self.turns {
             turns.usage.refund(now, &key.cloned(), held_ms);
@@ -226,7 +227,8 @@ impl Queue {
         }
     }
 
-    /// The lines with the tasks of these kinds. Until a lease has built the index, that is the line of all.
+    /// The ready queues for these kinds. Until a lease has built the index by kind, this is the one ready queue with
+    /// all tasks.
     fn lines(&self, kinds: Kinds<'_>) -> impl Iterator<Item = &ReadyQueue> {
         let known = self.by_kind.as_ref().zip(kinds);
         let own = known
@@ -235,7 +237,8 @@ impl Queue {
         known.is_none().then_some(&self.ready).into_iter().chain(own)
     }
 
-    /// The first task in line, if one can start now. Among several queues, the greatest goes first.
+    /// The first task in line, if one can start now. Among several queues, the one that returns the greatest value goes
+    /// first.
     pub(super) fn first_due(
         &self,
         now: Timestamp,
@@ -295,7 +298,7 @@ impl Queue {
         }
     }
 
-    /// What is ahead of a due task that no limit holds.
+    /// Explains what is ahead of a task that is due and that no limit holds back.
     pub(super) fn why_in_line(&self, now: Timestamp, id: TaskId, task: &Task) -> Reason {
         let Some(turns) = &self.turns else {
             let ahead = self.ready.count_ahead(now, task.priority, (task.due, id), AHEAD_MAX);
@@ -305,7 +308,7 @@ impl Queue {
         turns.why(now, id, task, key.map(|key| &key.line.ready))
     }
 
-    /// When a task can start, if time is all that is missing.
+    /// The earliest time at which a task can start; `None` if waiting alone would not let any task start.
     pub(super) fn ready_at(&self, kinds: Kinds<'_>) -> Option<Timestamp> {
         let open_at = self.open_at()?;
         let woken = self.wakes[Wake::Open as usize].first().map(|(at, _)| *at);

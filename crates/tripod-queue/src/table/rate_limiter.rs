@@ -3,8 +3,7 @@
 use crate::command::Rate;
 use crate::time::Timestamp;
 
-/// The theoretical arrival time of the next start, if all were evenly spaced, in microseconds since
-/// 1970.
+/// The theoretical arrival time of the next start, if all starts were evenly spaced, in microseconds since 1970.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RateLimiter(pub(super) u64);
 
@@ -26,7 +25,8 @@ impl RateLimiter {
         self.0 = self.0.max(now.as_ms().saturating_mul(1_000)).saturating_add(interval_us(rate));
     }
 
-    /// Takes back a start of `ago_ms` ago. The time since then may have made up for a part of it, which must not count twice.
+    /// Refunds a start that was counted `ago_ms` ago. The limiter has recovered a part of it since then, so only the
+    /// rest is refunded.
     pub(super) fn refund(&mut self, rate: Rate, ago_ms: u64) {
         self.0 =
             self.0.saturating_sub(interval_us(rate).saturating_sub(ago_ms.saturating_mul(1_000)));

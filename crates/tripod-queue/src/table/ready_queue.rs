@@ -11,7 +11,7 @@ use tripod_scheduler::Priority;
 use crate::task::TaskId;
 use crate::time::Timestamp;
 
-/// The position of a task among those of its priority.
+/// The position of a task among the tasks of the same priority.
 pub(super) type ReadyKey = (Timestamp, TaskId);
 
 #[derive(Debug, Default)]
@@ -72,7 +72,7 @@ impl ReadyQueue {
     }
 }
 
-/// Changes the line of a kind, which is kept only while it has tasks.
+/// Changes the ready queue of a kind, and removes it from `all` if it is then empty.
 pub(super) fn change_line(
     all: &mut BTreeMap<Arc<str>, ReadyQueue>,
     kind: &Arc<str>,
@@ -93,7 +93,8 @@ pub(super) struct KeyLine {
 }
 
 impl KeyLine {
-    /// Puts its first tasks into `shared` if the key is below its limits, and takes all others out.
+    /// Updates the tasks of this key in `shared`. If the key `is_open` (below its limits), its first task of each
+    /// priority is there; otherwise none is.
     pub(super) fn show(&mut self, is_open: bool, shared: &mut ReadyQueue) {
         for priority in Priority::ALL {
             let wanted = is_open.then(|| self.ready.first_of(priority)).flatten();

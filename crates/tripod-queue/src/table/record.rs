@@ -53,7 +53,7 @@ pub(super) struct ColdFields {
     pub(super) key: Option<Arc<str>>,
     pub(super) unique: Option<Unique>,
     pub(super) labels: Vec<(Arc<str>, Arc<str>)>,
-    /// All its dependencies.
+    /// All dependencies of the task.
     pub(super) after: Vec<TaskId>,
     /// The dependencies that have not succeeded yet.
     pub(super) waits_for: BTreeSet<TaskId>,
@@ -65,11 +65,12 @@ pub(super) struct ColdFields {
     pub(super) family: Option<Box<Family>>,
 }
 
-/// What follows the other cold fields. Snapshots of version 1 have a flag there, so only the first two.
+/// A tag for the data that follows the other cold fields; this value means none. Snapshots of version 1 have a flag in
+/// its place, so they use only `NOTHING` and `STUB`.
 const NOTHING: u8 = 0;
 const STUB: u8 = 1;
 const FAILURES: u8 = 2;
-/// The failures, and then the family. Only commands of level 3 lead to it.
+/// The tag that says that the failures and then the family follow. Only commands of level 3 give a task a family.
 const FAMILY: u8 = 3;
 
 impl Encode for ColdFields {
@@ -139,7 +140,7 @@ impl Task {
         !self.state.is_final() || self.unique_until() > now
     }
 
-    /// When the window of its unique key ends, if the task has ended.
+    /// Until when the task's unique key stays in effect after the task has ended.
     pub(super) fn unique_until(&self) -> Timestamp {
         self.unique().map_or(Timestamp::default(), |unique| self.added_at.plus_ms(unique.window_ms))
     }
@@ -148,12 +149,13 @@ impl Task {
         self.cold.as_ref().is_some_and(|cold| cold.is_stub)
     }
 
-    /// Whether it has not succeeded and can never be retried.
+    /// Whether the task has not succeeded and can never be retried.
     pub(super) fn is_lost(&self) -> bool {
         self.is_stub() && self.state != TaskState::Succeeded
     }
 
-    /// Its queue if it or an attempt has ended at this time, and whether that was an attempt.
+    /// If the task or its last attempt ended exactly `at` this time, returns the index of its queue and whether an
+    /// attempt ended.
     pub(super) fn ended_at(&self, at: Timestamp) -> Option<(u32, bool)> {
         let end = self.end.as_ref().filter(|end| end.at == at)?;
         Some((self.queue, end.token > 0))

@@ -1,4 +1,4 @@
-//! Finds tasks by a filter, a text and an error, in portions that each hold the table for a moment.
+//! Finds tasks by a filter, a text and an error, in portions that each lock the table only briefly.
 
 use std::ops::ControlFlow;
 
@@ -14,10 +14,11 @@ use crate::task::{TaskId, TaskState};
 /// Searching this many bytes takes about as long as looking at a task.
 const BYTES_PER_LOOK: usize = 128;
 
-/// Up to this many dead tasks are found without a look at the others. Each portion of a search sorts them.
+/// Up to this many dead tasks are taken from the retention lists, without scanning all tasks. The limit exists because
+/// each portion of a search sorts them.
 const FEW_DEAD_MAX: usize = 4096;
 
-/// Tells queues by their names.
+/// Selects queues by their names.
 type IsQueue = fn(&str) -> bool;
 
 /// Turns a payload into the text that people see.
@@ -55,8 +56,8 @@ impl Search {
         Self { text: text.to_owned(), ..self }
     }
 
-    /// Requires a last error of the same group as `error`, which is any of them or an
-    /// [`ErrorCount::error`](super::ErrorCount::error).
+    /// Requires that a task's last error is in the same group as `error`. `error` is either any error of that group, or
+    /// an [`ErrorCount::error`](super::ErrorCount::error).
     #[must_use]
     pub fn failed_with(self, error: &str) -> Self {
         let is_pattern = error.contains(MASK) && !error.contains('\n');
@@ -70,7 +71,8 @@ impl Search {
         Self { secret_queues: Some(is_secret), ..self }
     }
 
-    /// Also looks into the text that `show` makes of a payload in the queues whose names match, even of a secret one.
+    /// Also searches the text that `show` makes of each payload in the queues whose names match. This applies even to
+    /// queues whose raw payloads are excluded from the search.
     #[must_use]
     pub fn showing_payloads_of(
         self,
@@ -87,7 +89,8 @@ struct Matcher<'a> {
     search: &'a Search,
     queue: Option<u32>,
     needle: Needle,
-    /// Whether the text may be from a summary of errors, and not from an error itself.
+    /// Whether the search text may have been copied from a summary of errors, so that headlines and patterns must be
+    /// searched too.
     is_summary: bool,
     looks: usize,
 }
@@ -153,7 +156,7 @@ impl<'a> Matcher<'a> {
     }
 }
 
-/// How many tasks one can look at in the time that it takes to find the group of an error.
+/// The cost of finding the group of an error, as the number of tasks that could be checked in that time.
 pub(super) fn looks_of_error(error: &str) -> usize {
     4 + error.len() / 16
 }
@@ -181,7 +184,7 @@ impl Table {
             is_over = matcher.matches(task) && visit(id, task).is_break();
             None
         };
-        // Every overview of the dashboard asks for the dead tasks.
+        // A fast path, since every overview of the dashboard asks for the dead tasks.
         if search.filter.states == [TaskState::Dead]
             && let Some(ids) = self.few_dead()
         {
@@ -191,7 +194,7 @@ impl Table {
         Ok(self.tasks.down_from(top).find_map(look))
     }
 
-    /// The IDs of all dead tasks in ascending order; `None` if it takes a look at all tasks to find them.
+    /// The IDs of all dead tasks in ascending order; `None` if they can only be found by scanning all tasks.
     fn few_dead(&self) -> Option<Vec<TaskId>> {
         let count: usize =
             self.queues.iter().map(|queue| queue.count(TaskState::Dead) as usize).sum();
@@ -200,7 +203,7 @@ impl Table {
         }
         let mut ids = Vec::from_iter(self.queues.iter().flat_map(|queue| queue.dead.ids()));
         ids.sort_unstable();
-        // A task that is kept only for its unique key is on no shelf.
+        // The list may be incomplete: a dead task that is kept only for its unique key is on no retention list.
         (ids.len() == count).then_some(ids)
     }
 
@@ -218,7 +221,8 @@ impl Table {
         })
     }
 
-    /// Adds those of `ids` to `found` that match, until `looks_max` tasks were checked. Returns the others.
+    /// Adds each of `ids` that matches to `found`, until `looks_max` tasks were checked. Returns the IDs that were not
+    /// checked.
     pub(crate) fn match_ids<'a>(
         &self,
         search: &Search,
@@ -234,7 +238,8 @@ impl Table {
         Ok(ids)
     }
 
-    /// Whether a queue, or any, has a task in one of the states, or in any.
+    /// Whether there is a task in `queue` with one of `states`. `None` stands for all queues, and empty `states` for
+    /// all states.
     fn has_any(&self, queue: Option<u32>, states: &[TaskState]) -> bool {
         let states = if states.is_empty() { &TaskState::ALL } else { states };
         let queues = queue

@@ -9,19 +9,20 @@ use super::{Effect, Table};
 use crate::task::TaskId;
 use crate::time::Timestamp;
 
-/// The times of a task that depend on when it was changed.
+/// The timestamps of a task that may need adjusting when the clock is set back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stamps {
     pub(super) added_at: Timestamp,
     pub(super) due: Timestamp,
     pub(super) ended_at: Option<Timestamp>,
-    /// When it last saved a step, and when its last sleep began; 0 for never.
+    /// When the task last saved a step; 0 for never.
     pub(super) saved_at: Timestamp,
     pub(super) slept_at: Timestamp,
     /// The window of its unique key, counted from when the task was added; 0 without a key.
     pub(super) window_ms: u64,
     pub(super) is_final: bool,
-    /// Whether it was due when it was queued, because a user retried it or it has the place of its parent.
+    /// Whether the task's due time has no delay in it, because a user retried the task or it took its parent's place in
+    /// line.
     pub(super) was_due: bool,
 }
 
@@ -30,11 +31,12 @@ impl Stamps {
     pub(super) fn set_back(self, now: Timestamp, by_ms: u64) -> Self {
         let back = |at: Timestamp| if at > now { at.minus_ms(by_ms) } else { at };
         let touched_at = self.added_at.max(self.ended_at.unwrap_or_default()).max(self.slept_at);
-        // If it is further ahead than the clock was, it is not a delay but a date chosen by a user.
+        // A due time that is further from the task's last change than `by_ms` counts as a date chosen by a user, not as
+        // a delay.
         let is_delay = touched_at > now
             && self.due >= touched_at
             && self.due.since(touched_at).as_millis() <= u128::from(by_ms);
-        // The time of the retry is not recorded elsewhere.
+        // A retried task is recognized by its due time, since the time of the retry is recorded nowhere else.
         let is_retry = self.was_due && self.due > now && self.due <= now.plus_ms(by_ms);
         let added_at = back(self.added_at);
         // A key whose window had ended may have been reused, so it stays free.
@@ -57,7 +59,8 @@ impl Stamps {
 }
 
 impl Table {
-    /// Whether the table's time was wrong, rather than a clock that is `by_ms` behind it at `now`.
+    /// Decides which time is wrong when the clock reads `now`, which is `by_ms` behind the table's time. Returns true
+    /// if the table's time was ahead, and false if the clock is behind.
     ///
     /// If the clock was temporarily ahead, there is a gap: nothing happened between `now` and the
     /// time when it was set forward. If the clock is behind now, such as one without a battery,

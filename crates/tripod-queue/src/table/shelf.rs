@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use crate::task::TaskId;
 use crate::time::Timestamp;
 
-/// When a task has ended, and the task.
+/// The time at which a task ended, and its ID.
 pub(super) type Ended = (Timestamp, TaskId);
 
 /// What a command does about tasks that [others need](super::needs).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Needs {
-    /// Level 1: they are removed like all others.
+    /// The rule of level 1: needed tasks are removed like all others.
     Ignored,
-    /// Level 2: they stay, and do not count against the retention.
+    /// The rule of level 2: needed tasks stay, and do not count against the retention.
     Kept,
 }
 
@@ -28,12 +28,12 @@ impl Shelf {
         if is_needed { &mut self.needed } else { &mut self.spare }.insert(ended);
     }
 
-    /// Returns whether the task was there.
+    /// Removes a task, and returns whether it was on the list.
     pub(super) fn remove(&mut self, ended: Ended) -> bool {
         self.spare.remove(&ended) || self.needed.remove(&ended)
     }
 
-    /// The tasks that no other needs.
+    /// The ended tasks that no other task needs.
     pub(super) fn spare(&self) -> &BTreeSet<Ended> {
         &self.spare
     }
@@ -47,7 +47,7 @@ impl Shelf {
         self.spare.len() + if needs == Needs::Ignored { self.needed.len() } else { 0 }
     }
 
-    /// The oldest of them.
+    /// The oldest task that the retention applies to.
     pub(super) fn first(&self, needs: Needs) -> Option<Ended> {
         let needed = self.needed.first().filter(|_| needs == Needs::Ignored);
         self.spare.first().into_iter().chain(needed).min().copied()

@@ -14,9 +14,11 @@ use crate::effect::{Effect, Refusal};
 use crate::step::{AfterSave, Group, Results, Step, StepContent};
 use crate::task::{TaskId, TaskState};
 
-/// The limits for all steps of a task together.
+/// The maximum number of steps of a task.
 const STEPS_MAX: usize = 10_000;
+/// The maximum size of all steps of a task together.
 const STEPS_BYTES_MAX: usize = 8 << 20;
+/// The maximum number of children of a task, over all its steps.
 pub(super) const CHILDREN_MAX: usize = 100_000;
 
 impl Table {
@@ -44,7 +46,7 @@ impl Table {
                 self.push_step(held.task, name, StepContent::Result { bytes });
             }
         }
-        // Each of these answers for a lease that has ended.
+        // No check is needed here: each of these calls handles a lease that has already ended.
         match then {
             AfterSave::Renew { duration_ms, progress } => {
                 self.heartbeat(vec![(held, progress)], duration_ms)
@@ -54,7 +56,7 @@ impl Table {
         }
     }
 
-    /// Adds a step to a leased task, whose attempts count from here.
+    /// Adds a step to a leased task, and resets its attempt counter to one.
     pub(super) fn push_step(&mut self, id: TaskId, name: Arc<str>, content: StepContent) {
         let task = self.tasks.get_mut(id).expect("a leased task exists");
         task.attempts = 1;

@@ -1,4 +1,4 @@
-//! Numbers of the tasks that match a filter, and the errors that they have in common.
+//! Counts the tasks that match a filter, and groups their errors.
 
 use std::collections::HashMap;
 use std::ops::ControlFlow;
@@ -24,7 +24,7 @@ pub struct Summary {
     pub counts: [(TaskState, u32); TaskState::ALL.len()],
     /// The errors of their last attempts, the most frequent first.
     pub errors: Vec<ErrorCount>,
-    /// How many of them wait for what. Each waiting task counts once.
+    /// The number of waiting tasks for each kind of obstacle. Each waiting task counts once.
     pub obstacles: Vec<(Obstacle, u32)>,
 }
 
@@ -33,14 +33,14 @@ pub struct Summary {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ErrorCount {
-    /// The headline, in at most 200 characters; `…` stands for numbers and IDs if they differ.
-    /// [`Search::failed_with`] finds the tasks by it.
+    /// The headline, in at most 200 characters; `…` stands for numbers and IDs if they differ. [`Search::failed_with`]
+    /// accepts this text to find the tasks.
     pub error: Arc<str>,
     /// The number of tasks.
     pub tasks: u32,
     /// The task that failed last.
     pub latest: TaskId,
-    /// When it failed.
+    /// When the `latest` task failed.
     pub latest_at: Timestamp,
 }
 
@@ -48,7 +48,7 @@ pub struct ErrorCount {
 #[derive(Debug, Default)]
 pub(crate) struct Summarizer {
     counts: [u32; TaskState::ALL.len()],
-    /// By pattern.
+    /// The groups of errors, keyed by their pattern.
     errors: HashMap<String, ErrorCount>,
     obstacles: [u32; Obstacle::ALL.len()],
 }
@@ -88,7 +88,8 @@ impl Summarizer {
     }
 }
 
-/// The headline of an error if a search finds its group by that, or else its pattern.
+/// The text that stands for an error's group: its headline if a search for the headline finds the same group, and
+/// otherwise its pattern.
 pub(super) fn label(error: &str) -> String {
     let line = headline(error);
     let own = pattern(error);

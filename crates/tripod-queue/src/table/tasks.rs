@@ -13,7 +13,8 @@ use super::weight::{Weight, Weights};
 use crate::codec::Encode;
 use crate::task::TaskId;
 
-/// Tasks are added and removed in about the same order, so most pages are either full or gone.
+/// The number of task IDs per page. Tasks are added and removed in about the same order, so most pages are either full
+/// or gone.
 const PAGE_LEN: u64 = 64;
 
 #[derive(Debug, Default)]
@@ -23,7 +24,7 @@ pub(super) struct Tasks {
     weights: Weights,
     /// Tasks whose weight may have changed.
     changed: Vec<TaskId>,
-    /// By reader: a backup may be under way beside a snapshot.
+    /// The snapshots under way, by the ID of their reader. A backup may run at the same time as a snapshot.
     frozen: BTreeMap<u64, Frozen>,
 }
 
@@ -39,7 +40,7 @@ struct Page {
 struct Frozen {
     next: u64,
     last: u64,
-    /// The old bytes of tasks that have changed since. Readers share them.
+    /// The old bytes of tasks that have changed since the snapshot began. Readers share these bytes.
     kept: BTreeMap<u64, Arc<[u8]>>,
     kept_bytes: u64,
 }
@@ -157,7 +158,7 @@ impl Tasks {
     /// are more.
     ///
     /// Each task is preceded by its ID.
-    pub(super) fn thaw(&mut self, reader: u64, out: &mut Vec<u8>, enough: usize) -> bool {
+    pub(super) fn read_frozen(&mut self, reader: u64, out: &mut Vec<u8>, enough: usize) -> bool {
         let Some(mut frozen) = self.frozen.remove(&reader) else { return false };
         let mut kept = std::mem::take(&mut frozen.kept).into_iter().peekable();
         let mut live = self.from(frozen.next).take_while(|(id, _)| id.get() <= frozen.last);
@@ -201,7 +202,7 @@ impl Tasks {
         self.frozen.contains_key(&reader)
     }
 
-    /// The memory of old tasks, added up for all readers.
+    /// The memory of the old task states that are kept for snapshots, added up for all readers.
     pub(super) fn kept_bytes(&self) -> u64 {
         self.frozen.values().map(|frozen| frozen.kept_bytes).sum()
     }

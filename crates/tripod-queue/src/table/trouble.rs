@@ -1,7 +1,8 @@
-//! Finds the queues and schedules that somebody should look at.
+//! Finds the queues and schedules that need an operator's attention.
 //!
-//! It judges by the stored tasks, so all members of a cluster agree, and a restart forgets only
-//! [how long tasks take](super::lease_times). The first round over the tasks finds the periods to compare, and the second counts within them.
+//! The check uses only the stored tasks, so all members of a cluster agree, and a restart forgets only [how long tasks
+//! take](super::lease_times). The first pass over the tasks finds the periods to compare, and the second counts within
+//! them.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -16,22 +17,23 @@ use crate::effect::Refusal;
 use crate::task::{NewTask, TaskId, TaskState};
 use crate::time::Timestamp;
 
-/// Fewer failed attempts are no trouble.
+/// A queue with fewer failed attempts than this never counts as failing.
 const FAILURES_MIN: u32 = 3;
 
-/// This many failures without a success are trouble at once; fewer are after [`PERIOD`].
+/// With this many failures since the last success, a queue counts as failing at once. With fewer, it does so only once
+/// the failures have lasted for [`PERIOD`].
 const STREAK_MIN: u32 = 20;
 
-/// Failures are compared with the successes of this period, which ends with the last one.
+/// Failures are compared with the successes in a period of this length, which ends at the last success.
 const PERIOD: Duration = Duration::from_secs(60);
 
 /// A queue has a backlog if a task has been due for this long.
 const BACKLOG_AGE: Duration = Duration::from_secs(30);
 
-/// A shorter history may hide the successes of a queue.
+/// If a queue keeps fewer ended tasks than this, its successes may be removed before they can be counted.
 const HISTORY_TASKS_MIN: u32 = 100;
 
-/// Something that will not go well by itself.
+/// A problem with a queue, a schedule or the memory that will not resolve itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Trouble {
@@ -43,7 +45,7 @@ pub enum Trouble {
         tasks: u32,
         /// When a task has last succeeded, if one is stored.
         succeeded_at: Option<Timestamp>,
-        /// Their most frequent error, as in [`ErrorCount`](super::ErrorCount).
+        /// The most frequent error of the failing tasks, as in [`ErrorCount`](super::ErrorCount).
         error: Option<Arc<str>>,
     },
     /// Tasks wait long, and more of them become due than start.
@@ -52,48 +54,49 @@ pub enum Trouble {
         queue: Arc<str>,
         /// The number of tasks that are due.
         tasks: u32,
-        /// Since when the oldest is due.
+        /// Since when the oldest waiting task has been due.
         due_at: Timestamp,
     },
-    /// A queue has as many unfinished tasks as it may, and refuses more.
+    /// A queue has reached its limit of unfinished tasks, and refuses more.
     QueueFull {
         /// The queue.
         queue: Arc<str>,
-        /// Its limit.
+        /// The queue's limit of unfinished tasks.
         tasks_max: u32,
     },
     /// The memory for tasks is nearly used up, or has no room for tasks that it has refused.
     MemoryFull {
         /// The memory of all tasks.
         bytes: u64,
-        /// Its limit.
+        /// The memory limit for tasks.
         bytes_max: u64,
     },
     /// The task of a schedule would be refused.
     ScheduleRefused {
         /// The schedule.
         schedule: Arc<str>,
-        /// Why.
+        /// Why the schedule's task would be refused.
         refusal: Refusal,
     },
-    /// The last task of a schedule that has run is dead, or has failed more than once.
+    /// The most recent run of a schedule has failed: its task is dead, or has failed more than once.
     ScheduleFails {
         /// The schedule.
         schedule: Arc<str>,
         /// The task.
         task: TaskId,
-        /// Its error, as in [`ErrorCount`](super::ErrorCount).
+        /// The task's error, as in [`ErrorCount`](super::ErrorCount).
         error: Option<Arc<str>>,
     },
-    /// Workers keep tasks without progress for far longer than their kinds take, while other tasks wait.
+    /// Workers hold tasks that have shown no progress for far longer than their kinds usually take, while other tasks
+    /// wait.
     Hung {
         /// The queue.
         queue: Arc<str>,
         /// The task that has shown no progress for the longest time.
         task: TaskId,
-        /// Its worker.
+        /// The worker that holds `task`.
         worker: Arc<str>,
-        /// When it has last shown progress: by its start, a new report of progress, or a step.
+        /// When `task` last showed progress: by its start, a new report of progress, or a step.
         progressed_at: Timestamp,
         /// The number of tasks without progress.
         tasks: u32,
@@ -104,20 +107,20 @@ pub enum Trouble {
     },
 }
 
-/// A search for troubles, in portions that each hold the table for a moment.
+/// A search for troubles, in portions that each lock the table only briefly.
 #[derive(Debug)]
 pub(crate) struct Survey {
     now: Timestamp,
-    /// By the index of their queue; `None` for those that are paused or idle.
+    /// The tally of each queue, by its index; `None` for queues that are paused or idle.
     tallies: Vec<Option<Tally>>,
-    /// The schedules whose last task was not seen yet, sorted by [`likeness`].
+    /// The schedules whose last task was not seen yet, sorted by [`schedule_identity`].
     schedules: Vec<(Arc<str>, NewTask)>,
     troubles: Vec<Trouble>,
     is_second_round: bool,
     below: Option<TaskId>,
 }
 
-/// What is known of a queue.
+/// The counts that a survey gathers for one queue.
 #[derive(Debug, Default)]
 struct Tally {
     name: Arc<str>,
@@ -125,7 +128,7 @@ struct Tally {
     known_from: Timestamp,
     has_short_history: bool,
 
-    // The first round.
+    // The following fields are filled in the first pass.
     succeeded_at: Option<Timestamp>,
     retrying: u32,
     due: u32,
@@ -135,20 +138,21 @@ struct Tally {
     /// The last progress, the ID and the worker of the task that has hung longest.
     first_hung: Option<(Timestamp, TaskId, Arc<str>)>,
 
-    // The second round, in the period before the last success and since.
+    // Filled in the second pass, from the period before the last success and the time since.
     successes: u32,
     failures: u32,
     streak: u32,
     failed_at: Timestamp,
     failures_of_one: u32,
     errors: Summarizer,
-    // The second round, in the later half of the time that the oldest task has waited.
+    // Filled in the second pass, from the later half of the time that the oldest task has waited.
     arrived: u64,
     departed: u64,
 }
 
-/// Tasks do not name their schedule, so they are told by what it gives them.
-pub(super) fn likeness(task: &NewTask) -> (&str, &str, &[u8]) {
+/// The queue, kind and payload of a task. Tasks do not record their schedule, so these fields are used to match them to
+/// it.
+pub(super) fn schedule_identity(task: &NewTask) -> (&str, &str, &[u8]) {
     (&task.queue, &task.kind, &task.payload)
 }
 
@@ -182,7 +186,7 @@ impl Survey {
                 Err(refusal) => troubles.push(Trouble::ScheduleRefused { schedule: name, refusal }),
             }
         }
-        schedules.sort_by(|one, other| likeness(&one.1).cmp(&likeness(&other.1)));
+        schedules.sort_by(|one, other| schedule_identity(&one.1).cmp(&schedule_identity(&other.1)));
         let tallies = table.queues.iter().map(|queue| Tally::new(now, queue)).collect();
         Self { now, tallies, schedules, troubles, is_second_round: false, below: None }
     }
@@ -208,11 +212,11 @@ impl Survey {
         !std::mem::replace(&mut self.is_second_round, true)
     }
 
-    /// Returns how many looks that was worth, besides the first.
+    /// Counts one task. Returns the extra cost of that, as a number of tasks checked.
     fn look(&mut self, table: &Table, id: TaskId, task: &Task) -> usize {
         let queue = &*table.queues[task.queue as usize].name;
         self.note_schedule(queue, id, task);
-        // The index of a queue changes if another one is removed meanwhile.
+        // Compare the name too, since the index of a queue changes if another queue is removed during the survey.
         let tally = self.tallies.get_mut(task.queue as usize).and_then(Option::as_mut);
         let Some(tally) = tally.filter(|tally| *tally.name == *queue) else { return 0 };
         if !self.is_second_round {
@@ -224,14 +228,14 @@ impl Survey {
         tally.count_attempts(id, task)
     }
 
-    /// The newest task of a schedule that has a result decides.
+    /// Reports a schedule as failing if its newest task with an outcome has failed. Tasks are visited newest first.
     fn note_schedule(&mut self, queue: &str, id: TaskId, task: &Task) {
         let has_failed = task.state == TaskState::Dead || failed_attempts(task) > 1;
         if !has_failed && task.state != TaskState::Succeeded {
             return;
         }
         let own = (queue, &*task.kind, &*task.payload);
-        let found = |all: &[(_, NewTask)]| all.binary_search_by(|(_, new)| likeness(new).cmp(&own));
+        let found = |all: &[(_, NewTask)]| all.binary_search_by(|(_, new)| schedule_identity(new).cmp(&own));
         while let Ok(place) = found(&self.schedules) {
             let (schedule, _) = self.schedules.remove(place);
             if has_failed {
@@ -315,26 +319,28 @@ impl Tally {
         self.due_at.filter(|at| now.since(*at) >= BACKLOG_AGE)
     }
 
-    /// Counts the tasks that have joined the backlog of late, and those that have left it.
+    /// Counts the tasks that have recently joined the backlog, and the tasks that have recently left it.
     fn count_flow(&mut self, now: Timestamp, task: &Task) {
         let Some(due_at) = self.backlog_at(now) else { return };
         let from = (due_at + now.since(due_at) / 2).max(self.known_from);
         let started_at = task.lease.as_ref().map(|lease| lease.started_at);
         let left_at = started_at.or(task.end.as_ref().map(|end| end.at));
         if task.state == TaskState::Queued {
-            // A task that has failed comes back, and was never gone.
+            // A task that is queued again after a failure is not a new arrival.
             self.arrived += u64::from(task.attempts == 0 && from < task.due && task.due <= now);
         } else {
             self.departed += u64::from(task.due <= from && left_at.is_some_and(|at| at > from));
         }
     }
 
-    /// Whether the difference is more than chance explains: three standard deviations of two Poisson processes.
+    /// Whether arrivals exceed departures by more than chance explains: three standard deviations of the difference of
+    /// two Poisson processes.
     fn is_growing(&self) -> bool {
         self.arrived.saturating_sub(self.departed).pow(2) > 9 * (self.arrived + self.departed)
     }
 
-    /// Returns how many looks that was worth.
+    /// Counts the recent successes and failures of one task. Returns the extra cost of that, as a number of tasks
+    /// checked.
     fn count_attempts(&mut self, id: TaskId, task: &Task) -> usize {
         let succeeded_at = self.succeeded_at.unwrap_or_default();
         let is_recent = |at: Timestamp| succeeded_at.since(at) <= PERIOD;

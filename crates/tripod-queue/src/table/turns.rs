@@ -1,7 +1,7 @@
 //! The order of the keys of a fair queue.
 //!
 //! The [queue](super::queue) decides whether a task can start, and of which priority. This index then chooses among the
-//! first tasks of the keys, by their [`Usage`]. Only that is part of the state.
+//! first tasks of the keys, by their [`Usage`]. Only the usage is part of the state; the rest is derived.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ use super::why::{AHEAD_MAX, Reason};
 use crate::task::TaskId;
 use crate::time::Timestamp;
 
-/// The line of a kind, or `None` for that of all kinds.
+/// Identifies a line of tasks: the name of a kind, or `None` for the line with all kinds.
 type Line = Option<Arc<str>>;
 
 /// The first task of a key in one line and priority.
@@ -25,26 +25,26 @@ type Head = (Line, Priority, ReadyKey);
 #[derive(Debug, Default)]
 pub(super) struct Turns {
     pub(super) usage: Usage,
-    /// The tasks without a key, for which the queue has no lines of their own.
+    /// The queued tasks without a key. They take turns as one key, but the queue keeps no separate line for them.
     keyless: ReadyQueue,
     keyless_by_kind: BTreeMap<Arc<str>, ReadyQueue>,
     /// The keys with queued tasks.
     seats: BTreeMap<Party, Seat>,
-    /// Their heads that are due.
+    /// The first tasks of all keys that are due, in the order of their turns.
     order: BTreeSet<(Line, Priority, Rank, ReadyKey)>,
-    /// When the next head of a key becomes due.
+    /// For each key, when the next of its first tasks becomes due.
     wakes: BTreeSet<(Timestamp, Party)>,
 }
 
 #[derive(Debug)]
 struct Seat {
-    /// Empty while the key is at a limit.
+    /// The first tasks of the key. Empty while the key is at a limit.
     heads: Vec<Head>,
     rank: Rank,
     wake_at: Option<Timestamp>,
 }
 
-/// The heads of a key that has `all` these tasks, and these `by_kind`.
+/// The first task of a key in each line and priority. `all` has all its queued tasks, and `by_kind` has them by kind.
 pub(super) fn heads<'a>(
     all: &'a ReadyQueue,
     by_kind: impl Iterator<Item = (&'a Arc<str>, &'a ReadyQueue)>,
@@ -74,7 +74,7 @@ impl Turns {
         self.show(now, None, (!heads.is_empty()).then_some(heads));
     }
 
-    /// Replaces the heads of a key; `None` if it has no queued tasks.
+    /// Replaces the first tasks of a key. `heads` is `None` if the key has no queued tasks.
     pub(super) fn show(&mut self, now: Timestamp, party: Party, heads: Option<Vec<Head>>) {
         self.unseat(&party);
         if let Some(heads) = heads {
@@ -99,7 +99,7 @@ impl Turns {
         }
     }
 
-    /// Adds the heads that have become due.
+    /// Adds the first tasks of keys to `order` once they have become due.
     pub(super) fn wake(&mut self, now: Timestamp) {
         while let Some((_, party)) = self.wakes.first().filter(|(at, _)| *at <= now) {
             self.reseat(now, party.clone());

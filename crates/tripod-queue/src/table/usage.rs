@@ -1,10 +1,12 @@
 //! The time for which the keys of a fair queue have held workers. These are rules of level 4.
 //!
-//! It is start-time fair queueing. The *floor* is the time of the key that has started
-//! last, and each key is raised to it when it starts, so none can save up. What a key has above the floor is its *lead*.
+//! This is start-time fair queueing. Each key has an account of the time that its tasks have run. The *floor* is the
+//! account of the key that started a task last. When a key starts a task, its account is raised to the floor, so a key
+//! earns no credit while it has no tasks. The amount by which an account exceeds the floor is the key's *lead*.
 //!
 //! A stream of new keys would never raise the floor. So a key without running tasks also loses its lead once the others
-//! have had enough time to catch up. That is measured in their work: time in which nothing runs changes nothing.
+//! have had enough time to catch up. This is measured by the running time of their tasks, so time in which nothing runs
+//! does not count.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,23 +14,23 @@ use std::sync::Arc;
 use crate::codec::{Decode, DecodeError, Encode};
 use crate::time::Timestamp;
 
-/// The most accounts without running tasks, beyond one for each key with queued tasks.
+/// The maximum number of accounts without running tasks, beyond one for each key with queued tasks.
 const SPARE_ACCOUNTS_MAX: usize = 1_000;
 
-/// What a start costs, so that tasks take turns even if they are too short to measure.
+/// The time that each start is charged, so that keys take turns even if their tasks are too short to measure.
 const START_MS: u64 = 1;
 
 /// A key, or `None` for all tasks without one.
 pub(super) type Party = Option<Arc<str>>;
 
-/// The place of a key among the others; the least goes first.
+/// The position of a key in the order of turns. The key with the lowest rank goes first.
 ///
-/// Keys with equally many running tasks gain time at the same rate. So their order changes only when a task starts or
-/// stops, although running time counts.
+/// Keys with the same number of running tasks use up time at the same rate. So their order changes only when a task
+/// starts or stops, even though the time of running tasks counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
     pub(super) running: u32,
-    /// Its time, extrapolated back to when the clock was 0.
+    /// The key's used time, extrapolated back to when the clock was 0, so that it stays constant while tasks run.
     origin_ms: i128,
 }
 
@@ -38,12 +40,12 @@ impl Rank {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Account {
-    /// Not stored, since it follows from the tasks.
+    /// The number of the key's running tasks. Not stored in snapshots, since it can be derived from the tasks.
     running: u32,
-    /// Its time when the clock was at `clock_ms`.
+    /// The time that the key had used when the clock was at `clock_ms`.
     used_ms: u64,
     clock_ms: u64,
-    /// Without running tasks, it is closed when all keys together have used this much.
+    /// An account without running tasks is closed when the used time of all keys together reaches this value.
     closes_ms: u64,
 }
 
@@ -65,9 +67,10 @@ impl Account {
 
 #[derive(Debug, Default)]
 pub(super) struct Usage {
-    /// All keys together. Its clock is that of all accounts, and leaves out the jumps of the table's time.
+    /// The account of all keys together. Its clock is the clock of all accounts, and leaves out the jumps of the
+    /// table's time.
     total: Account,
-    /// The table's time when `total` was settled.
+    /// The table's time when `total` was last brought up to date.
     settled_at: Timestamp,
     floor_ms: u64,
     accounts: BTreeMap<Party, Account>,
@@ -99,7 +102,7 @@ impl Usage {
         self.floor_ms = floor_ms;
     }
 
-    /// Takes back the time of a lease that is about to stop. This is a rule of level 5.
+    /// Refunds the time of a declined lease that is about to end. This is a rule of level 5.
     pub(super) fn refund(&mut self, now: Timestamp, party: &Party, held_ms: u64) {
         let account = self.settle(now, party);
         account.used_ms = account.used_ms.saturating_sub(held_ms).saturating_sub(START_MS);
@@ -111,7 +114,8 @@ impl Usage {
         self.total.running += 1;
     }
 
-    /// Counts the end of a lease while so many `others` have queued tasks. Returns the keys whose accounts are closed.
+    /// Counts the end of a lease of `party`. `others` is the number of other keys with queued tasks. Returns the keys
+    /// whose accounts were closed.
     pub(super) fn stop(&mut self, now: Timestamp, party: &Party, others: usize) -> Vec<Party> {
         self.settle(now, party).running -= 1;
         self.total.running -= 1;
@@ -122,7 +126,8 @@ impl Usage {
         }
         let closed = self.close(others + SPARE_ACCOUNTS_MAX - 1);
         if let Some(account) = self.accounts.get_mut(party).filter(|account| account.running == 0) {
-            // Twice what they need, since a long task takes one of them far beyond it.
+            // Allow twice the time that the other keys need to catch up, since one long task can take a key far beyond
+            // this one.
             let owed_ms = account.used_ms.saturating_sub(self.floor_ms).saturating_mul(2 * rivals);
             account.closes_ms = self.total.used_ms.saturating_add(owed_ms);
             self.resting.insert((account.closes_ms, party.clone()));
@@ -130,7 +135,7 @@ impl Usage {
         closed
     }
 
-    /// Follows a jump of the table's time, for which nobody is charged.
+    /// Adjusts to a jump of the table's time, so that no key is charged for the jump.
     pub(super) fn shift(&mut self, to: impl FnOnce(Timestamp) -> Timestamp) {
         self.settled_at = to(self.settled_at);
     }

@@ -1,4 +1,4 @@
-//! What a queue remembers for its [notices](super::notice). These are rules of level 4.
+//! The state that a queue keeps for its [notices](super::notice). These are rules of level 4.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,10 +8,11 @@ use crate::policy::Topic;
 use crate::task::TaskId;
 use crate::time::Timestamp;
 
-/// The label of a notice, with the queue that it is about. Its children inherit it.
+/// The name of the label that marks a notice. Its value is the queue that the notice is about. Children of a notice
+/// inherit the label.
 pub(super) const NOTICE_LABEL: &str = "tripod.notice";
 
-/// The most tasks that a notice names.
+/// The maximum number of task IDs that a notice lists.
 pub(super) const NAMED_MAX: usize = 100;
 
 impl Task {
@@ -19,13 +20,15 @@ impl Task {
         self.cold.iter().flat_map(|cold| &cold.labels).any(|(name, _)| **name == *NOTICE_LABEL)
     }
 
-    /// When it began to wait, unless it was queued again. A child can be due before it was added.
+    /// When the task began to wait, unless it was queued again later. A child's due time can be earlier than the time
+    /// it was added, so the later time counts.
     fn first_ready_at(&self) -> Timestamp {
         self.due.max(self.added_at)
     }
 }
 
-/// Each part is present while the policy has a recipient for it.
+/// The state for the notices of one queue. `deaths` and `waits` are each present while the policy has a recipient for
+/// that topic.
 #[derive(Debug, Default)]
 pub(super) struct Watch {
     pub(super) deaths: Option<Deaths>,
@@ -50,7 +53,7 @@ impl Watch {
         self.waits.as_ref()?.requeued.get(&id).copied()
     }
 
-    /// Only for a task that is not queued.
+    /// Sets or clears the time at which a task was queued again. The task must not be queued during this call.
     pub(super) fn set_requeued_at(&mut self, id: TaskId, at: Option<Timestamp>) {
         if let Some(waits) = &mut self.waits {
             waits.requeued.remove(&id);
@@ -89,7 +92,7 @@ impl Deaths {
         }
     }
 
-    /// Removes the first `count`, which a notice reports.
+    /// Forgets the first `count` deaths, because a notice now reports them.
     pub(super) fn remove(&mut self, count: u64) {
         self.count = self.count.saturating_sub(count);
         self.first.drain(..count.min(self.first.len() as u64) as usize);
@@ -99,10 +102,11 @@ impl Deaths {
 /// Since when the queued tasks have been ready.
 #[derive(Debug, Default)]
 pub(super) struct Waits {
-    /// When tasks were queued that keep an earlier place in line, such as a parent after its children. The time stays
-    /// during a lease, since that may be declined.
+    /// For tasks that were queued again but keep an earlier place in line, the time at which they were queued. An
+    /// example is a parent whose children have ended. The time is kept during a lease, since the lease may be declined.
     requeued: BTreeMap<TaskId, Timestamp>,
-    /// Not stored, since it follows from the tasks.
+    /// The queued tasks, ordered by the time since which they have been ready. Not stored in snapshots, since it can be
+    /// derived from the tasks.
     pub(super) line: BTreeSet<(Timestamp, TaskId)>,
 }
 

@@ -13,15 +13,16 @@ pub(crate) const TASK_BYTES: u64 = 400;
 /// The memory of a failed attempt without its texts, with a share of the cold fields.
 const FAILURE_BYTES: usize = 160;
 
-/// The overhead of a text.
+/// The memory that a text takes beyond its length.
 pub(crate) const TEXT_BYTES: usize = 24;
 
-/// The memory of a family without its steps, with a share of the cold fields, and of a step without its texts.
+/// The memory of a `Family` without its steps, with a share of the cold fields.
 const FAMILY_BYTES: usize = 200;
+/// The memory of a step without its name and result.
 const STEP_BYTES: usize = 100;
 
-/// The memory of a task, and whether it belongs to the history: the tasks that succeeded or were cancelled,
-/// and that no other needs.
+/// The memory of a task, and whether it belongs to the history: the tasks that succeeded or were cancelled, and that no
+/// other task needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Weight {
     pub(super) bytes: u32,
@@ -80,12 +81,13 @@ impl Table {
         self.tasks.weights().all_bytes + scheduled.map(|bytes| bytes + TASK_BYTES).sum::<u64>()
     }
 
-    /// The memory of the tasks that succeeded or were cancelled, and that no other needs.
+    /// The memory of the tasks that succeeded or were cancelled, and that no other task needs.
     pub(crate) fn history_bytes(&self) -> u64 {
         self.tasks.weights().history_bytes
     }
 
-    /// Returns the oldest of these tasks that have at least `bytes` together, but at most a thousand.
+    /// Returns the oldest tasks that succeeded or were cancelled and that no other task needs, enough of them to free
+    /// `bytes`, but at most a thousand.
     pub(crate) fn oldest_history(&self, bytes: u64) -> Vec<TaskId> {
         let mut ids = Vec::new();
         let mut found_bytes = 0;
@@ -106,8 +108,7 @@ impl Table {
         ids
     }
 
-    /// Removes tasks that succeeded or were cancelled, except for unique keys that are still in
-    /// effect.
+    /// Removes tasks that succeeded or were cancelled. A unique key that is still in effect outlasts its task.
     pub(super) fn shed(&mut self, ids: &[TaskId]) -> Vec<Effect> {
         let mut effects = Vec::new();
         for id in ids {

@@ -17,23 +17,23 @@ pub(super) const AHEAD_MAX: usize = 100_000;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Reason {
-    /// It depends on a task that has not succeeded.
+    /// The task depends on a task that has not succeeded.
     After {
         /// The dependency.
         task: TaskId,
-        /// Its state.
+        /// The state of the dependency.
         state: TaskState,
     },
     /// The task, or its next attempt, is not due yet.
     NotDue {
-        /// When it is due.
+        /// When the task is due.
         at: Timestamp,
-        /// The time until then, in milliseconds.
+        /// The time until the task is due, in milliseconds.
         in_ms: u64,
         /// The number of failed attempts.
         failures: u32,
     },
-    /// Its queue is paused.
+    /// The task's queue is paused.
     Paused {
         /// The queue.
         queue: Arc<str>,
@@ -42,7 +42,7 @@ pub enum Reason {
     Full {
         /// The queue.
         queue: Arc<str>,
-        /// The key, if its limit is reached.
+        /// The key, if the limit that was reached is the limit per key.
         key: Option<Arc<str>>,
         /// The limit.
         running_max: u32,
@@ -51,36 +51,38 @@ pub enum Reason {
     Rate {
         /// The queue.
         queue: Arc<str>,
-        /// The key, if its limit is reached.
+        /// The key, if the limit that was reached is the limit per key.
         key: Option<Arc<str>>,
         /// When the next task can start.
         open_at: Timestamp,
-        /// The time until then, in milliseconds.
+        /// The time until `open_at`, in milliseconds.
         in_ms: u64,
     },
-    /// It waits for a worker, behind other tasks.
+    /// The task waits for a worker, behind other tasks.
     InLine {
-        /// The number of due tasks ahead of it, counted up to 100,000. In a fair queue, only those of its key.
+        /// The number of due tasks ahead of this task, counted up to 100,000. In a fair queue, only tasks with the same
+        /// key count.
         ahead: usize,
     },
-    /// It waits for its children to end.
+    /// The task waits for its children to end.
     Children {
-        /// The number of those that have not ended.
+        /// The number of children that have not ended.
         unfinished: u32,
         /// The number of all its children.
         all: usize,
     },
-    /// Its queue is [fair](crate::Policy::fair()), and other keys go first.
+    /// The task's queue is [fair](crate::Policy::fair()), and other keys go first.
     Turn {
-        /// Its key.
+        /// The task's key, if it has one.
         key: Option<Arc<str>>,
         /// The number of running tasks with that key.
         running: u32,
-        /// How much more time the key has used than the least of those that go first, in milliseconds.
+        /// How much more worker time this key has used than the keys that go first, in milliseconds. It is compared
+        /// with the key that has used least.
         lead_ms: u64,
-        /// The number of keys that go first, among up to 100,000.
+        /// The number of keys that go first. At most 100,000 keys are checked.
         keys_ahead: usize,
-        /// The number of due tasks of its own key ahead of it, counted up to 100,000.
+        /// The number of due tasks with the same key that are ahead of this task, counted up to 100,000.
         ahead: usize,
     },
 }

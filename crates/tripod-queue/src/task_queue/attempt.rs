@@ -56,21 +56,22 @@ pub struct Attempt {
     pub(super) held: Arc<Held>,
 }
 
-/// What the clones of an attempt share.
+/// The state that the clones of an attempt share.
 #[derive(Debug)]
 pub(super) struct Held {
     source: Source,
     lease_thread: Handle,
     pub(super) lease: Leased,
     pub(super) duration: Duration,
-    /// Whether its handler is one of several in the queue.
+    /// Whether the handler was registered for one kind of task, rather than for the whole queue.
     pub(super) has_kind: bool,
     pub(super) run: Run,
 }
 
 impl Held {
-    /// Makes a change on the lease thread. Memory counts for the task that allocates it until it is freed, so what the
-    /// queue keeps would otherwise fill the budget long after the task has ended.
+    /// Runs a change of the queue on the lease thread. Memory is charged to the task that allocates it until it is
+    /// freed. If the handler's task made the change, the data that the queue keeps would fill the budget long after the
+    /// task has ended.
     pub(super) async fn write<T, W>(
         &self,
         change: impl FnOnce(Source) -> W,
@@ -119,8 +120,8 @@ impl Attempt {
         &self.held.lease.task
     }
 
-    /// Returns the proof that this attempt has the lease. Its token increases with each lease, so
-    /// other systems can use it as a fencing token: they refuse a smaller one than they have seen.
+    /// Returns the proof that this attempt has the lease. Its token increases with each lease, so other systems can use
+    /// it as a fencing token: they refuse any token that is smaller than one they have already seen.
     #[must_use]
     pub fn claim(&self) -> Claim {
         self.held.lease.claim
@@ -133,10 +134,12 @@ impl Attempt {
         &self.context
     }
 
-    /// Returns the results of the tasks that this one comes [after](NewTask::after), in that order.
+    /// Returns the results of the tasks that this one comes [after](NewTask::after), in the order in which they were
+    /// given.
     ///
     /// # Errors
-    /// If one is no `T`, or is no longer kept. If the handler returns that failure, the task is dead at once.
+    /// If a result cannot be deserialized as `T`, or is no longer kept. If the handler returns that failure, the task
+    /// is dead at once.
     pub fn inputs<T: DeserializeOwned>(&self) -> Result<Vec<T>, Failure> {
         self.held.lease.outcomes.inputs.iter().map(|input| input.parse("an input")).collect()
     }
@@ -144,7 +147,7 @@ impl Attempt {
     /// Returns the durable queue.
     ///
     /// # Panics
-    /// If the task is that of a server. [`enqueue`](Self::enqueue) works there too.
+    /// If the task comes from a server, through a `RemoteQueue`. [`enqueue`](Self::enqueue) works there too.
     #[must_use]
     pub fn queue(&self) -> &DurableQueue {
         self.held
@@ -153,7 +156,7 @@ impl Attempt {
             .expect("a task of a server has no queue in this process; use Attempt::enqueue")
     }
 
-    /// Adds a follow-up task, for which this one does not wait.
+    /// Adds a follow-up task. The current task does not wait for it.
     ///
     /// # Errors
     /// As [`DurableQueue::enqueue`], or `RemoteQueue::enqueue` for the task of a server.

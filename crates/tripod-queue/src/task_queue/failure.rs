@@ -11,8 +11,8 @@ use crate::task::whole_ms;
 
 /// Why an attempt has failed, and whether to retry.
 ///
-/// Any error converts into it by `?` or `into`, and its causes become part of the message.
-/// Therefore it does not implement `Error` itself.
+/// Any error converts into a `Failure` by `?` or `into`, and its causes become part of the message. That conversion is
+/// the reason why `Failure` does not implement `Error` itself.
 ///
 /// # Examples
 /// ```
@@ -61,7 +61,7 @@ impl Failure {
     /// ```
     #[must_use]
     pub fn of(error: impl Display) -> Self {
-        // The form with all causes, where there is one.
+        // The alternate form `{:#}` includes all causes, for types that support it.
         Self::new(format!("{error:#}"))
     }
 
@@ -83,7 +83,8 @@ impl Failure {
         &self.message
     }
 
-    /// The queue has not saved `what`. There is no retry if that would meet the same limit.
+    /// Creates the failure for data that the queue has not saved; `what` names the data. The task is not retried if a
+    /// retry would be refused for the same reason.
     pub(super) fn unsaved(what: &str, error: &QueueError) -> Self {
         let message = match error.to_string() {
             message if message.starts_with("cannot save step") => message,

@@ -17,14 +17,15 @@ const AHEAD: Duration = Duration::from_millis(20);
 /// The maximum number of tasks leased ahead.
 const AHEAD_MAX: u128 = 1_000;
 
-/// How long the other kinds of a queue wait for leased tasks to start, before they overtake that kind.
+/// How long the other kinds of a queue wait for one kind's leased tasks to start, before they lease tasks ahead of that
+/// kind.
 pub(super) const STARTS_WITHIN: Duration = Duration::from_millis(50);
 /// A handler that has got no task for this long does not limit the size of requests.
 const ACTIVE_FOR: Duration = Duration::from_secs(1);
-/// The next handler of a queue is expected within this time.
+/// For this long after a handler was registered, more handlers for the same queue are expected.
 const REGISTERED_WITHIN: Duration = Duration::from_secs(1);
 
-/// Stands for a wait for room in the scheduler.
+/// A request number that no real request has. It means that the handler waits for room in the scheduler.
 pub(super) const FOR_ROOM: u64 = 0;
 
 /// A request for the tasks of one queue. It names all kinds that can start soon, so that the queue decides their order.
@@ -33,9 +34,10 @@ pub(super) struct Wanted {
     pub(super) kinds: Option<Vec<Arc<str>>>,
     pub(super) lease: Duration,
     pub(super) tasks_max: u32,
-    /// Whether a kind may be missing, because its tasks cannot start or its handler is yet to come.
+    /// Whether the request may lack one of the queue's kinds, because the tasks of that kind cannot start or its
+    /// handler is not registered yet.
     pub(super) may_overtake: bool,
-    /// Whether it waits for a task.
+    /// Whether the request waits if no task is ready.
     pub(super) waits: bool,
 }
 
@@ -57,19 +59,20 @@ impl Wanted {
 
 pub(super) struct HandlerState {
     pub(super) handler: Arc<Handler>,
-    /// The number of the request for which it waits, or [`FOR_ROOM`].
+    /// The number of the lease request whose answer this handler waits for, or [`FOR_ROOM`].
     pub(super) waits: Option<u64>,
-    /// The number of the last request before late tasks went back.
+    /// The number of the last request that was sent before this handler returned tasks that were too late to start.
     pub(super) declined_after: u64,
     registered: Instant,
     leased: Option<Instant>,
-    /// That of its latest task.
+    /// The priority of the handler's most recently leased task.
     priority: Priority,
-    /// Ends that wait, if it can be ended.
+    /// Aborts the wait that `waits` records, if that wait can be aborted.
     pub(super) request: Option<AbortHandle>,
     pub(super) vacancies: Vacancies,
     held: u32,
-    /// The tasks that have not started; decremented when a task starts or is returned.
+    /// The number of the handler's leased tasks that have not started. It is decremented when a task starts or is
+    /// returned.
     unstarted: Arc<AtomicU32>,
     /// The moving average of the duration of attempts; `None` before the first one has ended.
     run_time: Option<Duration>,
@@ -100,7 +103,8 @@ impl HandlerState {
     fn room(&self) -> u32 {
         let ahead = self.ahead();
         let room = (self.handler.concurrency + ahead).saturating_sub(self.held);
-        // At least half of the maximum at once; otherwise each result would lease a single task.
+        // Wait until there is room for half of the tasks that may be leased ahead. Otherwise each result would cause a
+        // request for a single task.
         if self.is_crowded() || room < ahead / 2 { 0 } else { room }
     }
 
@@ -124,7 +128,8 @@ impl HandlerState {
         self.unstarted.load(Ordering::Relaxed) > 0
     }
 
-    /// Whether it has got more than it has asked for, by the request of another kind.
+    /// Whether this handler has more tasks than it asked for. That happens when a request made for another kind returns
+    /// tasks of this kind.
     pub(super) fn is_overfull(&self) -> bool {
         self.handler.kind.is_some()
             && self.is_crowded()
@@ -164,19 +169,20 @@ impl HandlerState {
 
 /// Decides whether an attempt starts or is returned to the queue; the first decision holds.
 pub(super) struct Start {
-    /// When it started; `None` if it was returned.
+    /// When the attempt started; `None` if it was returned to the queue. Unset until that is decided.
     at: OnceLock<Option<Instant>>,
     unstarted: Arc<AtomicU32>,
     events: Events,
 }
 
 impl Start {
-    /// Whether the attempt may start.
+    /// Marks the attempt as started. Returns false if it was already returned to the queue.
     pub(super) fn begin(&self) -> bool {
         self.decide(Some(Instant::now()))
     }
 
-    /// Whether the attempt had not started, and never will.
+    /// Marks the attempt as returned, so that it never starts. Returns false if it had already started or been
+    /// returned.
     pub(super) fn give_back(&self) -> bool {
         self.decide(None)
     }

@@ -36,7 +36,8 @@ const EVENTS_MAX: usize = 1024;
 /// The maximum size of the results in one entry, unless a single one is larger.
 const RESULTS_BYTES_MAX: usize = 8 << 20;
 
-/// The longest time between two renewals at a server, whose answers tell of cancelled tasks.
+/// The longest time between two renewals at a server. It is short, because the server reports cancelled tasks in its
+/// answers to renewals.
 const SERVER_RENEWAL_MAX: Duration = Duration::from_secs(1);
 
 /// How long closing waits for the answers of a server.
@@ -49,7 +50,7 @@ pub(super) type Work = Pin<Box<dyn Future<Output = Result<Vec<u8>, Failure>> + S
 
 /// A handler with its options.
 pub(super) struct Handler {
-    /// Its queue, and its kind if it has one.
+    /// The name of the handler: `QUEUE`, or `QUEUE/KIND` if it has a kind.
     pub(super) name: Arc<str>,
     pub(super) queue: Arc<str>,
     pub(super) kind: Option<Arc<str>>,
@@ -74,7 +75,7 @@ pub(super) enum Event {
     Leased(u64, Vec<Leased>),
     /// The scheduler has room again.
     Room,
-    /// An attempt is over, and keeps its slot and its memory until the sender is dropped.
+    /// An attempt is over, but its task keeps its slot and its memory in the scheduler until the sender is dropped.
     Leaving(TaskId, oneshot::Sender<()>),
     Ended(TaskId, Result<Measured, TaskError>),
     /// The answer to a check for the [`Vacancies`] of this handler.
@@ -87,7 +88,7 @@ pub(super) enum Event {
     Cancelled,
     /// A write has completed or failed.
     Written,
-    /// Lease no more tasks, and end the present ones.
+    /// Lease no more tasks, and end the leased ones as the `Drain` says.
     Drain(Drain, oneshot::Sender<()>),
     /// The scheduler has ended: write the results, then end.
     Close(oneshot::Sender<()>),
@@ -105,7 +106,7 @@ struct Held {
     claim: Claim,
     place: Place,
     origin: Origin,
-    /// When it goes back, unless it has started.
+    /// The time at which the task returns to its queue if it has not started by then.
     late_at: Instant,
     start: Arc<Start>,
     /// The task was lost or cancelled, and the attempt was notified.
@@ -118,7 +119,7 @@ struct PendingResults {
     done: Vec<(Ended, Vec<u8>)>,
     done_bytes: usize,
     given_back: Vec<Claim>,
-    /// Those that go back without having started.
+    /// The tasks to return to their queue without having started.
     declined: Vec<Claim>,
     failed: Vec<(Ended, Failure)>,
 }
@@ -129,15 +130,15 @@ pub(super) struct LeaseWorker {
     events: Events,
     site: Arc<Site>,
     stations: BTreeMap<Arc<str>, HandlerState>,
-    /// By their IDs in the scheduler.
+    /// The leased tasks, by their IDs in the scheduler.
     held: BTreeMap<TaskId, Held>,
-    /// None of them is late before this time.
+    /// The earliest time at which a task in `held` can become too late to start.
     late_at: Option<Instant>,
     /// How many writes are returning tasks that have not started.
     declining: usize,
     renew_at: Instant,
     requests: u64,
-    /// When to look again at a queue whose tasks are about to start.
+    /// When to retry a lease request that was put off because leased tasks of its queue are about to start.
     ask_at: Option<Instant>,
     /// Leased tasks may have been cancelled, so check them.
     is_cancelled_sought: bool,
@@ -287,10 +288,11 @@ impl LeaseWorker {
         let source = self.source.clone();
         let events = self.events.clone();
         let number = self.requests;
-        // Tasks in an answer of a server that nobody reads would each lose an attempt.
+        // A request to a server is never aborted, since each task in an unread answer would lose an attempt.
         let is_abortable = source.local().is_some();
         self.writing += usize::from(!is_abortable);
-        // A local queue gets both in order, and short tasks would lose too much time.
+        // Wait for pending reports before asking a server, so that it sees those tasks as ended. A local queue gets
+        // reports and requests in order anyway, and short tasks would lose too much time by waiting.
         let follows_reports = !is_abortable && free.iter().all(|state| state.ahead() == 0);
         let reported = follows_reports.then(|| self.reports.arrival());
         let asked = tokio::spawn(async move {
@@ -304,7 +306,7 @@ impl LeaseWorker {
                 tell(&events, Event::Written);
             }
         });
-        // It replaces the earlier request of this queue.
+        // The new request replaces the earlier request for this queue.
         let all = crowded
             .into_iter()
             .map(|it| (it, None))
@@ -324,7 +326,8 @@ impl LeaseWorker {
     }
 
     fn start_all(&mut self, leases: Vec<Leased>, origin: Origin) {
-        // None may overtake the tasks that have gone back since its request.
+        // Decline tasks from a request that was sent before earlier tasks were returned, so that they do not overtake
+        // those tasks.
         let accepts = |state: &HandlerState| match origin {
             Origin::Request(number) => number > state.declined_after && !state.is_overfull(),
             Origin::Look | Origin::Turn => true,
@@ -529,9 +532,9 @@ impl LeaseWorker {
         }
     }
 
-    /// Tells an attempt to stop.
+    /// Cancels the attempt of `claim` in the scheduler.
     fn tell(&mut self, id: TaskId, claim: Claim) {
-        // Its place may have another task by now.
+        // Compare the claim, since the place in the scheduler may hold another task by now.
         if let Some(held) = self.held.get_mut(&id).filter(|held| held.claim == claim) {
             held.is_told = true;
             self.scheduler.cancel(id);
@@ -549,17 +552,17 @@ impl LeaseWorker {
         cancelled.into_iter().for_each(|(id, claim)| self.tell(id, claim));
     }
 
-    /// Requests no more tasks, and handles the present ones as `drain` says.
+    /// Requests no more tasks, and handles the leased ones as `drain` says.
     fn drain(&mut self, drain: Drain) {
         let drain = self.drain.map_or(drain, |before| before.max(drain));
         self.drain = Some(drain);
         for handler_state in self.stations.values_mut() {
             handler_state.vacancies.truncate(0);
-            // Leases that are still on their way are released automatically ...
+            // Aborting a request releases the leases that are still on their way.
             handler_state.request.take().inspect(|request| request.abort());
         }
-        // ... and that is complete when the queue responds to this later request. Closing the queue
-        // earlier would leave them leased.
+        // The aborted leases have been released by the time the queue answers this later, empty request. Closing the
+        // queue earlier would leave them leased.
         if let Some(queue) = self.source.local().cloned() {
             self.write(async move { queue.release(&[]).await.map(drop) });
         }
@@ -571,8 +574,8 @@ impl LeaseWorker {
         }
     }
 
-    /// Ends as soon as all results are written. Returns attempts that the scheduler could not end,
-    /// or `all`.
+    /// Makes the lease thread end as soon as all results are written. Attempts that the scheduler could not end go back
+    /// to the queue; with `all`, every attempt does.
     fn close(&mut self, all: bool) {
         self.is_closing = true;
         if self.source.local().is_none() {
@@ -583,7 +586,7 @@ impl LeaseWorker {
             all || scheduler.status(held.place.id).is_some_and(|status| !status.is_final())
         });
         for (_, held) in given_up {
-            // Even if it is handed out in the scheduler's report, it will not run.
+            // This keeps the task from running, even if the scheduler's shutdown report hands it out.
             held.start.give_back();
             self.ends.given_back.push(held.claim);
         }

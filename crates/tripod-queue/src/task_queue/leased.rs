@@ -1,4 +1,4 @@
-//! What an attempt gets from its queue and what it leaves there, wherever that queue is.
+//! The data that an attempt gets from its queue and reports back to it, whether the queue is local or on a server.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,8 @@ pub(super) struct Leased {
     pub(super) task: TaskInfo,
     pub(super) steps: BTreeMap<Arc<str>, Arc<[u8]>>,
     pub(super) outcomes: Outcomes,
-    /// The outcomes are still to be read. The attempt does that itself, within its memory.
+    /// Whether `outcomes` must still be read. The attempt then reads them itself, so that their memory counts against
+    /// the task.
     pub(super) omits_outcomes: bool,
 }
 
@@ -59,7 +60,7 @@ impl Outcomes {
 #[derive(Debug)]
 pub(super) struct Outcome {
     pub(super) task: TaskId,
-    /// Its result, or why it has none.
+    /// The task's result, or the reason why it has none.
     pub(super) result: Result<Arc<[u8]>, Arc<str>>,
 }
 
@@ -74,7 +75,7 @@ impl Outcome {
         Self { task, result }
     }
 
-    /// Deserializes the result. `role` says in an error what this task is to its reader.
+    /// Deserializes the result. `role` describes this task in an error message, for example as "an input".
     pub(super) fn parse<R: DeserializeOwned>(&self, role: &str) -> Result<R, Failure> {
         let parsed = match self.result.as_deref() {
             Ok(json) => serde_json::from_slice(if json.is_empty() { b"null" } else { json })
@@ -108,7 +109,7 @@ pub(super) enum Ending {
 #[derive(Debug, Default)]
 pub(super) struct Wait {
     pub(super) sleeps: Vec<Arc<str>>,
-    /// That of the longest sleep.
+    /// The duration of the longest sleep, in milliseconds.
     pub(super) delay_ms: u64,
     pub(super) children: Vec<Group>,
     /// Steps that describe the children, with their JSON.

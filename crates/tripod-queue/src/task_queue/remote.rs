@@ -1,6 +1,6 @@
 //! The tasks of `tripod serve`, run in this process.
 //!
-//! This crate knows the requests, and opens no connection: a [`Transport`] carries them.
+//! This crate builds the HTTP requests, but opens no connection: a [`Transport`] carries them.
 
 mod gathering;
 mod requests;
@@ -30,7 +30,7 @@ pub trait Transport: Send + Sync + 'static {
     /// Sends a request, and returns the body of the response. `path` begins with `/v1/` and includes the query; `body` is
     /// JSON, or empty.
     ///
-    /// The caller limits the time and repeats requests. It calls this from several tokio runtimes.
+    /// The caller limits the time and repeats requests. It calls this method from several tokio runtimes.
     ///
     /// # Errors
     /// [`QueueError::Server`] for a status from 400 on, and [`QueueError::Unreachable`] if there is no response.
@@ -91,19 +91,20 @@ impl RemoteQueue {
 
     /// Adds a task, whose payload must be [JSON](NewTask::json). A token needs the role `submit`.
     ///
-    /// The task's [unique key](NewTask::unique) is the idempotency key, so a request that is sent again within its window
-    /// adds no second task. A task without one gets a random key for an hour.
+    /// The task's [unique key](NewTask::unique) is the idempotency key, so a request that is sent again within its
+    /// window adds no second task. A task without a unique key gets a random key for an hour.
     ///
     /// Tasks that several callers add at the same time share a request. A refusal still concerns only its own task.
     ///
     /// # Errors
-    /// [`QueueError::Json`], [`QueueError::TooLarge`], [`QueueError::Server`] and [`QueueError::Unreachable`]. After the
-    /// last, or a status from 500 on, the task may have been added.
+    /// [`QueueError::Json`], [`QueueError::TooLarge`], [`QueueError::Server`] and [`QueueError::Unreachable`]. After
+    /// `Unreachable`, or a status of 500 or above, the task may have been added.
     pub async fn enqueue(&self, task: NewTask) -> Result<Enqueued, QueueError> {
         self.server.enqueue(task).await
     }
 
-    /// Waits until a task has ended, and returns it without its parent and the token of its last lease.
+    /// Waits until a task has ended, and returns it. The server sends neither the task's parent nor the token of its
+    /// last lease, so these are `None` and 0.
     ///
     /// # Errors
     /// [`QueueError::Server`], with the status 404 if the task is not kept, and [`QueueError::Unreachable`].

@@ -1,4 +1,4 @@
-//! Records results and waits. One that the queue refuses becomes a failure of its attempt.
+//! Reports the results and the waits of attempts to the queue. If the queue refuses a report, the attempt fails.
 
 use std::time::Duration;
 
@@ -13,12 +13,13 @@ use crate::error::QueueError;
 /// How long reports may hold up a request for tasks.
 const ARRIVAL_MAX: Duration = Duration::from_secs(1);
 
-/// The reports that are on their way. Until they arrive, a fair queue counts their tasks as running, and passes over their keys.
+/// The reports that are on their way. Until they arrive, a fair queue counts their tasks as running, and lets other
+/// keys go first.
 #[derive(Default)]
 pub(super) struct Reports(Vec<watch::Receiver<()>>);
 
 impl Reports {
-    /// The report has arrived when the result is dropped.
+    /// Registers a report that is on its way. It counts as arrived when the returned guard is dropped.
     pub(super) fn add(&mut self) -> impl Send + use<> {
         if self.0.len() == self.0.capacity() {
             self.forget_arrived();
@@ -28,7 +29,7 @@ impl Reports {
         sender
     }
 
-    /// Waits for those that have been added so far.
+    /// Waits until the reports that were added so far have arrived, but at most for `ARRIVAL_MAX`.
     pub(super) fn arrival(&mut self) -> impl Future<Output = ()> + use<> {
         self.forget_arrived();
         let pending = self.0.clone();
@@ -53,7 +54,7 @@ pub(super) async fn complete(
         Err(error) if is_about_content(&error) => {}
         written => return written,
     }
-    // One result must not take the others with it.
+    // Send each result alone, so that one refused result does not make the others fail.
     let each = results.into_iter().map(|result| complete_alone(source.clone(), result));
     JoinSet::from_iter(each).join_all().await.into_iter().collect()
 }
@@ -84,7 +85,7 @@ pub(super) async fn suspend(source: Source, ended: Ended, wait: Wait) -> Result<
     let steps = Vec::from_iter(names.map(|name| format!("step {name:?}"))).join(" and ");
     match source.suspend(ended, wait).await {
         Ok(()) => Ok(()),
-        // If only the answer was lost, the lease has ended, and this has no effect.
+        // If the wait was saved and only the answer was lost, the lease has ended, so this failure has no effect.
         Err(error) => source.fail(ended, &Failure::unsaved(&steps, &error)).await,
     }
 }

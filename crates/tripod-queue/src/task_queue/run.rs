@@ -1,7 +1,8 @@
-//! One run of a handler: the names that it has used, and what ends it before it returns.
+//! One run of a handler: the step names that it has used, and the waits and failures that end it before it returns.
 //!
-//! A wait is no error that the handler could catch or forget. It is noted here, and the handler is dropped when it next
-//! yields. So futures that it joins can each add a wait of their own. Steps that run beside a wait may finish first.
+//! A wait, for a sleep or for children, is not an error that the handler could catch or ignore. The wait is recorded
+//! here, and the handler is dropped when it next yields. So each of several joined futures can add a wait of its own.
+//! Steps that run concurrently with a wait may finish first.
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;
@@ -17,7 +18,8 @@ use tokio::task::JoinSet;
 use super::failure::Failure;
 use super::leased::Ending;
 
-/// How long steps may go on beside a wait. They may depend on the code that waits.
+/// How long running steps may continue once a wait has been recorded. The limit exists because a step may depend on the
+/// code that waits.
 const BESIDE_WAIT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
@@ -31,18 +33,20 @@ pub(super) struct Run {
 struct State {
     names: BTreeSet<Box<str>>,
     ending: Option<Ending>,
-    /// Stays set when the ending is taken.
+    /// Whether the run is ending. Unlike `ending`, this stays set after `drive` has taken the ending.
     is_ending: bool,
-    /// How many steps run that can still finish.
+    /// The number of running steps that can still finish.
     steps: usize,
-    /// How many calls have stopped for the end of the run.
+    /// The number of calls that have blocked because the run is ending.
     halts: u64,
-    /// That of the handler, which may have passed its attempt to another task.
+    /// The waker of the task that polls the handler. It is needed because the handler may have passed its `Attempt` to
+    /// another task.
     waker: Option<Waker>,
 }
 
 impl Run {
-    /// Polls the handler until it returns or the run is ended. Its own runtime may lack `timers`.
+    /// Polls the handler until it returns or the run is ended. Timers run on the runtime `timers`, since the handler's
+    /// own runtime may have none.
     pub(super) async fn drive(
         &self,
         timers: &Handle,
@@ -77,7 +81,7 @@ impl Run {
         .await
     }
 
-    /// Runs the code of a step. A wait beside it is delayed until the returned guard is dropped.
+    /// Runs the code of a step. A concurrent wait is delayed until the returned guard is dropped.
     pub(super) async fn step<T>(
         &self,
         code: impl Future<Output = Result<T, Failure>>,
@@ -94,12 +98,13 @@ impl Run {
         .await?;
         match running {
             Some(running) => Ok((result, running)),
-            // The code has skipped a wait, so its result is incomplete.
+            // The step's code has reached a wait and returned anyway, so its result is incomplete and must not be
+            // saved.
             None => self.until_over().await,
         }
     }
 
-    /// Ends the run if it has used the name before.
+    /// Records the name of a step. If this run has used the name before, fails the task without a retry.
     pub(super) async fn take_name(&self, name: &str) -> Result<(), Failure> {
         if self.state().names.insert(name.into()) {
             return Ok(());
@@ -108,12 +113,13 @@ impl Run {
         self.end(Ending::Failed(Failure::new(message).never_retry())).await
     }
 
-    /// Lets no new work begin in a run that is ending.
+    /// Returns at once, unless the run is ending. Then it blocks, so that no new work begins.
     pub(super) async fn go_on(&self) -> Result<(), Failure> {
         if self.state().is_ending { self.until_over().await } else { Ok(()) }
     }
 
-    /// Ends the run. Waits add up; any other ending replaces them, and the first of those holds.
+    /// Ends the run with `ending`. Several waits are merged. Any other ending replaces the waits, and the first such
+    /// ending wins.
     pub(super) async fn end<T>(&self, ending: Ending) -> Result<T, Failure> {
         let waker = {
             let mut state = self.state();
@@ -134,7 +140,8 @@ impl Run {
         self.until_over().await
     }
 
-    /// Returns only to code that outlives the handler.
+    /// Blocks until the run is over, and then fails. The handler is dropped by then, so only code that outlives it sees
+    /// the error.
     async fn until_over<T>(&self) -> Result<T, Failure> {
         self.state().halts += 1;
         self.over.wait().await;
@@ -146,7 +153,7 @@ impl Run {
     }
 }
 
-/// Counts as one of [`State::steps`].
+/// A guard for a running step, which counts in [`State::steps`] until it is dropped.
 pub(super) struct Running<'a>(&'a Run);
 
 impl Drop for Running<'_> {

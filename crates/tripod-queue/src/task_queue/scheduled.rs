@@ -16,10 +16,11 @@ use super::lease_worker::{Event, Events, Handler, tell};
 use super::leased::{Ending, Leased};
 use super::source::Source;
 
-/// Shorter tasks are leased ahead, and end without [`Event::Leaving`].
+/// Only a task that has run for at least this long sends [`Event::Leaving`]. Shorter tasks need not, since their
+/// successors are leased ahead.
 const ANNOUNCES_AFTER: Duration = Duration::from_millis(1);
 
-/// What all places of a worker share.
+/// The state that all places of one lease thread share.
 pub(super) struct Site {
     source: Source,
     events: Events,
@@ -52,7 +53,8 @@ pub(super) struct Occupant {
 
 impl Occupant {
     pub(super) fn new(lease: Leased, start: Arc<Start>) -> Self {
-        // Counted from now, as in the table, which leases the task to no other worker while this attempt runs.
+        // The timeout counts from the lease, not from the start, as it does in the table. So the attempt ends before
+        // the table can lease the task to another worker.
         let deadline = lease.task.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         Self { lease, start, deadline }
     }
@@ -74,7 +76,8 @@ impl Slot {
         self.content.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns `None` if the place is cancelled while it is vacant.
+    /// Marks the place as started, and waits for its occupant. Returns `None` if the place is cancelled while it is
+    /// vacant.
     async fn take(&self, context: &TaskContext, events: &Events) -> Option<Occupant> {
         self.lock().ready_since = Some(Instant::now());
         loop {
@@ -92,7 +95,7 @@ impl Slot {
 
 pub(super) struct Place {
     pub(super) id: TaskId,
-    /// Its latest occupant.
+    /// The ID of the durable task that last occupied this place.
     pub(super) task: crate::TaskId,
     pub(super) handler: Arc<Handler>,
     pub(super) priority: Priority,
@@ -101,7 +104,8 @@ pub(super) struct Place {
 }
 
 impl Place {
-    /// Its end comes as [`Event::Ended`].
+    /// Submits a place to the scheduler, with or without an occupant. The lease thread gets [`Event::Ended`] when the
+    /// place ends.
     pub(super) fn submit(
         scheduler: &TaskScheduler,
         handler: Arc<Handler>,
@@ -153,17 +157,17 @@ impl Place {
         Ok(Self { id, task: durable, handler, priority, submitted: Instant::now(), slot })
     }
 
-    /// When the scheduler has started it.
+    /// When the scheduler started this place; `None` while it waits.
     pub(super) fn ready_since(&self) -> Option<Instant> {
         self.slot.lock().ready_since
     }
 
-    /// Whether its attempt was over by then. [`Event::Ended`] comes a little later.
+    /// Whether the attempt in this place had returned by `time`. [`Event::Ended`] comes a little later.
     pub(super) fn has_returned_by(&self, time: Instant) -> bool {
         self.slot.returned.get().is_some_and(|returned| *returned <= time)
     }
 
-    /// Returns false if the scheduler has started it.
+    /// Removes the occupant. Returns false if there is none, or if the scheduler has already started the place.
     pub(super) fn vacate(&self) -> bool {
         let mut content = self.slot.lock();
         content.ready_since.is_none() && content.occupant.take().is_some()

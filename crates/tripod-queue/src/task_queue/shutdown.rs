@@ -66,7 +66,7 @@ async fn run(
     drain: Drain,
     scheduler: tripod_scheduler::Shutdown,
 ) -> ShutdownReport {
-    // First, so that the scheduler's report does not list durable tasks as unfinished.
+    // Drain the lease thread first, so that the scheduler's report does not list durable tasks as unfinished.
     owner.ask(|reply| Event::Drain(drain, reply)).await;
     let report = scheduler.await;
     owner.ask(Event::Close).await;

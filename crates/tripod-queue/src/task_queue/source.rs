@@ -58,7 +58,7 @@ impl Source {
         }
     }
 
-    /// Whether the tasks of a key run one by one, so that users count on their order.
+    /// Whether the queue runs the tasks of a key one at a time, so that users rely on their order.
     async fn keeps_order(&self, name: &Arc<str>) -> bool {
         match self {
             Self::Local(queue) => queue
@@ -69,7 +69,7 @@ impl Source {
         }
     }
 
-    /// Waits for tasks, at a server only briefly; `None` if the queue has ended.
+    /// Leases tasks. A request that waits does so only briefly at a server. Returns `None` if the queue has ended.
     pub(super) async fn lease(&self, wanted: Wanted) -> Option<Vec<Leased>> {
         if wanted.may_overtake && self.keeps_order(&wanted.queue).await {
             tokio::time::sleep(STARTS_WITHIN).await;
@@ -82,7 +82,8 @@ impl Source {
         }
     }
 
-    /// Leases only these kinds, unless that could break the order of a key.
+    /// Leases only tasks of `kinds`. If that could break the order of a key's tasks, leases all the kinds in `wanted`
+    /// instead.
     pub(super) async fn lease_preferring(
         &self,
         kinds: Option<Vec<Arc<str>>>,
@@ -117,7 +118,7 @@ impl Source {
         }
     }
 
-    /// Renews leases, and says for each whether its attempt may go on.
+    /// Renews leases, and says for each whether its attempt may continue.
     pub(super) async fn renew(
         &self,
         claims: &[Claim],
@@ -166,7 +167,7 @@ impl Source {
         }
     }
 
-    /// After a refusal, none of the results is saved.
+    /// Ends tasks as succeeded. If the request is refused, none of the results is saved.
     pub(super) async fn complete(&self, results: &[(Ended, Vec<u8>)]) -> Result<(), QueueError> {
         match self {
             Self::Local(queue) => {
@@ -218,7 +219,8 @@ impl Source {
     }
 }
 
-/// A copy that shares no memory with `value`, which counts for the task that has made it.
+/// Returns a deep copy of `value`. The original's memory is charged to the task that allocated it, so the queue must
+/// not keep it.
 fn reallocated<T: Encode + Decode>(value: T) -> T {
     let mut bytes = Vec::new();
     value.encode(&mut bytes);
@@ -239,7 +241,7 @@ async fn lease(queue: &DurableQueue, wanted: Wanted) -> Option<Vec<Leased>> {
         };
         match answer {
             Ok(leases) => return Some(leases.into_iter().map(Leased::from).collect()),
-            // The next ordinary request reports it.
+            // A check ignores errors. The next request that waits reports them.
             Err(_) if !wanted.waits => return None,
             Err(QueueError::DiskFull(_) | QueueError::NotUpgraded) => {
                 tokio::time::sleep(RETRY_DELAY).await

@@ -1,7 +1,8 @@
 //! The places in the scheduler whose tasks have gone back to their queue.
 //!
-//! While a handler has such places, it leases only for them, by a *check*. A check comes when the scheduler has started a
-//! place, and otherwise once a second, since the task may be gone or a more urgent one may have come.
+//! While a handler has such vacant places, it leases tasks only for them, by a request that is called a *check*. A
+//! check is made when the scheduler starts a vacant place. Otherwise it is made once a second, since the returned task
+//! may be gone or a more urgent one may have arrived.
 //!
 //! A check names all kinds that could start instead, so the queue decides whose turn it is. Only a kind that lacks memory, or
 //! is at its own limit, is checked alone, and lets the others lease meanwhile.
@@ -14,13 +15,13 @@ use tripod_scheduler::{Priority, TaskId, TaskScheduler, TaskStatus};
 use super::scheduled::Place;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// How long a started place keeps its memory while the queue does not answer.
+/// How long a vacant place that has started keeps its memory while the queue does not answer.
 const READY_LASTS: Duration = Duration::from_secs(2);
 
 /// What a check has found.
 #[derive(Clone, Copy)]
 pub(super) enum Found {
-    /// With their highest priority.
+    /// The check has leased tasks; this is their highest priority.
     Tasks(Priority),
     /// The task is still in line, but a limit holds it back.
     Limit,
@@ -29,9 +30,9 @@ pub(super) enum Found {
 
 pub(super) struct Vacancies {
     scheduler: TaskScheduler,
-    /// The most urgent and oldest is first.
+    /// The vacant places, by priority and then by age. The most urgent is first.
     places: Vec<Place>,
-    /// When the last check has begun or ended.
+    /// When the last check ended, or began if it is still under way.
     checked: Instant,
     is_checking: bool,
 }
@@ -41,7 +42,7 @@ impl Vacancies {
         Self { scheduler, places: Vec::new(), checked: Instant::now(), is_checking: false }
     }
 
-    /// Whether the handler leases only by checks.
+    /// Whether the handler has vacant places or a check under way, so that it leases only by checks.
     pub(super) fn are_waiting(&self) -> bool {
         self.is_checking || !self.places.is_empty()
     }
@@ -74,7 +75,7 @@ impl Vacancies {
         self.cancel(|place| place.ready_since().is_some());
     }
 
-    /// Adds places, and keeps the first `most` of all.
+    /// Adds vacant places. Keeps the `most` most urgent of all places, and cancels the rest.
     pub(super) fn keep(&mut self, places: Vec<Place>, most: usize) {
         self.places.extend(places);
         self.places.sort_by_key(|place| (Reverse(place.priority), place.submitted));
@@ -84,7 +85,7 @@ impl Vacancies {
         }
     }
 
-    /// Takes out the place that suits and starts soonest.
+    /// Removes and returns a place for which `suits` is true, preferring one that has already started.
     pub(super) fn take(&mut self, suits: impl Fn(&Place) -> bool) -> Option<Place> {
         let suitable = self.places.iter().enumerate().filter(|(_, place)| suits(place));
         let (index, _) = suitable.min_by_key(|(_, place)| place.ready_since().is_none())?;
@@ -96,27 +97,29 @@ impl Vacancies {
         self.places.retain(|place| place.id != id);
     }
 
-    /// Cancels the places that have waited in vain, and returns when to look again.
+    /// Cancels the places that started long ago and still have no task. Returns when to review the places again.
     pub(super) fn review(&mut self, now: Instant) -> Option<Instant> {
         self.cancel(|place| place.ready_since().is_some_and(|since| now >= since + READY_LASTS));
         let due = Some(self.checked + CHECK_EVERY).filter(|due| *due > now);
         (!self.places.is_empty()).then(|| due.unwrap_or(now + CHECK_EVERY))
     }
 
-    /// `None` unless a check is due. The least goes first.
+    /// The urgency of the next check, or `None` if no check is due. The lowest value is the most urgent.
     pub(super) fn urgency(&self) -> Option<impl Ord + use<>> {
         let is_ready = self.count_ready() > 0;
         let is_due = is_ready || (!self.places.is_empty() && self.checked.elapsed() >= CHECK_EVERY);
         is_due.then_some((!is_ready, self.checked))
     }
 
-    /// Returns how many places have started, and the last task of the first one.
+    /// Records that a check begins. Returns the number of places that have started, and the task that last occupied the
+    /// first place.
     pub(super) fn begin_check(&mut self) -> (usize, crate::TaskId) {
         (self.is_checking, self.checked) = (true, Instant::now());
         (self.count_ready(), self.places[0].task)
     }
 
-    /// Ends a check whose tasks have taken their places.
+    /// Ends a check, after its leased tasks have filled their places. Cancels the remaining places that the check has
+    /// shown to be useless.
     pub(super) fn end_check(&mut self, found: Found) {
         let begun = std::mem::replace(&mut self.checked, Instant::now());
         self.is_checking = false;

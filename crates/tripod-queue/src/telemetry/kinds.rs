@@ -14,10 +14,10 @@ const KINDS_MAX: usize = 100;
 /// The label of all further kinds.
 const OTHERS: &str = "(others)";
 
-/// A kind that was idle for this long gives way to new ones.
+/// A kind that has been idle for this long loses its series when a new kind needs the room.
 const IDLE: Duration = Duration::from_secs(3_600);
 
-/// How often to look for such kinds, and how long their series stay.
+/// How often to look for idle kinds, and how long their series are still exported afterwards.
 const SWEEP: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
@@ -68,7 +68,7 @@ impl KindMetrics {
         Ok(())
     }
 
-    /// New series for a kind if there is room, or else the shared ones.
+    /// Creates the series of a new kind if there is room. Otherwise returns the series that all further kinds share.
     fn admit(&mut self, now: Timestamp, kind: &str) -> Result<&mut Series, LabelError> {
         if self.kinds.len() >= KINDS_MAX && now.since(self.swept_at) >= SWEEP {
             self.kinds.retain(|_, series| now.since(series.used_at) < IDLE);

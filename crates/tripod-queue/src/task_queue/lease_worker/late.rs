@@ -1,6 +1,7 @@
 //! Tasks that do not start soon go back to their queue, and are leased again when [their places](super::super::vacancies) start.
 //!
-//! Meanwhile other workers can take them, a pause holds them, and they lose neither time nor an attempt.
+//! While a task is back in its queue, other workers can take it and pausing the queue holds it. It uses up neither its
+//! time limit nor an attempt.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,10 +16,10 @@ use crate::task_queue::scheduled::Place;
 use crate::task_queue::vacancies::Found;
 
 const WAIT_MAX: Duration = Duration::from_millis(250);
-/// The scheduler usually takes less to ask for the memory of a new place.
+/// The scheduler usually requests the memory of a new place within this time.
 const ASKS_WITHIN: Duration = Duration::from_millis(1);
 
-/// How long a task with this time limit may wait in a new place.
+/// How long a task with this time limit may wait in the scheduler before it goes back to its queue.
 pub(super) fn patience(timeout: Option<Duration>) -> Duration {
     timeout.map_or(WAIT_MAX, |timeout| (timeout / 20).clamp(STARTS_WITHIN, WAIT_MAX))
 }
@@ -28,14 +29,15 @@ pub(super) fn patience(timeout: Option<Duration>) -> Duration {
 pub(in crate::task_queue) enum Origin {
     /// The request with this number.
     Request(u64),
-    /// A check while no place had started.
+    /// A periodic check of the queue, made while no vacant place had started.
     Look,
-    /// A check for a place that had started, so the task is next.
+    /// A check of the queue for a vacant place that had started, so the task can run at once.
     Turn,
 }
 
 impl LeaseWorker {
-    /// All waiting tasks of a handler go back together, so that they keep their order.
+    /// Returns tasks that have waited too long in the scheduler to their queue. All waiting tasks of a handler go back
+    /// together, so that they keep their order.
     pub(super) fn decline_late(&mut self, now: Instant) {
         if self.late_at.is_none_or(|at| now < at) {
             return;
@@ -60,7 +62,8 @@ impl LeaseWorker {
         self.late_at = self.held.values().filter(is_waiting).map(|held| held.late_at).min();
     }
 
-    /// Queues a place for the successor of a task that ends. Otherwise a lower priority would start while that is being leased.
+    /// Submits a vacant place for the successor of a task that is ending. Otherwise a task of lower priority would
+    /// start while the successor is being leased.
     pub(super) fn keep_place_after(
         &mut self,
         id: tripod_scheduler::TaskId,
@@ -91,7 +94,8 @@ impl LeaseWorker {
                     drop(hold);
                 });
             }
-            // A request that waits at a local queue would get the successor, and answer only after the check.
+            // Abort a request that is waiting at a local queue. It would take the successor, and its answer would come
+            // only after the check.
             if let Some(request) = state.request.take_if(|_| state.waits != Some(FOR_ROOM)) {
                 request.abort();
                 state
@@ -101,7 +105,7 @@ impl LeaseWorker {
         }
     }
 
-    /// Begins the checks that are due, and returns when to call it again.
+    /// Begins the checks that are due, and returns when this function should be called again.
     pub(super) fn check_vacancies(&mut self, now: Instant) -> Option<Instant> {
         let due = self.stations.values_mut().filter_map(|state| state.vacancies.review(now)).min();
         let states = self.stations.values().filter(|state| state.vacancies.urgency().is_some());
@@ -111,7 +115,8 @@ impl LeaseWorker {
         due
     }
 
-    /// A check would miss the tasks that another one has leased, and those on their way back.
+    /// Begins the most urgent check for a queue, unless another check or a return of tasks is under way. The check
+    /// would miss the tasks that these have taken out of the queue.
     fn check_queue(&mut self, queue: &Arc<str>) {
         let waits = |origin| {
             let mut held = self
@@ -132,7 +137,7 @@ impl LeaseWorker {
         {
             return;
         }
-        // The queue has to hear first of the task that has made room.
+        // Before a check, the queue must get the result of the task whose end let the place start.
         let is_unreported = |time| self.held.values().any(|held| held.place.has_returned_by(time));
         let settled = states.into_iter().filter(|state| {
             !state.has_unstarted() && !state.vacancies.ready_since().is_some_and(is_unreported)

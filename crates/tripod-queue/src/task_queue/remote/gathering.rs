@@ -1,7 +1,8 @@
 //! Lets the tasks that are added at the same time share one request.
 //!
-//! A caller sends its task itself unless another is doing so. The tasks that come meanwhile are gathered, and sent from the
-//! thread of the leases: a caller could be dropped, or its runtime could stop, in the middle of the others' request.
+//! A caller sends its task itself unless another caller is doing so. The tasks that arrive meanwhile are gathered and
+//! sent from the lease thread. A caller must not send them, since it could be dropped, or its runtime could stop, in
+//! the middle of the shared request.
 //!
 //! A server takes all tasks of a request or none. So after any error, each caller sends its own task again, and only the
 //! one at fault is refused. Each task has a unique key, so none is added twice.
@@ -16,7 +17,8 @@ use crate::error::QueueError;
 
 const TASKS_MAX: usize = 200;
 
-/// A larger payload gains nothing from company, and would hold up the others.
+/// A task with a larger payload is sent alone. It gains nothing from sharing a request, and would hold up the other
+/// tasks.
 const PAYLOAD_BYTES_MAX: usize = 64 << 10;
 
 type Call = (api::NewTask, oneshot::Sender<api::Added>);
@@ -29,7 +31,7 @@ pub(super) struct Gatherer {
 }
 
 impl Gatherer {
-    /// Also returns the calls for [`send_gathered`].
+    /// Creates a gatherer, and the receiver of its calls for [`send_gathered`].
     pub(super) fn new() -> (Self, mpsc::UnboundedReceiver<Call>) {
         let (calls, waiting) = mpsc::unbounded_channel();
         (Self { turn: Semaphore::new(1), calls }, waiting)
@@ -41,7 +43,7 @@ impl Gatherer {
         server: &Server,
         task: api::NewTask,
     ) -> Result<api::Added, QueueError> {
-        // A task that names others by their place in the request must stay alone.
+        // A task that names its dependencies by their index in the request must be sent alone, too.
         if task.payload.get().len() > PAYLOAD_BYTES_MAX || !task.after_earlier.is_empty() {
             return server.add(task).await;
         }
@@ -49,7 +51,7 @@ impl Gatherer {
             return server.add(task).await;
         }
         let (reply, answer) = oneshot::channel();
-        // After a shutdown nobody takes it, and the reply is dropped.
+        // After a shutdown the send fails and drops the reply, so the caller sends its task itself.
         let _ = self.calls.send((task.clone(), reply));
         match answer.await {
             Ok(added) => Ok(added),
@@ -72,7 +74,8 @@ pub(super) async fn send_gathered(
             continue;
         }
         let Ok(added) = server.try_add_all(tasks).await else {
-            // Those that have come meanwhile should not wait for a second outage.
+            // Drop the calls that have arrived meanwhile too, so that their callers need not wait for a second failed
+            // request.
             while waiting.try_recv().is_ok() {}
             continue;
         };

@@ -15,14 +15,15 @@ use super::Transport;
 use crate::error::QueueError;
 use crate::typed::to_json;
 
-/// A connection can go silent without an error.
+/// The time limit of one request. It is needed because a connection can go silent without an error.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The delay before a request is repeated doubles from the first to the second.
+/// The first delay before a request is repeated. The delay doubles each time, up to `RETRY_DELAY_MAX`.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(20);
 pub(super) const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// It is not a stable interface. All errors are those of [`Transport::send`], or say that a request is too large.
+/// Sends the requests of a worker to a server. This is not a stable interface. All errors come from
+/// [`Transport::send`], or say that a request is too large.
 #[derive(Clone)]
 pub struct Requests {
     transport: Arc<dyn Transport>,
@@ -39,25 +40,27 @@ struct Claims<'a, T> {
 
 #[allow(clippy::missing_errors_doc, reason = "the type says it once")]
 impl Requests {
-    /// Sends no request yet.
+    /// Creates the sender, without sending anything. During an outage it repeats a request for `patience`, or for ever
+    /// if that is `None`.
     pub fn new(transport: impl Transport, patience: Option<Duration>) -> Self {
         Self { transport: Arc::new(transport), patience }
     }
 
-    /// Whether the same request may succeed later.
+    /// Whether `error` means that the server is unavailable, so that the same request may succeed later.
     #[must_use]
     pub fn is_outage(error: &QueueError) -> bool {
         matches!(error, QueueError::Unreachable(_) | QueueError::Server { status: 408 | 500.., .. })
     }
 
-    /// Whether the only lease of a request has ended. A request with children can mean their queue instead.
+    /// Whether `error` means that the lease in a request with one claim has ended. If the request adds children, the
+    /// same statuses can be about their queue instead.
     #[must_use]
     pub fn is_lost(error: &QueueError) -> bool {
         matches!(error, QueueError::Server { status: 404 | 409, .. })
     }
 
-    /// Asks for tasks, for a worker that can give one task `memory_bytes` at most. It is not repeated, since the first
-    /// request may have leased some.
+    /// Asks for tasks. `memory_bytes` is the most memory that the worker can give one task. The request is not
+    /// repeated, since a failed one may still have leased tasks.
     pub async fn lease(
         &self,
         request: &work::LeaseRequest,
@@ -83,15 +86,16 @@ impl Requests {
         Ok(all)
     }
 
-    /// The queues that run the tasks of a key one by one, so that users count on their order. It is not repeated.
+    /// Returns the queues that run the tasks of a key one at a time, so that users rely on their order. The request is
+    /// not repeated.
     pub async fn ordered_queues(&self) -> Result<BTreeSet<String>, QueueError> {
         let all: api::Queues = self.get_once("/v1/queues").await?;
         let ordered = all.queues.into_iter().filter(|it| it.settings.key_concurrency == Some(1));
         Ok(ordered.map(|queue| queue.name).collect())
     }
 
-    /// Renews leases, and returns for each whether its task may go on. It is not repeated, since the next renewal follows
-    /// soon, and ends in time for that one.
+    /// Renews leases, and returns for each whether its task may continue. The request is not repeated, since the next
+    /// renewal follows soon. It times out before that renewal is due.
     pub async fn renew(
         &self,
         claims: &[api::Claim],
@@ -107,7 +111,7 @@ impl Requests {
         }
     }
 
-    /// Sends claims to a route below `/v1/leases`. A heartbeat also has the duration of the `lease`.
+    /// Sends claims to a route below `/v1/leases`. For a heartbeat, `lease` is the time by which to renew the leases.
     pub async fn report(
         &self,
         route: &str,
@@ -185,12 +189,13 @@ impl Requests {
 
 impl fmt::Debug for Requests {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The transport has the token.
+        // The transport is left out, because it holds the token.
         f.debug_struct("Requests").field("patience", &self.patience).finish_non_exhaustive()
     }
 }
 
-/// A server may hang up on a body that is too long, which would look like an outage.
+/// Serializes a request, and refuses it if it is too long. A server may close the connection on such a body, which
+/// would look like an outage.
 fn body(request: impl Serialize) -> Result<Vec<u8>, QueueError> {
     let what = "the request";
     let bytes_max = limits::BODY_BYTES_MAX;

@@ -29,10 +29,11 @@ const OUTAGE_MAX: Duration = Duration::from_secs(60);
 /// How long a request waits for tasks. It is short, since a shutdown waits for the answer.
 const LEASE_WAIT_MS: u64 = 1_000;
 
-/// The most tasks that a server leases at once.
+/// The maximum number of tasks that a server leases in one request.
 const LEASES_MAX: u32 = 1_000;
 
-/// How long the random key of a new task holds. A frozen member can act on a request long after it was repeated.
+/// How long the random unique key of a new task stays in effect. It is long, because a frozen member can still act on a
+/// request long after the request was repeated.
 const IDEMPOTENCY_WINDOW: Duration = Duration::from_secs(3_600);
 
 const READ_SETTINGS_EVERY: Duration = Duration::from_secs(5);
@@ -42,9 +43,9 @@ pub(in crate::task_queue) struct Server {
     requests: Requests,
     gatherer: Gatherer,
     worker: String,
-    /// Whether the log has said why no tasks can be leased.
+    /// Whether a warning about the current failure to lease tasks has been logged.
     has_warned: AtomicBool,
-    /// The queues that keep the order of a key, and when that was read.
+    /// The queues that run the tasks of a key in order, and when this list was read from the server.
     ordered: Mutex<Option<(BTreeSet<String>, Instant)>>,
 }
 
@@ -106,7 +107,7 @@ impl Server {
     }
 
     pub(super) async fn wait(&self, id: TaskId) -> Result<TaskInfo, QueueError> {
-        // A member that is cut off from the others reports that only to a new request.
+        // The wait is short, because a member that is cut off from the others reports that only to a new request.
         let path = format!("/v1/tasks/{id}/wait?timeout_ms=5000");
         loop {
             let task: api::Task = self.requests.get(&path).await?;
@@ -124,7 +125,7 @@ impl Server {
         })
     }
 
-    /// It is also true while the server does not answer.
+    /// Whether the queue runs the tasks of a key one at a time. Also returns true while the server does not answer.
     pub(in crate::task_queue) async fn keeps_order(&self, queue: &Arc<str>) -> bool {
         let ordered = || self.ordered.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((queues, _)) =
@@ -237,7 +238,7 @@ impl Server {
         wait: Wait,
     ) -> Result<(), QueueError> {
         let claims = [wire::suspension(ended, wait)?];
-        // Here, 404 and 409 can also be about the queue of a child.
+        // Statuses 404 and 409 are not ignored here, because they can also be about the queue of a child.
         self.requests.report("release", &claims, None).await.map(drop)
     }
 

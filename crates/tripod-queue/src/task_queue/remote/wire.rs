@@ -114,7 +114,7 @@ pub(super) fn failure(ended: Ended, failure: &Failure) -> work::Failure {
         AfterFailure::Never => api::Retry::Never,
         AfterFailure::After { delay_ms } => api::Retry::AfterMs(delay_ms),
     };
-    // The server keeps less of it, but must be able to receive it.
+    // Cut the message to a size that the server accepts. The server itself keeps even less of it.
     let message = failure.message();
     let error = message[..message.floor_char_boundary(JSON_BYTES_MAX)].to_owned();
     work::Failure {
@@ -163,7 +163,7 @@ pub(super) fn leased(lease: work::Lease) -> Leased {
         key: lease.key.map(Arc::from),
         labels: labels(lease.labels),
         parent: lease.parent.map(TaskId::new),
-        // A lease does not tell these.
+        // A lease from a server does not contain the following fields.
         added_at: Timestamp::default(),
         run_at: Timestamp::default(),
         lease: None,
@@ -226,7 +226,7 @@ pub(super) fn ended(task: api::Task) -> TaskInfo {
     }
 }
 
-/// `null` was read as `None`.
+/// The bytes of an optional JSON value. `None` becomes `null`, since serde reads `null` as `None`.
 fn bytes(json: Option<Box<RawValue>>) -> Arc<[u8]> {
     json.as_deref().unwrap_or(RawValue::NULL).get().as_bytes().into()
 }
