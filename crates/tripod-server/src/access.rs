@@ -1,8 +1,7 @@
 //! Decides who may send a request, by its listener and its token, and for how long.
 //!
-//! Only the owner can open the socket, so its clients may do everything. While the loopback address
-//! needs no token, browser pages must be kept out: DNS rebinding is detected by `Host`, and pages
-//! of other sites by `Origin`.
+//! Only the owner can open the socket, so clients of the socket may do everything. While the loopback address needs no
+//! token, browser pages must be kept out: DNS rebinding is detected by `Host`, and pages of other sites by `Origin`.
 
 use std::sync::Arc;
 
@@ -21,10 +20,10 @@ use tokens::{Role, Token, Tokens};
 mod origin;
 pub mod tokens;
 
-/// The relation between the server and the page that sent the request, as the browser reports it.
+/// The header in which a browser reports how the page that sent the request is related to the server.
 const SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
-/// A token, for clients that cannot use `Authorization`.
+/// The header that carries the token of a client that cannot use `Authorization`.
 const TOKEN: HeaderName = HeaderName::from_static("x-tripod-token");
 
 const NO_TOKEN: &str =
@@ -133,8 +132,8 @@ impl Caller {
 
     /// The owner of the leases that this caller takes; `None` without a token, since such callers cannot be told apart.
     ///
-    /// The value is derived from the name of the token, so that a new token of the same name can replace
-    /// it while a worker has tasks.
+    /// The value is derived from the name of the token, so that a new token of the same name can replace the old one
+    /// while a worker has tasks.
     pub(crate) fn lease_owner(&self) -> Option<u64> {
         match &self.credential {
             Credential::Owner => Some(lease_owner("socket")),
@@ -155,8 +154,8 @@ impl Caller {
         }
     }
 
-    /// Ends `body` with an error once the caller may no longer read it, so that the client knows
-    /// that it is incomplete. A body that is already complete stays unchanged.
+    /// Ends `body` with an error once the caller may no longer read it, so that the client knows that the body is
+    /// incomplete. A body that is already complete stays unchanged.
     pub(crate) fn guard_body(&self, body: Body) -> Body {
         if body.size_hint().exact().is_some() {
             return body;
@@ -225,7 +224,7 @@ fn refuse_cross_site(listener_kind: ListenerKind, headers: &HeaderMap) -> Result
     }
     let host = headers.get(HOST).map_or(&b""[..], HeaderValue::as_bytes);
     let is_from_here = headers.get_all(ORIGIN).iter().all(|origin| is_from(origin.as_bytes(), host))
-        // Browsers also send it for embedded resources such as scripts, which have no origin.
+        // Browsers send `Sec-Fetch-Site` even for embedded resources such as scripts, whose requests have no `Origin`.
         && headers.get(SITE).is_none_or(|site| site == "same-origin" || site == "none");
     if !is_from_here {
         return Err(forbidden("a request from a page of another site needs a token"));

@@ -1,4 +1,4 @@
-//! The certificate for clients, which follows its files while the server runs.
+//! The TLS certificate that the server presents to clients. It is reloaded from its files while the server runs.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -35,7 +35,7 @@ impl Certificate {
         Ok(Arc::new(Self { chain_path: chain_path.into(), key_path: key_path.into(), current }))
     }
 
-    /// Accepts TLS 1.3, each time with the certificate of that moment.
+    /// Returns an acceptor for TLS 1.3. Each handshake uses the certificate that is current at that moment.
     pub(crate) fn acceptor(self: &Arc<Self>) -> TlsAcceptor {
         let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
             .with_protocol_versions(&[&rustls::version::TLS13])
@@ -61,7 +61,7 @@ impl Certificate {
         }
     }
 
-    /// `None` if its dates cannot be read.
+    /// The period in which the current certificate is valid; `None` if its dates cannot be read.
     pub(crate) fn validity(&self) -> Option<Validity> {
         Validity::of(self.current().cert.first()?)
     }
@@ -101,8 +101,8 @@ fn read(certificate: &Path, key: &Path, on_exposed: fn(Exposed)) -> Result<Certi
     })
 }
 
-/// Logs that other users may know the key of the certificate, unless it belongs to root and a
-/// group: servers often share a key like that.
+/// Logs that other users may know the key of the certificate, unless the key file belongs to root and a group: servers
+/// often share a key like that.
 fn warn_if_exposed(exposed: Exposed) {
     if !matches!(exposed, Exposed::ReadableByGroupOfRoot { .. }) {
         tracing::warn!("{exposed}");

@@ -4,8 +4,8 @@
 //! the budget and the system have room for it. If it exceeds its memory, it is killed and rerun
 //! with more, without using up an attempt. Its output goes to files that can be read while it runs ([`output_log`]).
 //!
-//! The work is done by a separate thread ([`driver`]), so neither requests nor a slow disk delay
-//! memory monitoring. It owns all child processes: it must be in the runner process of
+//! The work is done by a separate thread ([`driver`]), so neither requests nor a slow disk delay memory monitoring.
+//! That thread owns all child processes: it must be in the runner process of
 //! [`supervisor::split`](tripod_os::process::supervisor::split), and no other code may start children.
 
 use std::collections::HashMap;
@@ -82,7 +82,7 @@ pub struct CommandTask {
     /// The memory that the user specified; otherwise it is estimated from commands of the same `kind`.
     memory_bytes: Option<u64>,
     kind: Arc<str>,
-    /// Whether it tells of dead or late tasks, and so must not wait for a job.
+    /// Whether the command handles a notice of dead or late tasks. It then does not wait for a job slot.
     is_notice: bool,
 }
 
@@ -101,7 +101,8 @@ impl CommandTask {
         Some(Self { is_notice, ..command })
     }
 
-    /// `None` if the command is empty or has invalid base64. Time in which it waits does not count for the `timeout`.
+    /// Creates a command to run; `None` if the command is empty or has invalid base64. Time in which the command waits
+    /// does not count towards `timeout`.
     pub fn new(
         attempt: TaskAttempt,
         command: Command,
@@ -122,7 +123,7 @@ impl CommandTask {
         let variables = environment.iter().map(|(name, value)| Some((name.into(), decode(value)?)));
         let spec = Spec {
             shown_number: None,
-            // The driver sets these three.
+            // The driver sets `number`, `attempt` and `cancel_grace`.
             number: 0,
             attempt: 0,
             cancel_grace: None,
@@ -149,9 +150,9 @@ pub struct CommandEnd {
     pub ending: Ending,
     /// Why the command did not succeed, as a phrase; empty if it did.
     pub reason: String,
-    /// How often it was killed for memory and rerun with more.
+    /// How often the command was killed for memory and rerun with more.
     pub memory_stops: u32,
-    /// `None` if it did not run, or its result is unknown.
+    /// The result of the last run; `None` if the command did not run, or its result is unknown.
     pub last_run: Option<Finished<OutputLog>>,
 }
 
@@ -163,9 +164,9 @@ pub enum Ending {
     /// The command exited with a code other than 0, or by a signal that the server did not send.
     Failed,
     TimedOut,
-    /// The whole budget was not enough.
+    /// The command needed more memory than the whole budget.
     OutOfMemory,
-    /// By [`CommandThread::cancel`].
+    /// The command was stopped by [`CommandThread::cancel`].
     Cancelled,
     /// The command was running when the server stopped, and must run again.
     Interrupted,
@@ -183,8 +184,7 @@ pub struct CommandThread {
     load: Arc<watch::Sender<Load>>,
 }
 
-/// The number of commands that can be submitted, and of those that were submitted and have not
-/// ended.
+/// How many commands the thread accepts at a time (`slots`), and how many were submitted and have not ended (`used`).
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 struct Load {
     slots: usize,
@@ -216,7 +216,7 @@ impl CommandThread {
         load.slots - load.used
     }
 
-    /// Submits a command; it waits until there is room.
+    /// Submits a command, which starts once there is room for it. The future yields its end.
     ///
     /// The command runs even if the future is dropped. An attempt must not be submitted twice.
     pub fn run(&self, command: CommandTask) -> impl Future<Output = CommandEnd> + Send + use<> {
@@ -229,8 +229,8 @@ impl CommandThread {
         }
     }
 
-    /// Stops an attempt: SIGTERM to all its processes, and SIGKILL after the grace period. Has no
-    /// effect if it has ended.
+    /// Stops an attempt: SIGTERM to all its processes, and SIGKILL after the grace period. Has no effect if the attempt
+    /// has ended.
     pub fn cancel(&self, attempt: TaskAttempt) {
         self.send(move |driver| driver.cancel(attempt));
     }

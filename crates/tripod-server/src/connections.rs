@@ -5,13 +5,15 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tripod_os::{files, own_process};
 
-/// The server raises its limit of open files this far. Commands inherit it, and some close each possible descriptor.
+/// The server raises its limit of open files this far. It is not raised further, because commands inherit the limit,
+/// and some of them close every possible descriptor.
 const OPEN_FILES_WANTED: u64 = 65_536;
 
-/// The descriptors that no client gets: so many, and a sixteenth of the limit.
+/// The number of file descriptors that are kept from clients, in addition to a sixteenth of the limit.
 const RESERVED_FILES: u64 = 96;
 
-/// How many connections are told at once that there is no room, and how many more the socket of the owner may have.
+/// The number of excess connections that can be refused with a 503 at the same time. Also the number of extra
+/// connections that the owner's socket may have.
 const SPARE: usize = 16;
 
 #[derive(Debug)]
@@ -23,16 +25,16 @@ pub(crate) struct Connections {
     refused: Arc<Semaphore>,
 }
 
-/// What a connection holds until it is closed.
+/// A permit that a connection holds until it is closed.
 #[derive(Debug)]
 pub(crate) struct Place {
-    /// If not, its first request gets a 503.
+    /// Whether the connection is served. If not, its first request gets a 503.
     pub(crate) is_served: bool,
     _permit: OwnedSemaphorePermit,
 }
 
 impl Connections {
-    /// Raises the limit of open files, and divides it.
+    /// Raises the limit of open files, and works out from it how many connections to allow.
     pub(crate) fn within_limit() -> Self {
         files::raise_open_limit(OPEN_FILES_WANTED);
         let limit = own_process::figures().open_files_max.unwrap_or(OPEN_FILES_WANTED);
@@ -46,7 +48,8 @@ impl Connections {
         self.max - self.served.available_permits()
     }
 
-    /// Finds a place for a connection. It waits only while many are being refused, and then new ones wait in the kernel.
+    /// Gets a permit for a connection. This waits only while many connections are being refused; new ones then wait in
+    /// the kernel.
     pub(crate) async fn place(&self, is_of_owner: bool) -> Place {
         let take = |places: &Arc<Semaphore>| Arc::clone(places).try_acquire_owned().ok();
         let served = take(&self.served).or_else(|| take(&self.of_owner).filter(|_| is_of_owner));

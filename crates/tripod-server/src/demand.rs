@@ -11,10 +11,11 @@ use tripod_api::{Demand, Time, Workers, is_command_queue};
 /// How many names of workers to keep for each queue.
 pub(crate) const WORKERS_MAX: usize = 10;
 
-/// A worker without a lease is gone after this silence. No request waits longer.
+/// A worker without a lease counts as gone if it has sent no request for this long. No lease request waits longer than
+/// this.
 pub(crate) const GONE_AFTER: Duration = Duration::from_secs(60);
 
-/// How many leases to search for busy workers, since that holds the table.
+/// The maximum number of leases to search for busy workers, since the search keeps the table locked.
 pub(crate) const LEASES_MAX: usize = 50_000;
 
 /// The demand for each queue, since the server has started.
@@ -122,7 +123,8 @@ impl Requests {
     }
 }
 
-/// Adds the workers that hold a lease, which need not ask while they are busy.
+/// Adds the workers that hold a lease to `all`. A busy worker may send no lease requests, so it could otherwise be
+/// missing.
 pub(crate) fn add_busy(all: &mut Workers, table: &Table) {
     for (queue, lease) in
         table.leases().take(LEASES_MAX).filter(|(queue, _)| !is_command_queue(queue))

@@ -1,7 +1,7 @@
 //! The data directory of a server: whether a server uses it, and who may read it.
 //!
 //! The directory contains payloads and hashes of tokens, so new files are created private. [`make_private`] handles
-//! directories that other users can still access, such as copies, or those of older versions.
+//! directories that other users can still access, such as copies, or directories that an older version has created.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -18,7 +18,8 @@ use crate::commands::output_log;
 /// The folder with the output of commands.
 pub(crate) const OUTPUT: &str = "output";
 
-/// How long a process that was killed may still look healthy: `kill` returns before its target has had a processor.
+/// How long a process that was killed may still look healthy: `kill` returns before its target has been scheduled to
+/// handle the signal.
 const SIGNAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the system may take to release the lock of a process that has ended.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,14 +52,16 @@ pub(crate) fn lock_timeout(directory: &Path) -> Duration {
     let Some(server) = last_server(directory).filter(|server| table::is_alive(*server)) else {
         return RELEASE_TIMEOUT;
     };
-    // The lock belongs to the runner process, a fork of the supervisor. It stops when it loses that parent.
+    // The lock belongs to the runner process, a fork of the supervisor. A runner whose supervisor is gone is stopping,
+    // so it gets more time.
     let name = table::name(server);
     let parent = table::ancestors(server).next();
     let is_orphan = name == table::name(own_id()) && name != parent.and_then(table::name);
     if is_orphan || table::is_exiting(server) { STOP_TIMEOUT } else { SIGNAL_TIMEOUT }
 }
 
-/// Refuses a directory that is in use, and that of another user, whose server could not read new files.
+/// Refuses a directory that is in use. Also refuses a directory of another user, whose server could not read the files
+/// that this process would create.
 pub(crate) fn check_own(directory: &Path) -> Result<(), DirectoryError> {
     if private::is_planted(directory)
         || directory.metadata().is_ok_and(|metadata| !private::is_own(&metadata))
@@ -71,8 +74,8 @@ pub(crate) fn check_own(directory: &Path) -> Result<(), DirectoryError> {
     Ok(())
 }
 
-/// The socket of the member that is running on a directory. Once the member has stopped, another server may have its
-/// socket, so there is none.
+/// The socket of the member that is running on a directory; `None` if no member is running there. The socket of a
+/// stopped member may belong to another server by now.
 pub fn member_socket(directory: &Path) -> Option<PathBuf> {
     fs::read_link(link(directory)).ok().filter(|_| is_in_use(directory))
 }

@@ -1,10 +1,10 @@
-//! The metrics of what a server can run out of: connections, disk space, and the time of its certificate.
+//! The metrics of resources that a server can run out of: connections, disk space, and the validity of its certificate.
 
 use std::sync::Arc;
 
 use crate::server::Server;
 
-/// Registers the metrics. The server also runs without them.
+/// Registers the metrics. A failure is only logged, since the server can run without them.
 pub(crate) fn register(server: &Arc<Server>) {
     let gauge = |name: &str, help: &str, read: fn(&Server) -> Option<f64>| {
         let observed = Arc::downgrade(server);

@@ -13,9 +13,10 @@ use crate::demand::{GONE_AFTER, LEASES_MAX};
 use crate::members::transport::Topic;
 use crate::server::Server;
 
-/// A queue whose workers have named more kinds forgets those that nobody waits for.
+/// Once the workers of a queue have named more kinds than this, the kinds that no request is waiting for are forgotten.
 const KINDS_MAX: usize = 10_000;
-/// The same for the different sizes of the workers of a kind.
+/// Once the workers of a kind have named more memory sizes than this, the sizes that no waiting request has are
+/// forgotten.
 const SIZES_MAX: usize = 100;
 
 /// The requests of workers, by queue.
@@ -25,14 +26,14 @@ pub(crate) struct AskedKinds(Mutex<BTreeMap<String, QueueRequests>>);
 #[derive(Debug, Default)]
 struct QueueRequests {
     for_all_kinds: Requests,
-    /// By kind, and then by the memory of the worker.
+    /// The requests that name kinds: by kind, and then by the memory of the worker in bytes.
     by_kind: BTreeMap<String, BTreeMap<u64, Requests>>,
 }
 
 #[derive(Debug, Default)]
 struct Requests {
     waiting: u32,
-    /// When the last one began or ended, and its worker.
+    /// When the last request began or ended. `last_worker` is the worker that sent it.
     last_at: Option<Instant>,
     last_worker: String,
 }
@@ -45,14 +46,14 @@ pub(crate) struct Asking<'a> {
     memory_bytes: u64,
 }
 
-/// The kinds that the workers know who are present, by queue. Queues without such workers are left out.
+/// For each queue, the kinds that its present workers accept. Queues without present workers are left out.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct KnownKinds(BTreeMap<String, Known>);
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Known {
     has_all: bool,
-    /// With the memory of the largest worker for each.
+    /// The kinds that workers have named, each with the memory of the largest such worker in bytes.
     kinds: BTreeMap<String, u64>,
 }
 
@@ -82,8 +83,8 @@ impl AskedKinds {
         self.lock().remove(queue);
     }
 
-    /// What the workers of this server know. A worker is present while it asks or holds a lease, and for a minute after
-    /// its last request.
+    /// The kinds that the present workers of this server accept. A worker is present while it waits for tasks or holds
+    /// a lease, and for a minute after its last request.
     pub(crate) fn known(&self, queue: &DurableQueue) -> KnownKinds {
         let busy: BTreeSet<_> = queue.look(|table| {
             table.leases().take(LEASES_MAX).map(|(_, lease)| lease.worker.clone()).collect()
@@ -125,7 +126,7 @@ impl Drop for Asking<'_> {
 }
 
 impl QueueRequests {
-    /// Notes that a request begins (1) or ends (-1).
+    /// Records that a request begins (`change` is 1) or ends (`change` is -1).
     fn hear(&mut self, request: &LeaseRequest, memory_bytes: u64, change: i32) {
         let now = Instant::now();
         let hear = |requests: &mut Requests| {
@@ -151,7 +152,7 @@ impl QueueRequests {
 }
 
 impl KnownKinds {
-    /// What the workers of all members know. It is empty if a member that works cannot tell.
+    /// The kinds that the workers of all members accept. The result is empty if any healthy member fails to answer.
     pub(crate) async fn of(server: &Server) -> Self {
         let mut all = server.kinds.known(&server.queue);
         let Some(membership) = &server.membership else { return all };
@@ -190,7 +191,7 @@ impl KnownKinds {
         self.0.keys().map(String::as_str)
     }
 
-    /// Says what the workers of a queue ask for instead.
+    /// Returns a phrase that names the kinds that the workers of a queue ask for.
     pub(crate) fn describe(&self, queue: &str) -> String {
         let kinds = self.0.get(queue).into_iter().flat_map(|known| known.kinds.keys());
         format!("its workers ask for {}", some_of(kinds.map(String::as_str)))

@@ -81,7 +81,8 @@ pub fn run(
     let result = directory::make_private(&options.directory);
     let warning = PermissionWarning { directory: &options.directory, result };
     let last_server = directory::last_server(&options.directory);
-    // Before the address is bound, so that a second server on the same directory reports that conflict first.
+    // Join before the address for clients is bound, so that a second server on the same directory reports the locked
+    // directory rather than the busy port.
     joining::join(options)?;
     let secret = options.member.secret_file.as_deref().map(Secret::read).transpose()?;
     if !joining::form(options, secret.as_ref(), &signals)? {
@@ -122,7 +123,7 @@ fn check_options(options: &Options, has_tokens: bool) -> Result<(), ServeError> 
     Ok(())
 }
 
-/// The queue of a directory, with what was created to open it.
+/// The queue of a directory, with its membership in a cluster, if any, and its metrics.
 struct OpenedQueue {
     queue: DurableQueue,
     membership: Option<Arc<Membership>>,
@@ -143,7 +144,7 @@ fn open_queue(options: &Options) -> Result<OpenedQueue, ServeError> {
     let memory_bytes_max = memory_bytes_max.unwrap_or(u64::MAX);
     loop {
         let metrics = MetricsCollector::new();
-        // So no task of this server may block its thread until a change of the queue is done.
+        // With `gather_calls`, no task of this server may block its thread while it waits for a change of the queue.
         let queue = DurableQueue::builder(directory).gather_calls(true).metrics(&metrics);
         let queue = queue.election_timeout(options.member.election_timeout);
         match Membership::open(directory, queue.memory_bytes_max(memory_bytes_max)) {
@@ -195,7 +196,7 @@ async fn serve(
     let all_closed = start(&server, &routes, listeners).await;
     on_ready(&url);
     drop(warning);
-    // Its warnings follow the line with the address too.
+    // Started only now, so that warnings about the certificate also come after the line with the address.
     tokio::spawn(follow_certificate(Arc::clone(&server)));
     if server.tokens.is_empty() && !server.tokens.is_open() {
         tracing::warn!("{}", access::ALL_REMOVED);
@@ -312,7 +313,7 @@ fn certificate(options: &Options) -> Result<Option<Arc<Certificate>>, ServeError
     Ok(files.map(|(chain, key)| Certificate::read(chain, key)).transpose()?)
 }
 
-/// Serves a renewed certificate, and logs once that one is about to expire, and once that it has.
+/// Reloads the certificate regularly. Logs one warning when it is about to expire, and one when it has expired.
 async fn follow_certificate(server: Arc<Server>) {
     let Some(certificate) = &server.certificate else { return };
     let mut logged = None;
@@ -340,8 +341,8 @@ async fn stop(server: &Server, mut all_closed: mpsc::Receiver<Infallible>) {
     server.queue.close().await;
 }
 
-/// Registers the metrics of the process, and those of the runtime until the returned value is
-/// dropped. The server also runs without them.
+/// Registers the metrics of the process and of the runtime. The runtime's metrics last until the returned value is
+/// dropped. A failure is only logged, since the server can run without them.
 fn report_on_process(metrics: &MetricsCollector) -> Option<RuntimeMetrics> {
     if let Err(error) = process::register(metrics) {
         tracing::warn!(%error, "cannot report metrics of the process");
@@ -357,9 +358,9 @@ fn limits(options: &Options) -> Result<(Limits, ledger::Settings), ServeError> {
     Ok((limits.ok_or(ServeError::BudgetTooSmall)?, ledger))
 }
 
-/// Logs on drop whether other users had access to the tasks. So the warning follows the line with the address, which
-/// scripts read first, and also appears if the start fails. It is only a warning, since the file system may have no
-/// permissions.
+/// When dropped, logs whether other users had access to the tasks. Logging on drop puts the warning after the line with
+/// the address, which scripts read first, and also logs it if the start fails. It is only a warning, since the file
+/// system may not support permissions.
 struct PermissionWarning<'a> {
     directory: &'a Path,
     result: io::Result<MadePrivate>,

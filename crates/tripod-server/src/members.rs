@@ -1,5 +1,5 @@
-//! A server as a member of a cluster. Raft is in `tripod::queue::cluster`; these modules provide what it asks of a
-//! program: keys (`identity`) and a network (`transport`).
+//! A server as a member of a cluster. Raft is in `tripod::queue::cluster`; these modules provide the parts that Raft
+//! leaves to the program: keys (`identity`) and a network (`transport`).
 //!
 //! A directory becomes a member by `founding` a cluster, by an `invitation`, by the `formation` of several peers, or by
 //! `recovery`.
@@ -40,7 +40,7 @@ mod peers;
 mod recovery;
 pub(crate) mod transport;
 
-/// The file with the addresses that have worked.
+/// The file that caches the last working IP address of each member's host name.
 const ADDRESSES: &str = "addresses.json";
 
 /// How long another member may take to answer while a client waits.
@@ -64,12 +64,13 @@ pub struct MemberOptions {
     pub election_timeout: Duration,
 }
 
-/// What a running member has beyond a single server.
+/// The state that a running member has and a single server lacks.
 #[derive(Debug)]
 pub(crate) struct Membership {
     pub(crate) cluster: Cluster,
     network: Arc<Network>,
-    /// The connections for requests of clients, which run on another runtime than Raft.
+    /// The connections to other members that are used on behalf of clients. They are separate because those requests
+    /// run on another runtime than Raft.
     links: Links,
 }
 
@@ -99,7 +100,7 @@ impl Transport for Network {
 }
 
 impl Membership {
-    /// Opens the queue of a member, or that of a single server.
+    /// Opens the queue in a directory, as a member if the directory belongs to one, and otherwise as a single server.
     pub(crate) fn open(
         directory: &Path,
         queue: DurableQueueBuilder,

@@ -23,7 +23,7 @@ pub struct Options {
     pub member: MemberOptions,
 }
 
-/// What a directory must contain before its server starts.
+/// The kind of data that a directory must already contain for its server to start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Requirement {
     /// The tasks of a single server or of a member.

@@ -1,4 +1,4 @@
-//! Short accounts of tasks, and of families of any size.
+//! Short outlines of tasks, and of families of any size.
 
 use std::collections::VecDeque;
 
@@ -8,11 +8,12 @@ use tripod_api::{Family, Relative, StateCounts, StepOutline, TaskOutline};
 use crate::wire;
 
 const ANCESTORS_MAX: usize = 3;
-/// For each task.
+/// The maximum number of steps to list for each task.
 const STEPS_MAX: usize = 20;
-/// For each step.
+/// The maximum number of children to list for each step.
 const CHILDREN_MAX: usize = 10;
-/// The steps and children of a family together, besides those that lead to the requested task.
+/// The maximum number of steps and children to list for a whole family. Those that lead to the requested task are
+/// listed even beyond it.
 const LINES_MAX: usize = 250;
 const TEXT_BYTES_MAX: usize = 200;
 
@@ -33,11 +34,12 @@ fn beginning(text: &[u8]) -> String {
     format!("{first}{}", if first.len() < text.len() { "…" } else { "" })
 }
 
-/// The family around a task. The table is held for one step at a time.
+/// Outlines the family around a task. The table is locked for only one step at a time.
 pub(crate) fn family(queue: &DurableQueue, id: TaskId) -> Family {
     let line = std::iter::successors(Some(id), |id| queue.task(*id)?.parent);
     let mut walk = Walk { queue, line: line.take(1 + ANCESTORS_MAX).collect(), room: LINES_MAX };
-    // The nearest come first, while there is room. Only the line and the task's own children show their steps.
+    // List the nearest relatives first, while there is room. Only the task, its ancestors and its own children show
+    // their steps.
     let mut open = VecDeque::from_iter(walk.line.iter().map(|id| (*id, STEPS_MAX)));
     let mut relatives = Vec::new();
     while let Some((next, steps_max)) = open.pop_front() {
@@ -107,7 +109,7 @@ impl Walk<'_> {
     }
 }
 
-/// Puts the children first that somebody on call looks for.
+/// The sort key of a child. The states that an operator looks for come first.
 fn rank(state: TaskState) -> u8 {
     match state {
         TaskState::Dead => 0,

@@ -50,7 +50,7 @@ pub(crate) struct Server {
     pub(crate) openapi: String,
     /// Budgets for large requests and responses.
     pub(crate) memory: BodyBudgets,
-    /// Is cancelled when the server begins to stop.
+    /// A token that is cancelled when the server begins to stop.
     pub(crate) shutdown: CancellationToken,
     /// Why commands cannot run; `None` if they can.
     pub(crate) command_error: watch::Sender<Option<String>>,
@@ -80,7 +80,7 @@ impl Server {
         }
     }
 
-    /// The free space of the disk that has the data directory; `None` if the system does not tell.
+    /// The free space of the disk that has the data directory; `None` if the system does not report it.
     pub(crate) fn disk_free_bytes(&self) -> Option<u64> {
         Some(tripod_os::disk::capacity(self.output.parent()?)?.free_bytes)
     }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tripod::queue::{DurableQueue, LeaseRequest, QueueError};
 
-/// How often to check whether the disk has failed. Requests that write notice it immediately. Each check also has an
-/// idle queue look at its free space.
+/// How often to check whether the disk has failed. Requests that write notice it immediately. Each check also makes an
+/// idle queue measure its free disk space.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 pub(crate) async fn check_writer(queue: &DurableQueue) -> Result<(), QueueError> {

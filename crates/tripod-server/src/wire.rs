@@ -174,7 +174,8 @@ fn end(end: &EndInfo) -> End {
     End { at: time(end.at), result: None, error }
 }
 
-/// Converts a lease, which has all its `outcomes` or none.
+/// Converts a lease. With `outcomes` as `None`, the lease says that they are omitted, and the worker fetches them
+/// itself.
 pub(crate) fn lease(lease: &queue::Lease, outcomes: Option<Outcomes>) -> Lease {
     let omits_outcomes = outcomes.is_none();
     let Outcomes { inputs, children, next: _ } = outcomes.unwrap_or_default();
@@ -207,7 +208,8 @@ pub(crate) fn json_or_null(bytes: &[u8]) -> Box<RawValue> {
     json(bytes).unwrap_or_else(|| RawValue::NULL.to_owned())
 }
 
-/// Payloads that were sent through this API are JSON, but another program may have written others to the directory.
+/// Converts stored bytes to JSON; `None` if they are empty. Payloads sent through this API are JSON already. Other
+/// data, which another program may have stored, becomes a string or base64.
 fn json(bytes: &[u8]) -> Option<Box<RawValue>> {
     let Ok(text) = std::str::from_utf8(bytes) else {
         let bytes = serde_json::json!({ "base64": STANDARD.encode(bytes) });
@@ -247,7 +249,7 @@ pub(crate) fn filter(filter: &Filter) -> queue::Filter {
         labels,
         added_from,
         added_before,
-        // These two select a page.
+        // `limit` and `cursor` select a page, and are not part of the filter.
         limit: _,
         cursor: _,
     } = filter;

@@ -37,7 +37,7 @@ const NAME: &str = "tripod serve";
 /// The kinds of the tasks that the policy of a queue adds.
 const NOTICE_KINDS: [&str; 2] = ["on_dead", "on_late"];
 
-/// The duration of a lease; a single server renews it three times as often.
+/// The duration of a lease; a single server renews it three times in this period.
 pub(crate) const LEASE: Duration = Duration::from_secs(60);
 
 /// How long to wait after an error of the queue.
@@ -61,8 +61,8 @@ fn queues(server: &Server) -> Vec<String> {
 
 /// Runs commands until the server stops. The last copy of `shutdown_guard` is dropped when all results are recorded.
 ///
-/// `is_prepared` says whether [`prepare`] succeeded. If not, it is repeated until it does,
-/// since a full disk may get free space.
+/// `is_prepared` says whether [`prepare`] succeeded. If not, it is repeated until it succeeds, since a full disk may
+/// have free space later.
 pub(crate) async fn work(
     server: Arc<Server>,
     mut is_prepared: bool,
@@ -107,8 +107,8 @@ pub(crate) async fn work(
     }
 }
 
-/// Prepares the queue, and returns whether commands can run. If not, `/readyz` and the reasons of
-/// commands report the error.
+/// Prepares the queue, and returns whether commands can run. If not, the error is shown in the incidents and in the
+/// reasons why a command waits.
 pub(crate) async fn prepare(server: &Server) -> bool {
     let error = reclaim_queues(server).await.err();
     if let Some(error) = &error {
@@ -187,13 +187,14 @@ async fn lease(server: &Server) -> Result<Vec<Lease>, QueueError> {
     let room = tokio::select! {
         biased;
         room = server.commands.until_capacity() => room,
-        // A cluster with old members refuses to lease by kind, and has no notices either.
+        // Errors are ignored here: a cluster with old members refuses to lease by kind, but it has no notices either.
         Ok(leases) = server.queue.lease(&notices) => return Ok(leases),
     };
     server.queue.lease(&request.tasks_max(u32::try_from(room).unwrap_or(u32::MAX))).await
 }
 
-/// Submits the command before returning, so that the next capacity includes it.
+/// Starts a leased command, and records its end in a separate task. The command is submitted before this returns, so
+/// that the next reading of the capacity includes it.
 fn start(
     server: &Arc<Server>,
     lease: Lease,
@@ -217,7 +218,8 @@ fn start(
     })
 }
 
-/// Waits for the end of a command, and records it. A member retries that until the cluster has confirmed it.
+/// Waits for the end of a command, and records it. Recording is retried while the cluster is unavailable or the disk is
+/// full.
 async fn finish(
     server: &Server,
     lease: &Lease,
@@ -329,7 +331,8 @@ async fn record_end(server: &Server, claim: Claim, end: &CommandEnd) -> Result<(
     }
 }
 
-/// Stops commands as soon as their tasks are cancelled. Commands that it misses are stopped at the next heartbeat.
+/// Stops commands as soon as their tasks are cancelled. If a cancellation is missed here, the command is stopped at the
+/// next heartbeat.
 async fn stop_cancelled(server: Arc<Server>) {
     let mut changes = server.queue.changes();
     loop {

@@ -4,14 +4,14 @@
 
 use std::net::IpAddr;
 
-/// Whether an origin, such as `http://localhost:8747`, is that of the server itself.
+/// Whether an origin, such as `http://localhost:8747`, names the same host and port as the header `Host`.
 pub(crate) fn is_from(origin: &[u8], host: &[u8]) -> bool {
     let authority =
         [&b"http://"[..], b"https://"].iter().find_map(|http| origin.strip_prefix(*http));
     authority.is_some_and(|authority| authority.eq_ignore_ascii_case(host))
 }
 
-/// Whether a host, with or without a port, is always this machine.
+/// Whether a host, with or without a port, always refers to this machine.
 pub(crate) fn is_loopback(host: &[u8]) -> bool {
     let Ok(host) = std::str::from_utf8(host) else { return false };
     let end = host.rfind(']').unwrap_or(0);

@@ -47,7 +47,7 @@ pub enum Role {
 impl Role {
     pub const ALL: [Self; 4] = [Self::Read, Self::Submit, Self::Work, Self::Admin];
 
-    /// Ignores letter case.
+    /// Parses the name of a role, ignoring letter case.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|role| role.as_str().eq_ignore_ascii_case(name))
     }
@@ -67,7 +67,7 @@ pub struct Token {
     pub name: String,
     pub roles: Vec<Role>,
     pub added_at: Time,
-    /// SHA-256 of the text. A slow hash is only needed for passwords, and this has 256 random bits.
+    /// The SHA-256 of the token's text. A slow hash is only needed for passwords, and a token has 256 random bits.
     pub(super) sha256: String,
 }
 
@@ -109,7 +109,7 @@ impl TokenSet {
         Self::in_directory(directory)
     }
 
-    /// A directory without the file has never had a token, and needs none.
+    /// Reads the tokens of a directory. A directory without the file has never had a token, so its requests need none.
     fn in_directory(directory: &Path) -> Result<Self, TokenError> {
         Ok(read(&path(directory))?.unwrap_or(Self { tokens: Vec::new(), is_open: true }))
     }
@@ -154,7 +154,7 @@ impl TokenSet {
     }
 }
 
-/// A random text, with a prefix by which secret scanners recognize it.
+/// Creates the random text of a token, with a prefix by which secret scanners recognize it.
 fn new_text() -> Result<String, TokenError> {
     let mut random = [0; 32];
     rand::fill(&mut random).map_err(|_| TokenError::NoRandomness)?;

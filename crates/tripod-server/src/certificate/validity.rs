@@ -1,11 +1,12 @@
-//! Reads the two dates of a certificate (RFC 5280, 4.1), which rustls does not tell.
+//! Reads the two dates of a certificate (RFC 5280, 4.1), which rustls does not expose.
 
 use tripod_api::Time;
 
 const VERSION: u8 = 0xa0;
 const UTC_TIME: u8 = 0x17;
 
-/// Tools renew a certificate when a third of its time is left. After half of that rest, they have failed.
+/// The server warns when less than one in this many parts of a certificate's lifetime is left. Tools renew a
+/// certificate when a third is left, so by a sixth they have failed.
 const WARNING_PARTS: u64 = 6;
 const WARNING_MS_MAX: u64 = 30 * 24 * 3_600_000;
 
@@ -46,7 +47,7 @@ fn take<'a>(input: &mut &'a [u8]) -> Option<(u8, &'a [u8])> {
     Some((tag, input.split_off(..len)?))
 }
 
-/// Reads `YYMMDDHHMMSSZ`, or the same with a whole year.
+/// Parses a time in the form `YYMMDDHHMMSSZ`, or with a year of four digits.
 fn time((tag, text): (u8, &[u8])) -> Option<Time> {
     let century = match tag {
         UTC_TIME if *text.first()? < b'5' => "20",

@@ -18,8 +18,8 @@ use crate::problems::{forbidden, invalid};
 
 /// The payload of a task in the queue `commands`.
 ///
-/// It includes the timeout, which the queue would count from the lease on. A leased command can still wait for
-/// memory, and that time does not count.
+/// The timeout is stored here rather than in the task, because the queue would count it from the lease on. A leased
+/// command can still wait for memory, and that time must not count.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct StoredCommand {
     pub(crate) command: Command,

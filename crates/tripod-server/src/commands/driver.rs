@@ -28,7 +28,7 @@ const PREFETCH: usize = 4;
 /// How many commands may be submitted beyond the running ones if the server ignores the capacity:
 /// the scheduler orders them by priority.
 const QUEUED_MAX: usize = 1024;
-/// How many commands of notices can run beside the jobs.
+/// How many commands that handle notices can run in addition to the job slots.
 const NOTICES_MAX: usize = 4;
 /// How often to save the estimates, so that a crash loses little.
 const SAVE_EVERY: Duration = Duration::from_secs(300);
@@ -62,12 +62,12 @@ pub(super) struct Driver {
     waiting: VecDeque<u64>,
     in_flight: FuturesUnordered<BoxFuture<'static, EndedRun>>,
     is_stopping: bool,
-    /// When to stop the running commands, until they were stopped.
+    /// When to stop the running commands; `None` before the server stops, and after they were stopped.
     stop_due: Option<Instant>,
     save_due: Instant,
 }
 
-/// Handles requests until it is stopped. Sends to `started` whether it could start.
+/// Handles requests until the driver is stopped. Reports to `started` whether the driver could start.
 pub(super) fn run(
     settings: CommandSettings,
     requests: mpsc::UnboundedReceiver<DriverRequest>,
@@ -163,7 +163,7 @@ impl Driver {
         // This includes processes that no longer belong to a command's process tree.
         table::kill_all_descendants();
         save(self.runner.take_unsaved());
-        // `CommandThread::stop` waits for this.
+        // `CommandThread::stop` waits for this channel to close.
         self.requests.close();
     }
 
@@ -199,7 +199,7 @@ impl Driver {
     }
 
     pub(super) fn accept(&mut self, mut command: CommandTask, reply: oneshot::Sender<CommandEnd>) {
-        // Without a reservation, the budget would not limit the command.
+        // Reserve at least the minimum, since the budget would not limit a command without a reservation.
         let memory_bytes = command.memory_bytes.map(|bytes| bytes.max(RESERVATION_BYTES_MIN));
         let identity = command.spec.program.identity();
         let mut need = Need::new(
@@ -208,7 +208,7 @@ impl Driver {
             None,
             memory_bytes,
         );
-        // Like a service, it takes no job and is never paused.
+        // A command for a notice runs as a service: it takes no job slot and is never paused.
         need.is_service = command.is_notice;
         self.last_number += 1;
         let number = self.last_number;
@@ -278,7 +278,8 @@ impl Driver {
         for number in std::mem::take(&mut self.waiting) {
             self.conclude(number, CommandEnd::without_a_run(Ending::NotStarted));
         }
-        // The scheduler would return the commands that have not started only after all running ones have ended.
+        // Cancel the commands that have not started. The scheduler would return them only after all running ones have
+        // ended.
         let running = self.runner.monitor().running();
         let has_started = |number| running.iter().any(|command| command.number == number);
         for number in self.pending.keys().copied().filter(|number| !has_started(*number)) {

@@ -18,8 +18,9 @@ use super::TaskAttempt;
 /// How much of a stream to buffer while no file descriptor is available for its file.
 const UNWRITTEN_BYTES_MAX: usize = 1 << 20;
 
-/// Long output leaves this much of the disk free, or half of a smaller disk. It looks each time that it has grown by the second.
+/// Output is cut off when less than this is free on the disk, or less than half of a small disk.
 const FREE_BYTES_MIN: u64 = 256 << 20;
+/// The free disk space is checked each time the output has grown by this much.
 const LOOK_EVERY_BYTES: u64 = 256 << 10;
 
 /// The files of an attempt: one for each stream, or one for both.
@@ -45,7 +46,7 @@ pub struct OutputLog {
     pub kept_bytes: u64,
     /// Output beyond the limit, or after an error.
     pub dropped_bytes: u64,
-    /// The first error of a write. The command continues.
+    /// The first error of a write. The command keeps running after it, and further output is dropped.
     error: Option<String>,
 }
 
@@ -71,7 +72,7 @@ impl OutputLog {
         Self { outputs: outputs.collect(), bytes_max, kept_bytes: 0, dropped_bytes: 0, error: None }
     }
 
-    /// Ends the output before it takes the space that the queue needs.
+    /// Stops storing output if the disk is nearly full, so that the queue keeps the space that it needs.
     fn look_at_disk(&mut self, new_bytes: u64) {
         let is_due =
             (self.kept_bytes + new_bytes) / LOOK_EVERY_BYTES > self.kept_bytes / LOOK_EVERY_BYTES;
@@ -116,7 +117,8 @@ impl Output for OutputLog {
         Ok(())
     }
 
-    /// The task's output is the only place where its owner looks.
+    /// Reports that a background process was stopped. The note goes into the task's output, the only place where the
+    /// task's owner looks.
     fn note_cut_work(&mut self) {
         let stream = if self.outputs.len() > 1 { Stream::Err } else { Stream::Out };
         let text = "tripod: stopped a process that the command left in the background; to let it finish, end the command with `wait`\n";

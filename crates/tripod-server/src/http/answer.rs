@@ -39,7 +39,8 @@ pub(crate) fn json(
     let bytes =
         text.map_err(|error| unavailable(format_args!("cannot serialize the response: {error}")))?;
     let body = if bytes.len() > SMALL_BYTES {
-        // There is no await since the text was created, so each thread has at most one that is not counted.
+        // No await has happened since the text was created, so each thread has at most one response whose memory is not
+        // counted yet.
         let memory = match budget.try_reserve(bytes.capacity() as u64) {
             Err(_) if !has_changed => return Err(busy()),
             memory => memory.ok(),

@@ -20,13 +20,14 @@ use crate::memory::{COPIES, SMALL_BYTES, adjust, reserve};
 use crate::problems::{invalid, malformed, unavailable};
 use crate::server::Server;
 
-/// How long a client may send more slowly than [`BYTES_PER_S_MIN`]. It equals the timeout for the head.
+/// How long a client may send more slowly than [`BYTES_PER_S_MIN`]. It equals the timeout for the head of a request.
 const GRACE: Duration = Duration::from_secs(30);
 
 /// The minimum speed of a body: 32 kbit/s.
 const BYTES_PER_S_MIN: u32 = 4 << 10;
 
-/// The maximum time for a whole body, since a large one occupies memory. The largest body needs 256 kbit/s.
+/// The maximum time for a whole body, since a large one occupies memory. To arrive within this time, the largest body
+/// needs 256 kbit/s.
 const BODY_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// How long the rest of a body may take once the server is stopping.
@@ -42,13 +43,14 @@ pub(super) async fn read(
     limits: &SchemaLimits,
     role: Option<Role>,
 ) -> Result<Collected, Problem> {
-    // Browsers let pages of other sites send text, but JSON only if the server permits it (CORS).
+    // Requiring JSON keeps pages of other sites out: browsers let them send plain text, but JSON only if the server
+    // permits it (CORS).
     if !call.head.headers.get(CONTENT_TYPE).is_some_and(|kind| is_json(kind.as_bytes())) {
         let detail = "send JSON, with the header `Content-Type: application/json`";
         return Err(Problem::new(ProblemKind::NotJson, detail));
     }
     let budget = call.server.memory.requests(role);
-    // Requests without a token must not use up the memory for other requests.
+    // Routes that need no token accept only small bodies, so that they cannot use up the memory for other requests.
     let bytes_max = if role.is_some() { BODY_BYTES_MAX } else { SMALL_BYTES / COPIES };
     let deadline = Deadline::new(Instant::now(), GRACE);
     let (mut bytes, memory) = collect(body, budget, bytes_max, deadline).await?;
@@ -60,7 +62,7 @@ pub(super) async fn read(
         }
         _ => {}
     }
-    // serde would also accept a list with the values of the fields.
+    // Refuse a list here, since serde would accept it as the values of a struct's fields.
     if bytes.trim_ascii_start().first() == Some(&b'[') {
         return Err(invalid("the body is a list; send an object"));
     }
@@ -149,7 +151,7 @@ async fn collect(
         if COPIES * len > SMALL_BYTES && memory.is_none() {
             memory = Some(reserve(COPIES * length, budget).await?);
             bytes.reserve_exact(length.saturating_sub(bytes.len()));
-            // The client could not send anything while the server waited for memory.
+            // Start the deadline again, since the client could not send anything while the server waited for memory.
             deadline = Deadline::new(Instant::now(), deadline.grace);
         }
         bytes.extend_from_slice(&part);

@@ -1,6 +1,6 @@
-//! What a handler of a route receives and returns.
+//! The types that the handler of a route receives and returns.
 //!
-//! Only the few lines here are compiled once for each route. All else sees a handler as a [`BoxedHandler`].
+//! Only the few lines here are compiled once for each route. All other code sees a handler as a [`BoxedHandler`].
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ use crate::server::Server;
 pub(crate) struct AuthorizedCall {
     pub(crate) server: Arc<Server>,
     pub(crate) caller: Caller,
-    /// Boxed, because each future that a call passes copies it.
+    /// The head of the request. It is boxed, because every future that the call passes through would copy it.
     pub(crate) head: Box<request::Parts>,
     /// The value of `{id}` or `{name}` in the path; empty if the path has neither.
     pub(crate) path_parameter: String,
@@ -38,7 +38,8 @@ impl AuthorizedCall {
         self.head.uri.query().unwrap_or_default()
     }
 
-    /// An optional number in the query of a route that has always ignored its query, and so ignores an invalid one.
+    /// Reads an optional number from the query, and ignores an invalid one. This is for routes that have always
+    /// accepted any query, and must keep doing so.
     pub(crate) fn number_in_query(&self, name: &str) -> Option<u64> {
         self.query()
             .split('&')
@@ -72,7 +73,7 @@ impl From<QueryError> for ApiError {
     }
 }
 
-/// What a handler has returned.
+/// The response of a handler: serialized JSON, or a response that it has built itself.
 pub(super) enum Reply {
     Json(serde_json::Result<Vec<u8>>),
     Raw(Response),
@@ -84,7 +85,7 @@ pub(crate) type MakeSchema = fn(&mut SchemaGenerator) -> Schema;
 /// Parses the text of the body, if the route has one, and calls the handler.
 type Start = dyn Fn(AuthorizedCall, Vec<u8>) -> Result<ReplyFuture, Problem> + Send + Sync;
 
-/// A handler without its types, and the schemas of its JSON.
+/// A handler with its types erased, and the schemas of its request and response bodies.
 pub(crate) struct BoxedHandler {
     pub(super) body: Option<MakeSchema>,
     pub(super) response: Option<MakeSchema>,
@@ -147,6 +148,6 @@ where
 fn serialized<R: Serialize>(
     result: impl Future<Output = ApiResult<R>> + Send + 'static,
 ) -> ReplyFuture {
-    // An async block would be twice as large as `result`.
+    // `map` is used because an async block would be twice as large as `result`.
     Box::pin(result.map(|value| Ok(Reply::Json(serde_json::to_vec(&value?)))))
 }

@@ -12,7 +12,8 @@ pub(crate) fn check(parameters: &[Parameter], head: &Parts, in_path: &str) -> Re
         match parameter.location {
             "path" => parameter.limits.check_text(parameter.name, in_path)?,
             "header" => {
-                // The name has capitals, which a lookup would have to convert first.
+                // Compare names directly. The parameter's name has capitals, which a lookup in the map would first have
+                // to convert.
                 let is_named =
                     |name: &HeaderName| name.as_str().eq_ignore_ascii_case(parameter.name);
                 let values = head.headers.iter().filter(|(name, _)| is_named(name));

@@ -1,7 +1,8 @@
 //! Notices that a client has left while its request waits.
 //!
-//! hyper drops a request when its connection ends, but reads only while its own buffer is empty. After a stray line end or a
-//! pipelined request, it would miss the end, and a waiting lease would take a task for nobody.
+//! hyper drops a request when its connection ends, but reads only while its own buffer is empty. After a stray line end
+//! or a pipelined request, it would miss the end of the connection. A waiting lease request would then take a task for
+//! a client that is gone.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -13,16 +14,17 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, ReadBuf};
 
-/// How far to read ahead. An end behind more pipelined requests is noticed only when the wait is over.
+/// How far to read ahead. If a client has pipelined more than this before it closes the connection, the close is
+/// noticed only when the wait is over.
 const AHEAD_BYTES_MAX: usize = 64 << 10;
 
-/// What a client sends. hyper reads it, and a handler in the same task can look for its end.
+/// The incoming half of a client's connection. hyper reads it, and a handler in the same task can wait for its end.
 #[derive(Clone)]
 pub(crate) struct ClientInput(Arc<Mutex<Input>>);
 
 struct Input {
     stream: Pin<Box<dyn AsyncRead + Send>>,
-    /// Read from `stream`, but not yet by hyper.
+    /// The bytes that were read from `stream`, but that hyper has not read yet.
     ahead: VecDeque<u8>,
 }
 
@@ -31,7 +33,8 @@ impl ClientInput {
         Self(Arc::new(Mutex::new(Input { stream: Box::pin(stream), ahead: VecDeque::new() })))
     }
 
-    /// Waits until the client has closed the connection, or its own direction of it. The two look the same.
+    /// Waits until the client has closed the connection, or only its sending half. The server cannot tell the two
+    /// apart.
     pub(crate) async fn ended(&self) {
         poll_fn(|context| self.poll_end(context)).await;
     }
@@ -42,7 +45,7 @@ impl ClientInput {
             let mut space = [MaybeUninit::uninit(); 1 << 10];
             let mut part = ReadBuf::uninit(&mut space);
             let read = ready!(input.stream.as_mut().poll_read(context, &mut part));
-            // hyper may be waiting for what was just read.
+            // Wake the task, since hyper may be waiting for the bytes that were just read.
             context.waker().wake_by_ref();
             if read.is_err() || part.filled().is_empty() {
                 return Poll::Ready(());

@@ -16,7 +16,7 @@ use serde::de::{
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-/// The memory of a value without its text, and of each field of an object.
+/// The estimated memory of a parsed value without its text. Each field of an object counts as much again.
 const VALUE_BYTES: usize = 64;
 
 /// The limits of a value and its inner values.
@@ -29,14 +29,16 @@ pub(crate) struct SchemaLimits {
     bytes_max: Option<usize>,
     /// The maximum nesting of lists and objects.
     depth_max: Option<usize>,
-    /// The limits of the names in a map, the items of a list, the fields of an object, and the values in a map.
+    /// The limits of the names in a map. `items`, `fields` and `values` have the limits of a list's items, an object's
+    /// fields and a map's values.
     names: Option<Box<Self>>,
     items: Option<Box<Self>>,
     fields: BTreeMap<String, Self>,
     values: Option<Box<Self>>,
     /// The memory of a parsed value without its texts.
     built_bytes: usize,
-    /// The lowest of all limits, including those of inner values. A text of no more bytes exceeds none.
+    /// The lowest of all limits, including those of inner values. A text that has at most this many bytes cannot exceed
+    /// any limit.
     limit_min: usize,
 }
 
@@ -113,7 +115,7 @@ impl SchemaLimits {
         self.limit_min < usize::MAX
     }
 
-    /// The limits of an item if the value is a list, otherwise those of the value.
+    /// The limits of an item if the value is a list, otherwise the limits of the value itself.
     pub(crate) fn of_each(&self) -> &Self {
         self.items.as_deref().unwrap_or(self)
     }
@@ -166,7 +168,8 @@ impl Excess {
         self
     }
 
-    /// Whether a string or JSON text is too long, not a list or map.
+    /// Whether the excess is the length of a single string or JSON text, rather than the size or depth of a list or
+    /// map.
     pub(crate) fn is_of_one_value(&self) -> bool {
         matches!(self.measure, Measure::Characters | Measure::NameCharacters | Measure::Bytes)
     }

@@ -18,21 +18,22 @@ use tokio::time::timeout;
 
 use crate::server::Server;
 
-/// Stop reading after this time, or after this number of bytes.
+/// The longest time for which the rest of a body is read.
 const TIME_MAX: Duration = Duration::from_secs(10);
+/// Reading stops once more than this many bytes of the rest have arrived.
 const BYTES_MAX: usize = 64 << 20;
 
 /// A request body. If it is dropped early, the rest is read in the background.
 #[derive(Debug)]
 pub(crate) struct Lingering {
-    /// `None` only on drop.
+    /// The body; `None` only while this value is being dropped.
     body: Option<Incoming>,
     server: Arc<Server>,
 }
 
 impl Lingering {
-    /// Wraps the body of a request, unless its client waits to be asked for it: with `Expect: 100-continue`, reading
-    /// would request it.
+    /// Wraps the body of a request. A request with `Expect: 100-continue` is left alone: its client waits to be asked
+    /// for the body, and reading would ask for it.
     pub(crate) fn wrap(request: Request<Incoming>, server: &Arc<Server>) -> Request {
         if request.headers().contains_key(EXPECT) {
             return request.map(Body::new);

@@ -6,7 +6,7 @@ use tripod_api::{Problem, RawValue};
 
 use crate::problems::{invalid, malformed};
 
-/// How much text to quote before an error, and of a value in place of a name.
+/// The maximum number of bytes to quote in an error message, from the text before the error or from a wrong value.
 const CONTEXT_BYTES: usize = 40;
 
 pub(crate) fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, Problem> {
@@ -27,7 +27,7 @@ fn explain(error: &Error, text: &[u8], reparse: Reparse) -> Problem {
     if error.is_data() { invalid(path_at_end(&text[..end]) + &what) } else { malformed(what) }
 }
 
-/// The offsets of the beginning of the line with an error, and of the end of the error.
+/// The offset at which the line with the error begins, and the offset at which the error ends.
 fn position(error: &Error, text: &[u8]) -> (usize, usize) {
     let lines = text.split_inclusive(|byte| *byte == b'\n');
     let line = lines.take(error.line().saturating_sub(1)).map(<[u8]>::len).sum();
@@ -79,7 +79,8 @@ fn to_json_terms(what: &str) -> String {
 
 /// One step in the path to a value.
 enum PathStep<'a> {
-    /// The name of the field; `None` before its colon, where an error belongs to the object.
+    /// A field of an object, with its name. The name is `None` before the colon, since an error there belongs to the
+    /// object itself.
     Field(Option<&'a [u8]>),
     Item(usize),
 }

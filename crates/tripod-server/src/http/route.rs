@@ -3,8 +3,8 @@
 //! The router and the OpenAPI document are generated from the same routes, and the schemas from the types of the
 //! handlers. Unlike annotations for `utoipa`, a route's role and limits are also what the server enforces.
 //!
-//! Every request copies the futures of its path, several times. So those of rare waits are boxed, and large ones are
-//! pinned before they are passed on.
+//! The futures that handle a request are copied several times. So the futures of rare waits are boxed, and large
+//! futures are pinned before they are passed on.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -256,7 +256,8 @@ impl Route {
 
     /// Waits until a member has all acknowledged changes, if this route needs them.
     async fn catch_up(&self, cluster: &Cluster) -> ApiResult<()> {
-        // A route that only writes still needs recent tokens: at most as old as a single server's copy of them.
+        // A route that only writes still needs recent tokens. They may be at most as old as a single server's cached
+        // tokens.
         if self.is_local
             || (self.only_writes && cluster.staleness().is_some_and(|age| age < tokens::AGE_MAX))
         {

@@ -14,7 +14,8 @@ use crate::{MemberOptions, Options, Requirement, ServeError};
 
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
-/// Refuses a directory that lacks what is required, and a member that would start as a single server.
+/// Refuses a directory that lacks what `options.require` asks for. Also refuses a member's directory that has lost its
+/// mark, unless the options show that it should run as a member.
 pub(super) fn check_directory(options: &Options) -> Result<(), ServeError> {
     let Options { directory, require, member, .. } = options;
     match (Standing::of(directory), *require) {
@@ -44,7 +45,8 @@ pub(super) fn join(options: &Options) -> Result<(), ServeError> {
     if is_member(directory) {
         return Ok(invitation.check_accepted(directory)?);
     }
-    // Wrong options must not use up the invitation, and leave a member that does not run.
+    // Check the options first. Otherwise wrong options would use up the invitation, and leave the cluster with a member
+    // that does not run.
     check_options(options, true)?;
     drop(members::bind(address, member.listen)?);
     Ok(invitation.accept(directory, member.name.as_deref(), address)?)
@@ -76,7 +78,7 @@ pub(super) fn form(
             _ = signals.until_stop() => Ok(false),
         }
     });
-    // This closes the port, but does not wait for a name server.
+    // This closes the port without waiting for a name look-up that may still be running.
     runtime.shutdown_background();
     formed
 }
@@ -110,7 +112,7 @@ pub(super) async fn connect(
     }
 }
 
-/// Logs the warning after three seconds, and then once a minute.
+/// Waits until `is_done` returns true. Logs `warning` after three seconds, and then once a minute.
 async fn wait_until(is_done: impl Fn() -> bool, warning: &str) {
     for check in (0_u64..).take_while(|_| !is_done()) {
         if check % 600 == 30 {
@@ -120,8 +122,8 @@ async fn wait_until(is_done: impl Fn() -> bool, warning: &str) {
     }
 }
 
-/// Whether a majority of the peers votes. Before that, the loss of one disk could lead to a second cluster. A cluster
-/// that was recovered or has shrunk is small on purpose, and counts as formed.
+/// Whether a majority of the peers have become voting members. Before that, the loss of one disk could lead to a second
+/// cluster. A cluster that was recovered or has shrunk is small on purpose, and counts as formed.
 fn is_formed(options: &MemberOptions, cluster: &Cluster) -> bool {
     options.peers.as_ref().filter(|_| cluster.has_only_grown()).is_none_or(|peers| {
         2 * cluster.status().members.iter().filter(|member| member.votes).count() > peers.0.len()

@@ -31,7 +31,7 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum size of a request head: 64 KiB each for the URL and the headers.
 const HEAD_BYTES_MAX: usize = 128 << 10;
 
-/// How long a connection may stay for which there is no room.
+/// How long an excess connection may stay open to receive its 503.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a client may leave a response unread.
@@ -161,7 +161,7 @@ impl ConnectionContext {
         is_served: bool,
     ) {
         if !is_served {
-            // Boxed, so that it does not enlarge the task of every connection.
+            // Boxed, so that this rarely used future does not enlarge the task of every connection.
             return Box::pin(turn_away(stream, self.server.connections.max)).await;
         }
         let (input, output) = tokio::io::split(stream);
@@ -173,7 +173,7 @@ impl ConnectionContext {
         builder.max_buf_size(HEAD_BYTES_MAX);
         let connection = builder.serve_connection(TokioIo::new(stream), service);
         let mut connection = std::pin::pin!(connection);
-        // Each poll locks the token, so connections on different processors must not share one.
+        // Each poll of a cancellation token locks it, so each connection gets a child token of its own.
         let shutdown = self.server.shutdown.child_token();
         let ended = tokio::select! {
             biased;
@@ -189,10 +189,10 @@ impl ConnectionContext {
     }
 }
 
-/// Runs a connection, which keeps its place until it ends.
+/// Runs a connection in a task, which holds the connection's permit until it ends.
 fn spawn(connection: impl Future<Output = ()> + Send + 'static, place: Place) {
     let limit = if place.is_served { None } else { Some(REFUSAL_TIMEOUT) };
-    // Boxed, since the block below would hold it twice.
+    // Boxed, since the async block below would otherwise store the future twice.
     let connection = Box::pin(connection);
     tokio::spawn(async move {
         match limit {

@@ -1,7 +1,7 @@
-//! What signals mean to a server: most stop it, and SIGHUP reloads its certificate.
+//! The signals of a server: most stop it, and SIGHUP reloads its certificate.
 //!
-//! SIGHUP also comes when the terminal hangs up, and that still stops the server. The signal does not show which is meant,
-//! but the terminal does. It may be gone only a moment later, when the shell that has sent the signal has ended.
+//! SIGHUP also comes when the terminal hangs up, and that must still stop the server. The two cases differ only in
+//! whether the terminal is gone. It may go a moment after the signal, when the shell that sent the signal has ended.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -14,13 +14,13 @@ use tripod_runner::signals::Signals;
 
 use crate::certificate::Certificate;
 
-/// How often to look at the terminal, once there has been a SIGHUP.
+/// How often to check whether the terminal is gone, once there has been a SIGHUP.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 pub(super) struct ServerSignals {
     signals: Signals,
     pub(super) certificate: Option<Arc<Certificate>>,
-    /// Whether the process had a terminal at the last look.
+    /// Whether the process had a terminal at the last check.
     has_terminal: bool,
     has_got_hangup: bool,
 }

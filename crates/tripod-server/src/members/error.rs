@@ -90,7 +90,7 @@ pub enum SecretError {
     Short { chars: usize, chars_min: usize },
 }
 
-/// How to write a value that could not be parsed.
+/// Why a value could not be parsed. Each message says how to write the value.
 #[derive(Debug, thiserror::Error)]
 pub enum SyntaxError {
     #[error("write up to 64 letters, digits, dots and dashes, but not `{ANY_MEMBER}`")]

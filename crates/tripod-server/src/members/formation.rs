@@ -28,7 +28,7 @@ use crate::access::tokens::{self, Role};
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(6);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The pause between two rounds doubles from the first of these to the second.
+/// The first pause between two rounds of asking the peers. It doubles each time, up to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -48,7 +48,7 @@ impl FirstToken {
     }
 }
 
-/// A server that is not yet a member, and replies for its peers.
+/// A server that is not yet a member, and waits to form a cluster with its peers.
 pub(crate) struct Formation<'a> {
     pub(crate) directory: &'a Path,
     pub(crate) options: &'a MemberOptions,
@@ -62,7 +62,7 @@ pub(crate) struct Formation<'a> {
 enum RoundResult {
     Admitted(Vec<MemberInfo>),
     NoClusterYet,
-    /// Why the server must wait, for each peer that is the cause.
+    /// The server must wait. The map has each peer that holds it up, with the reason.
     Wait(BTreeMap<String, String>),
 }
 

@@ -15,7 +15,7 @@ use crate::directory::check_own;
 #[derive(Debug)]
 pub struct Founder {
     pub name: String,
-    /// How many tasks it brings along.
+    /// The number of tasks that the member brings into the cluster.
     pub tasks: usize,
 }
 
@@ -59,7 +59,7 @@ fn rename_command_queue(seed: &mut Seed, name: &str) -> Result<(), MemberError> 
             || table
                 .queues()
                 .any(|queue| queue.policy.recipients().any(|to| to.queue() == COMMAND_QUEUE));
-    // After a restore, a single server has the queues of members too.
+    // A single server can already have a queue of that name, if it was restored from the backup of a cluster.
     if has_work && table.queue(&own).is_some() {
         return Err(MemberError::QueuesCollide { own });
     }

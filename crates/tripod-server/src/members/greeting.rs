@@ -1,8 +1,8 @@
 //! The messages between servers that share a secret, before they are members of one cluster.
 //!
 //! The secret is never sent. A message has an HMAC of its text and of the keys that both sides have proved to own in
-//! TLS, so it is of no use to anybody else. A message is JSON with `text` and `proof`. The proof is the HMAC-SHA-256,
-//! in base64url, of [`QUESTION`] or [`ANSWER`], the keys of the asker and the answerer, and the text.
+//! TLS, so it cannot be replayed between other servers. A message is JSON with `text` and `proof`. The proof is the
+//! HMAC-SHA-256, in base64url, of [`QUESTION`] or [`ANSWER`], the keys of the asker and the answerer, and the text.
 
 use std::io;
 use std::path::Path;
@@ -17,7 +17,8 @@ use super::identity::{KeyBytes, MemberInfo, parse_member};
 use super::transport::{Links, Topic};
 use super::{JoinError, SecretError};
 
-/// An attacker who has seen one message can guess secrets offline, so a short password is not enough.
+/// The minimum length of a secret. An attacker who has seen one message can guess secrets offline, so a short password
+/// is not enough.
 const SECRET_CHARS_MIN: usize = 32;
 
 pub(super) const QUESTION: &[u8] = b"tripod question 1";
@@ -39,7 +40,7 @@ pub(super) enum Greeting {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase", tag = "type")]
 pub(super) enum GreetingReply {
-    /// The receiver is not a member of any cluster; these are its options.
+    /// The answering server is not a member of any cluster. The fields have its own address and its list of peers.
     #[serde(rename = "blank")]
     NotMember {
         address: String,
@@ -83,7 +84,8 @@ impl Secret {
         Ok(Self::of(&read_text(path)?))
     }
 
-    /// Ignores white space, so that it does not matter how an editor has wrapped the secret.
+    /// Creates the secret from its text. White space is ignored, so that it does not matter how an editor has wrapped
+    /// the text.
     fn of(text: &str) -> Self {
         Self(hmac::Key::new(hmac::HMAC_SHA256, text.replace(char::is_whitespace, "").as_bytes()))
     }

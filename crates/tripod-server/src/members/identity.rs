@@ -19,7 +19,7 @@ const DEFAULT_PORT: u16 = 8748;
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Identity {
     pub(crate) own: MemberInfo,
-    /// Ed25519, in PKCS #8.
+    /// The member's Ed25519 private key, in PKCS #8.
     pub(super) private_key: KeyBytes,
     /// The members at the time when this one joined.
     pub(crate) peers: Vec<MemberInfo>,
@@ -27,7 +27,7 @@ pub(crate) struct Identity {
     /// get its vote back without the entries that it had confirmed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_applying: bool,
-    /// The checksum of the name and the address. The oldest files have none.
+    /// The checksum of the name and the address; `None` in files from before checksums were added.
     checksum: Option<u32>,
 }
 
@@ -87,7 +87,7 @@ impl MemberInfo {
 }
 
 impl Identity {
-    /// Creates an identity with a new key. The default name is that of the machine.
+    /// Creates an identity with a new key. The default name is the machine's host name.
     pub(super) fn new(name: Option<&str>, address: &str) -> Result<Self, MemberError> {
         let name = parse_name(name.unwrap_or(&tripod_os::host::name()))
             .map_err(|_| MemberError::NoName)?;

@@ -35,7 +35,7 @@ struct JoinRequest {
     secret: KeyBytes,
 }
 
-/// Returns the text of a new invitation. The cluster stores only a hash.
+/// Creates an invitation and returns its text. The cluster stores only a hash of its secret.
 pub(crate) async fn invite(cluster: &Cluster) -> Result<String, QueueError> {
     let mut secret = [0; SECRET_BYTES];
     aws_lc_rs::rand::fill(&mut secret)
@@ -80,7 +80,8 @@ pub(super) fn become_member(
 impl Invitation {
     pub fn parse(text: &str) -> Result<Self, SyntaxError> {
         let parse = || {
-            // The invitation may come from a file, or from a terminal that has wrapped it.
+            // Remove white space and a byte-order mark: the invitation may come from a file, or from a terminal that
+            // has wrapped it.
             let text = text.replace(|c: char| c.is_whitespace() || c == '\u{feff}', "");
             let (bytes, address) = text.strip_prefix(PREFIX)?.split_once('@')?;
             let KeyBytes(bytes) = KeyBytes::try_from(bytes.to_owned())
@@ -97,7 +98,8 @@ impl Invitation {
         parse().ok_or(SyntaxError::Invitation)
     }
 
-    /// Refuses the directory of a member that did not know the inviting member when it joined.
+    /// For a directory that is already a member, checks that this invitation is from its own cluster: the inviting
+    /// member must have been among its peers when it joined.
     pub(crate) fn check_accepted(&self, directory: &Path) -> Result<(), JoinError> {
         let knows_host =
             Identity::read(directory)?.peers.iter().any(|peer| peer.key.0 == *self.host.key);

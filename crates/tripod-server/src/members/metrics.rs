@@ -9,7 +9,7 @@ use tripod::queue::cluster::{Cluster, MemberStatus};
 
 use super::own_status;
 
-/// Registers the metrics. The server also runs without them.
+/// Registers the metrics. A failure is only logged, since the server can run without them.
 pub(crate) fn register(metrics: &MetricsCollector, cluster: &Cluster) {
     let gauge = |name: &str, help: &str, read: fn(&Cluster) -> Option<f64>| {
         let gauge = metrics.gauge(name, help).register();

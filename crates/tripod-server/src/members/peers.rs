@@ -1,5 +1,5 @@
 //! The list of peers, which is the same on all members. A server finds its own entry in it, and derives its name from
-//! that.
+//! that entry.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -43,7 +43,7 @@ pub(crate) enum Topic {
     Kinds = 4,
 }
 
-/// The tags of an answer: a result, or the text of an error.
+/// The tag of an answer that holds a result. An answer with the tag `FAILED` holds the text of an error.
 const DONE: u8 = 0;
 const FAILED: u8 = 1;
 
@@ -52,13 +52,15 @@ pub(crate) const REMOVED: &str = "it has removed this server";
 
 const NO_ADDRESS: &str = "its name has no address";
 
-/// The limits for connections that have not presented the key of a member.
+/// The maximum number of open connections that have not presented the key of a member. The next two limits apply to
+/// each such connection.
 const STRANGERS_MAX: usize = 128;
 const STRANGER_BYTES_MAX: u32 = 4 << 10;
 const STRANGER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How many unused connections to keep to a member, and for how long.
+/// The maximum number of idle connections to keep to one member.
 const IDLE_MAX: usize = 8;
+/// How long a connection from another member may stay idle before it is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// Long messages are sent in parts of this size, and their progress is recorded in [`LastProgress`].
@@ -122,12 +124,13 @@ impl Links {
         Ok(Self { client: client.into(), server: server.into(), idle, addresses, progress })
     }
 
-    /// Keeps the addresses that have worked in a file.
+    /// Caches the last working IP address of each member in `file`.
     pub(crate) fn with_address_file(self, file: PathBuf) -> Self {
         Self { addresses: Arc::new(Addresses::in_file(file)), ..self }
     }
 
-    /// Shares the keys and addresses, but not the connections, which cannot be used from another runtime.
+    /// Returns a copy for another runtime. It shares the keys and addresses, but not the connections, which only work
+    /// on the runtime that opened them.
     pub(crate) fn for_another_runtime(&self) -> Self {
         Self { idle: Arc::default(), ..self.clone() }
     }
@@ -267,7 +270,8 @@ pub(crate) fn bind(
     let bound = match listen.or_else(|| address.parse().ok()) {
         Some(address) => net::TcpListener::bind(address),
         None if address.starts_with("localhost:") => net::TcpListener::bind(address),
-        // On many machines, their own name resolves to a loopback address.
+        // For a host name, listen on all addresses, since on many machines the machine's own name resolves to a
+        // loopback address.
         None => net::TcpListener::bind((Ipv6Addr::UNSPECIFIED, port))
             .or_else(|_| net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))),
     };

@@ -17,8 +17,8 @@ use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::route::Route;
 use crate::problems::forbidden;
 
-/// The queue keeps the old state of each task that changes before a backup has it. Once that takes this much memory, the
-/// backups end whose clients have read nothing for [`STALLED_AFTER`].
+/// The queue keeps the old state of each task that changes before a backup has read it. Once these states take this
+/// much memory, each backup whose client has read nothing for [`STALLED_AFTER`] is aborted.
 const KEPT_BYTES_MAX: u64 = 32 << 20;
 const STALLED_AFTER: Duration = Duration::from_secs(3);
 
@@ -45,7 +45,8 @@ async fn backup(call: AuthorizedCall) -> ApiResult<Response> {
         if let Some(part) = ready!(parts.poll_recv(cx)) {
             return Poll::Ready(Some(part));
         }
-        // An error breaks the connection off, so that the client does not take the backup for complete.
+        // If the backup is incomplete, end the stream with an error. That breaks the connection, so the client does not
+        // mistake the backup for a complete one.
         let Some(task) = &mut sending else { return Poll::Ready(None) };
         let is_complete = ready!(Pin::new(task).poll(cx)).unwrap_or(false);
         sending = None;
@@ -54,7 +55,8 @@ async fn backup(call: AuthorizedCall) -> ApiResult<Response> {
     Ok(streamed(BYTES, Body::from_stream(parts)))
 }
 
-/// Passes the parts on, and returns whether that was all. It is a task of its own, since a stalled response is not polled.
+/// Sends the parts of a backup, and returns whether all were sent. It runs as a task of its own, since a stalled
+/// response is not polled and could not notice the stall.
 async fn send(mut backup: Backup, sender: mpsc::Sender<Part>) -> bool {
     loop {
         match timeout(STALLED_AFTER, sender.reserve()).await {
@@ -71,7 +73,7 @@ async fn send(mut backup: Backup, sender: mpsc::Sender<Part>) -> bool {
                 return false;
             }
         }
-        // So that other requests are not blocked.
+        // Yield after each part, so that other requests are not blocked.
         tokio::task::yield_now().await;
     }
 }

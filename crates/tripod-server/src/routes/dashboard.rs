@@ -24,7 +24,7 @@ use crate::wire;
 
 const ERRORS_MAX: usize = 20;
 
-/// The most waiting commands for which the time of completion is estimated.
+/// The maximum number of waiting commands for which the time of completion is estimated.
 const ESTIMATED_MAX: usize = 20_000;
 
 pub(crate) fn files() -> Router {

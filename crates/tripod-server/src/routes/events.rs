@@ -56,7 +56,7 @@ async fn events(call: AuthorizedCall) -> ApiResult<Response> {
     let gaps = call.server.cluster().map_or_else(|| watch::channel(()).1, Cluster::gaps);
     let subscriber =
         Subscriber { gaps, changes: call.server.queue.changes(), filter, server: call.server };
-    // Tells the client that it receives all events from now on.
+    // The first message tells the client that it receives all events from now on.
     let begin = if call.head.headers.contains_key("last-event-id") {
         // The client has reconnected, and earlier events are not stored.
         event("missed", None, &Missed { missed: 0 })

@@ -23,7 +23,7 @@ use crate::http::body::unless_interrupted;
 use crate::http::route::refuse;
 use crate::server::Server;
 
-/// A query may hold 32 MB of points, and there is one at a time for each listener.
+/// The maximum number of samples in a query, about 32 MB. Each listener runs one query at a time.
 const SAMPLES_MAX: usize = 2_000_000;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 

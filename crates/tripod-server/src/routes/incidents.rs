@@ -22,7 +22,8 @@ use crate::wire;
 /// How long tasks may wait while none is running before that counts as an incident.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
 
-/// How long a task may wait for a worker that knows its kind, as during a deploy.
+/// How long a task may wait for a worker that accepts its kind before that counts as an incident. A short wait is
+/// normal during a deploy.
 const UNKNOWN_AFTER: Duration = Duration::from_secs(30);
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -38,7 +39,7 @@ async fn list(call: AuthorizedCall) -> ApiResult<RatedIncidents> {
     let now = SystemTime::now().into();
     incidents.extend(call.server.queue.look(|table| of_unknown_kinds(now, table, &known)));
     incidents.extend(of_dead_tasks(call.server.queue.queues()));
-    // The sort is stable, so the queue with the most dead tasks stays first among those.
+    // The sort is stable, so the queue with the most dead tasks stays first among the incidents about dead tasks.
     incidents
         .sort_by_key(|rated| (rated.severity, rated.incident.name.is_some(), rated.incident.kind));
     Ok(RatedIncidents { incidents })
@@ -114,7 +115,7 @@ async fn of_work(server: &Server) -> ApiResult<Vec<RatedIncident>> {
     Ok(incidents)
 }
 
-/// The queues that have workers, and tasks of kinds that none of them asks for.
+/// The incidents of queues that have workers, but also tasks of kinds that none of these workers asks for.
 fn of_unknown_kinds(now: Timestamp, table: &Table, known: &KnownKinds) -> Vec<RatedIncident> {
     let of_queue = |queue| {
         let is_neglected = |(kind, due_at): &(&str, Timestamp)| {
@@ -154,7 +155,7 @@ fn counted(count: u32, one: &str) -> String {
 fn describe_stall(now: Timestamp, queue: &QueueInfo, workers: &Workers) -> Option<String> {
     let is_idle = queue.count(TaskState::Running) + queue.count(TaskState::Stopping) == 0;
     let waited = now.since(queue.ready_at.filter(|at| is_idle && *at <= now)?);
-    // The server runs commands itself.
+    // No worker asks for a queue of commands, since the server runs them itself.
     let silence = workers.silent_since(&queue.name).filter(|_| !is_command_queue(&queue.name));
     match silence.map(|since| now.since(wire::time_from_api(since))) {
         Some(silence) if silence >= STALLED_AFTER || workers.of(&queue.name).is_none() => {

@@ -102,8 +102,8 @@ async fn wait_for_tasks(call: &AuthorizedCall, request: &LeaseRequest) -> ApiRes
     let queue = &call.server.queue;
     let _waiting = call.server.demands.begin(queue, request);
     let _asking = call.server.kinds.begin(queue, request, call.number_in_query("memory_bytes"));
-    // A task that is ready is granted even if the wait ends first: because it is short, or because the client has closed its
-    // direction after the request.
+    // Try without waiting first, so that a ready task is granted even if the wait would end at once. That happens if
+    // the wait is short, or if the client has closed its sending half after the request.
     let mut leases = queue.try_lease(&wanted).await?;
     if leases.is_empty() && !wait.is_zero() {
         let input: &ClientInput = call.head.extensions.get().expect("the route is abortable");
@@ -128,7 +128,7 @@ async fn deliver(server: &Server, leases: Vec<queue::Lease>) -> ApiResult<Vec<Le
             .filter(Page::is_last);
         all_bytes += lease.task.payload.len() + page.as_ref().map_or(0, Page::bytes);
         all_bytes += lease.steps.iter().map(Step::bytes).sum::<usize>();
-        // The response contains two copies of each: the value and its text.
+        // Each lease is in memory twice while the response is built: as a value and as JSON text.
         if (all_bytes > LIST_BYTES_MAX && !fitting.is_empty())
             || !server.memory.has_room(2 * all_bytes)
         {

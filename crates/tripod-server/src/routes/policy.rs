@@ -1,6 +1,7 @@
 //! Checks and converts the policy of a queue.
 //!
-//! A command as recipient is the queue `commands`, with the stored command as further fields of each notice.
+//! A recipient that is a command is stored as the queue `commands`. The command itself goes into the extra fields of
+//! each notice.
 
 use std::time::Duration;
 
@@ -15,7 +16,8 @@ use crate::commands::command_queue::{self, StoredCommand};
 use crate::http::handler::AuthorizedCall;
 use crate::problems::invalid;
 
-/// The time limit of a command. Otherwise one that hangs would take a further job each minute.
+/// The time limit of a command that handles a notice. Without it, a command that hangs would occupy one more job slot
+/// each minute.
 const TIMEOUT_MS: u64 = 60_000;
 
 /// Checks a policy that replaces `old`. If either has a command, the caller must be allowed to add commands.
@@ -43,7 +45,8 @@ fn accept_recipient(
         }
         Recipient::Queue(name) => Ok(queue::Recipient::new(name)),
         Recipient::Command(command) => {
-            // The member that is asked may be the one that fails.
+            // In a cluster, let any member run the command, since the member that got this request may be the one that
+            // fails.
             let queue = call
                 .server
                 .name()

@@ -24,11 +24,12 @@ use crate::kinds::KnownKinds;
 use crate::problems::{self, forbidden, invalid};
 use crate::wire;
 
-/// How long a task that waits for a larger worker stays out of reach. A request of `tripod work` waits for a second, so
-/// that of the small worker will then be the youngest, and any other goes first.
+/// How long a task that has outgrown its worker is delayed, so that a larger worker gets it. A request of `tripod work`
+/// waits for a second. So after this delay the small worker's request is the newest, and any other worker is served
+/// first.
 const OUTGROWN_PAUSE_MS: u64 = 2_100;
 
-/// What the queue says to one claim.
+/// The queue's answer to one claim.
 type Answer = Result<TaskState, QueueError>;
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -114,7 +115,7 @@ async fn release(call: AuthorizedCall, request: Releases) -> ApiResult<TaskAnswe
     }
     request.claims.iter().try_for_each(|held| allow_children(&call, held))?;
     let answers = join_all(claims.own.iter().zip(request.claims).map(async |(claim, held)| {
-        // The queue also answers for a task that does not exist.
+        // A task that does not exist is released plainly too, so that the queue reports the refusal.
         let Some(parent) = queue.task(claim.task).filter(|_| !is_plain(&held)) else {
             return Ok(give_back(queue, &[*claim], held.unstarted).await?.remove(0)?);
         };
@@ -138,7 +139,8 @@ async fn give_back(
     if is_unstarted { queue.decline(claims).await } else { queue.release(claims).await }
 }
 
-/// Whether it only returns the task, which a cluster also accepts during an upgrade.
+/// Whether a release only returns the task, without steps, children or a delay. A cluster accepts such a release even
+/// during an upgrade.
 fn is_plain(held: &Release) -> bool {
     held.steps.is_empty() && held.children.is_empty() && held.delay_ms.unwrap_or(0) == 0
 }
@@ -185,8 +187,8 @@ fn each(answers: Answers) -> impl Iterator<Item = Answer> {
 pub(super) struct Claims {
     /// The claims that the worker has sent.
     sent: Vec<Claim>,
-    /// The claims for the queue. Leases of other callers have the token 0, which no lease has, so
-    /// the queue refuses them even if a guessed lease begins at this moment.
+    /// The claims to pass to the queue. A claim on another caller's lease gets the token 0, which no lease has. So the
+    /// queue refuses it, even if a lease with the guessed token begins at this moment.
     own: Vec<Claim>,
 }
 
@@ -226,7 +228,8 @@ impl Claims {
         self.answers(each(call.server.queue.complete_all(results.collect()).await?))
     }
 
-    /// Passes the peaks of valid leases to the metrics. Once a lease has ended, its task may be gone.
+    /// Passes the memory peaks of valid leases to the metrics. Call it before the leases end, since their tasks may be
+    /// gone afterwards.
     fn note_memory(&self, call: &AuthorizedCall, peaks: impl Iterator<Item = Option<u64>>) {
         let reported = self.own.iter().zip(peaks).filter_map(|(claim, peak)| Some((*claim, peak?)));
         let mut reported = reported.peekable();
@@ -245,7 +248,8 @@ impl Claims {
         combine(self.answers(answers)?)
     }
 
-    /// An error that concerns one claim goes into its answer. Any other is that of the request.
+    /// Converts the queue's answers. An error that concerns one claim goes into that claim's answer; any other error
+    /// fails the whole request.
     fn answers(&self, answers: impl IntoIterator<Item = Answer>) -> ApiResult<Vec<TaskAnswer>> {
         let answers =
             self.sent.iter().zip(answers).map(|(&Claim { task, token }, answer)| match answer {

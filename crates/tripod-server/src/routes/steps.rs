@@ -73,7 +73,7 @@ pub(super) struct Page<'a> {
 }
 
 struct Found<'a> {
-    /// `None` for a dependency.
+    /// The step that added this child; `None` for a dependency.
     step: Option<&'a str>,
     task: TaskId,
     outcome: Option<(TaskState, Option<EndInfo>)>,
@@ -113,7 +113,8 @@ impl<'a> Page<'a> {
     }
 
     pub(super) fn into_outcomes(self) -> Outcomes {
-        // A step is done even if its list of children was empty.
+        // List every step that has added children, even an empty list of them, so that the worker sees that the step is
+        // done.
         let groups = self.steps.iter().filter(|step| step.result().is_none());
         let children = groups.map(|step| (step.name.to_string(), Vec::new())).collect();
         let mut all = Outcomes { inputs: Vec::new(), children, next: self.next };

@@ -22,15 +22,18 @@ use crate::problems::{invalid, malformed, unavailable};
 use crate::wire;
 use crate::worker;
 
-/// How many tasks to list by default, and at most.
+/// The default number of tasks in a list.
 const LIMIT: u32 = 100;
+/// The maximum number of tasks in a list.
 const LIMIT_MAX: u32 = 1_000;
 
-/// How long a request waits by default, and at most: shorter than the timeouts of usual proxies.
+/// How long a request waits by default. This is shorter than the timeouts of usual proxies.
 const WAIT: Duration = Duration::from_secs(30);
+/// The longest wait that a request may ask for.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// The longest actual wait: proxies such as nginx give up after a minute by default.
+/// The longest time that a request really waits, even if it asks for more. Proxies such as nginx give up after a minute
+/// by default.
 pub(crate) const WAIT_LONGEST: Duration = Duration::from_secs(55);
 
 const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
@@ -144,7 +147,7 @@ async fn add(call: AuthorizedCall, submission: Submission) -> ApiResult<AddedTas
     Ok(AddedTasks { tasks })
 }
 
-/// Checks a new task. A command that names no member is for this one.
+/// Checks a new task. A command that names no member goes to this member's queue.
 pub(crate) fn accept(call: &AuthorizedCall, task: NewTask) -> Result<NewTask, Problem> {
     let mut task = command_queue::accept(&call.caller, task)?;
     call.server.resolve_queue(&mut task.queue);
@@ -221,7 +224,8 @@ async fn find(
     Ok((page.tasks, page.next.map(TaskId::get)))
 }
 
-/// Runs a search, which takes about 30 ms for a million tasks and would block the other requests of this thread.
+/// Runs a search on a blocking thread. It takes about 30 ms for a million tasks, and would otherwise block the other
+/// requests of this thread.
 pub(crate) async fn search_off_thread<T: Send + 'static>(
     call: &AuthorizedCall,
     search: impl FnOnce(&DurableQueue) -> Result<T, QueueError> + Send + 'static,
@@ -387,13 +391,15 @@ fn refused(call: &AuthorizedCall, ids: &[TaskId]) -> Vec<Option<Problem>> {
     };
     let refuse = |table: &Table, id| match table.state_of(id) {
         Some((queue, _)) => is_command_queue(queue).then(|| problem.clone()),
-        // The task may have become a command meanwhile, so the check does not depend on the queue.
+        // Refuse an unknown ID here rather than in the queue, since a command may get that ID before the change is
+        // made.
         None => Some(unknown(id)),
     };
     call.server.queue.look(|table| ids.iter().map(|id| refuse(table, *id)).collect())
 }
 
-/// Combines the results for several tasks. A problem with a single task is returned as an error.
+/// Combines the results for several tasks. If the request has only one task, a problem with it is returned as the
+/// request's error.
 pub(crate) fn combine(mut answers: Vec<TaskAnswer>) -> ApiResult<TaskAnswers> {
     if let [only] = &mut answers[..]
         && let Some(problem) = only.problem.take()

@@ -14,7 +14,7 @@ use crate::http::route::Route;
 use crate::kinds::KnownKinds;
 use crate::wire;
 
-/// How many tasks to list that wait for another.
+/// The maximum number of dependent tasks to list.
 const DEPENDENTS_MAX: usize = 100;
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -62,7 +62,7 @@ async fn why(call: AuthorizedCall) -> ApiResult<Why> {
     if state == queue::TaskState::Queued && !is_command_queue(&task.queue) {
         let known = KnownKinds::of(&call.server).await;
         let detail = call.server.queue.look(|table| what_workers_lack(table, &task, &known));
-        // Behind the others, since scripts take the first reason for the state of the task.
+        // Add this reason last, since scripts take the first reason as the state of the task.
         reasons.extend(detail.map(|detail| Reason {
             kind: ReasonKind::Other,
             detail,
@@ -82,7 +82,7 @@ async fn why(call: AuthorizedCall) -> ApiResult<Why> {
     Ok(Why { task: task.id.get(), state: wire::state(state), reasons })
 }
 
-/// Says whether the workers that are there lack the kind of a task, or the memory for it.
+/// Returns a phrase if the present workers do not accept the kind of a task, or lack the memory for it.
 fn what_workers_lack(table: &Table, task: &TaskInfo, known: &KnownKinds) -> Option<String> {
     if known.lacks(&task.queue, &task.kind) {
         return Some(format!(

@@ -1,4 +1,4 @@
-//! What the leader does with the commands of a member that has stopped renewing their leases.
+//! The leader's handling of the commands of a member that has stopped renewing their leases.
 //!
 //! An expired lease would use up an attempt, and most commands have only one. So the leader renews the lease of a
 //! command that only the lost member may run, since it may still be running. Other commands return to their queue, late

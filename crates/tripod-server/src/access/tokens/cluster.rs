@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Role, TokenError, TokenSet};
 
-/// Enough for 5,000 tokens.
+/// The maximum length of the JSON text of a cluster's tokens. It is enough for 5,000 tokens.
 const CHARS_MAX: usize = 1 << 20;
 
 /// A change of the tokens of a cluster.
@@ -24,7 +24,7 @@ pub struct Replacement {
 }
 
 impl Replacement {
-    /// Applies `change` to the text that was read; also returns its result.
+    /// Applies `change` to the tokens in the JSON text `old`. Returns the replacement, and the result of `change`.
     pub fn of<T>(
         old: String,
         change: impl Fn(&mut TokenSet) -> Result<T, TokenError>,

@@ -27,7 +27,7 @@ pub(crate) struct Tokens {
     source: TokenSource,
     known: RwLock<CachedTokens>,
     changes: watch::Sender<()>,
-    /// Browsers that have signed in without any of these tokens.
+    /// The dashboard sessions of browsers, whose session tokens are not in the list of tokens.
     pub(crate) sessions: Sessions,
 }
 
@@ -47,10 +47,10 @@ enum TokenSource {
     Cluster(Cluster),
 }
 
-/// Changes whenever the tokens change.
+/// A value that changes whenever the tokens change.
 #[derive(Debug, PartialEq, Eq)]
 enum Version {
-    /// Every change creates a new file.
+    /// The inode and the modification time of the file. Every change creates a new file.
     File(u64, SystemTime),
     Settings(Arc<[u8]>),
 }

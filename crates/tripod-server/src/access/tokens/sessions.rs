@@ -42,7 +42,7 @@ impl Sessions {
         self.add(sponsor, true, CODE_AGE)
     }
 
-    /// Exchanges a code for a token; `None` if it was used before, or is too old.
+    /// Exchanges a code for a token; `None` if the code was used before, or is too old.
     pub(crate) fn redeem(&self, code: &str) -> Result<Option<String>, TokenError> {
         let code = hash(code);
         let is_match = |entry: &mut SessionEntry| entry.is_code && is_same_hash(&entry.hash, &code);

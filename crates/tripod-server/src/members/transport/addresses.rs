@@ -30,7 +30,8 @@ struct Names {
 }
 
 impl Addresses {
-    /// A file that cannot be read counts as empty, since names usually resolve.
+    /// Loads the cached addresses from `file`. A file that cannot be read counts as empty, since names usually resolve
+    /// without it.
     pub(super) fn in_file(file: PathBuf) -> Self {
         let worked = fs::read(&file).ok().and_then(|text| serde_json::from_slice(&text).ok());
         let names = Names { worked: worked.unwrap_or_default(), ..Names::default() };

@@ -1,4 +1,4 @@
-//! TLS 1.3 between members, with raw public keys (RFC 7250): there is no authority, and nothing expires.
+//! TLS 1.3 between members, with raw public keys (RFC 7250): there is no certificate authority, and nothing expires.
 //!
 //! A handshake proves only that each side owns the key that it presents. The caller checks whether that is a member's
 //! key, since a server that asks to join must be able to connect too.
@@ -55,7 +55,7 @@ pub(super) fn key_of(connection: &CommonState) -> io::Result<&[u8]> {
 #[derive(Debug)]
 struct KeyVerifier(WebPkiSupportedAlgorithms);
 
-/// The methods that both kinds of verifier have.
+/// The methods that the verifiers for servers and for clients have in common.
 macro_rules! signatures {
     () => {
         fn verify_tls13_signature(
