@@ -25,7 +25,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// A server to send requests to, or the members of a cluster.
 #[derive(Clone, Debug)]
 pub struct Client {
-    /// Never empty.
+    /// The servers or members to send requests to. Never empty.
     endpoints: Arc<[Endpoint]>,
     /// The index of the endpoint to ask first.
     current: Arc<AtomicUsize>,
@@ -230,7 +230,8 @@ impl Client {
         is_change: bool,
         answer: impl Future<Output = Result<T, ClientError>>,
     ) -> Result<T, MemberFailure> {
-        // A frozen member would accept the request, and make the change whenever it resumes.
+        // Probe before sending a change. A frozen member would accept the request, and make the change whenever it
+        // resumes.
         if is_change {
             endpoint.probe().await.map_err(MemberFailure::NoEffect)?;
         }

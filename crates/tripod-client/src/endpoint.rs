@@ -32,12 +32,14 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Servers and proxies close idle connections much later, so no request crosses that.
+/// An idle connection is reused only within this time. Servers and proxies close idle connections much later, so a
+/// request is never sent on a connection that they are just closing.
 const REUSED_WITHIN: Duration = Duration::from_millis(500);
 
 /// Open connections, and when each was last used. A busy worker would run out of ports with a new one for each request.
 ///
-/// Each serves only the runtime that drives it, since that one may be blocked while another sends.
+/// A connection is used only by the runtime that drives it, since that runtime may be blocked while another one sends a
+/// request.
 type Open = Vec<(http1::SendRequest<Body>, Instant, runtime::Id)>;
 
 /// A single server, or one member of a cluster.
@@ -86,7 +88,7 @@ impl Endpoint {
         let request = request.header(HOST, self.address.authority()).body(Body::empty())?;
         let problem = match tokio::time::timeout(PROBE_TIMEOUT, self.send(request)).await {
             Ok(answer) => match answer?.status() {
-                // This response comes from a proxy whose server is down.
+                // A server error here comes from a proxy whose server is down.
                 status if status.is_server_error() => status.to_string(),
                 _ => return Ok(()),
             },
@@ -165,7 +167,7 @@ impl Endpoint {
                 ClientError::NoToken
             }
             Ok(problem) => ClientError::Refused(problem),
-            // The response may come from a proxy.
+            // A body that is not a problem document may come from a proxy.
             Err(_) => self.unexpected(status.to_string()),
         }
     }
@@ -211,7 +213,7 @@ impl Endpoint {
 #[error("the socket may belong to another user")]
 struct ForeignSocket;
 
-/// Looks a name up on a thread of its own. Tokio would do that too, but panics if the system has no thread left.
+/// Resolves a host name on a thread of its own. Tokio would use a thread too, but panics if the system has none left.
 async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if let Ok(address) = host.parse() {
         return Ok(vec![SocketAddr::new(address, port)]);
@@ -230,7 +232,7 @@ async fn connect_socket(path: &Path) -> io::Result<UnixStream> {
     }
     let owner = socket::trusted_owner()?.ok_or_else(|| io::Error::other(ForeignSocket))?;
     let stream = UnixStream::connect(path).await?;
-    // The directory may have been replaced since the check.
+    // Check the user of the server too, since the directory may have been replaced since the first check.
     if stream.peer_cred()?.uid() == owner {
         Ok(stream)
     } else {
@@ -250,7 +252,8 @@ fn has_expired(error: &io::Error) -> bool {
 
 /// Trusts the certificates of the system, or those in `SSL_CERT_FILE`.
 ///
-/// `rustls-native-certs` would find none in a file with a byte-order mark or indented lines, which [`pem`] accepts.
+/// `rustls-native-certs` would find no certificates in a file with a byte-order mark or indented lines, which [`pem`]
+/// accepts.
 pub(crate) fn tls_config(address: &Address) -> Result<ClientConfig, ClientError> {
     let chosen = env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty()).map(PathBuf::from);
     let path =

@@ -56,7 +56,7 @@ impl ClientError {
         )
     }
 
-    /// The short form for a list of members.
+    /// A short form of this error, for the list of members that have failed.
     fn cause(&self) -> String {
         match self {
             Self::NoServer(address) => format!("{address}: no server"),

@@ -30,7 +30,8 @@ impl Client {
 
     /// Waits until a task has ended, even across a server restart.
     pub async fn wait(&self, id: u64) -> Result<Task, ClientError> {
-        // A member that is cut off from the others reports that only to a new request.
+        // With several members, use a short wait: a member that is cut off from the others reports that only to a new
+        // request.
         let timeout_ms = if self.has_failover() { 5_000 } else { 60_000 };
         let path = format!("/v1/tasks/{id}/wait?timeout_ms={timeout_ms}");
         loop {
@@ -41,7 +42,8 @@ impl Client {
         }
     }
 
-    /// Applies an action to those of the tasks that still match `search`. The response has a result for each of them.
+    /// Applies an action to each task in `ids` that still matches `search`. The response has a result for each such
+    /// task.
     pub async fn apply(
         &self,
         action: BulkAction,

@@ -31,9 +31,10 @@ fn to_queue_error(error: ClientError) -> QueueError {
     let status = match error {
         ClientError::Refused(problem) => problem.status,
         ClientError::NoToken => 401,
-        // No server would take this token, so it is no outage.
+        // The token is not a valid header value. No server would accept it, so this is not an outage.
         ClientError::InvalidHead(_) => 400,
-        // A proxy has refused the size. Its other refusals end when its server is back.
+        // A proxy has refused the request as too large. Other refusals by a proxy count as outages, since they end when
+        // its server is back.
         ClientError::Unexpected { problem, .. } if problem.starts_with("413") => 413,
         _ => return QueueError::Unreachable(detail),
     };
