@@ -565,7 +565,13 @@ impl Engine {
 
     /// Like [`discharge`](Self::discharge), but it also opens a credit entry, so that the thread can keep the next
     /// bytes that it releases as credit.
-    fn discharge_and_open_credit(&self, cache: Option<&Cache>, charge: Charge, node: NodeId, bytes: u64) {
+    fn discharge_and_open_credit(
+        &self,
+        cache: Option<&Cache>,
+        charge: Charge,
+        node: NodeId,
+        bytes: u64,
+    ) {
         let mut state = self.lock();
         let credit_max = state.records[node].credit_max();
         state.ledger.release(charge, node, bytes);

@@ -128,7 +128,8 @@ impl Memory {
             );
             return Err(Refusal::StepTooLarge { step: step.into(), reason: reason.into() }.into());
         }
-        self.admit_beyond(table, bytes, 8).or_else(|full| self.admit_one_family(table, task, bytes, full))
+        self.admit_beyond(table, bytes, 8)
+            .or_else(|full| self.admit_one_family(table, task, bytes, full))
     }
 
     /// Lets one family at a time exceed the limit by half. Otherwise, many families could each hold a part of the

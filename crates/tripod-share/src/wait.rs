@@ -95,7 +95,8 @@ pub(super) fn until_admitted(
         };
         let waits = !member.entry(COMMAND).is_some_and(Entry::is_holder);
         let Some(left) = patience.count(waits, Instant::now()) else { return Ok(()) };
-        if let Some(entry) = member.entry_mut(COMMAND).filter(|it| need.should_drop_reservation(&ledger, it))
+        if let Some(entry) =
+            member.entry_mut(COMMAND).filter(|it| need.should_drop_reservation(&ledger, it))
         {
             entry.need_bytes = 0;
             entry.is_guess = true;

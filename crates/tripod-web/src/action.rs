@@ -148,7 +148,11 @@ impl Change {
     /// meanwhile must not be deleted.
     pub(crate) fn required_states(self, shown: &[TaskState]) -> Vec<TaskState> {
         let is_any = matches!(self, Self::Cancel | Self::StartNow);
-        self.to_bulk_action().states().into_iter().filter(|state| is_any || shown.contains(state)).collect()
+        self.to_bulk_action()
+            .states()
+            .into_iter()
+            .filter(|state| is_any || shown.contains(state))
+            .collect()
     }
 
     pub(crate) fn applies_to(self, state: TaskState) -> bool {

@@ -39,7 +39,9 @@ impl Shutdown {
     /// Limits the time to wait for tasks; default: no limit. See [`scheduler::Shutdown::within`].
     pub fn within(self, time: Duration) -> Self {
         Self(match self.0 {
-            ComponentShutdown::Scheduler(shutdown) => ComponentShutdown::Scheduler(shutdown.within(time)),
+            ComponentShutdown::Scheduler(shutdown) => {
+                ComponentShutdown::Scheduler(shutdown.within(time))
+            }
             ComponentShutdown::Queue(shutdown) => ComponentShutdown::Queue(shutdown.within(time)),
         })
     }

@@ -27,7 +27,11 @@ impl FileStamps {
 
     /// Makes a file count as changed if it was modified after the command's `start`, although the command `only_reads`
     /// it. The stamp of such a file is set back to `start`.
-    pub(crate) fn mark_changed_inputs(&mut self, start: SystemTime, only_reads: impl Fn(&Path) -> bool) {
+    pub(crate) fn mark_changed_inputs(
+        &mut self,
+        start: SystemTime,
+        only_reads: impl Fn(&Path) -> bool,
+    ) {
         let start = start.duration_since(UNIX_EPOCH).unwrap_or_default();
         let start = (start.as_secs().cast_signed(), i64::from(start.subsec_nanos()));
         for (path, (_, seconds, nanoseconds)) in &mut self.0 {

@@ -196,7 +196,8 @@ impl Text {
     /// Fills in the placeholders. Returns one text for each value if a placeholder stands for all values, and otherwise a
     /// single text.
     pub(crate) fn fill_each(&self, values: &Values, number: u64) -> Vec<OsString> {
-        let is_repeated = self.0.iter().flat_map(Segment::placeholders).any(Placeholder::stands_for_all_values);
+        let is_repeated =
+            self.0.iter().flat_map(Segment::placeholders).any(Placeholder::stands_for_all_values);
         let count = if is_repeated { values.len() } else { 1 };
         let each = |index| expand(&self.0, values, number, is_repeated.then_some(index));
         (0..count).flat_map(each).collect()

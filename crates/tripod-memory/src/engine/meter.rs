@@ -423,7 +423,9 @@ fn has_memory(bytes: usize) -> bool {
 
 /// Wraps `read` so that its results never decrease. A counter that is summed from several parts may briefly seem to
 /// decrease.
-fn monotonic(read: impl Fn() -> Option<u64> + Send + Sync) -> impl Fn() -> Option<u64> + Send + Sync {
+fn monotonic(
+    read: impl Fn() -> Option<u64> + Send + Sync,
+) -> impl Fn() -> Option<u64> + Send + Sync {
     let most = AtomicU64::new(0);
     move || {
         let read = read()?;

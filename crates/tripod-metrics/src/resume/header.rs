@@ -95,7 +95,9 @@ impl Page {
         let page: &[u8; PAGE_BYTES] = page.first_chunk().ok_or(NoHeader::Damaged)?;
         let word = |at: usize| std::array::from_fn::<u8, 8, _>(|byte| page[at + byte]);
         let half = |at: usize| u32::from_le_bytes(std::array::from_fn(|byte| page[at + byte]));
-        if page[..8] != MAGIC || crc32c::crc32c(&page[..CHECKSUMMED_BYTES]) != half(CHECKSUMMED_BYTES) {
+        if page[..8] != MAGIC
+            || crc32c::crc32c(&page[..CHECKSUMMED_BYTES]) != half(CHECKSUMMED_BYTES)
+        {
             return Err(NoHeader::Damaged);
         }
         let version = half(8);

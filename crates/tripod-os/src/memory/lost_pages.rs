@@ -34,7 +34,11 @@ thread_local! {
 
 impl Watched {
     pub fn new(start: usize, len: usize) -> Self {
-        Self { start, end: start + len, replaced: [const { AtomicUsize::new(0) }; REPLACED_PAGES_MAX] }
+        Self {
+            start,
+            end: start + len,
+            replaced: [const { AtomicUsize::new(0) }; REPLACED_PAGES_MAX],
+        }
     }
 
     /// Replaces lost pages while this thread copies.

@@ -20,7 +20,8 @@ static INHERITED_DESCRIPTORS: OnceLock<Vec<RawFd>> = OnceLock::new();
 /// Records the descriptors that this process has inherited. Must be called before this program opens a file.
 pub(super) fn note_descriptors_of_caller() {
     if crate::portable::is_selected() && !cfg!(target_os = "freebsd") {
-        INHERITED_DESCRIPTORS.get_or_init(|| numbers().filter(|number| flags_of(*number) == 0).collect());
+        INHERITED_DESCRIPTORS
+            .get_or_init(|| numbers().filter(|number| flags_of(*number) == 0).collect());
     }
 }
 

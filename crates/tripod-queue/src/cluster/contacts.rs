@@ -154,7 +154,9 @@ pub(super) async fn run(node: Arc<Node>) {
 pub(super) async fn measure_silent_members(node: Arc<Node>) {
     let measure_one = async |member: &Member| {
         let ask = async || {
-            Message::Report {}.send_within::<Report>(SILENT_MEMBER_TIMEOUT, &node.pace, member).await
+            Message::Report {}
+                .send_within::<Report>(SILENT_MEMBER_TIMEOUT, &node.pace, member)
+                .await
         };
         // The first call is not timed, because it also waits for a connection and for the end of an outage.
         ask().await.ok()?;

@@ -249,7 +249,11 @@ impl Front {
 }
 
 /// Keeps sending a proposal to the current leader. Returns only if the proposal is certain not to take effect.
-async fn send_until_refused(node: &Node, proposal: &Proposal, may_be_logged: &mut bool) -> QueueError {
+async fn send_until_refused(
+    node: &Node,
+    proposal: &Proposal,
+    may_be_logged: &mut bool,
+) -> QueueError {
     loop {
         let leader = node.leader();
         let before = std::mem::replace(may_be_logged, true);

@@ -97,7 +97,8 @@ impl Frozen {
 
 pub(super) async fn open(host: &Host, index: u64) -> io::Result<SnapshotReader> {
     let own = host.clone();
-    host.run_blocking(move || SnapshotReader::at(&*own.disk, &own.folder, index).map_err(plain)).await
+    host.run_blocking(move || SnapshotReader::at(&*own.disk, &own.folder, index).map_err(plain))
+        .await
 }
 
 pub(super) fn plain(error: SnapshotError) -> io::Error {

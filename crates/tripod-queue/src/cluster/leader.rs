@@ -106,8 +106,9 @@ async fn lead(
     let state = replica.engine.state();
     let next = office.timekeeper.next_duty(replica.host.watch.read().steady, &state.table);
     let next = replica.engine.shed_action(&state.table).map_or(next, |_| Some(round.now));
-    office.patience =
-        next.map_or(TIME_LOG_INTERVAL, |at| at.since(round.now)).clamp(Duration::from_millis(1), TIME_LOG_INTERVAL);
+    office.patience = next
+        .map_or(TIME_LOG_INTERVAL, |at| at.since(round.now))
+        .clamp(Duration::from_millis(1), TIME_LOG_INTERVAL);
     Ok(Some(office))
 }
 
@@ -115,7 +116,8 @@ impl Leadership {
     /// Commits an empty entry, after which no earlier round is still under way.
     async fn begin(node: &Node) -> Result<Self, Verdict> {
         node.store.make_room(ENTRY_BYTES).await.map_err(|_| Verdict::Full {})?;
-        let Some(Ok(written)) = node.with_timeout((COMMIT_TIMEOUT, 0), node.raft.write_blank()).await
+        let Some(Ok(written)) =
+            node.with_timeout((COMMIT_TIMEOUT, 0), node.raft.write_blank()).await
         else {
             return Err(Verdict::Declined {});
         };

@@ -181,7 +181,8 @@ pub(super) async fn handle(node: &Node, sender: u64, message: Message) -> io::Re
                 return Err(io::Error::other(trouble));
             }
             let transfer = raft.handle_transfer_leader(TransferLeaderRequest::new(vote, to, last));
-            let done = node.with_timeout((STALE, 0), transfer).await.ok_or(io::ErrorKind::TimedOut)?;
+            let done =
+                node.with_timeout((STALE, 0), transfer).await.ok_or(io::ErrorKind::TimedOut)?;
             done.map_err(io::Error::other)?.map_err(io::Error::other)?;
             bytes_of(&true)
         }

@@ -209,7 +209,8 @@ impl RaftStateMachine<Types> for Arc<Replica> {
         let written = loop {
             let host = self.host.clone();
             let written;
-            (written, image) = self.host.run_blocking(move || Ok((image.write(&host), image))).await?;
+            (written, image) =
+                self.host.run_blocking(move || Ok((image.write(&host), image))).await?;
             match written {
                 Err(error) if crate::log::is_full(&error) => tokio::time::sleep(FULL_PAUSE).await,
                 written => break written?,

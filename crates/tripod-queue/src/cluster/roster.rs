@@ -32,7 +32,8 @@ pub(super) async fn run(node: Arc<Node>) {
             next_change(&node.raft.metrics().borrow_watched(), &locked(&node.replica.machine));
         if let Some(change) = change {
             // If the change fails, the next pass of the loop tries it again.
-            let _ = node.with_timeout((PATIENCE, 0), node.raft.change_membership(change, false)).await;
+            let _ =
+                node.with_timeout((PATIENCE, 0), node.raft.change_membership(change, false)).await;
         }
     }
 }
@@ -101,7 +102,10 @@ fn unknown(name: &str) -> Refusal {
 }
 
 /// Probes all members. Returns the status of `member`, and the status of the cluster without it.
-async fn status_and_rest(node: &Node, member: &Member) -> Result<(MemberStatus, Status), QueueError> {
+async fn status_and_rest(
+    node: &Node,
+    member: &Member,
+) -> Result<(MemberStatus, Status), QueueError> {
     node.reads.catch_up(node).await?;
     contacts::probe(node).await;
     let mut status = contacts::status(node);

@@ -29,7 +29,9 @@ impl LastRuns {
     pub(crate) fn advance(&mut self, table: &Table, looks_max: usize) -> bool {
         let below = table.visit(&Search::default(), self.below, looks_max, |id, task| {
             let own = (&*table.queues[task.queue as usize].name, &*task.kind, &*task.payload);
-            while let Ok(place) = self.open.binary_search_by(|(_, new)| schedule_identity(new).cmp(&own)) {
+            while let Ok(place) =
+                self.open.binary_search_by(|(_, new)| schedule_identity(new).cmp(&own))
+            {
                 self.found.insert(self.open.remove(place).0, id);
             }
             ControlFlow::Continue(())

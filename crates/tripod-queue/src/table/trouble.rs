@@ -235,7 +235,9 @@ impl Survey {
             return;
         }
         let own = (queue, &*task.kind, &*task.payload);
-        let found = |all: &[(_, NewTask)]| all.binary_search_by(|(_, new)| schedule_identity(new).cmp(&own));
+        let found = |all: &[(_, NewTask)]| {
+            all.binary_search_by(|(_, new)| schedule_identity(new).cmp(&own))
+        };
         while let Ok(place) = found(&self.schedules) {
             let (schedule, _) = self.schedules.remove(place);
             if has_failed {

@@ -75,8 +75,11 @@ impl PatrolState {
         if has_blocking() {
             shared.admission.measure_blocking_tasks(&**shared);
         }
-        let is_busy =
-            || shared.drivers.is_any_working() || has_blocking() || shared.watchdog.has_driverless_poll();
+        let is_busy = || {
+            shared.drivers.is_any_working()
+                || has_blocking()
+                || shared.watchdog.has_driverless_poll()
+        };
         self.ticks = self.ticks.wrapping_add(1);
         self.idle_ticks = if is_busy() { 0 } else { self.idle_ticks + 1 };
         if has_new || self.ticks.is_multiple_of(IDLE_TICKS) {

@@ -160,7 +160,9 @@ impl Attempt {
 
     /// The memory that the attempt is expected to need from now until its end.
     pub(super) fn need(&self, course: &Course) -> Need {
-        if self.task.is_given || (self.is_async_without_kind() && course.status != Status::Unstarted) {
+        if self.task.is_given
+            || (self.is_async_without_kind() && course.status != Status::Unstarted)
+        {
             return Need { is_known: true, ..Need::default() };
         }
         let forecasts = self.class.forecasts();

@@ -225,7 +225,8 @@ impl PriorityQueue {
     ) -> Option<(u32, bool)> {
         if now >= self.overdue_ns
             && (self.is_fifo || self.overdue_rule.is_open(priority))
-            && let Some(slot) = self.take_overdue(slots, now, allowed & !self.exempt_from_overdue(priority))
+            && let Some(slot) =
+                self.take_overdue(slots, now, allowed & !self.exempt_from_overdue(priority))
         {
             return Some((slot, true));
         }

@@ -46,7 +46,8 @@ impl Halt {
         match self.limit {
             Limit::Commands(limit) => count >= limit,
             Limit::Percent(percent) => {
-                summary.commands >= PERCENT_COMMANDS_MIN && count as f64 * 100.0 >= percent * total as f64
+                summary.commands >= PERCENT_COMMANDS_MIN
+                    && count as f64 * 100.0 >= percent * total as f64
             }
             Limit::Never => false,
         }

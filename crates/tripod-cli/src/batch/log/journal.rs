@@ -314,7 +314,9 @@ impl Journal {
         let mut ended = log.ended(attempt, &report.finished, true);
         ended.files = FileStamps::of(files());
         let identity = &log.log_dir.identity;
-        ended.files.mark_changed_inputs(report.finished.started, |path| identity.names_script(path));
+        ended
+            .files
+            .mark_changed_inputs(report.finished.started, |path| identity.names_script(path));
         log.writer.add_with(|lines| {
             lines.unfinished = lines.unfinished.saturating_sub(1);
             let output = &report.finished.output;

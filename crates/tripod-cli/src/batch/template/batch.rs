@@ -28,7 +28,9 @@ impl Bundling {
         position: WordPosition,
         segments: Vec<Segment>,
     ) -> Result<Vec<Segment>, TemplateError> {
-        let Some(placeholder) = word.slots.iter().copied().find(|slot| slot.stands_for_all_values()) else {
+        let Some(placeholder) =
+            word.slots.iter().copied().find(|slot| slot.stands_for_all_values())
+        else {
             return Ok(segments);
         };
         let is_bare = |segment: &Segment| matches!(segment, Segment::Slot { placeholder, context: QuoteContext::Bare } if placeholder.stands_for_all_values());

@@ -73,7 +73,9 @@ pub(super) fn note_end_of_poll() {
 /// Notes `bytes` that were just allocated, and may not be touched yet.
 pub(super) fn note_growth(bytes: u64) {
     let mark_bytes = MARK_BYTES.load(Relaxed);
-    if mark_bytes == 0 || GROWN_BYTES.fetch_add(bytes, Relaxed) + bytes < mark_bytes / CHECKS_PER_MARK {
+    if mark_bytes == 0
+        || GROWN_BYTES.fetch_add(bytes, Relaxed) + bytes < mark_bytes / CHECKS_PER_MARK
+    {
         return;
     }
     let mut lowest_bytes = LOWEST_BYTES.lock().unwrap_or_else(PoisonError::into_inner);

@@ -187,7 +187,9 @@ impl Snapshot {
     /// Takes the new descendants out of `rows`.
     fn add_descendants(&mut self, rows: &mut HashMap<i32, Row>) {
         let is_own_orphan = |pid: &i32, row: &mut Row| {
-            self.reapers.contains(&row.stat.parent) && !self.is_stranger(row) && marks::is_marked_orphan(*pid)
+            self.reapers.contains(&row.stat.parent)
+                && !self.is_stranger(row)
+                && marks::is_marked_orphan(*pid)
         };
         let mut found = Vec::from_iter(rows.extract_if(is_own_orphan));
         loop {

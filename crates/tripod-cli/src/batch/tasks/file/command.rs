@@ -62,7 +62,8 @@ impl TaskCommand {
             sums.flat_map(|sum| sum.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));
         let names = starts.map(|rest| split_name(rest).0).chain(operands);
         let is_own = |name: &str| self.vars.iter().any(|(own, _)| own == name);
-        let names = names.filter(|name| is_name(name) && !NOT_INHERITED.contains(name) && !is_own(name));
+        let names =
+            names.filter(|name| is_name(name) && !NOT_INHERITED.contains(name) && !is_own(name));
         let named = names.filter_map(|name| Some((name.into(), env::var_os(name)?)));
         let mut others = used_variables(whole);
         others.retain(|(name, _)| !name.to_str().is_some_and(is_own));
@@ -133,7 +134,8 @@ fn program_text(
 /// Joins `parts` into one quoted word. Variables of the environment stay references for the shell to expand, because the
 /// script is logged and their values may be secret.
 fn shell_word(parts: &[ExpandedPart<'_>], scope: Scope<'_>) -> String {
-    let is_in_environment = |name: &&str| scope.var(name).is_none() && !NOT_INHERITED.contains(name);
+    let is_in_environment =
+        |name: &&str| scope.var(name).is_none() && !NOT_INHERITED.contains(name);
     let mut word = String::new();
     let mut text = String::new();
     for part in parts {
