@@ -20,7 +20,6 @@ use crate::settings::SettingsError;
 use crate::verbs::{Verb, map, no_effect, parallel, run, xargs};
 
 mod allocator;
-mod batch;
 mod help;
 mod settings;
 mod unknown_verb;

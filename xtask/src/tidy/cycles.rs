@@ -12,6 +12,7 @@ use super::tree::Tree;
 
 pub(super) const CRATES: &[&str] = &[
     "tripod-cli",
+    "tripod-batch",
     "tripod-os",
     "tripod-text",
     "tripod-machine",

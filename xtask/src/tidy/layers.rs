@@ -9,7 +9,7 @@ use super::manifests::{Crate, members, workspace};
 use super::tree::Tree;
 
 /// Every crate of the workspace, and what it may use of ours; the table of the same content is in `ARCHITECTURE.md`.
-const LAYERS: [(&str, &[&str]); 21] = [
+const LAYERS: [(&str, &[&str]); 22] = [
     ("tripod-os", &[]),
     ("tripod-history", &["tripod-os"]),
     ("tripod-metrics", &["tripod-history", "tripod-os"]),
@@ -33,6 +33,19 @@ const LAYERS: [(&str, &[&str]); 21] = [
     ("tripod-machine", &["tripod-model", "tripod-os", "tripod-text"]),
     ("tripod-runner", &["tripod", "tripod-api", "tripod-os", "tripod-text", "tripod-machine"]),
     ("tripod-fleet", &["tripod", "tripod-os", "tripod-text", "tripod-machine", "tripod-runner"]),
+    (
+        "tripod-batch",
+        &[
+            "tripod",
+            "tripod-api",
+            "tripod-dashboard",
+            "tripod-fleet",
+            "tripod-machine",
+            "tripod-os",
+            "tripod-runner",
+            "tripod-text",
+        ],
+    ),
     ("tripod-share", &["tripod-model", "tripod-os", "tripod-text", "tripod-machine"]),
     (
         "tripod-server",
@@ -62,6 +75,7 @@ const LAYERS: [(&str, &[&str]); 21] = [
     (
         "tripod-cli",
         &[
+            "tripod-batch",
             "tripod-client",
             "tripod-work",
             "tripod-server",

@@ -1,13 +1,12 @@
-//! Modules of the scheduler, the memory manager, the metrics and the program import only what is below them.
+//! Modules of the scheduler, the memory manager, the metrics and the machine's rules import only what is below them.
 //!
-//! So state machines stay free of locks, clocks and tokio, an engine knows of the API only plain values, a browser
-//! can read what a collector sends, and a batch of commands knows no verb.
+//! So state machines stay free of locks, clocks and tokio, an engine knows of the API only plain values, and a browser
+//! can read what a collector sends.
 
 use super::Finding;
 use super::imports::{Import, Module};
 use super::tree::Tree;
 
-const CLI: &str = "crates/tripod-cli/src";
 const SCHEDULER: &str = "crates/tripod-scheduler/src";
 const MEMORY: &str = "crates/tripod-memory/src";
 const METRICS: &str = "crates/tripod-metrics/src";
@@ -16,7 +15,7 @@ const METRICS: &str = "crates/tripod-metrics/src";
 /// everything.
 type Layer = (&'static str, &'static [&'static str]);
 
-const LAYERS: [(&str, &[Layer]); 5] = [
+const LAYERS: [(&str, &[Layer]); 4] = [
     (
         "crates/tripod-machine/src",
         &[
@@ -26,7 +25,6 @@ const LAYERS: [(&str, &[Layer]); 5] = [
             ("rules", &["estimates", "resources", "tuning"]),
         ],
     ),
-    (CLI, &[("batch", &[])]),
     (METRICS, &[("frames", &[])]),
     (
         SCHEDULER,

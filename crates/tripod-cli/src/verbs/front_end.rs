@@ -20,16 +20,16 @@ use tripod_os::write_watch::WriteWatch;
 use tripod_text::console::ignore_broken_pipe;
 use tripod_text::failure::Failure;
 
-use crate::batch::engine::FrontEnd;
-use crate::batch::input::{Argument, Source};
-use crate::batch::output::ComposedCommand;
-use crate::batch::tasks::Work;
-use crate::batch::template::{Shell, Template, Values};
 use crate::settings;
 use crate::verbs::launch::{BatchArgs, Launch, PerMachine};
 use getopt::OptionSpec::{self, Own};
 use getopt::Takes::{Nothing, Value};
 use getopt::{GivenOptions, OptionError};
+use tripod_batch::engine::FrontEnd;
+use tripod_batch::input::{Argument, Source};
+use tripod_batch::output::ComposedCommand;
+use tripod_batch::tasks::Work;
+use tripod_batch::template::{Shell, Template, Values};
 
 pub(crate) mod getopt;
 

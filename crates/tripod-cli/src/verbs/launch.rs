@@ -1,4 +1,4 @@
-//! Checks the options that `map`, `run`, `parallel` and `xargs` share, and starts the [engine](crate::batch::engine).
+//! Checks the options that `map`, `run`, `parallel` and `xargs` share, and starts the [engine](tripod_batch::engine).
 //!
 //! Mistakes are refused here with exit code 2, before anything starts.
 
@@ -19,16 +19,16 @@ use tripod_text::console::{ignore_broken_pipe, say};
 use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::units::Size;
 
-use crate::batch::engine::{self, Advice, BatchPlan, FrontEnd, Reporting, StartError};
-use crate::batch::input::Source;
-use crate::batch::log::identity::Identity;
-use crate::batch::log::journal::{LogDirChoice, Resume, RunLogDir, RunLogDirError};
-use crate::batch::output::joblog::Joblog;
-use crate::batch::output::{Hosts, OptionTemplates, ProgressMode, TagOption};
-use crate::batch::tasks::{CommandOptions, Work};
-use crate::batch::template::Syntax;
 pub(crate) use args::{BatchArgs, PerMachine, RUN_HEADING};
 use fleet::FleetRequest;
+use tripod_batch::engine::{self, Advice, BatchPlan, FrontEnd, Reporting, StartError};
+use tripod_batch::input::Source;
+use tripod_batch::log::identity::Identity;
+use tripod_batch::log::journal::{LogDirChoice, Resume, RunLogDir, RunLogDirError};
+use tripod_batch::output::joblog::Joblog;
+use tripod_batch::output::{Hosts, OptionTemplates, ProgressMode, TagOption};
+use tripod_batch::tasks::{CommandOptions, Work};
+use tripod_batch::template::Syntax;
 
 mod args;
 mod dry_run;

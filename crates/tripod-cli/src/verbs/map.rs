@@ -17,11 +17,11 @@ use super::launch::Launch;
 use super::launch::fleet::{FleetArgs, WorkDirectory};
 use super::overwrite::BatchFiles;
 use super::unread_input::{UnreadInput, is_stdin};
-use crate::batch::input::{BlockInput, Input, ListOrigin, Source};
-use crate::batch::tasks::Work;
-use crate::batch::template::{Template, TemplateError, Text};
 use args::misplaced::{self, quoted};
 use args::{MapArgs, split_lists};
+use tripod_batch::input::{BlockInput, Input, ListOrigin, Source};
+use tripod_batch::tasks::Work;
+use tripod_batch::template::{Template, TemplateError, Text};
 
 pub(crate) mod args;
 

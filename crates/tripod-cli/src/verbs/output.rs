@@ -5,7 +5,7 @@ use std::io::{self, BufWriter, Write};
 use serde::Serialize;
 use tripod_text::failure::OutputError;
 
-pub(super) use crate::batch::output::report::{RECORD_VERSION, write_record};
+pub(super) use tripod_batch::output::report::{RECORD_VERSION, write_record};
 
 /// Writes to standard output, and flushes it.
 pub(super) fn print(

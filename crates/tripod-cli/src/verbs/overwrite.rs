@@ -15,8 +15,8 @@ use tripod_os::descriptor::Descriptor;
 use tripod_text::failure::Failure;
 use tripod_text::printable::one_line;
 
-use crate::batch::log::location;
 pub(super) use batch::BatchFiles;
+use tripod_batch::log::location;
 
 mod batch;
 

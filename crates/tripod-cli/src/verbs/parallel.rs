@@ -17,9 +17,6 @@ use tripod_text::console::say;
 use tripod_text::failure::Failure;
 use tripod_text::units::JOBS_MAX;
 
-use crate::batch::engine::FrontEnd;
-use crate::batch::input::Argument;
-use crate::batch::output::ProgressMode;
 use crate::verbs::front_end::getopt::{GivenOptions, OptionError};
 use crate::verbs::front_end::{self, answer};
 use crate::verbs::launch::Launch;
@@ -27,6 +24,9 @@ use composer::Composer;
 use counter::JobStatus;
 use profile::CommandLine;
 use run_setup::Printing;
+use tripod_batch::engine::FrontEnd;
+use tripod_batch::input::Argument;
+use tripod_batch::output::ProgressMode;
 
 mod assembly;
 mod batches;

@@ -24,7 +24,7 @@ use tripod_text::units::Elapsed;
 use super::no_effect;
 use super::output::{RECORD_VERSION, print_or, write_json};
 use super::overwrite::ProtectedFiles;
-use crate::batch::log::{Details, RunLog};
+use tripod_batch::log::{Details, RunLog};
 
 const AFTER_HELP: &str = "\
 LOG is a file in the Standard Workload Format, plain or compressed with gzip, such as those of the \

@@ -16,10 +16,10 @@ use tripod_text::printable::one_line;
 
 use super::output::{print_or, write_record};
 use super::overwrite::{ProtectedFiles, has_other_than_html};
-use crate::batch::log::location::{self, REPORT};
-use crate::batch::log::{Details, RunLog};
-use crate::batch::named_files::paths_in;
 use totals::Totals;
+use tripod_batch::log::location::{self, REPORT};
+use tripod_batch::log::{Details, RunLog};
+use tripod_batch::named_files::paths_in;
 
 pub(super) mod outputs;
 mod page;

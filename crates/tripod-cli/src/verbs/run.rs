@@ -17,10 +17,10 @@ use super::launch::{BatchArgs, Launch};
 use super::output::print_or;
 use super::overwrite::BatchFiles;
 use super::unread_input::{UnreadInput, is_stdin};
-use crate::batch::input::Source;
-use crate::batch::tasks::file::{TaskFile, TaskList};
-use crate::batch::tasks::{RecordStore, Work};
-use crate::batch::template::Syntax;
+use tripod_batch::input::Source;
+use tripod_batch::tasks::file::{TaskFile, TaskList};
+use tripod_batch::tasks::{RecordStore, Work};
+use tripod_batch::template::Syntax;
 
 const AFTER_HELP: &str = "\
 A task is a table in a TOML file, or one JSON object per line in a JSON file:

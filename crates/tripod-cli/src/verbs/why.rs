@@ -19,9 +19,9 @@ use super::overwrite::ProtectedFiles;
 #[cfg(feature = "serve")]
 use super::remote::{self, ServerArgs};
 use super::report::outputs::stderr_tail;
-use crate::batch::log::{Details, RunLog, find_command, location};
 use command::CommandExplanation;
 use run::RunExplanation;
+use tripod_batch::log::{Details, RunLog, find_command, location};
 
 mod command;
 mod limits;

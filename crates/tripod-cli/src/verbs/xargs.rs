@@ -16,7 +16,6 @@ use tripod_runner::slots::Slots;
 use tripod_text::console::say;
 use tripod_text::failure::Failure;
 
-use crate::batch::input::Argument;
 use crate::verbs::launch::Launch;
 use crate::verbs::overwrite::ProtectedFiles;
 use crate::verbs::{front_end, no_effect};
@@ -24,6 +23,7 @@ use batches::CommandLines;
 use command::{XargsCommand, XargsRun};
 use items::Items;
 use options::{TABLE, XargsOptions};
+use tripod_batch::input::Argument;
 
 mod batches;
 mod command;

@@ -15,14 +15,14 @@ use tripod_text::units::{
 };
 
 use super::output_args::OutputArgs;
-use crate::batch::engine::halt::Halt;
-use crate::batch::engine::{BatchOptions, OutputTiming};
-use crate::batch::log::identity::Identity;
-use crate::batch::log::journal::Resume;
-use crate::batch::log::location::LogLocation;
-use crate::batch::output::ProgressMode;
-use crate::batch::template::Shell;
 use crate::settings::HEADING;
+use tripod_batch::engine::halt::Halt;
+use tripod_batch::engine::{BatchOptions, OutputTiming};
+use tripod_batch::log::identity::Identity;
+use tripod_batch::log::journal::Resume;
+use tripod_batch::log::location::LogLocation;
+use tripod_batch::output::ProgressMode;
+use tripod_batch::template::Shell;
 
 pub(crate) const RUN_HEADING: &str = "This run";
 

@@ -6,9 +6,9 @@ use std::os::unix::ffi::OsStrExt;
 use tripod_text::console::say;
 use tripod_text::printable::{self, one_line};
 
-use crate::batch::input::Source;
-use crate::batch::output::Skip;
-use crate::batch::tasks::{NamedTask, Work, index_of};
+use tripod_batch::input::Source;
+use tripod_batch::output::Skip;
+use tripod_batch::tasks::{NamedTask, Work, index_of};
 
 /// Prints each command as a person would type it. On a terminal, hidden characters are escaped.
 pub(super) fn print_commands(work: &Work, source: Source) -> io::Result<()> {

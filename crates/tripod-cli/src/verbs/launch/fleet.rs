@@ -16,9 +16,9 @@ use tripod_text::failure::Failure;
 use tripod_text::units::{jobs_for_processors, parse_duration, parse_size};
 
 use super::BatchArgs;
-use crate::batch::engine::FleetPlan;
-use crate::batch::log::identity::Identity;
-use crate::batch::log::location::PROJECT_DIR;
+use tripod_batch::engine::FleetPlan;
+use tripod_batch::log::identity::Identity;
+use tripod_batch::log::location::PROJECT_DIR;
 
 const HEADING: &str = "Other machines";
 const SILENCE_DEFAULT: Duration = Duration::from_secs(120);

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use clap::Args;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 
-use crate::batch::log::identity::Identity;
-use crate::batch::output::joblog::Joblog;
 use crate::settings::HEADING;
+use tripod_batch::log::identity::Identity;
+use tripod_batch::output::joblog::Joblog;
 
 /// How the output of commands is shown and kept.
 #[derive(Debug, Clone, Default, Args)]

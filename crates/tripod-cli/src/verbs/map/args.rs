@@ -4,12 +4,12 @@ use std::ffi::OsString;
 
 use clap::Args;
 
-use crate::batch::template::PLACEHOLDERS;
 use crate::verbs::launch::fleet::FleetArgs;
 use crate::verbs::launch::{BatchArgs, RUN_HEADING};
 use foreign::IgnoredArgs;
 pub(crate) use lists::{ListArgs, split_lists};
 pub(crate) use pipe::PipeArgs;
+use tripod_batch::template::PLACEHOLDERS;
 
 pub(crate) mod foreign;
 mod lists;

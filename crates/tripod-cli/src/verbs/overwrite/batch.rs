@@ -14,14 +14,14 @@ use tripod_text::console::say;
 use tripod_text::failure::Failure;
 
 use super::{FileId, OverwriteError, ProtectedFiles, start_of};
-use crate::batch::input::{Argument, ListOrigin, ListSpec, Source};
-use crate::batch::log::location;
-use crate::batch::named_files::paths_in;
-use crate::batch::output::OptionTemplates;
-use crate::batch::output::joblog::Joblog;
-use crate::batch::output::results_dir::ResultFiles;
-use crate::batch::template::Template;
 use crate::settings;
+use tripod_batch::input::{Argument, ListOrigin, ListSpec, Source};
+use tripod_batch::log::location;
+use tripod_batch::named_files::paths_in;
+use tripod_batch::output::OptionTemplates;
+use tripod_batch::output::joblog::Joblog;
+use tripod_batch::output::results_dir::ResultFiles;
+use tripod_batch::template::Template;
 
 /// How many bytes of a table are read to recognise it. This is enough for the first row, up to the command.
 const ROW_BYTES: usize = 512;

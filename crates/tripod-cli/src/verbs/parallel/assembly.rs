@@ -21,9 +21,9 @@ use super::shell::CallerShell;
 use super::stdin_data::{self, StdinSource};
 use super::throttle::LoadThrottle;
 use super::transform::{Evaluator, Transform};
-use crate::batch::input::ListSpec;
 use crate::verbs::front_end::getopt::GivenOptions;
 use crate::verbs::overwrite::BatchFiles;
+use tripod_batch::input::ListSpec;
 
 /// How many jobs to compose ahead of the running ones, if each job has one row. `AHEAD_MAX_OF_BATCHES` is the limit for
 /// jobs with several rows.

@@ -19,9 +19,9 @@ use super::stdin_data::{StdinData, StdinSource};
 use super::template::TextTemplate;
 use super::throttle::LoadThrottle;
 use super::transform::{Evaluator, PartialCommand};
-use crate::batch::output::Tag;
 use crate::verbs::front_end::is_confirmed;
 use crate::verbs::overwrite::{BatchFiles, OverwriteError};
+use tripod_batch::output::Tag;
 
 pub(super) struct Composer {
     pub(super) setup: Arc<RunSetup>,

@@ -7,9 +7,9 @@ use tripod_os::signal::{SIGHUP, SIGINT, SIGPIPE, SIGTERM};
 use tripod_runner::slots::Slots;
 
 use super::EXIT_ERROR;
-use crate::batch::Stop;
-use crate::batch::engine::FrontEnd;
-use crate::batch::engine::halt::{Halt, HaltOn, Limit};
+use tripod_batch::Stop;
+use tripod_batch::engine::FrontEnd;
+use tripod_batch::engine::halt::{Halt, HaltOn, Limit};
 
 /// The exit code for more than 100 failures.
 const FAILURES_MAX: u64 = 101;

@@ -27,11 +27,11 @@ use super::result_tables::JoblogRow;
 use super::run_setup::{Delivery, Printing, RunSetup};
 use super::stdin_data::StdinData;
 use super::tail::TailState;
-use crate::batch::Stop;
-use crate::batch::output::report::reason_with_hint;
-use crate::batch::output::results_dir::{self, ResultFiles};
-use crate::batch::output::{ComposedCommand, ConsoleWriter, Finished, Tag, Travel};
 use crate::verbs::front_end::{StdoutMark, open_terminal};
+use tripod_batch::Stop;
+use tripod_batch::output::report::reason_with_hint;
+use tripod_batch::output::results_dir::{self, ResultFiles};
+use tripod_batch::output::{ComposedCommand, ConsoleWriter, Finished, Tag, Travel};
 
 #[derive(Debug)]
 pub(super) struct ParallelJob {

@@ -14,8 +14,8 @@ use super::template::{
     LengthMeter, Quotes, TextTemplate, WHOLE, begins_with_placeholder, placeholders,
 };
 use super::transform::{Evaluator, PartialCommand};
-use crate::batch::output::results_dir::{self, ResultFiles};
 use crate::verbs::front_end::getopt::GivenOptions;
+use tripod_batch::output::results_dir::{self, ResultFiles};
 
 /// The longest name of a file that most systems allow.
 const NAME_BYTES_MAX: usize = 255;

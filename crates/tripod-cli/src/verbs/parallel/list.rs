@@ -10,9 +10,9 @@ use tripod_text::console::say;
 
 use super::error::ParallelError;
 use super::notation::{is_space, unescape};
-use crate::batch::input::{ArgumentList, ListOrigin, ListSpec};
 use crate::verbs::front_end::getopt::GivenOptions;
 use crate::verbs::front_end::replace_all;
+use tripod_batch::input::{ArgumentList, ListOrigin, ListSpec};
 
 /// How arguments are written.
 #[derive(Debug, Clone)]

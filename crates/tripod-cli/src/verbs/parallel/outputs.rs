@@ -8,10 +8,10 @@ use tripod_text::failure::Failure;
 
 use super::logins;
 use super::result_tables::TableFormat;
-use crate::batch::input::ListSpec;
-use crate::batch::output::joblog::Joblog;
 use crate::verbs::front_end::getopt::GivenOptions;
 use crate::verbs::overwrite::BatchFiles;
+use tripod_batch::input::ListSpec;
+use tripod_batch::output::joblog::Joblog;
 
 /// Checks the outputs of the whole run. Returns the protected files, against which the outputs of each job are checked
 /// later.

@@ -13,9 +13,9 @@ use tripod_text::console::say;
 use super::counter::JobStatus;
 use super::error::ParallelError;
 use super::notation::is_space;
-use crate::batch::output::joblog::{self, HEADER};
 use crate::verbs::front_end::getopt::GivenOptions;
 use crate::verbs::front_end::replace_all;
+use tripod_batch::output::joblog::{self, HEADER};
 
 /// A command that has ended.
 #[derive(Debug)]

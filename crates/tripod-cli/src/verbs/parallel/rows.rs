@@ -10,8 +10,8 @@ use tripod_text::console::say;
 use super::error::ParallelError;
 use super::list::{self, ListReader, ListSyntax};
 use super::notation::regex;
-use crate::batch::input::{Columns, Combinations, ListOrigin, ListSpec, warn_of_quotes};
 use crate::verbs::front_end::getopt::GivenOptions;
+use tripod_batch::input::{Columns, Combinations, ListOrigin, ListSpec, warn_of_quotes};
 
 /// One argument from each list. If arguments are divided into columns, the row has the columns instead.
 pub(super) type Row = Vec<Vec<u8>>;
@@ -62,7 +62,7 @@ fn combine(
         Ok(1..) if links_all => ParallelError::EmptyLinked.into(),
         Ok(_) => {
             let mut rows = Combinations::new(lists, links_all);
-            return Box::new(iter::from_fn(move || rows.next().transpose()).fuse());
+            return Box::new(iter::from_fn(move || rows.next_row().transpose()).fuse());
         }
         Err(error) => error,
     };

@@ -10,7 +10,7 @@ use tripod_os::exec;
 use tripod_os::process::table;
 
 use super::error::ParallelError;
-use crate::batch::template::find_executable;
+use tripod_batch::template::find_executable;
 
 /// The program names that identify an ancestor process as a shell.
 const NAMES: [&str; 21] = [

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tripod_os::signal::{self, SIGTERM};
 
 use super::job::ParallelJob;
-use crate::batch::output::Tag;
+use tripod_batch::output::Tag;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How much is read at a time. A longer line is printed in parts.

@@ -11,7 +11,7 @@ use super::notation::is_space;
 use super::placeholder::{Piece, Placeholder};
 use super::shell::Quoting;
 use super::transform::{Evaluator, PartialCommand, Transform, Value};
-use crate::batch::template::index_of_position;
+use tripod_batch::template::index_of_position;
 
 #[derive(Debug)]
 pub(super) struct TextTemplate {

@@ -7,7 +7,7 @@ use regex::bytes::{Captures, Regex};
 use super::notation::is_space;
 use super::perl::Perl;
 use super::rows::Row;
-use crate::batch::template::dirname;
+use tripod_batch::template::dirname;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Transform {

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use serde::Serialize;
 use tripod_os::private;
 
-use crate::batch::log::{AttemptEnd, RunLog};
-use crate::batch::output::Section;
+use tripod_batch::log::{AttemptEnd, RunLog};
+use tripod_batch::output::Section;
 
 /// The maximum number of failures to show with their output.
 const FAILURES_MAX: usize = 100;

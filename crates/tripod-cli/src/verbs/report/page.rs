@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 
 use super::outputs::{self, FailedOutput};
 use super::totals::Totals;
-use crate::batch::log::event::Sample;
-use crate::batch::log::machines::Machine;
-use crate::batch::log::timeline::QueueLength;
-use crate::batch::log::{AttemptEnd, LoggedAttempt, RunLog};
+use tripod_batch::log::event::Sample;
+use tripod_batch::log::machines::Machine;
+use tripod_batch::log::timeline::QueueLength;
+use tripod_batch::log::{AttemptEnd, LoggedAttempt, RunLog};
 
 /// The maximum number of attempts on the page: about 15 MB, which a browser opens in seconds.
 const ATTEMPTS_MAX: usize = 200_000;

@@ -2,8 +2,8 @@
 
 use serde::Serialize;
 
-use crate::batch::log::{AttemptEnd, RunLog, RunStatus};
-use crate::batch::output::Summary;
+use tripod_batch::log::{AttemptEnd, RunLog, RunStatus};
+use tripod_batch::output::Summary;
 
 /// The totals of a run. The counts of commands come from the run's summary. If the run has no summary, they are counted
 /// from its events.

@@ -8,9 +8,9 @@ use tripod_text::units::{Size, plural};
 
 use super::limits::LimitTimes;
 use super::time;
-use crate::batch::log::change::Change;
-use crate::batch::log::{AttemptEnd, LoggedAttempt, LoggedCommand, RunLog, RunStatus};
-use crate::batch::output::Skip;
+use tripod_batch::log::change::Change;
+use tripod_batch::log::{AttemptEnd, LoggedAttempt, LoggedCommand, RunLog, RunStatus};
+use tripod_batch::output::Skip;
 
 /// How much of standard error the text shows.
 const STDERR_LINES_MAX: usize = 20;

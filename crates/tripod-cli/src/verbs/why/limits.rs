@@ -2,9 +2,9 @@
 
 use serde::Serialize;
 
-use crate::batch::log::machines::Capacity;
-use crate::batch::log::timeline::{AttemptSpan, QueueLength};
-use crate::batch::log::{RunLog, RunStatus};
+use tripod_batch::log::machines::Capacity;
+use tripod_batch::log::timeline::{AttemptSpan, QueueLength};
+use tripod_batch::log::{RunLog, RunStatus};
 
 /// A job slot that is free for a shorter time counts as taken, since starting a command takes time.
 const HANDOVER_MS: u64 = 100;

@@ -9,8 +9,8 @@ use tripod_text::units::{Size, plural};
 
 use super::limits::{Limit, LimitTimes};
 use super::time;
-use crate::batch::log::machines::Machine;
-use crate::batch::log::{RunLog, RunStatus};
+use tripod_batch::log::machines::Machine;
+use tripod_batch::log::{RunLog, RunStatus};
 
 const MACHINES_MAX: usize = 20;
 

@@ -19,11 +19,11 @@ use tripod_text::printable::one_line;
 
 use super::EXIT_ERROR;
 use super::options::XargsOptions;
-use crate::batch::Stop;
-use crate::batch::engine::FrontEnd;
-use crate::batch::output::report::reason_with_hint;
-use crate::batch::output::{ComposedCommand, ConsoleWriter, Finished};
 use crate::verbs::front_end::{StdoutMark, open_terminal};
+use tripod_batch::Stop;
+use tripod_batch::engine::FrontEnd;
+use tripod_batch::output::report::reason_with_hint;
+use tripod_batch::output::{ComposedCommand, ConsoleWriter, Finished};
 
 const EXIT_FAILED: u8 = 123;
 const EXIT_GAVE_UP: u8 = 124;

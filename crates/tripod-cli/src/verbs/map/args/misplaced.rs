@@ -9,8 +9,8 @@ use clap::{Arg, Args, Command};
 use tripod_text::printable::one_line;
 
 use super::MapArgs;
-use crate::batch::engine::Advice;
-use crate::batch::template::quote;
+use tripod_batch::engine::Advice;
+use tripod_batch::template::quote;
 
 /// The hints to print if commands fail, or if there are no arguments.
 pub(crate) fn advice(command: &[OsString]) -> Advice {

@@ -5,8 +5,8 @@ use std::num::NonZeroUsize;
 use clap::Args;
 use tripod_text::units::{SizeError, parse_size};
 
-use crate::batch::input::RecordFormat;
-use crate::batch::log::identity::Identity;
+use tripod_batch::input::RecordFormat;
+use tripod_batch::log::identity::Identity;
 
 /// How standard input is divided among the commands.
 #[derive(Debug, Args)]

@@ -1,0 +1,254 @@
+//! Submits attempts of jobs to the runner, and waits for their ends.
+
+use std::fs::File;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use tripod::SubmitError;
+use tripod_fleet::frame::{Bytes, Call, Command};
+use tripod_os::process::terminal::Terminal;
+use tripod_runner::command::{Program, Spec};
+use tripod_runner::{NoResult, Start};
+use tripod_text::printable::argument_label;
+
+use super::executor::Executor;
+use crate::log::journal::Journal;
+use crate::output::{Capture, Finished, OptionTemplates, Travel, results_dir};
+use crate::tasks::{Job, TaskGraph, Work};
+use crate::template::Text;
+
+/// The time between SIGTERM and SIGKILL for a service.
+const SERVICE_STOP_GRACE: Duration = Duration::from_secs(5);
+
+pub(super) struct Attempts<'a> {
+    work: &'a Work,
+    templates: &'a OptionTemplates,
+    journal: Journal,
+    /// The terminal, if commands get it.
+    pub(super) terminal: Option<Arc<Terminal>>,
+    niceness: Option<u8>,
+    ends: FuturesUnordered<BoxFuture<'static, EndedAttempt>>,
+}
+
+/// The parts of an attempt that the engine prepares.
+pub(super) struct AttemptInputs {
+    pub(super) stdin: Option<File>,
+    pub(super) output: Capture,
+    /// The width that the progress display has for the label of a command.
+    pub(super) label_width_max: usize,
+}
+
+/// A job whose command has ended, or was never started.
+pub(super) struct EndedAttempt {
+    pub(super) job: Job,
+    pub(super) result: Result<Finished, NoResult>,
+}
+
+impl<'a> Attempts<'a> {
+    pub(super) fn new(
+        work: &'a Work,
+        templates: &'a OptionTemplates,
+        journal: Journal,
+        terminal: Option<Arc<Terminal>>,
+        niceness: Option<u8>,
+    ) -> Self {
+        Self { work, templates, journal, terminal, niceness, ends: FuturesUnordered::new() }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.ends.is_empty()
+    }
+
+    /// Waits for the end of an attempt; `None` if none is submitted. Cancel-safe.
+    pub(super) fn next(&mut self) -> impl Future<Output = Option<EndedAttempt>> {
+        self.ends.next()
+    }
+
+    /// Submits the command of `job`, which starts when there is room for it.
+    ///
+    /// # Errors
+    /// If the runner was stopped. The job comes back with the error.
+    pub(super) fn submit(
+        &mut self,
+        job: Job,
+        inputs: AttemptInputs,
+        executor: &mut Executor,
+        graph: &mut TaskGraph<'_>,
+    ) -> Result<(), Box<(Job, SubmitError)>> {
+        let AttemptInputs { stdin, mut output, label_width_max } = inputs;
+        let spec = self.spec(&job, stdin, label_width_max);
+        let runner = &mut executor.runner;
+        if let Some(fleet) = &executor.fleet {
+            let journal = self.journal.clone();
+            let attempt = job.attempt();
+            let expected = job.need.expected;
+            let claim_bytes = job
+                .need
+                .prior
+                .known()
+                .filter(|_| job.need.memory_stops == 0)
+                .map(|it| it.claim_bytes);
+            let on_start = move |worker: &str, reserved_bytes, waited_for_others| {
+                let start =
+                    Start { reserved_bytes, claim_bytes, waited_for_others, ..Start::default() };
+                journal.started(attempt, start, expected, Some(worker));
+            };
+            let end = match self.for_worker(&job, spec) {
+                Ok(remote) => {
+                    fleet.submit(remote, &job.need, output, Box::new(on_start)).left_future()
+                }
+                Err(error) => {
+                    std::future::ready(Err(NoResult::Lost(error.to_string()))).right_future()
+                }
+            };
+            self.ends.push(self.follow(job, end, graph));
+            return Ok(());
+        }
+        let spec = Spec {
+            program: self.niceness.into_iter().fold(spec.program, Program::with_niceness),
+            ..spec
+        };
+        let probe = graph.probe(&job, &spec.label, &mut output, &runner.environment().reaper);
+        let (started, alive) = probe.map(|link| (link.started, link.alive)).unzip();
+        let journal = self.journal.clone();
+        let attempt = job.attempt();
+        let expected = job.need.expected;
+        let on_start = move |start| {
+            journal.started(attempt, start, expected, None);
+            if let Some(started) = started {
+                // The readiness probe outlives the attempt, so the probe is still listening.
+                let _ = started.send(());
+            }
+        };
+        let end = match runner.submit(spec, &job.need, output, on_start) {
+            Ok(end) => end,
+            Err(error) => return Err(Box::new((job, error))),
+        };
+        self.ends.push(self.follow(job, end.inspect(|_| drop(alive)), graph));
+        Ok(())
+    }
+
+    fn spec(&self, job: &Job, stdin: Option<File>, label_width_max: usize) -> Spec {
+        let composed = job.composed.as_ref().map(|composed| composed.program());
+        let program = composed.unwrap_or_else(|| self.work.program(&job.values, job.number));
+        let is_service = job.need.is_service;
+        Spec {
+            number: job.number,
+            shown_number: None,
+            attempt: job.attempts,
+            label: argument_label(
+                job.values.text(),
+                job.need.size_bytes.is_some(),
+                label_width_max,
+            ),
+            program,
+            stdin: stdin.map(Arc::new),
+            terminal: self.terminal.clone().filter(|_| !is_service),
+            directory: self.templates.directory(&job.values, job.number),
+            variables: self.work.variables(job.number).to_vec(),
+            withheld: &[],
+            joins_streams: false,
+            priority: job.options.priority,
+            uses: job.options.uses,
+            // The timeout of a service only limits the time to get ready.
+            timeout: job.options.timeout.filter(|_| !is_service),
+            cancel_grace: match &job.composed {
+                Some(composed) => Some(composed.stop_signals().iter().map(|(_, time)| *time).sum()),
+                None => is_service.then_some(SERVICE_STOP_GRACE),
+            },
+            starter: job.composed.clone().map(|composed| composed as _),
+        }
+    }
+
+    fn for_worker(&self, job: &Job, spec: Spec) -> io::Result<tripod_fleet::client::Job> {
+        let paths = |texts: &[Text]| {
+            texts
+                .iter()
+                .flat_map(|it| it.fill_each(&job.values, job.number))
+                .map(PathBuf::from)
+                .collect()
+        };
+        let travel = match &job.composed {
+            Some(composed) => composed.travel()?,
+            None => Travel {
+                variables: spec.variables,
+                directory: spec.directory,
+                sent: paths(&self.templates.sent),
+                returned: paths(&self.templates.returned),
+                input: job.stdin.clone().map(|block| Arc::new(move || block.reader()) as _),
+            },
+        };
+        let for_sh = if let Work::Map { template, .. } = self.work {
+            template.start_for_sh(&spec.program)
+        } else {
+            None
+        };
+        let command = Command {
+            number: spec.number,
+            attempt: spec.attempt,
+            call: Call::new(spec.program, for_sh),
+            niceness: self.niceness,
+            directory: travel.directory.map(Bytes::from),
+            creates_directory: job.composed.is_some(),
+            variables: travel
+                .variables
+                .into_iter()
+                .map(|(name, value)| (Bytes(name), Bytes(value)))
+                .collect(),
+            timeout: spec.timeout,
+            cancel_grace: spec.cancel_grace,
+            priority: spec.priority as usize,
+            demand: job.need.demand(),
+            returns: travel.returned.into_iter().map(Bytes::from).collect(),
+        };
+        Ok(tripod_fleet::client::Job {
+            number: spec.number,
+            label: spec.label,
+            command,
+            files: travel.sent,
+            input: travel.input,
+        })
+    }
+
+    /// Waits for the `end` of an attempt, and then writes its output files and the record of its task.
+    fn follow(
+        &self,
+        mut job: Job,
+        end: impl Future<Output = Result<Finished, NoResult>> + Send + 'static,
+        graph: &TaskGraph<'_>,
+    ) -> BoxFuture<'static, EndedAttempt> {
+        let files = self.templates.results.as_ref();
+        let files = files.map(|results| results.files(&job.values, job.number));
+        let recorder = job.record.is_some().then(|| graph.checks.recorder.clone());
+        let journal = self.journal.clone();
+        let store = move |result: Result<Finished, NoResult>| async move {
+            let mut finished = match result {
+                Ok(finished) => finished,
+                Err(no_result) => return EndedAttempt { job, result: Err(no_result) },
+            };
+            if let Some(composed) = &job.composed {
+                composed.collect(&mut finished);
+            }
+            finished = journal.keep_output(job.attempt(), finished).await;
+            if let Some(files) = files {
+                let write = move || results_dir::write(&files, job.number, finished);
+                let written = tokio::task::spawn_blocking(write).await;
+                finished = written.expect("writing does not panic, and the runtime ends after it");
+            }
+            let record =
+                job.record.take_if(|_| finished.outcome.is_success() && !finished.has_cut_work);
+            if let Some((recorder, record)) = recorder.zip(record) {
+                recorder.save(*record).await;
+            }
+            EndedAttempt { job, result: Ok(finished) }
+        };
+        // The future of `store` is created only when the attempt has ended. It takes kilobytes, and a fleet has tens of
+        // thousands of commands under way.
+        end.then(|result| store(result).boxed()).boxed()
+    }
+}

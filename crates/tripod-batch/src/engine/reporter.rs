@@ -1,0 +1,200 @@
+//! Prepares the capture of each command's output, and prints results, the job log and the summary.
+
+use std::io;
+use std::sync::Arc;
+
+use tripod::MemoryManager;
+use tripod_runner::CommandError;
+use tripod_runner::Limits;
+use tripod_runner::command::{Outcome, Output, Stream};
+
+use super::StartError;
+use super::plan::{OutputTiming, Reporting};
+use crate::output::joblog::JoblogWriter;
+use crate::output::{
+    Capture, CommandReport, ConsoleWriter, Finished, JobResult, LiveOutput, Omission,
+    OmissionCause, PrintStyle, Printer, ReorderBuffer, Summary, results_dir,
+};
+use crate::tasks::{Job, Work};
+
+/// The maximum number of failures that the summary repeats.
+const FAILURES_LISTED_MAX: usize = 20;
+
+pub(super) struct Reporter<'a> {
+    work: &'a Work,
+    options: &'a Reporting,
+    pub(super) pending: ReorderBuffer,
+    pub(super) printer: Printer,
+    pub(super) joblog: Option<JoblogWriter>,
+    /// A line for each of the first failures.
+    failures: Vec<String>,
+    memory: MemoryManager,
+    budget_bytes: u64,
+}
+
+impl<'a> Reporter<'a> {
+    /// Starts the threads that write the results and the job log.
+    pub(super) fn start(
+        work: &'a Work,
+        options: &'a Reporting,
+        limits: Limits,
+        memory: MemoryManager,
+        stderr: &ConsoleWriter,
+    ) -> Result<Self, StartError> {
+        let printer = Printer::start(PrintStyle {
+            json: options.is_json,
+            verbose: options.is_verbose,
+            quiet: options.is_quiet,
+            hides_output: options.templates.results.is_some(),
+            console: stderr.clone(),
+        })?;
+        let joblog = options.joblog.as_ref().map(|joblog| {
+            let started = JoblogWriter::start(joblog, options.is_resumed, stderr.clone());
+            started.map_err(|error| StartError::Joblog { name: joblog.name(), error })
+        });
+        let keeps_order = options.timing == OutputTiming::InOrder;
+        Ok(Self {
+            work,
+            options,
+            pending: ReorderBuffer::new(
+                keeps_order,
+                work.services().collect(),
+                limits.budget_bytes,
+            ),
+            printer,
+            failures: Vec::new(),
+            joblog: joblog.transpose()?,
+            memory,
+            budget_bytes: limits.budget_bytes,
+        })
+    }
+
+    /// Whether [`Printer::written`] may complete.
+    pub(super) fn is_printing(&self) -> bool {
+        self.printer.backlog() > 0 || self.options.timing.is_live()
+    }
+
+    /// Whether the output of `job` is printed live, by the rules of its front end.
+    pub(super) fn is_passed_through(&self, job: &Job) -> bool {
+        job.composed.is_some() && self.options.timing.is_live()
+    }
+
+    /// An empty capture for the next attempt of `job`.
+    pub(super) fn capture(&self, job: &Job) -> Capture {
+        let mut capture = Capture::new(self.memory.clone());
+        if !self.options.timing.is_live() {
+            return capture;
+        }
+        let (tag, first_line) = match &job.composed {
+            Some(composed) => composed.live_texts(),
+            None => (self.options.templates.tag(&job.values, job.number), Vec::new()),
+        };
+        let by_line = self.options.timing == OutputTiming::ByLine;
+        let heading = self.heading(job.number);
+        capture.live = Some(LiveOutput::new(self.printer.queue(), by_line, heading, tag));
+        if job.composed.is_some() && !self.options.keeps_live_output {
+            capture.discarded_bytes = Some([0; 2]);
+        }
+        // An error is ignored: the line is printed even if it cannot be stored.
+        let _ = capture.append(Stream::Out, &first_line);
+        capture
+    }
+
+    /// The result of a job that has failed before its command could start.
+    pub(super) fn failure(&self, reason: String) -> Finished {
+        let outcome = Outcome::Error(CommandError::Given(reason));
+        Finished::without_a_run(Capture::new(self.memory.clone()), outcome)
+    }
+
+    /// The heading to print above the output of a task; `None` in a quiet run, or if each line has a tag.
+    fn heading(&self, number: u64) -> Option<Arc<str>> {
+        let is_wanted = !self.options.is_quiet && !self.options.templates.has_tag();
+        self.work.task(number).filter(|_| is_wanted).map(|task| task.name.as_str().into())
+    }
+
+    /// Makes the report for a result that was saved in the log. Its files of `--results` are written again if they are
+    /// gone or were replaced.
+    pub(super) fn saved_report(&self, job: &mut Job, mut finished: Finished) -> CommandReport {
+        if let Some(results) = &self.options.templates.results {
+            let files = results.files(&job.values, job.number);
+            finished = results_dir::restore(&files, job.number, finished, &mut job.files);
+        }
+        CommandReport { is_saved: true, ..self.report(job, finished) }
+    }
+
+    pub(super) fn report(&self, job: &Job, finished: Finished) -> CommandReport {
+        let has_failed = !finished.outcome.is_success() && finished.outcome != Outcome::Killed;
+        CommandReport {
+            tag: self.options.templates.tag(&job.values, job.number),
+            heading: self.heading(job.number),
+            is_failure_allowed: has_failed && self.work.flags(job.number).may_fail,
+            is_saved: false,
+            number: job.number,
+            command: self.work.command_text(job.composed.as_deref(), &job.values, job.number),
+            composed: job.composed.clone(),
+            is_named: self.work.has_names(),
+            values: job.values.clone(),
+            attempts: job.attempts,
+            memory_stops: job.need.memory_stops,
+            budget_bytes: self.budget_bytes,
+            finished,
+        }
+    }
+
+    /// Prints a result, or buffers it until all earlier results are printed.
+    ///
+    /// # Errors
+    /// If its output needs a file that cannot be created. The result is still buffered.
+    pub(super) fn show(&mut self, result: JobResult) -> io::Result<()> {
+        if let JobResult::Command(report) = &result
+            && !report.is_success()
+            && self.failures.len() < FAILURES_LISTED_MAX
+        {
+            self.failures.push(report.failure_line());
+        }
+        if !self.pending.orders(result.number()) {
+            self.printer.print(result);
+            return Ok(());
+        }
+        let buffered = self.pending.add(result);
+        while let Some(result) = self.pending.take_next() {
+            self.printer.print(result);
+        }
+        buffered
+    }
+
+    /// Prints the buffered results, although earlier ones are missing.
+    pub(super) fn show_rest(&mut self) {
+        self.pending.take_rest().for_each(|result| self.printer.print(result));
+    }
+
+    /// Reports a task that has no result. Commands without a name are only counted.
+    pub(super) fn show_omission(&mut self, number: u64, cause: OmissionCause) -> io::Result<()> {
+        let name_of = |number| self.work.task(number).map(|task| task.name.clone());
+        let Some(name) = name_of(number) else { return Ok(()) };
+        let failed_dependency =
+            if let OmissionCause::Failed(number) = cause { name_of(number) } else { None };
+        self.show(JobResult::Omitted(Omission { number, name, cause, failed_dependency }))
+    }
+
+    /// The summary for people, with the failures and any advice; `None` if it is not wanted. The run had `count`
+    /// arguments.
+    pub(super) fn conclusion(&self, summary: &Summary, count: u64) -> Option<String> {
+        if self.options.is_json || self.options.is_quiet {
+            return None;
+        }
+        let mut lines = vec![format!("tripod: {summary}")];
+        lines.extend(self.failures.iter().map(|failure| format!("  {failure}")));
+        if let more @ 1.. = summary.failed - self.failures.len() as u64 {
+            lines.push(format!("  and {more} more"));
+        }
+        lines.extend(match (&self.options.advice.if_failed, &self.options.advice.if_empty) {
+            (Some(advice), _) if summary.failed > 0 => Some(format!("tripod: {advice}")),
+            (_, Some(advice)) if count == 0 => {
+                Some(format!("tripod: there were no arguments; {advice}"))
+            }
+            _ => None,
+        });
+        Some(lines.join("\n"))
+    }
+}

@@ -1,0 +1,196 @@
+//! Decides which saved results a resumed run uses, and tells the user.
+
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::path::Path;
+use std::time::SystemTime;
+
+use crate::log::identity::Difference;
+use crate::log::journal::{Counts, JobHistory, Journal, PreviousRun};
+use crate::named_files::FileStamps;
+use crate::output::ConsoleWriter;
+use crate::tasks::{NamedTask, TaskRole, Work};
+
+/// How many changed files or variables are named.
+const NAMED_MAX: usize = 5;
+/// A position in the log that is later than all others. It stands for a result that is yet to come.
+const NOT_YET_ENDED: u64 = u64::MAX;
+
+pub(super) struct Resumption<'a> {
+    work: &'a Work,
+    pub(super) previous_run: PreviousRun,
+    journal: Journal,
+    stderr: ConsoleWriter,
+    counts: Counts,
+    /// For each task so far, a position in the log. The saved results of the task's dependents are valid only if they
+    /// come after that position.
+    task_ends: Vec<u64>,
+    /// For each task so far, the last time that another run started the task or one of its dependencies, and the number
+    /// of that run.
+    other_starts: Vec<Option<(SystemTime, u64)>>,
+    superseding_runs: BTreeSet<u64>,
+    /// Whether some task is counted as done although its files have not been checked for changes yet.
+    has_unchecked: bool,
+    differences: BTreeSet<Difference>,
+    /// The variables that have changed since the commands ran whose saved results are used.
+    changed_variables: BTreeSet<String>,
+    changed_files: BTreeSet<String>,
+}
+
+impl<'a> Resumption<'a> {
+    pub(super) fn new(
+        work: &'a Work,
+        previous_run: PreviousRun,
+        journal: Journal,
+        stderr: ConsoleWriter,
+    ) -> Self {
+        Self {
+            work,
+            previous_run,
+            journal,
+            stderr,
+            counts: Counts::default(),
+            task_ends: Vec::new(),
+            other_starts: Vec::new(),
+            superseding_runs: BTreeSet::new(),
+            has_unchecked: false,
+            differences: BTreeSet::new(),
+            changed_variables: BTreeSet::new(),
+            changed_files: BTreeSet::new(),
+        }
+    }
+
+    /// Counts the next job. Drops its saved result if the job's work has changed since, or if a later start has
+    /// superseded the result.
+    pub(super) fn review(
+        &mut self,
+        number: u64,
+        argument: &OsStr,
+        command: &OsStr,
+        directory: &Path,
+        history: &mut JobHistory,
+    ) {
+        let task = self.work.task(number);
+        let dependencies = task.into_iter().flat_map(|task| task.after.iter());
+        let ready_at = dependencies.map(|index| self.task_ends[index]).max().unwrap_or(0);
+        let runs_each_time = task.is_some_and(|task| task.role != TaskRole::Ordinary);
+        let is_tracked = task.is_some_and(|task| task.tracked.is_some());
+        let has_succeeded = history.finished.as_ref().is_some_and(|it| it.outcome.is_success());
+        let other_start = match task {
+            Some(task) => self.note_other_start(task),
+            None => self.previous_run.other_starts.get(argument).copied().filter(|_| has_succeeded),
+        };
+        if history.finished.is_some()
+            && (self.is_other_work(number, command, directory, history.ended_at)
+                || history.ended_at < ready_at
+                || self.is_superseded(other_start, history))
+        {
+            self.journal.retract(history.entry);
+            *history = JobHistory { entry: history.entry, ..JobHistory::default() };
+        }
+        let saved = history.finished.as_ref().filter(|_| !runs_each_time);
+        self.counts.add(saved.map(|finished| finished.outcome.is_success()));
+        self.has_unchecked |= is_tracked && saved.is_some();
+        self.task_ends.extend(task.map(|_| match saved {
+            Some(_) => history.ended_at,
+            None if runs_each_time => ready_at,
+            // The task may turn out to be up to date. If it does run, the task graph drops the results of its dependents.
+            None if is_tracked => 0,
+            None => NOT_YET_ENDED,
+        }));
+    }
+
+    fn note_other_start(&mut self, task: &NamedTask) -> Option<(SystemTime, u64)> {
+        let own = self.previous_run.other_starts.get(OsStr::new(&task.name)).copied();
+        let latest = task.after.iter().map(|index| self.other_starts[index]).fold(own, Option::max);
+        self.other_starts.push(latest);
+        latest
+    }
+
+    fn is_superseded(
+        &mut self,
+        other_start: Option<(SystemTime, u64)>,
+        history: &JobHistory,
+    ) -> bool {
+        let Some(((time, run), finished)) = other_start.zip(history.finished.as_ref()) else {
+            return false;
+        };
+        let is_superseded = time > finished.started + finished.wall_time;
+        if is_superseded && self.superseding_runs.insert(run) {
+            let has_tasks = self.work.task(1).is_some();
+            self.stderr.line(if has_tasks {
+                format!("tripod: run {run} has repeated some tasks since, so their saved results and those of their dependents do not count")
+            } else {
+                format!("tripod: run {run} has since started some commands again without success, so their saved results do not count")
+            });
+        }
+        is_superseded
+    }
+
+    fn is_other_work(
+        &mut self,
+        number: u64,
+        command: &OsStr,
+        directory: &Path,
+        ended_at: u64,
+    ) -> bool {
+        let changes = self.previous_run.changes_since(ended_at);
+        let difference = changes.for_command(command, directory, self.work.variables(number));
+        let Some(difference) = difference else {
+            self.changed_variables.extend(changes.variables.iter().cloned());
+            return false;
+        };
+        if !self.differences.contains(&difference) {
+            self.stderr.line(format!("tripod: commands run again that had {difference}"));
+            self.differences.insert(difference);
+        }
+        true
+    }
+
+    /// Says which run is resumed, and how far that run has got. If the input has not ended yet, its rest is assumed to
+    /// match the log.
+    pub(super) fn announce(&self, has_ended: bool) {
+        let Some(name) = &self.previous_run.name else { return };
+        let mut counts = self.counts;
+        if !has_ended {
+            self.previous_run.count_rest(&mut counts);
+        }
+        let Counts { done, failed, left } = counts;
+        let at_least = if has_ended { "" } else { "at least " };
+        let unless =
+            if self.has_unchecked { ", unless the files of a task have changed" } else { "" };
+        let hint = if failed > 0 { "; --resume-failed runs failed commands again" } else { "" };
+        self.stderr.line(format!(
+            "tripod: resuming {name}: {done} done, {failed} failed, {at_least}{left} left{unless}{hint}"
+        ));
+        let is_new =
+            |name: &&String| !self.differences.contains(&Difference::Variable((*name).clone()));
+        let names = Vec::from_iter(self.changed_variables.iter().filter(is_new).cloned());
+        if !names.is_empty() {
+            let others = if names.len() > NAMED_MAX { " and others" } else { "" };
+            self.stderr.line(format!(
+                "tripod: changed variables: {}{others}; commands that do not name them keep their results, unless you leave out --resume",
+                names[..names.len().min(NAMED_MAX)].join(", ")
+            ));
+        }
+    }
+
+    /// Warns about the `files` of a saved result that have changed. The command is not run again because of them, since a
+    /// later step of the user's script may have changed them on purpose.
+    pub(super) fn check_files(&mut self, files: &FileStamps) {
+        let mut changes = files.changes();
+        while self.changed_files.len() <= NAMED_MAX
+            && let Some(change) = changes.next()
+        {
+            if !self.changed_files.insert(change.clone()) {
+                continue;
+            }
+            self.stderr.line(if self.changed_files.len() > NAMED_MAX {
+                "tripod: more files have changed; to run all commands again, leave out --resume"
+                    .into()
+            } else {
+                format!("tripod: {change} since its command ran; the saved result is used, unless you leave out --resume")
+            });
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Distinguishes real failures from commands that were ended by a signal to all processes of the run.
+//!
+//! Slurm and systemd signal all processes, in any order, so a command can end before the run itself gets the signal. If a
+//! signal has ended a command, its result is therefore held back for a moment. So is a success that a signal may have
+//! caused. A command that catches the signal and exits with another code looks like any failure. Holding back all
+//! failures would slow a run down, so such a result is retracted from the log afterwards.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use tripod_os::process::{SIGNAL_PATIENCE, is_stop_request, patience_for_success, supervisor};
+use tripod_os::signal::SIGTERM;
+use tripod_runner::command::Outcome;
+
+use super::attempts::EndedAttempt;
+use crate::output::Finished;
+
+#[derive(Default)]
+pub(super) struct SignalledResults {
+    /// The attempts that a signal may have ended, each with the time at which its result counts. They are sorted by that
+    /// time.
+    held: VecDeque<(Instant, EndedAttempt)>,
+    /// The time and the log entry of each failure around the first signal. Before any signal, these are the latest
+    /// failures.
+    failures: VecDeque<(Instant, u64)>,
+    first_signal: Option<Instant>,
+}
+
+impl SignalledResults {
+    pub(super) fn is_empty(&self) -> bool {
+        self.held.is_empty()
+    }
+
+    /// When the first held result is due. This includes a short extra wait, because a SIGTERM may still be on its way to
+    /// the run.
+    pub(super) fn next_due(&self) -> Option<Instant> {
+        let (due, _) = self.held.front()?;
+        Some(*due + patience_for_success(Duration::ZERO))
+    }
+
+    /// Holds back a result if a signal may have ended its command, and otherwise returns it. A command that `had_terminal`
+    /// gets Ctrl-C alone, so the run has no signal to wait for.
+    pub(super) fn hold_if_signalled(
+        &mut self,
+        ended: EndedAttempt,
+        had_terminal: bool,
+    ) -> Option<EndedAttempt> {
+        let Ok(Finished { outcome, wall_time, remote, .. }) = &ended.result else {
+            return Some(ended);
+        };
+        let patience = if outcome.is_success() {
+            patience_for_success(*wall_time)
+        } else if is_stop_request(outcome.signal(), outcome.exit_code())
+            && !(had_terminal && outcome.is_interrupt())
+        {
+            SIGNAL_PATIENCE
+        } else {
+            Duration::ZERO
+        };
+        // A signal to the processes of this machine does not reach commands on other machines.
+        if patience.is_zero() || (outcome.is_success() && remote.is_some()) {
+            return Some(ended);
+        }
+        let due = Instant::now() + patience;
+        self.held.insert(self.held.partition_point(|(other, _)| *other <= due), (due, ended));
+        None
+    }
+
+    /// Returns a held result that is due. Once the run `is_interrupted`, all held results are due, and count as killed. A
+    /// success counts as killed only if SIGTERM was sent to all processes, and not just to this run.
+    pub(super) fn release(&mut self, now: Instant, is_interrupted: bool) -> Option<EndedAttempt> {
+        self.next_due().filter(|due| is_interrupted || *due <= now)?;
+        let (_, mut ended) = self.held.pop_front()?;
+        if is_interrupted
+            && let Ok(finished) = &mut ended.result
+            && (!finished.outcome.is_success() || supervisor::has_reached_both(SIGTERM))
+        {
+            finished.outcome = Outcome::Killed;
+        }
+        Some(ended)
+    }
+
+    /// The log entries that a resumed run should repeat: the failures around a signal that reached all processes.
+    pub(super) fn to_retract(&self, exit_signal: Option<i32>) -> impl Iterator<Item = u64> {
+        let hit_all =
+            self.first_signal.is_some() && exit_signal.is_some_and(supervisor::has_reached_both);
+        self.failures.iter().filter(move |_| hit_all).map(|(_, entry)| *entry)
+    }
+
+    pub(super) fn note_signal(&mut self, now: Instant) {
+        self.forget_old_failures(now);
+        self.first_signal.get_or_insert(now);
+    }
+
+    /// Records that the log has a failure as the final result of `entry`.
+    pub(super) fn note_failure(&mut self, now: Instant, entry: u64) {
+        self.forget_old_failures(now);
+        if self.first_signal.is_none_or(|first| now < first + SIGNAL_PATIENCE) {
+            self.failures.push_back((now, entry));
+        }
+    }
+
+    fn forget_old_failures(&mut self, now: Instant) {
+        if self.first_signal.is_none() {
+            let old = self.failures.partition_point(|(ended, _)| *ended + SIGNAL_PATIENCE < now);
+            self.failures.drain(..old);
+        }
+    }
+}

@@ -1,0 +1,492 @@
+//! Writes the run log, which `--resume` and other verbs read. [`crate::log`] defines its format
+//! and its location.
+//!
+//! The log is consistent at any time, even after `kill -9`: the output of a command is complete in
+//! its files before the event for its end is written. Commands whose end was not yet written run
+//! again. Nothing is synced: after a power failure the last seconds may be missing, which checksums reveal.
+
+use std::fs::File;
+use std::io;
+use std::path::{self, Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use tokio::sync::Notify;
+use tripod::MemoryManager;
+use tripod::scheduler::adaptive::Forecast;
+use tripod_fleet::client::WorkerRecord;
+use tripod_machine::rules::bank::Bound;
+use tripod_os::private::{self, PrivateFolder};
+use tripod_runner::command::Stream;
+use tripod_runner::{Limits, Start};
+use tripod_text::units::{Elapsed, plural, unix_ms, whole_ms};
+
+use super::change::Change;
+use super::event::{Ended, Event, Outdated, Queued, RunBegan, Started};
+use super::location::{self, JOBLOG, OUTPUT};
+use super::lock::TOUCH_EVERY;
+use super::output::KeptOutput;
+use crate::named_files::FileStamps;
+use crate::output::joblog::KnownRows;
+use crate::output::report::reason_with_hint;
+use crate::output::{CommandReport, ConsoleWriter, Finished, Skip, Summary, joblog};
+use crate::template::Values;
+pub(crate) use log_dir::open_project_dir;
+pub use log_dir::{LogDirChoice, Resume, RunLogDir, RunLogDirError};
+use output::ShortOutputs;
+pub use previous_run::{Counts, JobHistory, PreviousRun};
+use previous_run::{PastEvents, in_file};
+pub use writer::Sampler;
+use writer::{LogFiles, LogWriter};
+
+mod choice;
+mod log_dir;
+mod old_runs;
+mod output;
+mod previous_run;
+mod room;
+pub mod variables;
+mod writer;
+
+/// How long the end of a run waits for the removal of old run logs. Without this wait, the logs of short runs would pile
+/// up.
+const REMOVAL_GRACE: Duration = Duration::from_millis(200);
+
+/// The most reasons that are logged for a task that is not up to date.
+const CHANGES_MAX: usize = 20;
+
+/// The log of a run, if it has one. Clones write to the same log.
+#[derive(Debug, Clone)]
+pub struct Journal {
+    log: Option<Arc<OpenLog>>,
+}
+
+#[derive(Debug)]
+struct OpenLog {
+    /// The directory of the log. It stays locked until this value is dropped.
+    log_dir: RunLogDir,
+    writer: Arc<LogWriter>,
+    budget_bytes: u64,
+    /// The working directory of the run; empty if that directory has been removed.
+    working_directory: PathBuf,
+    /// The directory of this log, as an absolute path.
+    own: PathBuf,
+    /// The directories that contain nothing but run logs.
+    only_logs: Vec<PathBuf>,
+    /// The time of this run's `run` event, if this run resumes an earlier one.
+    resumed_ms: Option<u64>,
+    known_rows: Mutex<KnownRows>,
+    /// The highest number of a command. Only the thread that runs commands changes it.
+    last_number: AtomicU64,
+    /// Notified when old runs were removed.
+    removed: Option<Arc<Notify>>,
+}
+
+/// Identifies an attempt in the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct AttemptId {
+    /// The number of the command in the log.
+    pub entry: u64,
+    /// The number of the attempt, from 1.
+    pub number: u32,
+}
+
+/// The properties that identify a command when a run is resumed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Naming {
+    Argument,
+    /// The argument and the text of the command, which may contain its number.
+    Command,
+    /// The name of a task and its script.
+    Task,
+}
+
+/// An error of the log that keeps the run from starting.
+#[derive(Debug, thiserror::Error)]
+pub enum JournalError {
+    #[error("cannot resume the run in {path}: {error}")]
+    Resume { path: PathBuf, error: io::Error },
+    #[error("cannot write the run log in {path}: {error}")]
+    Write { path: PathBuf, error: io::Error },
+}
+
+impl Journal {
+    /// Creates a log in `log_dir`, or continues an existing one and returns its contents.
+    ///
+    /// # Errors
+    /// If the log cannot be read or written, and the user has asked to resume it or has named its directory. Otherwise
+    /// the run continues without a log, and a note says so. A resumed run also continues without a log if only disk space
+    /// is lacking.
+    pub fn start(
+        log_dir: Option<RunLogDir>,
+        naming: Naming,
+        limits: Limits,
+        (memory, sampler): (MemoryManager, Sampler),
+        stderr: &ConsoleWriter,
+    ) -> Result<(Self, PreviousRun), JournalError> {
+        let no_log = Self { log: None };
+        let Some(log_dir) = log_dir else { return Ok((no_log, PreviousRun::none(memory))) };
+        let path = log_dir.path.clone();
+        let files = log_dir.files();
+        let is_resumed = log_dir.resume != Resume::No && choice::first_run(&files).is_some();
+        let is_named = log_dir.is_named();
+        let held = log_dir.lock.hold();
+        let past = match read_past(&log_dir, naming, stderr) {
+            Ok(past) => past,
+            Err(error) if is_resumed => return Err(JournalError::Resume { path, error }),
+            Err(error) if is_named => return Err(JournalError::Write { path, error }),
+            Err(error) => {
+                return Ok((Self::without_log(&path, &error, stderr), PreviousRun::none(memory)));
+            }
+        };
+        let other_starts =
+            past.run.as_ref().map(|run| choice::other_starts(&log_dir.identity, run));
+        let name = is_resumed.then(|| log_dir.name());
+        let has_names = naming == Naming::Task;
+        let begun =
+            held.and_then(|()| OpenLog::begin(log_dir, &past, has_names, limits, sampler, stderr));
+        let (journal, folder) = match begun {
+            Ok(log) => (Self { log: Some(Arc::new(log)) }, files),
+            Err(error) if is_resumed && !lacks_space(&error) => {
+                return Err(JournalError::Resume { path, error });
+            }
+            Err(error) if is_named && !is_resumed => {
+                return Err(JournalError::Write { path, error });
+            }
+            Err(error) => (Self::without_log(&path, &error, stderr), path),
+        };
+        let mut previous_run = past.into_previous_run(&folder, memory);
+        previous_run.name = name;
+        previous_run.other_starts = other_starts.unwrap_or_default();
+        Ok((journal, previous_run))
+    }
+
+    /// Tells the user that the run continues without a log, and returns a journal that writes nothing.
+    fn without_log(path: &Path, error: &io::Error, stderr: &ConsoleWriter) -> Self {
+        stderr.line(format!("tripod: no run log, cannot write in {}: {error}", path.display()));
+        Self { log: None }
+    }
+
+    /// Whether an argument is a file of this log or another one, as `find .` lists them.
+    pub(crate) fn has_file(&self, values: &Values) -> bool {
+        let Some(log) = &self.log else { return false };
+        values.iter().any(|value| {
+            let path = log.working_directory.join(value);
+            // A bare word such as `lock` may not be meant as a file, so require a slash.
+            let is_path = value.as_encoded_bytes().contains(&b'/');
+            log.only_logs.iter().any(|folder| path.starts_with(folder))
+                || is_path && path.strip_prefix(&log.own).is_ok_and(location::is_log_file)
+        })
+    }
+
+    /// Records a new command. `describe` gets its number in the log, and is not called if there is no log.
+    pub fn queue<'a>(&self, describe: impl FnOnce(u64) -> Queued<'a>) -> JobHistory {
+        let Some(log) = &self.log else { return JobHistory::default() };
+        let entry = log.last_number.fetch_add(1, Ordering::Relaxed) + 1;
+        let queued = describe(entry);
+        log.writer.add_with(|lines| {
+            lines.unfinished += 1;
+            Event::Queued(queued)
+        });
+        JobHistory { entry, ..JobHistory::default() }
+    }
+
+    pub(crate) fn input_ended(&self) {
+        let Some(log) = &self.log else { return };
+        log.writer.add(Event::InputEnded);
+    }
+
+    /// Records why a task is not up to date.
+    pub fn outdated(&self, entry: u64, mut changes: Vec<Change>) {
+        let Some(log) = &self.log else { return };
+        let change_count = changes.len();
+        changes.truncate(CHANGES_MAX);
+        log.writer.add(Event::Outdated(Outdated { number: entry, changes, change_count }));
+    }
+
+    /// Records that a task does not have to run.
+    pub fn skipped(&self, entry: u64, cause: Skip) {
+        let Some(log) = &self.log else { return };
+        log.writer.add_with(|lines| {
+            lines.unfinished = lines.unfinished.saturating_sub(1);
+            Event::Skipped { number: entry, cause }
+        });
+    }
+
+    /// Records that a service has passed its check.
+    pub fn ready(&self, entry: u64) {
+        let Some(log) = &self.log else { return };
+        log.writer.add(Event::Ready { number: entry });
+    }
+
+    pub fn worker(&self, record: WorkerRecord) {
+        let Some(log) = &self.log else { return };
+        log.writer.add(Event::Worker(record));
+    }
+
+    /// Records that a command was paused or resumed.
+    pub(crate) fn pause_changed(&self, number: u64, paused_for: Option<Bound>) {
+        let Some(log) = &self.log else { return };
+        log.writer.add(Event::MemoryPause { number, paused_for });
+    }
+
+    /// Records the start of an attempt.
+    pub fn started(
+        &self,
+        attempt: AttemptId,
+        start: Start,
+        expected: Option<Forecast>,
+        worker: Option<&str>,
+    ) {
+        let Some(log) = &self.log else { return };
+        let started = Started {
+            number: attempt.entry,
+            attempt: attempt.number,
+            memory_reserved_bytes: start.reserved_bytes,
+            others_ms: whole_ms(start.waited_for_others),
+            memory_ms: Some(whole_ms(start.waited_for_memory)).filter(|ms| *ms > 0),
+            worker: worker.map(String::from),
+            predicted_ms: expected.map(|expected| whole_ms(expected.duration)),
+            predicted_memory_bytes: expected.and(start.claim_bytes),
+            why: expected.map(|expected| {
+                let runs = expected.runs;
+                let p95 = Elapsed(expected.p95);
+                format!("{}, 95 % within {p95}", plural(runs as usize, "such command"))
+            }),
+        };
+        log.writer.add(Event::Started(started));
+    }
+
+    /// Writes the output of an attempt to files of its own, if it is long or the user has named the log directory.
+    /// Other output is written with the final result.
+    pub(crate) async fn keep_output(&self, attempt: AttemptId, mut finished: Finished) -> Finished {
+        let Some(log) = &self.log else { return finished };
+        let is_due = if log.log_dir.is_named() {
+            log.resumed_ms.is_some() || attempt.number > 1 || !finished.output.is_empty()
+        } else {
+            !output::is_short(&finished.output) || log.writer.is_behind()
+        };
+        if !is_due || log.writer.is_closed() {
+            return finished;
+        }
+        let log = Arc::clone(log);
+        let kept = tokio::task::spawn_blocking(move || {
+            let bytes = output::STREAMS.map(|stream| finished.output.stream(stream).len());
+            let room = log.writer.room().take(bytes.iter().sum());
+            let write = |()| output::write(&log.log_dir.files(), attempt.entry, &finished.output);
+            match room.and_then(write) {
+                Ok(checksums) => {
+                    finished.output.logged_checksums = Some(checksums);
+                    log.writer.room().add_output(attempt.entry);
+                }
+                Err(error) => log.writer.close_after_error(&error),
+            }
+            finished
+        });
+        kept.await.expect("writing does not panic, and the runtime ends after it")
+    }
+
+    /// Records the end of an attempt of a command that will run again, in this run or after a resume.
+    pub fn ended(&self, attempt: AttemptId, finished: &Finished) {
+        let Some(log) = &self.log else { return };
+        log.writer.add(Event::Ended(log.ended(attempt, finished, false)));
+    }
+
+    /// Adds a row to the job log. A saved result gets a row only if its row is missing from the file.
+    pub(crate) fn add_row(&self, entry: u64, report: &CommandReport) {
+        let Some(log) = &self.log else { return };
+        let mut row = Vec::new();
+        joblog::write_line(&mut row, entry, report);
+        let mut known_rows = log.known_rows.lock().unwrap_or_else(PoisonError::into_inner);
+        if !(report.is_saved && known_rows.take(&row)) {
+            log.writer.add_row(&row);
+        }
+    }
+
+    /// Records the final result of a command, and the state of the `files` that it names.
+    pub fn concluded(
+        &self,
+        attempt: AttemptId,
+        report: &CommandReport,
+        files: impl FnOnce() -> Vec<PathBuf>,
+    ) {
+        let Some(log) = &self.log else { return };
+        let mut ended = log.ended(attempt, &report.finished, true);
+        ended.files = FileStamps::of(files());
+        let identity = &log.log_dir.identity;
+        ended
+            .files
+            .mark_changed_inputs(report.finished.started, |path| identity.names_script(path));
+        log.writer.add_with(|lines| {
+            lines.unfinished = lines.unfinished.saturating_sub(1);
+            let output = &report.finished.output;
+            let keep = |copies: &mut ShortOutputs, stream| {
+                let bytes = output.written_bytes(stream);
+                let in_own_file =
+                    |checksum| KeptOutput { bytes, at: None, checksum: Some(checksum) };
+                (bytes > 0).then(|| match output.logged_checksums {
+                    Some(checksums) => in_own_file(checksums[stream as usize]),
+                    // The output was not kept. The event points to a file that does not exist, so a resumed run repeats
+                    // the command.
+                    None if output.discarded_bytes.is_some() => in_own_file(0),
+                    None => copies.add(output.stream(stream)),
+                })
+            };
+            let [out, err] = &mut lines.copies;
+            (ended.stdout, ended.stderr) = (keep(out, Stream::Out), keep(err, Stream::Err));
+            Event::Ended(ended)
+        });
+    }
+
+    /// Invalidates the final result of a command, so that a resumed run repeats it.
+    pub(crate) fn retract(&self, entry: u64) {
+        let Some(log) = &self.log else { return };
+        log.writer.add(Event::Lost { number: entry });
+    }
+
+    /// Records the end of the run, and waits until everything is written.
+    pub async fn finish(&self, summary: &Summary) {
+        let Some(log) = &self.log else { return };
+        log.writer.close(Event::Summary(summary.clone())).await;
+        // If this fails, a run on another machine only has to wait a little longer for the lock.
+        let _ = log.log_dir.lock.release();
+        if let Some(removed) = &log.removed {
+            let _ = tokio::time::timeout(REMOVAL_GRACE, removed.notified()).await;
+        }
+    }
+}
+
+/// Reads the events that an earlier run has left in the log.
+fn read_past(
+    log_dir: &RunLogDir,
+    naming: Naming,
+    stderr: &ConsoleWriter,
+) -> io::Result<PastEvents> {
+    let has_numbers = naming != Naming::Argument;
+    let mut past = PastEvents::of(&log_dir.files(), &log_dir.path, has_numbers, &log_dir.identity)?;
+    if log_dir.resume == Resume::Failed {
+        past.forget_failures();
+    }
+    // The earlier run may have kept answering its workers until its next touch of the lock file was due.
+    past.workers.passed = log_dir.silent_for.saturating_sub(TOUCH_EVERY);
+    if log_dir.resume != Resume::No {
+        remark_on(&past, log_dir, stderr);
+    }
+    Ok(past)
+}
+
+fn lacks_space(error: &io::Error) -> bool {
+    use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
+    matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge)
+}
+
+/// Says what has happened to a resumed run and its log in the meantime.
+fn remark_on(past: &PastEvents, log_dir: &RunLogDir, stderr: &ConsoleWriter) {
+    if let Some(damage) = &past.damage {
+        stderr.line(format!("tripod: {damage}; commands without an intact record run again"));
+    }
+    if !past.lost.is_empty() {
+        let commands = plural(past.lost.len(), "command");
+        stderr.line(format!(
+            "tripod: running {commands} again, whose saved output is damaged or gone"
+        ));
+    }
+    if past.run.is_some()
+        && let Some(number) = choice::later_variant(&log_dir.identity, &log_dir.files())
+    {
+        stderr.line(format!("tripod: run {number} has since run this command with other variables; if it has replaced files, leave out --resume"));
+    }
+}
+
+impl OpenLog {
+    fn begin(
+        log_dir: RunLogDir,
+        earlier: &PastEvents,
+        has_names: bool,
+        limits: Limits,
+        sampler: Sampler,
+        stderr: &ConsoleWriter,
+    ) -> io::Result<Self> {
+        let removed = log_dir.remove_old_runs().map(|remove| {
+            let removed = Arc::new(Notify::new());
+            let done = Arc::clone(&removed);
+            tokio::task::spawn_blocking(move || {
+                remove();
+                done.notify_one();
+            });
+            removed
+        });
+        let folder = log_dir.files();
+        PrivateFolder::open(&folder.join(OUTPUT)).map_err(io::Error::other)?;
+        let mut options = File::options();
+        let table =
+            private::open_own(&folder.join(JOBLOG), options.read(true).append(true).create(true));
+        let known_rows = table.and_then(|file| KnownRows::read(&file)).map_err(in_file(JOBLOG))?;
+        let mut files = LogFiles::open(&folder)?;
+        let now_unix_ms = unix_ms(SystemTime::now());
+        // The working directory may have been removed.
+        let directory = std::env::current_dir().unwrap_or_default();
+        let Limits { jobs, budget_bytes, .. } = limits;
+        let mut run = RunBegan::new(
+            &log_dir.identity.command,
+            jobs.get(),
+            budget_bytes,
+            directory.as_os_str(),
+        );
+        run.started_unix_ms = earlier.run.as_ref().map_or(now_unix_ms, |run| run.started_unix_ms);
+        let is_resumed = earlier.run.is_some();
+        run.has_names = has_names;
+        run.context = Some(Box::new(log_dir.identity.context()));
+        run.array_task = tripod_machine::allocation::array_task();
+        run.resumed = is_resumed;
+        run.reruns_failed = is_resumed && log_dir.resume == Resume::Failed;
+        // The clock may have been set back.
+        let at_ms = now_unix_ms.saturating_sub(run.started_unix_ms);
+        let at_ms = if is_resumed { at_ms.max(earlier.at_ms + 1) } else { 0 };
+        files.append(Event::Run(run), at_ms)?;
+        log_dir.announce();
+        for number in &earlier.lost {
+            files.append(Event::Lost { number: *number }, at_ms)?;
+        }
+        let writer =
+            LogWriter::start(files, log_dir.room()?, at_ms, earlier.unfinished(), sampler, stderr)?;
+        Ok(Self {
+            removed,
+            own: path::absolute(&log_dir.path).unwrap_or_default(),
+            log_dir,
+            writer,
+            budget_bytes,
+            working_directory: directory,
+            only_logs: location::only_logs(),
+            resumed_ms: is_resumed.then_some(at_ms),
+            known_rows: Mutex::new(known_rows),
+            last_number: AtomicU64::new(earlier.last_number),
+        })
+    }
+
+    fn ended(&self, attempt: AttemptId, finished: &Finished, is_final: bool) -> Ended<'static> {
+        let outcome = &finished.outcome;
+        Ended {
+            number: attempt.entry,
+            attempt: attempt.number,
+            outcome: outcome.name().into(),
+            exit_code: outcome.exit_code(),
+            signal: outcome.signal(),
+            reason: (!outcome.is_success()).then(|| reason_with_hint(finished, self.budget_bytes)),
+            worker: finished.remote.as_ref().map(|remote| remote.name.to_string()),
+            is_final,
+            wall_ms: whole_ms(finished.wall_time),
+            user_ms: whole_ms(finished.user_time),
+            system_ms: whole_ms(finished.system_time),
+            memory_peak_bytes: finished.memory_peak_bytes,
+            memory_reserved_bytes: finished.memory_reserved_bytes,
+            paused_ms: finished.paused.map(|paused| whole_ms(paused.time)),
+            paused_for: finished.paused.map(|paused| paused.bound),
+            stdout: None,
+            stderr: None,
+            files: FileStamps::default(),
+            resumed_ms: self.resumed_ms,
+        }
+    }
+}

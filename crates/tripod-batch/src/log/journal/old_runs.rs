@@ -1,0 +1,218 @@
+//! Removes the logs of old runs, and nothing else.
+//!
+//! A directory is removed only if it contains nothing but run log files: users may create a
+//! directory with a number there, or keep notes beside the events.
+
+use std::fs::{self, File};
+use std::io::{self, Seek, SeekFrom};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use tripod_os::private;
+
+use super::choice::first_run;
+use crate::log::event::Event;
+use crate::log::lines::EventLines;
+use crate::log::location::{EVENTS, JOBLOG, LOCK, OUTPUT, REPORT, is_output, numbers_in};
+use crate::log::lock::RunLock;
+
+/// The maximum number of runs to keep for a directory.
+const RUNS_MAX: usize = 50;
+
+/// Removes the runs in `runs` that are older than the latest [`RUNS_MAX`], or that need more than `bytes_max` together
+/// with all later runs. Active runs stay. The latest two runs also stay, because the user may be about to ask why the
+/// previous run failed.
+pub(super) fn remove(runs: &File, bytes_max: u64) {
+    const LATEST: usize = 2;
+    let runs = private::path_of(runs);
+    let mut numbers: Vec<u64> = numbers_in(&runs).collect();
+    numbers.sort_unstable_by(|one, other| other.cmp(one));
+    let mut bytes = 0;
+    for (age, number) in numbers.iter().enumerate().skip(1) {
+        let path = runs.join(number.to_string());
+        bytes += bytes_of(&path).unwrap_or(0);
+        if age >= RUNS_MAX || (age >= LATEST && bytes > bytes_max) {
+            // A failure does no harm; the next run tries again.
+            let _ = remove_run(&path, Part::All);
+        }
+    }
+}
+
+/// Roughly the disk space that [`remove_spare_output`] would free.
+pub(super) fn spare_bytes(runs: &File) -> u64 {
+    large_succeeded_runs(runs).map(|(_, bytes)| bytes).sum()
+}
+
+/// Frees disk space by removing the saved output of large runs that have succeeded.
+pub(super) fn remove_spare_output(runs: &File) {
+    for (path, _) in large_succeeded_runs(runs) {
+        // A failure only means that less space is freed.
+        let _ = remove_run(&path, Part::Output);
+    }
+}
+
+/// The directories and sizes of the large runs that have succeeded, and so need not be resumed.
+fn large_succeeded_runs(runs: &File) -> impl Iterator<Item = (PathBuf, u64)> {
+    const LARGE_BYTES: u64 = 1 << 20;
+    let runs = private::path_of(runs);
+    numbers_in(&runs).filter_map(move |number| {
+        let path = runs.join(number.to_string());
+        let bytes = bytes_of(&path).ok().filter(|bytes| *bytes >= LARGE_BYTES)?;
+        has_succeeded(&path).ok()?.then_some((path, bytes))
+    })
+}
+
+fn has_succeeded(path: &Path) -> io::Result<bool> {
+    const SUMMARY_BYTES_MAX: u64 = 4096;
+    let mut events = File::open(path.join(EVENTS))?;
+    events.seek(SeekFrom::Start(events.metadata()?.len().saturating_sub(SUMMARY_BYTES_MAX)))?;
+    let mut lines = EventLines::new(events);
+    let mut has_succeeded = false;
+    while let Some((_, line)) = lines.next()? {
+        has_succeeded = matches!(line.event, Event::Summary(summary) if summary.exit_code == 0);
+    }
+    Ok(has_succeeded)
+}
+
+/// The disk space that the files of a run take.
+fn bytes_of(path: &Path) -> io::Result<u64> {
+    const BLOCK_BYTES: u64 = 512;
+    let mut bytes = 0;
+    for folder in [path.to_owned(), path.join(OUTPUT)] {
+        for entry in fs::read_dir(folder)? {
+            bytes += entry?.metadata()?.blocks() * BLOCK_BYTES;
+        }
+    }
+    Ok(bytes)
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Part {
+    Output,
+    All,
+}
+
+fn remove_run(path: &Path, part: Part) -> io::Result<()> {
+    let folder = private::open_folder(path)?;
+    let files = private::path_of(&folder);
+    if !private::is_own(&folder.metadata()?) || !is_run_log(&files)? {
+        return Ok(());
+    }
+    let lock = files.join(LOCK).exists().then(|| RunLock::open(&files)).transpose()?;
+    // Keep a run that is active. A run without a lock file is left over from an interrupted removal.
+    if lock.as_ref().is_some_and(|lock| !lock.try_take(&files).unwrap_or(false)) {
+        return Ok(());
+    }
+    let is_there = |name: &&str| files.join(name).exists();
+    if is_there(&OUTPUT) {
+        fs::remove_dir_all(files.join(OUTPUT))?;
+    }
+    if part == Part::Output {
+        return Ok(());
+    }
+    // Remove the events last, because they identify the directory as a log.
+    for name in [JOBLOG, REPORT, LOCK, EVENTS].iter().filter(|name| is_there(name)) {
+        fs::remove_file(files.join(name))?;
+    }
+    fs::remove_dir(path)
+}
+
+/// Whether `folder` contains only files of a run log; a run that was killed early has written few.
+fn is_run_log(folder: &Path) -> io::Result<bool> {
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        let kind = entry.file_type()?;
+        let is_ours = match name.to_str() {
+            Some(OUTPUT) => kind.is_dir() && has_outputs_only(&entry.path())?,
+            Some(EVENTS | JOBLOG | LOCK | REPORT) => kind.is_file(),
+            _ => false,
+        };
+        if !is_ours {
+            return Ok(false);
+        }
+    }
+    let events = fs::metadata(folder.join(EVENTS)).map_or(0, |events| events.len());
+    Ok(events == 0 || first_run(folder).is_some())
+}
+
+fn has_outputs_only(folder: &Path) -> io::Result<bool> {
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        if !(name.to_str().is_some_and(is_output) && entry.file_type()?.is_file()) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    const BEGAN: &str = r#"{"type":"run","v":1,"started_unix_ms":1000,"command":["f"],"jobs":1,"memory_budget_bytes":1,"resumed":false,"reruns_failed":false,"at_ms":0}"#;
+
+    /// A directory with `count` runs, to each of which `change` is applied.
+    fn runs(count: u64, change: impl Fn(&Path)) -> tempfile::TempDir {
+        let runs = tempfile::tempdir().unwrap();
+        for number in 1..=count {
+            let run = runs.path().join(number.to_string());
+            fs::create_dir_all(run.join(OUTPUT)).unwrap();
+            fs::write(run.join(EVENTS), format!("{BEGAN}\n")).unwrap();
+            fs::write(run.join(OUTPUT).join("12.stdout"), "").unwrap();
+            fs::write(run.join(OUTPUT).join("stderr"), "").unwrap();
+            change(&run);
+        }
+        runs
+    }
+
+    /// Checks how many of 55 runs are `left` after a removal.
+    #[track_caller]
+    fn check(change: impl Fn(&Path), left: usize) {
+        let runs = runs(55, change);
+        remove(&File::open(runs.path()).unwrap(), u64::MAX);
+        assert_eq!(fs::read_dir(runs.path()).unwrap().count(), left);
+    }
+
+    #[test]
+    fn only_what_runs_have_written_is_removed() {
+        check(|_| {}, RUNS_MAX);
+        check(|run| fs::write(run.join(REPORT), "").unwrap(), RUNS_MAX);
+        check(|run| fs::remove_dir_all(run.join(OUTPUT)).unwrap(), RUNS_MAX);
+        check(|run| fs::write(run.join("notes.txt"), "").unwrap(), 55);
+        check(|run| fs::write(run.join(OUTPUT).join("12.txt"), "").unwrap(), 55);
+        check(|run| fs::write(run.join(EVENTS), "{\"type\":\"photo\"}\n").unwrap(), 55);
+        check(|run| symlink("/etc/passwd", run.join(JOBLOG)).unwrap(), 55);
+    }
+
+    #[test]
+    fn the_latest_runs_stay_that_fit_and_always_the_one_before() {
+        let runs = runs(5, |run| fs::write(run.join("output/stdout"), vec![1; 1 << 20]).unwrap());
+        let left = |bytes_max| {
+            remove(&File::open(runs.path()).unwrap(), bytes_max);
+            let mut left: Vec<u64> = numbers_in(runs.path()).collect();
+            left.sort_unstable();
+            left
+        };
+        assert_eq!(left(4 << 20), [2, 3, 4, 5]);
+        assert_eq!(left(5 << 19), [3, 4, 5]);
+        assert_eq!(left(1), [4, 5]);
+    }
+
+    #[test]
+    fn a_link_to_a_log_is_left_alone_and_so_is_the_log() {
+        let place = tempfile::tempdir().unwrap();
+        let log = place.path().join("log");
+        fs::create_dir(&log).unwrap();
+        fs::write(log.join(EVENTS), format!("{BEGAN}\n")).unwrap();
+        let replace = |run: &Path| {
+            fs::remove_dir_all(run).unwrap();
+            symlink(&log, run).unwrap();
+        };
+        check(replace, 55);
+        assert!(log.join(EVENTS).exists());
+    }
+}

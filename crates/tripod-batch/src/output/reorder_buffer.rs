@@ -1,0 +1,100 @@
+//! Buffers results for `--keep-order` until all earlier ones are printed: in memory if their output
+//! is small, otherwise in files.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use tripod_machine::tuning;
+
+use super::report::JobResult;
+
+/// How many results may be in files before no more commands start.
+const FILES_MAX: usize = 128;
+
+#[derive(Debug, Default)]
+pub struct ReorderBuffer {
+    records: BTreeMap<u64, JobResult>,
+    /// The memory that the output in `records` uses.
+    bytes: u64,
+    /// The number of results whose output is in files. `FILES_MAX` limits it.
+    files: usize,
+    /// The number of the next result to print.
+    next: u64,
+    keeps_order: bool,
+    /// The numbers of the services, whose results are not ordered. A service ends after its users, whose results must not
+    /// wait for it.
+    services: BTreeSet<u64>,
+    budget_bytes: u64,
+}
+
+impl ReorderBuffer {
+    pub fn new(keeps_order: bool, services: BTreeSet<u64>, budget_bytes: u64) -> Self {
+        let mut buffer = Self { keeps_order, services, budget_bytes, ..Self::default() };
+        buffer.advance();
+        buffer
+    }
+
+    /// Whether the result with this number has to wait for the earlier ones.
+    pub fn orders(&self, number: u64) -> bool {
+        self.keeps_order && !self.services.contains(&number)
+    }
+
+    /// Whether the command with this number may start; false while too many results are waiting in files.
+    pub(crate) fn has_room_for(&self, number: u64) -> bool {
+        self.files < FILES_MAX || number == self.next || !self.orders(number)
+    }
+
+    /// Adds a result. Its output goes to a file if the budget cannot spare the memory.
+    ///
+    /// # Errors
+    /// If the file cannot be created. The result is still added.
+    pub fn add(&mut self, mut record: JobResult) -> io::Result<()> {
+        let fits =
+            self.bytes + memory_bytes(&record) <= tuning::output_bytes_max(self.budget_bytes);
+        let spilled = if fits { Ok(()) } else { spill(&mut record) };
+        self.bytes += memory_bytes(&record);
+        self.files += usize::from(is_in_files(&record));
+        self.records.insert(record.number(), record);
+        spilled
+    }
+
+    /// Returns the next result, if it has arrived.
+    pub(crate) fn take_next(&mut self) -> Option<JobResult> {
+        let record = self.records.remove(&self.next)?;
+        self.advance();
+        self.bytes -= memory_bytes(&record);
+        self.files -= usize::from(is_in_files(&record));
+        Some(record)
+    }
+
+    fn advance(&mut self) {
+        self.next += 1;
+        while self.services.contains(&self.next) {
+            self.next += 1;
+        }
+    }
+
+    /// Returns all remaining results, in order.
+    pub(crate) fn take_rest(&mut self) -> impl Iterator<Item = JobResult> + use<> {
+        (self.bytes, self.files) = (0, 0);
+        std::mem::take(&mut self.records).into_values()
+    }
+}
+
+fn memory_bytes(record: &JobResult) -> u64 {
+    let JobResult::Command(report) = record else { return 0 };
+    report.finished.output.memory_bytes() as u64
+}
+
+fn is_in_files(record: &JobResult) -> bool {
+    matches!(record, JobResult::Command(report) if report.finished.output.is_in_files())
+}
+
+fn spill(record: &mut JobResult) -> io::Result<()> {
+    let JobResult::Command(report) = record else { return Ok(()) };
+    report.finished.output.spill().map_err(|error| {
+        let folder = std::env::temp_dir();
+        let text = format!("cannot keep output in {}: {error}", folder.display());
+        io::Error::other(text + "; set TMPDIR to a directory with free space")
+    })
+}

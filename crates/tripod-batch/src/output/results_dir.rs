@@ -1,0 +1,130 @@
+//! `--results`: the output of each command in files of its own, arranged as by GNU parallel.
+
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::{Path, PathBuf};
+
+use tripod_runner::CommandError;
+use tripod_runner::command::{Outcome, Stream};
+
+use super::capture::Finished;
+use crate::named_files::FileStamps;
+use crate::template::{Text, Values};
+
+/// The directory, or the pattern for file names, that `--results` has given.
+#[derive(Debug, Clone)]
+pub struct ResultsDir {
+    path: Text,
+    /// The names of the columns. Without them, the directories are called 1, 2 and so on.
+    names: Vec<Vec<u8>>,
+}
+
+/// The files for the standard output, the standard error and the number of a command.
+pub type ResultFiles = [PathBuf; 3];
+
+/// The files `stdout`, `stderr` and `seq` in `path` if it `is_directory`; otherwise `PATH`, `PATH.err` and `PATH.seq`.
+pub fn files_at(path: &Path, is_directory: bool) -> ResultFiles {
+    if is_directory {
+        return ["stdout", "stderr", "seq"].map(|name| path.join(name));
+    }
+    ["", ".err", ".seq"].map(|end| [path.as_os_str(), end.as_ref()].join(OsStr::new("")).into())
+}
+
+/// Creates a file, and the directories above it.
+pub fn create_file(path: &Path) -> io::Result<File> {
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    File::create(path)
+}
+
+impl ResultsDir {
+    pub fn new(path: Text, names: Vec<Vec<u8>>) -> Self {
+        Self { path, names }
+    }
+
+    /// The files for the results of one command. They are in `DIR/1/ARGUMENT`, unless the path has placeholders.
+    pub fn files(&self, values: &Values, number: u64) -> ResultFiles {
+        let mut path = PathBuf::from(self.path.fill(values, number));
+        let is_directory = !self.path.has_placeholder();
+        for (index, value) in values.iter().enumerate().filter(|_| is_directory) {
+            let position = || (index + 1).to_string().into_bytes();
+            path.push(escaped(&self.names.get(index).cloned().unwrap_or_else(position)));
+            path.push(escaped(value.as_bytes()));
+        }
+        files_at(&path, is_directory)
+    }
+}
+
+/// Writes the output of command `number`, which has ended. If that is impossible, the command counts as failed.
+pub fn write(files: &ResultFiles, number: u64, mut finished: Finished) -> Finished {
+    let [out, err, seq] = files;
+    let copy = |path, stream| {
+        let copied =
+            create_file(path).and_then(|file| finished.output.stream(stream).copy_to(file));
+        copied.map_err(|error| (path, error))
+    };
+    let write_number = |()| fs::write(seq, format!("{number}\n")).map_err(|error| (&**seq, error));
+    let copied = copy(out, Stream::Out).and_then(|()| copy(err, Stream::Err));
+    if let Err((path, error)) = copied.and_then(write_number) {
+        let text = format!("its output could not be written to {}: {error}", path.display());
+        finished.outcome = Outcome::Error(CommandError::Given(text));
+    }
+    finished
+}
+
+/// Writes the files of a saved result again, like [`write()`], if they are gone or another run has replaced them. A
+/// replacement is recognised by the `seq` file, which a user who edits the output leaves alone.
+pub fn restore(
+    files: &ResultFiles,
+    number: u64,
+    finished: Finished,
+    stamps: &mut FileStamps,
+) -> Finished {
+    let [out, _, seq] = files;
+    let is_replaced = stamps.take(seq).changes().next().is_some() && seq.exists();
+    if out.exists() && !is_replaced {
+        return finished;
+    }
+    stamps.take(out);
+    write(files, number, finished)
+}
+
+/// Escapes a value so that it can be the name of a directory.
+fn escaped(value: &[u8]) -> OsString {
+    let mut name = Vec::with_capacity(value.len());
+    for byte in value {
+        match byte {
+            b'/' => name.extend_from_slice(b"\\_"),
+            b'\\' => name.extend_from_slice(b"\\\\"),
+            b'\t' => name.extend_from_slice(b"\\t"),
+            byte => name.push(*byte),
+        }
+    }
+    match &name[..] {
+        b"" => OsStr::new("\\0").to_owned(),
+        b"." | b".." => OsString::from_vec([b"\\", &name[..]].concat()),
+        _ => OsString::from_vec(name),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::template::Syntax;
+
+    fn out(path: &str, values: &[&str], names: &[&str]) -> PathBuf {
+        let path =
+            Text::parse(path.as_ref(), &Syntax { count: None, ..Syntax::default() }).unwrap();
+        let names = names.iter().map(|name| name.as_bytes().to_vec()).collect();
+        let values = Values::new(values.iter().map(OsString::from)).unwrap();
+        ResultsDir::new(path, names).files(&values, 7)[0].clone()
+    }
+
+    #[test]
+    fn each_value_is_a_directory() {
+        assert_eq!(out("out", &["a/b", "c"], &[]), Path::new(r"out/1/a\_b/2/c/stdout"));
+        assert_eq!(out("out", &["..", ""], &["x"]), Path::new(r"out/x/\../2/\0/stdout"));
+        assert_eq!(out("o/{1/.}-{2}.txt", &["d/a.x", "c"], &[]), Path::new("o/a-c.txt"));
+    }
+}

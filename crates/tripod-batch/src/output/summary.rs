@@ -1,0 +1,94 @@
+//! The summary of a run, as a line of text or a JSON record. The run log stores it as well.
+
+use std::fmt;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tripod_text::units::{Elapsed, Size, plural};
+
+/// The counts and measurements of a whole run.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+// Logs of older versions lack some fields.
+#[serde(default)]
+pub struct Summary {
+    pub commands: u64,
+    pub succeeded: u64,
+    pub failed: u64,
+    /// How many of the failed tasks have `may_fail`.
+    pub(crate) failed_allowed: u64,
+    /// Tasks that did not have to run.
+    pub skipped: u64,
+    /// Arguments that were read but not run, after an interrupt or with `--fail-fast`.
+    pub not_run: u64,
+    pub wall_ms: u64,
+    pub jobs: usize,
+    /// With `--on`, the highest number of workers at one time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub workers: Option<usize>,
+    pub memory_budget_bytes: u64,
+    pub memory_peak_bytes: u64,
+    /// How many times a command waited because the budget had no room for it.
+    pub memory_waits: u64,
+    /// How many attempts were paused for memory.
+    pub memory_pauses: u64,
+    /// How many times a command was killed for memory.
+    pub memory_stops: u64,
+    /// How long low system memory delayed commands, regardless of the budget.
+    pub(crate) machine_short_ms: u64,
+    pub retries: u64,
+    pub interrupted: bool,
+    pub exit_code: u8,
+}
+
+impl Summary {
+    /// Counts a command that has ended.
+    pub fn count(&mut self, is_success: bool) {
+        self.commands += 1;
+        self.succeeded += u64::from(is_success);
+        self.failed += u64::from(!is_success);
+    }
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {} succeeded", plural(self.commands as usize, "command"), self.succeeded)?;
+        for (count, what) in [
+            (self.failed - self.failed_allowed, "failed"),
+            (self.failed_allowed, "failed as allowed"),
+            (self.skipped, "skipped"),
+            (self.not_run, "not run"),
+        ] {
+            if count > 0 {
+                write!(f, ", {count} {what}")?;
+            }
+        }
+        if let Some(workers) = self.workers {
+            write!(f, "; {}", plural(workers, "worker"))?;
+        }
+        let wall_time = Elapsed(Duration::from_millis(self.wall_ms));
+        let budget = Size(self.memory_budget_bytes);
+        match self.memory_peak_bytes {
+            // Every command was too small and too short to measure.
+            0 => write!(f, "; {wall_time}; memory budget {budget}")?,
+            peak => write!(f, "; {wall_time}; peak memory {} of {budget}", Size(peak))?,
+        }
+        for (count, what) in [
+            (self.memory_waits, "waited for memory"),
+            (self.memory_pauses, "paused for memory"),
+            (self.memory_stops, "killed for memory and rerun"),
+            (self.retries, "retried"),
+        ] {
+            if count > 0 {
+                write!(f, "; {count} {what}")?;
+            }
+        }
+        if self.machine_short_ms > 0 {
+            let short = Elapsed(Duration::from_millis(self.machine_short_ms));
+            write!(f, "; delayed {short} by low system memory")?;
+        }
+        if self.interrupted {
+            f.write_str("; interrupted")?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,165 @@
+//! Turns a command of the file into a script for the shell.
+
+use std::collections::BTreeMap;
+use std::env;
+use std::ffi::{OsStr, OsString};
+
+use serde_json::Value;
+use tripod_runner::command::SLOT;
+use tripod_runner::monitor::MARKER;
+
+use super::error::FieldError;
+use super::reference::{self, ExpandError, ExpandedPart, split_name};
+use super::value::{self, Pairs, is_name};
+use super::vars::Scope;
+use crate::log::identity::used_variables;
+use crate::template::{interpreter_of, quote};
+
+/// Variables that a command does not inherit, because its shell or the run sets them.
+const NOT_INHERITED: [&str; 6] = ["_", "OLDPWD", "PWD", "SHLVL", SLOT, MARKER];
+
+/// Turns on `pipefail`. A shell that lacks this option would exit when it is set, so a subshell tries it first.
+const PIPEFAIL: &str = "(set -o pipefail) 2>/dev/null && set -o pipefail; ";
+
+/// The field `command`.
+#[derive(Debug, Default)]
+pub(super) struct TaskCommand {
+    /// The script, without the assignments of variables before it.
+    text: String,
+    /// The variables of the file and of the matrix that the script gets.
+    vars: Pairs,
+    stops_on_error: bool,
+}
+
+impl TaskCommand {
+    /// A string is a shell program; a list is a program and its arguments.
+    pub(super) fn read(
+        value: &Value,
+        scope: Scope<'_>,
+        stops_on_error: bool,
+    ) -> Result<Self, FieldError> {
+        let text = match value {
+            Value::Array(_) => of_words(&value::texts(value)?, scope)?,
+            value => value::text(value)?,
+        };
+        if text.trim().is_empty() {
+            return Err(FieldError::EmptyCommand);
+        }
+        let stops_on_error = stops_on_error && !value.is_array();
+        Ok(Self { vars: scope.for_script(&text), text, stops_on_error })
+    }
+
+    /// The variables of the environment that the task uses, with their values. These are the variables that the script
+    /// names as `$NAME`, `${NAME}` or `$((NAME + 1))`, and any that the `whole` script of the task uses in other ways,
+    /// for example in a script file.
+    pub(super) fn inherited(
+        &self,
+        whole: &OsStr,
+    ) -> impl Iterator<Item = (OsString, OsString)> + use<> {
+        let starts = self.text.split('$').skip(1).map(|rest| rest.trim_start_matches(['{', '#']));
+        let sums = self.text.split("((").skip(1).filter_map(|rest| rest.split("))").next());
+        let operands =
+            sums.flat_map(|sum| sum.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));
+        let names = starts.map(|rest| split_name(rest).0).chain(operands);
+        let is_own = |name: &str| self.vars.iter().any(|(own, _)| own == name);
+        let names =
+            names.filter(|name| is_name(name) && !NOT_INHERITED.contains(name) && !is_own(name));
+        let named = names.filter_map(|name| Some((name.into(), env::var_os(name)?)));
+        let mut others = used_variables(whole);
+        others.retain(|(name, _)| !name.to_str().is_some_and(is_own));
+        BTreeMap::from_iter(named.chain(others)).into_iter()
+    }
+
+    /// The program for `sh -c`, as a person would type it. It changes to `directory`, and runs
+    /// `exports` before the command.
+    pub(super) fn script(&self, directory: Option<&str>, exports: &str) -> String {
+        let mut script = String::new();
+        if let Some(directory) = directory {
+            // The prefix `./` keeps `cd` from parsing the directory as an option or searching CDPATH.
+            let here = if directory.starts_with('/') { "" } else { "./" };
+            script += &format!("cd {} || exit; ", quoted(&format!("{here}{directory}")));
+        }
+        script += exports;
+        script.extend(self.vars.iter().map(|(name, value)| export(name, value)));
+        if self.stops_on_error {
+            if self.text.replace("||", "").contains('|') {
+                script += PIPEFAIL;
+            }
+            script += "set -e; ";
+        }
+        script + &self.text
+    }
+}
+
+pub(super) fn export(name: &str, value: &str) -> String {
+    format!("export {name}={}; ", quoted(value))
+}
+
+fn of_words(written: &[String], scope: Scope<'_>) -> Result<String, FieldError> {
+    let find = &mut |name: &str, form| Ok(scope.find(name, form));
+    let expanded: Vec<_> = written.iter().map(|word| reference::parts(word, find)).collect();
+    let value = |(word, parts): (&String, &Result<Vec<ExpandedPart<'_>>, ExpandError>)| match parts
+    {
+        Ok(parts) => parts.iter().map(|part| part.text.as_str()).collect(),
+        Err(_) => word.clone(),
+    };
+    let values: Vec<String> = written.iter().zip(&expanded).map(value).collect();
+    let mut words = Vec::new();
+    for (position, (word, parts)) in written.iter().zip(expanded).enumerate() {
+        let marked =
+            values[..position].iter().map(|it| (it.as_str(), false)).chain([(&**word, true)]);
+        words.push(match word.contains("${").then(|| interpreter_of(marked)).flatten() {
+            Some(interpreter) => program_text(word, interpreter, scope)?,
+            None => shell_word(&parts?, scope),
+        });
+    }
+    Ok(words.join(" "))
+}
+
+/// Quotes a `word` that is program text for `interpreter`, without replacing its references. The interpreter knows only
+/// the environment, so a reference to a variable of `vars` or of the matrix is refused.
+fn program_text(
+    word: &str,
+    interpreter: &'static str,
+    scope: Scope<'_>,
+) -> Result<String, FieldError> {
+    let mut names = word.split("${").skip(1).map(split_name);
+    if names.any(|(name, rest)| rest.starts_with('}') && scope.var(name).is_some()) {
+        Err(FieldError::InProgramText(interpreter))
+    } else {
+        Ok(quoted(word))
+    }
+}
+
+/// Joins `parts` into one quoted word. Variables of the environment stay references for the shell to expand, because the
+/// script is logged and their values may be secret.
+fn shell_word(parts: &[ExpandedPart<'_>], scope: Scope<'_>) -> String {
+    let is_in_environment =
+        |name: &&str| scope.var(name).is_none() && !NOT_INHERITED.contains(name);
+    let mut word = String::new();
+    let mut text = String::new();
+    for part in parts {
+        match part.name.filter(is_in_environment) {
+            Some(name) if text.is_empty() => word += &format!("\"${{{name}}}\""),
+            Some(name) => word += &format!("{}\"${{{name}}}\"", quoted(&std::mem::take(&mut text))),
+            None => text += &part.text,
+        }
+    }
+    if word.is_empty() || !text.is_empty() { word + &quoted(&text) } else { word }
+}
+
+fn quoted(word: &str) -> String {
+    String::from_utf8_lossy(&quote(word.as_bytes())).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_variable_in_arithmetic_is_named_without_a_dollar() {
+        let command = |text: &str| TaskCommand { text: text.to_owned(), ..TaskCommand::default() };
+        assert_eq!(command("echo $((1+PATH))").inherited("".as_ref()).count(), 1);
+        assert_eq!(command("echo $((1)) PATH").inherited("".as_ref()).count(), 0);
+    }
+}

@@ -1,0 +1,345 @@
+//! The fields of a task.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use serde_json::Value;
+use tripod_machine::ledger;
+use tripod_machine::resources::{Request, Uses};
+use tripod_runner::{Limits, RESERVATION_BYTES_MIN};
+use tripod_text::units::{parse_duration, parse_size};
+
+use super::command::{TaskCommand, export};
+use super::error::{FieldError, Problem};
+use super::preamble::Preamble;
+use super::reference::ExpandError;
+use super::syntax::{Field, TaskEntry};
+use super::value::{self, Pairs, switch, text, texts};
+use super::vars::Scope;
+use super::{hint, matrix};
+use crate::tasks::freshness::{FileSet, TaskSpec, Tracking, without_dots};
+use crate::tasks::positions::Positions;
+use crate::tasks::readiness::Readiness;
+use crate::tasks::work::{CommandOptions, NamedTask, Service, TaskRole};
+use crate::template::Shell;
+
+const FIELDS: &[&str] = &[
+    "command",
+    "after",
+    "priority",
+    "memory",
+    "use",
+    "timeout",
+    "retries",
+    "directory",
+    "env",
+    "matrix",
+    "inputs",
+    "outputs",
+    "service",
+    "ready",
+    "always",
+    "may_fail",
+    "description",
+];
+
+/// The fields that a task without a command may have.
+const GROUP_FIELDS: [&str; 4] = ["after", "always", "description", "matrix"];
+
+/// The defaults and limits for all tasks of a file.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct FileContext<'a> {
+    pub(super) preamble: &'a Preamble,
+    /// The defaults of the command line.
+    pub(super) options: CommandOptions,
+    pub(super) limits: Limits,
+    pub(super) ledger: &'a ledger::Settings,
+}
+
+/// A task of a file.
+#[derive(Debug, Default)]
+pub(super) struct FileTask {
+    pub(super) name: String,
+    /// For a task of a matrix, the name that all tasks of that matrix share.
+    pub(super) family: Option<String>,
+    pub(super) line: usize,
+    /// The names of the task's dependencies. `after_line` is the line that lists them.
+    pub(super) after: Vec<String>,
+    pub(super) after_line: usize,
+    /// The positions of the task's dependencies, once the tasks are [sorted](super::order::sort).
+    pub(super) needs: Positions,
+    pub(super) options: CommandOptions,
+    pub(super) description: String,
+    /// Whether the task has no command, and so only stands for its dependencies.
+    pub(super) is_group: bool,
+    /// Whether the command line names the task, or a group that contains it.
+    pub(super) is_asked_for: bool,
+    pub(super) is_service: bool,
+    pub(super) is_always: bool,
+    pub(super) may_fail: bool,
+    /// Problems with variables that are not set. They count only if the task is selected to run.
+    pub(super) unset: Vec<Problem>,
+    ready: Option<Readiness>,
+    /// The files that the task reads. An empty set means that it reads no files, and `None` that this is unknown.
+    inputs: Option<FileSet>,
+    outputs: FileSet,
+    command: TaskCommand,
+    directory: Option<String>,
+    env: Pairs,
+}
+
+impl FileTask {
+    /// Parses `entry`: one task, or one for each combination of its matrix.
+    ///
+    /// # Errors
+    /// All invalid fields.
+    pub(super) fn read(
+        entry: &TaskEntry,
+        context: FileContext<'_>,
+    ) -> Result<Vec<Self>, Vec<Problem>> {
+        let scope = context.preamble.scope();
+        let combinations = match entry.fields.iter().find(|field| field.name == "matrix") {
+            Some(field) => matrix::combinations(&field.value, scope)
+                .map_err(|error| vec![problem(entry, field, &error)])?,
+            None => vec![Pairs::new()],
+        };
+        let read = |combination: &Pairs| Self::one(entry, Scope { combination, ..scope }, context);
+        combinations.iter().map(read).collect()
+    }
+
+    fn one(
+        entry: &TaskEntry,
+        scope: Scope<'_>,
+        context: FileContext<'_>,
+    ) -> Result<Self, Vec<Problem>> {
+        let TaskEntry { name, line, fields } = entry;
+        let mut task = Self {
+            name: matrix::name(name, scope.combination),
+            family: (!scope.combination.is_empty()).then(|| name.clone()),
+            line: *line,
+            after_line: *line,
+            options: context.options,
+            is_group: !fields.iter().any(|field| field.name == "command"),
+            ..Self::default()
+        };
+        let mut problems = Vec::new();
+        let mut refuse = |text: String| problems.push(Problem { line: *line, text });
+        if name.is_empty() || task.name.contains(char::is_control) {
+            refuse(format!("invalid task name {:?}; use one line of text", task.name));
+        }
+        let needs_command = |name: &&str| FIELDS.contains(name) && !GROUP_FIELDS.contains(name);
+        let mut names = fields.iter().map(|field| field.name.as_str());
+        if let Some(field) = names.find(needs_command).filter(|_| task.is_group) {
+            refuse(format!("task `{name}` has no command, but `{field}`; add command = \"...\""));
+        }
+        problems.extend(task.set_all(entry, scope, context));
+        if task.is_service && !fields.iter().any(|field| field.name == "use") {
+            // A service would otherwise keep the units of `--use` from the tasks that need it.
+            task.options.uses = Uses::default();
+        }
+        if let Some(text) = task.contradiction() {
+            problems.push(Problem { line: *line, text: format!("task `{name}`: {text}") });
+        }
+        if problems.is_empty() { Ok(task) } else { Err(problems) }
+    }
+
+    fn contradiction(&self) -> Option<&'static str> {
+        match (self.is_service, self.is_always) {
+            (false, _) if self.ready.is_some() => {
+                Some("`ready` is for services; add service = true")
+            }
+            (true, true) => Some("a service cannot be `always`; remove one of them"),
+            (true, _) if !self.outputs.is_empty() => {
+                Some("a service is never up to date; remove `outputs`")
+            }
+            (_, true) if self.has_files() => {
+                Some("a task with `always` is never up to date; remove `inputs` and `outputs`")
+            }
+            _ => None,
+        }
+    }
+
+    /// Sets all fields of `entry`, and returns a problem for each invalid field.
+    fn set_all(
+        &mut self,
+        entry: &TaskEntry,
+        scope: Scope<'_>,
+        context: FileContext<'_>,
+    ) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        let mut own_env = Pairs::new();
+        // Set `env` first, because the other fields see its variables. Set `ready` last, because its command runs in
+        // `directory`.
+        let mut fields: Vec<_> = entry.fields.iter().collect();
+        fields.sort_by_key(|field| (field.name != "env", field.name == "ready"));
+        for field in fields {
+            match self.set(field, Scope { own_env: &own_env, ..scope }, context) {
+                Ok(()) if field.name == "env" => own_env.clone_from(&self.env),
+                Ok(()) => {}
+                Err(error @ FieldError::Expand(ExpandError::Unset(_))) if field.name != "after" => {
+                    self.unset.push(problem(entry, field, &error));
+                }
+                Err(error) => problems.push(problem(entry, field, &error)),
+            }
+        }
+        problems
+    }
+
+    fn set(
+        &mut self,
+        field: &Field,
+        scope: Scope<'_>,
+        context: FileContext<'_>,
+    ) -> Result<(), FieldError> {
+        let stops_on_error = context.preamble.stops_on_error;
+        let filled = || scope.fill(&field.value);
+        match field.name.as_str() {
+            "matrix" => {}
+            "description" => self.description = text(&field.value)?,
+            "env" => self.env = scope.fill_env(value::variables(&field.value)?)?,
+            "command" => self.command = TaskCommand::read(&field.value, scope, stops_on_error)?,
+            "ready" if field.value.is_object() => self.ready = Some(readiness(&filled()?)?),
+            "ready" => {
+                let command = TaskCommand::read(&field.value, scope, stops_on_error)?;
+                let script = command.script(self.directory.as_deref(), "");
+                self.ready = Some(Readiness::Command(script.into()));
+            }
+            "after" => (self.after, self.after_line) = (texts(&filled()?)?, field.line),
+            "priority" => self.options.priority = text(&filled()?)?.parse()?,
+            "memory" => self.options.memory_bytes = Some(memory(&filled()?, context.limits)?),
+            "use" => self.options.uses = context.ledger.uses(&requests(&filled()?)?)?,
+            "timeout" => self.options.timeout = Some(parse_duration(&text(&filled()?)?)?),
+            "retries" => {
+                let count = text(&filled()?)?;
+                self.options.retries = count.parse().map_err(|_| FieldError::NotNumber(count))?;
+            }
+            "directory" => self.directory = Some(text(&filled()?)?),
+            "inputs" => self.inputs = Some(FileSet::parse(texts(&filled()?)?)?),
+            "outputs" => self.outputs = FileSet::parse(texts(&filled()?)?)?,
+            "service" => self.is_service = switch(&filled()?)?,
+            "always" => self.is_always = switch(&filled()?)?,
+            "may_fail" => self.may_fail = switch(&filled()?)?,
+            name => return Err(hint::unknown_field(name, FIELDS)),
+        }
+        Ok(())
+    }
+
+    /// The name in the file, without the values of a matrix.
+    pub(super) fn written_name(&self) -> &str {
+        self.family.as_ref().unwrap_or(&self.name)
+    }
+
+    pub(super) fn role(&self) -> TaskRole {
+        let readiness = self.ready.clone().unwrap_or(Readiness::Started);
+        match (self.is_always, self.is_service) {
+            (true, _) => TaskRole::Always,
+            (_, true) => TaskRole::Service(Service { readiness, is_asked_for: self.is_asked_for }),
+            _ => TaskRole::Ordinary,
+        }
+    }
+
+    fn has_files(&self) -> bool {
+        self.inputs.as_ref().is_some_and(|inputs| !inputs.is_empty()) || !self.outputs.is_empty()
+    }
+
+    pub(super) fn input_files(&self) -> Vec<PathBuf> {
+        let directory = without_dots(self.directory.as_deref().unwrap_or_default().as_ref());
+        self.inputs.iter().flat_map(|inputs| inputs.files(&directory)).collect()
+    }
+
+    pub(super) fn tracking(&self) -> Tracking {
+        match self {
+            Self { is_service: true, .. } => Tracking::Transparent,
+            _ if self.has_files() => Tracking::Recorded,
+            // A task with `may_fail` is not transparent: without a record, its fingerprint would be the same after a
+            // failure.
+            Self { inputs: Some(_), may_fail: false, .. } => Tracking::Transparent,
+            _ => Tracking::Opaque,
+        }
+    }
+
+    /// Converts this task into the spec for its up-to-date check. `named` is the same task, already converted for the
+    /// run.
+    pub(super) fn into_spec(self, named: &NamedTask, shell: &Shell) -> TaskSpec {
+        let is_own = |name: &OsString| named.variables.iter().any(|(own, _)| own == name);
+        TaskSpec {
+            tracking: self.tracking(),
+            name: self.name,
+            shell: shell.name(),
+            script: named.script.clone(),
+            variables: named.variables.clone(),
+            inherited: self
+                .command
+                .inherited(&named.script)
+                .filter(|(name, _)| !is_own(name))
+                .collect(),
+            directory: without_dots(self.directory.unwrap_or_default().as_ref()),
+            inputs: self.inputs.unwrap_or_default(),
+            outputs: self.outputs,
+            after: self.needs,
+        }
+    }
+
+    /// The variables that are added to the task's environment: the variables of the whole file, and the task's own.
+    pub(super) fn variables(&self, preamble: &Preamble) -> Vec<(OsString, OsString)> {
+        let is_own = |name: &String| self.env.iter().any(|(own, _)| own == name);
+        let shared = preamble.env.iter().filter(|(name, _)| !is_own(name));
+        let all = shared.chain(self.env.iter().map(|(name, value)| (name, value)));
+        all.map(|(name, value)| (name.into(), value.into())).collect()
+    }
+
+    /// The program for `sh -c`. It exports the variables of `env` by name.
+    ///
+    /// Their values are only in the environment: every user can read the arguments of a process,
+    /// and the script is shown and logged.
+    pub(super) fn script(&self) -> OsString {
+        self.script_with(|name, _| format!("export {name}; "))
+    }
+
+    /// The script with the values of the variables, as the run logs of version 0.1.0 have it; `None` without variables.
+    pub(super) fn script_with_values(&self) -> Option<OsString> {
+        (!self.env.is_empty()).then(|| self.script_with(export))
+    }
+
+    fn script_with(&self, export: impl Fn(&str, &str) -> String) -> OsString {
+        let exports: String = self.env.iter().map(|(name, value)| export(name, value)).collect();
+        self.command.script(self.directory.as_deref(), &exports).into()
+    }
+}
+
+fn problem(entry: &TaskEntry, field: &Field, error: &FieldError) -> Problem {
+    Problem { line: field.line, text: format!("task `{}`: {}: {error}", entry.name, field.name) }
+}
+
+/// Parses the field `use`: a text such as `"gpu=1"`, a list of such texts, or a table such as `{ gpu = 1 }`.
+fn requests(value: &Value) -> Result<Vec<Request>, FieldError> {
+    match value {
+        Value::Object(counts) => counts
+            .iter()
+            .map(|(name, count)| Ok(format!("{name}={}", text(count)?).parse()?))
+            .collect(),
+        value => texts(value)?.iter().map(|request| Ok(request.parse()?)).collect(),
+    }
+}
+
+/// Parses the table form of the field `ready`: `{ port = 5432 }` or `{ output = "listening" }`.
+fn readiness(table: &Value) -> Result<Readiness, FieldError> {
+    let only = table.as_object().filter(|table| table.len() == 1).and_then(|it| it.iter().next());
+    match only.and_then(|(name, value)| Some((name.as_str(), text(value).ok()?))) {
+        Some(("port", port)) => match port.parse() {
+            Ok(port @ 1..) => Ok(Readiness::Port(port)),
+            _ => Err(FieldError::Port(port)),
+        },
+        Some(("output", text)) if !text.is_empty() => Ok(Readiness::Output(text)),
+        _ => Err(FieldError::NotReadiness),
+    }
+}
+
+fn memory(value: &Value, limits: Limits) -> Result<u64, FieldError> {
+    let budget_bytes = limits.budget_bytes;
+    match parse_size(&text(value)?)? {
+        bytes if bytes < RESERVATION_BYTES_MIN => Err(FieldError::MemoryTooSmall(bytes)),
+        bytes if bytes > budget_bytes => Err(FieldError::MemoryTooLarge { bytes, budget_bytes }),
+        bytes => Ok(bytes),
+    }
+}

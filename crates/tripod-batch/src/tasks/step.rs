@@ -1,0 +1,34 @@
+//! The messages between the [task graph](super::graph) and its state machines for
+//! [dependencies](super::dependencies) and [services](super::services).
+
+use std::collections::VecDeque;
+
+use super::job::Job;
+use crate::output::OmissionCause;
+
+/// The steps to take, in order. They are queued, because direct calls along a long chain of tasks would overflow
+/// the stack.
+pub(crate) type Steps = VecDeque<Step>;
+
+/// A step in the life of a job. A job is released, admitted and queued, in this order.
+#[derive(Debug)]
+pub(crate) enum Step {
+    /// The dependencies are done: check whether the task is up to date.
+    Release(Job),
+    /// The task has to run: start its services.
+    Admit(Job),
+    /// The services are ready: put the job into the backlog.
+    Queue(Job),
+    Omit(Job, OmissionCause),
+    /// Stop the command with this number, if it was submitted.
+    Cancel(u64),
+}
+
+/// The effect of a task's end on its dependents.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Effect {
+    /// The dependents may run. If the task `has_run` now, their results from a resumed run no longer count.
+    Unblocks { has_run: bool },
+    /// The dependents are omitted.
+    Blocks(OmissionCause),
+}
