@@ -72,8 +72,7 @@ pub struct Config {
     pub delay: Duration,
     /// Whether a failure may end the run.
     pub halts: bool,
-    /// The files that a failed command has left are stored in a subdirectory of this directory, named after the
-    /// command's number.
+    /// The files that a failed command has left go to `TAG/NUMBER` in here, so that no other run replaces them.
     pub failed_root: PathBuf,
 }
 
@@ -209,7 +208,7 @@ impl<O: Output> Fleet<O> {
                 setup,
                 common_files,
                 common_root,
-                failed_root,
+                failed_root: failed_root.join(&plan.tag),
                 delay,
                 window_bytes: ((256 << 20) / plan.workers() as u64).clamp(128 << 10, 4 << 20),
                 tag: plan.tag,

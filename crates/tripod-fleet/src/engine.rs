@@ -15,7 +15,7 @@ use tripod_os::process::reaper::Reaper;
 
 pub use hosts::{HostList, Login};
 use kubernetes::Kubernetes;
-use pool::{Grant, Obstacle, Pool, Shape, Status};
+use pool::{Grant, Obstacle, Pool, Resource, Shape, Status};
 use slurm::Slurm;
 use start::NoWorker;
 
@@ -336,6 +336,19 @@ impl Engine {
         } else {
             NoWorker::Failed(reason)
         }
+    }
+
+    /// Makes later requests smaller than `order`, which finds no room, if the user and a command of `needed_bytes` allow
+    /// that. Returns the new amount in words.
+    pub(crate) fn shrink(
+        &self,
+        order: &Order,
+        scarce: Resource,
+        needed_bytes: u64,
+    ) -> Option<String> {
+        let pool = self.pool_cell()?;
+        pool.set(pool.get().shrunk(order.shape, scarce, needed_bytes)?);
+        Some(pool.get().usual.amount_of(scarce))
     }
 
     /// The resources that the worker for `order` gets, unless the engine reports something else.

@@ -65,6 +65,9 @@ pub enum FromWorker {
         /// Whether the worker outlives its connection, and takes [`Attach`](FromClient::Attach).
         #[serde(default)]
         is_attachable: bool,
+        /// Whether the worker knows wildcards, `--worker-tmp` and the files of failed commands.
+        #[serde(default)]
+        knows_file_options: bool,
     },
     /// Answers [`Attach`](FromClient::Attach). The worker has read the client's frames up to this position.
     Attached {

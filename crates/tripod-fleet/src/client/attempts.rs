@@ -122,6 +122,7 @@ impl<O: Output> Client<O> {
         reservation_bytes: u64,
     ) {
         self.warn_of_short_lifetime(worker, number);
+        self.warn_of_earlier_release(worker, number);
         let now = self.now();
         let link = &self.links[&worker];
         let (Some(attempt), Some(outbox)) = (self.attempts.get_mut(&number), link.outbox()) else {
@@ -332,6 +333,13 @@ impl<O: Output> Client<O> {
         finished.outcome = match fate {
             Fate::NotRun => return drop(done.send(Err(NoResult::NotRun))),
             Fate::Counts => {
+                if command.attempt > 1 && failed_directory.is_none() && !command.returns.is_empty()
+                {
+                    // An earlier attempt may have left files.
+                    let _ =
+                        std::fs::remove_dir_all(self.failed_root.join(command.number.to_string()));
+                    let _ = std::fs::remove_dir(&self.failed_root);
+                }
                 let has_files = matches!(finished.outcome, Outcome::Exited(ExitStatus::Code(code))
                     if code == 0 || self.setup.files != FilePlace::Private);
                 match output_error {
@@ -416,6 +424,26 @@ impl<O: Output> Client<O> {
             "several commands return {}, and only the last copy is kept; give each command a file of its own",
             one_line(&paths[at])
         ));
+    }
+
+    /// Says once for each worker that it will not do what the command's options ask.
+    fn warn_of_earlier_release(&mut self, worker: WorkerId, number: u64) {
+        let Some(link) = self.links.get_mut(&worker).filter(|link| link.needs_release_warning)
+        else {
+            return;
+        };
+        let mut returns =
+            self.attempts.get(&number).into_iter().flat_map(|attempt| &attempt.command.returns);
+        if self.setup.temporary_directory.is_some()
+            || returns.any(|name| wildcards::has_wildcard(&name.0))
+        {
+            link.needs_release_warning = false;
+            let message = format!(
+                "the tripod on {} is of an earlier release, which knows neither wildcards in --return nor --worker-tmp; install this one there",
+                link.name
+            );
+            self.say(message);
+        }
     }
 }
 

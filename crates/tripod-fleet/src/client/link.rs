@@ -54,7 +54,7 @@ pub(super) struct Link {
     pub(super) ordered: Duration,
     /// When the worker last showed a sign of life during its start; `None` while no time limit applies, as in the
     /// engine's queue.
-    progress: Option<Duration>,
+    pub(super) progress: Option<Duration>,
     /// Tells the worker's task to hang up; `None` once that task has ended.
     hangup: Option<Rc<Notify>>,
     outbox: Option<Arc<Outbox>>,
@@ -77,6 +77,8 @@ pub(super) struct Link {
     /// Whether the client has given up on the worker because it did not answer.
     pub(super) is_silent: bool,
     is_loss_told: bool,
+    /// Whether the worker is of an earlier release, and the user has not been warned of that.
+    pub(super) needs_release_warning: bool,
     /// Whether the worker's host was taken off the list, so that the worker ends after its commands.
     pub(super) is_leaving: bool,
     /// Why the worker's last unsuccessful command has failed.
@@ -130,6 +132,7 @@ impl Link {
             has_worked: false,
             is_silent: false,
             is_loss_told: false,
+            needs_release_warning: false,
             is_leaving: false,
             problem: String::new(),
             notes: 0,
@@ -184,6 +187,11 @@ impl<O: Output> Client<O> {
             memory_bytes: link.grant.memory_bytes,
             ..actual
         };
+    }
+
+    /// The engine knows better than the carrier why a worker has ended.
+    pub(super) fn on_cause_of_end(&mut self, id: WorkerId, cause: &str) {
+        self.link(id).words = [in_one_line(cause.lines())].into();
     }
 
     pub(super) fn on_sign(&mut self, id: WorkerId, sign: Sign<'_>) {
@@ -327,9 +335,14 @@ impl<O: Output> Client<O> {
                 });
             }
             FromWorker::Note(text) => self.on_note(id, &text),
-            FromWorker::Ready { jobs, budget_bytes, round_trip, is_attachable }
-                if link.identity.is_some() =>
-            {
+            FromWorker::Ready {
+                jobs,
+                budget_bytes,
+                round_trip,
+                is_attachable,
+                knows_file_options,
+            } if link.identity.is_some() => {
+                link.needs_release_warning = !knows_file_options;
                 link.is_attachable = is_attachable && engine.can_attach_again();
                 if link.is_attachable {
                     outbox.keep_until_confirmed();

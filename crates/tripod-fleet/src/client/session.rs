@@ -18,7 +18,7 @@ use tripod_runner::command::Output;
 
 use super::Client;
 use super::carrier::Carrier;
-use crate::engine::pool::{Grant, Status};
+use crate::engine::pool::{Grant, Resource, Status};
 use crate::engine::start::{NoWorker, Sign};
 use crate::engine::tool::in_one_line;
 use crate::engine::{CarrierKind, Engine, Order};
@@ -156,7 +156,7 @@ impl<O: Output> Session<O> {
         if let Some(place) = unexplained
             && let Some(cause) = engine.cause_of_end(&reaper, &place).await
         {
-            client.borrow_mut().on_carrier_line(id, &cause);
+            client.borrow_mut().on_cause_of_end(id, &cause);
         }
         client.borrow_mut().on_carrier_ended(id, result.and_then(Result::err), status);
         if !client.borrow().is_closed {
@@ -233,17 +233,19 @@ impl<O: Output> Session<O> {
             sleep((begun.elapsed() / 4).clamp(POLL_EVERY[0], POLL_EVERY[1])).await;
             let carrier_words = self.client.borrow().links[&self.id()].last_words();
             let status = self.engine.status(&self.reaper, &self.order, &carrier_words).await;
-            let is_doubtful = matches!(status, Status::Doubtful(_));
+            let is_doubtful = matches!(status, Status::Doubtful(_) | Status::Crowded(..));
             doubtful_since = is_doubtful.then(|| doubtful_since.unwrap_or_else(Instant::now));
+            let is_overdue = doubtful_since.is_some_and(|since| since.elapsed() >= patience);
             let reason = match status {
                 Status::Running(grant) => return Ok(grant),
                 Status::Ended(reason) => return Err(NoWorker::Failed(in_one_line(reason.lines()))),
                 Status::Refused(obstacle) => {
                     return Err(self.engine.give_up(&self.order, obstacle, true));
                 }
-                Status::Doubtful(obstacle)
-                    if doubtful_since.is_some_and(|since| since.elapsed() >= patience) =>
-                {
+                Status::Crowded(reason, scarce) => {
+                    self.explain_or_shrink(&reason, scarce, is_overdue)?
+                }
+                Status::Doubtful(obstacle) if is_overdue => {
                     return Err(self.engine.give_up(&self.order, obstacle, false));
                 }
                 Status::Doubtful(obstacle) => obstacle.reason,
@@ -251,6 +253,35 @@ impl<O: Output> Session<O> {
             };
             self.client.borrow_mut().on_waiting(self.id(), &reason);
         }
+    }
+
+    /// The reason for a wait for room, with advice. Fails if the run has no worker, and a smaller one is to be asked for.
+    fn explain_or_shrink(
+        &self,
+        reason: &str,
+        scarce: Resource,
+        is_overdue: bool,
+    ) -> Result<String, NoWorker> {
+        let client = self.client.borrow();
+        let link = &client.links[&self.id()];
+        let has_worker = client
+            .links
+            .values()
+            .any(|other| other.source == link.source && other.outbox().is_some());
+        let reason = in_one_line(reason.lines());
+        if is_overdue
+            && !has_worker
+            && let Some(amount) = self.engine.shrink(&self.order, scarce, link.wanted_bytes)
+        {
+            return Err(NoWorker::TooLarge(format!(
+                "there is no room ({reason}), so workers get {amount}"
+            )));
+        }
+        Ok(format!(
+            "{reason}; a worker asks for {}, which {} changes",
+            self.order.shape.amount_of(scarce),
+            scarce.option()
+        ))
     }
 
     async fn read_frames(&self, inbox: &mut Inbox, outbox: &Arc<Outbox>) -> Result<(), NoWorker> {

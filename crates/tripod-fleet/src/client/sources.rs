@@ -61,6 +61,8 @@ pub(super) struct Source {
     told: Vec<String>,
     /// The reduced worker size that was last reported to the user.
     lowered_to: Option<String>,
+    /// Whether the user knows that the engine has refused one of several workers.
+    is_limit_told: bool,
 }
 
 impl Source {
@@ -78,6 +80,7 @@ impl Source {
             budget_bytes: None,
             told: Vec::new(),
             lowered_to: None,
+            is_limit_told: false,
         }
     }
 
@@ -85,6 +88,15 @@ impl Source {
     pub(super) fn note_success(&mut self) {
         self.failures = 0;
         self.has_worked = true;
+    }
+
+    /// Notes whether the host is on the list. The user gets time to correct the list, as if the host had worked.
+    pub(super) fn set_listed(&mut self, now: Duration, is_listed: bool) {
+        self.has_worked = true;
+        if std::mem::replace(&mut self.is_removed, !is_listed) == is_listed {
+            self.failing_since = now;
+            self.problem = self.is_removed.then(|| "it was taken off the list".to_owned());
+        }
     }
 
     fn is_given_up(&self) -> bool {
@@ -95,8 +107,9 @@ impl Source {
     /// recover. A source that never has, such as a mistyped host, gets no extra time.
     fn is_hopeless(&self, now: Duration, silence: Duration) -> bool {
         let patience = if self.has_worked { silence.saturating_mul(2) } else { Duration::ZERO };
-        self.is_given_up()
-            || (self.failures >= FAILURES_MIN && now >= self.failing_since.saturating_add(patience))
+        self.unfit.is_some()
+            || ((self.is_removed || self.failures >= FAILURES_MIN)
+                && now >= self.failing_since.saturating_add(patience))
     }
 }
 
@@ -181,13 +194,17 @@ impl<O: Output> Client<O> {
             .clamp(1, usize::from(u16::MAX))
     }
 
-    /// The memory to request for a new worker of `pool`. It is enough for all the worker's jobs if their need is known,
-    /// and at least enough for the largest command.
+    /// The memory of a new worker of `pool`: enough for all its jobs, and for the largest command, which has `wanted_bytes`.
+    /// An estimate only enlarges a worker. It may come from a small trial, and a worker that is too small kills its commands.
     fn memory_bytes(&self, pool: Pool, wanted_bytes: u64) -> u64 {
         let count = self.jobs_of(pool).min(self.rules.waiting().len() + self.backlog) as u64;
         let typical = self.rules.waiting().map(|want| want.bytes).min().flatten();
-        let usual_bytes = typical
-            .map_or(pool.usual.memory_bytes, |bytes| Pool::bytes_for(bytes.saturating_mul(count)));
+        let for_all_jobs = Pool::bytes_for(typical.unwrap_or(0).saturating_mul(count));
+        let usual_bytes = match self.rules.waiting().all(|want| want.is_given) {
+            _ if pool.is_crowded => pool.usual.memory_bytes,
+            true => for_all_jobs,
+            false => for_all_jobs.max(pool.usual.memory_bytes),
+        };
         let bytes = usual_bytes.max(Pool::bytes_for(wanted_bytes)).min(pool.largest_bytes);
         if pool.is_memory_given { pool.usual.memory_bytes } else { bytes }
     }
@@ -278,10 +295,11 @@ impl<O: Output> Client<O> {
             let source = &mut self.sources[link.source];
             let waited = now.saturating_sub(link.ordered);
             // Use the carrier's message only after a longer wait, because the engine will soon give a better reason.
-            let of_carrier = link
-                .words
-                .back()
-                .filter(|_| link.memory_bytes.is_some() && waited >= EXPECTED_WITHIN[0]);
+            let of_carrier = link.words.back().filter(|_| {
+                link.memory_bytes.is_some()
+                    && link.progress.is_none()
+                    && waited >= EXPECTED_WITHIN[0]
+            });
             let reason = link.waits_for.as_ref().or(of_carrier);
             let kind = reason.map(|reason| {
                 reason.replace(|c: char| !c.is_alphabetic(), "").chars().take(30).collect()
@@ -354,8 +372,16 @@ impl<O: Output> Client<O> {
         if let Some(NoWorker::Unfit { lacks_directory, .. }) = error {
             source.unfit = Some(*lacks_directory);
         }
-        let is_new = source.problem.as_ref().is_none() && !has_come;
-        let message = format!("cannot use {}: {reason}", source.engine.name());
+        // A limit on the number of jobs refuses some workers, while others work.
+        let has_others = self
+            .links
+            .iter()
+            .any(|(other, it)| *other != id && it.source == link.source && it.is_attended());
+        let is_new = source.problem.is_none()
+            && !has_come
+            && !(has_others && std::mem::replace(&mut source.is_limit_told, true));
+        let what = if has_others { "cannot get another worker of" } else { "cannot use" };
+        let message = format!("{what} {}: {reason}", source.engine.name());
         source.problem = Some(reason);
         if is_new {
             self.say(message);

@@ -9,14 +9,14 @@ use std::ffi::OsString;
 use serde_json::{Value, json};
 use tripod_os::process::reaper::Reaper;
 
-use super::pool::{Obstacle, Pool, Shape, Status};
+use super::pool::{Obstacle, PROCESSOR_BYTES, Pool, Shape, Status};
 use super::tool::{self, ask};
 use super::{Options, Order, PlanError};
 
 mod status;
 
 /// The default size of a worker. It is small, because small pods find room in most clusters.
-const DEFAULT: Shape = Shape { processors: 2, memory_bytes: 0, lifetime: None };
+const DEFAULT: Shape = Shape { processors: 2, memory_bytes: PROCESSOR_BYTES, lifetime: None };
 const LABEL: &str = "tripod-run";
 /// The label by which a Job and its pod are found together.
 const JOB_LABEL: &str = "tripod-job";

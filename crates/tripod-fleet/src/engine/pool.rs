@@ -9,7 +9,7 @@ use super::Options;
 
 const WORKERS_DEFAULT: usize = 4;
 /// The default memory of a worker for each processor.
-const PROCESSOR_BYTES: u64 = 2 << 30;
+pub(super) const PROCESSOR_BYTES: u64 = 2 << 30;
 /// A command that outgrows the workers gets a worker that is up to this many times as large.
 const GROWTH_MAX: u64 = 4;
 /// Tripod does not lower its own defaults below these values.
@@ -28,6 +28,8 @@ pub(crate) struct Pool {
     are_processors_given: bool,
     pub(crate) is_memory_given: bool,
     is_lifetime_given: bool,
+    /// Whether workers have been made smaller to find room. They then grow only as far as one command needs.
+    pub(crate) is_crowded: bool,
 }
 
 /// The size of one worker.
@@ -52,6 +54,8 @@ pub(crate) enum Status {
     Waiting(String),
     /// The obstacle may be gone in a moment. If it is not, waiting longer will not help.
     Doubtful(Obstacle),
+    /// There is no room for so much of the resource. Room may come, but perhaps no place is ever that large.
+    Crowded(String, Resource),
     /// The request can never be granted as it is.
     Refused(Obstacle),
     /// The job or pod has ended before a worker ran in it. A new request may succeed.
@@ -79,8 +83,8 @@ pub(crate) struct Grant {
 }
 
 impl Pool {
-    /// Sizes the workers by the user's `options`. Missing values come from `default`, reduced to fit the `largest`
-    /// node.
+    /// The user's `options` come first, then the `default`, as far as the `largest` node allows. The memory of the `default`
+    /// is for one processor.
     pub(super) fn new(options: &Options, default: Shape, largest: Option<Shape>) -> Self {
         let largest = largest.unwrap_or(Shape {
             processors: usize::MAX,
@@ -89,7 +93,7 @@ impl Pool {
         });
         let processors = default.processors.min(largest.processors);
         let processors = options.processors.map_or(processors, NonZeroUsize::get);
-        let usual_bytes = PROCESSOR_BYTES.saturating_mul(processors as u64);
+        let usual_bytes = default.memory_bytes.saturating_mul(processors as u64);
         let usual_bytes = usual_bytes.max(Self::bytes_for(options.command_bytes.unwrap_or(0)));
         let fitted = |bytes: u64| options.memory_bytes.unwrap_or(bytes.min(largest.memory_bytes));
         let lifetime = default.lifetime.map(|time| time.min(largest.lifetime.unwrap_or(time)));
@@ -104,6 +108,7 @@ impl Pool {
             are_processors_given: options.processors.is_some(),
             is_memory_given: options.memory_bytes.is_some(),
             is_lifetime_given: options.time.is_some(),
+            is_crowded: false,
         }
     }
 
@@ -144,12 +149,35 @@ impl Pool {
         Some(self)
     }
 
+    /// This pool with half as much of a `scarce` resource as a `waiting` worker has, if a command of `needed_bytes` still
+    /// fits. The largest worker stays as it is, since room may come.
+    pub(crate) fn shrunk(
+        self,
+        waiting: Shape,
+        scarce: Resource,
+        needed_bytes: u64,
+    ) -> Option<Self> {
+        if scarce != Resource::Memory {
+            return self.lowered(waiting, scarce);
+        }
+        let half_bytes = waiting.memory_bytes / 2;
+        let is_enough = half_bytes >= Self::bytes_for(needed_bytes).max(PROCESSOR_BYTES / 2);
+        let usual = Shape { memory_bytes: self.usual.memory_bytes.min(half_bytes), ..self.usual };
+        (is_enough && !self.is_memory_given).then_some(Self { usual, is_crowded: true, ..self })
+    }
+
     /// The largest amount of `resource` that is requested for a worker, as text.
     pub(crate) fn amount_of(&self, resource: Resource) -> String {
+        Shape { memory_bytes: self.largest_bytes, ..self.usual }.amount_of(resource)
+    }
+}
+
+impl Shape {
+    pub(crate) fn amount_of(&self, resource: Resource) -> String {
         match resource {
-            Resource::Processors => plural(self.usual.processors, "processor").to_string(),
-            Resource::Memory => Size(self.largest_bytes).to_string(),
-            Resource::Time => Elapsed(self.usual.lifetime.unwrap_or_default()).to_string(),
+            Resource::Processors => plural(self.processors, "processor").to_string(),
+            Resource::Memory => Size(self.memory_bytes).to_string(),
+            Resource::Time => Elapsed(self.lifetime.unwrap_or_default()).to_string(),
         }
     }
 }
@@ -189,8 +217,11 @@ impl Obstacle {
 mod tests {
     use super::*;
 
-    const DEFAULT: Shape =
-        Shape { processors: 8, memory_bytes: 0, lifetime: Some(Duration::from_secs(3600)) };
+    const DEFAULT: Shape = Shape {
+        processors: 8,
+        memory_bytes: PROCESSOR_BYTES,
+        lifetime: Some(Duration::from_secs(3600)),
+    };
 
     #[test]
     fn a_default_is_halved_once_for_each_refused_size_and_not_for_ever() {
@@ -219,6 +250,20 @@ mod tests {
         let lower =
             pool.lowered(Shape { memory_bytes: 20 << 30, ..pool.usual }, Resource::Memory).unwrap();
         assert_eq!([lower.usual.memory_bytes, lower.largest_bytes], [16 << 30; 2]);
+    }
+
+    #[test]
+    fn a_worker_shrinks_to_find_room_only_while_its_command_fits() {
+        let pool = Pool::new(&Options::default(), DEFAULT, None);
+        let shrunk = |memory_bytes, needed_bytes| {
+            let pool =
+                pool.shrunk(Shape { memory_bytes, ..pool.usual }, Resource::Memory, needed_bytes)?;
+            Some([pool.usual.memory_bytes >> 30, pool.largest_bytes >> 30])
+        };
+        assert_eq!(
+            [shrunk(16 << 30, 0), shrunk(16 << 30, 7 << 30), shrunk(1 << 30, 0)],
+            [Some([8, 64]), None, None]
+        );
     }
 
     #[test]

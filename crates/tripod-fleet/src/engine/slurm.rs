@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tripod_os::process::reaper::Reaper;
 
-use super::pool::{Grant, Pool, Resource, Shape, Status};
+use super::pool::{Grant, PROCESSOR_BYTES, Pool, Resource, Shape, Status};
 use super::tool::{self, ask};
 use super::{Carrier, Options, Order, PlanError};
 use arguments::{Arguments, parse_time};
@@ -18,8 +18,11 @@ use arguments::{Arguments, parse_time};
 mod arguments;
 mod reasons;
 
-const DEFAULT: Shape =
-    Shape { processors: 8, memory_bytes: 0, lifetime: Some(Duration::from_secs(3600)) };
+const DEFAULT: Shape = Shape {
+    processors: 8,
+    memory_bytes: PROCESSOR_BYTES,
+    lifetime: Some(Duration::from_secs(3600)),
+};
 /// The program and the options with which every `srun` begins.
 const SRUN: [&str; 7] = [
     "srun",
@@ -103,8 +106,17 @@ impl Slurm {
     /// Finds a request that Slurm accepts. Only values that the user has not chosen are changed for that.
     pub(super) fn check(options: &Options, tag: &str) -> Result<Self, PlanError> {
         let arguments = Arguments::new(options, |name| env::var(name).ok());
-        let node = largest_node(&arguments);
-        let pool = Pool::new(&arguments.applied_to(options), DEFAULT, node);
+        let (partition, mut node) = largest_node(&arguments).unzip();
+        let mut default = DEFAULT;
+        // For more memory than this, Slurm adds processors to a job, and refuses it if the node lacks them.
+        if let Some((bytes, node)) = partition
+            .and_then(|name| memory_for_each_processor_max(&arguments, &name))
+            .zip(node.as_mut())
+        {
+            default.memory_bytes = default.memory_bytes.min(bytes);
+            node.memory_bytes = node.memory_bytes.min(bytes.saturating_mul(node.processors as u64));
+        }
+        let pool = Pool::new(&arguments.applied_to(options), default, node);
         let mut slurm = Self {
             pool: Cell::new(pool),
             processors: options.processors.filter(|_| !arguments.has_processors()).map(Into::into),
@@ -184,18 +196,17 @@ impl Slurm {
             Some(id) => [format!("--jobs={id}"), "--states=all".to_owned()],
             None => [format!("--name=tripod-{}", order.tag), "--states=PENDING".to_owned()],
         };
-        let jobs = match self.squeue(reaper, &selection, "%i|%T|%r").await {
+        let jobs = match self.squeue(reaper, &selection, "%i|%T|%a|%q|%r").await {
             Ok(jobs) => jobs,
             // `srun` outlasts an outage of the controller, and the job keeps its place in the queue.
             Err(error) => return Status::Waiting(error),
         };
-        let Some([id, state, reason]) = jobs.lines().find_map(fields) else {
+        let Some([id, state, account, qos, reason]) = jobs.lines().find_map(fields) else {
             return Status::Waiting(String::new());
         };
         let mut is_alone = false;
-        if reasons::is_limit_of_user(reason) {
-            let own =
-                [user_option(), "--states=RUNNING,COMPLETING,CONFIGURING,SUSPENDED".to_owned()];
+        if let Some(group) = reasons::group_of(reason, account, qos) {
+            let own = [group, "--states=RUNNING,COMPLETING,CONFIGURING,SUSPENDED".to_owned()];
             is_alone = self.squeue(reaper, &own, "%i|").await.is_ok_and(|jobs| !jobs.contains('|'));
         }
         // For a job of `srun`, Slurm gives only its general reason, whichever limit of the partition is in the way.
@@ -256,8 +267,8 @@ pub(crate) fn note_job(grant: &mut Grant, line: &str) {
     grant.lifetime = parse_time(time_left).unwrap_or(grant.lifetime);
 }
 
-/// The largest node of the partition, with the partition's time limit. Memory that Slurm does not allot is unlimited.
-fn largest_node(arguments: &Arguments) -> Option<Shape> {
+/// The partition's name, and its largest node with the partition's time limit. Memory that Slurm does not allot is unlimited.
+fn largest_node(arguments: &Arguments) -> Option<(String, Shape)> {
     let mut words = without_variables(|name| name.starts_with("SINFO_"));
     words.extend(
         ["sinfo", "--noheader", "--all", "--exact", "--format=%P|%c|%m|%l"].map(OsString::from),
@@ -271,11 +282,31 @@ fn largest_node(arguments: &Arguments) -> Option<Shape> {
         arguments.partitions().map_or(partition.ends_with('*'), is_named).then_some(())?;
         // Where memory is not configured, a node has 1 MiB.
         let mebibytes = Some(mebibytes.parse::<u64>().ok()?).filter(|mebibytes| *mebibytes > 1);
-        Some(Shape {
+        let shape = Shape {
             processors: processors.parse().ok()?,
             memory_bytes: mebibytes.map_or(u64::MAX, |mebibytes| mebibytes.saturating_mul(1 << 20)),
             lifetime: parse_time(time).flatten(),
-        })
+        };
+        Some((partition.trim_end_matches('*').to_owned(), shape))
     };
-    table.lines().filter_map(node).max_by_key(|node| (node.memory_bytes, node.processors))
+    table.lines().filter_map(node).max_by_key(|(_, node)| (node.memory_bytes, node.processors))
+}
+
+/// The setting `MaxMemPerCPU` of the `partition`, or else of the cluster.
+fn memory_for_each_processor_max(arguments: &Arguments, partition: &str) -> Option<u64> {
+    let setting_of = |subject: &[&str]| {
+        let words =
+            ["scontrol".to_owned()].into_iter().chain(arguments.clusters()).map(OsString::from);
+        let settings =
+            ask("scontrol", words.chain(["show"].iter().chain(subject).map(OsString::from)), &[])
+                .ok()?;
+        let value = settings
+            .split_once("MaxMemPerCPU")?
+            .1
+            .trim_start_matches([' ', '='])
+            .split_whitespace()
+            .next()?;
+        value.parse::<u64>().ok().filter(|mebibytes| *mebibytes > 0)?.checked_mul(1 << 20)
+    };
+    setting_of(&["partition", partition]).or_else(|| setting_of(&["config"]))
 }

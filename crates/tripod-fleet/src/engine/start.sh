@@ -25,7 +25,7 @@ set -- "${XDG_CACHE_HOME:-${HOME:-/dev/null}/.cache}/tripod" "${TMPDIR:-/tmp}/tr
 for cache; do
     is_private "$cache" && id_of "$cache/$id/tripod" >/dev/null && { touch "$cache/$id" 2>/dev/null; become "$cache/$id/tripod"; }
 done
-problem="it is $(uname -sm), and this program is for $system"
+problem="it is $(uname -sm), and this program is for $system; install tripod in its PATH"
 if [ "$(uname -sm)" = "$system" ]; then
     problem="it has no directory in which a program can be stored and run"
     for cache; do

@@ -18,6 +18,8 @@ use super::PlanError;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const MESSAGE_WIDTH_MAX: usize = 600;
+/// The answer of some clusters to the option `--cpu-bind=none`, which Tripod always passes.
+const HARMLESS: &str = "lacks support for cpu binding";
 
 /// A command in a process group of its own, out of reach of Ctrl-C.
 pub(crate) fn command(words: impl IntoIterator<Item = OsString>) -> Command {
@@ -29,7 +31,9 @@ pub(crate) fn command(words: impl IntoIterator<Item = OsString>) -> Command {
 
 /// Joins the lines of a program's message into one printable line.
 pub(crate) fn in_one_line<'a>(lines: impl Iterator<Item = &'a str>) -> String {
-    let lines = Vec::from_iter(lines.map(str::trim).filter(|line| !line.is_empty()));
+    let lines = Vec::from_iter(
+        lines.map(str::trim).filter(|line| !line.is_empty() && !line.ends_with(HARMLESS)),
+    );
     printable::label(lines.join("; "), MESSAGE_WIDTH_MAX)
 }
 

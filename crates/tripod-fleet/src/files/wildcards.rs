@@ -1,10 +1,11 @@
-//! The wildcards `*`, `?` and `[...]` in the names of `--return`.
+//! The wildcards `*`, `**`, `?` and `[...]` in the names of `--return`.
 //!
 //! A name may contain such characters by accident, from the command's argument, as in `scan[1]-*.png`. So a name is
 //! first taken literally. If no such file exists, `*` and `?` are wildcards. Only if that matches nothing are brackets
 //! a wildcard too.
 
 use std::ffi::{OsStr, OsString};
+use std::fs::DirEntry;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
@@ -16,6 +17,9 @@ const OPTIONS: MatchOptions = MatchOptions {
     require_literal_separator: true,
     require_literal_leading_dot: true,
 };
+
+/// Stands for any number of directories.
+const DEEP: &str = "**";
 
 #[derive(Debug, Clone, Copy)]
 enum Brackets {
@@ -36,39 +40,83 @@ fn find(root: &Path, asked: &Path, brackets: Brackets) -> Vec<PathBuf> {
     // `Path::components` would drop the mark `/./`.
     for (index, part) in asked.as_os_str().as_bytes().split(|byte| *byte == b'/').enumerate() {
         let part = OsStr::from_bytes(part);
-        let children = |mut parent: OsString| {
-            parent.push(if index == 0 { "" } else { "/" });
-            let names = if has_wildcard(part) {
-                let entries = Path::new(".").join(root).join(&parent).read_dir();
-                let names = entries.into_iter().flatten().flatten().map(|entry| entry.file_name());
-                names.filter(|name| !super::is_own(name) && matches(part, name, brackets)).collect()
-            } else {
-                vec![part.to_owned()]
+        let children = |parent: OsString| {
+            let is_top = index == 0 || (parent.is_empty() && asked.is_relative());
+            let below = |name: &OsStr| {
+                if is_top { name.to_owned() } else { [&*parent, name].join(OsStr::new("/")) }
             };
-            names.into_iter().map(move |name| [&*parent, &*name].join(OsStr::new("")))
+            if part == DEEP {
+                let mut folders = vec![parent.clone()];
+                add_folders(root, &parent, &mut folders);
+                folders
+            } else if has_wildcard(part) {
+                let names = entries(root, &below("".as_ref())).map(|entry| entry.file_name());
+                names
+                    .filter(|name| matches(part, name, brackets))
+                    .map(|name| below(&name))
+                    .collect()
+            } else {
+                vec![below(part)]
+            }
         };
         found = found.into_iter().flat_map(children).collect();
     }
     found.sort();
+    found.dedup();
+    // A name that ends with `**` has found the root itself, which is empty text.
+    found.iter_mut().filter(|name| name.is_empty()).for_each(|name| name.push("."));
     found.into_iter().map(PathBuf::from).filter(|name| root.join(name).exists()).collect()
 }
 
 /// Whether `name` is a file that `asked` may stand for, or is below such a directory.
 pub(crate) fn covers(asked: &Path, name: &Path) -> bool {
-    let is_part = |part: &Component<'_>| *part != Component::CurDir;
-    let mut parts = name.components().filter(is_part);
-    let is_covered = |wanted: Component<'_>| match parts.next() {
-        Some(part) if part == wanted => true,
-        Some(Component::Normal(part)) => [Brackets::Text, Brackets::Wildcard]
-            .into_iter()
-            .any(|brackets| matches(wanted.as_os_str(), part, brackets)),
-        _ => false,
-    };
-    asked.components().filter(is_part).all(is_covered)
-        && parts.all(|part| matches!(part, Component::Normal(_)))
+    let [asked, name] = [asked, name]
+        .map(|path| Vec::from_iter(path.components().filter(|part| *part != Component::CurDir)));
+    let is_below =
+        |parts: &[Component<'_>]| parts.iter().all(|part| matches!(part, Component::Normal(_)));
+    // The numbers of leading parts of the name that the parts of `asked` have covered so far.
+    let mut covered = vec![0];
+    for wanted in asked {
+        let fits = |part: &Component<'_>| {
+            let is_match = |brackets| matches(wanted.as_os_str(), part.as_os_str(), brackets);
+            *part == wanted
+                || (is_below(&[*part])
+                    && (is_match(Brackets::Text) || is_match(Brackets::Wildcard)))
+        };
+        covered = match covered.first() {
+            Some(&first) if wanted.as_os_str() == DEEP => (first
+                ..=first + name[first..].iter().take_while(|part| fits(part)).count())
+                .collect(),
+            _ => covered
+                .into_iter()
+                .filter(|count| name.get(*count).is_some_and(fits))
+                .map(|count| count + 1)
+                .collect(),
+        };
+    }
+    covered.into_iter().any(|count| is_below(&name[count..]))
 }
 
-fn has_wildcard(text: &OsStr) -> bool {
+/// The entries of a `folder` below `root`, without Tripod's own files.
+fn entries(root: &Path, folder: &OsStr) -> impl Iterator<Item = DirEntry> + use<> {
+    let all = Path::new(".").join(root).join(folder).read_dir().into_iter().flatten().flatten();
+    all.filter(|entry| !super::is_own(&entry.file_name()))
+}
+
+/// Adds all directories below `parent`. As in the shell, hidden directories and links are left out.
+fn add_folders(root: &Path, parent: &OsStr, folders: &mut Vec<OsString>) {
+    for entry in
+        entries(root, parent).filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
+    {
+        if !entry.file_name().as_bytes().starts_with(b".") {
+            let folder = Path::new(parent).join(entry.file_name()).into_os_string();
+            add_folders(root, &folder, folders);
+            folders.push(folder);
+        }
+    }
+}
+
+pub(crate) fn has_wildcard(text: &OsStr) -> bool {
     text.as_bytes().iter().any(|byte| b"*?[".contains(byte))
 }
 
@@ -90,9 +138,19 @@ mod tests {
     #[test]
     fn a_name_stands_for_itself_before_it_is_a_pattern() {
         let root = tempfile::tempdir().unwrap();
-        std::fs::create_dir(root.path().join("d1")).unwrap();
-        for name in ["a1.png", "a2.png", "a[1].png", "a[1]-x.png", ".a.png", "d1/f", "why?", "whys"]
-        {
+        std::fs::create_dir_all(root.path().join("d1/x/y")).unwrap();
+        for name in [
+            "a1.png",
+            "a2.png",
+            "a[1].png",
+            "a[1]-x.png",
+            ".a.png",
+            "d1/f",
+            "d1/x/y/f",
+            "f",
+            "why?",
+            "whys",
+        ] {
             std::fs::write(root.path().join(name), "").unwrap();
         }
         for (asked, expected) in [
@@ -102,7 +160,9 @@ mod tests {
             ("a[1]-*", "a[1]-x.png"),
             ("why?", "why?"),
             ("*a.png", "*a.png"),
-            ("d*/./*", "d1/./f"),
+            ("d*/./f*", "d1/./f"),
+            ("d1/**/f", "d1/f d1/x/y/f"),
+            ("**/f", "d1/f d1/x/y/f f"),
         ] {
             let found = expand(root.path(), asked.as_ref());
             assert!(found.iter().all(|name| covers(asked.as_ref(), name)), "{asked}");
@@ -119,6 +179,7 @@ mod tests {
             ("*", ".."),
             (".*", ".."),
             ("*/x", "../x"),
+            ("**/x", "a/../../x"),
             ("*/etc", "/etc"),
             ("*", "a/../.."),
             ("*", ".bashrc"),

@@ -100,6 +100,22 @@ pub(super) fn uses(setup: &Setup, settings: &ledger::Settings) -> Result<Uses, U
     Ok(settings.uses(&requests)?)
 }
 
+/// The client's `variables` for commands. A function that loads software describes a machine, so this machine's own stays.
+pub(super) fn variables(variables: Vec<(Bytes, Bytes)>) -> Vec<(OsString, OsString)> {
+    const LOADERS: [&str; 6] = ["module", "ml", "_module_raw", "switchml", "scl", "spack"];
+    let is_own_loader = |name: &OsStr| {
+        let function =
+            name.to_str().and_then(|name| name.strip_prefix("BASH_FUNC_")).unwrap_or_default();
+        let function = function.trim_end_matches(['%', '(', ')']);
+        LOADERS.contains(&function) && is_function(function.as_ref())
+    };
+    variables
+        .into_iter()
+        .map(|(name, value)| (name.0, value.0))
+        .filter(|(name, _)| !is_own_loader(name))
+        .collect()
+}
+
 fn find_in_path(name: &OsStr) -> Option<PathBuf> {
     let folders = env::var_os("PATH").unwrap_or_default();
     env::split_paths(&folders).map(|folder| folder.join(name)).find(|path| path.is_file())

@@ -121,7 +121,13 @@ impl Session {
         let runner = Runner::start(runner, |text| outbox.send(&FromWorker::Note(text)))?;
         let gate = Arc::clone(&runner.environment().gate);
         let watchdog = Watchdog::start(Lease::new(setup.silence, clock::with_sleep()), gate)?;
-        outbox.send(&FromWorker::Ready { jobs, budget_bytes, round_trip, is_attachable });
+        outbox.send(&FromWorker::Ready {
+            jobs,
+            budget_bytes,
+            round_trip,
+            is_attachable,
+            knows_file_options: true,
+        });
         Ok(Self {
             runner,
             outbox,
@@ -129,7 +135,7 @@ impl Session {
             jobs,
             ended: 0,
             silence: setup.silence,
-            variables: setup.variables.into_iter().map(|(name, value)| (name.0, value.0)).collect(),
+            variables: machine::variables(setup.variables),
             uses,
             place: setup.files,
             scratch,

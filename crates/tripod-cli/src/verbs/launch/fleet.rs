@@ -68,7 +68,7 @@ pub(crate) struct FleetArgs {
     #[arg(long, value_name = "N", requires = "on", hide_short_help = true)]
     worker_cpus: Option<NonZeroUsize>,
 
-    /// The memory of each of them [default: learned, or 2G for each processor]
+    /// The memory of each of them [default: 2G for each processor, or more if commands need it]
     #[arg(long, value_name = "SIZE", value_parser = parse_worker_memory, requires = "on", hide_short_help = true)]
     worker_mem: Option<u64>,
 

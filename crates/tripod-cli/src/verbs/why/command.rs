@@ -287,7 +287,7 @@ impl CommandExplanation<'_> {
 fn write_prediction(f: &mut fmt::Formatter<'_>, attempt: &LoggedAttempt) -> fmt::Result {
     let Some(predicted_ms) = attempt.predicted_ms else { return Ok(()) };
     write!(f, "Expected: {}", time(predicted_ms))?;
-    if let Some(predicted_bytes) = attempt.predicted_memory_bytes {
+    if let Some(predicted_bytes) = attempt.predicted_memory_bytes.filter(|bytes| *bytes > 0) {
         write!(f, " and less than {}", Size(predicted_bytes))?;
     }
     match &attempt.predicted_from {

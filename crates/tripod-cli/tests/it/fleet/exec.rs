@@ -300,9 +300,10 @@ fn wildcards_return_what_they_match_and_a_failed_command_leaves_its_files_apart(
         LC_ALL=C ls -d *.png d*/* | xargs
         tripod map -q --on exec:env --return '*.none' true ::: 1 2>&1 | grep -o 'cannot return \*.none'
         tripod map -qk --on exec:env --timeout 2s --return {}.log --return {}.out 'echo part > {}.log; case {} in b) exit 3;; c) sleep 1000;; esac' ::: a b c 2> said
-        grep -o '#2 has left.*' said; grep -r '' .tripod/failed *.log | sort"#;
+        tripod map -q --on exec:env --retries 1 --return {}.log 'echo other > {}.log; [ ${TRIPOD_TASK##*-} = 2 ]' ::: z 2> /dev/null
+        { grep -o '#2 has left.*' said; grep -r '' .tripod/failed *.log; } | sed -E 's|failed/[0-9a-f]{10}|failed|' | sort"#;
     let expected = "d1/x p-0.png p-1.png p-2.png q[1]-1.png q[1]-2.png\ncannot return *.none\n#2 has left 1 file, now in .tripod/failed/2\n\
-        .tripod/failed/1/a.log:part\n.tripod/failed/2/b.log:part\n.tripod/failed/3/c.log:part\nb.log:good\n";
+        .tripod/failed/1/a.log:part\n.tripod/failed/2/b.log:part\n.tripod/failed/3/c.log:part\nb.log:good\nz.log:other\n";
     check(&format!("export LC_ALL=C{script}"), expected);
 }
 

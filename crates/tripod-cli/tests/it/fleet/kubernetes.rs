@@ -76,3 +76,14 @@ fn commands_outlast_an_outage_of_the_api_server() {
         wait $client; echo $? $(wc -l < began)"#;
     check(script, "1\n2\n0 2\n");
 }
+
+#[test]
+#[ignore = "needs Kubernetes"]
+fn the_default_pod_shrinks_until_a_node_has_room() {
+    let script = r#"tripod map -q --on k8s --image tools --silence 12s echo ::: ran 2> said
+        grep -oE 'a worker asks for 4 GiB, which --worker-mem changes|workers get .*' said"#;
+    check(
+        script,
+        "ran\na worker asks for 4 GiB, which --worker-mem changes\nworkers get 2 GiB\nworkers get 1 GiB\n",
+    );
+}

@@ -59,7 +59,7 @@ fn a_job_that_is_cancelled_or_runs_out_of_time_can_be_resumed() {
 #[ignore = "needs Slurm"]
 fn a_command_that_outgrows_its_worker_gets_a_larger_one_and_a_cancelled_worker_is_replaced() {
     let script = r#"
-        tripod map -q $ON "$HOG {} 0.3" ::: 20 20 20 20 > /dev/null; tripod map -q $ON --workers 1 --worker-cpus 1 "$HOG {} 0.3" ::: 400; echo $?
+        tripod map -q $ON "$HOG {} 0.3" ::: 20 20 20 20 > /dev/null; tripod map -q $ON --workers 1 --worker-cpus 1 --task-mem 20M "$HOG {} 0.3" ::: 400; echo $?
         jq -s '[.[] | select(.state == "arrived").memory_budget_bytes] | length > 1 and first < last' .tripod/runs/2/events.jsonl
         start tripod map -q $ON '[ -e began ] || { : > began; sleep 1000; }; echo {}' ::: again
         await '[ -e began ]'; scancel --me; wait $client; echo $?
@@ -116,16 +116,18 @@ fn the_default_time_fits_the_partition_and_a_wait_has_a_reason_or_an_end() {
 #[ignore = "needs Slurm with slurmdbd and MariaDB"]
 fn the_defaults_shrink_to_the_limits_of_a_qos_and_values_of_the_user_are_refused_with_advice() {
     let script = r#"
-        limit() { sacctmgr -iQ modify qos normal set MaxWall=-1 MaxTRESPerJob=cpu=-1,mem=-1 MaxTRESPerUser=cpu=-1 MaxJobsPerUser=-1; sacctmgr -iQ modify qos normal set "$@"; sleep 2; } >&2
+        limit() { sacctmgr -iQ modify qos normal set MaxWall=-1 MaxTRESPerJob=cpu=-1,mem=-1 MaxTRESPerUser=cpu=-1 MaxJobsPerUser=-1 GrpTRES=cpu=-1; sacctmgr -iQ modify qos normal set "$@"; sleep 2; } >&2
         got() { tripod map -q --no-learn $ON --silence 8s 'squeue -h -j $SLURM_JOB_ID -o "%C %m %l"; : {}' ::: 1; }
         limit MaxWall=20 MaxTRESPerJob=cpu=1,mem=1200; got
         tripod map -q $ON --worker-time 1h true ::: 1 2>&1 | grep -m 1 -o -e --worker-time
         limit MaxTRESPerUser=cpu=1; got
+        limit GrpTRES=cpu=1; got
         limit MaxJobsPerUser=1; id=$(sbatch --parsable -o /dev/null --wrap 'sleep 1000'); await 'squeue -h -t R | grep -q .'
         start tripod map -q $ON --silence 4s echo ::: waited 2> said; await 'grep -q QOSMaxJobsPerUserLimit said'; scancel $id; wait $client
         limit Flags=DenyOnLimit MaxWall=20; got"#;
     let script = format!("ON='--on slurm'; jobs_left() {{ squeue -h; }}\n{script}");
-    let expected = "1 1000M 15:00\n--worker-time\n1 2000M 1:00:00\nwaited\n2 2000M 15:00\n";
+    let expected =
+        "1 1000M 15:00\n--worker-time\n1 2000M 1:00:00\n1 2000M 1:00:00\nwaited\n2 2000M 15:00\n";
     super::check(Some("with-slurm-accounting"), &script, expected);
 }
 
@@ -148,4 +150,14 @@ fn workers_come_for_each_job_slot_from_inside_a_job_and_from_each_part_of_a_hete
         printf '#!/bin/bash\ntimeout 100 tripod map -q --on slurm -j 1 "$COMMAND" ::: 1 2\n' > job
         COMMAND=$(meet c 2) sbatch -Q -W -o out -w n1 : -w n2 job; grep -o 'n[0-9]$' out | sort | xargs"#;
     check(script, "3\n2\nn1 n2\n");
+}
+
+#[test]
+#[ignore = "needs Slurm"]
+fn the_default_memory_follows_the_site_and_not_a_small_trial() {
+    let script = r#"
+        memory() { tripod map -q $ON "$@" 'squeue -h -j $SLURM_JOB_ID -o %m; : {}' ::: 1; }
+        scontrol create PartitionName=lean Nodes=ALL MaxMemPerCPU=300 State=UP
+        memory; memory; memory --engine-arg=-plean"#;
+    check(script, "2000M\n2000M\n600M\n");
 }

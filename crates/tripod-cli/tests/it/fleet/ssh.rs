@@ -143,7 +143,7 @@ fn commands_have_the_functions_of_the_login() {
     let script = r#"
         ssh a 'cat > .bashrc' <<< $'module() {\n export LOADED="$2 *"\n}; cat() { echo own "$@"; }; export -f module cat'
         printf '#!/bin/bash\nmodule load $1; echo "$LOADED"\n' > script; chmod +x script
-        tripod map -q --on ssh://a 'module load {}; echo "$LOADED"' ::: one; tripod map -q --on ssh://a './script {} | tee' ::: two
+        module() { echo of the client; }; (export -f module; tripod map -q --on ssh://a 'module load {}; echo "$LOADED"' ::: one); tripod map -q --on ssh://a './script {} | tee' ::: two
         tripod map -q --on ssh://a cat ::: three; tripod parallel -S a 'module load {}; echo "$LOADED"' ::: four"#;
     check(script, "one *\ntwo *\nown three\nfour *\n");
 }
@@ -165,6 +165,7 @@ fn a_changed_file_of_hosts_adds_and_removes_workers() {
         echo 1/a > hosts
         start tripod parallel -k --slf hosts --wd $PWD 'hostname; : > $(hostname).began; until [ -e go ]; do sleep 0.05; done; sleep 0.2; : {}' ::: $(seq 6) > out 2> said
         await '[ -e a.began ]'; echo 'a;b' > hosts; await 'grep -q "the hosts stay as they are" said'
+        : > hosts; await 'grep -q "list of hosts is empty" said'
         printf '# now\r\n1/b\r\n' > hosts; await '[ -e b.began ]'; : > go; wait $client; echo $? $(< out)"#;
     check(script, "0 a b b b b b\n");
 }

@@ -82,6 +82,10 @@ pub(super) fn of_events(events: &[Value], pod: Option<&Value>) -> Status {
 fn of_delay(reason: String) -> Status {
     if reason.contains("not found") {
         Status::Doubtful(Obstacle::new(reason))
+    } else if reason.contains("Insufficient cpu") {
+        Status::Crowded(reason, Resource::Processors)
+    } else if reason.contains("Insufficient memory") {
+        Status::Crowded(reason, Resource::Memory)
     } else {
         Status::Waiting(reason)
     }
@@ -99,9 +103,10 @@ pub(super) fn of_refused_pod(reason: String) -> Status {
             .split(',')
             .filter_map(|amount| amount.strip_suffix("=0"))
             .find_map(Resource::named_in);
-        return match is_too_large {
-            Some(excess) => Status::Refused(Obstacle { reason, excess: Some(excess) }),
-            None => Status::Waiting(reason),
+        return match (is_too_large, Resource::named_in(used)) {
+            (Some(excess), _) => Status::Refused(Obstacle { reason, excess: Some(excess) }),
+            (None, Some(scarce)) => Status::Crowded(reason, scarce),
+            (None, None) => Status::Waiting(reason),
         };
     }
     let is_final = ["forbidden", "denied", "invalid"].iter().any(|word| reason.contains(word));
@@ -187,6 +192,7 @@ mod tests {
         match status {
             None => "ask events".to_owned(),
             Some(Status::Waiting(_)) => "waits".to_owned(),
+            Some(Status::Crowded(_, scarce)) => format!("no room {scarce:?}"),
             Some(Status::Doubtful(_)) => "doubtful".to_owned(),
             Some(Status::Refused(obstacle)) => format!("refused {:?}", obstacle.excess),
             Some(Status::Ended(reason)) => reason,
@@ -204,7 +210,8 @@ mod tests {
             (waiting("ImagePullBackOff"), "doubtful"),
             (waiting("RunContainerError"), "doubtful"),
             (waiting("InvalidImageName"), "refused None"),
-            (unscheduled("0/3 nodes are available: 3 Insufficient cpu"), "waits"),
+            (unscheduled("0/3 nodes are available: 3 Insufficient cpu"), "no room Processors"),
+            (unscheduled("0/3 nodes are available: 3 node(s) were unschedulable"), "waits"),
             (unscheduled("persistentvolumeclaim \"data\" not found"), "doubtful"),
             (
                 json!({ "status": { "phase": "Failed", "reason": "Evicted" } }),
@@ -236,7 +243,7 @@ mod tests {
         for (message, expected) in [
             (
                 "forbidden: exceeded quota: q, requested: limits.cpu=2, used: limits.cpu=2, limited: limits.cpu=3",
-                "waits",
+                "no room Processors",
             ),
             (
                 "forbidden: exceeded quota: q, requested: limits.cpu=2, used: limits.cpu=0, limited: limits.cpu=1",

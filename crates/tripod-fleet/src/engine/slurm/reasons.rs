@@ -29,12 +29,19 @@ const FINAL: [&str; 15] = [
 const FAILED: [&str; 4] =
     ["BurstBufferOperation", "JobHoldMaxRequeue", "JobLaunchFailure", "launch failed"];
 
-/// Whether the `reason` is a limit on the sum of this user's jobs.
-pub(super) fn is_limit_of_user(reason: &str) -> bool {
-    reason.contains("PerUser")
+/// The jobs whose sum a `reason` limits, as an option of `squeue`. `None` if the reason is no limit on a sum.
+pub(super) fn group_of(reason: &str, account: &str, qos: &str) -> Option<String> {
+    if reason.contains("PerUser") {
+        Some(super::user_option())
+    } else if reason.starts_with("QOSGrp") {
+        Some(format!("--qos={qos}"))
+    } else {
+        (reason.starts_with("AssocGrp") || reason.contains("PerAccount"))
+            .then(|| format!("--account={account}"))
+    }
 }
 
-/// The status of a job, from the fields that `squeue` prints. `is_alone` says that no other job of this user runs.
+/// The arguments are fields of `squeue`. `is_alone` says that no job of the reason's [group](group_of) is seen to run.
 pub(super) fn status_of(id: &str, state: &str, reason: &str, is_alone: bool) -> Status {
     match state {
         "PENDING" => status_of_pending(id, reason, is_alone),
@@ -66,10 +73,13 @@ fn status_of_pending(id: &str, reason: &str, is_alone: bool) -> Status {
         Status::Refused(Obstacle::new(format!(
             "the account or QOS has too little time left ({reason})"
         )))
-    } else if is_limit_of_user(code) && is_alone {
+    } else if code.contains("PerUser") && is_alone {
         // With no other job running, the job alone seems to exceed the user's limit. But the reason may also be left
         // over from a job that has just ended.
         Status::Doubtful(limit())
+    } else if let Some(scarce) = Resource::named_in(code).filter(|_| is_alone) {
+        // The site may hide the jobs of other users, so the limit may still be in use.
+        Status::Crowded(format!("job {id} is queued ({reason})"), scarce)
     } else if starts_with_any(&FAILED) {
         Status::Ended(format!("job {id} could not start ({reason})"))
     } else if reason == "None" {
@@ -95,6 +105,7 @@ mod tests {
                 Status::Ended(text) => ("ended".to_owned(), text),
                 Status::Doubtful(it) => (format!("doubtful {:?}", it.excess), it.reason),
                 Status::Refused(it) => (format!("refused {:?}", it.excess), it.reason),
+                Status::Crowded(text, scarce) => (format!("no room {scarce:?}"), text),
                 Status::Running(_) => unreachable!(),
             };
             assert_eq!(kind, expected, "{reason}");
@@ -133,6 +144,7 @@ mod tests {
             QOSGrpWallLimit; Job's QOS not permitted to use this partition (highmem allows big not normal)";
         check(others, false, "refused None");
         check("QOSMaxCpuPerUserLimit", true, "doubtful Some(Processors)");
+        check("QOSGrpCpuLimit; MaxCpuPerAccount", true, "no room Processors");
         check("JobHoldMaxRequeue; launch failed requeued held", false, "ended");
     }
 }
