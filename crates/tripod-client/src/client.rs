@@ -25,7 +25,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// A server to send requests to, or the members of a cluster.
 #[derive(Clone, Debug)]
 pub struct Client {
-    /// Never empty.
+    /// The servers or members to send requests to. Never empty.
     endpoints: Arc<[Endpoint]>,
     /// The index of the endpoint to ask first.
     current: Arc<AtomicUsize>,
@@ -171,7 +171,9 @@ impl Client {
         body: Bytes,
     ) -> Result<T, ClientError> {
         let send = |index: usize| {
-            let (endpoint, method, body) = (&self.endpoints[index], method.clone(), body.clone());
+            let endpoint = &self.endpoints[index];
+            let method = method.clone();
+            let body = body.clone();
             async move { endpoint.read(endpoint.request(method, path, body).await?).await }
         };
         self.with_failover(method != Method::GET, send).await
@@ -199,7 +201,8 @@ impl Client {
         if !self.has_failover() {
             return send(0).await;
         }
-        let (first, mut errors) = (self.current.load(Ordering::Relaxed), Vec::new());
+        let first = self.current.load(Ordering::Relaxed);
+        let mut errors = Vec::new();
         for index in (first..self.endpoints.len()).chain(0..first) {
             self.current.store(index, Ordering::Relaxed);
             match self.attempt(&self.endpoints[index], is_change, send(index)).await {
@@ -227,7 +230,8 @@ impl Client {
         is_change: bool,
         answer: impl Future<Output = Result<T, ClientError>>,
     ) -> Result<T, MemberFailure> {
-        // A frozen member would accept the request, and make the change whenever it resumes.
+        // Probe before sending a change. A frozen member would accept the request, and make the change whenever it
+        // resumes.
         if is_change {
             endpoint.probe().await.map_err(MemberFailure::NoEffect)?;
         }

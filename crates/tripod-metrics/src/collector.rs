@@ -113,9 +113,9 @@ impl MetricsCollectorBuilder {
         self
     }
 
-    /// Sets whether OpenMetrics pages contain a line `_created` for each series but gauges; default: no.
+    /// Sets whether OpenMetrics pages contain a `_created` line for each series that is not a gauge; default: no.
     ///
-    /// Prometheus stores each of them as a series of its own, and uses them only if it was started with
+    /// Prometheus stores each of these lines as a series of its own, and uses them only if it was started with
     /// `--enable-feature=created-timestamp-zero-ingestion`.
     pub fn created_lines(mut self, are_wanted: bool) -> Self {
         self.shows_created = are_wanted;
@@ -267,7 +267,8 @@ impl MetricsCollector {
         name: impl Into<String>,
         help: impl Into<String>,
     ) -> FamilyBuilder<Summary> {
-        let (quantiles, windows) = (DEFAULT_QUANTILES.to_vec(), DEFAULT_WINDOWS.to_vec());
+        let quantiles = DEFAULT_QUANTILES.to_vec();
+        let windows = DEFAULT_WINDOWS.to_vec();
         let shape = Shape::Summary(Arc::new(SummaryShape { quantiles, windows }));
         self.describe(name.into(), help.into(), shape, Location::caller())
     }
@@ -505,25 +506,21 @@ impl MetricsCollector {
 
     /// Registers the collector's metrics about itself.
     fn register_own(&self) -> Result<(), Box<dyn std::error::Error>> {
-        let (name, help) = (
-            "tripod_metrics_observations_dropped_total",
-            "Values that could not be recorded: NaN, or negative ones given to a counter.",
-        );
+        let name = "tripod_metrics_observations_dropped_total";
+        let help = "Values that could not be recorded: NaN, or negative ones given to a counter.";
         let shared = Arc::clone(self.shared());
-        let (cells, dropped) = (Arc::clone(&shared.cells), shared.dropped);
+        let cells = Arc::clone(&shared.cells);
+        let dropped = shared.dropped;
         let family = self.counter(name, help).register()?;
         family.observe(&[], move || Some(cells.sum(dropped)))?;
-        let (name, help) = (
-            "tripod_metrics_label_sets_overflowed_total",
-            "Look-ups of label sets beyond the series limit of their family.",
-        );
+        let name = "tripod_metrics_label_sets_overflowed_total";
+        let help = "Look-ups of label sets beyond the series limit of their family.";
         let builder = self.counter(name, help).labels(["family"]).max_series(usize::MAX);
         let _first = self.inner.overflowed.set(builder.register()?);
         if let Some(persistent) = self.shared().persistent.clone() {
-            let (name, help) = (
-                "tripod_metrics_resume_failures_total",
-                "Failures to store values for the next process, which then starts from zero.",
-            );
+            let name = "tripod_metrics_resume_failures_total";
+            let help =
+                "Failures to store values for the next process, which then starts from zero.";
             self.counter(name, help)
                 .register()?
                 .observe(&[], move || Some(persistent.failures()))?;
@@ -566,7 +563,8 @@ impl MetricsCollector {
         Ok(set)
     }
 
-    /// Exports the number of overflows of the family, once there is one.
+    /// Exports how many look-ups went beyond the series limit of this family. The count appears after the first
+    /// overflow.
     fn watch_overflow(&self, set: &Arc<SeriesSet>) {
         let Some(overflowed) = self.inner.overflowed.get() else { return };
         let Definition { label_names, has_free_labels, series_max, .. } = &set.definition;
@@ -599,12 +597,13 @@ impl std::fmt::Debug for MetricsCollector {
 #[derive(Default)]
 struct Registry {
     families: BTreeMap<String, Arc<SeriesSet>>,
-    /// The family of each line name that an export may contain, in any format.
+    /// Maps each line name that an export may contain, in any format, to the family that exports it.
     lines: BTreeMap<String, Arc<SeriesSet>>,
 }
 
 impl Registry {
-    /// Returns the existing family that equals `set`, or inserts `set`; and whether it is new.
+    /// Returns the existing family that equals `set`, or inserts `set` and returns it. The flag is true if `set` was
+    /// inserted.
     fn find_or_insert(
         &mut self,
         set: Arc<SeriesSet>,

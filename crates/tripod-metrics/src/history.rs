@@ -44,7 +44,7 @@ use crate::samples::{Part, Sample};
 use crate::scan::{Columns, Reader, Scan};
 use crate::snapshot::Kind;
 
-/// The series that says that the process was there.
+/// The name of the series that is 1 at every tick, which shows when the process was running.
 const UP: &str = "up";
 
 /// The minimum interval between log messages about the same problem.
@@ -126,7 +126,7 @@ pub(crate) struct Recorder {
     store: Arc<Store>,
     constant_labels: Vec<(String, String)>,
     columns: Columns<ColumnId>,
-    /// The series `up`, if the program has none of its own.
+    /// The column of the series `up`. `None` before the first tick, and if the program has a family of that name.
     up: Option<ColumnId>,
     logged: Option<SystemTime>,
     // Reused for its capacity.
@@ -141,13 +141,14 @@ struct NextRow<'a> {
 }
 
 impl Recorder {
-    /// Also exports the store's own metrics in `collector`.
+    /// Creates a recorder that writes to `store`. Also exports the store's own metrics in `collector`.
     pub(crate) fn new(collector: &MetricsCollector, store: Arc<Store>) -> Self {
         if let Err(error) = show_stats(collector, &store) {
             tracing::warn!(%error, "cannot register the metrics of the history");
         }
         let constant_labels = collector.constant_labels().to_vec();
-        let (columns, row) = (Columns::new(&constant_labels), Vec::new());
+        let columns = Columns::new(&constant_labels);
+        let row = Vec::new();
         Self { store, constant_labels, columns, up: None, logged: None, row }
     }
 
@@ -157,7 +158,7 @@ impl Recorder {
         self.row.clear();
         self.columns
             .follow(scan, &mut NextRow { store: &self.store, values: &mut self.row, now_ms });
-        // As a Prometheus has it for each target, unless the program has a family of this name.
+        // Record the series `up`, as Prometheus does for each target, unless the program has a family of this name.
         let has_own = scan.families.iter().any(|family| family.set.definition.name == UP);
         if has_own {
             self.retire_up(now_ms);
@@ -205,7 +206,7 @@ impl Recorder {
         }
     }
 
-    /// Logs an error, at most once a minute; the store counts every one.
+    /// Logs an error, at most once a minute; the store counts every error.
     fn log(&mut self, now: SystemTime, error: &dyn std::error::Error) {
         if is_due(self.logged, now) {
             self.logged = Some(now);
@@ -245,7 +246,8 @@ fn is_due(logged: Option<SystemTime>, now: SystemTime) -> bool {
 }
 
 fn labels_of(family: &str, labels: &[(String, String)], part: Part) -> Labels {
-    let (name, mut text) = (format!("{family}{}", part.suffix()), String::new());
+    let name = format!("{family}{}", part.suffix());
+    let mut text = String::new();
     let own = labels.iter().map(|(name, value)| (&**name, &**value));
     Labels::new(own.chain(part.label_text(&mut text)).chain([(NAME_LABEL, &*name)]))
 }
@@ -288,7 +290,8 @@ fn show_stats(
         let family = collector.counter(name, help).register()?;
         family.observe(&[], move || Some(count(store.upgrade()?.stats())))?;
     }
-    let (name, help) = ("tripod_metrics_history_bytes", "Size of the history, by where it is.");
+    let name = "tripod_metrics_history_bytes";
+    let help = "Size of the history, by where it is.";
     let bytes = collector.gauge(name, help).unit("bytes").labels(["place"]).register()?;
     for (place, size) in
         [("disk", (|s| s.disk_bytes) as Count), ("memory", |s| s.memory_bytes as u64)]

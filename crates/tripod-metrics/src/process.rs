@@ -34,8 +34,7 @@ use crate::collector::MetricsCollector;
 use crate::error::{LabelError, RegisterError};
 use crate::sync::{Mutex, lock};
 
-/// How long a reading is reused: longer than an export takes, but shorter than the time between
-/// two.
+/// How long a reading is reused: longer than an export takes, but shorter than the time between two exports.
 pub const AGE_MAX: Duration = Duration::from_millis(100);
 
 /// Why the process metrics could not be registered.
@@ -148,7 +147,7 @@ const GAUGES: [GaugeRow; 7] = [
     ("process_threads", "Threads of the process.", |_, reading| Some(reading.threads? as f64)),
 ];
 
-/// One counter of page faults.
+/// A counter of page faults: its name, its help text, and its value in a reading.
 type FaultsRow = (&'static str, &'static str, fn(Figures) -> Option<u64>);
 
 const FAULTS: [FaultsRow; 2] = [
@@ -173,7 +172,8 @@ fn register_from(collector: &MetricsCollector, process: &Arc<Process>) -> Result
         let source = Arc::clone(process);
         builder.register()?.observe(&[], move || of(&source, &source.read(Instant::now())))?;
     }
-    let (name, help) = ("process_cpu_seconds_total", "User and system time, of all threads.");
+    let name = "process_cpu_seconds_total";
+    let help = "User and system time, of all threads.";
     let source = Arc::clone(process);
     collector
         .float_counter(name, help)
@@ -202,7 +202,8 @@ mod tests {
             ..Figures::default()
         };
         let process = Process { ask, start_seconds: None, last: Mutex::default() };
-        let (now, late) = (Instant::now(), AGE_MAX + Duration::from_millis(1));
+        let now = Instant::now();
+        let late = AGE_MAX + Duration::from_millis(1);
         let read =
             [now, now + AGE_MAX, now + AGE_MAX, now + late].map(|at| process.read(at).threads);
         assert_eq!(read, [0, 0, 0, 1].map(Some));

@@ -10,7 +10,7 @@
 //! | `tokio_worker_busy_seconds_total` | counter | time that a worker was not parked |
 //! | `tokio_worker_parks_total` | counter | how often a worker was parked because it had no work |
 //!
-//! All have a label `runtime`. Those of workers also have a label `worker`, a number from 0.
+//! All have a label `runtime`. The worker metrics also have a label `worker`, a number from 0.
 //!
 //! Metrics that tokio provides only with `tokio_unstable` (poll times, steals, local queues,
 //! blocking threads) are omitted. So are the worker metrics on platforms without 64-bit atomics.
@@ -134,10 +134,11 @@ fn register_workers(
     source: &Arc<Source>,
 ) -> Result<(), RuntimeError> {
     let labels = ["runtime", "worker"];
-    let (name, help) = ("tokio_worker_busy_seconds_total", "Time that the worker was not parked.");
+    let name = "tokio_worker_busy_seconds_total";
+    let help = "Time that the worker was not parked.";
     let busy = collector.float_counter(name, help).unit("seconds").labels(labels).register()?;
-    let (name, help) =
-        ("tokio_worker_parks_total", "How often the worker went to sleep for want of work.");
+    let name = "tokio_worker_parks_total";
+    let help = "How often the worker went to sleep for want of work.";
     let parks = collector.counter(name, help).labels(labels).register()?;
     for worker in 0..source.num_workers() {
         let number = worker.to_string();

@@ -13,7 +13,7 @@ pub(crate) use values::{Cell, OwnedCell, WindowedSummary};
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use self::table::{Row, Table};
+use self::table::{Row, SeriesTable};
 use self::values::Column;
 use crate::definition::{Definition, OVERFLOW_LABEL, Shape};
 use crate::error::LabelError;
@@ -49,22 +49,23 @@ pub(crate) struct SeriesSet {
     generation: AtomicU64,
     /// The number of look-ups that returned the overflow series.
     overflowed: AtomicU64,
-    /// Whether anything was added to one of its gauges. It is set a whole idle timeout before it matters, so it is Relaxed.
+    /// Whether a gauge of this family was ever counted up or down, rather than only set. The flag is set a whole idle
+    /// timeout before it matters, so `Relaxed` is enough.
     is_summed: AtomicBool,
     /// Held while idle series are removed.
     expiring: Mutex<()>,
-    table: RwLock<Table>,
+    table: RwLock<SeriesTable>,
 }
 
 /// A reference to a series, which keeps it from being removed.
 pub(crate) struct Held {
     pub(crate) set: Arc<SeriesSet>,
     pub(crate) position: u32,
-    /// Tells its series from a later one at that position, after a gauge was removed.
+    /// Distinguishes the held series from a later series at the same position. A gauge can be removed while it is held.
     birth: u32,
 }
 
-/// Identifies a series within its family, also after it was removed.
+/// Identifies a series within its family, even after the series was removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SeriesId {
     pub(crate) position: u32,
@@ -74,7 +75,7 @@ pub(crate) struct SeriesId {
 /// One series, for exports and snapshots.
 pub(crate) struct SeriesView<'a> {
     pub(crate) id: SeriesId,
-    /// As [`write_pair`] writes them, without constant labels.
+    /// The labels as [`write_pair`] writes them, without the constant labels.
     pub(crate) labels: &'a str,
     pub(crate) created_ms: u64,
     pub(crate) value: ValueView<'a>,
@@ -89,7 +90,7 @@ pub(crate) enum ValueView<'a> {
 impl SeriesSet {
     pub(crate) fn new(definition: Definition, shared: Arc<Shared>) -> Self {
         let column = Column::new(Arc::clone(&shared), &definition);
-        let table = Table::new(column, definition.idle_timeout.is_none());
+        let table = SeriesTable::new(column, definition.idle_timeout.is_none());
         Self {
             definition,
             shared,
@@ -103,7 +104,7 @@ impl SeriesSet {
         }
     }
 
-    /// Differs from that of any other family of the process.
+    /// An ID that no other family in the process has.
     pub(crate) fn id(&self) -> u64 {
         self.id
     }
@@ -118,7 +119,7 @@ impl SeriesSet {
         self.overflowed.load(Ordering::Relaxed)
     }
 
-    /// Runs `record` on the cell of the series with these values, creating it if necessary.
+    /// Runs `write` on the cell of the series with these values, creating it if necessary.
     ///
     /// Takes no lock and allocates nothing if the thread has cached the series.
     #[inline]
@@ -145,7 +146,7 @@ impl SeriesSet {
         let text = self.text(values);
         self.with_series(&text, |table, position, is_overflow| {
             let cell = table.cell(position).ok_or_else(|| self.observed(values))?.to_owned();
-            // Under the lock, so that the series is not removed in the meantime.
+            // Write under the lock, so that the series is not removed in the meantime.
             write(&cell);
             if !is_overflow {
                 let generation = self.generation.load(Ordering::Acquire);
@@ -186,7 +187,7 @@ impl SeriesSet {
     }
 
     /// Runs `action` under the lock on a series that is not marked for removal.
-    fn with_series<R>(&self, text: &str, action: impl FnOnce(&Table, u32, bool) -> R) -> R {
+    fn with_series<R>(&self, text: &str, action: impl FnOnce(&SeriesTable, u32, bool) -> R) -> R {
         {
             let table = read(&self.table);
             let found = table.find(text).filter(|position| !is_retiring(&table, *position));
@@ -194,7 +195,7 @@ impl SeriesSet {
                 return action(&table, position, false);
             }
         }
-        // Before taking the lock, since the clock is user code.
+        // Read the clock before taking the lock, since the clock is user code.
         let now_ms = self.shared.now_ms();
         let mut table = write(&self.table);
         let (position, is_overflow) = self.find_or_insert(&mut table, text, now_ms);
@@ -202,7 +203,7 @@ impl SeriesSet {
         action(&table, position, is_overflow)
     }
 
-    fn find_or_insert(&self, table: &mut Table, text: &str, now_ms: u64) -> (u32, bool) {
+    fn find_or_insert(&self, table: &mut SeriesTable, text: &str, now_ms: u64) -> (u32, bool) {
         if let Some(position) = table.find(text) {
             return (position, false);
         }
@@ -250,16 +251,18 @@ impl SeriesSet {
         }
         let text = self.text(values);
         let removed = write(&self.table).remove_observed(&text);
-        // Only now, since its destructor is user code.
+        // The observer is dropped only now, after the lock was released, since its destructor is user code.
         removed.is_some()
     }
 
-    /// Removes a gauge that is set by hand. Handles and caches own its cell, so a late write does no harm.
+    /// Removes a gauge that is not observed, and returns whether there was one. Handles and caches share ownership of
+    /// its cell, so a late write does no harm.
     pub(crate) fn remove_gauge(&self, values: &[&str]) -> bool {
         if self.check_count(values).is_err() {
             return false;
         }
-        let (text, mut table) = (self.text(values), write(&self.table));
+        let text = self.text(values);
+        let mut table = write(&self.table);
         let Some(position) = table.find(&text).filter(|position| table.cell(*position).is_some())
         else {
             return false;
@@ -329,7 +332,8 @@ impl SeriesSet {
         Some(parse_pairs(row.text))
     }
 
-    /// Calls `show` with the labels, without constant ones, and the exemplars of each series that has any.
+    /// Calls `show` for each series that has exemplars, with the series' labels and exemplars. Constant labels are left
+    /// out.
     #[cfg(feature = "promql")]
     pub(crate) fn for_each_exemplars(
         &self,
@@ -383,12 +387,12 @@ impl SeriesSet {
     }
 }
 
-fn is_retiring(table: &Table, position: u32) -> bool {
+fn is_retiring(table: &SeriesTable, position: u32) -> bool {
     table.idle(position).is_some_and(|idle| idle.is_retiring)
 }
 
 /// Removes the mark from a series that was about to be removed.
-fn keep(table: &mut Table, position: u32) {
+fn keep(table: &mut SeriesTable, position: u32) {
     if let Some(idle) = table.idle(position) {
         table.set_idle(position, table::Idle { is_retiring: false, ..idle });
     }
@@ -400,13 +404,13 @@ fn owned(values: &[&str]) -> Vec<String> {
 
 impl Clone for Held {
     fn clone(&self) -> Self {
-        self.if_present(Table::hold);
+        self.if_present(SeriesTable::hold);
         Self { set: Arc::clone(&self.set), ..*self }
     }
 }
 
 impl Held {
-    fn if_present(&self, action: fn(&Table, u32)) {
+    fn if_present(&self, action: fn(&SeriesTable, u32)) {
         let table = read(&self.set.table);
         if table.birth(self.position) == self.birth {
             action(&table, self.position);
@@ -416,7 +420,7 @@ impl Held {
 
 impl Drop for Held {
     fn drop(&mut self) {
-        self.if_present(Table::let_go);
+        self.if_present(SeriesTable::release_hold);
     }
 }
 
@@ -441,7 +445,8 @@ mod tests {
         let (may_go_on, go_on) = channel::<()>();
         let (done, is_done) = channel();
         std::thread::scope(|scope| {
-            let (jobs, held) = (&jobs, &held);
+            let jobs = &jobs;
+            let held = &held;
             scope.spawn(move || {
                 jobs.inc(&["known"]).unwrap();
                 touched.send(()).unwrap();

@@ -1,4 +1,4 @@
-//! What identifies this machine, and its current boot.
+//! The name of this machine, its system, and the ID of its current boot.
 #![allow(unsafe_code, reason = "system calls that fill a buffer")]
 
 use std::io;
@@ -23,7 +23,8 @@ pub fn name() -> String {
         }
         windows => {
             use windows_sys::Win32::System::SystemInformation::{ComputerNameDnsHostname, GetComputerNameExW};
-            let (mut name, mut len) = ([0; 256], 256);
+            let mut name = [0; 256];
+            let mut len = 256;
             // SAFETY: the call writes at most `len` characters.
             let is_read = unsafe { GetComputerNameExW(ComputerNameDnsHostname, name.as_mut_ptr(), &raw mut len) } != 0;
             String::from_utf16_lossy(if is_read { &name[..len as usize] } else { &[] })
@@ -32,7 +33,7 @@ pub fn name() -> String {
     }
 }
 
-/// What `uname -sm` prints where this program can run.
+/// The output of `uname -sm` on the systems on which this build can run.
 pub fn system() -> String {
     match (std::env::consts::OS, std::env::consts::ARCH) {
         ("macos", "aarch64") => "Darwin arm64".to_owned(),
@@ -55,7 +56,8 @@ pub fn boot_id() -> io::Result<String> {
     }
 }
 
-/// When Windows wrote this key of the registry, which it never stores and builds at each boot.
+/// The time at which Windows wrote the registry key `HARDWARE\DESCRIPTION`. Windows builds this key at each boot, so
+/// the time identifies the boot.
 #[cfg(windows)]
 fn hardware_described_at() -> io::Result<u64> {
     use std::ptr::null_mut;
@@ -64,8 +66,10 @@ fn hardware_described_at() -> io::Result<u64> {
     };
     let check =
         |code| if code == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(code as i32)) };
-    let (name, none) = (windows_sys::w!(r"HARDWARE\DESCRIPTION"), null_mut::<u32>());
-    let (mut key, mut time) = (null_mut(), 0_u64);
+    let name = windows_sys::w!(r"HARDWARE\DESCRIPTION");
+    let none = null_mut::<u32>();
+    let mut key = null_mut();
+    let mut time = 0_u64;
     // SAFETY: the calls write a handle and the two halves of a time; their other outputs may be null.
     unsafe {
         check(RegOpenKeyExW(HKEY_LOCAL_MACHINE, name, 0, KEY_QUERY_VALUE, &raw mut key))?;
@@ -93,10 +97,12 @@ fn text_of(bytes: &[u8]) -> String {
     std::ffi::CStr::from_bytes_until_nul(bytes).unwrap_or_default().to_string_lossy().into_owned()
 }
 
-/// A value of the kernel, followed by zeroes.
+/// Reads the kernel value `name`, padded with zeroes to `BYTES`.
 #[cfg(any(target_os = "macos", target_os = "freebsd"))]
 pub(crate) fn sysctl<const BYTES: usize>(name: &str) -> io::Result<[u8; BYTES]> {
-    let (name, mut value, mut len) = (std::ffi::CString::new(name)?, [0; BYTES], BYTES);
+    let name = std::ffi::CString::new(name)?;
+    let mut value = [0; BYTES];
+    let mut len = BYTES;
     // SAFETY: the call writes at most `len` bytes, and sets nothing.
     let failed = unsafe {
         libc::sysctlbyname(
@@ -127,10 +133,8 @@ mod tests {
         let (program, arguments) =
             if cfg!(windows) { ("hostname", &[][..]) } else { ("uname", &["-n"][..]) };
         let printed = std::process::Command::new(program).args(arguments).output().unwrap().stdout;
-        let (printed, name) = (
-            String::from_utf8(printed).unwrap().trim().to_lowercase(),
-            super::name().to_lowercase(),
-        );
+        let printed = String::from_utf8(printed).unwrap().trim().to_lowercase();
+        let name = super::name().to_lowercase();
         // Wine prints only 15 characters.
         assert!(
             name == printed || (printed.len() == 15 && name.starts_with(&printed)),

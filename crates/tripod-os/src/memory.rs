@@ -63,7 +63,8 @@ pub fn own_anonymous_bytes(root: &Path) -> Option<u64> {
     anonymous_bytes(&root.join("proc/self/statm"))
 }
 
-/// The same from the real `/proc`. It allocates nothing, so an allocator may call it.
+/// The resident memory of this process without files and shared memory, from the real `/proc`. It allocates nothing, so
+/// an allocator may call it.
 pub fn own_resident_bytes() -> Option<u64> {
     anonymous_bytes(Path::new("/proc/self/statm"))
 }
@@ -72,7 +73,8 @@ fn anonymous_bytes(statm: &Path) -> Option<u64> {
     let mut text = [0; 160];
     let len = std::fs::File::open(statm).ok()?.read(&mut text).ok()?;
     let mut pages = str::from_utf8(&text[..len]).ok()?.split(' ').skip(1).map(str::parse::<u64>);
-    let (resident, shared) = (pages.next()?.ok()?, pages.next()?.ok()?);
+    let resident = pages.next()?.ok()?;
+    let shared = pages.next()?.ok()?;
     Some(resident.saturating_sub(shared).saturating_mul(page_bytes() as u64))
 }
 

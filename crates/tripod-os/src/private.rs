@@ -59,7 +59,7 @@ pub fn is_planted(path: &Path) -> bool {
 
 /// Whether files that we create in `folder` belong to `owner`: some file systems, such as NFS with
 /// `all_squash`, give all files to one user.
-fn makes_files_of(folder: &Path, owner: u32) -> bool {
+fn new_files_belong_to(folder: &Path, owner: u32) -> bool {
     let made = tempfile::tempfile_in(folder).and_then(|file| file.metadata());
     made.is_ok_and(|made| made.uid() == owner)
 }
@@ -111,7 +111,7 @@ impl PrivateFolder {
             handle => handle.map_err(system),
         }?;
         let metadata = handle.metadata().map_err(system)?;
-        if !is_own(&metadata) && !makes_files_of(&path_of(&handle), metadata.uid()) {
+        if !is_own(&metadata) && !new_files_belong_to(&path_of(&handle), metadata.uid()) {
             return Err(NotPrivate::Foreign { path: path.to_owned() });
         }
         let was_open = close_to_others(&handle).map_err(system)?;
@@ -140,11 +140,12 @@ pub fn path_of(folder: &File) -> PathBuf {
     on_linux!(return link_in_proc(folder));
     let identity = |file: io::Result<Metadata>| file.ok().map(|file| (file.dev(), file.ino()));
     let is_same = |path: &PathBuf| identity(path.symlink_metadata()) == identity(folder.metadata());
-    // As in a removed directory, nothing can be found or created there.
+    // If the directory cannot be found, return a path under which nothing can be found or created, as in a removed
+    // directory.
     last_path(folder).ok().filter(is_same).unwrap_or_else(|| "/dev/fd/removed".into())
 }
 
-/// Where the system has last seen an open file.
+/// The last path that the system knows for an open file.
 pub(crate) fn last_path(file: &File) -> io::Result<PathBuf> {
     cfg_select! {
         target_os = "macos" => Ok(rustix::fs::getpath(file)?.into_string().map_err(io::Error::other)?.into()),
@@ -158,7 +159,8 @@ fn link_in_proc(file: &impl std::os::fd::AsRawFd) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
-/// `F_KINFO` in fcntl(2). It finds any directory, but other files only while their names are cached.
+/// The path of an open file, by `F_KINFO` in fcntl(2). That finds any directory, but other files only while their names
+/// are cached.
 #[cfg(target_os = "freebsd")]
 #[allow(unsafe_code, reason = "`rustix` lacks this command")]
 fn cached_path(file: &impl std::os::fd::AsRawFd) -> io::Result<PathBuf> {
@@ -183,8 +185,8 @@ pub fn create_folders(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(path)
 }
 
-/// Opens a file in a directory where other users may have created files: neither links nor files of
-/// other users. A file that `options` create is private.
+/// Opens a file in a directory where other users may have created files. It refuses links and files of other users. A
+/// file that `options` create is private.
 ///
 /// # Errors
 /// Besides those of the system, [`PermissionDenied`](io::ErrorKind::PermissionDenied) if it belongs
@@ -199,7 +201,7 @@ pub fn open_own(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     };
     let metadata = file.metadata()?;
     let folder = path.parent().unwrap_or(path);
-    let is_ours = is_own(&metadata) || makes_files_of(folder, metadata.uid());
+    let is_ours = is_own(&metadata) || new_files_belong_to(folder, metadata.uid());
     if !metadata.is_file() || !is_ours {
         return refuse("it is not a file of this user");
     }
@@ -217,7 +219,8 @@ pub fn open_plain(path: &Path) -> io::Result<File> {
 /// Gives a new file to the owner of its directory when root acts for another user, who could not
 /// read it otherwise.
 pub fn give_to_owner_of(folder: &Path, file: &File) -> io::Result<()> {
-    let (folder, own) = (folder.metadata()?, file.metadata()?);
+    let folder = folder.metadata()?;
+    let own = file.metadata()?;
     if rustix::process::geteuid().is_root() && folder.uid() != own.uid() {
         fchown(file, Some(folder.uid()), Some(folder.gid()))?;
     }

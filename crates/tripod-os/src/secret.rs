@@ -1,9 +1,8 @@
 //! Reads files with secrets: keys, passwords and tokens.
 //!
-//! A file that other users can write is refused, because they may have replaced the secret. A file
-//! that they can only read is accepted, since scripts depend on that, and the caller reports it.
-//! Descriptors such as `/dev/fd/3` and pipes are not checked: the process that started this one has
-//! opened them.
+//! A file that other users can write is refused, because they may have replaced the secret. A file that other users can
+//! only read is accepted, since scripts depend on that, but the caller warns about it. Descriptors such as `/dev/fd/3`
+//! and pipes are not checked: the process that started this one has opened them.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind};
@@ -48,7 +47,8 @@ pub fn check(file: &File, path: &Path, report: impl FnOnce(Exposed)) -> io::Resu
         return Ok(());
     }
     let rights = rights_of_others(file, &metadata);
-    let (is_own, is_of_root) = (is_own(&metadata), metadata.uid() == 0);
+    let is_own = is_own(&metadata);
+    let is_of_root = metadata.uid() == 0;
     let is_foreign = !is_own && !is_of_root;
     if rights & WRITE != 0 {
         return refuse(

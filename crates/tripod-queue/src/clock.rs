@@ -45,7 +45,7 @@ impl Watch for SystemWatch {
 /// adjusted, the time follows and reports the jump.
 #[derive(Clone, Debug)]
 pub(crate) struct Clock {
-    /// When the time last matched the wall clock, or the start.
+    /// The time at which this clock last matched the wall clock, or else at which it started.
     anchor: Reading,
     now: Timestamp,
     steady: Duration,
@@ -72,7 +72,7 @@ impl Clock {
         Self { anchor: Reading { wall: now, steady }, now, steady }
     }
 
-    /// Advances without the wall clock.
+    /// Advances the time by the monotonic clock alone, and ignores the wall clock.
     pub(crate) fn pass(&mut self, reading: Reading) -> ClockReading {
         let now = self.now + reading.steady.saturating_sub(self.steady);
         *self = Self::new(now, reading.steady);
@@ -143,8 +143,8 @@ mod tests {
 
     #[test]
     fn set_it_follows_and_says_by_how_much_once() {
-        let (hour, mut clock) =
-            (HOUR_MS as i64, Clock::new(Timestamp::from_ms(1_000), Duration::ZERO));
+        let hour = HOUR_MS as i64;
+        let mut clock = Clock::new(Timestamp::from_ms(1_000), Duration::ZERO);
         assert_eq!(tell(&mut clock, 1_000 + HOUR_MS + 10, 10), (1_010 + HOUR_MS, hour));
         assert_eq!(tell(&mut clock, 1_020 + HOUR_MS, 20), (1_020 + HOUR_MS, 0));
         // The clock is set back again a second later.

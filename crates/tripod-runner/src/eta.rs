@@ -7,7 +7,8 @@ use tripod::scheduler::adaptive::Forecast;
 /// This many standard deviations cover nine of ten cases.
 const DEVIATIONS: f64 = 1.64;
 
-/// How many standard deviations of the logarithm of a duration are unknown after a single command.
+/// The least standard deviation that is assumed for the logarithm of a duration after a single command. It shrinks as
+/// more commands are measured.
 const UNCERTAINTY: f64 = 0.8;
 
 /// The time range in which nine of ten runs end.
@@ -52,8 +53,7 @@ impl RemainingWork {
         self.shared_error = self.shared_error.max(scatter.max(0.1) / runs.sqrt());
     }
 
-    /// The time at which a run with this many parallel commands ends; `None` if too little is
-    /// known.
+    /// How long the run still takes if `at_once` commands run in parallel; `None` if a command has no forecast.
     pub fn eta(&self, at_once: f64) -> Option<Eta> {
         if self.is_unknown {
             return None;
@@ -77,7 +77,8 @@ mod tests {
     use super::*;
 
     fn forecast(seconds: &[u64]) -> Forecast {
-        let (learner, task) = (Learner::new(), TaskProfile::new("any"));
+        let learner = Learner::new();
+        let task = TaskProfile::new("any");
         seconds.iter().for_each(|s| learner.note_duration(&task, Duration::from_secs(*s)));
         learner.forecast(&task).unwrap()
     }
@@ -91,7 +92,8 @@ mod tests {
 
     #[test]
     fn the_more_is_known_the_narrower_the_range() {
-        let (even, uneven) = (forecast(&[10; 100]), forecast(&[2, 5, 23]));
+        let even = forecast(&[10; 100]);
+        let uneven = forecast(&[2, 5, 23]);
         let (from, to) = eta(&[&even; 40], 4.0);
         assert!(from >= 90 && to <= 110, "{from} to {to} s around 100");
         let (from, to) = eta(&[&uneven; 40], 4.0);
@@ -100,7 +102,8 @@ mod tests {
 
     #[test]
     fn the_longest_command_bounds_the_end_and_one_unknown_hides_it() {
-        let (short, long) = (forecast(&[1; 50]), forecast(&[1000; 50]));
+        let short = forecast(&[1; 50]);
+        let long = forecast(&[1000; 50]);
         assert!(eta(&[&short, &short, &long], 3.0).1 >= 1000);
         let mut rest = RemainingWork::default();
         rest.add(None, Duration::ZERO);

@@ -19,8 +19,8 @@ pub struct Gate {
 }
 
 impl Gate {
-    /// Keeps `interval` between two starts. If they are `in_order`, a command starts after the one
-    /// before it; otherwise several do at once, which is faster.
+    /// Creates a gate that keeps `interval` between two starts. With `in_order`, a command starts only after the previous
+    /// one has started. Otherwise several commands start at once, which is faster.
     pub fn new(interval: Duration, in_order: bool) -> Self {
         Self { interval, turn: in_order.then(tokio::sync::Mutex::default), ..Self::default() }
     }
@@ -68,7 +68,7 @@ impl Gate {
         !self.is_closed()
     }
 
-    /// When the caller may start, if that is not now.
+    /// Books the next start time, and returns it; `None` if the caller may start now.
     fn schedule(&self, now: Instant) -> Option<Instant> {
         if self.interval.is_zero() {
             return None;
@@ -97,7 +97,8 @@ mod tests {
     #[test]
     fn starts_keep_the_interval_even_after_a_pause() {
         let second = Duration::from_secs(1);
-        let (gate, now) = (Gate::new(second, false), Instant::now());
+        let gate = Gate::new(second, false);
+        let now = Instant::now();
         assert_eq!(gate.schedule(now), None);
         assert_eq!(gate.schedule(now), Some(now + second));
         assert_eq!(gate.schedule(now), Some(now + 2 * second));

@@ -9,7 +9,7 @@ use tripod_machine::rules::{Entry, LedgerView, WaitCause};
 use super::COMMAND;
 use super::notice::Notices;
 
-/// Why the command has no share. The user has been told.
+/// Why the command was not admitted. The reason has already been printed.
 #[derive(Debug)]
 pub(super) enum NotAdmitted {
     GaveUp,
@@ -21,19 +21,19 @@ pub(super) enum NotAdmitted {
 pub(super) enum Need {
     Given,
     Learned,
-    /// It was learned from a run that a signal has ended.
+    /// The size was learned from a run that a signal has ended.
     CutShort,
-    /// It is that of a command with other arguments, or 0.
+    /// The size comes from a command with other arguments, or is 0.
     #[default]
     Guessed,
 }
 
 impl Need {
     /// Whether the command should rather start without a reservation than wait for one. It is paused if it grows.
-    fn can_do_without(self, ledger: &LedgerView, entry: &Entry) -> bool {
+    fn should_drop_reservation(self, ledger: &LedgerView, entry: &Entry) -> bool {
         let is_optional = match self {
             Self::Given => false,
-            // That was a runaway, and this run may try its mend.
+            // The earlier run was a runaway. This run may be testing a fix, so it should not wait for the whole budget.
             Self::CutShort if entry.need_bytes > entry.budget_bytes => true,
             Self::Learned | Self::CutShort => entry.need_bytes <= ledger.allowance_bytes(entry),
             Self::Guessed => true,
@@ -48,21 +48,21 @@ impl Need {
     }
 }
 
-/// What is left of `--max-wait`.
+/// Tracks how much of `--max-wait` is left.
 #[derive(Debug)]
-pub(super) struct Patience {
+pub(super) struct WaitAllowance {
     max_wait: Duration,
     waited: Duration,
-    /// Since when the command is held up, as far as that is not yet in `waited`.
+    /// The start of the waiting time that has not been added to `waited` yet; `None` while the command runs.
     since: Option<Instant>,
 }
 
-impl Patience {
+impl WaitAllowance {
     pub(super) fn new(max_wait: Option<Duration>) -> Self {
         Self { max_wait: max_wait.unwrap_or(Duration::MAX), waited: Duration::ZERO, since: None }
     }
 
-    /// Records whether the command waits or is paused from `now` on. If so, returns for how long it still may.
+    /// Records whether the command waits or is paused from `now` on. If so, returns how much of `--max-wait` is left.
     pub(super) fn count(&mut self, is_held_up: bool, now: Instant) -> Option<Duration> {
         self.waited += self.since.map_or(Duration::ZERO, |since| now - since);
         self.since = is_held_up.then_some(now);
@@ -83,7 +83,7 @@ pub(super) fn until_admitted(
     member: &mut Member,
     need: Need,
     notices: &mut Notices,
-    patience: &mut Patience,
+    patience: &mut WaitAllowance,
 ) -> Result<(), NotAdmitted> {
     let failure = loop {
         let ledger = match member.turn() {
@@ -95,7 +95,8 @@ pub(super) fn until_admitted(
         };
         let waits = !member.entry(COMMAND).is_some_and(Entry::is_holder);
         let Some(left) = patience.count(waits, Instant::now()) else { return Ok(()) };
-        if let Some(entry) = member.entry_mut(COMMAND).filter(|it| need.can_do_without(&ledger, it))
+        if let Some(entry) =
+            member.entry_mut(COMMAND).filter(|it| need.should_drop_reservation(&ledger, it))
         {
             entry.need_bytes = 0;
             entry.is_guess = true;
@@ -104,7 +105,8 @@ pub(super) fn until_admitted(
         if left.is_zero() {
             let reason = Reason::of_member(&ledger, member.id());
             if reason.as_ref().is_some_and(|reason| reason.obstacle == WaitCause::Processors) {
-                // Without its turn on the processors, a command is only slower.
+                // Do not give up only for lack of processors: start anyway, since the command then merely runs more
+                // slowly.
                 member.entry_mut(COMMAND).expect("it waits").load = 0;
                 continue;
             }

@@ -17,11 +17,11 @@ use super::launch::Launch;
 use super::launch::fleet::{FleetArgs, WorkDirectory};
 use super::overwrite::BatchFiles;
 use super::unread_input::{UnreadInput, is_stdin};
-use crate::batch::input::{BlockInput, Input, ListOrigin, Source};
-use crate::batch::tasks::Work;
-use crate::batch::template::{Template, TemplateError, Text};
 use args::misplaced::{self, quoted};
 use args::{MapArgs, split_lists};
+use tripod_batch::input::{BlockInput, Input, ListOrigin, Source};
+use tripod_batch::tasks::Work;
+use tripod_batch::template::{Template, TemplateError, Text};
 
 pub(crate) mod args;
 
@@ -140,7 +140,7 @@ fn check_input(command: &[OsString], input: &Input) -> Result<(), Failure> {
     if input.blocks.is_some() && input.lists.len() > 1 {
         return Err(Failure::usage(MapError::PipeWithFiles).hint("join them with `cat`"));
     }
-    // Standard input is a terminal or /dev/null, so nobody has redirected it.
+    // Standard input is a terminal or /dev/null, so the user has not piped any arguments in.
     let reads_nothing = input.reads_only_stdin()
         && files::file_type(io::stdin()).is_some_and(|kind| kind.is_char_device());
     let are_files = |words: &[OsString]| words.iter().all(|word| Path::new(word).exists());
@@ -149,7 +149,8 @@ fn check_input(command: &[OsString], input: &Input) -> Result<(), Failure> {
         [script, first, ..]
             if reads_nothing && script.as_bytes().contains(&b' ') && are_files(&command[1..]) =>
         {
-            let (script, first) = (quoted(script), quoted(first));
+            let script = quoted(script);
+            let first = quoted(first);
             let hint = format!("write ::: before them: tripod map {script} ::: {first} ...");
             Err(Failure::usage(MapError::ForgottenSeparator { first }).hint(hint))
         }

@@ -1,7 +1,8 @@
 //! `tripod parallel`: GNU parallel 20221122, within a memory budget.
 //!
 //! Arguments go from [`list`] through [`rows`] and [`batches`] into a [`template`]. With `--pipe`, [`blocks`] become the
-//! [`stdin_data`] of commands. The [`composer`] makes a [`job`] of both, which the engine starts.
+//! [`stdin_data`] of commands. The [`composer`] makes a [`job`] from the filled template and the data, and the engine
+//! starts that job.
 
 use std::collections::VecDeque;
 use std::ffi::OsString;
@@ -16,9 +17,6 @@ use tripod_text::console::say;
 use tripod_text::failure::Failure;
 use tripod_text::units::JOBS_MAX;
 
-use crate::batch::engine::FrontEnd;
-use crate::batch::input::Argument;
-use crate::batch::output::ProgressMode;
 use crate::verbs::front_end::getopt::{GivenOptions, OptionError};
 use crate::verbs::front_end::{self, answer};
 use crate::verbs::launch::Launch;
@@ -26,6 +24,9 @@ use composer::Composer;
 use counter::JobStatus;
 use profile::CommandLine;
 use run_setup::Printing;
+use tripod_batch::engine::FrontEnd;
+use tripod_batch::input::Argument;
+use tripod_batch::output::ProgressMode;
 
 mod assembly;
 mod batches;
@@ -70,7 +71,7 @@ Exit codes: the number of failed commands, up to 101; 255 for another error.
 Example:
   tripod parallel --mem 2G xz -9 -c {} '>' {.}.xz ::: *.tar";
 
-/// The verb, for the help.
+/// The definition of the verb, for the help.
 pub(crate) fn definition() -> clap::Command {
     let verb =
         clap::Command::new(NAME).about("Run a command line of GNU parallel within memory limits");
@@ -129,8 +130,8 @@ fn run(words: Vec<OsString>) -> Result<ExitCode, Failure> {
     launch.args.output.ungroup = printing == Printing::Direct && launch.fleet.is_some();
     launch.args.output.keep_order =
         composer.setup.keeps_order && printing != Printing::ByLine && !launch.args.output.ungroup;
-    let (is_tailed, mut tail_queue) =
-        (given.has("line-buffer") && printing == Printing::AtTheEnd, None);
+    let is_tailed = given.has("line-buffer") && printing == Printing::AtTheEnd;
+    let mut tail_queue = None;
     let counter = Arc::clone(&composer.setup.counter);
     let jobs = std::iter::from_fn(move || composer.next().transpose()).map(move |job| {
         let job = Arc::new(job?);

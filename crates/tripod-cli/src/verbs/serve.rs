@@ -1,6 +1,6 @@
 //! `tripod serve`: runs a task server.
 //!
-//! Like `tripod map`, it is two processes (see [`tripod_os::process`]), so that its commands end with it.
+//! Like `tripod map`, it runs as two processes (see [`tripod_os::process`]), so that its commands end with it.
 
 use std::error::Error;
 use std::net::SocketAddr;
@@ -175,7 +175,8 @@ impl From<ServeArgs> for Options {
 
 pub(super) fn run(args: ServeArgs) -> VerbResult {
     warn_of_member_options(&args);
-    let (log_format, options) = (args.log_format, Options::from(args));
+    let log_format = args.log_format;
+    let options = Options::from(args);
     let served = match supervisor::split() {
         Ok(Role::Supervisor(code)) => return Ok(code),
         Ok(Role::Runner(signals)) => {
@@ -189,7 +190,7 @@ pub(super) fn run(args: ServeArgs) -> VerbResult {
     served.map(|()| ExitCode::SUCCESS).map_err(failure)
 }
 
-/// Names the options for a cluster that a single server was given.
+/// Warns about cluster options that were given to a single server.
 fn warn_of_member_options(ServeArgs { directory, member, require, .. }: &ServeArgs) {
     let joins = member.peers.is_some() || member.join.is_some();
     if joins || matches!(require, Some(Requirement::Member)) || is_member(directory) {
@@ -205,7 +206,8 @@ fn warn_of_member_options(ServeArgs { directory, member, require, .. }: &ServeAr
 
 /// Prints the address of the server, and a command to try.
 fn announce(directory: &Path, address: &str, socket: &Path, log_format: LogFormat) {
-    let (directory, socket) = (directory.display(), socket.display());
+    let directory = directory.display();
+    let socket = socket.display();
     match log_format {
         LogFormat::Text => say(format_args!(
             "serving {directory} at {address} and {socket}; try: curl {address}/v1/queues"

@@ -1,8 +1,8 @@
 //! When to ask an engine for a worker, when to release one, and when to give up.
 //!
 //! A *source* is a fixed machine, or the pool of Slurm or Kubernetes. A source that fails is tried again for as long as
-//! the run lasts, with growing pauses. The run ends if it has no worker and no source has hope of one. A pool has no more
-//! workers than the waiting commands fill.
+//! the run lasts, with growing pauses. The run ends if it has no worker and no source is expected to provide one. A
+//! pool has no more workers than the waiting commands can keep busy.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -20,13 +20,14 @@ use crate::engine::{Engine, Order};
 use crate::frame::FromClient;
 use crate::rules::{Offer, Phase, Prospect, WorkerId};
 
-/// A source is not hopeless before this many workers in a row have not come.
+/// A source counts as hopeless only after this many workers in a row have failed to start.
 const FAILURES_MIN: u32 = 3;
-/// The pause after a failure doubles from the first to the second.
+/// The shortest and the longest pause after a failure. The pause doubles with each failure.
 const PAUSES: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(60)];
-/// A worker that ends sooner without starting a command counts as one that did not come.
+/// A worker that ends within this time without starting a command counts as a failed start.
 const SHORT_LIFE: Duration = Duration::from_secs(10);
-/// A machine is expected for this long, and named if it takes longer. One whose engine says why is named sooner.
+/// How long a requested worker may take before the user is told of the wait. The second, shorter time applies if the
+/// engine gives a reason for the wait.
 const EXPECTED_WITHIN: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(2)];
 /// A worker of a pool is released after this time without a command.
 const IDLE_AFTER: Duration = Duration::from_secs(10);
@@ -36,26 +37,32 @@ const REASONS_MAX: usize = 5;
 #[derive(Debug)]
 pub(super) struct Source {
     pub(super) engine: Rc<Engine>,
-    /// How many of its workers have a task.
+    /// How many workers of this source currently have a task that attends to them.
     pub(super) attended: usize,
-    /// How many workers in a row did not come, and why the last one did not.
+    /// How many workers in a row have failed to start. `problem` says why the last one failed.
     failures: u32,
     pub(super) problem: Option<String>,
-    /// Set if another try would not help: whether that is for lack of the directory.
+    /// Set if another try would not help. The value says whether the cause is that the machine does not share the
+    /// directory.
     unfit: Option<bool>,
     next_try: Duration,
     /// When the first of the `failures` happened.
     failing_since: Duration,
-    /// Whether a worker has come. A pool has also shown that it works when it accepted the trial request.
+    /// Whether the source has provided a working worker. For a pool it is true from the start, since the pool has
+    /// accepted the trial request.
     has_worked: bool,
-    /// Whether the user has taken it off the list of hosts.
+    /// Whether the user has taken this host off the list of hosts.
     pub(super) is_removed: bool,
-    /// The budget of its workers; for a pool, only if they have turned out to have less than was asked for.
+    /// The memory budget of this source's workers. For a pool, it is set only if a worker has turned out to have less
+    /// than was requested.
     budget_bytes: Option<u64>,
-    /// The reasons for a wait that the user was told, without their numbers.
+    /// The reasons for a wait that the user has been shown, with their numbers removed so that similar reasons compare
+    /// equal.
     told: Vec<String>,
-    /// The last smaller size of its workers that the user was told.
+    /// The reduced worker size that was last reported to the user.
     lowered_to: Option<String>,
+    /// Whether the user knows that the engine has refused one of several workers.
+    is_limit_told: bool,
 }
 
 impl Source {
@@ -73,24 +80,36 @@ impl Source {
             budget_bytes: None,
             told: Vec::new(),
             lowered_to: None,
+            is_limit_told: false,
         }
     }
 
-    /// One of its workers has started a command, or has lasted.
+    /// Notes that a worker of this source has started a command, or has lived long enough to count as working.
     pub(super) fn note_success(&mut self) {
         self.failures = 0;
         self.has_worked = true;
+    }
+
+    /// Notes whether the host is on the list. The user gets time to correct the list, as if the host had worked.
+    pub(super) fn set_listed(&mut self, now: Duration, is_listed: bool) {
+        self.has_worked = true;
+        if std::mem::replace(&mut self.is_removed, !is_listed) == is_listed {
+            self.failing_since = now;
+            self.problem = self.is_removed.then(|| "it was taken off the list".to_owned());
+        }
     }
 
     fn is_given_up(&self) -> bool {
         self.unfit.is_some() || self.is_removed
     }
 
-    /// A source that has worked gets two leases to recover. One that never has, such as a mistyped host, gets no time.
+    /// Whether no worker is expected from this source any more. A source that has worked gets twice the `silence` to
+    /// recover. A source that never has, such as a mistyped host, gets no extra time.
     fn is_hopeless(&self, now: Duration, silence: Duration) -> bool {
         let patience = if self.has_worked { silence.saturating_mul(2) } else { Duration::ZERO };
-        self.is_given_up()
-            || (self.failures >= FAILURES_MIN && now >= self.failing_since.saturating_add(patience))
+        self.unfit.is_some()
+            || ((self.is_removed || self.failures >= FAILURES_MIN)
+                && now >= self.failing_since.saturating_add(patience))
     }
 }
 
@@ -175,12 +194,17 @@ impl<O: Output> Client<O> {
             .clamp(1, usize::from(u16::MAX))
     }
 
-    /// The memory of a new worker of `pool`: for all its jobs if that is known, and for the largest command.
+    /// The memory of a new worker of `pool`: enough for all its jobs, and for the largest command, which has `wanted_bytes`.
+    /// An estimate only enlarges a worker. It may come from a small trial, and a worker that is too small kills its commands.
     fn memory_bytes(&self, pool: Pool, wanted_bytes: u64) -> u64 {
         let count = self.jobs_of(pool).min(self.rules.waiting().len() + self.backlog) as u64;
         let typical = self.rules.waiting().map(|want| want.bytes).min().flatten();
-        let usual_bytes = typical
-            .map_or(pool.usual.memory_bytes, |bytes| Pool::bytes_for(bytes.saturating_mul(count)));
+        let for_all_jobs = Pool::bytes_for(typical.unwrap_or(0).saturating_mul(count));
+        let usual_bytes = match self.rules.waiting().all(|want| want.is_given) {
+            _ if pool.is_crowded => pool.usual.memory_bytes,
+            true => for_all_jobs,
+            false => for_all_jobs.max(pool.usual.memory_bytes),
+        };
         let bytes = usual_bytes.max(Pool::bytes_for(wanted_bytes)).min(pool.largest_bytes);
         if pool.is_memory_given { pool.usual.memory_bytes } else { bytes }
     }
@@ -189,7 +213,8 @@ impl<O: Output> Client<O> {
         let Some(client) = self.this.upgrade() else { return };
         self.orders += 1;
         self.sources[index].attended += 1;
-        let (engine, hangup) = (Rc::clone(&self.sources[index].engine), Rc::new(Notify::new()));
+        let engine = Rc::clone(&self.sources[index].engine);
+        let hangup = Rc::new(Notify::new());
         let wanted_bytes = self.rules.waiting().filter_map(|want| want.bytes).max().unwrap_or(0);
         let wanted_bytes = wanted_bytes.min(self.budget_bytes_of(&self.sources[index]));
         let shape = engine.pool().map(|pool| Shape {
@@ -223,7 +248,7 @@ impl<O: Output> Client<O> {
         self.rules.prospect = Prospect { budget_bytes, is_near: self.links.values().any(is_near) };
     }
 
-    /// Releases the workers of pools that have nothing to do, or are of no use for what waits.
+    /// Releases the workers of pools that have nothing to do, or that can run none of the waiting commands.
     fn release_idle(&mut self, now: Duration) {
         let is_quiet = self.rules.waiting().len() == 0;
         let is_spare = |(id, worker): &(WorkerId, &crate::rules::Worker)| {
@@ -267,13 +292,14 @@ impl<O: Output> Client<O> {
     fn explain_waits(&mut self, now: Duration) {
         let mut messages = Vec::new();
         for link in self.links.values().filter(|link| link.stage == Stage::Coming) {
-            let (source, waited) =
-                (&mut self.sources[link.source], now.saturating_sub(link.ordered));
-            // The message of a carrier says less than its engine will in a moment.
-            let of_carrier = link
-                .words
-                .back()
-                .filter(|_| link.memory_bytes.is_some() && waited >= EXPECTED_WITHIN[0]);
+            let source = &mut self.sources[link.source];
+            let waited = now.saturating_sub(link.ordered);
+            // Use the carrier's message only after a longer wait, because the engine will soon give a better reason.
+            let of_carrier = link.words.back().filter(|_| {
+                link.memory_bytes.is_some()
+                    && link.progress.is_none()
+                    && waited >= EXPECTED_WITHIN[0]
+            });
             let reason = link.waits_for.as_ref().or(of_carrier);
             let kind = reason.map(|reason| {
                 reason.replace(|c: char| !c.is_alphabetic(), "").chars().take(30).collect()
@@ -310,15 +336,17 @@ impl<O: Output> Client<O> {
         self.update_prospect(self.now());
     }
 
-    /// A worker has ended or has not come: for a `reason`, unless it was told to.
+    /// Handles a worker that has ended or failed to start. `reason` is `None` if the client told it to end.
     pub(super) fn on_worker_ended(
         &mut self,
         id: WorkerId,
         reason: Option<String>,
         error: Option<&NoWorker>,
     ) {
-        let (now, link) = (self.now(), &self.links[&id]);
-        let (source, has_come) = (&mut self.sources[link.source], link.budget_bytes > 0);
+        let now = self.now();
+        let link = &self.links[&id];
+        let source = &mut self.sources[link.source];
+        let has_come = link.budget_bytes > 0;
         let is_preempted = reason.as_ref().is_some_and(|reason| reason.contains("PREEMPT"));
         let has_served =
             link.has_worked || (has_come && now >= link.ordered + SHORT_LIFE) || is_preempted;
@@ -327,7 +355,7 @@ impl<O: Output> Client<O> {
         }
         let Some(reason) = reason.filter(|_| !has_served) else { return };
         if let Some(NoWorker::TooLarge(_)) = error {
-            // Several requests of the same size are refused together.
+            // Several requests of the same size are refused together, so report each new size only once.
             let message = format!("{}: {reason}", source.engine.name());
             let amount = reason.rsplit(',').next().unwrap_or_default();
             if source.lowered_to.replace(amount.to_owned()).as_deref() != Some(amount) {
@@ -344,8 +372,16 @@ impl<O: Output> Client<O> {
         if let Some(NoWorker::Unfit { lacks_directory, .. }) = error {
             source.unfit = Some(*lacks_directory);
         }
-        let is_new = source.problem.as_ref().is_none() && !has_come;
-        let message = format!("cannot use {}: {reason}", source.engine.name());
+        // A limit on the number of jobs refuses some workers, while others work.
+        let has_others = self
+            .links
+            .iter()
+            .any(|(other, it)| *other != id && it.source == link.source && it.is_attended());
+        let is_new = source.problem.is_none()
+            && !has_come
+            && !(has_others && std::mem::replace(&mut source.is_limit_told, true));
+        let what = if has_others { "cannot get another worker of" } else { "cannot use" };
+        let message = format!("{what} {}: {reason}", source.engine.name());
         source.problem = Some(reason);
         if is_new {
             self.say(message);

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tripod_os::process::reaper::Reaper;
 
-use super::pool::{Grant, Pool, Resource, Shape, Status};
+use super::pool::{Grant, PROCESSOR_BYTES, Pool, Resource, Shape, Status};
 use super::tool::{self, ask};
 use super::{Carrier, Options, Order, PlanError};
 use arguments::{Arguments, parse_time};
@@ -18,16 +18,19 @@ use arguments::{Arguments, parse_time};
 mod arguments;
 mod reasons;
 
-const DEFAULT: Shape =
-    Shape { processors: 8, memory_bytes: 0, lifetime: Some(Duration::from_secs(3600)) };
-/// What every `srun` gets.
+const DEFAULT: Shape = Shape {
+    processors: 8,
+    memory_bytes: PROCESSOR_BYTES,
+    lifetime: Some(Duration::from_secs(3600)),
+};
+/// The program and the options with which every `srun` begins.
 const SRUN: [&str; 7] = [
     "srun",
     "--nodes=1",
     "--ntasks=1",
     "--cpu-bind=none",
     "--mpi=none",
-    // Or an `srun` within a command would wait for the processors of its own worker.
+    // Without this, an `srun` within a command would wait for the processors of its own worker.
     "--overlap",
     "--export=ALL",
 ];
@@ -41,7 +44,7 @@ const STEP_VARIABLES: [&str; 7] = [
     "SLURM_STDOUTMODE",
     "SLURM_STDINMODE",
 ];
-/// Makes a new job tell its ID, and the time that Slurm has really given to it.
+/// A line of shell that makes a new job print its ID, and the time that Slurm has really given to it.
 pub(super) const PRELUDE: &str = r#"printf '\n@tripod job %s %s\n' "$SLURM_JOB_ID" "$(squeue -h -j "$SLURM_JOB_ID" -o %L 2>/dev/null </dev/null)""#;
 
 #[derive(Debug)]
@@ -50,7 +53,7 @@ pub(crate) struct Slurm {
     arguments: Arguments,
     /// The value of `--worker-cpus`, unless an argument of `srun` overrides it.
     processors: Option<usize>,
-    /// False where the cluster does not allot memory.
+    /// Whether requests name an amount of memory. False where the cluster does not allot memory.
     asks_for_memory: bool,
     /// The time limit of the partition.
     lifetime_max: Option<Duration>,
@@ -67,7 +70,7 @@ fn without_variables(unwanted: impl Fn(&str) -> bool) -> Vec<OsString> {
     ["env".into()].into_iter().chain(options).collect()
 }
 
-/// The carriers to the nodes of the job around this process; `None` if there is no such job.
+/// A carrier for each node of the Slurm job in which this process runs; `None` outside of a job.
 pub(super) fn nodes_of_allocation(options: &Options) -> Result<Option<Vec<Carrier>>, PlanError> {
     // A heterogeneous job has a list for each of its components.
     let of_component = |index: u32| {
@@ -103,8 +106,17 @@ impl Slurm {
     /// Finds a request that Slurm accepts. Only values that the user has not chosen are changed for that.
     pub(super) fn check(options: &Options, tag: &str) -> Result<Self, PlanError> {
         let arguments = Arguments::new(options, |name| env::var(name).ok());
-        let node = largest_node(&arguments);
-        let pool = Pool::new(&arguments.applied_to(options), DEFAULT, node);
+        let (partition, mut node) = largest_node(&arguments).unzip();
+        let mut default = DEFAULT;
+        // For more memory than this, Slurm adds processors to a job, and refuses it if the node lacks them.
+        if let Some((bytes, node)) = partition
+            .and_then(|name| memory_for_each_processor_max(&arguments, &name))
+            .zip(node.as_mut())
+        {
+            default.memory_bytes = default.memory_bytes.min(bytes);
+            node.memory_bytes = node.memory_bytes.min(bytes.saturating_mul(node.processors as u64));
+        }
+        let pool = Pool::new(&arguments.applied_to(options), default, node);
         let mut slurm = Self {
             pool: Cell::new(pool),
             processors: options.processors.filter(|_| !arguments.has_processors()).map(Into::into),
@@ -165,7 +177,8 @@ impl Slurm {
         words
     }
 
-    /// The worker reads its processors, and memory that the user has asked for, from its job.
+    /// The grant for a worker of this `shape`. Values stay `None` where the worker should read them from its job: the
+    /// processors by default, and memory that the user's own arguments ask for.
     pub(super) fn expected_grant(&self, shape: Shape) -> Grant {
         Grant {
             place: None,
@@ -177,23 +190,23 @@ impl Slurm {
 
     /// The state of the job for `order`. `srun_words` are the messages of its `srun`.
     pub(super) async fn status(&self, reaper: &Reaper, order: &Order, srun_words: &str) -> Status {
-        // `srun --quiet` does not name its job. The other jobs of this run then wait for the same reasons.
+        // `srun --quiet` does not print its job ID. Then look at all pending jobs of this run, which wait for the same
+        // reasons.
         let selection = match queued_job(srun_words) {
             Some(id) => [format!("--jobs={id}"), "--states=all".to_owned()],
             None => [format!("--name=tripod-{}", order.tag), "--states=PENDING".to_owned()],
         };
-        let jobs = match self.squeue(reaper, &selection, "%i|%T|%r").await {
+        let jobs = match self.squeue(reaper, &selection, "%i|%T|%a|%q|%r").await {
             Ok(jobs) => jobs,
             // `srun` outlasts an outage of the controller, and the job keeps its place in the queue.
             Err(error) => return Status::Waiting(error),
         };
-        let Some([id, state, reason]) = jobs.lines().find_map(fields) else {
+        let Some([id, state, account, qos, reason]) = jobs.lines().find_map(fields) else {
             return Status::Waiting(String::new());
         };
         let mut is_alone = false;
-        if reasons::is_limit_of_user(reason) {
-            let own =
-                [user_option(), "--states=RUNNING,COMPLETING,CONFIGURING,SUSPENDED".to_owned()];
+        if let Some(group) = reasons::group_of(reason, account, qos) {
+            let own = [group, "--states=RUNNING,COMPLETING,CONFIGURING,SUSPENDED".to_owned()];
             is_alone = self.squeue(reaper, &own, "%i|").await.is_ok_and(|jobs| !jobs.contains('|'));
         }
         // For a job of `srun`, Slurm gives only its general reason, whichever limit of the partition is in the way.
@@ -247,15 +260,15 @@ fn queued_job(srun_words: &str) -> Option<u64> {
     srun_words.split_once(" queued and waiting")?.0.rsplit(' ').next()?.parse().ok()
 }
 
-/// Adds what the line of the [`PRELUDE`] says after `job`.
+/// Stores the job ID and the time left in `grant`. `line` is the output of the [`PRELUDE`] after the word `job`.
 pub(crate) fn note_job(grant: &mut Grant, line: &str) {
     let (id, time_left) = line.split_once(' ').unwrap_or((line, ""));
     grant.place = id.parse::<u64>().ok().map(|id| id.to_string());
     grant.lifetime = parse_time(time_left).unwrap_or(grant.lifetime);
 }
 
-/// The largest node of the partition, with the partition's time limit. Memory that Slurm does not allot is unlimited.
-fn largest_node(arguments: &Arguments) -> Option<Shape> {
+/// The partition's name, and its largest node with the partition's time limit. Memory that Slurm does not allot is unlimited.
+fn largest_node(arguments: &Arguments) -> Option<(String, Shape)> {
     let mut words = without_variables(|name| name.starts_with("SINFO_"));
     words.extend(
         ["sinfo", "--noheader", "--all", "--exact", "--format=%P|%c|%m|%l"].map(OsString::from),
@@ -269,11 +282,31 @@ fn largest_node(arguments: &Arguments) -> Option<Shape> {
         arguments.partitions().map_or(partition.ends_with('*'), is_named).then_some(())?;
         // Where memory is not configured, a node has 1 MiB.
         let mebibytes = Some(mebibytes.parse::<u64>().ok()?).filter(|mebibytes| *mebibytes > 1);
-        Some(Shape {
+        let shape = Shape {
             processors: processors.parse().ok()?,
             memory_bytes: mebibytes.map_or(u64::MAX, |mebibytes| mebibytes.saturating_mul(1 << 20)),
             lifetime: parse_time(time).flatten(),
-        })
+        };
+        Some((partition.trim_end_matches('*').to_owned(), shape))
     };
-    table.lines().filter_map(node).max_by_key(|node| (node.memory_bytes, node.processors))
+    table.lines().filter_map(node).max_by_key(|(_, node)| (node.memory_bytes, node.processors))
+}
+
+/// The setting `MaxMemPerCPU` of the `partition`, or else of the cluster.
+fn memory_for_each_processor_max(arguments: &Arguments, partition: &str) -> Option<u64> {
+    let setting_of = |subject: &[&str]| {
+        let words =
+            ["scontrol".to_owned()].into_iter().chain(arguments.clusters()).map(OsString::from);
+        let settings =
+            ask("scontrol", words.chain(["show"].iter().chain(subject).map(OsString::from)), &[])
+                .ok()?;
+        let value = settings
+            .split_once("MaxMemPerCPU")?
+            .1
+            .trim_start_matches([' ', '='])
+            .split_whitespace()
+            .next()?;
+        value.parse::<u64>().ok().filter(|mebibytes| *mebibytes > 0)?.checked_mul(1 << 20)
+    };
+    setting_of(&["partition", partition]).or_else(|| setting_of(&["config"]))
 }

@@ -18,6 +18,8 @@ use super::PlanError;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const MESSAGE_WIDTH_MAX: usize = 600;
+/// The answer of some clusters to the option `--cpu-bind=none`, which Tripod always passes.
+const HARMLESS: &str = "lacks support for cpu binding";
 
 /// A command in a process group of its own, out of reach of Ctrl-C.
 pub(crate) fn command(words: impl IntoIterator<Item = OsString>) -> Command {
@@ -27,9 +29,11 @@ pub(crate) fn command(words: impl IntoIterator<Item = OsString>) -> Command {
     command
 }
 
-/// The lines of a program's message, in one.
+/// Joins the lines of a program's message into one printable line.
 pub(crate) fn in_one_line<'a>(lines: impl Iterator<Item = &'a str>) -> String {
-    let lines = Vec::from_iter(lines.map(str::trim).filter(|line| !line.is_empty()));
+    let lines = Vec::from_iter(
+        lines.map(str::trim).filter(|line| !line.is_empty() && !line.ends_with(HARMLESS)),
+    );
     printable::label(lines.join("; "), MESSAGE_WIDTH_MAX)
 }
 
@@ -40,13 +44,15 @@ struct Streams([File; 2]);
 impl Streams {
     fn of(command: &mut Command, input: &[u8]) -> io::Result<Self> {
         let [stdin, out, err] = [(); 3].map(|()| files::nameless());
-        let (mut stdin, out, err) = (stdin?, out?, err?);
+        let mut stdin = stdin?;
+        let out = out?;
+        let err = err?;
         stdin.write_all(input).and_then(|()| stdin.rewind())?;
         command.stdin(stdin).stdout(out.try_clone()?).stderr(err.try_clone()?);
         Ok(Self([out, err]))
     }
 
-    /// The output after a success, and otherwise the message.
+    /// The standard output if the command has succeeded, and otherwise its standard error as one line.
     fn result(self, has_succeeded: bool) -> Result<String, String> {
         let [out, err] = self.0.map(|mut file| {
             let mut bytes = Vec::new();
@@ -57,13 +63,15 @@ impl Streams {
     }
 }
 
-/// Runs `program` by its `words` before the run begins, and returns its output. It may ask the user to log in.
+/// Runs `program` with the command line `words` before the run begins, and returns its output. The program may ask the
+/// user to log in.
 pub(super) fn ask(
     program: &'static str,
     words: impl IntoIterator<Item = OsString>,
     input: &[u8],
 ) -> Result<String, PlanError> {
-    let (mut words, failed) = (words.into_iter(), |error| PlanError::Start { program, error });
+    let mut words = words.into_iter();
+    let failed = |error| PlanError::Start { program, error };
     let mut command = Command::new(words.next().unwrap_or_default());
     let streams = Streams::of(command.args(words), input).map_err(failed)?;
     streams
@@ -72,7 +80,8 @@ pub(super) fn ask(
 }
 
 pub(crate) async fn start(reaper: &Reaper, mut command: Command) -> Result<Child, String> {
-    /// Each start occupies a thread, and a thousand carriers at once would leave hundreds, each with a heap of its own.
+    /// Limits how many programs start at once. Each start occupies a thread, and a thousand carriers at once would
+    /// leave hundreds of threads, each with a heap of its own.
     static STARTS: Semaphore = Semaphore::const_new(4);
     let _turn = STARTS.acquire().await;
     tripod_os::process::leaks::prevent(&mut command);

@@ -11,7 +11,8 @@ use super::PAYLOAD_BYTES_MAX;
 /// The buffer grows from the first size to the second while reads fill it. A thousand idle workers need little.
 const READ_BYTES: [usize; 2] = [4 << 10, 256 << 10];
 
-/// A pipe that gives this much at once is enlarged. A user may have only a few dozen large pipes.
+/// A pipe is enlarged once a single read returns this much. Not all pipes are enlarged, since a user may have only a
+/// few dozen large pipes.
 const BUSY_BYTES: usize = 64 << 10;
 
 /// The largest frames that a side takes.
@@ -22,7 +23,8 @@ pub struct Limits {
 
 impl Limits {
     pub const OF_WORKER: Self = Self { line_bytes: 64 << 10 };
-    /// A line has the arguments of a command, in up to six characters for each byte.
+    /// The limit for frames from the client. It is large because a line holds the arguments of a command, in up to six
+    /// characters for each byte.
     pub const OF_CLIENT: Self = Self { line_bytes: 64 << 20 };
 }
 
@@ -48,7 +50,7 @@ pub struct Decoder {
     is_busy: bool,
     /// The total length of the frames that were taken.
     position: u64,
-    /// The position that the other side was told last.
+    /// The position that was last confirmed to the other side.
     confirmed: u64,
 }
 
@@ -83,7 +85,7 @@ impl Decoder {
         })
     }
 
-    /// Whether the bytes that are no complete frame end with `text`.
+    /// Whether the bytes that have not been decoded yet end with `text`.
     pub(crate) fn ends_with(&self, text: &str) -> bool {
         self.bytes[self.start..self.end].ends_with(text.as_bytes())
     }
@@ -134,7 +136,7 @@ impl Decoder {
         false
     }
 
-    /// Takes the next line, for the text before the frames. One that is too long is returned in parts.
+    /// Takes the next line, for the text before the frames. A line that is too long is returned in parts.
     pub(crate) fn line(&mut self) -> Option<&[u8]> {
         let rest = &self.bytes[self.start..self.end];
         let too_long = (rest.len() > self.limits.line_bytes).then_some(self.limits.line_bytes);
@@ -145,7 +147,8 @@ impl Decoder {
 
     /// Takes the next frame and its payload, if all of it has arrived.
     pub fn frame<T: DeserializeOwned>(&mut self) -> Result<Option<(T, &[u8])>, FrameError> {
-        let (rest, line_bytes) = (&self.bytes[self.start..self.end], self.limits.line_bytes);
+        let rest = &self.bytes[self.start..self.end];
+        let line_bytes = self.limits.line_bytes;
         let Some(len) = memchr::memchr(b'\n', &rest[..rest.len().min(line_bytes)]) else {
             return if rest.len() < line_bytes {
                 Ok(None)
@@ -153,7 +156,8 @@ impl Decoder {
                 Err(FrameError::TooLong(line_bytes))
             };
         };
-        let (line, rest) = (&rest[..len], &rest[len + 1..]);
+        let line = &rest[..len];
+        let rest = &rest[len + 1..];
         let (digits, json) = line.split_at(memchr::memchr(b' ', line).ok_or(FrameError::Framing)?);
         let payload_bytes = str::from_utf8(digits).ok().and_then(|text| text.parse().ok());
         let payload_bytes: usize = payload_bytes.ok_or(FrameError::Framing)?;
@@ -185,7 +189,8 @@ mod tests {
     use super::*;
 
     fn decode(mut stream: &[u8], step: u64) -> Result<Vec<(Bytes, Vec<u8>)>, FrameError> {
-        let (mut decoder, mut frames) = (Decoder::new(Limits::OF_WORKER), Vec::new());
+        let mut decoder = Decoder::new(Limits::OF_WORKER);
+        let mut frames = Vec::new();
         while decoder.fill(|room| (&mut stream).take(step).read(room)).unwrap() > 0 {
             while let Some((frame, payload)) = decoder.frame()? {
                 frames.push((frame, payload.to_vec()));

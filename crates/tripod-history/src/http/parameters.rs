@@ -25,7 +25,7 @@ pub(super) enum ParameterError {
 }
 
 impl Parameters {
-    /// Reads the parameters of a request. Those of the form come first.
+    /// Reads the parameters of a request. The parameters of the form come before the parameters of the URL.
     pub(super) async fn of(request: Request) -> Result<Self, ParameterError> {
         let mut parameters = Self::default();
         let (head, body) = request.into_parts();
@@ -62,7 +62,9 @@ impl Parameters {
 
 /// Decodes percent-encoding; invalid escapes stay as they are.
 fn decoded(text: &str) -> String {
-    let (bytes, mut out, mut at) = (text.as_bytes(), Vec::with_capacity(text.len()), 0);
+    let bytes = text.as_bytes();
+    let mut out = Vec::with_capacity(text.len());
+    let mut at = 0;
     while let Some(&byte) = bytes.get(at) {
         let escaped = (byte == b'%').then(|| bytes.get(at + 1..at + 3)).flatten();
         let hex = |digit: u8| char::from(digit).to_digit(16).map(|digit| digit as u8);
@@ -93,12 +95,15 @@ pub(super) fn time_ms(text: &str) -> Result<i64, ParameterError> {
     rfc3339_ms(text).ok_or_else(bad)
 }
 
-/// `2026-11-24T21:20:26.5Z`, or with an offset such as `+01:00` instead of `Z`.
+/// Parses a time such as `2026-11-24T21:20:26.5Z` into milliseconds since 1970. An offset such as `+01:00` may replace
+/// the `Z`.
 fn rfc3339_ms(text: &str) -> Option<i64> {
     let (date, rest) = text.split_at_checked(10)?;
     let day = day_number(digits(date.get(..4)?)?, part(date, 4, "-")?, part(date, 7, "-")?)?;
     let (time, rest) = rest.split_at_checked(9)?;
-    let (hour, minute, second) = (part(time, 0, "T")?, part(time, 3, ":")?, part(time, 6, ":")?);
+    let hour = part(time, 0, "T")?;
+    let minute = part(time, 3, ":")?;
+    let second = part(time, 6, ":")?;
     if hour > 23 || minute > 59 || second > 59 {
         return None;
     }
@@ -117,7 +122,8 @@ fn rfc3339_ms(text: &str) -> Option<i64> {
                 "-" => -1,
                 _ => return None,
             };
-            let (hours, minutes) = (digits(zone.get(1..3)?)?, part(zone.get(3..)?, 0, ":")?);
+            let hours = digits(zone.get(1..3)?)?;
+            let minutes = part(zone.get(3..)?, 0, ":")?;
             (zone.len() == 6 && hours < 24 && minutes < 60)
                 .then_some(sign * (hours * 60 + minutes))?
         }
@@ -146,7 +152,8 @@ pub(super) fn duration_ms(text: &str) -> Result<i64, ParameterError> {
     units_ms(text).ok_or_else(bad)
 }
 
-/// Each unit at most once, in descending order from years to milliseconds.
+/// Parses a duration such as `1h30m` into milliseconds. Each unit may occur at most once, in descending order from
+/// years to milliseconds.
 fn units_ms(text: &str) -> Option<i64> {
     const UNITS: [(&str, i64); 7] = [
         ("y", 365 * 86_400_000),
@@ -157,7 +164,9 @@ fn units_ms(text: &str) -> Option<i64> {
         ("s", 1_000),
         ("ms", 1),
     ];
-    let (mut rest, mut units, mut total_ms) = (text, &UNITS[..], 0_i64);
+    let mut rest = text;
+    let mut units = &UNITS[..];
+    let mut total_ms = 0_i64;
     while !rest.is_empty() {
         let unit_and_more = rest.trim_start_matches(|c: char| c.is_ascii_digit());
         let count = digits(&rest[..rest.len() - unit_and_more.len()])?;

@@ -1,4 +1,4 @@
-//! Queries.
+//! The routes that run queries.
 
 use std::time::Duration;
 
@@ -36,7 +36,8 @@ pub(super) async fn range(State(api): State<Api>, request: Request) -> Answer {
     let parameters = Parameters::of(request).await?;
     let moment =
         |name| time_ms(parameters.get(name)).map_err(|error| Failure::from(error).about(name));
-    let (start_ms, end_ms) = (moment("start")?, moment("end")?);
+    let start_ms = moment("start")?;
+    let end_ms = moment("end")?;
     if end_ms < start_ms {
         let message = "end timestamp must not be before start time";
         return Err(Failure::bad_data(message).about("end"));
@@ -80,7 +81,7 @@ pub(super) async fn exemplars(State(api): State<Api>, request: Request) -> Answe
     api.run(timeout, work).await
 }
 
-/// The time limit of the query: the requested one, up to the maximum.
+/// The time limit of the query: the limit that the request asks for, but at most the API's own limit.
 fn timeout(api: &Api, parameters: &Parameters) -> Result<Duration, Failure> {
     let text = parameters.get("timeout");
     if text.is_empty() {

@@ -11,7 +11,7 @@ use crate::codec::block::{BlockWriter, Descriptor};
 use crate::codec::{ColumnEncoder, Presence};
 use crate::source::is_stale;
 
-/// Finds adjacent blocks that have at least `rows_min` rows in total, but not individually.
+/// Finds adjacent blocks to merge. Each has fewer than `rows_min` rows, and together they have at least that many.
 pub(super) fn group(blocks: &[Arc<Block>], rows_min: usize) -> Option<Vec<Arc<Block>>> {
     let small = |block: &Block| block.times.len() < rows_min && !block.is_damaged();
     blocks.chunk_by(|one, next| small(one) && small(next) && follows(one, next)).find_map(|run| {
@@ -26,7 +26,8 @@ pub(super) fn group(blocks: &[Arc<Block>], rows_min: usize) -> Option<Vec<Arc<Bl
 
 /// Whether two blocks are adjacent, with ascending times.
 fn follows(one: &Block, next: &Block) -> bool {
-    let (one, next) = (one.descriptor, next.descriptor);
+    let one = one.descriptor;
+    let next = next.descriptor;
     one.step_ms == next.step_ms
         && one.sequence_last + 1 == next.sequence_first
         && one.covers.to_ms < next.covers.from_ms
@@ -34,7 +35,8 @@ fn follows(one: &Block, next: &Block) -> bool {
 
 /// Merges adjacent blocks.
 pub(super) fn merge(disk: &dyn Disk, group: &[Arc<Block>]) -> Result<Block, ReadError> {
-    let (first, last) = (&group[0], &group[group.len() - 1]);
+    let first = &group[0];
+    let last = &group[group.len() - 1];
     let descriptor = Descriptor {
         sequence_first: first.descriptor.sequence_first,
         sequence_last: last.descriptor.sequence_last,
@@ -54,7 +56,9 @@ pub(super) fn merge(disk: &dyn Disk, group: &[Arc<Block>]) -> Result<Block, Read
     let series = places(group);
     let mut writer = BlockWriter::new();
     let mut encoder = ColumnEncoder::default();
-    let (mut points, mut presence, mut values) = (Vec::new(), Presence::default(), Vec::new());
+    let mut points = Vec::new();
+    let mut presence = Presence::default();
+    let mut values = Vec::new();
     let mut ended_bytes = 0;
     for (column, places) in &series {
         points.clear();
@@ -72,7 +76,8 @@ pub(super) fn merge(disk: &dyn Disk, group: &[Arc<Block>]) -> Result<Block, Read
     Ok(Block::in_memory(descriptor, times, columns, extents, bytes, ended_bytes))
 }
 
-/// Each series with its positions: the index of a block in the group, and of a column in it.
+/// Lists each series of the group with all its positions. A position is the index of a block in the group and the index
+/// of a column in that block.
 fn places(group: &[Arc<Block>]) -> Vec<(Column, Vec<(u32, u32)>)> {
     let mut series: Vec<(Column, Vec<(u32, u32)>)> = Vec::new();
     let mut known: HashMap<usize, usize> = HashMap::new();

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::column::Table;
+use super::column::RowLayout;
 
-/// A tick. Its values are found by slot; a [`Table`] maps slots to series.
+/// A tick. Its values are found by slot; a [`RowLayout`] maps slots to series.
 #[derive(Debug, Clone)]
 pub(super) struct Row {
     pub(super) time_ms: i64,
@@ -15,7 +15,7 @@ pub(super) struct Row {
 enum Cells {
     /// A value for every slot from 0, with a bitmap of the valid ones; `None` if all are valid.
     Dense { values: Box<[f64]>, present: Option<Box<[u64]>> },
-    /// By slot.
+    /// Only the slots that have a value, with their values, sorted by slot.
     Sparse(Box<[(u32, f64)]>),
 }
 
@@ -113,7 +113,7 @@ fn dense(width: usize, entries: &[(u32, f64)]) -> Cells {
 /// Rows, and the series of their slots.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Rows {
-    pub(super) table: Table,
+    pub(super) table: RowLayout,
     pub(super) rows: Vec<Arc<Row>>,
 }
 

@@ -39,7 +39,7 @@ pub struct StoreStats {
     pub remove_failures: u64,
 }
 
-/// Counters outside of the recording.
+/// The counters of maintenance. The counters of appending are in the `Recording`.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Counts {
     pub(super) blocks_written: u64,
@@ -67,7 +67,8 @@ impl Store {
     pub fn stats(&self) -> StoreStats {
         let tiers = read(&self.tiers);
         let recording = lock(&self.recording);
-        let (seen, counts) = (recording.counts, *lock(&self.counts));
+        let seen = recording.counts;
+        let counts = *lock(&self.counts);
         let in_files = tiers.blocks().filter(|block| block.memory_bytes() == 0);
         let in_memory: usize = tiers.blocks().map(|block| block.memory_bytes()).sum();
         StoreStats {

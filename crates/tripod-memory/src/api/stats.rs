@@ -85,7 +85,7 @@ pub struct BudgetStats {
     pub limit_bytes: u64,
     /// Granted requests that had to wait for this budget.
     pub waits: u64,
-    /// The total time that they waited.
+    /// The total time that requests have waited for this budget before they were granted.
     pub waited: Duration,
 }
 
@@ -115,7 +115,8 @@ impl MemoryStats {
     /// ```
     /// # use tripod_memory::MemoryManager;
     /// let memory = MemoryManager::builder().build()?;
-    /// let (held, returned) = (memory.acquire(4096)?, memory.acquire(4096)?);
+    /// let held = memory.acquire(4096)?;
+    /// let returned = memory.acquire(4096)?;
     /// assert_eq!(memory.stats().fragmentation(), 1.0);
     /// drop(returned);
     /// assert_eq!(memory.stats().fragmentation(), 2.0);

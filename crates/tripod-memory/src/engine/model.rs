@@ -17,7 +17,8 @@ use crate::{Budget, Buffer, MemoryManager, Reserve};
 
 const PAGE: usize = 4096;
 
-/// Records that it was woken. Not from loom, because it is only read when all threads have ended.
+/// A waker that records that it was woken. Its atomic is not loom's, because it is only read when all threads have
+/// ended.
 #[derive(Default)]
 struct Flag(AtomicBool);
 
@@ -73,7 +74,7 @@ fn pending(memory: &MemoryManager, bytes: u64, waker: &Waker) -> Reserve {
     reserve
 }
 
-/// No memory is in use, and all idle memory can be used.
+/// Checks that no memory is in use, and that all idle memory can be returned.
 #[track_caller]
 fn check_all_is_back(memory: &MemoryManager) {
     let stats = memory.stats();
@@ -127,7 +128,8 @@ fn check_a_buffer_that_comes_back_frees_a_reservation(is_attached: bool) {
         let buffer = memory.acquire(PAGE).unwrap();
         let (flag, waker) = Flag::new();
         let waiter = thread::spawn({
-            let (memory, waker) = (memory.clone(), waker.clone());
+            let memory = memory.clone();
+            let waker = waker.clone();
             move || {
                 let mut reserve = memory.reserve(1);
                 let first = poll(&mut reserve, &waker);
@@ -234,7 +236,7 @@ fn an_acquire_that_waits_for_a_busy_thread_is_not_forgotten_by_a_collection() {
     });
 }
 
-/// A busy thread with credit has to yield it, and then more before it has noticed.
+/// A busy thread is asked to yield its credit, and is then asked for more before it has noticed the first request.
 #[test]
 fn credit_that_a_busy_thread_was_asked_for_comes_back_when_more_is_asked_for() {
     const CREDIT: u64 = 100;
@@ -275,7 +277,8 @@ fn waits_for_a_buffer_and_a_reservation_both_end() {
         let held = memory.acquire(PAGE).unwrap();
         let (flag, waker) = Flag::new();
         let waiter = thread::spawn({
-            let (memory, waker) = (memory.clone(), waker.clone());
+            let memory = memory.clone();
+            let waker = waker.clone();
             move || {
                 let mut request = Box::pin(memory.acquire_when_free(PAGE));
                 let first = request.as_mut().poll(&mut Context::from_waker(&waker));
@@ -317,7 +320,8 @@ fn a_buffer_that_comes_back_to_a_cache_ends_an_overdraft() {
     model(|| {
         let memory = manager(2);
         attach(&memory);
-        let (buffer, grown) = (memory.acquire(PAGE).unwrap(), memory.try_reserve(1).unwrap());
+        let buffer = memory.acquire(PAGE).unwrap();
+        let grown = memory.try_reserve(1).unwrap();
         let grower = thread::spawn(move || {
             grown.grow(2 * PAGE as u64 - 1);
             grown

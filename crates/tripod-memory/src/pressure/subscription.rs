@@ -328,7 +328,7 @@ mod tests {
         assert_eq!(wakes.count.load(Ordering::SeqCst), 0);
         publisher.publish(at(PressureLevel::Moderate, 6));
         assert_eq!(wakes.count.load(Ordering::SeqCst), 1);
-        // Returns the latest level, not the one that caused the wake-up.
+        // The wait returns the latest pressure, not the value that caused the wake-up.
         publisher.publish(at(PressureLevel::Moderate, 7));
         let expected = at(PressureLevel::Moderate, 7);
         assert_eq!(Pin::new(&mut changed).poll(&mut context), Poll::Ready(Ok(expected)));
@@ -370,7 +370,8 @@ mod tests {
     fn a_wait_that_moves_to_another_task_wakes_only_that_one() {
         let publisher = Publisher::new(Pressure::default());
         let mut subscription = publisher.subscribe();
-        let (first, second) = (Arc::new(Wakes::default()), Arc::new(Wakes::default()));
+        let first = Arc::new(Wakes::default());
+        let second = Arc::new(Wakes::default());
         let mut changed = subscription.changed();
         for wakes in [&first, &second] {
             let waker = Waker::from(wakes.clone());

@@ -38,7 +38,8 @@ fn can_fold() -> bool {
 /// xⁿ modulo the polynomial; the lowest bit is the highest power.
 #[cfg(all(target_arch = "x86_64", not(miri)))]
 const fn power(n: usize) -> u64 {
-    let (mut power, mut step) = (1_u64 << 63, 0);
+    let mut power = 1_u64 << 63;
+    let mut step = 0;
     while step < n {
         power = power >> 1 ^ POLYNOMIAL & (power & 1).wrapping_neg();
         step += 1;
@@ -64,14 +65,15 @@ fn folded(steps: &[[u8; STEP]]) -> u64 {
         unsafe { std::mem::transmute_copy(step) }
     }
 
-    /// With this bit order, a product is one power too high, hence the 1.
+    /// Multiplies a lane by x to the power of `BITS`. With this bit order a product is one power too high, so 1 is
+    /// subtracted from each exponent.
     #[inline]
     #[target_feature(enable = "avx,pclmulqdq")]
     fn moved_on<const BITS: usize>(lane: __m128i) -> __m128i {
         let by = const { [power(BITS + 64 - 1) as i64, power(BITS - 1) as i64] };
         let by = _mm_set_epi64x(by[1], by[0]);
-        let (low, high) =
-            (_mm_clmulepi64_si128::<0x00>(lane, by), _mm_clmulepi64_si128::<0x11>(lane, by));
+        let low = _mm_clmulepi64_si128::<0x00>(lane, by);
+        let high = _mm_clmulepi64_si128::<0x11>(lane, by);
         _mm_xor_si128(low, high)
     }
 
@@ -88,7 +90,7 @@ fn folded(steps: &[[u8; STEP]]) -> u64 {
     for sum in others {
         last = _mm_xor_si128(moved_on::<128>(last), sum);
     }
-    // The crate also starts with all ones, which are already included here.
+    // `crc-fast` also starts with all ones. `last` already includes that initial value, so cancel it here.
     last = _mm_xor_si128(last, _mm_cvtsi64_si128(-1));
     // SAFETY: both are 16 bytes without padding.
     let last: [u8; 16] = unsafe { std::mem::transmute(last) };

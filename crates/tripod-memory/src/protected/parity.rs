@@ -1,9 +1,9 @@
 //! P and Q: two parity blocks, from which any two lost members of a stripe can be restored.
 //!
-//! P is the sum of the data blocks, and Q the sum of each block times 2ⁱ, in the finite field of 256 elements that
-//! RAID 6 uses (H. P. Anvin, "The mathematics of RAID-6"). With a single data block both are equal to it, so a mirror with
-//! three copies is an ordinary stripe. The Reed-Solomon crates were slower, and more parity would rarely help: a fault
-//! that takes three pages usually takes the machine.
+//! P is the sum of the data blocks, and Q the sum of each block times 2ⁱ, in the finite field of 256 elements that RAID
+//! 6 uses (H. P. Anvin, "The mathematics of RAID-6"). With a single data block, P and Q both equal that block, so a
+//! mirror with three copies is an ordinary stripe. The Reed-Solomon crates were slower, and more parity would rarely
+//! help: a fault that destroys three pages usually brings down the machine.
 //!
 //! The loops are plain Rust over 64 bytes at a time. On x86-64 they are compiled for each vector width and selected
 //! at run time; on other processors the compiler chooses the code.
@@ -20,8 +20,8 @@ const CHAINS: usize = 4;
 /// The field's polynomial without its highest term.
 const POLYNOMIAL: u8 = 0x1d;
 
-/// Defines a function that runs `$body`, compiled for the widest available vectors, and `$within`, which limits the
-/// width so that tests can cover all of them.
+/// Defines two functions. `$name` runs `$body`, compiled for the widest vectors that the processor has. `$within` also
+/// takes a limit on the width, so that tests can cover every width.
 macro_rules! widest {
     (
         $(#[$doc:meta])*
@@ -57,7 +57,7 @@ macro_rules! widest {
                     return unsafe { with_avx2($($argument),*) };
                 }
             }
-            // SSE2, which every x86-64 processor has.
+            // The fallback. On x86-64 it uses SSE2, which every such processor has.
             $body($($argument),*);
         }
     };
@@ -75,10 +75,13 @@ widest! {
 
 #[inline(always)]
 fn encode_body(data: &[&Block], p: &mut Block, q: &mut Block) {
-    let (p, q) = (p.as_chunks_mut::<STEP>().0, q.as_chunks_mut::<STEP>().0);
+    let p = p.as_chunks_mut::<STEP>().0;
+    let q = q.as_chunks_mut::<STEP>().0;
     for at in (0..BLOCK_BYTES / STEP).step_by(CHAINS) {
-        let (mut sums, mut weighted) = ([[0; STEP]; CHAINS], [[0; STEP]; CHAINS]);
-        // From the last to the first, so that each step doubles the previous sum. This needs no tables.
+        let mut sums = [[0; STEP]; CHAINS];
+        let mut weighted = [[0; STEP]; CHAINS];
+        // Go from the last block to the first, and double the weighted sum at each step. This needs no multiplication
+        // tables.
         for block in data.iter().rev() {
             let bytes = &block.as_chunks::<STEP>().0[at..at + CHAINS];
             for chain in 0..CHAINS {
@@ -95,7 +98,9 @@ fn encode_body(data: &[&Block], p: &mut Block, q: &mut Block) {
 #[inline(always)]
 fn add_times_body(factor: u8, bytes: &[u8], total: &mut [u8]) {
     for (bytes, total) in bytes.as_chunks::<STEP>().0.iter().zip(total.as_chunks_mut::<STEP>().0) {
-        let (mut power, mut rest, mut added) = (*bytes, factor, *total);
+        let mut power = *bytes;
+        let mut rest = factor;
+        let mut added = *total;
         loop {
             if rest & 1 == 1 {
                 added = sum(added, power);
@@ -136,7 +141,8 @@ const fn double(value: u8) -> u8 {
 
 /// 2 to the power of `exponent`: the factor of member `exponent` in Q.
 pub(super) const fn weight(exponent: usize) -> u8 {
-    let (mut power, mut step) = (1, 0);
+    let mut power = 1;
+    let mut step = 0;
     while step < exponent {
         power = double(power);
         step += 1;
@@ -145,7 +151,9 @@ pub(super) const fn weight(exponent: usize) -> u8 {
 }
 
 const fn product(left: u8, right: u8) -> u8 {
-    let (mut power, mut rest, mut sum) = (left, right, 0);
+    let mut power = left;
+    let mut rest = right;
+    let mut sum = 0;
     while rest != 0 {
         if rest & 1 == 1 {
             sum ^= power;
@@ -159,7 +167,8 @@ const fn product(left: u8, right: u8) -> u8 {
 /// The multiplicative inverse of `value`, which is not 0.
 const fn inverse(value: u8) -> u8 {
     // The order of every element except 0 divides 255, so its 254th power is its inverse.
-    let (mut power, mut step) = (1, 0);
+    let mut power = 1;
+    let mut step = 0;
     while step < 254 {
         power = product(power, value);
         step += 1;
@@ -167,7 +176,8 @@ const fn inverse(value: u8) -> u8 {
     power
 }
 
-/// The lost members for a range of bytes across a stripe: at most as many as there is parity.
+/// The members of a stripe that are lost in one range of bytes. They can be restored if there are no more of them than
+/// parity blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Lost {
     /// One bit for each member: the data, then P, then Q.
@@ -213,8 +223,8 @@ impl Lost {
         true
     }
 
-    /// The contribution of the lost data to the parity `member`: that parity without all present data. A lost parity
-    /// counts as 0, so the result is its new value.
+    /// Returns the share of the lost data in the parity block `member`: that parity minus all data that is present. A
+    /// lost parity block counts as 0, so the result is then its new value.
     fn rest(&self, column: &[&mut [u8]], member: usize, weight: impl Fn(usize) -> u8) -> Vec<u8> {
         let mut rest =
             if self.has(member) { vec![0; column[member].len()] } else { column[member].to_vec() };
@@ -224,9 +234,11 @@ impl Lost {
         rest
     }
 
-    /// With a + b = p and a·x + b·y = q: a = (q + y·p) / (x + y).
+    /// Restores two data blocks a and b, whose weights are x and y. From a + b = p and a·x + b·y = q follows a = (q +
+    /// y·p) / (x + y).
     fn restore_two(&self, column: &mut [&mut [u8]], one: usize, other: usize) {
-        let (x, y) = (weight(one), weight(other));
+        let x = weight(one);
+        let y = weight(other);
         let mut p = self.rest(column, self.data, |_| 1);
         let mut q = self.rest(column, self.data + 1, weight);
         add_times(y, &p, &mut q);
@@ -246,7 +258,8 @@ mod tests {
     fn stripe(data: usize, random: &mut Random) -> Vec<Block> {
         let mut blocks: Vec<Block> =
             (0..data).map(|_| std::array::from_fn(|_| random.below(256) as u8)).collect();
-        let (mut p, mut q) = ([0; BLOCK_BYTES], [0; BLOCK_BYTES]);
+        let mut p = [0; BLOCK_BYTES];
+        let mut q = [0; BLOCK_BYTES];
         encode(&blocks.iter().collect::<Vec<_>>(), &mut p, &mut q);
         blocks.extend([p, q]);
         blocks
@@ -266,7 +279,7 @@ mod tests {
         data.iter().enumerate().fold(0, |sum, (index, block)| sum ^ times(block[at], index))
     }
 
-    /// AVX-512, AVX2 and SSE2. Without the wider ones, the processor uses the next.
+    /// The vector widths of AVX-512, AVX2 and SSE2. A processor that lacks a width uses the next narrower one.
     const WIDTHS: [usize; 3] = [64, 32, 16];
 
     #[test]
@@ -274,7 +287,8 @@ mod tests {
         let blocks = stripe(16, &mut Random(7));
         let data: Vec<&Block> = blocks[..16].iter().collect();
         for width in WIDTHS {
-            let (mut p, mut q) = ([0; BLOCK_BYTES], [0; BLOCK_BYTES]);
+            let mut p = [0; BLOCK_BYTES];
+            let mut q = [0; BLOCK_BYTES];
             encode_within(width, &data, &mut p, &mut q);
             assert!(blocks[16] == p && blocks[17] == q, "{width} differs from the widest");
         }

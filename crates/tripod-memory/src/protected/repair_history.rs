@@ -16,7 +16,8 @@ const HISTORY_MAX: usize = 1024;
 #[derive(Debug)]
 pub(super) struct RepairHistory {
     repairs: VecDeque<(Instant, BlockPosition)>,
-    /// How many more pages may be retired. If a tenth of them are faulty, replacements probably are too.
+    /// How many more pages may be retired. If a tenth of the pool's pages are faulty, their replacements probably are
+    /// too.
     left: usize,
 }
 
@@ -52,7 +53,8 @@ mod tests {
 
     #[test]
     fn the_third_repair_within_a_day_retires_a_page() {
-        let (mut repair_history, start) = (RepairHistory::new(20), Instant::now());
+        let mut repair_history = RepairHistory::new(20);
+        let start = Instant::now();
         let mut after = |hours: u64, lane| {
             repair_history.repaired(
                 start + Duration::from_secs(hours * 60 * 60),
@@ -70,7 +72,8 @@ mod tests {
 
     #[test]
     fn the_history_is_bounded() {
-        let (mut repair_history, now) = (RepairHistory::new(10), Instant::now());
+        let mut repair_history = RepairHistory::new(10);
+        let now = Instant::now();
         let page = |stripe| BlockPosition { stripe, lane: 0 };
         repair_history.retired(page(0));
         (0..3 * HISTORY_MAX)

@@ -1,7 +1,7 @@
 //! The scrubber: one thread for all pools of the process that use it. It checks blocks that are rarely read before
 //! they accumulate too much damage.
 //!
-//! It starts with the first pool and ends with the last. [`ScrubSchedule`] determines how much is due, without
+//! The thread starts with the first pool and ends with the last. [`ScrubSchedule`] determines how much is due, without
 //! reading a clock.
 
 use std::io;
@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 
 use super::pool::Inner;
 
-/// By default, 1 GiB takes 30 seconds, as does any smaller pool.
+/// The default rate: a pass over 1 GiB takes 30 seconds. A pass over a smaller pool also takes 30 seconds, because of
+/// `PASS_MIN`.
 pub(super) const BYTES_PER_SECOND: u64 = (1 << 30) / 30;
 const PASS_MIN: Duration = Duration::from_secs(30);
 
@@ -26,7 +27,7 @@ pub(super) struct ScrubSchedule {
     step: Duration,
     stripes: usize,
     next: usize,
-    /// Until when all due stripes have been scrubbed.
+    /// The time up to which all due stripes have been scrubbed.
     done: Instant,
 }
 
@@ -53,7 +54,8 @@ impl ScrubSchedule {
         let count = usize::try_from(due).unwrap_or(usize::MAX).min(self.stripes);
         self.done =
             if due > self.stripes as u128 { now } else { self.done + self.step * count as u32 };
-        let (first, stripes) = (self.next, self.stripes);
+        let first = self.next;
+        let stripes = self.stripes;
         self.next = (first + count) % stripes;
         (first..first + count).map(move |stripe| stripe % stripes)
     }
@@ -157,7 +159,8 @@ mod tests {
 
     #[test]
     fn a_large_pool_goes_by_its_rate() {
-        let (start, stripe_bytes) = (Instant::now(), 18 * 4096);
+        let start = Instant::now();
+        let stripe_bytes = 18 * 4096;
         let mut schedule =
             ScrubSchedule::new(start, 1 << 20, stripe_bytes, 100 * stripe_bytes as u64);
         assert_eq!(taken(&mut schedule, start + Duration::from_millis(1005)).len(), 100);

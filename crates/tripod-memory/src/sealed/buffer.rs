@@ -15,8 +15,8 @@ use crate::api::buffer::Buffer;
 
 /// Encrypted bytes in pooled memory.
 ///
-/// It can only be opened, ended, and asked for its length. There is no `Deref`, no `Clone` and no other way to leak
-/// the contents by accident.
+/// A sealed buffer gives access to its contents only when it is opened. There is no `Deref`, no `Clone` and no other
+/// way to leak the contents by accident.
 /// ```compile_fail
 /// # fn leaks(sealed: tripod_memory::sealed::SealedBuffer) {
 /// let bytes: &[u8] = &sealed;
@@ -31,7 +31,7 @@ use crate::api::buffer::Buffer;
 #[must_use = "a sealed buffer loses its key when it is dropped"]
 pub struct SealedBuffer {
     bytes: Buffer,
-    /// `None` only between the end of the key and the end of this value.
+    /// The key and its parameters; `None` only while the buffer is being shredded or dropped.
     sealed: Option<Sealed>,
     pool_ref: Arc<PoolRef>,
 }
@@ -45,7 +45,7 @@ pub(super) struct Sealed {
     pub(super) due: u64,
 }
 
-/// What [`SealedBuffer::shred`] or [`SealedBuffer::rekey`] has destroyed.
+/// The thing that [`SealedBuffer::shred`] or [`SealedBuffer::rekey`] has destroyed.
 ///
 /// # Examples
 /// ```
@@ -53,7 +53,8 @@ pub(super) struct Sealed {
 /// # let memory = MemoryManager::builder().build()?;
 /// let vault = Vault::builder(memory.root()).key_slots(0).build()?;
 /// let pool = vault.pool(memory.root());
-/// let (first, last) = (pool.write(9, |_| ())?, pool.write(9, |_| ())?);
+/// let first = pool.write(9, |_| ())?;
+/// let last = pool.write(9, |_| ())?;
 /// assert_eq!(first.shred(), Shredded::Ciphertext { sharing: 1 });
 /// assert_eq!(last.shred(), Shredded::Key);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -157,7 +158,8 @@ impl SealedBuffer {
     }
 
     fn decrypt(&self) -> Result<Box<Window>, AccessError> {
-        let (pool_ref, vault) = (&self.pool_ref, &self.pool_ref.vault);
+        let pool_ref = &self.pool_ref;
+        let vault = &self.pool_ref.vault;
         vault.check_here().map_err(|_| AccessError::Forked)?;
         let Sealed { lease, sealing: (number, tag), due } = self.sealed();
         if pool_ref.is_over(*due) {
@@ -184,16 +186,17 @@ impl SealedBuffer {
         Err(error)
     }
 
-    /// Seals new contents, with a new key if this one is old.
+    /// Seals new contents. The buffer gets a new key first if its current key is old.
     fn seal_again(&mut self, contents: &[u8]) {
-        let (pool_ref, vault) = (&self.pool_ref, &self.pool_ref.vault);
+        let pool_ref = &self.pool_ref;
+        let vault = &self.pool_ref.vault;
         let Some(sealed) = &mut self.sealed else { unreachable!("{ENDED}") };
         // Expired contents must not return with a new key; the next `open` reports them as expired.
         if pool_ref.is_over(sealed.due) || !vault.table.is_alive(&sealed.lease) {
             return;
         }
         let due = pool_ref.due();
-        // If there is no new key, it keeps the old one.
+        // If no new key is available, the buffer keeps its old key.
         if !vault.table.is_current(&sealed.lease)
             && vault.table.refresh(&mut sealed.lease, due).is_ok()
         {
@@ -202,11 +205,11 @@ impl SealedBuffer {
         if let Ok(sealing) = vault.seal(pool_ref, &mut sealed.lease, due, contents, &mut self.bytes)
         {
             (sealed.sealing, sealed.due) = (sealing, due);
-            vault.has_sealed(contents.len(), due);
+            vault.note_sealed(contents.len(), due);
         }
     }
 
-    /// Seals the contents with a new key that no other buffer has, and reports what happened to the old one.
+    /// Seals the contents with a new key that no other buffer has, and reports what happened to the old key.
     ///
     /// Once the old key is wiped, copies of the old ciphertext can no longer be decrypted.
     /// [`Vault::rotate`](super::Vault::rotate) gives all buffers a new key when they are written next.
@@ -226,13 +229,14 @@ impl SealedBuffer {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn rekey(&mut self) -> Result<Shredded, AccessError> {
-        // The contents are sealed when this is dropped.
+        // The contents are sealed again when `opened` is dropped.
         let opened = self.open_mut()?;
         Ok(opened.buffer.take_own_key()?)
     }
 
     fn take_own_key(&mut self) -> io::Result<Shredded> {
-        let (pool_ref, vault) = (&self.pool_ref, &self.pool_ref.vault);
+        let pool_ref = &self.pool_ref;
+        let vault = &self.pool_ref.vault;
         let Some(sealed) = &mut self.sealed else { unreachable!("{ENDED}") };
         let sharing = vault.table.renew(&mut sealed.lease, pool_ref.due())?;
         vault.meter.rekeys.inc();
@@ -250,7 +254,9 @@ impl SealedBuffer {
     /// # let memory = MemoryManager::builder().build()?;
     /// let vault = Vault::builder(memory.root()).key_slots(1).build()?;
     /// let pool = vault.pool(memory.root());
-    /// let (own, shared, other) = (pool.write(9, |_| ())?, pool.write(9, |_| ())?, pool.write(9, |_| ())?);
+    /// let own = pool.write(9, |_| ())?;
+    /// let shared = pool.write(9, |_| ())?;
+    /// let other = pool.write(9, |_| ())?;
     /// assert_eq!(own.shred(), Shredded::Key);
     /// assert_eq!(shared.shred(), Shredded::Ciphertext { sharing: 1 });
     /// assert_eq!(other.shred(), Shredded::Key);
@@ -276,7 +282,7 @@ impl SealedBuffer {
     }
 }
 
-/// Attacks that require knowledge of the memory layout.
+/// Helpers for tests that simulate attacks, which need to know the memory layout.
 #[cfg(test)]
 impl SealedBuffer {
     pub(super) fn copy_ciphertext(&self) -> (Vec<u8>, Sealing) {
@@ -291,7 +297,8 @@ impl SealedBuffer {
     }
 
     pub(super) fn swap_ciphertext(&mut self, other: &mut Self) {
-        let (own, foreign) = (self.copy_ciphertext(), other.copy_ciphertext());
+        let own = self.copy_ciphertext();
+        let foreign = other.copy_ciphertext();
         self.write_ciphertext(&foreign.0, Some(foreign.1));
         other.write_ciphertext(&own.0, Some(own.1));
     }
@@ -312,7 +319,7 @@ impl SealedBuffer {
 
 #[cfg(test)]
 impl OpenedMut<'_> {
-    /// Makes it expire.
+    /// Makes the buffer expire at once.
     pub(super) fn force_expiry(&mut self) {
         self.buffer.sealed.as_mut().expect(ENDED).due = 0;
     }
@@ -346,7 +353,7 @@ impl fmt::Debug for SealedBuffer {
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub struct Opened<'a> {
-    /// `None` only during the drop.
+    /// The decrypted contents; `None` only during the drop.
     window: Option<Box<Window>>,
     buffer: &'a SealedBuffer,
 }
@@ -443,7 +450,7 @@ impl fmt::Debug for OpenedMut<'_> {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum AccessError {
-    /// Its time to live is over.
+    /// The buffer's time to live is over.
     #[error("the sealed buffer has expired")]
     Expired,
     /// The ciphertext was changed.

@@ -6,16 +6,17 @@ use crate::sync::{AtomicBool, Ordering};
 /// `None` and does not deadlock.
 #[derive(Debug, Default)]
 pub(crate) struct TryLock {
-    // Acquire and Release pair with each other, as in any lock.
+    // The Acquire of locking pairs with the Release of unlocking, as in any lock.
     is_locked: AtomicBool,
 }
 
 impl TryLock {
     /// Takes the lock until the guard is dropped; `None` if it is taken.
     pub(crate) fn try_lock(&self) -> Option<TryLockGuard<'_>> {
-        let (acquire, relaxed) = (Ordering::Acquire, Ordering::Relaxed);
+        let acquire = Ordering::Acquire;
+        let relaxed = Ordering::Relaxed;
         let free = self.is_locked.compare_exchange(false, true, acquire, relaxed);
-        // Created only on success, since dropping a guard releases the lock.
+        // The guard is created only on success, since dropping a guard releases the lock.
         free.is_ok().then(|| TryLockGuard(self))
     }
 

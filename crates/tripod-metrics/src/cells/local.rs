@@ -18,18 +18,18 @@ use super::group::Group;
 use crate::sync::Arc;
 
 /// The table: `len` pointers starting at `entries`.
-struct Table {
+struct CellPointers {
     entries: Cell<*const *const Chunk>,
     len: Cell<usize>,
 }
 
 thread_local! {
-    static TABLE: Table =
-        const { Table { entries: Cell::new(ptr::null()), len: Cell::new(0) } };
+    static TABLE: CellPointers =
+        const { CellPointers { entries: Cell::new(ptr::null()), len: Cell::new(0) } };
     static OWNED: RefCell<Owned> = const { RefCell::new(Owned::new()) };
 }
 
-/// The owner of what the table points to.
+/// Owns this thread's chunks, and the list of pointers that `TABLE` refers to.
 struct Owned {
     chunks: Vec<(Arc<Group>, ChunkRef)>,
     /// A pointer for each group number, or null.
@@ -67,17 +67,18 @@ pub(super) fn with_chunk(group: usize, write: impl FnOnce(&Chunk)) -> bool {
 pub(super) fn adopt(group: &Arc<Group>) -> Option<ChunkRef> {
     OWNED
         .try_with(|owned| {
-            // Fails if the allocator called below records metrics itself; then there is no chunk
-            // for it yet.
+            // The borrow fails if this call is nested: the code below allocates, and the allocator may record metrics
+            // itself. The nested call then gets no chunk.
             let mut owned = owned.try_borrow_mut().ok()?;
-            owned.let_go_of_ended();
+            owned.free_ended_chunks();
             let chunk = group.adopt();
             owned.chunks.push((Arc::clone(group), chunk.clone()));
             // Clear the table while its entries may move.
             publish(&[]);
             let number = group.number() as usize;
             if owned.entries.len() <= number {
-                // This frees the old storage, and a global allocator may use the table.
+                // Resizing frees the old list of pointers, and a global allocator that records metrics may read the
+                // table meanwhile.
                 publish(&[]);
                 owned.entries.resize(number + 1, ptr::null());
             }
@@ -103,7 +104,7 @@ impl Owned {
     }
 
     /// Frees the chunks of dropped collectors.
-    fn let_go_of_ended(&mut self) {
+    fn free_ended_chunks(&mut self) {
         let Self { chunks, entries, .. } = self;
         chunks.retain(|(group, _)| {
             let has_ended = group.has_ended();
@@ -124,7 +125,7 @@ impl Drop for Owned {
     }
 }
 
-/// With few steps, so that Miri and ThreadSanitizer finish in reasonable time.
+/// These tests take few steps, so that Miri and ThreadSanitizer finish in reasonable time.
 #[cfg(test)]
 #[cfg(not(loom))]
 mod tests {
@@ -154,7 +155,8 @@ mod tests {
     }
 
     fn number_and_block(cells: &Cells) -> (Slot, Slot) {
-        let (number, block) = (cells.allocate(1), cells.allocate(BLOCK_HEAD + 2));
+        let number = cells.allocate(1);
+        let block = cells.allocate(BLOCK_HEAD + 2);
         cells.mark_floats(block, Block::SUMS);
         (number, block)
     }
@@ -180,7 +182,8 @@ mod tests {
     fn a_thread_outlives_collectors_and_finds_its_way_in_each() {
         for round in 1..=5 {
             // Two collectors, in each of which the thread has a chunk of its own.
-            let (one, other) = (Cells::default(), Cells::default());
+            let one = Cells::default();
+            let other = Cells::default();
             let (number, block) = number_and_block(&one);
             let (other_number, other_block) = number_and_block(&other);
             assert!(!try_add(number, 1), "no thread has a chunk in a new group");
@@ -197,7 +200,8 @@ mod tests {
 
     #[test]
     fn a_collector_may_end_before_the_threads_that_wrote_to_it() {
-        let (written, dropped) = (Barrier::new(2), Barrier::new(2));
+        let written = Barrier::new(2);
+        let dropped = Barrier::new(2);
         let first = Arc::new(Cells::default());
         let own = Arc::clone(&first);
         thread::scope(|scope| {
@@ -207,7 +211,7 @@ mod tests {
                 drop(own);
                 written.wait();
                 dropped.wait();
-                // Looking for a chunk in the second collector releases those of the first.
+                // Looking for a chunk in the second collector releases the chunks of the first collector.
                 let second = Cells::default();
                 let (number, block) = number_and_block(&second);
                 write(&second, number, block);
@@ -240,7 +244,7 @@ mod tests {
         for _ in 0..2 {
             let cells = Arc::clone(&cells);
             let thread = thread::spawn(move || {
-                // One is registered before the thread has a chunk, the other after.
+                // One writer is registered before the thread has a chunk, the other writer afterwards.
                 EARLY.set(Some(Late(Arc::clone(&cells), number, block)));
                 write(&cells, number, block);
                 LATE.set(Some(Late(cells, number, block)));

@@ -23,10 +23,10 @@ const LONGEST_MS: u64 = 1 << 50;
 /// The recent past of one series.
 #[derive(Debug)]
 pub(crate) struct Windows {
-    /// The state at the end of the newest span.
+    /// The state of the series at the end of the newest span.
     last: Packed,
     last_ms: u64,
-    /// One per window, ascending.
+    /// One level for each window, from the shortest window to the longest.
     levels: Vec<Level>,
 }
 
@@ -35,7 +35,7 @@ pub(crate) struct Windows {
 struct Level {
     span_ms: u64,
     spans_max: usize,
-    /// Newest first.
+    /// The complete spans, newest first.
     spans: VecDeque<Packed>,
     /// Values from the shorter window that do not fill a span yet.
     filling: Packed,
@@ -93,7 +93,8 @@ impl Windows {
         self.push(0, newest);
     }
 
-    /// Adds a span to the level at this index, and passes what leaves it to the next level.
+    /// Adds a span to the level at this index, and passes the span that drops out of this level, if any, to the next
+    /// level.
     fn push(&mut self, place: usize, span: Distribution) {
         let mut arriving = Some((span, 0));
         for level in &mut self.levels[place..] {
@@ -105,7 +106,8 @@ impl Windows {
     /// Adds `spans` empty spans to the level at this index, in few steps even for large numbers.
     fn pass(&mut self, place: usize, spans: u64) {
         let level = &self.levels[place];
-        let (span_ms, own) = (level.span_ms, spans.min(level.spans_max as u64));
+        let span_ms = level.span_ms;
+        let own = spans.min(level.spans_max as u64);
         for _ in 0..own {
             self.push(place, Distribution::default());
         }
@@ -128,7 +130,7 @@ impl Windows {
         self.within_each(state).nth(window).unwrap_or_default()
     }
 
-    /// The values within each window, shortest first; each includes those of the previous window.
+    /// The values within each window, shortest first; each includes the values of the previous window.
     pub(crate) fn within_each(
         &self,
         state: &Distribution,
@@ -153,8 +155,8 @@ impl Windows {
 }
 
 impl Level {
-    /// Adds a span of the previous level (`ms` long) or a whole span of this one (`ms` is 0);
-    /// returns what leaves the level.
+    /// Adds a span of the previous level (`ms` long) or a whole span of this level (`ms` is 0). If the oldest span then
+    /// drops out of the level, returns that span and its length.
     fn push(&mut self, span: Distribution, ms: u64) -> Option<(Distribution, u64)> {
         if ms > 0 {
             let mut filling = self.filling.unpack();
@@ -231,7 +233,8 @@ mod tests {
     #[test]
     fn time_that_passes_at_once_is_as_much_as_in_small_steps() {
         for gap in (1..700).step_by(23) {
-            let (mut at_once, mut in_steps) = (windows(&[8, 60, 300]), windows(&[8, 60, 300]));
+            let mut at_once = windows(&[8, 60, 300]);
+            let mut in_steps = windows(&[8, 60, 300]);
             for second in 1..400 {
                 at_once.advance(second * SECOND, || state(second));
                 in_steps.advance(second * SECOND, || state(second));

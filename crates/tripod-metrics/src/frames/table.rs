@@ -27,9 +27,9 @@ pub struct SeriesView<'a> {
     pub id: u32,
     /// The family of the series.
     pub family: FamilyInfo<'a>,
-    /// Its value.
+    /// The value of the series.
     pub value: Number,
-    table: &'a Table,
+    table: &'a FrameDictionary,
     labels: &'a [(u32, u32)],
 }
 
@@ -56,7 +56,7 @@ impl std::fmt::Debug for SeriesView<'_> {
 /// Symbols, families and series. All indices in it are valid, because they are checked on
 /// insertion.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Table {
+pub(super) struct FrameDictionary {
     pub(super) epoch: u64,
     pub(super) sequence: u64,
     pub(super) time_ms: i64,
@@ -88,7 +88,7 @@ pub(super) struct Full;
 /// The overhead of a symbol besides its text.
 const SYMBOL_OVERHEAD_BYTES: usize = 32;
 
-impl Table {
+impl FrameDictionary {
     pub(super) fn new(epoch: u64, sequence: u64, time_ms: i64) -> Self {
         Self { epoch, sequence, time_ms, ..Self::default() }
     }
@@ -123,7 +123,7 @@ impl Table {
         Ok(self.families.len() as u32 - 1)
     }
 
-    /// By ID; `None` is a series that has ended.
+    /// The series, indexed by ID. `None` marks the ID of a series that has ended.
     pub(super) fn rows(&self) -> &[Option<Row>] {
         &self.rows
     }

@@ -23,9 +23,10 @@ use crate::wire::unix_ms;
 /// are empty. See [`tripod_history::http`] for the routes and limits. There is no authentication:
 /// bind it to a loopback address or add a layer that authenticates.
 ///
-/// For common dashboards, series look as if a Prometheus had scraped them: they have the labels `job`, the name of
-/// the program, and `instance`, the name of the machine, unless the collector has [constant labels][own] of these
-/// names; bounds of buckets are written as `1.0`, and may be asked for as `1`; and there is the series `up`.
+/// Series look as if a Prometheus server had scraped them, so that common dashboards work. They have the labels `job`
+/// (the name of the program) and `instance` (the name of the machine), unless the collector has [constant labels][own]
+/// of these names. Bucket bounds are written as `1.0`, and a query may also write them as `1`. The series `up` exists
+/// too.
 ///
 /// [own]: crate::MetricsCollectorBuilder::constant_label
 ///
@@ -65,7 +66,8 @@ pub fn query_router_with(collector: MetricsCollector, set: impl FnOnce(Api) -> A
         let since = clock.now().duration_since(UNIX_EPOCH).unwrap_or_default();
         i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
     };
-    let (described, observed) = (collector.clone(), collector.clone());
+    let described = collector.clone();
+    let observed = collector.clone();
     let target = Arc::new(Target::new(collector));
     let as_scraped = Arc::clone(&target);
     let api = Api::new(target, now)

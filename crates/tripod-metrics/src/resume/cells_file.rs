@@ -17,8 +17,7 @@ use crate::sync::Arc;
 /// The file name, to which the generation is appended.
 pub(super) const NAME: &str = "tripod-metrics.cells.";
 
-/// The minimum and maximum number of pages to add at once, in between a share of the existing
-/// pages.
+/// The minimum and maximum number of pages to add at once. Between these limits, each step doubles the file.
 const STEP_MIN: u32 = 8;
 const STEP_MAX: u32 = 256;
 
@@ -27,7 +26,7 @@ const STEP_MAX: u32 = 256;
 pub(super) struct CellsFile {
     file: File,
     pages: u32,
-    /// The newest pages, the number of the first, and how many of them are in use.
+    /// The pages that were mapped last, the number of the first of them, and how many of them are in use.
     newest: Option<(Arc<Extent>, u32, u32)>,
 }
 
@@ -65,7 +64,8 @@ impl CellsFile {
     }
 
     fn grow(&mut self) -> io::Result<(Extent, u32)> {
-        let (first, pages) = (self.pages, self.pages.clamp(STEP_MIN, STEP_MAX));
+        let first = self.pages;
+        let pages = self.pages.clamp(STEP_MIN, STEP_MAX);
         let zeros = vec![0; pages as usize * PAGE_BYTES];
         // Write zeros instead of only extending the file, so that the space is allocated before it
         // is mapped.

@@ -7,7 +7,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::table::{Idle, Table};
+use super::table::{Idle, SeriesTable};
 use super::values::Cell;
 use super::{SeriesSet, cache};
 use crate::cells::Cells;
@@ -31,10 +31,10 @@ impl SeriesSet {
     fn expire_each(&self, now_ms: u64, removed: impl FnMut(u64)) {
         let Some(timeout) = self.definition.idle_timeout else { return };
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-        // One removal at a time: a series marked by another one after our check of the flags may
-        // still be written to.
+        // Only one thread removes series at a time. Otherwise another thread could mark a series after our check of the
+        // busy flags, and we could remove that series while it is still being written to.
         let _alone = lock(&self.expiring);
-        if self.mark_idle(now_ms, timeout_ms) && cache::is_nobody_busy() {
+        if self.mark_idle(now_ms, timeout_ms) && cache::no_thread_is_writing() {
             self.remove_marked(now_ms, removed);
         }
     }
@@ -51,7 +51,8 @@ impl SeriesSet {
             // If the clock went back, the wait restarts, since the idle time is unknown.
             let since_ms = if is_changed { now_ms } else { idle.since_ms.min(now_ms) };
             let is_over = now_ms - since_ms >= timeout_ms;
-            // The next change of a sum would start from 0 again.
+            // A gauge that is counted up and down is kept unless it is 0. If it were removed, its next change would
+            // start from 0 again.
             let is_open_sum =
                 self.is_summed.load(Ordering::Relaxed) && f64::from_bits(fingerprint) != 0.0;
             let is_retiring = is_over && !is_open_sum && !is_changed && !table.is_held(position);
@@ -88,7 +89,7 @@ impl SeriesSet {
     }
 
     /// Runs `action` on all positions, releasing the lock after every few.
-    fn for_each_position(&self, mut action: impl FnMut(&mut Table, u32)) {
+    fn for_each_position(&self, mut action: impl FnMut(&mut SeriesTable, u32)) {
         let mut from = 0;
         loop {
             let mut table = write(&self.table);
@@ -102,7 +103,12 @@ impl SeriesSet {
     }
 
     /// The idle state and current fingerprint of a series; `None` if it cannot be removed.
-    fn state(&self, table: &Table, position: u32, buckets: &mut Vec<u64>) -> Option<(Idle, u64)> {
+    fn state(
+        &self,
+        table: &SeriesTable,
+        position: u32,
+        buckets: &mut Vec<u64>,
+    ) -> Option<(Idle, u64)> {
         let cell = table.row(position)?.cell?;
         let fingerprint = fingerprint(&self.shared.cells, &self.definition.shape, cell, buckets);
         Some((table.idle(position)?, fingerprint))
@@ -140,7 +146,7 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_millis(10);
     const INCREMENTS: u64 = if cfg!(miri) { 60 } else { 30_000 };
 
-    /// Each call of its clock returns a time that is one timeout later.
+    /// A collector whose clock advances by one idle timeout at every reading.
     fn hasty() -> (MetricsCollector, Family<Counter>) {
         let now_ms = AtomicU64::new(0);
         let step_ms = TIMEOUT.as_millis() as u64;
@@ -162,7 +168,8 @@ mod tests {
         let set = metrics.sets().into_iter().find(|set| set.definition.name == "jobs_total");
         let set = set.unwrap();
         let is_done = AtomicBool::new(false);
-        let (removed, removals) = (AtomicU64::new(0), AtomicU64::new(0));
+        let removed = AtomicU64::new(0);
+        let removals = AtomicU64::new(0);
         let remove = || {
             while !is_done.load(Ordering::SeqCst) {
                 set.expire_each(set.shared.now_ms(), |count| {
@@ -173,7 +180,8 @@ mod tests {
         };
         let written: u64 = std::thread::scope(|scope| {
             let writers = [0, 1].map(|start| {
-                let (family, removals) = (&family, &removals);
+                let family = &family;
+                let removals = &removals;
                 scope.spawn(move || {
                     let mut n = 0;
                     while n < INCREMENTS || removals.load(Ordering::SeqCst) < REMOVALS {
@@ -186,7 +194,7 @@ mod tests {
                     n
                 })
             });
-            // Two, since a sampler and the user may call it concurrently.
+            // Two threads remove series, since a sampler and the user may do so concurrently.
             scope.spawn(remove);
             scope.spawn(remove);
             let written = writers.into_iter().map(|writer| writer.join().unwrap()).sum();
@@ -203,12 +211,14 @@ mod tests {
         let gauge = |name| {
             metrics.gauge(name, "Help.").labels(["by"]).idle_timeout(TIMEOUT).register().unwrap()
         };
-        let (open, by_handle, level) = (gauge("open"), gauge("by_handle"), gauge("level"));
+        let open = gauge("open");
+        let by_handle = gauge("by_handle");
+        let level = gauge("level");
         let later = || [(); 3].map(|()| metrics.encode_text())[2].clone();
         open.add(&["a"], 2.0).unwrap();
         by_handle.with(&["a"]).unwrap().inc();
         level.set(&["a"], 2.0).unwrap();
-        // A removal is put off while any thread records, also one of another test.
+        // A removal is put off while any thread records, even a thread of another test.
         assert!((0..10_000).any(|_| !later().contains("level{")));
         open.add(&["a"], -1.0).unwrap();
         assert!(
@@ -272,7 +282,8 @@ mod tests {
         }
         assert_eq!(super::write(&set.table).positions(), 20);
         // All slots were in the first group of cells, so they were reused.
-        let (first, next) = (set.shared.dropped, set.shared.cells.allocate(1));
+        let first = set.shared.dropped;
+        let next = set.shared.cells.allocate(1);
         assert!(next.to_raw() - first.to_raw() < 64, "{first:?} {next:?}");
     }
 }

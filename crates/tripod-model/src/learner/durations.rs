@@ -16,21 +16,23 @@ pub(super) enum Estimator {
     /// The mean with more weight for recent tasks.
     Recent,
     LastTwo,
-    /// The estimate of the submitter, corrected by the errors of earlier estimates.
+    /// The submitter's estimate, corrected by the errors of earlier estimates.
     Estimate,
-    /// By the size of the input.
+    /// A linear regression of the duration on the size of the input.
     Size,
 }
 
 const ESTIMATORS: [Estimator; 5] =
     [Estimator::Mean, Estimator::Recent, Estimator::LastTwo, Estimator::Estimate, Estimator::Size];
 
-/// From this many tasks on, another estimator than the mean can be used.
-const TRIAL: u32 = 20;
-/// Its error must be less than this share of the mean's error. With 0.9 instead of 0.5 the order became worse on half
-/// of the traces: an estimator that is often a little closer does not distinguish long from short tasks better.
-const LEAD: f32 = 0.5;
-/// The weight of the latest task in the recent mean, and in the error of an estimator.
+/// A group needs this many tasks before an estimator other than the mean can be used. The correction of the submitter's
+/// estimates is also averaged over about this many tasks.
+const TASKS_BEFORE_CHOICE: u32 = 20;
+/// An estimator replaces the mean only if its error is less than this share of the mean's error. With 0.9 instead of
+/// 0.5, tasks were ordered worse on half of the traces: an estimator that is often a little closer is no better at
+/// telling long tasks from short ones.
+const ERROR_RATIO_MAX: f32 = 0.5;
+/// The weight of the latest task in the recent mean. `ERROR` is the latest task's weight in the error of an estimator.
 const RECENT: f64 = 0.3;
 const ERROR: f32 = 0.05;
 
@@ -70,7 +72,8 @@ impl Durations {
             }
             Estimator::Estimate => return None,
             Estimator::Size => {
-                let (fit, size_mib) = (self.by_size.fit()?, profile.size_mib()?);
+                let fit = self.by_size.fit()?;
+                let size_mib = profile.size_mib()?;
                 fit.at(size_mib).max(self.mean_s / 100.0)
             }
         };
@@ -84,10 +87,10 @@ impl Durations {
     /// Returns the best estimator and its forecast in seconds.
     pub(super) fn forecast(&self, profile: &TaskProfile) -> Option<(Estimator, f64)> {
         let mean = (Estimator::Mean, self.ask(Estimator::Mean, profile)?);
-        if self.count < TRIAL {
+        if self.count < TASKS_BEFORE_CHOICE {
             return Some(mean);
         }
-        let mut best = (self.errors[0] * LEAD, mean);
+        let mut best = (self.errors[0] * ERROR_RATIO_MAX, mean);
         for (estimator, error) in ESTIMATORS.into_iter().zip(self.errors).skip(1) {
             if error < best.0
                 && let Some(said) = self.ask(estimator, profile)
@@ -123,7 +126,7 @@ impl Durations {
         if let Some(estimate_s) = profile.estimate_s() {
             self.estimates = self.estimates.saturating_add(1);
             let off = (ran_s / estimate_s).ln() as f32 - self.bias;
-            self.bias += off / self.estimates.min(TRIAL) as f32;
+            self.bias += off / self.estimates.min(TASKS_BEFORE_CHOICE) as f32;
         }
         if let Some(size_mib) = profile.size_mib() {
             self.by_size.note(size_mib, ran_s);

@@ -5,10 +5,10 @@ use super::profile::TaskProfile;
 use super::regression::Regression;
 use crate::magnitude::Spread;
 
-/// Added to a reservation, along with a tenth of the highest peak.
+/// A safety margin. A forecast that is not based on the input size is the highest peak, plus a tenth, plus these bytes.
 const SPARE_BYTES: u64 = 50 << 20;
 /// The share of the tasks for which a forecast by size must be sufficient.
-const ENOUGH: f64 = 0.98;
+const COVERED_QUANTILE: f64 = 0.98;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Peaks {
@@ -38,15 +38,17 @@ impl Peaks {
         }
         let for_any = self.highest_bytes + self.highest_bytes / 10 + SPARE_BYTES;
         let by_size = self.regression_bytes(profile).map(|bytes| {
-            let missing_bytes = self.missing.quantile(ENOUGH);
+            let missing_bytes = self.missing.quantile(COVERED_QUANTILE);
             bytes + bytes / 10 + missing_bytes
         });
-        // A larger input than ever before may need more than any did.
+        // The forecast by size is not capped at the highest peak, because a larger input may need more memory than any
+        // earlier task.
         Some(by_size.unwrap_or(for_any))
     }
 
     fn regression_bytes(&self, profile: &TaskProfile) -> Option<u64> {
-        let (fit, size_mib) = (self.by_size.fit()?, profile.size_mib()?);
+        let fit = self.by_size.fit()?;
+        let size_mib = profile.size_mib()?;
         Some((fit.at(size_mib.min(self.by_size.reach())).max(0.0) * MIB) as u64)
     }
 

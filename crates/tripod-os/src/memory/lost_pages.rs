@@ -13,8 +13,9 @@ use std::sync::atomic::{AtomicPtr, AtomicUsize, Ordering, compiler_fence};
 #[cfg(all(target_os = "linux", not(miri)))]
 mod handler;
 
-/// The highest number of members in a stripe. Further pages are replaced, but not reported.
-const REMEMBERED: usize = 34;
+/// How many replaced pages are remembered, which is the highest number of members in a stripe. Further pages are
+/// replaced, but not reported.
+const REPLACED_PAGES_MAX: usize = 34;
 
 /// The memory of a pool, as the handler needs it.
 #[derive(Debug)]
@@ -23,7 +24,7 @@ pub struct Watched {
     start: usize,
     end: usize,
     /// The addresses of replaced pages that were not reported yet; 0 means none.
-    replaced: [AtomicUsize; REMEMBERED],
+    replaced: [AtomicUsize; REPLACED_PAGES_MAX],
 }
 
 thread_local! {
@@ -33,7 +34,11 @@ thread_local! {
 
 impl Watched {
     pub fn new(start: usize, len: usize) -> Self {
-        Self { start, end: start + len, replaced: [const { AtomicUsize::new(0) }; REMEMBERED] }
+        Self {
+            start,
+            end: start + len,
+            replaced: [const { AtomicUsize::new(0) }; REPLACED_PAGES_MAX],
+        }
     }
 
     /// Replaces lost pages while this thread copies.
@@ -59,7 +64,7 @@ pub struct Watch<'a>(PhantomData<&'a Watched>);
 impl Drop for Watch<'_> {
     #[inline]
     fn drop(&mut self) {
-        // As above: no copy may be moved after this.
+        // The handler runs on this thread, so it is enough that the compiler moves no copy after this point.
         compiler_fence(Ordering::SeqCst);
         WATCHED.with(|watched| watched.store(null_mut(), Ordering::Relaxed));
     }

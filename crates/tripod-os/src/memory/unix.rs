@@ -9,7 +9,7 @@ use std::ptr::{self, NonNull};
 use super::{PAGE_BYTES_MIN, REGION_ALIGN, is_mappable, page_bytes};
 
 pub(super) const READ_WRITE: c_int = libc::PROT_READ | libc::PROT_WRITE;
-/// Zeroed memory of this process alone. Only Linux would set swap aside for it.
+/// The flags for zeroed, private memory. Only Linux would reserve swap for it, and needs `MAP_NORESERVE`.
 pub(super) const ANONYMOUS: c_int = cfg_select! {
     target_os = "linux" => libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE,
     _ => libc::MAP_PRIVATE | libc::MAP_ANONYMOUS,
@@ -122,7 +122,8 @@ unsafe fn drop_pages(base: NonNull<u8>, len: usize) -> bool {
 pub fn resident_bytes(base: NonNull<u8>, len: usize) -> Option<u64> {
     const PAGES_AT_ONCE: usize = 1024;
     let mut pages = [0_u8; PAGES_AT_ONCE];
-    let (mut resident, page_bytes) = (0, page_bytes());
+    let mut resident = 0;
+    let page_bytes = page_bytes();
     for start in (0..len).step_by(PAGES_AT_ONCE * page_bytes) {
         let part = (len - start).min(PAGES_AT_ONCE * page_bytes);
         let address = base.as_ptr().wrapping_add(start);
@@ -140,7 +141,8 @@ pub fn resident_bytes(base: NonNull<u8>, len: usize) -> Option<u64> {
 
 /// Maps `len` bytes of a file, starting at `offset`, in place of all but the first page of a mapping.
 ///
-/// Returns where they begin, which is `base` on Unix. On Windows the mapping moves, and its first page is then empty.
+/// Returns the address of the file's bytes, which is `base` on Unix. On Windows the mapping moves, and its first page
+/// is then empty.
 ///
 /// With `shared`, writes go to the file; otherwise they stay private. Touching memory beyond the end of the file
 /// raises SIGBUS. [`unmap`] of the whole mapping also unmaps the file.
@@ -176,7 +178,8 @@ pub unsafe fn map_file(
     // Other systems cannot move a mapping, so the first one was only a trial.
     // SAFETY: the call above has mapped the pages, and nothing refers to them.
     unsafe { libc::munmap(elsewhere, len) };
-    let (at, flags) = (base.as_ptr().cast(), flags | libc::MAP_FIXED);
+    let at = base.as_ptr().cast();
+    let flags = flags | libc::MAP_FIXED;
     // SAFETY: the caller allows replacing the target.
     let mapped = unsafe { libc::mmap(at, len, READ_WRITE, flags, file.as_raw_fd(), offset) };
     if mapped == at { Ok(base) } else { Err(io::Error::last_os_error()) }

@@ -17,12 +17,13 @@ pub use views::{map_file, sync_file};
 
 mod views;
 
-/// Windows has this size on x86 and on ARM.
+/// The page size of Windows is the same on x86 and on ARM.
 pub(super) fn system_page_bytes() -> usize {
     PAGE_BYTES_MIN
 }
 
-/// The addresses around the mapping stay reserved and inaccessible, at least a page on each side.
+/// Maps `len` zeroed bytes. The addresses around the mapping stay reserved and inaccessible, at least a page on each
+/// side.
 pub fn map(len: usize) -> Option<NonNull<u8>> {
     if !is_mappable(len) {
         return None;
@@ -36,7 +37,7 @@ pub fn map(len: usize) -> Option<NonNull<u8>> {
     None
 }
 
-/// Returns an aligned address within a new reservation, never its first.
+/// Reserves address space, and returns an aligned address within it that is never the start of the reservation.
 fn reserve(len: usize) -> Option<NonNull<u8>> {
     let around = len + REGION_ALIGN + PAGE_BYTES_MIN;
     // SAFETY: the system chooses addresses that nothing uses.
@@ -90,7 +91,8 @@ pub unsafe fn discard(base: NonNull<u8>, len: usize) -> bool {
 pub fn resident_bytes(base: NonNull<u8>, len: usize) -> Option<u64> {
     const PAGES_AT_ONCE: usize = 512;
     let mut pages = [PSAPI_WORKING_SET_EX_INFORMATION::default(); PAGES_AT_ONCE];
-    let (mut resident, count) = (0, len.div_ceil(PAGE_BYTES_MIN));
+    let mut resident = 0;
+    let count = len.div_ceil(PAGE_BYTES_MIN);
     for first in (0..count).step_by(PAGES_AT_ONCE) {
         let pages = &mut pages[..PAGES_AT_ONCE.min(count - first)];
         for (number, page) in (first..).zip(&mut *pages) {

@@ -1,8 +1,8 @@
 //! Gives a thread its own table of file descriptors, so that other threads cannot exhaust it: the
 //! limit of open files holds for each table.
 //!
-//! Descriptors that are open at that moment stay open in its table, with the same numbers, until
-//! the thread ends. It does not see those that other threads open or close later.
+//! Descriptors that are open at the time of the call stay open in the thread's table, with the same numbers, until the
+//! thread ends. The thread does not notice when other threads open or close descriptors later.
 #![allow(unsafe_code, reason = "unsharing descriptors is not offered by a safe crate")]
 
 use std::io;
@@ -37,7 +37,8 @@ mod tests {
     #[test]
     fn a_thread_keeps_open_descriptors_and_has_new_ones_for_itself() {
         let folder = tempfile::tempdir().unwrap();
-        let (before, within) = (folder.path().join("before"), folder.path().join("within"));
+        let before = folder.path().join("before");
+        let within = folder.path().join("within");
         let shared = File::create(&before).unwrap();
         let number = shared.as_raw_fd();
         let in_thread = || {

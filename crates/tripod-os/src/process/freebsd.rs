@@ -1,5 +1,5 @@
-//! What the program needs of FreeBSD 13.1 or later beyond POSIX and `sysinfo`. No test on Linux runs it, so each function
-//! names the part of the system that it relies on.
+//! The calls that the program needs on FreeBSD 13.1 or later, beyond POSIX and `sysinfo`. No test on Linux runs this
+//! module, so each function names the part of the system that it relies on.
 #![allow(unsafe_code, reason = "no well-kept crate offers these calls")]
 
 use std::{io, ptr};
@@ -55,25 +55,26 @@ pub(crate) fn pipe_ends(pid: i32) -> impl Iterator<Item = PipeEnd> {
         let descriptor = info.descriptor;
         if info.kind == libc::KF_TYPE_PIPE {
             // Both ends are open for both directions. The one for reading comes first in `pipepair` (`sys/pipe.h`).
-            let (pipe, is_written) =
-                ((0, info.identity.min(info.other_end)), info.identity > info.other_end);
+            let pipe = (0, info.identity.min(info.other_end));
+            let is_written = info.identity > info.other_end;
             return Some(PipeEnd { descriptor, pipe, is_named: false, is_written });
         }
         let is_named = [libc::KF_TYPE_FIFO, libc::KF_TYPE_VNODE].contains(&info.kind)
             && info.vnode_kind == libc::KF_VTYPE_VFIFO;
-        let (pipe, is_written) =
-            ((info.device, info.identity), info.flags & libc::KF_FLAG_WRITE != 0);
+        let pipe = (info.device, info.identity);
+        let is_written = info.flags & libc::KF_FLAG_WRITE != 0;
         is_named.then_some(PipeEnd { descriptor, pipe, is_named, is_written })
     })
 }
 
-/// `pipe_fill_kinfo` in `sys_pipe.c`, which does not tell it for a named pipe.
+/// How many bytes wait in a pipe of process `pid`. Relies on `pipe_fill_kinfo` in `sys_pipe.c`, which does not report
+/// this for a named pipe.
 pub(crate) fn unread_bytes(pid: i32, descriptor: i32) -> Option<u64> {
     let info = descriptors(pid)?.into_iter().find(|info| info.descriptor == descriptor)?;
     (info.kind == libc::KF_TYPE_PIPE).then_some(info.unread_bytes.into())
 }
 
-/// `kern.proc.filedesc` gives records of varying length.
+/// The open descriptors of `pid`, from the sysctl `kern.proc.filedesc`, whose records vary in length.
 fn descriptors(pid: i32) -> Option<Vec<DescriptorInfo>> {
     let name = [libc::CTL_KERN, libc::KERN_PROC, libc::KERN_PROC_FILEDESC, pid];
     let fill = |start: *mut u8, mut len| {
@@ -85,7 +86,8 @@ fn descriptors(pid: i32) -> Option<Vec<DescriptorInfo>> {
     // The list may grow between the calls.
     let mut bytes = vec![0; 2 * fill(ptr::null_mut(), 0)?];
     let len = fill(bytes.as_mut_ptr(), bytes.len())?;
-    let (mut rest, mut all) = (&bytes[..len], Vec::new());
+    let mut rest = &bytes[..len];
+    let mut all = Vec::new();
     while rest.len() >= size_of::<DescriptorInfo>() {
         // SAFETY: there are enough bytes, and any are valid integers.
         let info = unsafe { rest.as_ptr().cast::<DescriptorInfo>().read_unaligned() };
@@ -95,7 +97,8 @@ fn descriptors(pid: i32) -> Option<Vec<DescriptorInfo>> {
     Some(all)
 }
 
-/// setproctitle(3), since the kernel keeps a copy of the arguments.
+/// Sets the process title with setproctitle(3). Overwriting the arguments would not work, since the kernel keeps a
+/// copy.
 pub(crate) fn set_title(title: &[u8]) {
     let words = title.iter().map(|&byte| if byte == 0 { b' ' } else { byte });
     let title = Vec::from_iter(words.chain([0]));

@@ -19,7 +19,8 @@ use crate::signal::{self, Action, SignalSet};
 
 const NO_SENDER: i32 = -1;
 
-/// Who has sent each signal that was caught and not yet taken. One thread uses them, so Relaxed.
+/// For each signal number, the process ID of the sender if the signal was caught and not yet taken. Only one thread
+/// uses the array, so Relaxed is enough.
 static SENDERS: [AtomicI32; 129] = [const { AtomicI32::new(NO_SENDER) }; _];
 
 /// All signals of this process. After a fork, each process reads its own.
@@ -34,7 +35,7 @@ pub struct SignalQueue {
 }
 
 impl SignalQueue {
-    /// Must be called while the process has a single thread.
+    /// Blocks all signals and queues them from now on. Must be called while the process has a single thread.
     pub fn take_all() -> io::Result<Self> {
         // If the caller has ignored SIGCHLD, the end of a child would not be reported.
         signal::reset(libc::SIGCHLD);
@@ -46,8 +47,8 @@ impl SignalQueue {
                 ignored: Vec::new()
             })
         );
-        let (original, ignored) =
-            (all.block(), signal::numbers().filter(|signal| is_ignored(*signal)).collect());
+        let original = all.block();
+        let ignored = signal::numbers().filter(|signal| is_ignored(*signal)).collect();
         // SAFETY: the handler only changes an atomic.
         let action = unsafe { Action::calling(record) };
         signal::numbers().for_each(|signal| _ = action.install(signal));

@@ -1,7 +1,8 @@
 //! Opens the files of a member, whatever has happened to them.
 //!
-//! What cannot be read is set aside, and the rest is made a consistent, older state. Before that, the file `confirmed`
-//! says what the member owes, so that it does not [vote](super::doubt) as if that state were all.
+//! Unreadable files are set aside, and the rest becomes a consistent but older state. Before that, the file `confirmed`
+//! records which entries the member should have, so that it does not [vote](super::doubt) as if the older state were
+//! complete.
 
 use std::io;
 use std::sync::Arc;
@@ -21,18 +22,19 @@ use crate::snapshot;
 pub(super) struct Opened {
     pub(super) store: Arc<Store>,
     pub(super) image: Image,
-    /// The members when it last ran.
+    /// The list of members from this member's last run.
     pub(super) members: Option<StoredMembership>,
 }
 
 pub(super) fn open(host: &Host, options: &LogOptions, member: u64) -> io::Result<Opened> {
-    let (marked, found) = (read_marks(host)?, Found::read(host, member)?);
+    let marked = read_marks(host)?;
+    let found = Found::read(host, member)?;
     if found.is_copy {
         tracing::warn!("{} is a copy, which may be out of date", host.folder.display());
     }
     let confirmed = Confirmed::open(host, &found, promises(marked.as_ref(), &found, member))?;
     let mut log = open_log(host, options, || {
-        // Without the file, nobody knows how much of the log was confirmed.
+        // Without the file `confirmed`, it is unknown how much of the log was confirmed.
         confirmed.change(|promises| promises.has_forgotten |= !found.exists)?;
         confirmed.sync()
     })?;
@@ -80,7 +82,7 @@ fn write_marks(host: &Host, old: Option<(MarksFile, Marks)>, new: Marks) -> io::
     Ok(file)
 }
 
-/// The most that either file knows.
+/// Combines the files `marks` and `confirmed`, taking the later vote and the later entry.
 fn promises(marked: Option<&(MarksFile, Marks)>, found: &Found, member: u64) -> Promises {
     let is_first_start = !found.exists && marked.is_some_and(|(file, _)| !file.has_confirmed());
     let noted = found.promises.unwrap_or(Promises {
@@ -98,7 +100,7 @@ fn promises(marked: Option<&(MarksFile, Marks)>, found: &Found, member: u64) -> 
     }
 }
 
-/// The second vote only if it came after the first.
+/// Returns the second vote if it is later than the first, and otherwise the first.
 fn latest([first, second]: [Option<Vote>; 2]) -> Option<Vote> {
     if second > first { second } else { first }
 }
@@ -130,7 +132,8 @@ fn continues(log: &mut SegmentLog, base: Option<LogId>) -> io::Result<bool> {
         return Ok(false);
     }
     let Some(base) = base else { return Ok(true) };
-    let (at, after) = (store::id_in(log, base.index)?, store::id_in(log, base.index + 1)?);
+    let at = store::id_in(log, base.index)?;
+    let after = store::id_in(log, base.index + 1)?;
     Ok(at.is_none_or(|id| id == base) && after.is_none_or(|id| id > base))
 }
 

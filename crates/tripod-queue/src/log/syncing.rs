@@ -12,7 +12,7 @@ use crate::disk::DiskFile;
 #[derive(Debug)]
 pub(super) struct Progress {
     directory: PathBuf,
-    /// All entries before this index are durable. No other data depends on when threads see it.
+    /// All entries before this index are durable. It orders no other memory, so all accesses are Relaxed.
     durable: AtomicU64,
     /// Why the log accepts no more entries.
     failure: OnceLock<String>,
@@ -24,7 +24,8 @@ pub(super) struct Progress {
 impl Progress {
     pub(super) fn new(directory: &Path, durable: u64) -> Self {
         let directory = directory.to_path_buf();
-        let (failure, sync) = (OnceLock::new(), Mutex::default());
+        let failure = OnceLock::new();
+        let sync = Mutex::default();
         Self { directory, durable: AtomicU64::new(durable), failure, sync }
     }
 
@@ -73,7 +74,7 @@ impl Syncing {
         Self(Some(Part { file, progress, next }))
     }
 
-    /// Returns when all entries that were appended before it began are durable.
+    /// Returns when all entries that were appended before this sync began are durable.
     ///
     /// # Errors
     /// If the sync fails. The log then accepts no more entries, as after

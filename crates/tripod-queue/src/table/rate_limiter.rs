@@ -3,8 +3,7 @@
 use crate::command::Rate;
 use crate::time::Timestamp;
 
-/// The theoretical arrival time of the next start, if all were evenly spaced, in microseconds since
-/// 1970.
+/// The theoretical arrival time of the next start, if all starts were evenly spaced, in microseconds since 1970.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RateLimiter(pub(super) u64);
 
@@ -26,7 +25,8 @@ impl RateLimiter {
         self.0 = self.0.max(now.as_ms().saturating_mul(1_000)).saturating_add(interval_us(rate));
     }
 
-    /// Takes back a start of `ago_ms` ago. The time since then may have made up for a part of it, which must not count twice.
+    /// Refunds a start that was counted `ago_ms` ago. The limiter has recovered a part of it since then, so only the
+    /// rest is refunded.
     pub(super) fn refund(&mut self, rate: Rate, ago_ms: u64) {
         self.0 =
             self.0.saturating_sub(interval_us(rate).saturating_sub(ago_ms.saturating_mul(1_000)));
@@ -68,7 +68,8 @@ mod tests {
     #[test]
     fn as_many_as_the_rate_says_start_at_once_and_then_one_each_interval() {
         let rate = Rate::new(10, Duration::from_secs(1));
-        let (mut rate_limiter, mut now) = (RateLimiter::default(), Timestamp::from_ms(5_000));
+        let mut rate_limiter = RateLimiter::default();
+        let mut now = Timestamp::from_ms(5_000);
         let mut starts = Vec::new();
         while starts.len() < 13 {
             now = now.max(rate_limiter.open_at(rate));
@@ -101,8 +102,10 @@ mod tests {
             steps in proptest::collection::vec((0..30u64, 0..3u8), 0..200),
         ) {
             let rate = Rate::new(tasks, Duration::from_millis(60));
-            let (mut leased, mut begun) = (RateLimiter::default(), RateLimiter::default());
-            let (mut now, mut unstarted) = (Timestamp::from_ms(1_000), Vec::new());
+            let mut leased = RateLimiter::default();
+            let mut begun = RateLimiter::default();
+            let mut now = Timestamp::from_ms(1_000);
+            let mut unstarted = Vec::new();
             for (pass_ms, step) in steps {
                 now = now.plus_ms(pass_ms.saturating_sub(15));
                 match step {

@@ -79,7 +79,7 @@ impl ShutdownReport {
 }
 
 /// How long a shutdown waits after its deadline for tasks that were dropped.
-const PATIENCE: Duration = Duration::from_millis(100);
+const WAIT_AFTER_DEADLINE: Duration = Duration::from_millis(100);
 
 /// A shutdown that begins when it is awaited; created by [`TaskScheduler::shutdown`](crate::TaskScheduler::shutdown).
 #[must_use = "a shutdown begins when it is awaited"]
@@ -87,7 +87,7 @@ pub struct Shutdown {
     shared: Arc<Shared>,
     drain: Drain,
     deadline: Option<Duration>,
-    /// Set by the first poll.
+    /// The future that carries out the shutdown. The first poll creates it.
     running: Option<Pin<Box<dyn Future<Output = ShutdownReport> + Send>>>,
 }
 
@@ -138,7 +138,7 @@ impl Shutdown {
                 Err(_) => {
                     shared.close(Drain::Now, true);
                     shared.abort_all();
-                    timeout(PATIENCE, shared.termination.tally()).await.ok()
+                    timeout(WAIT_AFTER_DEADLINE, shared.termination.tally()).await.ok()
                 }
             },
         };
@@ -185,7 +185,8 @@ impl fmt::Debug for Shutdown {
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let (old, new) = (TaskScheduler::builder().build()?, TaskScheduler::builder().build()?);
+/// let old = TaskScheduler::builder().build()?;
+/// let new = TaskScheduler::builder().build()?;
 /// let handle = old.submit(Task::new(async { 7 }))?;
 /// for task in old.shutdown(Drain::FinishRunning).await.unstarted {
 ///     println!("{} of kind {:?} starts elsewhere", task.id(), task.kind());
@@ -198,7 +199,7 @@ impl fmt::Debug for Shutdown {
 /// ```
 #[must_use = "dropping it cancels the task"]
 pub struct UnstartedTask {
-    /// `None` once it has ended.
+    /// The right to poll the task; `None` once the task has ended.
     token: Option<Token>,
     has_begun: bool,
 }

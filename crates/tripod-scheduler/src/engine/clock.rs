@@ -1,7 +1,7 @@
 //! The time of a scheduler, in nanoseconds since it was built.
 //!
-//! It is read for every poll, so it comes from the [`fast_clock`]. Once tokio's clock is paused, the scheduler
-//! follows that one, so that tests can advance it.
+//! The time is read for every poll, so it comes from the [`fast_clock`]. Once tokio's clock is paused, the scheduler
+//! follows tokio's clock, so that tests can advance it.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -13,9 +13,9 @@ use crate::sync::{AtomicBool, Ordering};
 #[derive(Debug)]
 pub(crate) struct Clock {
     source: Source,
-    /// Whether tokio's clock was paused after the scheduler was built, so that the source does not count any more.
+    /// Whether tokio's clock was paused after the scheduler was built, in which case `source` is ignored.
     is_paused: AtomicBool,
-    /// All three were taken at nanosecond 0.
+    /// The moment of nanosecond 0. The next two fields hold the same moment on tokio's clock and on the system clock.
     epoch: Instant,
     tokio_epoch: tokio::time::Instant,
     system_epoch: SystemTime,
@@ -52,7 +52,8 @@ impl Clock {
         let source = Source::choose();
         let tokio_epoch = tokio::time::Instant::now();
         let system_epoch = SystemTime::now();
-        let (epoch, is_paused) = (tokio_epoch.into_std(), AtomicBool::new(false));
+        let epoch = tokio_epoch.into_std();
+        let is_paused = AtomicBool::new(false);
         Self { source, is_paused, epoch, tokio_epoch, system_epoch }
     }
 
@@ -73,7 +74,8 @@ impl Clock {
         self.epoch.checked_add(Duration::from_nanos(ns)).unwrap_or(self.epoch)
     }
 
-    /// Follows tokio's clock from now on if that has passed `slept` since `begin_ns`, and this one has not.
+    /// Notes that a sleep of `slept` on tokio's clock, begun at `begin_ns`, has ended. If much less time has passed
+    /// on this clock, tokio's clock must be paused, and is followed from now on.
     pub(crate) fn note_sleep(&self, begin_ns: u64, slept: Duration) {
         let passed_ns = self.now_ns().saturating_sub(begin_ns);
         if matches!(self.source, Source::Counter { .. }) && passed_ns < nanos(slept) / 2 {
@@ -94,7 +96,7 @@ impl Clock {
         now_ns.saturating_add(nanos(after))
     }
 
-    /// Converts an instant; one before the scheduler was built becomes 0.
+    /// Converts an instant to the scheduler's time. An instant from before the scheduler was built becomes 0.
     pub(crate) fn at(&self, instant: Instant) -> u64 {
         nanos(instant.saturating_duration_since(self.epoch))
     }
@@ -103,7 +105,8 @@ impl Clock {
 #[cfg(not(any(loom, miri)))]
 /// Whether tokio's clock is paused: it then returns the same time twice.
 fn is_tokio_paused() -> bool {
-    let (real, shown) = (Instant::now(), tokio::time::Instant::now());
+    let real = Instant::now();
+    let shown = tokio::time::Instant::now();
     while real.elapsed() < Duration::from_micros(1) {
         std::hint::spin_loop();
     }
@@ -126,11 +129,13 @@ mod tests {
     #[test]
     fn a_running_clock_runs_as_the_system_s() {
         let clock = Clock::new();
-        let (begin, real) = (clock.now_ns(), Instant::now());
+        let begin = clock.now_ns();
+        let real = Instant::now();
         while real.elapsed() < Duration::from_millis(2) {
             std::hint::spin_loop();
         }
-        let (counted, passed) = (clock.now_ns() - begin, nanos(real.elapsed()));
+        let counted = clock.now_ns() - begin;
+        let passed = nanos(real.elapsed());
         assert!(counted >= 1_900_000 && counted <= passed + 1_000_000, "{counted} of {passed}");
     }
 

@@ -1,7 +1,7 @@
-//! The thread that does what a blocked worker cannot.
+//! The watchdog's thread, which does the work that a blocked worker cannot do.
 //!
-//! It has the [watchdog](super::watchdog) look for long polls and reports them, measures the heap of blocking tasks, and keeps
-//! the series of single tasks in the metrics up to date. It sleeps while nothing is polled.
+//! The thread makes the [watchdog](super::watchdog) check for long polls, and reports them. It also measures the heap of
+//! blocking tasks, and updates the metric series of single tasks. It sleeps while nothing is polled.
 
 use std::collections::HashMap;
 use std::panic::Location;
@@ -13,9 +13,10 @@ use crate::engine::shared::{NamedTasks, Shared};
 use crate::engine::watchdog::TICK;
 use crate::heap::Heap;
 
-/// After this many ticks without work, the thread sleeps. Then the series of the largest tasks are renewed, too.
+/// After this many ticks without work, the thread sleeps. The metric series of the largest tasks are also renewed at this
+/// interval.
 const IDLE_TICKS: u32 = 20;
-/// The log names the same place in the source at most this often.
+/// The log reports blocking tasks from the same place in the source at most this often.
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
 /// Starts the thread; false if the system refuses.
@@ -34,9 +35,9 @@ pub(crate) fn start(shared: &Arc<Shared>) -> bool {
     }
 }
 
-/// What the thread remembers between ticks.
+/// The state that the thread keeps between ticks.
 #[derive(Default)]
-struct Rounds {
+struct PatrolState {
     ticks: u32,
     idle_ticks: u32,
     logged: HashMap<&'static Location<'static>, Instant>,
@@ -44,7 +45,7 @@ struct Rounds {
 }
 
 fn watch(shared: &Weak<Shared>) {
-    let mut rounds = Rounds::default();
+    let mut rounds = PatrolState::default();
     while let Some(shared) = shared.upgrade().filter(|shared| !shared.termination.is_over()) {
         let sleeps = {
             // Tasks may end here, and their destructors may need the runtime.
@@ -56,8 +57,8 @@ fn watch(shared: &Weak<Shared>) {
     }
 }
 
-impl Rounds {
-    /// Returns whether the thread may sleep until it is woken.
+impl PatrolState {
+    /// Does the checks of one tick. Returns whether the thread may sleep until it is woken.
     fn tick(&mut self, shared: &Arc<Shared>) -> bool {
         let (is_any_long, new) = shared.watchdog.look();
         shared.drivers.stand_ins.tick(is_any_long);
@@ -74,8 +75,11 @@ impl Rounds {
         if has_blocking() {
             shared.admission.measure_blocking_tasks(&**shared);
         }
-        let is_busy =
-            || shared.drivers.is_any_working() || has_blocking() || shared.watchdog.is_lent();
+        let is_busy = || {
+            shared.drivers.is_any_working()
+                || has_blocking()
+                || shared.watchdog.has_driverless_poll()
+        };
         self.ticks = self.ticks.wrapping_add(1);
         self.idle_ticks = if is_busy() { 0 } else { self.idle_ticks + 1 };
         if has_new || self.ticks.is_multiple_of(IDLE_TICKS) {

@@ -20,7 +20,8 @@ impl<P: Copy> Queue<P> {
     pub(super) fn link_related(&mut self, now: u64, slot: u32, effects: &mut Vec<Effect<P>>) {
         let id = self.slots.id(slot);
         let Some(mut cold) = self.slots[slot].cold.take() else { return };
-        let (key, rate) = (cold.key.as_ref(), cold.key_rate);
+        let key = cold.key.as_ref();
+        let rate = cold.key_rate;
         cold.key_limiter = key.map(|(key, limit)| self.join_key(now, key, *limit, rate));
         for family in &cold.families {
             self.families.entry(*family).or_default().insert(id);
@@ -49,7 +50,7 @@ impl<P: Copy> Queue<P> {
         } else {
             self.queue_or_postpone(now, slot);
         }
-        // Its key may have a higher limit now.
+        // The new task may have raised the limit of its key, so waiting tasks may have room now.
         self.admit_waiters(now, self.slots[slot].limiter_ids());
         if let Some(cause) = failed {
             self.end_waiting(
@@ -143,7 +144,7 @@ impl<P: Copy> Queue<P> {
         }
         let dependents = std::mem::take(&mut cold.dependents);
         cold.after = Vec::new();
-        // Only fields for searches are kept.
+        // Keep the cold fields only if they hold something that a search can show: an error, a kind or labels.
         let is_remarkable =
             cold.error.is_some() || cold.kind_name.is_some() || !cold.labels.is_empty();
         self.slots[slot].cold = is_remarkable.then_some(cold);

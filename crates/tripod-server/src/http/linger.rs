@@ -18,21 +18,22 @@ use tokio::time::timeout;
 
 use crate::server::Server;
 
-/// Stop reading after this time, or after this number of bytes.
+/// The longest time for which the rest of a body is read.
 const TIME_MAX: Duration = Duration::from_secs(10);
+/// Reading stops once more than this many bytes of the rest have arrived.
 const BYTES_MAX: usize = 64 << 20;
 
 /// A request body. If it is dropped early, the rest is read in the background.
 #[derive(Debug)]
 pub(crate) struct Lingering {
-    /// `None` only on drop.
+    /// The body; `None` only while this value is being dropped.
     body: Option<Incoming>,
     server: Arc<Server>,
 }
 
 impl Lingering {
-    /// Wraps the body of a request, unless its client waits to be asked for it: with `Expect: 100-continue`, reading
-    /// would request it.
+    /// Wraps the body of a request. A request with `Expect: 100-continue` is left alone: its client waits to be asked
+    /// for the body, and reading would ask for it.
     pub(crate) fn wrap(request: Request<Incoming>, server: &Arc<Server>) -> Request {
         if request.headers().contains_key(EXPECT) {
             return request.map(Body::new);
@@ -66,7 +67,8 @@ impl Drop for Lingering {
         if let Some(body) = self.body.take_if(|body| !body.is_end_stream())
             && let Ok(runtime) = Handle::try_current()
         {
-            let (body, server) = (Body::new(body), Arc::clone(&self.server));
+            let body = Body::new(body);
+            let server = Arc::clone(&self.server);
             runtime.spawn(async move {
                 server.shutdown.run_until_cancelled(timeout(TIME_MAX, drain(body))).await
             });
@@ -75,7 +77,8 @@ impl Drop for Lingering {
 }
 
 async fn drain(body: Body) {
-    let (mut parts, mut bytes) = (body.into_data_stream(), 0);
+    let mut parts = body.into_data_stream();
+    let mut bytes = 0;
     while bytes <= BYTES_MAX
         && let Some(Ok(part)) = parts.next().await
     {

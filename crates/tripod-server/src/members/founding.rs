@@ -15,7 +15,7 @@ use crate::directory::check_own;
 #[derive(Debug)]
 pub struct Founder {
     pub name: String,
-    /// How many tasks it brings along.
+    /// The number of tasks that the member brings into the cluster.
     pub tasks: usize,
 }
 
@@ -50,7 +50,8 @@ pub(super) fn convert(
 
 /// Renames the queue of a single server's commands to the queue of the first member.
 fn rename_command_queue(seed: &mut Seed, name: &str) -> Result<(), MemberError> {
-    let (table, own) = (seed.table(), command_queue_of(name));
+    let table = seed.table();
+    let own = command_queue_of(name);
     let is_unfinished = |(state, count): (TaskState, _)| count > 0 && !state.is_final();
     let has_work =
         table.queue(COMMAND_QUEUE).is_some_and(|queue| queue.counts.into_iter().any(is_unfinished))
@@ -58,7 +59,7 @@ fn rename_command_queue(seed: &mut Seed, name: &str) -> Result<(), MemberError> 
             || table
                 .queues()
                 .any(|queue| queue.policy.recipients().any(|to| to.queue() == COMMAND_QUEUE));
-    // After a restore, a single server has the queues of members too.
+    // A single server can already have a queue of that name, if it was restored from the backup of a cluster.
     if has_work && table.queue(&own).is_some() {
         return Err(MemberError::QueuesCollide { own });
     }

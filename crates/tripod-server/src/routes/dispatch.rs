@@ -21,15 +21,15 @@ use crate::http::linger::Lingering;
 use crate::http::route::{Route, refuse};
 use crate::server::Server;
 
-/// Marks the requests of the dashboard, which gets 403 instead of 401. After a 401, its browser would forget the password
-/// of a proxy.
+/// The header that marks requests of the dashboard. They get 403 instead of 401, because after a 401 the browser would
+/// forget the password of a proxy.
 const DASHBOARD: HeaderName = HeaderName::from_static("x-tripod-dashboard");
 
 /// Handles the requests of a listener.
 pub(crate) struct RequestHandler {
     server: Arc<Server>,
     listener_kind: ListenerKind,
-    /// The routes of `POST` whose paths have no parameter.
+    /// The `POST` routes whose paths have no parameter. They are matched without the router.
     posts: Vec<Arc<Route>>,
     router: TowerToHyperService<Router>,
 }
@@ -52,8 +52,9 @@ impl RequestHandler {
 
     /// Handles a request.
     ///
-    /// Those that add, lease and end tasks are the most frequent. They bypass the router, whose layers are a noticeable
-    /// part of the processor time of a small task. The abortable ones among them get `input` as an extension.
+    /// Requests that add, lease and end tasks are the most frequent. They bypass the router, whose layers are a
+    /// noticeable part of the processor time of a small task. The abortable ones among them get `input` as an
+    /// extension.
     pub(crate) async fn answer(
         &self,
         request: Request<Incoming>,
@@ -81,7 +82,8 @@ impl RequestHandler {
 fn router(server: &Arc<Server>, routes: &[Arc<Route>], listener_kind: ListenerKind) -> Router {
     let router = routes.iter().fold(Router::new(), |router, route| {
         let filter = MethodFilter::try_from(route.method.clone()).expect("a method of HTTP");
-        let (server, route) = (Arc::clone(server), Arc::clone(route));
+        let server = Arc::clone(server);
+        let route = Arc::clone(route);
         let path = route.path;
         let answer =
             move |request| async move { route.serve(&server, listener_kind, request).await };
@@ -98,7 +100,8 @@ async fn no_route(request: Request) -> Response {
 
 /// Refuses an unsupported method; the router adds the header `Allow`.
 async fn wrong_method(request: Request) -> Response {
-    let (method, path) = (request.method(), request.uri().path());
+    let method = request.method();
+    let path = request.uri().path();
     let detail =
         format!("{path} does not support {method}; the header {ALLOW} lists the supported methods");
     refuse(&Problem::new(ProblemKind::WrongMethod, detail))

@@ -22,7 +22,8 @@ use crate::wire;
 /// How long tasks may wait while none is running before that counts as an incident.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
 
-/// How long a task may wait for a worker that knows its kind, as during a deploy.
+/// How long a task may wait for a worker that accepts its kind before that counts as an incident. A short wait is
+/// normal during a deploy.
 const UNKNOWN_AFTER: Duration = Duration::from_secs(30);
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -38,7 +39,7 @@ async fn list(call: AuthorizedCall) -> ApiResult<RatedIncidents> {
     let now = SystemTime::now().into();
     incidents.extend(call.server.queue.look(|table| of_unknown_kinds(now, table, &known)));
     incidents.extend(of_dead_tasks(call.server.queue.queues()));
-    // The sort is stable, so the queue with the most dead tasks stays first among those.
+    // The sort is stable, so the queue with the most dead tasks stays first among the incidents about dead tasks.
     incidents
         .sort_by_key(|rated| (rated.severity, rated.incident.name.is_some(), rated.incident.kind));
     Ok(RatedIncidents { incidents })
@@ -114,7 +115,7 @@ async fn of_work(server: &Server) -> ApiResult<Vec<RatedIncident>> {
     Ok(incidents)
 }
 
-/// The queues that have workers, and tasks of kinds that none of them asks for.
+/// The incidents of queues that have workers, but also tasks of kinds that none of these workers asks for.
 fn of_unknown_kinds(now: Timestamp, table: &Table, known: &KnownKinds) -> Vec<RatedIncident> {
     let of_queue = |queue| {
         let is_neglected = |(kind, due_at): &(&str, Timestamp)| {
@@ -154,7 +155,7 @@ fn counted(count: u32, one: &str) -> String {
 fn describe_stall(now: Timestamp, queue: &QueueInfo, workers: &Workers) -> Option<String> {
     let is_idle = queue.count(TaskState::Running) + queue.count(TaskState::Stopping) == 0;
     let waited = now.since(queue.ready_at.filter(|at| is_idle && *at <= now)?);
-    // The server runs commands itself.
+    // No worker asks for a queue of commands, since the server runs them itself.
     let silence = workers.silent_since(&queue.name).filter(|_| !is_command_queue(&queue.name));
     match silence.map(|since| now.since(wire::time_from_api(since))) {
         Some(silence) if silence >= STALLED_AFTER || workers.of(&queue.name).is_none() => {
@@ -200,7 +201,8 @@ fn describe(now: Timestamp, trouble: Trouble) -> Option<RatedIncident> {
             Incident { error, ..incident(IncidentKind::Failing, Some(&queue), detail) }
         }
         Trouble::Growing { queue, tasks, due_at } => {
-            let (tasks, waited) = (counted(tasks, "task"), Elapsed(now.since(due_at)));
+            let tasks = counted(tasks, "task");
+            let waited = Elapsed(now.since(due_at));
             let detail = format!("has a growing backlog of {tasks}, the oldest due for {waited}");
             incident(IncidentKind::Growing, Some(&queue), detail)
         }
@@ -210,7 +212,8 @@ fn describe(now: Timestamp, trouble: Trouble) -> Option<RatedIncident> {
             incident(IncidentKind::QueueFull, Some(&queue), detail)
         }
         Trouble::MemoryFull { bytes, bytes_max } => {
-            let (used, limit) = (Size(bytes), Size(bytes_max));
+            let used = Size(bytes);
+            let limit = Size(bytes_max);
             let detail = format!(
                 "The memory for tasks is full, with {used} of {limit}: new tasks are refused if they do not fit (--queue-mem)"
             );
@@ -249,7 +252,8 @@ mod tests {
         queue.enqueue(NewTask::new("default", "")).await.unwrap();
         let start = queue.queues()[0].ready_at.unwrap();
         let says = |seconds, waiting: Option<u32>| {
-            let (since, name) = (wire::time(start), "default".to_owned());
+            let since = wire::time(start);
+            let name = "default".to_owned();
             let demand = waiting.map(|waiting| Demand {
                 queue: name,
                 waiting,

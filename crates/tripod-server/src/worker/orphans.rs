@@ -1,4 +1,4 @@
-//! What the leader does with the commands of a member that has stopped renewing their leases.
+//! The leader's handling of the commands of a member that has stopped renewing their leases.
 //!
 //! An expired lease would use up an attempt, and most commands have only one. So the leader renews the lease of a
 //! command that only the lost member may run, since it may still be running. Other commands return to their queue, late
@@ -37,7 +37,8 @@ pub(crate) async fn watch(server: Arc<Server>) {
 
 async fn renew_or_release(server: &Server, cluster: &Cluster) -> Result<(), QueueError> {
     cluster.catch_up().await?;
-    let (queue, members) = (&server.queue, cluster.status().members);
+    let queue = &server.queue;
+    let members = cluster.status().members;
     for QueueInfo { name, .. } in queue.queues().iter().filter(|info| is_command_queue(&info.name))
     {
         let now = queue.look(Table::now);

@@ -71,7 +71,7 @@ fn directory_failure(error: BackupDirectoryError) -> Failure {
     }
 }
 
-/// Separates errors of the download from errors of the file.
+/// Converts an error to a failure, distinguishing errors of the download from errors of the backup file.
 fn failure(file: &Path, error: BackupError) -> Failure {
     let in_file = |error| FileError::Contents(file.into(), error);
     match error {
@@ -115,7 +115,7 @@ pub(super) fn backup(args: &BackupArgs) -> VerbResult {
 }
 
 /// Writes the backup of a running server to `output`, and returns the number of its tasks. If a member fails meanwhile,
-/// the next one starts over, unless the output is a pipe or the like.
+/// the download starts over with the next member, unless the output is a pipe or the like.
 fn download(client: &Client, file: &Path, output: &mut Output) -> Result<usize, Failure> {
     let can_start_over = !is_stdout(file) && (file.is_file() || !file.exists());
     let mut others = if can_start_over { client.addresses() - 1 } else { 0 };
@@ -205,8 +205,10 @@ pub(super) fn restore(RestoreArgs { file, directory, paused }: &RestoreArgs) -> 
     backup::check_empty(directory).map_err(directory_failure)?;
     let mut contents = read(file)?;
     let paused_queues = if *paused { contents.pause() } else { Vec::new() };
-    let (table, shown) = (contents.table(), one_line(directory));
-    let (tasks, time) = (plural(table.len(), "task"), Time::from_ms(table.now().as_ms()));
+    let table = contents.table();
+    let shown = one_line(directory);
+    let tasks = plural(table.len(), "task");
+    let time = Time::from_ms(table.now().as_ms());
     let names = table.queues().map(|queue| queue.name);
     let member_queues =
         Vec::from_iter(names.filter(|name| is_command_queue(name) && **name != *COMMAND_QUEUE));

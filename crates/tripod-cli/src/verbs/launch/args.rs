@@ -15,14 +15,14 @@ use tripod_text::units::{
 };
 
 use super::output_args::OutputArgs;
-use crate::batch::engine::halt::Halt;
-use crate::batch::engine::{BatchOptions, OutputTiming};
-use crate::batch::log::identity::Identity;
-use crate::batch::log::journal::Resume;
-use crate::batch::log::location::LogLocation;
-use crate::batch::output::ProgressMode;
-use crate::batch::template::Shell;
 use crate::settings::HEADING;
+use tripod_batch::engine::halt::Halt;
+use tripod_batch::engine::{BatchOptions, OutputTiming};
+use tripod_batch::log::identity::Identity;
+use tripod_batch::log::journal::Resume;
+use tripod_batch::log::location::LogLocation;
+use tripod_batch::output::ProgressMode;
+use tripod_batch::template::Shell;
 
 pub(crate) const RUN_HEADING: &str = "This run";
 
@@ -195,7 +195,8 @@ impl PerMachine<u64> {
 
 impl PerMachine<NonZeroUsize> {
     fn jobs(text: &str) -> Result<Self, JobsError> {
-        let (own, text) = (parse_jobs(text)?, text.trim().to_owned());
+        let own = parse_jobs(text)?;
+        let text = text.trim().to_owned();
         let here = jobs_for_processors(&text, allocation::processors().get()).unwrap_or(own);
         Ok(Self { here, text })
     }
@@ -209,7 +210,8 @@ impl BatchArgs {
             log,
             ignore_env,
             output,
-            // When and whether a command runs. If one has failed at a limit, `--resume-failed` repeats it.
+            // These options only decide when and whether a command runs. If a command has failed at a limit,
+            // `--resume-failed` repeats it.
             mem: _,
             task_mem: _,
             jobs: _,
@@ -224,7 +226,7 @@ impl BatchArgs {
             retry_delay: _,
             nice: _,
             no_learn: _,
-            // How the run is shown and recorded.
+            // These options only decide how the run is shown and recorded.
             tty: _,
             resume: _,
             resume_failed: _,

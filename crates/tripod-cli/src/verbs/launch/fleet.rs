@@ -16,9 +16,9 @@ use tripod_text::failure::Failure;
 use tripod_text::units::{jobs_for_processors, parse_duration, parse_size};
 
 use super::BatchArgs;
-use crate::batch::engine::FleetPlan;
-use crate::batch::log::identity::Identity;
-use crate::batch::log::location::PROJECT_DIR;
+use tripod_batch::engine::FleetPlan;
+use tripod_batch::log::identity::Identity;
+use tripod_batch::log::location::PROJECT_DIR;
 
 const HEADING: &str = "Other machines";
 const SILENCE_DEFAULT: Duration = Duration::from_secs(120);
@@ -68,7 +68,7 @@ pub(crate) struct FleetArgs {
     #[arg(long, value_name = "N", requires = "on", hide_short_help = true)]
     worker_cpus: Option<NonZeroUsize>,
 
-    /// The memory of each of them [default: learned, or 2G for each processor]
+    /// The memory of each of them [default: 2G for each processor, or more if commands need it]
     #[arg(long, value_name = "SIZE", value_parser = parse_worker_memory, requires = "on", hide_short_help = true)]
     worker_mem: Option<u64>,
 
@@ -122,10 +122,11 @@ fn parse_worker_memory(text: &str) -> Result<u64, String> {
 /// Where commands run on a worker.
 #[derive(Debug, Default)]
 pub(crate) enum WorkDirectory {
-    /// In the one where the worker starts.
+    /// In the directory where the worker starts.
     #[default]
     Own,
-    /// In the directory of the run. Unless that `is_required`, a machine without it uses its own.
+    /// In the directory of the run. A machine that lacks this directory uses the worker's own directory, unless
+    /// `is_required` is set.
     Shared {
         is_required: bool,
     },
@@ -160,7 +161,7 @@ impl FleetArgs {
             env,
             image,
             pod_template,
-            // Which machines do the work. A run may go on with others.
+            // These options only choose the machines that do the work. A resumed run may use other machines.
             on: _,
             workers: _,
             worker_cpus: _,
@@ -184,7 +185,8 @@ impl FleetArgs {
         !(self.send.is_empty() && self.send_all.is_empty() && self.returns.is_empty())
     }
 
-    /// `None` for a run on this machine, and for a dry run.
+    /// Checks the options, and builds the request for other machines; `None` for a run on this machine, and for a dry
+    /// run.
     pub(crate) fn request(
         &self,
         batch: &BatchArgs,
@@ -255,7 +257,7 @@ impl FleetRequest {
         self.plan.workers()
     }
 
-    /// How many commands will run at once, if machines of unknown size are like this one.
+    /// How many commands will run at once, if machines of unknown size are like this machine.
     pub(super) fn expected_jobs(&self, jobs: Option<&str>) -> NonZeroUsize {
         let each = self.plan.processors().map(|processors| {
             let processors = processors.unwrap_or_else(|| allocation::processors().get());
@@ -265,7 +267,7 @@ impl FleetRequest {
         NonZeroUsize::new(each.fold(0, usize::saturating_add)).unwrap_or(NonZeroUsize::MIN)
     }
 
-    /// Completes the request with the options of the run, which `halts` if a failure may end it.
+    /// Completes the request with the options of the run. `halts` says whether a failure may end the run.
     pub(super) fn into_plan(self, args: &BatchArgs, halts: bool) -> io::Result<FleetPlan> {
         let Self {
             plan,

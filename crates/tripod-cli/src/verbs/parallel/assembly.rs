@@ -1,4 +1,4 @@
-//! Puts a run of `tripod parallel` together from its command line, and refuses what cannot work.
+//! Builds a run of `tripod parallel` from its command line, and refuses options that cannot work.
 
 use std::ffi::OsString;
 use std::num::NonZeroUsize;
@@ -21,11 +21,12 @@ use super::shell::CallerShell;
 use super::stdin_data::{self, StdinSource};
 use super::throttle::LoadThrottle;
 use super::transform::{Evaluator, Transform};
-use crate::batch::input::ListSpec;
 use crate::verbs::front_end::getopt::GivenOptions;
 use crate::verbs::overwrite::BatchFiles;
+use tripod_batch::input::ListSpec;
 
-/// How many jobs to compose ahead of the running ones: of one row each, and of several rows.
+/// How many jobs to compose ahead of the running ones, if each job has one row. `AHEAD_MAX_OF_BATCHES` is the limit for
+/// jobs with several rows.
 const AHEAD_MAX: usize = 1024;
 const AHEAD_MAX_OF_BATCHES: usize = 8;
 
@@ -63,8 +64,9 @@ pub(super) fn composer(
     protected: BatchFiles,
     jobs: NonZeroUsize,
 ) -> Result<Composer, ParallelError> {
-    let (grouping, past, shell) =
-        (RowGrouping::from_options(given)?, PastJoblog::read(given)?, CallerShell::of_caller()?);
+    let grouping = RowGrouping::from_options(given)?;
+    let past = PastJoblog::read(given)?;
+    let shell = CallerShell::of_caller()?;
     let mut input = if given.has("retry-failed") {
         words.clear();
         JobInput::of_failures(&past)
@@ -145,7 +147,8 @@ fn input(
         reason: "--pipe-part reads files",
         hint: "write -a FILE or :::: FILE",
     };
-    let (has_parts, has_tee) = (given.has("pipe-part"), given.has("tee"));
+    let has_parts = given.has("pipe-part");
+    let has_tee = given.has("tee");
     let only_data = |stdin| JobInput { stdin: Some(stdin), ..JobInput::default() };
     if lists.len() < usize::from(has_parts) + usize::from(has_tee) {
         return Err(ParallelError::Needs(

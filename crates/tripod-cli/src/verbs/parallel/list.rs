@@ -1,4 +1,4 @@
-//! One list of arguments of `tripod parallel`: where it is, and how its arguments are read.
+//! One list of arguments of `tripod parallel`: where it comes from, and how its arguments are read.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -10,9 +10,9 @@ use tripod_text::console::say;
 
 use super::error::ParallelError;
 use super::notation::{is_space, unescape};
-use crate::batch::input::{ArgumentList, ListOrigin, ListSpec};
 use crate::verbs::front_end::getopt::GivenOptions;
 use crate::verbs::front_end::replace_all;
+use tripod_batch::input::{ArgumentList, ListOrigin, ListSpec};
 
 /// How arguments are written.
 #[derive(Debug, Clone)]
@@ -40,7 +40,7 @@ pub(super) struct ListReader {
     has_had_nul: bool,
 }
 
-/// Takes the lists from the end of `words`, and adds those of `-a`.
+/// Takes the lists from the end of `words`, and adds the lists of `-a`.
 pub(super) fn split_off(
     words: &mut Vec<OsString>,
     given: &GivenOptions,
@@ -80,7 +80,8 @@ pub(super) fn split_off(
 }
 
 impl ListSyntax {
-    /// `continues` is for `-L`.
+    /// Reads the syntax from the options. `continues` says that an argument that ends in a blank continues in the next
+    /// one, as with `-L`.
     pub(super) fn from_options(
         given: &GivenOptions,
         continues: bool,
@@ -95,7 +96,8 @@ impl ListSyntax {
         }
         let end = given.iter().filter(|(name, _)| matches!(*name, "E" | "eof")).last();
         let end = end.and_then(|(_, end)| end).filter(|end| !matches!(*end, b"" | b"0"));
-        let (skips_blank, is_csv) = (given.has("no-run-if-empty"), given.has("csv"));
+        let skips_blank = given.has("no-run-if-empty");
+        let is_csv = given.has("csv");
         Ok(Self { delimiter, end: end.map(<[u8]>::to_vec), skips_blank, continues, is_csv })
     }
 }
@@ -118,7 +120,7 @@ impl ListReader {
         Ok(Self { reader, syntax, peeked, is_over: false, is_first: true, has_had_nul: false })
     }
 
-    /// Gives the list one empty argument if it has none, and returns whether that was so.
+    /// Gives the list one empty argument if it has none, and returns whether the list was empty.
     pub(super) fn pad_if_empty(&mut self) -> io::Result<bool> {
         let first = self.read_argument()?;
         let is_empty = first.is_none();
@@ -150,7 +152,8 @@ impl ListReader {
     /// The raw text up to the next delimiter.
     pub(super) fn line(&mut self) -> io::Result<Option<Vec<u8>>> {
         let delimiter = &self.syntax.delimiter;
-        let (mut line, last) = (Vec::new(), delimiter[delimiter.len() - 1]);
+        let mut line = Vec::new();
+        let last = delimiter[delimiter.len() - 1];
         while !self.is_over {
             let read = match &mut self.reader {
                 Some(reader) => reader.read_until(last, &mut line),

@@ -1,4 +1,4 @@
-//! Combines the lists of `tripod parallel` to rows, and divides their arguments into columns.
+//! Combines the lists of `tripod parallel` into rows, and divides their arguments into columns.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -10,10 +10,10 @@ use tripod_text::console::say;
 use super::error::ParallelError;
 use super::list::{self, ListReader, ListSyntax};
 use super::notation::regex;
-use crate::batch::input::{Columns, Combinations, ListOrigin, ListSpec, warn_of_quotes};
 use crate::verbs::front_end::getopt::GivenOptions;
+use tripod_batch::input::{Columns, Combinations, ListOrigin, ListSpec, warn_of_quotes};
 
-/// An argument of each list, or its columns.
+/// One argument from each list. If arguments are divided into columns, the row has the columns instead.
 pub(super) type Row = Vec<Vec<u8>>;
 
 pub(super) type Rows = Box<dyn Iterator<Item = io::Result<Row>> + Send>;
@@ -41,7 +41,8 @@ pub(super) fn open(
         lists[0].0.line()?;
     }
     let names = (1..).zip(header(&mut lists, given)?).chain((1..).zip(files)).collect();
-    let (columns, links_all) = (columns(given)?, given.has("link"));
+    let columns = columns(given)?;
+    let links_all = given.has("link");
     let rows = iter::once_with(move || combine(lists, links_all)).flatten();
     let divide = move |row: io::Result<Vec<OsString>>| {
         Ok(row?.into_iter().flat_map(|value| split(columns.as_ref(), value.into_vec())).collect())
@@ -61,7 +62,7 @@ fn combine(
         Ok(1..) if links_all => ParallelError::EmptyLinked.into(),
         Ok(_) => {
             let mut rows = Combinations::new(lists, links_all);
-            return Box::new(iter::from_fn(move || rows.next().transpose()).fuse());
+            return Box::new(iter::from_fn(move || rows.next_row().transpose()).fuse());
         }
         Err(error) => error,
     };
@@ -122,7 +123,8 @@ fn split(columns: Option<&Columns>, value: Vec<u8>) -> Row {
 /// Divides `text` as Perl's `split` does: the groups of a separator are columns too, and an empty match makes no empty
 /// column before it.
 fn split_at(separator: &Regex, text: &[u8]) -> Row {
-    let (mut columns, mut start) = (Vec::new(), 0);
+    let mut columns = Vec::new();
+    let mut start = 0;
     for groups in separator.captures_iter(text) {
         let whole = groups.get_match();
         if whole.end() > start {

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use serde::Serialize;
 use tripod_os::private;
 
-use crate::batch::log::{AttemptEnd, RunLog};
-use crate::batch::output::Section;
+use tripod_batch::log::{AttemptEnd, RunLog};
+use tripod_batch::output::Section;
 
 /// The maximum number of failures to show with their output.
 const FAILURES_MAX: usize = 100;
@@ -18,7 +18,7 @@ const TAIL_BYTES_MAX: u64 = 8 << 10;
 #[derive(Debug, Serialize)]
 pub(super) struct FailedOutput {
     number: u64,
-    /// Standard error first.
+    /// The ends of the command's two streams, with standard error first.
     outputs: Vec<OutputTail>,
 }
 

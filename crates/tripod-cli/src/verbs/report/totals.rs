@@ -2,18 +2,19 @@
 
 use serde::Serialize;
 
-use crate::batch::log::{AttemptEnd, RunLog, RunStatus};
-use crate::batch::output::Summary;
+use tripod_batch::log::{AttemptEnd, RunLog, RunStatus};
+use tripod_batch::output::Summary;
 
-/// The totals of the run. Its summary has the counts of commands; for a run without one, the events are counted.
+/// The totals of a run. The counts of commands come from the run's summary. If the run has no summary, they are counted
+/// from its events.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Totals {
     state: RunStatus,
-    /// Those that succeeded and those that failed.
+    /// The number of commands that have succeeded or failed.
     commands: u64,
     succeeded: u64,
     pub(super) failed: u64,
-    /// Commands that were started and have no final result. A summary counts those that were stopped as failed.
+    /// Commands that were started and have no final result. A summary counts the commands that were stopped as failed.
     unfinished: u64,
     not_run: u64,
     /// Tasks that did not have to run.
@@ -36,8 +37,8 @@ impl Totals {
     pub(super) fn of(log: &RunLog) -> Self {
         let commands = |end| log.commands.values().filter(|c| c.end == end).count() as u64;
         let attempts = |end| log.attempts.iter().filter(|a| a.end == end).count() as u64;
-        let (succeeded, failed) =
-            (commands(Some(AttemptEnd::Succeeded)), commands(Some(AttemptEnd::Failed)));
+        let succeeded = commands(Some(AttemptEnd::Succeeded));
+        let failed = commands(Some(AttemptEnd::Failed));
         let skipped = log.commands.values().filter(|command| command.skip.is_some()).count() as u64;
         let not_run = commands(None) - skipped;
         let memory_sampled = log.memory.iter().map(|(_, sample)| sample.memory_used_bytes).max();

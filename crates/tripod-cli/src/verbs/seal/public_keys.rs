@@ -118,11 +118,13 @@ impl PublicKeys {
     /// Other lines are refused, since they may be damaged keys, whose owners could not open the
     /// file. Only a text with a wrapped key counts as a mail, where other lines are normal.
     fn parse(text: &str) -> Result<Self, (usize, LineProblem)> {
-        // Otherwise, each of these line ends would count as two.
+        // Convert CRLF first. Otherwise each CRLF would count as two line ends.
         let text = text.replace("\r\n", "\n");
         let mut words = words(&text).peekable();
         let mut keys = Self::default();
-        let (mut key_line, mut text_line, mut unknown_line) = (0, 0, None);
+        let mut key_line = 0;
+        let mut text_line = 0;
+        let mut unknown_line = None;
         let mut is_mail = false;
         let unknown = if text.trim_start().starts_with('{') {
             LineProblem::Json
@@ -152,7 +154,7 @@ impl PublicKeys {
         }
     }
 
-    /// Adds the key that begins with `word`, if one does, and returns the line where it ends.
+    /// If a key begins with `word`, adds that key, and returns the line where it ends.
     fn take<'a>(
         &mut self,
         word: &Word<'a>,
@@ -200,7 +202,8 @@ fn parse_key<'a, K: FromStr<Err = TextError>>(
     first: &Word<'a>,
     rest: &mut Peekable<impl Iterator<Item = Word<'a>>>,
 ) -> Result<(K, usize), (usize, LineProblem)> {
-    let (mut key, mut line) = (first.text.to_owned(), first.line);
+    let mut key = first.text.to_owned();
+    let mut line = first.line;
     loop {
         match key.parse() {
             Ok(key) => return Ok((key, line)),
@@ -221,7 +224,7 @@ fn continues(key: &str, word: &str) -> bool {
     key.len() + word.len() <= KEY_CHARS_MAX && word.bytes().all(is_key_char)
 }
 
-/// Whether `word` may be a key of another program, or a damaged or incomplete one. URLs are not.
+/// Whether `word` may be a key of another program, or a damaged or incomplete key. URLs do not count as keys.
 fn may_be_key(word: &str) -> bool {
     let is_key_char =
         |c: char| c.is_ascii_alphanumeric() || matches!(c, '+' | '/' | '=' | '-' | '_');
@@ -241,7 +244,8 @@ mod tests {
     /// The output of `tripod key show` of two people.
     fn two_people() -> [String; 2] {
         [(); 2].map(|()| {
-            let (identity, signer) = (Identity::generate().unwrap(), Signer::generate().unwrap());
+            let identity = Identity::generate().unwrap();
+            let signer = Signer::generate().unwrap();
             format!("{}\n{}\n", identity.recipient(), signer.verifier())
         })
     }

@@ -8,9 +8,9 @@ use tripod_text::units::{Size, plural};
 
 use super::limits::LimitTimes;
 use super::time;
-use crate::batch::log::change::Change;
-use crate::batch::log::{AttemptEnd, LoggedAttempt, LoggedCommand, RunLog, RunStatus};
-use crate::batch::output::Skip;
+use tripod_batch::log::change::Change;
+use tripod_batch::log::{AttemptEnd, LoggedAttempt, LoggedCommand, RunLog, RunStatus};
+use tripod_batch::output::Skip;
 
 /// How much of standard error the text shows.
 const STDERR_LINES_MAX: usize = 20;
@@ -40,9 +40,9 @@ pub(super) struct CommandExplanation<'a> {
     ended_ms: Option<u64>,
     /// The position in the order of first starts, from 1.
     start_rank: Option<u64>,
-    /// Commands that were read earlier and started later.
+    /// How many commands were read before this command, but started after it.
     passed_older: u64,
-    /// Commands that were read later and started earlier.
+    /// How many commands were read after this command, but started before it.
     passed_by_younger: u64,
     /// The reasons why the first start was delayed.
     waited: LimitTimes,
@@ -252,7 +252,8 @@ impl CommandExplanation<'_> {
         if let Some(worker) = &attempt.worker {
             write!(f, "ran on {}, and ", one_line(worker))?;
         }
-        let (wall, reserved) = (time(attempt.wall_ms), Size(attempt.memory_reserved_bytes));
+        let wall = time(attempt.wall_ms);
+        let reserved = Size(attempt.memory_reserved_bytes);
         match (attempt.end, attempt.memory_peak_bytes) {
             (AttemptEnd::Succeeded, Some(peak_bytes)) => {
                 write!(f, "took {wall} and {}", Size(peak_bytes))
@@ -286,7 +287,7 @@ impl CommandExplanation<'_> {
 fn write_prediction(f: &mut fmt::Formatter<'_>, attempt: &LoggedAttempt) -> fmt::Result {
     let Some(predicted_ms) = attempt.predicted_ms else { return Ok(()) };
     write!(f, "Expected: {}", time(predicted_ms))?;
-    if let Some(predicted_bytes) = attempt.predicted_memory_bytes {
+    if let Some(predicted_bytes) = attempt.predicted_memory_bytes.filter(|bytes| *bytes > 0) {
         write!(f, " and less than {}", Size(predicted_bytes))?;
     }
     match &attempt.predicted_from {

@@ -2,9 +2,9 @@
 
 use serde::Serialize;
 
-use crate::batch::log::machines::Capacity;
-use crate::batch::log::timeline::{AttemptSpan, QueueLength};
-use crate::batch::log::{RunLog, RunStatus};
+use tripod_batch::log::machines::Capacity;
+use tripod_batch::log::timeline::{AttemptSpan, QueueLength};
+use tripod_batch::log::{RunLog, RunStatus};
 
 /// A job slot that is free for a shorter time counts as taken, since starting a command takes time.
 const HANDOVER_MS: u64 = 100;
@@ -21,7 +21,7 @@ pub(super) enum Limit {
     Others,
     /// There was room, but results had to be written first, or the system lacked a resource.
     Output,
-    /// No worker had come, or commands waited for the lease of a lost one.
+    /// No worker had arrived, or commands waited for the lease of a lost worker to expire.
     Workers,
     /// No command was ready yet.
     Input,
@@ -49,7 +49,8 @@ fn is_zero(ms: &u64) -> bool {
 impl LimitTimes {
     /// The limits during a part of the run.
     pub(super) fn between(log: &RunLog, start_ms: u64, end_ms: u64) -> Self {
-        let (mut changes, mut limits) = (log.timeline.queue().peekable(), Self::default());
+        let mut changes = log.timeline.queue().peekable();
+        let mut limits = Self::default();
         while let Some((from_ms, queue)) = changes.next() {
             let until_ms = changes.peek().map_or(log.end_ms, |(at_ms, _)| *at_ms);
             let held_ms = until_ms.min(end_ms).saturating_sub(from_ms.max(start_ms));
@@ -78,7 +79,7 @@ impl LimitTimes {
             Limit::End,
         ];
         let times = all.map(|limit| (limit, *self.ms_mut(limit)));
-        // Of equal limits, the first is more specific.
+        // Reverse the order, so that in a tie the earlier limit wins, which is more specific.
         times.into_iter().rev().max_by_key(|(_, ms)| *ms).unwrap_or(times[0])
     }
 

@@ -9,8 +9,8 @@ use tripod_text::units::{Size, plural};
 
 use super::limits::{Limit, LimitTimes};
 use super::time;
-use crate::batch::log::machines::Machine;
-use crate::batch::log::{RunLog, RunStatus};
+use tripod_batch::log::machines::Machine;
+use tripod_batch::log::{RunLog, RunStatus};
 
 const MACHINES_MAX: usize = 20;
 
@@ -122,7 +122,8 @@ impl fmt::Display for RunExplanation<'_> {
             RunStatus::Running => "The run is still active after",
             RunStatus::Killed => "The run was killed after",
         };
-        let (wall, limit) = (time(self.wall_ms), self.describe_limit());
+        let wall = time(self.wall_ms);
+        let limit = self.describe_limit();
         writeln!(f, "{state} {wall}. For {percent} % of that time, {limit}.")?;
         if let Some(last) = self.last.as_ref().filter(|last| last.alone_ms * 10 > self.wall_ms) {
             let [title, command] = [&last.title, &last.command].map(one_line);
@@ -144,7 +145,7 @@ impl fmt::Display for RunExplanation<'_> {
         if let Some(learned) = &self.learned {
             writeln!(f, "Learned: {}", one_line(learned))?;
         }
-        // Those with problems come first.
+        // The machines with problems come first.
         let mut machines = self.machines.clone();
         machines.sort_by_key(|machine| machine.problem.is_none());
         machines.iter().take(MACHINES_MAX).try_for_each(|machine| write_machine(f, machine))?;

@@ -23,7 +23,7 @@ pub(super) struct CommandLines<R> {
     grouping: ItemGrouping,
     length: LengthLimits,
     is_strict: bool,
-    /// Whether the command is to run once even without items.
+    /// Whether the command still has to run once, even if there are no items.
     owes_run: bool,
     /// The item that did not fit into the last command line, or the error that ended it.
     held: Option<Result<Item, ItemError>>,
@@ -70,7 +70,9 @@ impl<R: BufRead + Seek> CommandLines<R> {
     fn next_items(&mut self) -> Result<Vec<Vec<u8>>, ItemError> {
         let first_bytes = bytes_of(&self.first_words);
         let item_bytes_max = self.length.bytes_max.saturating_sub(first_bytes + 1);
-        let (mut items, mut bytes, mut lines) = (Vec::new(), first_bytes, 0);
+        let mut items = Vec::new();
+        let mut bytes = first_bytes;
+        let mut lines = 0;
         while self.grouping != ItemGrouping::Items(items.len())
             && self.grouping != ItemGrouping::Lines(lines)
         {

@@ -6,12 +6,13 @@ use serde_json::Value;
 
 use crate::engine::pool::{Grant, Obstacle, Resource, Status};
 
-/// A container that waits for one of these reasons is on its way.
+/// A container that waits for one of these reasons is starting normally.
 const STARTING: [&str; 2] = ["ContainerCreating", "PodInitializing"];
-/// No retry changes these reasons. The kubelet retries all others, such as `ErrImagePull`.
+/// The reasons that no retry can change. The kubelet retries all others, such as `ErrImagePull`.
 const FINAL: [&str; 2] = ["InvalidImageName", "ErrImageNeverPull"];
 
-/// `None` if only an event can tell: about the pod if there is one, and otherwise about the Job.
+/// The status according to a Job and its pod. `None` if the events have to be read: the pod's events if there is a pod,
+/// and otherwise the Job's.
 pub(super) fn of_objects(job: Option<&Value>, pod: Option<&Value>) -> Option<Status> {
     if let Some(pod) = pod {
         return of_pod(pod);
@@ -54,7 +55,7 @@ fn of_pod(pod: &Value) -> Option<Status> {
     unscheduled.map(|condition| of_delay(in_words(condition)))
 }
 
-/// The state by the latest warning among the `events` of a Job or its `pod`.
+/// The status according to the latest warning among the `events` of a Job or its `pod`.
 pub(super) fn of_events(events: &[Value], pod: Option<&Value>) -> Status {
     let time = |event: &&Value| {
         event["lastTimestamp"].as_str().or(event["eventTime"].as_str()).map(str::to_owned)
@@ -76,16 +77,21 @@ pub(super) fn of_events(events: &[Value], pod: Option<&Value>) -> Status {
     }
 }
 
-/// Room on a node or a volume may come, but a missing claim or secret hardly does.
+/// The status of a delayed pod. It keeps waiting for room on a node or for a volume, but a missing claim or secret is
+/// unlikely to appear.
 fn of_delay(reason: String) -> Status {
     if reason.contains("not found") {
         Status::Doubtful(Obstacle::new(reason))
+    } else if reason.contains("Insufficient cpu") {
+        Status::Crowded(reason, Resource::Processors)
+    } else if reason.contains("Insufficient memory") {
+        Status::Crowded(reason, Resource::Memory)
     } else {
         Status::Waiting(reason)
     }
 }
 
-/// The API server has accepted the Job, and refuses its pod.
+/// The status of a Job that the API server has accepted, but whose pod it refuses for `reason`.
 pub(super) fn of_refused_pod(reason: String) -> Status {
     if let Some((_, quota)) = reason.split_once("exceeded quota") {
         // For example `: q, requested: limits.cpu=2, used: limits.cpu=0, limited: limits.cpu=1`.
@@ -97,9 +103,10 @@ pub(super) fn of_refused_pod(reason: String) -> Status {
             .split(',')
             .filter_map(|amount| amount.strip_suffix("=0"))
             .find_map(Resource::named_in);
-        return match is_too_large {
-            Some(excess) => Status::Refused(Obstacle { reason, excess: Some(excess) }),
-            None => Status::Waiting(reason),
+        return match (is_too_large, Resource::named_in(used)) {
+            (Some(excess), _) => Status::Refused(Obstacle { reason, excess: Some(excess) }),
+            (None, Some(scarce)) => Status::Crowded(reason, scarce),
+            (None, None) => Status::Waiting(reason),
         };
     }
     let is_final = ["forbidden", "denied", "invalid"].iter().any(|word| reason.contains(word));
@@ -185,6 +192,7 @@ mod tests {
         match status {
             None => "ask events".to_owned(),
             Some(Status::Waiting(_)) => "waits".to_owned(),
+            Some(Status::Crowded(_, scarce)) => format!("no room {scarce:?}"),
             Some(Status::Doubtful(_)) => "doubtful".to_owned(),
             Some(Status::Refused(obstacle)) => format!("refused {:?}", obstacle.excess),
             Some(Status::Ended(reason)) => reason,
@@ -202,7 +210,8 @@ mod tests {
             (waiting("ImagePullBackOff"), "doubtful"),
             (waiting("RunContainerError"), "doubtful"),
             (waiting("InvalidImageName"), "refused None"),
-            (unscheduled("0/3 nodes are available: 3 Insufficient cpu"), "waits"),
+            (unscheduled("0/3 nodes are available: 3 Insufficient cpu"), "no room Processors"),
+            (unscheduled("0/3 nodes are available: 3 node(s) were unschedulable"), "waits"),
             (unscheduled("persistentvolumeclaim \"data\" not found"), "doubtful"),
             (
                 json!({ "status": { "phase": "Failed", "reason": "Evicted" } }),
@@ -234,7 +243,7 @@ mod tests {
         for (message, expected) in [
             (
                 "forbidden: exceeded quota: q, requested: limits.cpu=2, used: limits.cpu=2, limited: limits.cpu=3",
-                "waits",
+                "no room Processors",
             ),
             (
                 "forbidden: exceeded quota: q, requested: limits.cpu=2, used: limits.cpu=0, limited: limits.cpu=1",

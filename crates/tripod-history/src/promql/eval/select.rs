@@ -45,7 +45,8 @@ impl Evaluation<'_> {
             self.read(selector, lookback_ms, hint_ms, grid)?
         {
             self.check_stop()?;
-            let (mut points, mut past) = (Vec::new(), 0);
+            let mut points = Vec::new();
+            let mut past = 0;
             for time_ms in grid.times() {
                 let moment_ms = self.moment_of(selector.when, time_ms);
                 past += raw[past..].iter().take_while(|point| point.time_ms <= moment_ms).count();
@@ -103,9 +104,11 @@ impl Evaluation<'_> {
         let windows = self.windows(range, grid)?;
         // With `@`, the window is the same at every step, so its value is computed once.
         let fixed = windows.when.at.is_some() && function != RangeFunction::PredictLinear;
-        let (mut matrix, mut arguments) = (Matrix::new(), Vec::with_capacity(scalars.len()));
+        let mut matrix = Matrix::new();
+        let mut arguments = Vec::with_capacity(scalars.len());
         for series in &windows.series {
-            let (mut points, mut before) = (Vec::new(), None);
+            let mut points = Vec::new();
+            let mut before = None;
             self.each_window(&windows, series, grid, |step, window| {
                 arguments.clear();
                 arguments.extend(scalars.iter().map(|values| values[step]));
@@ -160,7 +163,8 @@ impl Evaluation<'_> {
         mut visit: impl FnMut(usize, Window<'_>) -> Result<(), QueryError>,
     ) -> Result<(), QueryError> {
         let points = &series.points;
-        let (mut begin, mut end) = (0, 0);
+        let mut begin = 0;
+        let mut end = 0;
         for (step, now_ms) in grid.times().enumerate() {
             self.check_stop()?;
             let end_ms = self.moment_of(windows.when, now_ms);
@@ -177,7 +181,8 @@ impl Evaluation<'_> {
     fn windows(&mut self, range: &Range, grid: Grid) -> Result<Windows, QueryError> {
         match range {
             Range::Select { selector, range_ms } => {
-                // A quarter of the window, so that it contains points even at a lower resolution.
+                // Ask for points at most a quarter of the window apart, so that each window contains points even at a
+                // lower resolution.
                 let hint_ms = if grid.is_moment() { 0 } else { grid.step_ms.min(*range_ms) / 4 };
                 let read = self.read(selector, *range_ms, hint_ms, grid)?;
                 let fresh = read.into_iter().map(|SeriesPoints { labels, mut points }| {
@@ -194,7 +199,7 @@ impl Evaluation<'_> {
         }
     }
 
-    /// The values of a vector on its own grid: multiples of its step since 1970.
+    /// Evaluates a subquery on its own grid, whose times are the multiples of its step since 1970.
     fn subquery(
         &mut self,
         of: &Vector,

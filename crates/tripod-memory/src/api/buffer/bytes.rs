@@ -9,7 +9,8 @@ use ::bytes::{BufMut, Bytes};
 use super::Buffer;
 
 impl Buffer {
-    /// Converts a part into `Bytes`: without a copy, unless they would keep too much memory for their length.
+    /// Converts a part of the buffer into `Bytes`. The part is copied only if it would otherwise keep too much memory
+    /// alive for its length.
     ///
     /// A slice of `Bytes` keeps the whole buffer alive, so 16 bytes can keep a megabyte out of its pool. Here, each
     /// byte of the result may keep at most `held_bytes_max` bytes of this buffer. A smaller part is copied, and the
@@ -25,7 +26,8 @@ impl Buffer {
     /// ```
     /// # use tripod_memory::MemoryManager;
     /// let memory = MemoryManager::builder().build()?;
-    /// let (key, record) = (memory.acquire(65_536)?, memory.acquire(65_536)?);
+    /// let key = memory.acquire(65_536)?;
+    /// let record = memory.acquire(65_536)?;
     ///
     /// let key = key.slice_or_copy(..16, 4);
     /// assert_eq!((key.len(), memory.stats().used_bytes), (16, 65_536));

@@ -5,9 +5,9 @@ use std::sync::OnceLock;
 /// The length of the first chunk. Each further one is twice as long.
 const FIRST_LEN: u64 = 16;
 
-pub(super) struct Table<T>([OnceLock<Box<[T]>>; 29]);
+pub(super) struct ChunkedArray<T>([OnceLock<Box<[T]>>; 29]);
 
-impl<T: Default> Table<T> {
+impl<T: Default> ChunkedArray<T> {
     pub(super) const fn new() -> Self {
         Self([const { OnceLock::new() }; 29])
     }
@@ -18,7 +18,7 @@ impl<T: Default> Table<T> {
         self.0[chunk].get()?.get(offset)
     }
 
-    /// Returns an entry, and allocates its chunk if that is the first use of it.
+    /// Returns an entry, and allocates its chunk if the chunk does not exist yet.
     pub(super) fn get_or_add(&self, index: u32) -> &T {
         let (chunk, offset) = locate(index);
         &self.0[chunk].get_or_init(|| (0..FIRST_LEN << chunk).map(|_| T::default()).collect())

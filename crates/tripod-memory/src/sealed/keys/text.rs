@@ -1,6 +1,6 @@
 //! Public keys as text: a prefix that names the kind, and base32 with a checksum.
 //!
-//! It consists of lower-case letters, digits and underscores, so a double click selects all of it. White space is
+//! The text consists of lower-case letters, digits and underscores, so a double click selects all of it. White space is
 //! ignored, since mail programs wrap long lines.
 
 use aws_lc_rs::digest::{Context, SHA3_256};
@@ -23,7 +23,7 @@ const CHECKSUM_BYTES: usize = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TextError {
-    /// It is another kind of key, or another version.
+    /// The text is for another kind of key, or another version.
     #[error("expected a key that begins with {expected}")]
     OtherKind {
         /// The expected prefix.
@@ -39,7 +39,8 @@ pub(super) fn encode(prefix: &str, bytes: &[u8]) -> String {
     let checked: Vec<u8> = bytes.iter().copied().chain(checksum(prefix, bytes)).collect();
     let mut text = String::with_capacity(prefix.len() + (checked.len() * 8).div_ceil(5));
     text.push_str(prefix);
-    let (mut bits, mut count) = (0u32, 0);
+    let mut bits = 0u32;
+    let mut count = 0;
     for byte in checked {
         (bits, count) = (bits << 8 | u32::from(byte), count + 8);
         while count >= 5 {
@@ -65,7 +66,8 @@ pub(super) fn decode<const N: usize>(
     let text: String = text.split_whitespace().collect();
     let digits = text.strip_prefix(prefix).ok_or(TextError::OtherKind { expected: prefix })?;
     let mut decoded = Vec::with_capacity(N + CHECKSUM_BYTES);
-    let (mut bits, mut count) = (0u32, 0);
+    let mut bits = 0u32;
+    let mut count = 0;
     for digit in digits.bytes() {
         let value = ALPHABET.iter().position(|&letter| letter == digit);
         (bits, count) = (bits << 5 | value.ok_or(TextError::Mistyped)? as u32, count + 5);
@@ -81,7 +83,7 @@ pub(super) fn decode<const N: usize>(
     if is_whole { Ok(*bytes) } else { Err(TextError::Mistyped) }
 }
 
-/// It includes the prefix.
+/// Computes the checksum of a key. It covers the prefix too.
 fn checksum(prefix: &str, bytes: &[u8]) -> [u8; CHECKSUM_BYTES] {
     let mut context = Context::new(&SHA3_256);
     context.update(prefix.as_bytes());

@@ -21,7 +21,8 @@ fn whole(len: usize) -> usize {
     before() + len + page_bytes()
 }
 
-/// The value of the markers of this process. Where the kernel does not wipe them in a child, the child changes this.
+/// The value that a valid marker has in this process. On systems whose kernel does not wipe the markers in a forked
+/// child, the child increments this value instead.
 static HERE: AtomicU32 = AtomicU32::new(1);
 
 /// Secret pages between guard pages. `start` is the address of the marker page before them.
@@ -54,7 +55,7 @@ impl Area {
     }
 
     fn prepare(&self, backing: Backing) -> Result<(), FailedCall> {
-        self.leave_mark()?;
+        self.write_fork_marker()?;
         self.back_with(backing)?;
         let base = self.base().as_ptr().cast();
         // SAFETY: the call applies to the secret pages, and does not change their contents.
@@ -68,7 +69,7 @@ impl Area {
     }
 
     /// Writes the marker, which becomes invalid in children.
-    fn leave_mark(&self) -> Result<(), FailedCall> {
+    fn write_fork_marker(&self) -> Result<(), FailedCall> {
         let page = self.start.as_ptr().cast();
         // SAFETY: the page belongs to this area, and nothing refers to it.
         check("mprotect", unsafe { libc::mprotect(page, page_bytes(), READ_WRITE) })?;
@@ -114,7 +115,8 @@ impl Area {
         Ok(())
     }
 
-    /// The descriptor is closed at the end of the function; the mapping remains.
+    /// Backs the secret pages with `memfd_secret`. The descriptor is closed at the end of the function; the mapping
+    /// remains.
     #[cfg(target_os = "linux")]
     fn map_secret_memory(&self) -> Result<(), FailedCall> {
         use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
@@ -129,7 +131,8 @@ impl Area {
         let len = self.len.try_into().expect("the range is mapped, so it is shorter than that");
         // SAFETY: the call touches no memory of ours.
         check("ftruncate", unsafe { libc::ftruncate(file.as_raw_fd(), len) })?;
-        let (base, access) = (self.base().as_ptr().cast(), READ_WRITE);
+        let base = self.base().as_ptr().cast();
+        let access = READ_WRITE;
         let flags = libc::MAP_SHARED | libc::MAP_FIXED;
         // SAFETY: it replaces pages of this area, to which nothing refers.
         let secret = unsafe { libc::mmap(base, self.len, access, flags, file.as_raw_fd(), 0) };
@@ -157,7 +160,7 @@ impl Area {
         Ok(())
     }
 
-    /// Only for the end of the area, when nothing refers to the pages.
+    /// Unmaps the whole area. Call it only when the area is discarded, and nothing refers to its pages.
     fn unmap(&mut self) {
         let whole = whole(self.len);
         // SAFETY: the range belongs to this area, which ends here.

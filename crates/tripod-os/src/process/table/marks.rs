@@ -1,8 +1,8 @@
 //! Recognises an orphan as a descendant of this process, where no process can be a child subreaper.
 //!
-//! Descendants inherit a variable. But a command can drop it, and macOS hides the environment of its own programs. So the
-//! IDs of descendants are noted too, which name their process groups. A fork shares both with its parent, so that can
-//! find the commands after the fork is killed.
+//! Descendants inherit a variable. But a command can drop it, and macOS hides the environment of its own programs. So
+//! the IDs of descendants are noted too, since they are also the IDs of their process groups. A fork shares the
+//! variable and the noted IDs with its parent, so the parent can find the commands after the fork is killed.
 #![allow(unsafe_code, reason = "changes the environment, and maps shared memory")]
 
 use std::collections::BTreeSet;
@@ -20,9 +20,10 @@ static MARKS: OnceLock<Marks> = OnceLock::new();
 
 struct Marks {
     variable: &'static [String; 2],
-    /// By process ID. Relaxed, since the other process reads them only after this one has ended.
+    /// Whether a process is a noted descendant, indexed by process ID, in memory that forks share. Relaxed is enough,
+    /// since the other process reads the flags only after this one has ended.
     is_noted: &'static [AtomicBool],
-    /// Those that this process has noted.
+    /// The IDs that this process itself has noted.
     noted: Mutex<BTreeSet<i32>>,
 }
 
@@ -31,7 +32,8 @@ pub(crate) fn begin() -> io::Result<()> {
     if MARKS.get().is_some() {
         return Ok(());
     }
-    let (access, flags) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_SHARED | libc::MAP_ANON);
+    let access = libc::PROT_READ | libc::PROT_WRITE;
+    let flags = libc::MAP_SHARED | libc::MAP_ANON;
     // SAFETY: a new mapping, at an address that the system chooses.
     let start = unsafe { libc::mmap(std::ptr::null_mut(), PIDS, access, flags, -1, 0) };
     if start == libc::MAP_FAILED {
@@ -73,7 +75,7 @@ pub(super) fn forget_ended() {
     }
 }
 
-pub(super) fn are_on(orphan: i32) -> bool {
+pub(super) fn is_marked_orphan(orphan: i32) -> bool {
     let Some(Marks { variable: [name, value], is_noted, .. }) = MARKS.get() else { return false };
     let mut ids =
         group_of(orphan).filter(|group| Some(*group) != own_group()).into_iter().chain([orphan]);

@@ -42,9 +42,9 @@ pub struct Service {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Served {
-    /// How many succeeded per second.
+    /// How many calls succeeded per second.
     pub throughput_per_s: f64,
-    /// The time from call to response that 99 of 100 of them did not exceed.
+    /// The time from call to response that 99 of 100 successful calls did not exceed.
     pub latency_p99: Duration,
     /// The share of calls that were refused.
     pub refused: f64,
@@ -72,7 +72,8 @@ impl Service {
         self
     }
 
-    /// Sets the share by which all work slows down when the requests are twice the capacity, and so on; default: 0.
+    /// Sets how much overload slows all work down; default: 0. Work takes `part` longer when there are twice as many
+    /// requests as the capacity, twice `part` longer with three times as many, and so on.
     ///
     /// # Examples
     /// ```
@@ -106,7 +107,8 @@ impl Service {
     /// ```
     /// # use std::time::Duration;
     /// # use tripod_scheduler::adaptive::replay::Service;
-    /// let (from, until) = (Duration::from_secs(10), Duration::from_secs(20));
+    /// let from = Duration::from_secs(10);
+    /// let until = Duration::from_secs(20);
     /// let backup_runs = Service::new(50, Duration::from_millis(20)).slower(from..until, 3.0);
     /// # drop(backup_runs);
     /// ```
@@ -134,7 +136,8 @@ impl Service {
     pub fn serve(&self, mut limit: ConcurrencyLimit, tasks: u32) -> Served {
         let places = (0..self.places).map(|_| Reverse(0)).collect();
         let mut run = Run { service: self, now: 0, places, calls: BinaryHeap::new(), chance: 0 };
-        let (mut latencies, mut limits) = (Vec::new(), Vec::new());
+        let mut latencies = Vec::new();
+        let mut limits = Vec::new();
         while latencies.len() < tasks as usize {
             while run.running() < limit.current().min(self.callers) {
                 run.call();
@@ -158,7 +161,7 @@ impl Service {
 struct Run<'s> {
     service: &'s Service,
     now: u64,
-    /// When each place is free.
+    /// When each of the service's places for a request becomes free.
     places: BinaryHeap<Reverse<u64>>,
     /// When each call ends, when it began, and whether it succeeds.
     calls: BinaryHeap<Reverse<(u64, u64, bool)>>,

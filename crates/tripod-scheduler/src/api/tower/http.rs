@@ -14,7 +14,7 @@ use tower_service::Service;
 use tripod_model::Priority;
 
 use super::failure;
-use super::patience::Patience;
+use super::patience::StallWatch;
 use super::read_ahead::{Allowance, ReadAhead, Source};
 use super::request_body::CountedBody;
 use super::{SchedulerLayer, route};
@@ -30,7 +30,7 @@ use crate::api::placeholder;
 const READ_AHEAD_BYTES: u64 = 64 << 20;
 
 impl<B> SchedulerLayer<Request<B>> {
-    /// Turns it into a layer for HTTP, which axum and tonic take as it is.
+    /// Turns this layer into a layer for HTTP, which axum and tonic accept directly.
     ///
     /// - A request holds its permit and its memory until the body of its response has ended or is dropped. A
     ///   [timeout](Self::timeout) includes that time. If the heap is [counted](crate::TaskSchedulerBuilder::count_heap)
@@ -60,7 +60,7 @@ impl<B> SchedulerLayer<Request<B>> {
     /// ```
     #[must_use]
     pub fn http(mut self) -> HttpSchedulerLayer<B> {
-        // This thread usually goes on to accept the connections, in `block_on`.
+        // This thread usually goes on to accept the connections in `block_on`, so mark it as a thread that runs async code.
         tripod_memory::heap::note_async_thread();
         self.kind.get_or_insert_with(|| "request".into());
         let budget =
@@ -82,9 +82,9 @@ impl<B> HttpSchedulerLayer<B> {
     /// Sets how many bytes the bodies of all waiting or paused HTTP/2 requests may take, beside the budget; default: a quarter of the
     /// budget, or 64 MiB without one.
     ///
-    /// These bodies have to be read, or they would block the running requests of their connection. A request with
-    /// 16 KiB or more that does not fit gets the status 503, with [`SubmitError::BodiesFull`]. Those above
-    /// [`Priority::Normal`] may fill twice as much.
+    /// These bodies have to be read, or they would block the running requests of their connection. A request with 16 KiB or
+    /// more that does not fit gets the status 503, with [`SubmitError::BodiesFull`]. Requests above [`Priority::Normal`] may
+    /// use twice the limit.
     ///
     /// # Examples
     /// ```
@@ -101,9 +101,9 @@ impl<B> HttpSchedulerLayer<B> {
         Self { allowance: Allowance::new(bytes), ..self }
     }
 
-    /// Sets after how long a request gets the status 503, with [`SubmitError::Overloaded`], if the line in which it waits
-    /// for memory or a permit does not move. Default: 5 seconds if the heap is counted against a budget, and otherwise never.
-    /// Raise it if requests should wait for handlers that take longer.
+    /// Sets after how long a request gets the status 503, with [`SubmitError::Overloaded`], if the queue in which it waits
+    /// for memory or a permit does not move. Default: 5 seconds if the heap is counted against a budget, and otherwise
+    /// never. Raise it if requests should wait for handlers that take longer.
     ///
     /// # Examples
     /// ```
@@ -177,7 +177,8 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        let (layer, mut service) = (&self.layer.tasks, self.service.clone());
+        let layer = &self.layer.tasks;
+        let mut service = self.service.clone();
         let (task, queued) = placeholder::task();
         let mut task = layer.with_own(task, (layer.priority)(&request));
         if let Some(bytes) = request.body().size_hint().exact() {
@@ -215,7 +216,7 @@ where
         };
         Box::pin(async move {
             let (mut patience, started) = match submitted {
-                Ok((task, started)) => (Patience::new(task, stall_timeout), started),
+                Ok((task, started)) => (StallWatch::new(task, stall_timeout), started),
                 Err(error) => return Ok(failed(error, is_grpc)),
             };
             let started = tokio::select! {

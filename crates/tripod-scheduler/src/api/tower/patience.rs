@@ -1,4 +1,4 @@
-//! Refuses a request whose line has stopped moving, and keeps permits from being the reason for a needless wait.
+//! Refuses a request whose queue has stopped moving. Also keeps requests from waiting needlessly for permits.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -12,23 +12,25 @@ use crate::engine::cell::TaskRef;
 use crate::engine::panics::catch;
 use crate::queue::{Executor, Line};
 
-/// How often a request without a response is looked at. The first look comes sooner, to find the start of a standstill.
+/// How often a request without a response is checked. The first check comes sooner, to find out when a standstill
+/// began.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const FIRST_LOOK: Duration = Duration::from_millis(100);
 
-pub(super) struct Patience {
+pub(super) struct StallWatch {
     task: TaskRef,
     timeout: Duration,
-    /// `None` if the request is never refused.
+    /// The timer for the next check; `None` if the request is never refused.
     next_look: Option<Pin<Box<Sleep>>>,
     began: Instant,
-    /// Its line and the moves of that line at the last look, and since when they have been the same.
+    /// The queue that the request waited in at the last check and the number of times that queue had moved, with the
+    /// time since which both are unchanged.
     seen: Option<((Line, u64), Instant)>,
 }
 
-impl Patience {
+impl StallWatch {
     pub(super) fn new(task: TaskRef, timeout: Option<Duration>) -> Self {
-        hurry_if_trivial(&task);
+        raise_if_trivial(&task);
         // tokio panics here if the runtime was built without timers.
         let next_look = timeout.and_then(|_| catch(|| Box::pin(sleep(FIRST_LOOK))).ok());
         Self {
@@ -40,7 +42,7 @@ impl Patience {
         }
     }
 
-    /// It is ready when the request has to be refused.
+    /// Returns `Ready` with the error when the request has to be refused.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<SubmitError> {
         while let Some(next_look) = &mut self.next_look {
             ready!(next_look.as_mut().poll(cx));
@@ -54,8 +56,9 @@ impl Patience {
     }
 
     fn look(&mut self, now: Instant) -> Option<String> {
-        let (shared, id) = (self.task.shared(), self.task.id());
-        hurry_if_trivial(&self.task);
+        let shared = self.task.shared();
+        let id = self.task.id();
+        raise_if_trivial(&self.task);
         let counted = shared
             .admission
             .heap
@@ -82,13 +85,14 @@ impl Patience {
     }
 }
 
-/// While permits are scarce, a request that would hold one for next to no time gets that of an emergency.
-fn hurry_if_trivial(task: &TaskRef) {
+/// While permits are scarce, raises a request that is known to be very short to `Emergency`, so that it can use an
+/// emergency slot.
+fn raise_if_trivial(task: &TaskRef) {
     let shared = task.shared();
     let is_trivial = || {
         let extra = task.extra()?;
-        let (class, route) =
-            (extra.kind.as_ref()?.heap.as_ref()?, extra.holdings.heap.as_ref()?.route.as_ref()?);
+        let class = extra.kind.as_ref()?.heap.as_ref()?;
+        let route = extra.holdings.heap.as_ref()?.route.as_ref()?;
         Some(class.is_trivial(route, extra.input_bytes()?))
     };
     if shared.is_scarce()

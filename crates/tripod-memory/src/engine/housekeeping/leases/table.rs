@@ -11,7 +11,7 @@ use super::LeaseId;
 
 /// The leases of one manager, with contents of type `B`.
 #[derive(Debug)]
-pub(crate) struct Table<B> {
+pub(crate) struct LeaseTable<B> {
     /// Distinguishes the IDs of this table from those of others.
     number: u32,
     places: Vec<LeaseEntry<B>>,
@@ -30,9 +30,9 @@ struct LeaseEntry<B> {
 
 #[derive(Debug)]
 struct Lease<B> {
-    /// `None` if the lease never expires.
+    /// When the lease expires; `None` if it never does.
     ends: Option<Instant>,
-    /// `None` while it is in use.
+    /// The leased content; `None` while it is in use.
     content: Option<B>,
 }
 
@@ -44,7 +44,7 @@ pub(crate) enum Refusal {
     OtherTable,
 }
 
-impl<B> Table<B> {
+impl<B> LeaseTable<B> {
     pub(crate) fn new(number: u32) -> Self {
         Self { number, places: Vec::new(), free: Vec::new(), ends: BTreeSet::new(), count: 0 }
     }
@@ -68,14 +68,14 @@ impl<B> Table<B> {
         self.alive(now, id)?.content.take().ok_or(Refusal::InUse)
     }
 
-    /// Returns a content to its lease; gives it back if the lease has ended.
+    /// Puts content back into its lease. If the lease has ended meanwhile, the content is returned to the caller.
     pub(crate) fn put_back(&mut self, now: Instant, id: LeaseId, content: B) -> Option<B> {
         match self.alive(now, id) {
             Ok(lease) => {
                 lease.content = Some(content);
                 None
             }
-            // If the lease has expired without being ended yet, that is done here.
+            // If the lease has expired but is still in the table, remove it now.
             Err(_) => {
                 if self.lease(id).is_some() {
                     self.remove(id.place);
@@ -165,8 +165,8 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn table() -> (Table<&'static str>, Instant) {
-        (Table::new(1), Instant::now())
+    fn table() -> (LeaseTable<&'static str>, Instant) {
+        (LeaseTable::new(1), Instant::now())
     }
 
     #[test]
@@ -183,7 +183,7 @@ mod tests {
         assert_eq!(table.end(end, id), Err(Refusal::Over));
         assert_eq!(table.expire(end), Some(Some("a")));
         assert_eq!(table.expire(end), None);
-        // It stays expired even if the clock goes back.
+        // The lease stays expired even if the clock goes back.
         assert_eq!(table.take(start, id), Err(Refusal::Over));
         assert_eq!((table.count(), table.next_end()), (0, None));
     }
@@ -197,7 +197,7 @@ mod tests {
         assert_eq!(second.place, first.place);
         assert_eq!(table.take(start, first), Err(Refusal::Over));
         assert_eq!(table.take(start, second), Ok("second"));
-        // The content of an ended lease does not replace another one's.
+        // Putting back the content of an ended lease does not overwrite the lease that now has its entry.
         assert_eq!(table.put_back(start, first, "stray"), Some("stray"));
         assert_eq!(table.take(start, second), Err(Refusal::InUse));
     }
@@ -205,7 +205,8 @@ mod tests {
     #[test]
     fn a_lease_that_expires_in_use_ends_when_its_content_is_put_back() {
         let (mut table, start) = table();
-        let (collected, found) = (table.begin(start, SECOND, "a"), table.begin(start, SECOND, "b"));
+        let collected = table.begin(start, SECOND, "a");
+        let found = table.begin(start, SECOND, "b");
         assert_eq!((table.take(start, collected), table.take(start, found)), (Ok("a"), Ok("b")));
         assert_eq!(table.end(start, found), Err(Refusal::InUse));
         let end = start + SECOND;
@@ -232,7 +233,7 @@ mod tests {
     fn an_id_of_another_table_is_detected() {
         let (mut table, start) = table();
         table.begin(start, SECOND, "mine");
-        let other = Table::new(2).begin(start, SECOND, "other");
+        let other = LeaseTable::new(2).begin(start, SECOND, "other");
         assert_eq!(table.take(start, other), Err(Refusal::OtherTable));
         assert_eq!(table.clear(), ["mine"]);
         assert_eq!(table.count(), 0);
@@ -251,7 +252,7 @@ mod tests {
             steps in proptest::collection::vec((0_u8..5, 0_usize..50, 1_u64..20), 1..200),
         ) {
             let mut now = Instant::now();
-            let mut table = Table::new(0);
+            let mut table = LeaseTable::new(0);
             let mut all: Vec<(LeaseId, Option<Instant>)> = Vec::new();
             for (step, which, ticks) in steps {
                 let ttl = Duration::from_secs(ticks);
