@@ -19,7 +19,6 @@ const SERVICE: &str = include_str!("../../../tripod/examples/overload.rs");
 const MASKS: &[(&str, &str)] = &[
     (r"\b\d+(\.\d+)? m?s\b", "[TIME]"),
     (r"\b\d+(\.\d+)? ([KMG]iB|B|bytes)\b", "[SIZE]"),
-    (r"other heap \d+", "other heap [SIZE]"),
     // A peak is left out if the commands have ended before they were measured.
     (r"peak memory \[SIZE\] of", "memory budget"),
     (r"(It took \[TIME\]) and \[SIZE\]", "$1"),

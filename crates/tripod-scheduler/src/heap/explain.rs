@@ -31,7 +31,7 @@ impl Heap {
             bytes => format!("; tasks that have ended have left {} MiB, as in a cache", mib(bytes)),
         };
         format!(
-            "of a budget of {limit} MiB, tasks and buffers hold {used} and other heap {outside}{left}{group}"
+            "of a budget of {limit} MiB, tasks and buffers hold {used} MiB and other heap {outside} MiB{left}{group}"
         )
     }
 

@@ -142,7 +142,7 @@ async fn a_standstill_is_logged_once_with_its_holders() {
         Vec::from_iter(warnings.try_iter()),
         [
             "message=the line for heap has stood still for 5 s, and its first task lacks 10 MiB; of a budget of 16 MiB, \
-          tasks and buffers hold 10 and other heap 0; task 1 (job) holds 10 MiB "
+          tasks and buffers hold 10 MiB and other heap 0 MiB; task 1 (job) holds 10 MiB "
         ]
     );
 }

@@ -213,7 +213,14 @@ impl CommandExplanation<'_> {
     fn write_waits(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let LimitTimes { jobs_ms, memory_ms, others_ms, output_ms, workers_ms, .. } = self.waited;
         let waits = [
-            (jobs_ms, format!("for one of the {} jobs", self.jobs)),
+            (
+                jobs_ms,
+                if self.jobs == 1 {
+                    "for the only job".to_owned()
+                } else {
+                    format!("for one of the {} jobs", self.jobs)
+                },
+            ),
             (workers_ms, "for workers".to_owned()),
             (memory_ms, "for memory".to_owned()),
             (others_ms, "for other commands of the machine, or a resource".to_owned()),
