@@ -17,7 +17,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Says in a sentence how many members may fail.
+    /// Returns a sentence that says how many members can fail before the cluster stops working.
     #[must_use]
     pub fn verdict(&self) -> String {
         match self.spare {
@@ -53,7 +53,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// Says in a phrase how it is.
+    /// Returns a phrase that describes the member's health, such as "ok".
     #[must_use]
     pub fn health(&self) -> String {
         match (&self.trouble, self.clock_ahead_ms.unsigned_abs() / 1_000) {

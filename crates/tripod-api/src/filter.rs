@@ -74,7 +74,7 @@ pub enum QueryError {
     Invalid {
         /// The parameter.
         name: String,
-        /// Its value.
+        /// The parameter's value.
         value: String,
         /// Why the value is invalid, or what to write instead.
         problem: String,
@@ -126,7 +126,8 @@ impl Filter {
         Self::parse(query, PARAMETERS.trim_end_matches(", search, error"), &mut |_, _| false)
     }
 
-    /// Parses a query string. `take` gets all other parameters, and returns whether it knows them.
+    /// Parses a query string. Each parameter that is not part of a filter is passed to `take`, which returns whether it
+    /// accepts the parameter.
     fn parse(
         query: &str,
         known: &'static str,
@@ -169,7 +170,8 @@ impl Filter {
     }
 }
 
-/// A filter, a text and an error: the query of `GET /v1/tasks`, of its `summary` and `preview`, and of changes.
+/// Selects tasks by a filter, a search text and an error. This is the query of `GET /v1/tasks`, of its `summary` and
+/// `preview` routes, and of requests that change many tasks.
 ///
 /// # Examples
 /// ```
@@ -188,7 +190,7 @@ pub struct TaskQuery {
     /// Only tasks with this text in their kind, keys, labels, command, payload, progress, result, or the worker or error
     /// of an attempt. Letter case and the escapes and spacing of JSON do not matter.
     pub text: String,
-    /// Only tasks whose last error is of the same group as this one; see [`ErrorCount`](crate::ErrorCount).
+    /// Only tasks whose last error belongs to the same group as this error text; see [`ErrorCount`](crate::ErrorCount).
     pub error: Option<String>,
 }
 
@@ -235,13 +237,13 @@ impl TaskQuery {
 pub(crate) mod replaced {
     use super::{Filter, PARAMETERS, QueryError, TaskQuery};
 
-    /// A filter and a text.
+    /// Selects tasks by a filter and a search text.
     #[deprecated(note = "use `TaskQuery`, which can also select an error")]
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     pub struct Search {
         /// The filter.
         pub filter: Filter,
-        /// As [`TaskQuery::text`].
+        /// The text to search for; see [`TaskQuery::text`].
         pub text: String,
     }
 
@@ -306,14 +308,14 @@ pub enum BulkAction {
     Cancel,
     /// Retries ended tasks with a fresh set of attempts.
     Retry,
-    /// Changes the earliest start of tasks; `None` is now.
+    /// Changes the earliest start time of tasks; `None` means now.
     Reschedule(Option<Time>),
     /// Deletes ended tasks.
     Prune,
 }
 
 impl BulkAction {
-    /// Returns the last segment of the path.
+    /// Returns the action's name, which is the last segment of the request's path.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -324,7 +326,8 @@ impl BulkAction {
         }
     }
 
-    /// Returns the states of tasks that the action can change. A filter without states selects these.
+    /// Returns the states in which the action can change a task. If a filter names no states, it selects tasks in these
+    /// states.
     #[must_use]
     pub fn states(self) -> Vec<TaskState> {
         TaskState::ALL.into_iter().filter(|state| self.can_change(*state)).collect()
@@ -343,8 +346,8 @@ impl BulkAction {
     }
 }
 
-/// Makes a schema require either `tasks` or `filter`. With `oneOf`, generators of clients would make
-/// a type of each alternative, without the other fields.
+/// Makes a schema require either `tasks` or `filter`. It avoids `oneOf`, because client generators would turn each
+/// alternative into a separate type that lacks the other fields.
 #[cfg(feature = "schema")]
 fn one_of_two(schema: &mut schemars::Schema) {
     use serde_json::json;

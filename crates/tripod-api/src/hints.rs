@@ -1,23 +1,27 @@
-//! What a task says about its memory, as labels for `tripod work`. Each label names the kind, since children inherit labels.
+//! Reads the labels in which a task gives `tripod work` hints about its memory. Each label includes the name of the
+//! task's kind, because children inherit the labels of their parent.
 
 use std::collections::BTreeMap;
 
-/// The beginning of the name of a step that says which budget a task has outgrown. The number of bytes follows.
+/// The prefix of the name of a step which records that a task has outgrown a memory budget. The rest of the name is
+/// that budget in bytes.
 pub const OUTGREW_STEP: &str = "(tripod) outgrew ";
 
-/// Returns the size in the label `tripod.memory.KIND`, such as `2G`: what the task adds to the memory of its process.
+/// Returns the size in the label `tripod.memory.KIND`, such as `2G`. This is the memory that the task adds to its
+/// process.
 #[must_use]
 pub fn memory<'a>(labels: &'a BTreeMap<String, String>, kind: &str) -> Option<&'a str> {
     find(labels, "tripod.memory.", kind)
 }
 
-/// Returns the name in the label `tripod.model.KIND`: what the task loads and leaves in its process.
+/// Returns the name in the label `tripod.model.KIND`. It identifies the model that the task loads and leaves in its
+/// process.
 #[must_use]
 pub fn model<'a>(labels: &'a BTreeMap<String, String>, kind: &str) -> Option<&'a str> {
     find(labels, "tripod.model.", kind)
 }
 
-/// Returns the largest budget that a task has outgrown, by the names of its steps.
+/// Returns the largest budget that a task has outgrown, given the names of the task's steps.
 pub fn outgrown_bytes<'a>(steps: impl Iterator<Item = &'a str>) -> Option<u64> {
     steps.filter_map(|name| name.strip_prefix(OUTGREW_STEP)?.parse().ok()).max()
 }

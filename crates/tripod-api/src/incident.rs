@@ -1,4 +1,4 @@
-//! What needs attention on a server.
+//! Problems on a server that need attention.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Short accounts of tasks for people: a family, and the last runs of schedules.
+//! Short summaries for display: the family of a task, and the last runs of schedules.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Turns by key, and notices of dead and late tasks.
+//! The policy of a queue: whether keys take turns, and who is notified of dead and late tasks.
 
 use serde::{Deserialize, Serialize};
 

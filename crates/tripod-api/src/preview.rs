@@ -1,4 +1,4 @@
-//! What a change of many tasks would do, to ask somebody before it is made.
+//! The preview of a change to many tasks, so that a user can confirm the change before it is made.
 
 use serde::{Deserialize, Serialize};
 
@@ -48,8 +48,8 @@ pub struct Overflow {
 }
 
 impl Preview {
-    /// Returns sentences that say what `action` does and what cannot be undone. `count` writes a number of tasks, such
-    /// as "3 tasks".
+    /// Returns sentences that describe the effects of `action`, including effects that cannot be undone. `count`
+    /// formats a number of tasks, such as "3 tasks".
     #[must_use]
     pub fn warnings(&self, action: BulkAction, count: fn(u32) -> String) -> Vec<String> {
         let effect = match action {

@@ -88,7 +88,7 @@ macro_rules! kinds {
             /// All types that a server can return.
             pub const ALL: &'static [Self] = &[$(Self::$name),+];
 
-            /// Returns its HTTP status.
+            /// Returns the HTTP status for this type of problem.
             #[must_use]
             pub const fn status(self) -> u16 {
                 match self {
@@ -97,7 +97,7 @@ macro_rules! kinds {
                 }
             }
 
-            /// Returns its description.
+            /// Returns a short description of this type of problem.
             #[must_use]
             pub const fn title(self) -> &'static str {
                 match self {

@@ -116,7 +116,7 @@ impl StateCounts {
         }
     }
 
-    /// Calls `count` for each state.
+    /// Creates the counts by calling `count` for each state.
     pub fn new(count: impl Fn(TaskState) -> u32) -> Self {
         let mut counts = Self::default();
         for state in TaskState::ALL {

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use crate::Rate;
 
-/// The first name of each unit is the one that is written.
+/// The units of time in milliseconds, each with its accepted names. Formatting uses the first name.
 const UNITS: [(u64, &[&str]); 5] = [
     (86_400_000, &["d", "day", "days"]),
     (3_600_000, &["h", "hour", "hours"]),
@@ -14,7 +14,7 @@ const UNITS: [(u64, &[&str]); 5] = [
     (1, &["ms"]),
 ];
 
-/// A text is not a [`Rate`].
+/// Reports that a text is not a valid [`Rate`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("write a number of tasks and a period, such as 10/s or 500/15min")]
 #[non_exhaustive]

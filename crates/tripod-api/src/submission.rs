@@ -91,7 +91,7 @@ impl<'de> Visitor<'de> for FirstKey {
     }
 }
 
-/// A map whose first key was already read; returns that key again.
+/// Wraps a map whose first key was already read, and yields that key again before the others.
 struct Unread<A> {
     first: Option<String>,
     rest: A,

@@ -1,4 +1,4 @@
-//! Numbers of the tasks that match a filter.
+//! Counts of the tasks that match a filter.
 
 use serde::{Deserialize, Serialize};
 

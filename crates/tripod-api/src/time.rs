@@ -96,7 +96,7 @@ fn parse(text: &[u8]) -> Option<Time> {
     };
     let (ms, text) = fraction_ms(text)?;
     let offset_minutes = offset(text)?;
-    // A leap second counts as the first of the next minute.
+    // A leap second counts as the first second of the next minute.
     let is_time = hour < 24 && minute < 60 && second <= 60;
     if !is_time || !(1..=12).contains(&month) || !(1..=days_in(year, month)).contains(&day) {
         return None;
@@ -106,7 +106,7 @@ fn parse(text: &[u8]) -> Option<Time> {
     Some(Time::from_ms(u64::try_from(ms).unwrap_or(0)))
 }
 
-/// Parses a number of `digits` digits, and returns it with the rest.
+/// Parses a number of `digits` digits, and returns the number and the remaining text.
 fn number(text: &[u8], digits: usize) -> Option<(i64, &[u8])> {
     let (number, rest) = text.split_at_checked(digits)?;
     let is_number = number.iter().all(u8::is_ascii_digit);
@@ -114,7 +114,7 @@ fn number(text: &[u8], digits: usize) -> Option<(i64, &[u8])> {
         .then(|| (number.iter().fold(0, |all, digit| all * 10 + i64::from(digit - b'0')), rest))
 }
 
-/// Returns the rest of `text` after its first byte, if that is one of `allowed`.
+/// Returns `text` without its first byte, if that byte is in `allowed`.
 fn after<'a>(text: &'a [u8], allowed: &[u8]) -> Option<&'a [u8]> {
     let (first, rest) = text.split_first()?;
     allowed.contains(first).then_some(rest)

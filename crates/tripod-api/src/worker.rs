@@ -30,13 +30,14 @@ pub struct Demand {
 }
 
 impl Workers {
-    /// Returns the requests for a queue, if there were any.
+    /// Returns the workers' demand for the tasks of a queue; `None` if no worker has asked for them.
     #[must_use]
     pub fn of(&self, queue: &str) -> Option<&Demand> {
         self.queues.iter().find(|demand| demand.queue == queue)
     }
 
-    /// Returns since when no worker has asked for the tasks of a queue; `None` if one asks now.
+    /// Returns the time since which no worker has asked for the tasks of a queue; `None` if a worker is waiting for
+    /// them now.
     #[must_use]
     pub fn silent_since(&self, queue: &str) -> Option<Time> {
         self.of(queue)

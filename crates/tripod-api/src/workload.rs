@@ -1,4 +1,4 @@
-//! The commands of a server or of a run, while they go on.
+//! The live state of the commands of a server or of a run.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,5 @@
-//! The released types of workers. A new field would break programs that build them, so they keep theirs.
+//! The deprecated request and response types for workers. Their fields never change, because a new field would break
+//! programs that construct these types.
 
 use std::collections::BTreeMap;
 
