@@ -1,10 +1,10 @@
-//! `cargo xtask claims`: whether the checks behind the claims of the docs hold, and can fail.
+//! `cargo xtask claims`: verifies that the checks behind the claims of the docs pass, and that they are able to fail.
 //!
-//! A check that never fails shows nothing. So before each is run on the source as it is, the bugs that
-//! [`claims.toml`](ClaimsFile) names are planted one by one in a [copy](Scratch), and the check has to catch
-//! every one by the test that is named there. Where the claims stand in the docs is for `tidy` to look.
+//! A check that never fails proves nothing. So the bugs that [`claims.toml`](ClaimsFile) lists are first planted, one
+//! at a time, in a [copy](Scratch) of the source. The test that is named for each bug has to catch it. The check then
+//! runs on the unchanged source. `tidy` verifies that the docs still contain the claims.
 //!
-//! `cargo xtask models` runs only the models among the checks, on the source as it is.
+//! `cargo xtask models` runs only the model checks, on the unchanged source.
 
 mod file;
 mod outcome;
@@ -25,13 +25,13 @@ use self::scratch::Scratch;
 use crate::ci::{Seconds, build_folder, cargo_program};
 use crate::error::TaskError;
 
-/// After how many seconds a run counts as one that does not end.
+/// A test run that takes more seconds than this is treated as hung, and is killed.
 const RUN_SECONDS_MAX: &str = "3600";
 
 type Named<'a, T> = (&'a String, &'a T);
 
-/// Runs the claims and the checks that the words name, or everything; false if a check fails, or misses a bug. A short
-/// run plants one bug for each check that runs as a whole.
+/// Runs the claims and checks that `words` names, or all of them if it names none. Returns false if a check fails or
+/// misses a bug. With `--short`, a check that runs with all its claims gets only one planted bug.
 ///
 /// # Errors
 /// If `claims.toml` cannot be read or has no such claim or check, or a check cannot be started.
@@ -64,20 +64,20 @@ pub(crate) fn run(root: &Path, words: &[&str]) -> Result<bool, TaskError> {
     Ok(session.conclude())
 }
 
-/// What `claims.toml` says.
+/// Reads and parses `claims.toml`.
 ///
 /// # Errors
-/// If it cannot be read, or has a mistake.
+/// If the file cannot be read or is invalid.
 pub(crate) fn read(root: &Path) -> Result<ClaimsFile, TaskError> {
     let path = root.join(ClaimsFile::FILE);
     let text = fs::read_to_string(&path).map_err(|source| TaskError::Read { path, source })?;
     ClaimsFile::parse(&text).map_err(|problem| TaskError::Claims { problem })
 }
 
-/// Whether all models hold, each that a claim rests on included.
+/// Runs the model checks. Returns whether they all pass, and include every model that a claim depends on.
 ///
 /// # Errors
-/// If `claims.toml` cannot be read, or the command not be started.
+/// If `claims.toml` cannot be read, or the command cannot be started.
 pub(crate) fn models_hold(root: &Path) -> Result<bool, TaskError> {
     let ClaimsFile { models, checks, claims } = read(root)?;
     let is_model = |claim: &&Claim| checks[&claim.check].variables == models.variables;
@@ -94,11 +94,11 @@ pub(crate) fn models_hold(root: &Path) -> Result<bool, TaskError> {
     Ok(problem.is_none())
 }
 
-/// One call of this task.
+/// The state of one run of `cargo xtask claims`.
 struct Session {
     scratch: Scratch,
     is_short: bool,
-    /// By claim, what was wrong; empty if it holds.
+    /// The problems that were found, by the name of the claim. The list is empty for a claim that holds.
     problems: BTreeMap<String, Vec<String>>,
 }
 
@@ -119,8 +119,8 @@ impl Session {
         is_there
     }
 
-    /// Plants the bugs of all claims first, so that what is built last is the source as it is. Unless the check is
-    /// whole, only the tests of these claims are run.
+    /// Runs a check with each planted bug of `claims`, and then without bugs, so that the last build is of the
+    /// unchanged source. Unless `is_whole` is set, only the tests of these claims are run.
     fn check(
         &mut self,
         (name, check): Named<'_, Check>,
@@ -130,7 +130,7 @@ impl Session {
         let bugs = claims
             .iter()
             .flat_map(|(name, claim)| claim.controls.iter().map(move |bug| (name, bug)));
-        // Each is a build of its own, and CI has to end.
+        // Each bug needs a separate build, which would make CI too slow.
         let bugs_max = if self.is_short && is_whole { 1 } else { usize::MAX };
         for (claim_name, control) in bugs.take(bugs_max) {
             let begun = Instant::now();
@@ -166,8 +166,9 @@ impl Session {
         is_short: bool,
     ) -> Result<TestRun, TaskError> {
         let Check { command: line, variables, long, .. } = check;
-        // Its children end with it, which those of a killed cargo do not. A Ctrl-C does not reach it, so it has to
-        // hear of our end, or it would go on in a copy that the next run changes.
+        // `timeout` also ends the child processes, which a killed cargo does not. Ctrl-C does not reach `timeout`, so
+        // `setpriv` signals it when this process ends. Otherwise the tests would keep running in a copy that the next
+        // run changes.
         let limited =
             format!("setpriv --pdeathsig=TERM timeout --kill-after=10 {RUN_SECONDS_MAX} {line}");
         let mut command = command(&limited, &self.scratch.tree);
@@ -175,7 +176,7 @@ impl Session {
         if !is_short {
             command.envs(&long.variables).args(&long.arguments);
         }
-        // A bug changes one file, so this counts even where all else is built only once.
+        // A bug changes only one file, so incremental builds pay off even where they are otherwise turned off.
         command.env("CARGO_INCREMENTAL", "1").env("CARGO_TARGET_DIR", &self.scratch.build);
         command.env("CARGO_TERM_COLOR", "never").env("RUST_BACKTRACE", "0");
         let output = command.output();
@@ -204,7 +205,7 @@ impl Session {
         }
     }
 
-    /// Says what is wrong, each problem once; true if nothing is.
+    /// Prints each distinct problem once, and a summary. Returns true if all claims hold.
     fn conclude(self) -> bool {
         let mut problems: Vec<&String> = self.problems.values().flatten().collect();
         problems.sort();
@@ -221,7 +222,8 @@ fn explain(problem: &str, run: &TestRun) -> String {
     format!("{problem}\n{}", run.tail())
 }
 
-/// A line as one types it, in `folder`, with the cargo that runs us.
+/// Turns a command line into a command that runs in `folder`. The word `cargo` is replaced by the cargo that started
+/// this program.
 fn command(line: &str, folder: &Path) -> Command {
     let own = cargo_program();
     let mut words = line.split_whitespace().map(|word| if word == "cargo" { &own } else { word });

@@ -1,7 +1,7 @@
 //! `cargo xtask dist`: the packages of the program for all platforms, in `target/dist`.
 //!
-//! The same commit and the same binaries give the same bytes: files are sorted, belong to root and are as old as the
-//! commit. Nothing is installed or published.
+//! The packages are reproducible: the same commit and binaries give the same bytes. To that end, files are sorted,
+//! belong to root, and have the time of the commit. Nothing is installed or published.
 
 mod archive;
 mod debian;
@@ -27,28 +27,29 @@ use crate::process::output;
 pub(crate) const CHECKSUMS: &str = "SHA256SUMS";
 const SUMMARY: &str = "Runs work within a memory budget";
 
-/// What the packages are made of.
+/// The inputs for the packages.
 #[derive(Debug)]
 struct Release {
-    /// Of the source, for licences and the unit of systemd.
+    /// The root of the source tree, which has the licences and the systemd unit.
     root: PathBuf,
-    /// The first is that for this machine, which writes the man pages and completions of all.
+    /// The builds, one per platform. The first is for this machine, and its binary writes the man pages and completions
+    /// for all packages.
     builds: Vec<Build>,
     repository: Option<String>,
-    /// The time of all files, in seconds since 1970.
+    /// The modification time of all packaged files, in seconds since 1970.
     time: String,
 }
 
 #[derive(Debug)]
 struct Build {
     platform: Platform,
-    /// `tripod`, with `tripod-share` beside it.
+    /// The path of the `tripod` binary. `tripod-share` is in the same folder.
     binary: PathBuf,
-    /// Whether the caller has built it, so that it may need the libraries of this machine.
+    /// Whether the binary was passed with `--binary`. Such a binary may depend on the shared libraries of this machine.
     is_given: bool,
 }
 
-/// Makes the packages for the platforms or of the binary that the words name.
+/// Makes the packages for the platforms that `words` names, or for the binary that is given with `--binary`.
 ///
 /// # Errors
 /// If the tree has changes that are not committed, or a command fails.
@@ -72,7 +73,7 @@ pub(crate) fn folder(root: &Path) -> PathBuf {
 
 impl Release {
     /// # Errors
-    /// If there is no such binary or it cannot be built, or git knows no commit.
+    /// If the binary does not exist or cannot be built, or git finds no commit.
     fn new(root: &Path, words: &[&str]) -> Result<Self, TaskError> {
         let time = git::commit_seconds(root).ok_or(TaskError::NotCommitted)?;
         let host = Platform::host().ok_or(TaskError::Needs { what: "Linux on x86-64 or ARM" })?;
@@ -98,7 +99,7 @@ impl Release {
         Ok(Self { root: root.to_path_buf(), builds, repository: manifest::repository(root)?, time })
     }
 
-    /// Makes the packages in `folder` and gives their paths.
+    /// Makes the packages in `folder` and returns their paths.
     fn packages(&self, folder: &Path) -> Result<Vec<PathBuf>, TaskError> {
         let staging = folder.join("staging");
         let mut packages = Vec::new();
@@ -128,7 +129,7 @@ impl Release {
     }
 }
 
-/// Fails before the builds, which take long.
+/// Checks that the packaging tools are installed, so that a missing tool is reported before the slow builds.
 fn find_tools() -> Result<(), TaskError> {
     let python = "the tools of `pip install -r xtask/requirements.txt`";
     for (program, what) in
@@ -139,7 +140,7 @@ fn find_tools() -> Result<(), TaskError> {
     Ok(())
 }
 
-/// Builds both programs with the profile `dist`, and without the names of this machine's folders.
+/// Builds `tripod` and `tripod-share` with the profile `dist`, and keeps the paths of this machine out of the binaries.
 fn build(root: &Path, platform: Platform) -> Result<Build, TaskError> {
     let home = cargo_home();
     let target = platform.rust_target();
@@ -174,7 +175,7 @@ fn build(root: &Path, platform: Platform) -> Result<Build, TaskError> {
     })
 }
 
-/// Where cargo keeps what it has fetched.
+/// Cargo's home folder, which has the downloaded crates.
 fn cargo_home() -> PathBuf {
     let home = env::var_os("CARGO_HOME").map(PathBuf::from);
     home.or_else(|| Some(env::home_dir()?.join(".cargo"))).unwrap_or_default()

@@ -1,9 +1,9 @@
-//! Why a task could not be carried out; a check that finds something is not an error.
+//! The errors that keep an xtask command from running. A problem that a check finds is a result, and not such an error.
 
 use std::path::PathBuf;
 use std::{error, fmt, io};
 
-/// Why a task stopped before it had an answer.
+/// Why an xtask command stopped before it had a result.
 #[derive(Debug)]
 pub(crate) enum TaskError {
     Usage,

@@ -7,9 +7,10 @@ use crate::ci::cargo_program;
 use crate::error::TaskError;
 use crate::{manifest, process};
 
-const PARTS: [&str; 7] = ["os", "history", "metrics", "memory", "model", "scheduler", "queue"];
+const PARTS: [&str; 8] =
+    ["os", "history", "frames", "metrics", "memory", "model", "scheduler", "queue"];
 
-/// Runs them with all features but those for the program; `arguments` go to `cargo test`.
+/// Runs the tests of the libraries with all features of the crate `tripod`. `arguments` are passed to `cargo test`.
 ///
 /// # Errors
 /// If a test fails.
@@ -22,7 +23,7 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Result<ExitCode, TaskError
         .args(PARTS.map(|part| format!("--package=tripod-{part}")))
         .args(features.map(|(name, _)| format!("--features=tripod/{name}")))
         .args(arguments)
-        // With this variable, tests fail where promtool and its like are missing.
+        // If `CI` is set, tests fail when an external tool such as promtool is missing.
         .env_remove("CI")
         .current_dir(root);
     process::run(&mut command).map(|()| ExitCode::SUCCESS)

@@ -1,4 +1,4 @@
-//! `cargo xtask man`: the man pages, as the binary writes them from its own command line.
+//! `cargo xtask man`: writes the man pages, which the binary generates from the definition of its command line.
 
 use std::path::Path;
 use std::process::{Command, ExitCode};

@@ -1,4 +1,4 @@
-//! What the manifests of the crates say.
+//! Reads values from the manifests of the crates.
 
 use std::path::Path;
 use std::{fs, io};

@@ -1,4 +1,4 @@
-//! Runs other programs, and names them if they fail.
+//! Runs other programs. If a program fails, the error includes its command line.
 
 use std::ffi::OsString;
 use std::process::{Command, Stdio};
@@ -10,7 +10,7 @@ pub(crate) fn run(command: &mut Command) -> Result<(), TaskError> {
     output(command.stdout(Stdio::inherit())).map(drop)
 }
 
-/// Runs a command to its end and gives what it prints; what it complains about goes to the terminal.
+/// Runs a command to its end and returns its standard output. Its standard error goes to the terminal.
 pub(crate) fn output(command: &mut Command) -> Result<Vec<u8>, TaskError> {
     let words: Vec<OsString> =
         [command.get_program()].into_iter().chain(command.get_args()).map(Into::into).collect();

@@ -20,7 +20,7 @@ const OUTPUT_FOLDER: &str = "target/record";
 const TARGETS_MAX: usize = 12;
 const END: &str = "<!-- end -->\n";
 
-/// What surrounds a run; "unknown" where the machine does not tell.
+/// The circumstances of a benchmark run. A value that cannot be determined is "unknown".
 struct Facts {
     date: String,
     cpu: String,
@@ -30,7 +30,7 @@ struct Facts {
     rustc: String,
 }
 
-/// A line of the last table of `tripod-bench`: a figure and the limit that it is held to.
+/// A line of the last table of `tripod-bench`: a measured figure and the limit that it must meet.
 struct Target<'a> {
     what: &'a str,
     figure: &'a str,
@@ -50,7 +50,7 @@ const BENCH: &str = "--manifest-path=bench/Cargo.toml";
 /// If the page has no markers for `subject`, cargo cannot be run, the run has no results, or a file cannot be
 /// read or written.
 pub(crate) fn run(root: &Path, subject: &str) -> Result<ExitCode, TaskError> {
-    // A run takes long, so missing markers are reported before it.
+    // The benchmark takes long, so check for missing markers first.
     rewrite(&read_page(root)?, subject, "")?;
     let facts = Facts::gather(root);
     let mut build = cargo(root, &["build", "--release", BENCH]);
@@ -123,7 +123,7 @@ fn copy_lines(from: impl Read, mut to: impl Write) -> io::Result<String> {
     Ok(text)
 }
 
-/// The code a shell would report: 128 and the signal's number for a process that was stopped.
+/// The exit code that a shell would report. For a process that a signal killed, this is 128 plus the signal's number.
 fn exit_code(status: ExitStatus) -> u8 {
     let code = status.code();
     #[cfg(unix)]
@@ -145,7 +145,7 @@ fn targets(output: &str) -> Vec<Target<'_>> {
     output.lines().filter_map(target).collect()
 }
 
-/// What the page says of a run: its facts, how many targets were met, and a table of targets.
+/// Formats the results of a run for the page: the circumstances, how many targets were met, and a table of targets.
 fn results(facts: &Facts, subject: &str, code: u8, targets: &[Target<'_>]) -> String {
     let Facts { date, cpu, cpus_count, kernel, commit, rustc } = facts;
     let all = targets.len();
@@ -193,7 +193,7 @@ fn rewrite(page: &str, subject: &str, results: &str) -> Result<String, TaskError
     }
 }
 
-/// The subject whose results begin behind `line`.
+/// The subject that `line` names, if the line is the opening marker of a subject's results.
 fn subject_of(line: &str) -> Option<&str> {
     line.strip_prefix("<!-- record: ")?.strip_suffix(" -->")
 }
@@ -230,7 +230,8 @@ fn linux(release: &str) -> String {
     format!("Linux {}", numbers.join("."))
 }
 
-/// The short commit, marked if the tree differs from it; recorded results make no difference.
+/// The short ID of the current commit, with `+dirty` if there are uncommitted changes. Changes to the page of results
+/// do not count.
 fn commit(root: &Path) -> Option<String> {
     let commit = answer(root, "git", &["rev-parse", "--short", "HEAD"])?;
     let but_results = format!(":(exclude){PAGE}");
@@ -239,7 +240,7 @@ fn commit(root: &Path) -> Option<String> {
     Some(format!("{commit}{mark}"))
 }
 
-/// What a command prints, without surrounding space; none if it fails.
+/// Runs a command and returns its trimmed output; `None` if it fails.
 fn answer(root: &Path, program: &str, arguments: &[&str]) -> Option<String> {
     let output = Command::new(program).args(arguments).current_dir(root).output().ok()?;
     let text = String::from_utf8(output.stdout).ok()?;

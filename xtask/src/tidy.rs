@@ -1,7 +1,7 @@
 //! `cargo xtask tidy`: rules of the tree that the compiler cannot see.
 //!
-//! Each check is a pure function from a [`Tree`] to its [`Finding`]s and lies in a file of its own.
-//! All checks always run, so that one round shows everything there is to do.
+//! Each check is a pure function from a [`Tree`] to its [`Finding`]s, and most checks have their own file. All checks
+//! always run, so that one run shows all problems.
 
 mod claims;
 mod cycles;
@@ -25,10 +25,10 @@ use std::process::ExitCode;
 use self::tree::Tree;
 use crate::error::TaskError;
 
-/// One thing that does not hold.
+/// One violation of a rule.
 #[derive(Debug, PartialEq, Eq)]
 struct Finding {
-    /// A file, with the line behind a colon where there is one.
+    /// The path of the file, followed by a colon and the line number if the line is known.
     place: String,
     problem: String,
     remedy: String,
@@ -89,7 +89,7 @@ pub(crate) fn run(root: &Path) -> Result<ExitCode, TaskError> {
     Ok(if findings_count == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Finds module files of the old form, which all bear the same name in an editor.
+/// Reports files named `mod.rs`, which are hard to tell apart in an editor.
 fn check_mod_files(tree: &Tree) -> Vec<Finding> {
     tree.paths()
         .filter_map(|path| Some((path, path.strip_suffix("/mod.rs")?)))
@@ -100,7 +100,7 @@ fn check_mod_files(tree: &Tree) -> Vec<Finding> {
         .collect()
 }
 
-/// Asserts that `check` finds in `files` what lies at `places`, in that order, and nothing else.
+/// Asserts that `check`, run on `files`, reports findings at exactly these `places`, in this order.
 #[cfg(test)]
 #[track_caller]
 fn assert_places(check: fn(&Tree) -> Vec<Finding>, files: &[(&str, &str)], places: &[&str]) {

@@ -1,9 +1,9 @@
-//! `cargo xtask verify`: what is too slow, or needs too much, to hold before every change.
+//! `cargo xtask verify`: the checks that are too slow, or need too many tools, to run before every change.
 //!
-//! A failure stops nothing, so that one round shows everything, and what has held on the same commit is not run
-//! again, so that an interrupted round goes on. A check whose tool is missing is skipped, which is no failure: most
-//! tools come with a nightly compiler, which this project does not pin. What the checks are is in [`checks`], which
-//! of them run beside each other in [`turns`].
+//! The remaining checks still run after a failure, so that one run shows all problems. A check that has already passed
+//! on the same commit is not repeated, so that an interrupted run can be resumed. A check whose tool is missing is
+//! skipped and does not count as failed, because most tools come with a nightly compiler, which this project does not
+//! pin. [`checks`] lists the checks, and [`turns`] decides which of them run at the same time.
 
 mod checks;
 mod records;
@@ -28,13 +28,13 @@ use crate::git;
 const FUZZ_SECONDS: u32 = 60;
 const FUZZ_SECONDS_SHORT: u32 = 10;
 
-/// What the words of the command line ask for.
+/// The parsed command line.
 #[derive(Debug, PartialEq, Eq)]
 struct Request<'a> {
     fuzz_seconds: u32,
     is_again: bool,
     is_list: bool,
-    /// Parts of the names of the wanted checks; all are if there is none.
+    /// A check runs if its name contains one of these texts. If the list is empty, all checks run.
     names: Vec<&'a str>,
 }
 
@@ -49,7 +49,7 @@ enum Outcome {
 /// Runs the checks that are asked for, or lists them; the exit code is 1 if one of them failed.
 ///
 /// # Errors
-/// If the lists of checks cannot be read, a name fits none, or there can be no logs.
+/// If the lists of checks cannot be read, a name matches no check, or the folder for the logs cannot be created.
 pub(crate) fn run(root: &Path, words: &[&str]) -> Result<ExitCode, TaskError> {
     let request = Request::of(words).ok_or(TaskError::Usage)?;
     let checks = request.choose(checks::all(root, request.fuzz_seconds)?)?;
@@ -98,7 +98,8 @@ impl<'a> Request<'a> {
     }
 }
 
-/// Runs the checks in [turns], each in a thread that waits for it, and gives their outcomes by name.
+/// Runs the checks in the order that [turns] decides, each from its own thread. Returns the name and outcome of each
+/// check.
 fn run_all(
     root: &Path,
     records: &Records,
@@ -134,7 +135,7 @@ fn run_all(
     outcomes
 }
 
-/// Runs one check, with its output in its log, and remembers if it has held.
+/// Runs one check, writes its output to its log, and records whether it has passed.
 fn perform(root: &Path, records: &Records, check: &Check) -> Outcome {
     if let Some(Tool { probe, remedy }) = &check.tool
         && !succeeds(command(root, probe).stdout(Stdio::null()).stderr(Stdio::null()))
@@ -151,7 +152,7 @@ fn perform(root: &Path, records: &Records, check: &Check) -> Outcome {
         let mut command = command(root, &check.command);
         command.envs(check.variables.iter().copied()).stdout(output.try_clone()?).stderr(output);
         let holds = command.status()?.success();
-        // If the tree changed meanwhile, nobody knows which state has held.
+        // If the tree changed while the check ran, it is unclear which state has passed, so none is recorded.
         let state = state.filter(|state| holds && git::clean_tree(root).as_ref() == Some(state));
         records.note(check, state.as_deref())?;
         Ok(holds)
@@ -177,7 +178,7 @@ fn command(root: &Path, words: &[String]) -> Command {
     command
 }
 
-/// What the console says of a check that has ended.
+/// Formats the line that is printed when a check has ended.
 fn line(name: &str, time: Duration, outcome: &Outcome) -> String {
     let (word, why) = match outcome {
         Outcome::Holds => ("holds", None),
@@ -188,7 +189,7 @@ fn line(name: &str, time: Duration, outcome: &Outcome) -> String {
     format!("{word:<7} {:>8}  {name}{why}", Seconds(time).to_string())
 }
 
-/// The last line, with the names of what has failed.
+/// Formats the final summary line, with the names of the failed checks.
 fn summary(held_before: usize, outcomes: &[(String, Outcome)]) -> String {
     let count = |is_wanted: fn(&Outcome) -> bool| {
         outcomes.iter().filter(|(_, outcome)| is_wanted(outcome)).count()

@@ -1,8 +1,8 @@
 //! `cargo xtask web`: compiles the program of the dashboard, and stores the page in `crates/tripod-dashboard/dist`.
 //!
-//! The result lies in the repository, so nobody else needs a compiler for WebAssembly. The same source has to give the
-//! same bytes on every machine, so that `--check` can tell whether both belong together. Therefore no path of a machine
-//! gets into the program.
+//! The result is committed to the repository, so that users need no compiler for WebAssembly. `--check` verifies that
+//! the stored result matches the source. The build must therefore give the same bytes on every machine, so no local
+//! path may get into the program.
 
 use std::env;
 use std::ffi::OsString;
@@ -22,7 +22,8 @@ const DIST: &str = "crates/tripod-dashboard/dist";
 const STATIC: &str = "crates/tripod-web/static";
 const PROGRAM: &str = "tripod.wasm";
 
-/// Builds the page, and stores it; with `is_check`, only compares. Returns whether what is stored is up to date.
+/// Builds the page and stores it. With `is_check`, only compares it with the stored page. Returns whether the stored
+/// page is up to date.
 ///
 /// # Errors
 /// If the program cannot be built, or files cannot be read or written.
@@ -40,7 +41,8 @@ pub(crate) fn run(root: &Path, is_check: bool) -> Result<bool, TaskError> {
     for (name, content) in files {
         let path = root.join(DIST).join(format!("{name}.gz"));
         let stored = fs::read(&path).unwrap_or_default();
-        // Packing is slow, and its floating-point numbers may differ between machines.
+        // Compare the uncompressed contents. Compression is slow, and its output may differ between machines because it
+        // uses floating-point numbers.
         if unpack(&stored).as_ref() == Some(&content) {
             total += stored.len();
             continue;
@@ -91,10 +93,10 @@ fn build(root: &Path) -> Result<Vec<u8>, TaskError> {
     read(&build_folder(root).join(TARGET).join("web/tripod_web.wasm"))
 }
 
-/// Replaces the paths of this machine, which would be in the messages of panics.
+/// Returns the compiler flags that replace local paths, which would otherwise appear in panic messages.
 ///
-/// With the component `rust-src`, which editors want, the compiler names the standard library by its place on this
-/// machine, and without it by its commit.
+/// If the component `rust-src` is installed, the compiler uses the local path of the standard library. Otherwise it
+/// uses a path with the compiler's commit. The flags make both cases equal.
 fn flags(root: &Path) -> Result<OsString, TaskError> {
     let library =
         Path::new(ask_compiler(root, &["--print", "sysroot"])?.trim()).join("lib/rustlib/src/rust");
@@ -119,7 +121,7 @@ fn flags(root: &Path) -> Result<OsString, TaskError> {
     Ok(flags)
 }
 
-/// What the compiler says of itself.
+/// Runs `rustc` with `arguments` and returns its output.
 fn ask_compiler(root: &Path, arguments: &[&str]) -> Result<String, TaskError> {
     let program = env::var("RUSTC").unwrap_or_else(|_| "rustc".into());
     let command = format!("{program} {}", arguments.join(" "));

@@ -1,14 +1,17 @@
-//! `claims.toml`: what the docs claim, what checks it, and which planted bug has to be caught.
+//! The format of `claims.toml`: the claims of the docs, the checks behind them, and the planted bugs that the checks
+//! must catch.
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-/// The whole file. Claims name the check that they rest on, so that many share one build and one run.
+/// The contents of `claims.toml`. Each claim refers to its check by name, so that many claims share one build and one
+/// run.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ClaimsFile {
-    /// The checks that share its variables, in one build.
+    /// The command for `cargo xtask models`. In one build, it covers all checks that have the same environment
+    /// variables as this command.
     pub(crate) models: Check,
     #[serde(rename = "check")]
     pub(crate) checks: BTreeMap<String, Check>,
@@ -20,18 +23,18 @@ pub(crate) struct ClaimsFile {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Check {
-    /// As one would type it, without the tests and what goes to them.
+    /// The command line, without the names of tests and the arguments for the test harness.
     pub(crate) command: String,
     #[serde(default)]
     pub(crate) variables: BTreeMap<String, String>,
-    /// What the names of its tests contain; if nothing is said, only the tests of the claims are run.
+    /// Filters for the names of the tests to run. If the list is empty, only the tests of the claims are run.
     #[serde(default)]
     pub(crate) tests: Vec<String>,
-    /// Larger bounds for a run that is not short.
+    /// Settings that make the check more thorough. They apply unless `--short` is given.
     #[serde(default)]
     pub(crate) long: Long,
-    /// A command that succeeds where the tool is there, if that is not certain. Such a check is skipped without it,
-    /// and in short runs.
+    /// A command that succeeds if the tool that the check needs is installed. A check with this field is skipped if the
+    /// command fails, and always with `--short`.
     pub(crate) needs: Option<String>,
 }
 
@@ -40,7 +43,7 @@ pub(crate) struct Check {
 pub(crate) struct Long {
     #[serde(default)]
     pub(crate) variables: BTreeMap<String, String>,
-    /// For the tests themselves, as `--include-ignored`.
+    /// Arguments for the test harness, such as `--include-ignored`.
     #[serde(default)]
     pub(crate) arguments: Vec<String>,
 }
@@ -49,13 +52,13 @@ pub(crate) struct Long {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Claim {
-    /// The words as they stand in `place`, but for where lines end.
+    /// The exact words of the claim in the file `place`. Line breaks may differ.
     pub(crate) says: String,
     pub(crate) place: String,
-    /// How far the check goes.
+    /// A description of the limits within which the claim is checked.
     pub(crate) bounds: String,
     pub(crate) check: String,
-    /// Beginnings of the names of the tests that the claim rests on.
+    /// Prefixes of the names of the tests that support the claim.
     pub(crate) tests: Vec<String>,
     #[serde(rename = "control")]
     pub(crate) controls: Vec<Control>,
@@ -65,13 +68,13 @@ pub(crate) struct Claim {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Control {
-    /// What is wrong then.
+    /// A description of the bug.
     pub(crate) bug: String,
     pub(crate) file: String,
-    /// Stands exactly once in `file`.
+    /// The text that `plant` replaces. It must occur exactly once in `file`.
     pub(crate) find: String,
     pub(crate) plant: String,
-    /// The test that fails, by its full name, and what it says then.
+    /// The full name of the test that must fail. The output of that test must contain `saying`.
     pub(crate) caught_by: String,
     pub(crate) saying: String,
 }
@@ -80,7 +83,7 @@ impl ClaimsFile {
     pub(crate) const FILE: &str = "claims.toml";
 
     /// # Errors
-    /// What is wrong with `text`.
+    /// A message that says why `text` is invalid.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let claims_file: Self = toml::from_str(text).map_err(|error| error.to_string())?;
         for (name, claim) in &claims_file.claims {
@@ -104,10 +107,10 @@ impl ClaimsFile {
 }
 
 impl Control {
-    /// The text of the file with the bug in it.
+    /// Returns `text`, the contents of the file, with the bug planted.
     ///
     /// # Errors
-    /// If it is not clear where the bug goes.
+    /// If `find` does not occur exactly once in `text`, or is equal to `plant`.
     pub(crate) fn plant_in(&self, text: &str) -> Result<String, String> {
         match text.matches(&self.find).count() {
             1 if self.find != self.plant => Ok(text.replacen(&self.find, &self.plant, 1)),

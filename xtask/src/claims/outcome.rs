@@ -1,14 +1,14 @@
-//! What a run of tests says: which passed, which failed, and whether that is the failure that was wanted.
+//! Reads the output of a test run: which tests passed, which failed, and whether a failure is the expected one.
 
 use std::process::Output;
 
 use super::file::Control;
 use crate::ci::tail;
 
-/// How `timeout` ends if the command did not end in time, or had to be killed.
+/// The exit codes of `timeout` for a command that ran out of time, and for a command that had to be killed.
 const OUT_OF_TIME: [i32; 2] = [124, 137];
 
-/// What a command that runs tests has left.
+/// The exit code and output of a command that runs tests.
 #[derive(Debug)]
 pub(super) struct TestRun {
     code: Option<i32>,
@@ -22,7 +22,7 @@ impl TestRun {
         Self { code: output.status.code(), text: format!("{error}\n{out}") }
     }
 
-    /// The names of the tests that ended in `result`, which is how the harness writes it.
+    /// The names of the tests for which the harness printed `result`, such as `ok` or `FAILED`.
     fn tests(&self, result: &str) -> impl Iterator<Item = &str> {
         self.text.lines().filter_map(move |line| {
             let (name, end) = line.strip_prefix("test ")?.split_once(" ... ")?;
@@ -30,8 +30,8 @@ impl TestRun {
         })
     }
 
-    /// Says why this is not a run in which something that begins with each of `wanted` has passed, and
-    /// nothing failed.
+    /// Checks that no test failed, and that for each prefix in `wanted` a test with that prefix passed. The error says
+    /// why not.
     pub(super) fn check_passed<'a>(
         &self,
         wanted: impl IntoIterator<Item = &'a str>,
@@ -51,9 +51,10 @@ impl TestRun {
         Ok(())
     }
 
-    /// Says why this is not a run of one test in which the planted bug was caught.
+    /// Checks that exactly one test ran, and that it caught the planted bug. The error says why not.
     ///
-    /// The test need not come to its end: undefined behaviour, and a panic within a panic, end the process.
+    /// The harness need not report a result, because undefined behaviour or a panic within a panic can abort the
+    /// process.
     pub(super) fn check_caught(&self, control: &Control) -> Result<(), String> {
         let Control { caught_by, saying, .. } = control;
         self.check_built()?;

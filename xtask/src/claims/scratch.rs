@@ -1,7 +1,7 @@
-//! A copy of the tree in which bugs are planted, so that none is ever in the source itself.
+//! A copy of the source tree in which bugs are planted, so that the real source never contains one.
 //!
-//! It is kept from run to run, and only what differs is written again: cargo goes by the time at which a
-//! file was written, and builds no more than what a bug has touched.
+//! The copy is kept between runs, and only files that differ are written again. Cargo compares modification times, so
+//! it rebuilds only the crates that a bug affects.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -10,22 +10,24 @@ use std::{fs, io};
 use super::file::Control;
 use crate::error::TaskError;
 
-/// The copy, and where cargo builds it. In a shared folder, cargo would take the copy's crates for those of the tree, and
-/// miss later edits.
+/// The folder of the copy, and its own build folder. If the copy shared a build folder with the real tree, cargo would
+/// confuse their crates, and miss later edits.
 pub(super) struct Scratch {
     pub(super) tree: PathBuf,
     pub(super) build: PathBuf,
 }
 
 impl Scratch {
-    /// Makes the copy, in `build`, equal to the tree at `root`; what a run that was stopped has planted is gone then.
+    /// Creates or updates the copy below `build`, so that it equals the tree at `root`. This also removes any bug that
+    /// an interrupted run has left.
     pub(super) fn of(root: &Path, build: PathBuf) -> Result<Self, TaskError> {
         let tree = build.join("claims");
         mirror(root, &tree).map_err(|source| TaskError::Write { path: tree.clone(), source })?;
         Ok(Self { tree, build: build.join("claims-build") })
     }
 
-    /// Does `work` with the bug in the copy, and takes it out again.
+    /// Plants the bug in the copy, calls `work`, and removes the bug again. The inner error says why the bug could not
+    /// be planted.
     pub(super) fn with_bug<T>(
         &self,
         control: &Control,
@@ -50,7 +52,8 @@ impl Scratch {
     }
 }
 
-/// Copies files that differ and removes what is not there any more, but for git's and cargo's folders.
+/// Makes the folder `to` equal to `from`: copies files that differ, and removes files that no longer exist. Skips
+/// `.git` and cargo's `target` folders.
 fn mirror(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     let is_left_out =

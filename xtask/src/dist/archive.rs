@@ -9,12 +9,12 @@ use crate::error::TaskError;
 
 const README: &str = include_str!("archive/README.md");
 
-/// The name of the archive without its ending, and of the folder in it.
+/// The file name of the archive without its extension. The folder inside the archive has the same name.
 pub(super) fn name(platform: Platform) -> String {
     format!("tripod-{VERSION}-{platform}")
 }
 
-/// Makes the archive in `folder`, by way of `staging`.
+/// Makes the archive in `folder`, after collecting its files in `staging`.
 pub(super) fn package(
     release: &Release,
     build: &Build,

@@ -1,4 +1,4 @@
-//! The package for Debian and what descends from it. It enables no service.
+//! The package for Debian and its derivatives. Installing it does not enable the service.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -7,7 +7,7 @@ use super::files::{install, open_to_all, read, write};
 use super::{Build, Platform, Release, VERSION, licences, output};
 use crate::error::TaskError;
 
-/// Makes the package in `folder`; `work` is laid out as Debian's tools expect it.
+/// Makes the package in `folder`. Its files are first collected in `work`, in the layout that Debian's tools expect.
 pub(super) fn package(
     release: &Release,
     build: &Build,
@@ -20,7 +20,7 @@ pub(super) fn package(
     write(&tree.join("usr/lib/systemd/system/tripod.service"), installed_unit(&unit))?;
     write(&tree.join("usr/share/doc/tripod/copyright"), copyright(&release.root, build.platform)?)?;
     let architecture = build.platform.debian_architecture();
-    // The tool that finds the dependencies wants to see a folder for it.
+    // `dpkg-shlibdeps`, which finds the dependencies, needs the folder `DEBIAN` to exist.
     write(&tree.join("DEBIAN/control"), "")?;
     let dependencies = if build.is_given { dependencies(work)? } else { String::new() };
     let control = control(architecture, &dependencies);
@@ -33,7 +33,8 @@ pub(super) fn package(
     Ok(path)
 }
 
-/// The unit for a binary in `/usr/bin`, without the first line, which says how to install it by hand.
+/// Adapts the systemd unit to a binary in `/usr/bin`. Drops the leading comment, which explains how to install the unit
+/// by hand.
 fn installed_unit(unit: &str) -> String {
     let lines = unit.lines().skip_while(|line| line.starts_with('#'));
     lines.map(|line| line.replace("/usr/local/bin/", "/usr/bin/") + "\n").collect()
@@ -49,7 +50,8 @@ fn copyright(root: &Path, platform: Platform) -> Result<String, TaskError> {
     ))
 }
 
-/// The line that names the libraries which the binary below `work` needs, if it needs any.
+/// The line of the control file that lists the shared libraries which the binary below `work` needs; empty if it needs
+/// none.
 fn dependencies(work: &Path) -> Result<String, TaskError> {
     let source = "Source: tripod\n\nPackage: tripod\nArchitecture: any\n";
     write(&work.join("debian/control"), source)?;
@@ -77,7 +79,7 @@ Description: runs work within a memory budget
     )
 }
 
-/// What a command prints, as one line.
+/// Runs a command and returns its output without trailing whitespace.
 fn text(command: &mut Command) -> Result<String, TaskError> {
     Ok(String::from_utf8_lossy(&output(command)?).trim_end().to_owned())
 }

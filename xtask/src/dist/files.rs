@@ -1,4 +1,4 @@
-//! The files that several packages have, and how files are put in place.
+//! Installs the files that several packages share, and has helpers to read, write and copy files.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,8 +9,8 @@ use crate::error::TaskError;
 
 pub(super) const LICENCES: [&str; 3] = ["LICENSE-APACHE", "LICENSE-MIT", "LICENSES-CRATES"];
 
-/// Installs `tripod`, and the `tripod-share` beside it, below `prefix`, as `/usr`, with the man pages and completions
-/// that the program writes itself. Where zsh looks for completions depends on who installs them.
+/// Installs `tripod` and `tripod-share` below `prefix`, such as `/usr`, with the man pages and completions that the
+/// program generates. `zsh` is the path for the zsh completions, which differs between kinds of package.
 pub(super) fn install(
     release: &Release,
     build: &Build,
@@ -48,14 +48,14 @@ pub(super) fn install_licences(
     write(&folder.join(of_crates), licences::of_dependencies(&release.root, build.platform)?)
 }
 
-/// What `sha256sum` prints for these files of `folder`.
+/// Returns the output of `sha256sum` for `files`, which are in `folder`.
 pub(super) fn checksums(folder: &Path, files: &[PathBuf]) -> Result<String, TaskError> {
     let names = files.iter().filter_map(|path| path.file_name());
     let lines = output(Command::new("sha256sum").args(names).current_dir(folder))?;
     Ok(String::from_utf8_lossy(&lines).into_owned())
 }
 
-/// Lets everybody read what is below `folder`, whatever the umask of this process is.
+/// Makes everything below `folder` readable for all users, regardless of the umask of this process.
 pub(super) fn open_to_all(folder: &Path) -> Result<(), TaskError> {
     output(Command::new("chmod").args(["--recursive", "u=rwX,go=rX"]).arg(folder)).map(drop)
 }
@@ -64,14 +64,14 @@ pub(crate) fn read(path: &Path) -> Result<String, TaskError> {
     fs::read_to_string(path).map_err(|source| TaskError::Read { path: path.to_path_buf(), source })
 }
 
-/// Writes a file, and makes the folders above it.
+/// Writes a file, and creates its parent folders.
 pub(crate) fn write(path: &Path, text: impl AsRef<[u8]>) -> Result<(), TaskError> {
     make_parent(path)
         .and_then(|()| fs::write(path, text))
         .map_err(|source| TaskError::Write { path: path.to_path_buf(), source })
 }
 
-/// Copies a file, and makes the folders above the copy.
+/// Copies a file, and creates the parent folders of the copy.
 pub(crate) fn copy(from: &Path, to: &Path) -> Result<(), TaskError> {
     make_parent(to)
         .and_then(|()| fs::copy(from, to))

@@ -1,4 +1,5 @@
-//! The licences of the crates that are linked into the program, which ask to be passed on with it.
+//! Collects the licences of the crates that are linked into the program. These licences must be distributed with the
+//! program.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,13 +10,13 @@ use super::{Platform, cargo_home, output};
 use crate::ci::cargo_program;
 use crate::error::TaskError;
 
-/// How the files with licences begin in all spellings.
+/// The prefixes of the names of licence files, in upper case.
 const NAMES: [&str; 5] = ["LICENSE", "LICENCE", "COPYING", "NOTICE", "UNLICENSE"];
 
-/// All texts, each once, with the names of the crates that have it.
+/// Returns each distinct licence text once, with the names of the crates that use it.
 ///
 /// # Errors
-/// If cargo cannot tell the crates, or the source of one is not there.
+/// If cargo cannot list the crates, or the source of a crate is missing.
 pub(super) fn of_dependencies(root: &Path, platform: Platform) -> Result<String, TaskError> {
     let mut command = Command::new(cargo_program());
     command
@@ -50,12 +51,13 @@ pub(super) fn of_dependencies(root: &Path, platform: Platform) -> Result<String,
 struct Crate<'a> {
     name: &'a str,
     version: &'a str,
-    /// As its manifest has it, such as `MIT OR Apache-2.0`.
+    /// The licence expression in the crate's manifest, such as `MIT OR Apache-2.0`.
     licence: &'a str,
 }
 
 impl<'a> Crate<'a> {
-    /// Reads a line such as `log v0.4.0<tab>MIT`, unless it is about a crate of this workspace, which has a path.
+    /// Parses a line such as `log v0.4.0<tab>MIT`. Returns `None` for a crate of this workspace, whose line includes a
+    /// path.
     fn of_line(line: &'a str) -> Option<Self> {
         let (package, licence) = line.trim_end_matches(" (*)").split_once('\t')?;
         let (name, version) = package.split_once(" v")?;

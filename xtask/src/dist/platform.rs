@@ -1,4 +1,4 @@
-//! The platforms that get packages, and what each kind of package calls them.
+//! The platforms for which packages are made, and their names in each package format.
 
 use std::env::consts::{ARCH, OS};
 use std::fmt;
@@ -24,7 +24,7 @@ impl Platform {
         Self::ALL.into_iter().find(|platform| platform.to_string() == name)
     }
 
-    /// That of this machine, if packages can be made on it.
+    /// The platform of this machine; `None` if packages cannot be made on it.
     pub(super) fn host() -> Option<Self> {
         Self::named(&format!("{ARCH}-{OS}")).filter(|host| !host.is_macos)
     }
@@ -46,7 +46,8 @@ impl Platform {
         if self.is_arm { "arm64" } else { "amd64" }
     }
 
-    /// In alphabetical order, as in the name of a wheel. A static binary suits every C library.
+    /// The platform tags of the wheel, in alphabetical order as in its file name. A static binary works with every C
+    /// library.
     pub(super) fn wheel_tags(self) -> Vec<String> {
         let processor = self.processor();
         if self.is_macos {

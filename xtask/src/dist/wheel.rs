@@ -1,5 +1,6 @@
-//! The wheels. That of the programs is for `uv tool install` and `pipx`: the binaries are its scripts, so no Python starts
-//! when they run. That of the Python package suits every system.
+//! Makes the two wheels. The wheel with the programs is for `uv tool install` and `pipx`. It installs the binaries
+//! directly as scripts, so running them does not start Python. The wheel with the Python package works on every
+//! platform.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,7 +13,7 @@ use crate::error::TaskError;
 const NAME: &str = "tripod-cli";
 const README: &str = include_str!("wheel/README.md");
 
-/// Makes the wheel in `folder`, by way of `tree`.
+/// Makes the wheel with the programs in `folder`, after collecting its files in `tree`.
 pub(super) fn package(
     release: &Release,
     build: &Build,
@@ -37,7 +38,7 @@ pub(super) fn package(
     Ok(folder.join(format!("{name}-py3-none-{}.whl", tags.join("."))))
 }
 
-/// Makes the wheel of the folder `python`.
+/// Makes the wheel of the Python package, whose source is in the folder `python`.
 pub(super) fn python_package(release: &Release, folder: &Path) -> Result<PathBuf, TaskError> {
     let mut command = Command::new("uv");
     command

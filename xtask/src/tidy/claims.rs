@@ -1,12 +1,13 @@
-//! Claims of the docs stand in `claims.toml`, and what that says still stands in the docs and the source.
+//! Checks that `claims.toml` lists the claims of the docs, and that the docs and the source still contain the text that
+//! it quotes.
 //!
-//! Only words that promise a check of everything are looked for, and only where a reader meets them:
-//! `docs`, README.md and ARCHITECTURE.md.
+//! A claim is recognised by a word that promises an exhaustive check. Only `docs`, README.md and ARCHITECTURE.md are
+//! searched for these words.
 
 use super::{Finding, Tree};
 use crate::claims::ClaimsFile;
 
-/// Words that are true only of what is checked, in lower case.
+/// Words, in lower case, that the docs may use only within a claim of `claims.toml`.
 const WORDS: [&str; 8] = [
     "model-checked",
     "stateright",
@@ -68,7 +69,7 @@ fn on_one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// Those of the words that are in `text` as words of their own.
+/// The entries of `WORDS` that occur in `text` as whole words.
 fn find_words(text: &str) -> impl Iterator<Item = &'static str> {
     let text = text.to_lowercase();
     let is_alone = |text: &str, word: &str| {

@@ -56,7 +56,8 @@ fn graph<'a>(modules: &'a [(&str, Module)]) -> Graph<'a> {
     let mut graph = Graph::new();
     for (file, module) in modules {
         for import in module.imports.iter().filter(|import| !import.is_in_test) {
-            // Where the two paths part, they name siblings. An item of an ancestor imports nothing, so ends no cycle.
+            // At the first level where the two paths differ, they name siblings. If they do not differ, the import is
+            // an item of an ancestor, which cannot be part of a cycle.
             if let Some(level) = module.path.iter().zip(&import.path).position(|(a, b)| a != b) {
                 let imported = graph.entry(&module.path[..=level]).or_default();
                 let place = || format!("{file}:{}", import.line);

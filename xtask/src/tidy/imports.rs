@@ -8,7 +8,7 @@
 pub(super) struct Import<'a> {
     pub(super) line: usize,
     pub(super) path: Vec<&'a str>,
-    /// Whether it is in an item under `#[cfg(test)]`.
+    /// Whether the import is in an item under `#[cfg(test)]`.
     pub(super) is_in_test: bool,
 }
 
@@ -18,12 +18,12 @@ pub(super) struct Module<'a> {
     /// The path from the root of the crate; empty for the root.
     pub(super) path: Vec<&'a str>,
     pub(super) imports: Vec<Import<'a>>,
-    /// The modules that it declares under `#[cfg(test)]`.
+    /// The modules that the file declares under `#[cfg(test)]`.
     pub(super) test_modules: Vec<Vec<&'a str>>,
 }
 
 impl<'a> Module<'a> {
-    /// Reads a file; `None` if it is no Rust file below the folder `sources`.
+    /// Reads the imports of a file; `None` if it is not a Rust file below the folder `sources`.
     pub(super) fn read(sources: &str, file: &'a str, text: &'a str) -> Option<Self> {
         let path = match file.strip_prefix(sources)?.strip_prefix('/')?.strip_suffix(".rs")? {
             "lib" | "main" => Vec::new(),
@@ -56,7 +56,8 @@ impl<'a> Module<'a> {
                 ["mod", name, ";", ..] if is_in_test => {
                     self.test_modules.push(here().chain([*name]).collect());
                 }
-                // Neither the middle of `super::super::a`, nor the visibility `pub(in crate::a)`.
+                // Match only the start of a path. Skip the second `super` of `super::super::a`, and the visibility
+                // `pub(in crate::a)`.
                 ["crate" | "super", "::", ..]
                     if !matches!(tokens[..index], [.., "(", "in"] | [.., "::"]) =>
                 {
@@ -107,7 +108,7 @@ fn read_paths<'a>(
         }
         "crate" => path.clear(),
         "super" => drop(path.pop()),
-        // The last is the beginning of a turbofish.
+        // `<` is the beginning of a turbofish.
         "self" | "*" | "<" => {}
         name => path.push(name),
     }
@@ -118,7 +119,8 @@ fn read_paths<'a>(
     index + 1
 }
 
-/// Splits source code into words, `::` and single signs, each with its line. Leaves out comments and literals.
+/// Splits source code into words, `::` and single punctuation characters, each with its line. Leaves out comments and
+/// literals.
 fn tokens(text: &str) -> Vec<(usize, &str)> {
     let mut rest = text;
     let mut line = 1;

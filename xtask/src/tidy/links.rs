@@ -1,7 +1,7 @@
 //! Relative links of the pages lead to files and headings that exist.
 //!
-//! Reads inline links, images and reference definitions; leaves code and addresses alone. Headings
-//! are lines that begin with `#`, and have the anchors that GitHub gives them.
+//! The check reads inline links, images and reference definitions, and ignores code and absolute URLs. Headings are
+//! lines that begin with `#`, and have the anchors that GitHub gives them.
 
 use std::collections::HashSet;
 
@@ -31,7 +31,7 @@ fn remedy_if_broken(tree: &Tree, page: &str, target: &str) -> Option<String> {
     let Some(file) = file.filter(|file| tree.holds(file)) else {
         return Some("mend the path (from the page's own folder), or remove the link".to_owned());
     };
-    // In other files than pages, an anchor names a line.
+    // In a file that is not Markdown, an anchor names a line, and is not checked.
     let text = tree.text(&file).filter(|_| file.ends_with(".md") && !anchor.is_empty())?;
     (!anchors(text).contains(anchor)).then(|| format!("name a heading that {file} has"))
 }
@@ -73,10 +73,10 @@ fn has_scheme(target: &str) -> bool {
         || target.starts_with("//")
 }
 
-/// `target` as a path from the root; none if it leaves the tree.
+/// Resolves the link `target` of `page` to a path from the root; `None` if it leads out of the tree.
 fn resolve(page: &str, target: &str) -> Option<String> {
     let folder = page.rsplit_once('/').map_or("", |(folder, _)| folder);
-    // As on the forges, a leading slash is the root of the repository.
+    // As on GitHub, a leading slash stands for the root of the repository.
     let base = if target.starts_with('/') { "" } else { folder };
     let mut parts = Vec::new();
     for part in base.split('/').chain(target.split('/')) {
@@ -150,7 +150,8 @@ fn targets_in_line(line: &str) -> Vec<String> {
     inline.map(in_parentheses).chain(definition).filter_map(target_of).collect()
 }
 
-/// What stands before the parenthesis that closes the link; its own pairs are part of it.
+/// Returns `text` up to the parenthesis that closes the link. Balanced pairs of parentheses belong to the link's
+/// target.
 fn in_parentheses(text: &str) -> &str {
     let mut depth = 0;
     let end = text.find(|character| {

@@ -1,4 +1,4 @@
-//! The manifests of the workspace: how they are found, and what each must say.
+//! Finds the manifests of the workspace, and checks that each inherits the workspace's lints.
 
 use toml::{Table, Value};
 
@@ -8,12 +8,12 @@ use super::tree::Tree;
 /// A crate of the workspace.
 pub(super) struct Crate {
     pub(super) name: String,
-    /// Its manifest's.
+    /// The path of the crate's manifest.
     pub(super) path: String,
     pub(super) manifest: Table,
 }
 
-/// Reports manifests that cannot be read and crates that leave the workspace's lints.
+/// Reports manifests that cannot be read, and crates that do not inherit the workspace's lints.
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     manifests(tree)
         .filter_map(|(path, text)| match parse_member(path, text) {
@@ -42,7 +42,7 @@ pub(super) fn workspace(tree: &Tree) -> Table {
     }
 }
 
-/// The folders of the workspace's crates, as `members` in the root manifest has them.
+/// The folder of the workspace crate that contains `path`, if any. The patterns match `members` in the root manifest.
 pub(super) fn member_folder(path: &str) -> Option<&str> {
     let mut parts = path.split('/');
     let folder_parts = match parts.next()? {

@@ -48,7 +48,7 @@ fn phrases(text: &str) -> impl Iterator<Item = (usize, &str)> {
     })
 }
 
-/// The path in a phrase, without an item or a line behind a colon; none if it is code.
+/// The path in a phrase, without any suffix after `:` or `#`; `None` if the phrase is not a path.
 fn path_of(phrase: &str) -> Option<&str> {
     let path = phrase.split([':', '#']).next()?;
     let is_file =
@@ -100,7 +100,7 @@ mod tests {
     fn a_crate_that_the_page_does_not_name_is_found() {
         let b = ("crates/tripod-b/Cargo.toml", "[package]\nname = \"tripod-b\"");
         assert_places(check, &[(FILE, TEXT), A, XTASK, HTTP, BODY, b], &[FILE]);
-        // Its name alone leads nobody to the folder.
+        // The crate's name alone is not enough, because it does not tell a reader the folder.
         let text = format!("{TEXT}`tripod-b` is new.\n");
         assert_places(check, &[(FILE, &text), A, XTASK, HTTP, BODY, b], &[FILE]);
     }

@@ -1,7 +1,7 @@
-//! Modules of the scheduler, the memory manager, the metrics and the machine's rules import only what is below them.
+//! Modules of the scheduler, the memory manager and the machine's rules import only what is below them.
 //!
-//! So state machines stay free of locks, clocks and tokio, an engine knows of the API only plain values, and a browser
-//! can read what a collector sends.
+//! This keeps state machines free of locks, clocks and tokio. It lets an engine use only plain value types of the API.
+//! It also lets the code that decodes a collector's frames run in a browser.
 
 use super::Finding;
 use super::imports::{Import, Module};
@@ -9,13 +9,12 @@ use super::tree::Tree;
 
 const SCHEDULER: &str = "crates/tripod-scheduler/src";
 const MEMORY: &str = "crates/tripod-memory/src";
-const METRICS: &str = "crates/tripod-metrics/src";
 
 /// A top-level module, and what it may import of its crate besides itself. Modules that are not here may import
 /// everything.
 type Layer = (&'static str, &'static [&'static str]);
 
-const LAYERS: [(&str, &[Layer]); 4] = [
+const LAYERS: [(&str, &[Layer]); 3] = [
     (
         "crates/tripod-machine/src",
         &[
@@ -25,7 +24,6 @@ const LAYERS: [(&str, &[Layer]); 4] = [
             ("rules", &["estimates", "resources", "tuning"]),
         ],
     ),
-    (METRICS, &[("frames", &[])]),
     (
         SCHEDULER,
         &[
@@ -53,7 +51,7 @@ const LAYERS: [(&str, &[Layer]); 4] = [
         &[
             ("sync", &[]),
             ("sys", &[]),
-            // Its tests draw random numbers.
+            // The tests of `accounting` use random numbers.
             ("accounting", &["sys", "random"]),
             ("cache", &["accounting", "sync", "sys"]),
             ("pressure", &["sync"]),
@@ -98,7 +96,8 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     findings.flatten().collect()
 }
 
-/// The layer of a module of the scheduler's engine: its parts are below `shared`, and the loops that run it above.
+/// The layer of a module of the scheduler's engine. The parts of the engine are below `shared`, and the loops that run
+/// the engine are above `shared`.
 fn engine_layer(path: &[&str]) -> Option<u8> {
     match path {
         // Tests and their fixture drive the parts through the whole engine.
@@ -112,7 +111,7 @@ fn engine_layer(path: &[&str]) -> Option<u8> {
 
 fn check_engine(file: &str, module: &Module) -> Vec<Finding> {
     let Some(own) = engine_layer(&module.path) else { return Vec::new() };
-    // The waker of a task has nothing but its cell to find the scheduler.
+    // The waker of a task can reach the scheduler only through the task's cell, so `cell` may import `shared`.
     let highest = if module.path.starts_with(&["engine", "cell"]) { own.max(1) } else { own };
     let upward = module.imports.iter().filter(|it| engine_layer(&it.path) > Some(highest));
     let findings = upward.map(|Import { line, path, .. }| {

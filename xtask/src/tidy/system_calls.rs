@@ -1,4 +1,4 @@
-//! Only `tripod-os` calls the system, so that a port to another one changes a single crate.
+//! Only `tripod-os` makes system calls, so that a port to another operating system changes a single crate.
 
 use super::Finding;
 use super::tree::Tree;

@@ -1,4 +1,5 @@
-//! Each crate has one integration binary, `tests/it/main.rs`, and every file beside it is in it.
+//! Each crate has one binary of integration tests, `tests/it/main.rs`, and every other file in that folder is one of
+//! its modules.
 //!
 //! A file that no module declares is silently never compiled, and its tests never run.
 
@@ -18,21 +19,21 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
         .collect()
 }
 
-/// Checks the file at `path`; `below` is where it lies below `tests/`, without its ending.
+/// Checks the file at `path`. `below` is its path relative to `tests/`, without the extension.
 fn check_file(tree: &Tree, path: &str, below: &str) -> Option<Finding> {
     let is_binary = match below.split('/').collect::<Vec<_>>()[..] {
         [_] => true,
         [folder, "main"] => folder != "it",
         _ => false,
     };
-    // It cannot share a binary with tests that need another allocator.
+    // A test that sets its own global allocator needs its own binary.
     if is_binary && !tree.text(path).is_some_and(|text| text.contains("#[global_allocator]")) {
         let remedy = "move it below tests/it/ as a module of tests/it/main.rs";
         let problem = "a second integration binary, linked on its own";
         return Some(Finding::new(path, problem, remedy));
     }
     let in_runner = below.strip_prefix("it/")?;
-    // A mod.rs has a check of its own.
+    // Another check reports files named `mod.rs`.
     if in_runner == "main" || in_runner.ends_with("/mod") {
         return None;
     }
@@ -62,7 +63,7 @@ fn parent_module(path: &str) -> Option<(String, &str)> {
     Some((parent, file.strip_suffix(".rs")?))
 }
 
-/// Names of all modules that stand as `mod name;` outside of comments.
+/// The names of all modules that `text` declares as `mod name;` outside of comments.
 fn declared_modules(text: &str) -> BTreeSet<String> {
     let code = without_comments(text).replace(';', " ; ");
     let words: Vec<&str> = code
@@ -76,8 +77,8 @@ fn declared_modules(text: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// `text` without line and (nested) block comments. Knows nothing of strings: a runner has none
-/// that could hide a declaration.
+/// `text` without line comments and (nested) block comments. String literals get no special treatment, because the
+/// files that declare test modules have no string that could hide a declaration.
 fn without_comments(text: &str) -> String {
     let mut code = String::with_capacity(text.len());
     let mut depth = 0_usize;

@@ -1,7 +1,7 @@
 //! The files of the project, read once, so that the checks are functions over text and paths.
 //!
-//! The tree is walked, not asked of git: the checks hold in an unpacked archive as well. Symbolic
-//! links are listed but not followed.
+//! The files are found by walking the folders, not by asking git, so the checks also work in an unpacked archive.
+//! Symbolic links are listed but not followed.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,10 +9,10 @@ use std::path::Path;
 
 use crate::error::TaskError;
 
-/// Endings of the files whose text the checks read.
+/// The extensions of the files whose text the checks read.
 const TEXT_ENDINGS: [&str; 5] = [".md", ".rs", ".toml", ".sh", ".lock"];
 
-/// Every file by its path from the root, parted by `/`; with its text where a check may read it.
+/// All files, by their `/`-separated paths from the root. The text is included for files that a check may read.
 pub(super) struct Tree {
     files: BTreeMap<String, Option<String>>,
 }
@@ -62,7 +62,7 @@ fn read_folder(
     files: &mut BTreeMap<String, Option<String>>,
 ) -> Result<(), TaskError> {
     let failed = |source| TaskError::Read { path: folder.to_path_buf(), source };
-    // A folder that only happens to be called target, say a module's, is read.
+    // `target` is skipped only beside a `Cargo.toml`. Any other folder of that name, such as a module's, is read.
     let is_package = folder.join("Cargo.toml").exists();
     for entry in fs::read_dir(folder).map_err(failed)? {
         let entry = entry.map_err(failed)?;
@@ -81,7 +81,8 @@ fn read_folder(
     Ok(())
 }
 
-/// The text of a file that ends as one, or that has no ending and is a script by its first line.
+/// Returns the text of a file that has one of the `TEXT_ENDINGS`, or that has no extension and begins like a script.
+/// Returns `None` for other files.
 fn read_text(path: &Path, name: &str) -> Result<Option<String>, TaskError> {
     let ends_as_text = TEXT_ENDINGS.iter().any(|ending| name.ends_with(ending));
     if !ends_as_text && name.contains('.') {

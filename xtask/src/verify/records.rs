@@ -1,6 +1,6 @@
-//! `target/verify`: what each check has said, and on which state of the tree it has held.
+//! The folder `target/verify`: the output of each check, and the state of the tree on which the check has passed.
 //!
-//! A check is known by its command, so one that fuzzed for 10 seconds does not stand for one of a minute.
+//! A record includes the check's command, so fuzzing for 10 seconds does not count as having fuzzed for a minute.
 
 use std::path::PathBuf;
 use std::{fs, io};
@@ -8,7 +8,8 @@ use std::{fs, io};
 use super::checks::Check;
 use crate::error::TaskError;
 
-/// The folder with a log and a mark for each check.
+/// The folder that has two files for each check: its log, and a mark that says on which state of the tree it has
+/// passed.
 #[derive(Debug)]
 pub(super) struct Records(PathBuf);
 
@@ -26,16 +27,16 @@ impl Records {
         self.0.join(format!("{}.log", check.name))
     }
 
-    /// Whether the check has held on this state.
+    /// Whether the check has already passed on this `state` of the tree.
     pub(super) fn has_held(&self, check: &Check, state: Option<&str>) -> bool {
         let held = fs::read_to_string(self.mark(check));
         state.is_some_and(|state| held.is_ok_and(|held| held == text(check, state)))
     }
 
-    /// Remembers that the check has held on a state, or forgets that it ever did.
+    /// Records that the check has passed on this `state` of the tree. `None` erases the record.
     ///
     /// # Errors
-    /// If that cannot be written.
+    /// If the record cannot be written.
     pub(super) fn note(&self, check: &Check, state: Option<&str>) -> io::Result<()> {
         fs::write(self.mark(check), state.map(|state| text(check, state)).unwrap_or_default())
     }

@@ -1,21 +1,21 @@
-//! Which check starts next beside those that run: a decision without processes, files or a clock.
+//! Decides which check starts next, given the checks that are running. This module uses no processes, files or clock.
 
-/// What a check takes of the machine.
+/// The resources that a check needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Load {
-    /// One processor, or less if it mostly waits. Cargo locks a target folder only while it builds, with all
-    /// processors, so checks that share one lose nothing by waiting for each other there.
+    /// One processor, or less if the check mostly waits. Cargo locks a target folder only while it builds, and a build
+    /// uses all processors. So checks that share a target folder lose no time by waiting for its lock.
     Processor,
-    /// The one copy of the tree in which bugs are planted. Most of the time goes into building one crate and running
-    /// one test for each bug, which leaves a processor to others.
+    /// Exclusive use of the copy of the tree in which bugs are planted. Such a check mostly builds one crate and runs
+    /// one test for each bug, which leaves a processor for other checks.
     Copy,
-    /// All processors, or silence, since it measures.
+    /// The whole machine, because the check uses all processors or takes measurements that other work would disturb.
     Machine,
 }
 
 /// The index in `waiting` of the next check that can start beside those that are `running`.
 ///
-/// It is the first that fits, so others overtake a check that needs the whole machine.
+/// The first check that fits is chosen, so other checks overtake a check that needs the whole machine.
 pub(super) fn next(waiting: &[Load], running: &[Load], processors: usize) -> Option<usize> {
     if running.len() >= processors || running.contains(&Load::Machine) {
         return None;
@@ -32,7 +32,8 @@ mod tests {
     use super::Load::{Copy, Machine, Processor};
     use super::*;
 
-    /// What runs together, from the first start to the last, if the check that began first always ends first.
+    /// The sets of checks that run together, from the first start to the last, assuming that checks end in the order in
+    /// which they began.
     fn rounds(mut waiting: Vec<Load>, processors: usize) -> Vec<Vec<Load>> {
         let mut running = Vec::new();
         let mut rounds = Vec::new();
