@@ -1,12 +1,12 @@
-// The browser's side of the dashboard: it reports what happens to the program, and does what that asks for.
-// The program itself is Rust; see crates/tripod-web/src/app.rs.
+// The browser's side of the dashboard: it reports events to the WebAssembly program, and carries out its requests. The
+// program itself is Rust; see crates/tripod-web/src/app.rs.
 
 const page = document.getElementById('page');
 const nodes = [page];
 const ids = new WeakMap();
 const streams = new Map();
 const requests = new Map();
-/** How long a question may take, in milliseconds. A change may take longer. */
+/** The timeout of a GET request, in milliseconds. Requests that change something have no timeout. */
 const PATIENCE = 30_000;
 const RETRY = 1_000;
 let program;
@@ -21,7 +21,7 @@ function write(bytes) {
 
 const encode = (text) => new TextEncoder().encode(text);
 
-/** Tells the program what has happened: a function of its own, a text, and numbers. */
+/** Reports an event: copies `text` into the program's memory, and calls the exported function `event` with `numbers`. */
 function tell(event, text, ...numbers) {
   write(encode(text));
   program[event](...numbers);
@@ -32,11 +32,11 @@ let isDue = false;
 /** Where to scroll to once the next page is shown. */
 let scrollDue;
 
-/** Updates the page once, however much has happened. */
+/** Schedules one update of the page, however many events arrive before it. */
 function soon() {
   if (isDue) return;
   isDue = true;
-  // A hidden page has no frames.
+  // A hidden page gets no animation frames.
   if (document.hidden) setTimeout(turn);
   else requestAnimationFrame(turn);
 }
@@ -49,7 +49,7 @@ function turn() {
   const follows = () => [...page.querySelectorAll('[data-follow]')];
   const left = new Set(follows().filter((node) => !isAtEnd(node)));
   for (const [kind, id, ...rest] of changes) change[kind](id, ...rest);
-  // Output stays at its end until somebody scrolls up.
+  // Output stays scrolled to its end until the user scrolls up.
   follows().filter((node) => !left.has(node)).forEach((node) => node.scrollTop = node.scrollHeight);
   if (scrollDue !== undefined) scrollTo(0, scrollDue);
   scrollDue = undefined;
@@ -58,7 +58,7 @@ function turn() {
 
 const isAtEnd = (node) => node.scrollHeight - node.scrollTop - node.clientHeight < 30;
 
-/** What the user may have changed since is set as a property, and the rest as an attribute. */
+/** The user can change these values, so they are set as properties. All others are set as attributes. */
 const PROPERTIES = new Set(['value', 'checked', 'selected']);
 
 const change = {
@@ -68,9 +68,9 @@ const change = {
     nodes[id] = prefix ? document.createElementNS('http://www.w3.org/2000/svg', name) : document.createElement(name);
     ids.set(nodes[id], id);
   },
-  /** Creates a text. */
+  /** Creates a text node. */
   t: (id, text) => nodes[id] = document.createTextNode(text),
-  /** Changes a text. */
+  /** Changes the text of a text node. */
   s: (id, text) => nodes[id].data = text,
   /** Sets an attribute. */
   a(id, name, value) {
@@ -85,7 +85,7 @@ const change = {
     if (PROPERTIES.has(name) && name in node) node[name] = name === 'value' ? '' : false;
     else node.removeAttribute(name);
   },
-  /** Places a node behind another, or first. */
+  /** Inserts a node into `parent` after the node `after`, or as the first child if `after` is not set. */
   p(id, parent, after) {
     nodes[parent].insertBefore(nodes[id], after ? nodes[after].nextSibling : nodes[parent].firstChild);
     if (nodes[id].localName === 'dialog') nodes[id].showModal();
@@ -97,13 +97,13 @@ const change = {
   },
 };
 
-/** An address below that of the page. A password in that one, which a proxy may want, must not be in it. */
+/** Resolves `path` against the page's URL, without any password for a proxy that this URL may contain. */
 const address = (path) => new URL(path, location.origin + location.pathname);
 
-/** A pasted token may have invisible characters, with which `fetch` would send nothing at all. */
+/** The request headers. Invisible characters are removed from a pasted token, since `fetch` would refuse them. */
 const headersOf = (token) => ({ 'x-tripod-dashboard': '1', ...(token && { 'x-tripod-token': token.replace(/[^!-~]/g, '') }) });
 
-/** The server sends its 401 as a 403 with a challenge, or the browser would forget the password of a proxy. */
+/** Restores the status 401. The server sends a 403 instead, since a 401 makes the browser forget a proxy's password. */
 const statusOf = ({ status, headers }) => status === 403 && headers.get('www-authenticate') === 'Bearer' ? 401 : status;
 
 const perform = {
@@ -117,7 +117,7 @@ const perform = {
     try {
       const response = await fetch(address(path), { method, headers, body, signal: own.signal, cache: 'no-store' });
       Object.assign(answer, { status: statusOf(response), text: await response.text() });
-      // What it has cost the server, without the time on the line.
+      // The time that the server spent on the request, without the time on the network.
       answer.took = response.headers.get('server-timing')?.match(/tripod;dur=([\d.]+)/)?.[1];
     } catch {
       answer.status = 0;
@@ -127,7 +127,7 @@ const perform = {
     tell('answer', answer.text, request, answer.status, Number(answer.took ?? performance.now() - begin));
   },
   async wait({ request, path, token }) {
-    // One tab asks for all, or six hidden ones would use up the connections. Only HTTPS and loopback have locks.
+    // One tab asks for all tabs, or six hidden tabs would use up the connections. Locks need HTTPS or loopback.
     const tabs = navigator.locks && openChannel(`${path} ${token}`);
     if (!tabs) return;
     waiting?.abort();
@@ -137,7 +137,7 @@ const perform = {
       answer = data;
       own.abort();
     });
-    // Other pages of the host can list the names of locks, so this has only enough of the token to tell runs apart.
+    // Other pages of the host can list lock names, so the name has just enough of the token to tell runs apart.
     await navigator.locks.request(`${path} ${token.slice(0, 6)}`, { signal: own.signal }, async () => {
       answer = await fetchPatiently(path, token, own.signal);
       tabs.postMessage(answer);
@@ -157,7 +157,7 @@ const perform = {
       if (response.ok) await read(stream, own, response.body.getReader());
       status = statusOf(response);
     } catch {
-      // The connection is lost, which the end says as well.
+      // The connection is lost. `end_stream` below reports this with the status 0.
     }
     if (streams.get(stream) !== own) return;
     streams.delete(stream);
@@ -183,7 +183,7 @@ const perform = {
     signOuts?.postMessage(null);
   },
   async copy({ text }) {
-    // The clipboard is there only on secure connections.
+    // The clipboard API exists only on secure connections.
     if (navigator.clipboard) return navigator.clipboard.writeText(text);
     const field = Object.assign(document.createElement('textarea'), { value: text });
     page.append(field);
@@ -194,7 +194,7 @@ const perform = {
   title: ({ title }) => document.title = title,
 };
 
-/** Repeats a request until the server answers it; a status from 500 is that of a proxy. Throws if it is aborted. */
+/** Repeats a request until the server answers. A status of 500 or more counts as a proxy's answer. Throws if aborted. */
 async function fetchPatiently(path, token, signal) {
   for (;;) {
     try {
@@ -218,7 +218,7 @@ async function read(stream, own, reader) {
   }
 }
 
-/** Uses a store of the browser, which may be blocked. */
+/** Calls `use` with `window[name]`, such as `localStorage`. Returns null if the browser blocks that feature. */
 function withStore(name, use) {
   try {
     return use(window[name]);
@@ -232,12 +232,12 @@ const openChannel = (name) => withStore('BroadcastChannel', (Channel) => new Cha
 
 /** A proxy may have several servers under one host name, so each path has its own token. */
 const TOKEN = `tripod-token ${address('.').pathname}`;
-/** Where a token may be; the first counts. Earlier versions have stored it without the path. */
+/** The places where a token may be stored; the first token found is used. Earlier versions used a key without the path. */
 const PLACES = [TOKEN, 'tripod-token'].flatMap((key) => [['sessionStorage', key], ['localStorage', key]]);
 const keptAt = ([name, key]) => withStore(name, (store) => store.getItem(key));
 const keptToken = () => PLACES.map(keptAt).find(Boolean) ?? '';
 const clear = ([name, key]) => withStore(name, (store) => store.removeItem(key));
-/** The time of the last sign-out. A tab keeps the value from when it signed in. */
+/** The storage key for the time of the last sign-out. Each tab keeps the value that it saw when it signed in. */
 const SIGNED_OUT = `tripod-signed-out ${address('.').pathname}`;
 const lastSignOut = (name) => keptAt([name, SIGNED_OUT]) ?? '';
 
@@ -246,11 +246,11 @@ function signOut() {
   tell('sign_out', '');
 }
 
-/** What an element has to say besides its action. */
+/** The value that is reported with an element's action: the state of a checkbox, or the text of a field. */
 const valueOf = (node) => node.type === 'checkbox' ? String(node.checked) : node.value ?? '';
 
 for (const event of ['click', 'input', 'change', 'submit', 'cancel']) {
-  // Not all of these bubble, but all are seen on their way down.
+  // Not all of these events bubble, so listen in the capture phase.
   page.addEventListener(event, (happened) => {
     const node = happened.target.closest(`[data-${event}]`);
     if (!node) return;
@@ -259,11 +259,11 @@ for (const event of ['click', 'input', 'change', 'submit', 'cancel']) {
   }, true);
 }
 
-/** Where the pointer is on a plot, in thousandths of its width; -1 if it is on none. */
+/** The pointer's position on a plot, in thousandths of the plot's width; -1 if the pointer is not on a plot. */
 let pointed = -1;
 for (const event of ['pointermove', 'pointerdown', 'pointerleave']) {
   page.addEventListener(event, ({ target, clientX, pointerType }) => {
-    // The values stay when a finger is lifted, since it has covered them.
+    // Keep showing the values when a finger is lifted, since the finger was covering them.
     if (event === 'pointerleave' && pointerType === 'touch') return;
     const area = target.closest('.plot .area')?.getBoundingClientRect();
     const place = area ? Math.round(1000 * Math.max(0, Math.min(1, (clientX - area.left) / area.width))) : -1;
@@ -273,10 +273,10 @@ for (const event of ['pointermove', 'pointerdown', 'pointerleave']) {
   });
 }
 
-// Over HTTP/1, a browser has six connections for all windows of a host, and requests need one of them. So the windows
-// tell each other how many streams they have, and those that were used longest ago give theirs up.
+// Over HTTP/1, all windows of a host share six connections, and one must stay free for requests. So the windows tell
+// each other how many streams they have, and the least recently used windows close their streams.
 const STREAMS_MAX = 5;
-/** A window that has said nothing for this many milliseconds is gone. */
+/** A window that has sent no message for this many milliseconds is assumed to be closed. */
 const SILENCE_MAX = 5_000;
 const isMultiplexed = /^h[23]/.test(performance.getEntriesByType('navigation')[0]?.nextHopProtocol);
 const windows = isMultiplexed ? null : openChannel('tripod-streams');
@@ -332,7 +332,7 @@ setInterval(() => {
   tell('tick', '', Date.now());
   if (!document.hidden) shareStreams();
 }, 1000);
-// The browser would scroll before the page is there. Entries of the history that were shown before have a state.
+// The browser would restore scrolling before the page is drawn. History entries that were shown before have a state.
 history.scrollRestoration = 'manual';
 history.replaceState(true, '');
 const scrolls = new Map();
@@ -343,10 +343,10 @@ addEventListener('hashchange', ({ oldURL, newURL }) => {
   history.replaceState(true, '');
   tell('go_to', location.hash);
 });
-// The browser may keep a page that was left, with its connections, of which there are few.
+// The browser may cache a page that the user has left, so close its connections, which are scarce.
 addEventListener('pagehide', () => [...streams.values(), waiting].forEach((own) => own?.abort()));
 document.addEventListener('visibilitychange', () => {
-  // A frame that was due may never come.
+  // An animation frame that was requested before the page was hidden may never come.
   isDue = false;
   tellVisible();
   noteUse();
