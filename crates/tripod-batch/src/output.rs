@@ -5,7 +5,7 @@
 //! them from disturbing the progress bar. That bar is one of the [`Displays`].
 
 pub use capture::{Capture, CapturedStream, Finished, GateCloser};
-pub use composed::{ComposedCommand, Travel};
+pub use composed::{ComposedCommand, RemoteSetup};
 pub use console_writer::ConsoleWriter;
 pub use displays::{Displays, Refresh};
 pub use live::{LiveOutput, Tag};

@@ -21,16 +21,16 @@ use tripod_runner::{Need, NoResult};
 
 use crate::engine::Plan;
 use crate::engine::start::OwnProgram;
-use crate::engine::tool::{self, Janitor};
+use crate::engine::tool::{self, ExitCleanup};
 use crate::files;
 use crate::frame::{Bytes, Command, FilePlace, FromClient, Setup};
 use crate::rules::{Action, Rules, WorkerId};
-use attempts::Attempt;
+use attempts::RemoteAttempt;
 pub use directory::SharedDirectory;
 use host_files::HostFiles;
 use link::Link;
 pub use record::{EarlierWorkers, WorkerRecord, WorkerState};
-use sources::Source;
+use sources::WorkerSource;
 pub use view::{Machine, Running, Totals};
 
 mod attempts;
@@ -147,12 +147,12 @@ struct Client<O> {
     /// How much output each worker may send ahead.
     window_bytes: u64,
     surroundings: Surroundings,
-    sources: Vec<Source>,
+    sources: Vec<WorkerSource>,
     host_files: Option<HostFiles>,
     links: BTreeMap<WorkerId, Link>,
     /// How many workers have been requested so far.
     orders: u64,
-    attempts: HashMap<u64, Box<Attempt<O>>>,
+    attempts: HashMap<u64, Box<RemoteAttempt<O>>>,
     /// How many commands the run has not submitted yet.
     backlog: usize,
     next_start: Duration,
@@ -161,7 +161,7 @@ struct Client<O> {
     is_closed: bool,
     /// Whether the user has been warned that commands are expected to take longer than a worker lives.
     is_short_lifetime_told: bool,
-    janitors: Vec<Janitor>,
+    exit_cleanups: Vec<ExitCleanup>,
     events: Vec<Event>,
     /// Notified when there is an event, or room for a command.
     changed: Rc<Notify>,
@@ -188,7 +188,7 @@ impl<O: Output> Fleet<O> {
     pub async fn start(config: Config, surroundings: Surroundings) -> io::Result<Self> {
         let Config { plan, setup, common_files, common_root, delay, halts, failed_root } = config;
         tripod_os::files::raise_open_limit(descriptors_for(plan.workers()));
-        let mut janitors = Vec::new();
+        let mut exit_cleanups = Vec::new();
         let reaper = &surroundings.reaper;
         for engine in &plan.engines {
             for words in surroundings.earlier.tags().filter_map(|tag| engine.cleanup(tag)) {
@@ -196,7 +196,7 @@ impl<O: Output> Fleet<O> {
                 let _ = tool::run(reaper, words, &[]).await;
             }
             if let Some(words) = engine.cleanup(&plan.tag) {
-                janitors.push(Janitor::start(reaper, words).await.map_err(io::Error::other)?);
+                exit_cleanups.push(ExitCleanup::start(reaper, words).await.map_err(io::Error::other)?);
             }
         }
         let changed = Rc::new(Notify::new());
@@ -215,7 +215,7 @@ impl<O: Output> Fleet<O> {
                 program: Rc::new(plan.program),
                 logins: Rc::new(Semaphore::new(LOGINS_MAX)),
                 surroundings,
-                sources: plan.engines.into_iter().map(Source::new).collect(),
+                sources: plan.engines.into_iter().map(WorkerSource::new).collect(),
                 host_files: plan.host_list.map(HostFiles::new),
                 links: BTreeMap::new(),
                 orders: 0,
@@ -225,7 +225,7 @@ impl<O: Output> Fleet<O> {
                 asked: Duration::ZERO,
                 is_closed: false,
                 is_short_lifetime_told: false,
-                janitors,
+                exit_cleanups,
                 events: Vec::new(),
                 changed: Rc::clone(&changed),
                 peak: Totals::default(),
@@ -312,10 +312,10 @@ impl<O: Output> Fleet<O> {
             let _ = tokio::time::timeout(timeout, ended).await;
             self.client.borrow().links.values().for_each(Link::hang_up);
         }
-        let janitors = std::mem::take(&mut self.client.borrow_mut().janitors);
-        for janitor in janitors {
-            let words = janitor.words.join(" ".as_ref());
-            if let Err(reason) = janitor.finish().await {
+        let exit_cleanups = std::mem::take(&mut self.client.borrow_mut().exit_cleanups);
+        for exit_cleanup in exit_cleanups {
+            let words = exit_cleanup.words.join(" ".as_ref());
+            if let Err(reason) = exit_cleanup.finish().await {
                 self.client
                     .borrow_mut()
                     .say(format!("jobs may be left ({reason}); run: {}", words.display()));

@@ -118,7 +118,7 @@ pub(crate) enum CarrierKind {
 
 /// One request for a worker.
 #[derive(Debug)]
-pub(crate) struct Order {
+pub(crate) struct WorkerRequest {
     pub(crate) tag: String,
     pub(crate) number: u64,
     /// The size of the worker. It matters only for a pool.
@@ -250,7 +250,7 @@ impl Engine {
     }
 
     /// The name of the worker for `order`, or `None` if the worker has to report its own name.
-    pub(crate) fn worker_name(&self, order: &Order) -> Option<String> {
+    pub(crate) fn worker_name(&self, order: &WorkerRequest) -> Option<String> {
         match self {
             Self::Fixed(carrier) => carrier.name.clone(),
             Self::Slurm(_) => None,
@@ -288,7 +288,7 @@ impl Engine {
 
     /// Asks the engine for a job or pod for a worker. Do not cancel this future, or [`release`](Self::release) could
     /// overtake the request.
-    pub(crate) async fn request(&self, reaper: &Reaper, order: &Order) -> Result<(), String> {
+    pub(crate) async fn request(&self, reaper: &Reaper, order: &WorkerRequest) -> Result<(), String> {
         if let Self::Kubernetes(kubernetes) = self {
             kubernetes.create(reaper, order).await
         } else {
@@ -300,7 +300,7 @@ impl Engine {
     pub(crate) async fn status(
         &self,
         reaper: &Reaper,
-        order: &Order,
+        order: &WorkerRequest,
         carrier_words: &str,
     ) -> Status {
         match self {
@@ -312,7 +312,7 @@ impl Engine {
 
     /// Gives up a request that cannot get past `obstacle`, and returns the error. If a default size of Tripod was too
     /// large, later requests are smaller.
-    pub(crate) fn give_up(&self, order: &Order, obstacle: Obstacle, is_final: bool) -> NoWorker {
+    pub(crate) fn give_up(&self, order: &WorkerRequest, obstacle: Obstacle, is_final: bool) -> NoWorker {
         let reason = tool::in_one_line(obstacle.reason.lines());
         if let Some((pool, excess)) = self.pool_cell().zip(obstacle.excess)
             && let Some(lower) = pool.get().lowered(order.shape, excess)
@@ -342,7 +342,7 @@ impl Engine {
     /// that. Returns the new amount in words.
     pub(crate) fn shrink(
         &self,
-        order: &Order,
+        order: &WorkerRequest,
         scarce: Resource,
         needed_bytes: u64,
     ) -> Option<String> {
@@ -352,7 +352,7 @@ impl Engine {
     }
 
     /// The resources that the worker for `order` gets, unless the engine reports something else.
-    pub(crate) fn expected_grant(&self, order: &Order) -> Grant {
+    pub(crate) fn expected_grant(&self, order: &WorkerRequest) -> Grant {
         match self {
             Self::Fixed(carrier) => Grant { processors: carrier.processors, ..Grant::default() },
             Self::Slurm(slurm) => slurm.expected_grant(order.shape),
@@ -366,7 +366,7 @@ impl Engine {
     }
 
     /// The command of a carrier that runs `sh` on the worker's machine, or in the job or pod of `grant`.
-    pub(crate) fn carrier(&self, order: &Order, grant: &Grant) -> Command {
+    pub(crate) fn carrier(&self, order: &WorkerRequest, grant: &Grant) -> Command {
         let words = match self {
             Self::Fixed(carrier) => carrier.words.clone(),
             Self::Slurm(slurm) => slurm.words(order),
@@ -384,7 +384,7 @@ impl Engine {
     }
 
     /// The first line for the shell that starts a worker.
-    pub(crate) fn prelude(&self, order: &Order) -> String {
+    pub(crate) fn prelude(&self, order: &WorkerRequest) -> String {
         match self {
             Self::Fixed(_) => String::new(),
             Self::Slurm(_) => slurm::PRELUDE.to_owned(),
@@ -412,7 +412,7 @@ impl Engine {
         }
     }
 
-    pub(crate) async fn release(&self, reaper: &Reaper, order: &Order, is_silent: bool) {
+    pub(crate) async fn release(&self, reaper: &Reaper, order: &WorkerRequest, is_silent: bool) {
         match self {
             Self::Kubernetes(kubernetes) => kubernetes.delete(reaper, order).await,
             // A suspended job outlives its `srun`, and its stopped commands keep their locks.

@@ -24,7 +24,7 @@ const TEMPORARY: &str = ".tripod-";
 
 /// A file or a directory to send.
 #[derive(Debug)]
-pub(crate) struct Entry {
+pub(crate) struct FileToSend {
     pub(crate) path: PathBuf,
     /// The path that the entry gets on the other machine.
     name: PathBuf,
@@ -82,7 +82,7 @@ fn is_own(name: &OsStr) -> bool {
 
 /// Adds `asked`, which is relative to `root`, and everything below it to `entries`. After most errors it continues, and
 /// returns the first error at the end.
-pub(crate) fn list(root: &Path, asked: &Path, entries: &mut Vec<Entry>) -> io::Result<()> {
+pub(crate) fn list(root: &Path, asked: &Path, entries: &mut Vec<FileToSend>) -> io::Result<()> {
     let mut unvisited = vec![(root.join(asked), name_of(asked).to_owned())];
     let mut result = Ok(());
     while let Some((path, name)) = unvisited.pop() {
@@ -90,7 +90,7 @@ pub(crate) fn list(root: &Path, asked: &Path, entries: &mut Vec<Entry>) -> io::R
             Ok(file) => {
                 let is_directory = file.is_dir();
                 let stamp = Stamp::of(&file);
-                entries.push(Entry {
+                entries.push(FileToSend {
                     path,
                     name,
                     is_directory,
@@ -134,10 +134,10 @@ fn visit(
 /// Sends the `entries` in the frames that `frame` makes.
 pub(crate) async fn send<F: Serialize>(
     outbox: &Outbox,
-    entries: &[Entry],
+    entries: &[FileToSend],
     frame: impl Fn(Piece) -> F,
 ) -> io::Result<()> {
-    for Entry { path, name, is_directory, stamp, is_unchanged, stays } in entries {
+    for FileToSend { path, name, is_directory, stamp, is_unchanged, stays } in entries {
         outbox.room().await;
         if *is_directory {
             outbox.send(&frame(Piece::Directory { name: name.into(), mode: stamp.mode }));
@@ -208,9 +208,9 @@ pub(crate) fn hides(outer: &Path, inner: &Path) -> bool {
 }
 
 /// Fails if two different files would get one name.
-pub(crate) fn check_names<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> io::Result<()> {
+pub(crate) fn check_names<'a>(entries: impl IntoIterator<Item = &'a FileToSend>) -> io::Result<()> {
     let mut paths = HashMap::new();
-    for Entry { path, name, .. } in entries.into_iter().filter(|entry| !entry.is_directory) {
+    for FileToSend { path, name, .. } in entries.into_iter().filter(|entry| !entry.is_directory) {
         let name = PathBuf::from_iter(name.components().filter(|it| *it != Component::CurDir));
         let differs = |other: &&PathBuf| {
             *other != path && other.canonicalize().ok() != path.canonicalize().ok()

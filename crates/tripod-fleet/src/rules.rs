@@ -31,7 +31,7 @@ const HURRIED_SILENCE: Duration = Duration::from_secs(3);
 
 /// The expected memory and duration of a command.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct Want {
+pub(crate) struct ExpectedUse {
     /// The memory that the command needs; `None` means an equal share of a worker's budget.
     pub(crate) bytes: Option<u64>,
     /// Whether the user has set `bytes`, so that a smaller reservation is not acceptable.
@@ -51,7 +51,7 @@ pub(crate) struct Offer {
 
 /// The workers that may still come.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct Prospect {
+pub(crate) struct ComingWorkers {
     /// The largest budget among the workers that may still come.
     pub(crate) budget_bytes: u64,
     /// Whether a worker is expected within seconds.
@@ -117,14 +117,14 @@ pub(crate) struct Rules {
     is_careful: bool,
     is_closed: bool,
     is_hurried: bool,
-    pub(crate) prospect: Prospect,
+    pub(crate) coming_workers: ComingWorkers,
     workers: BTreeMap<WorkerId, Worker>,
     /// The workers that take commands, ordered by load: the share of their job slots that is taken, in thousandths.
     by_load: BTreeSet<(usize, WorkerId)>,
     largest_budget_bytes: u64,
     /// The workers with failures that are held and do not count yet.
     holding: BTreeSet<WorkerId>,
-    queue: VecDeque<Waiting>,
+    queue: VecDeque<WaitingCommand>,
     /// The history of each command that has come back from a worker, by command number.
     histories: BTreeMap<u64, History>,
     tickets: Ticket,
@@ -162,14 +162,14 @@ pub(crate) enum Phase {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-struct Waiting {
+struct WaitingCommand {
     number: u64,
-    want: Want,
+    expected_use: ExpectedUse,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Placed {
-    command: Waiting,
+    command: WaitingCommand,
     reservation_bytes: u64,
     progress: Progress,
 }
@@ -218,7 +218,7 @@ impl Rules {
             is_careful,
             is_closed: false,
             is_hurried: false,
-            prospect: Prospect::default(),
+            coming_workers: ComingWorkers::default(),
             workers: BTreeMap::new(),
             by_load: BTreeSet::new(),
             largest_budget_bytes: 0,
@@ -383,16 +383,16 @@ impl Rules {
 
 /// The methods for submitting, tracking and concluding commands.
 impl Rules {
-    pub(crate) fn submit(&mut self, number: u64, want: Want) {
+    pub(crate) fn submit(&mut self, number: u64, expected_use: ExpectedUse) {
         match self.histories.contains_key(&number) {
             _ if self.is_closed => self.conclude(number, Fate::NotRun),
-            true => self.queue.push_front(Waiting { number, want }),
-            false => self.queue.push_back(Waiting { number, want }),
+            true => self.queue.push_front(WaitingCommand { number, expected_use }),
+            false => self.queue.push_back(WaitingCommand { number, expected_use }),
         }
     }
 
-    pub(crate) fn waiting(&self) -> impl ExactSizeIterator<Item = Want> {
-        self.queue.iter().map(|waiting| waiting.want)
+    pub(crate) fn waiting(&self) -> impl ExactSizeIterator<Item = ExpectedUse> {
+        self.queue.iter().map(|waiting| waiting.expected_use)
     }
 
     /// The command that a frame with this ticket is about; `None` if the frame is late or false.

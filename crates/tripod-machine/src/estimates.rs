@@ -5,7 +5,7 @@
 //! that end at the same time update the file one after the other.
 //!
 //! The memory of a command is estimated in two steps. [`Peaks`] gives a [`Prior`] from the commands that have ended.
-//! While commands run, their [courses](Course) turn that into an [`Estimate`].
+//! While commands run, their [usage histories](UsageHistory) turn that into an [`Estimate`].
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -20,7 +20,7 @@ use tripod_os::private::{self, FILE_MODE};
 use tripod_os::user_dirs;
 use tripod_text::units::{Elapsed, Size};
 
-pub use course::{Activity, Course, Observation};
+pub use course::{Activity, UsageHistory, Observation};
 pub use need::{Estimate, Prior};
 pub(crate) use need::{Peers, Space};
 pub use peaks::{Features, Peak, Peaks, hash};

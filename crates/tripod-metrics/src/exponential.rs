@@ -37,12 +37,12 @@ pub(crate) struct Exponential {
     zero: OnceLock<Slot>,
     /// The link to the files from which the next process resumes. It is set before the series is shared, and only if
     /// the collector stores its values in files.
-    kept: OnceLock<Box<Kept>>,
+    kept: OnceLock<Box<PersistentPart>>,
 }
 
 /// The persistent part of a series.
 #[derive(Debug)]
-struct Kept {
+struct PersistentPart {
     series: KeptSeries,
     /// Whether the series has been removed, so its cells may be freed.
     is_gone: AtomicBool,
@@ -180,7 +180,7 @@ impl Exponential {
 
     /// Makes the series record in the file where its later blocks are. The series must not be shared yet.
     pub(crate) fn keep(&self, series: KeptSeries) {
-        self.kept.get_or_init(|| Box::new(Kept { series, is_gone: AtomicBool::new(false) }));
+        self.kept.get_or_init(|| Box::new(PersistentPart { series, is_gone: AtomicBool::new(false) }));
     }
 
     /// Marks the series as removed, so that the next process does not resume it.

@@ -223,7 +223,7 @@ impl SpanTimes {
     {
         let Some(span) = context.span(id) else { return };
         let mut extensions = span.extensions_mut();
-        let Some(Kept(kept)) = extensions.get_mut::<Kept>() else { return };
+        let Some(TimesByLayer(kept)) = extensions.get_mut::<TimesByLayer>() else { return };
         if let Some((_, times)) = kept.iter_mut().find(|(layer, _)| *layer == self.id) {
             action(times);
         }
@@ -251,7 +251,7 @@ impl SpanTimes {
 
 /// The data that layers of this type store in a span, by layer ID.
 #[derive(Debug)]
-struct Kept(Vec<(u64, Times)>);
+struct TimesByLayer(Vec<(u64, Times)>);
 
 /// The times and labels of one open span.
 #[derive(Debug)]
@@ -283,9 +283,9 @@ where
         };
         attributes.record(&mut Visitor { layer: self, times: &mut times });
         let mut extensions = span.extensions_mut();
-        match extensions.get_mut::<Kept>() {
-            Some(Kept(kept)) => kept.push((self.id, times)),
-            None => extensions.insert(Kept(vec![(self.id, times)])),
+        match extensions.get_mut::<TimesByLayer>() {
+            Some(TimesByLayer(kept)) => kept.push((self.id, times)),
+            None => extensions.insert(TimesByLayer(vec![(self.id, times)])),
         }
     }
 

@@ -7,10 +7,10 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 
 /// Watches a file, pipe or terminal without standing between it and its writers.
 #[derive(Debug)]
-pub struct WriteWatch(Source);
+pub struct WriteWatch(WatchMethod);
 
 #[derive(Debug)]
-enum Source {
+enum WatchMethod {
     /// The stream is `/dev/null`, so writes have no effect.
     Nothing,
     /// The stream is a regular file, whose position the children share.
@@ -22,39 +22,39 @@ enum Source {
 
 impl WriteWatch {
     pub fn new(stream: impl AsFd) -> Self {
-        Self(source(stream).unwrap_or(Source::Unknown))
+        Self(source(stream).unwrap_or(WatchMethod::Unknown))
     }
 
     /// A number that changes whenever something was written. `None` where the system does not report writes: for a
     /// socket, and outside Linux also for a pipe or terminal.
     pub fn mark(&mut self) -> Option<u64> {
         match &mut self.0 {
-            Source::Nothing => Some(0),
+            WatchMethod::Nothing => Some(0),
             // A writer that opens `/dev/stdout` has its own position, but changes the length.
-            Source::Position(file) => {
+            WatchMethod::Position(file) => {
                 Some(file.stream_position().ok()? + file.metadata().ok()?.len())
             }
-            Source::Notices(notices, count) => {
+            WatchMethod::Notices(notices, count) => {
                 // The kernel merges equal notices, so one read gets all.
                 *count += u64::from(notices.read(&mut [0; 256]).is_ok());
                 Some(*count)
             }
-            Source::Unknown => None,
+            WatchMethod::Unknown => None,
         }
     }
 }
 
-fn source(stream: impl AsFd) -> io::Result<Source> {
+fn source(stream: impl AsFd) -> io::Result<WatchMethod> {
     let file = File::from(stream.as_fd().try_clone_to_owned()?);
     let metadata = file.metadata()?;
     Ok(if metadata.is_file() {
-        Source::Position(file)
+        WatchMethod::Position(file)
     } else if is_null(&metadata) {
-        Source::Nothing
+        WatchMethod::Nothing
     } else if metadata.file_type().is_socket() {
-        Source::Unknown
+        WatchMethod::Unknown
     } else {
-        Source::Notices(notices_of(&file)?, 0)
+        WatchMethod::Notices(notices_of(&file)?, 0)
     })
 }
 

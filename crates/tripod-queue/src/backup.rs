@@ -150,7 +150,7 @@ impl Iterator for Backup {
 
 impl Drop for Backup {
     fn drop(&mut self) {
-        self.engine.state().table.melt_for(self.reader);
+        self.engine.state().table.cancel_snapshot_for(self.reader);
     }
 }
 

@@ -38,14 +38,14 @@ const STORED_TASK_BYTES: u64 = 64;
 
 /// The disk space that the tasks need.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Need {
+pub(crate) struct DiskNeed {
     /// The memory of all tasks. It is roughly the size of a snapshot plus the log entries that will lease and end the
     /// tasks.
     pub(crate) tasks_bytes: u64,
     pub(crate) snapshot_bytes: u64,
 }
 
-impl Need {
+impl DiskNeed {
     pub(crate) fn of(table: &Table) -> Self {
         let in_memory_only = table.len() as u64 * (TASK_BYTES - STORED_TASK_BYTES);
         let tasks_bytes = table.bytes();
@@ -100,7 +100,7 @@ impl Room {
     };
 
     /// Works out what a disk has room for. Calls `measure_files` only if space is tight.
-    pub(crate) fn of(space: Space, need: Need, measure_files: impl FnOnce() -> Files) -> Self {
+    pub(crate) fn of(space: Space, need: DiskNeed, measure_files: impl FnOnce() -> Files) -> Self {
         let Space { disk, segment_bytes, has_spare } = space;
         let free_bytes = disk.map_or(u64::MAX, |disk| disk.free_bytes);
         let kept_bytes = need.tasks_bytes + 4 * segment_bytes;
@@ -234,7 +234,7 @@ mod tests {
     fn room(free_mib: u64, files_mib: u64, unfinished_mib: u64) -> Room {
         let disk = Some(Capacity { total_bytes: 600 * MIB, free_bytes: free_mib * MIB });
         let space = Space { disk, segment_bytes: 32 * MIB, has_spare: true };
-        let need = Need { tasks_bytes: 100 * MIB, snapshot_bytes: 90 * MIB };
+        let need = DiskNeed { tasks_bytes: 100 * MIB, snapshot_bytes: 90 * MIB };
         let files = Files { bytes: files_mib * MIB, unfinished_bytes: unfinished_mib * MIB };
         Room::of(space, need, || files)
     }
@@ -272,7 +272,7 @@ mod tests {
         let disk = Some(Capacity { total_bytes: 1 << 41, free_bytes: 1 << 40 });
         let space = Space { disk, segment_bytes: MIB, has_spare: false };
         let limit = DiskLimit::default();
-        limit.publish(Room::of(space, Need::of(&Table::default()), Files::default));
+        limit.publish(Room::of(space, DiskNeed::of(&Table::default()), Files::default));
         assert!(limit.admit_tasks(0, 1).is_err() && limit.admit_result(1025).is_err());
         assert!(limit.admit_result(1024).is_ok());
     }

@@ -16,7 +16,7 @@ pub(crate) const BLOCK_BYTES: usize = 256 << 10;
 pub(crate) fn run(engine: &Engine, directory: &Path, asked: &Receiver<()>) {
     while asked.recv().is_ok() {
         if let Err(error) = take(engine, directory, true) {
-            engine.state().table.melt();
+            engine.state().table.cancel_snapshot();
             tracing::warn!(%error, "cannot write a snapshot; the log grows until one succeeds");
         }
     }
@@ -37,7 +37,7 @@ pub(crate) fn take(engine: &Engine, directory: &Path, is_open: bool) -> Result<(
         let block = engine.state().table.next_block(BLOCK_BYTES);
         let Some(block) = block else { break };
         if is_open && engine.is_closed() {
-            engine.state().table.melt();
+            engine.state().table.cancel_snapshot();
             return Ok(());
         }
         bytes += block.len() as u64;

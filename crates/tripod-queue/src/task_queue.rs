@@ -43,7 +43,7 @@ use crate::queue::{DurableQueue, Enqueued};
 use crate::task::NewTask;
 use crate::typed::to_json;
 use lease_worker::{Event, Events, Handler, LeaseWorker, tell};
-use source::Source;
+use source::TaskSource;
 
 /// A durable queue whose tasks run in this process.
 ///
@@ -98,13 +98,13 @@ use source::Source;
 /// ```
 #[derive(Clone, Debug)]
 pub struct TaskQueue {
-    owner: Arc<Owner>,
+    owner: Arc<LeaseThreadOwner>,
     queue: DurableQueue,
 }
 
 /// Owns the lease thread.
-struct Owner {
-    source: Source,
+struct LeaseThreadOwner {
+    source: TaskSource,
     /// For each queue with handlers, whether they have kinds.
     has_kinds: Mutex<BTreeMap<Arc<str>, bool>>,
     scheduler: TaskScheduler,
@@ -115,8 +115,8 @@ struct Owner {
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
-impl Owner {
-    fn start(source: Source, scheduler: &TaskScheduler) -> Result<Arc<Self>, OpenError> {
+impl LeaseThreadOwner {
+    fn start(source: TaskSource, scheduler: &TaskScheduler) -> Result<Arc<Self>, OpenError> {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime =
             if source.local().is_some() { runtime.enable_time() } else { runtime.enable_all() };
@@ -156,7 +156,7 @@ impl Owner {
     }
 }
 
-impl Drop for Owner {
+impl Drop for LeaseThreadOwner {
     fn drop(&mut self) {
         tell(&self.lease_worker, Event::Abandon);
         let thread = self.thread.get_mut().unwrap_or_else(PoisonError::into_inner).take();
@@ -174,7 +174,7 @@ impl TaskQueue {
     /// # Errors
     /// [`OpenError::Thread`] if a thread cannot be created.
     pub fn new(queue: DurableQueue, scheduler: &TaskScheduler) -> Result<Self, OpenError> {
-        Ok(Self { owner: Owner::start(Source::Local(queue.clone()), scheduler)?, queue })
+        Ok(Self { owner: LeaseThreadOwner::start(TaskSource::Local(queue.clone()), scheduler)?, queue })
     }
 
     /// Registers `handler` for the tasks of queue `name`, once the returned registration is
@@ -257,9 +257,9 @@ impl TaskQueue {
     }
 }
 
-impl fmt::Debug for Owner {
+impl fmt::Debug for LeaseThreadOwner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Owner").finish_non_exhaustive()
+        f.debug_struct("LeaseThreadOwner").finish_non_exhaustive()
     }
 }
 
@@ -288,13 +288,13 @@ impl fmt::Debug for Owner {
 /// ```
 #[must_use = "a handler gets no tasks before its registration is awaited"]
 pub struct Registration<'a> {
-    owner: &'a Owner,
+    owner: &'a LeaseThreadOwner,
     handler: Handler,
 }
 
 impl<'a> Registration<'a> {
     fn new<A, R, W>(
-        owner: &'a Owner,
+        owner: &'a LeaseThreadOwner,
         queue: Arc<str>,
         handler: impl Fn(Attempt, A) -> W + Send + Sync + 'static,
     ) -> Self

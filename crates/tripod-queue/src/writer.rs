@@ -19,7 +19,7 @@ use crate::command::{Action, Wanted};
 use crate::engine::{Answer, Ask, Durability, Engine, PANICKED, Reply, Request};
 use crate::error::QueueError;
 use crate::log::{Batch, Log, LogError, SegmentLog};
-use crate::room::{Need, Room};
+use crate::room::{DiskNeed, Room};
 use crate::syncer::{Group, SyncInbox, give};
 use crate::task::whole_ms;
 use crate::telemetry::Telemetry;
@@ -43,11 +43,11 @@ const LOOK_EVERY_BYTES: u64 = 256 << 10;
 
 /// A log that knows what its disk has room for.
 pub(crate) trait QueueLog: Log {
-    fn room(&mut self, need: Need) -> Room;
+    fn room(&mut self, need: DiskNeed) -> Room;
 }
 
 impl QueueLog for SegmentLog {
-    fn room(&mut self, need: Need) -> Room {
+    fn room(&mut self, need: DiskNeed) -> Room {
         Self::room(self, need)
     }
 }
@@ -205,7 +205,7 @@ impl Writer {
 
     /// Measures the disk and publishes what it has room for. Asks for a snapshot if that would free space.
     fn look_at_disk(&mut self) {
-        let need = Need::of(&self.engine.state().table);
+        let need = DiskNeed::of(&self.engine.state().table);
         let room = self.log.room(need);
         self.engine.disk.publish(room);
         if room.wants_snapshot {

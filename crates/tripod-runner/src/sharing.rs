@@ -192,7 +192,7 @@ impl Sharing {
         if let Some(ledger) = &ledger {
             membership.explain_pause(ledger, monitor);
         }
-        ledger.is_some_and(|ledger| ledger.presses_on(member))
+        ledger.is_some_and(|ledger| ledger.others_lack_memory(member))
     }
 
     /// The waiting commands for which the run's services leave too little of a resource, each with the name of that

@@ -21,7 +21,7 @@ use tripod_memory::heap::uncounted;
 use tripod_memory::watch::QueueOf;
 
 use crate::api::error::SubmitError;
-use crate::heap::{Attempt, Awaits, Heap, Identity, Sort};
+use crate::heap::{Attempt, Awaits, Heap, TaskFacts, Sort};
 use crate::queue::{Cause, NEVER, Start, TaskId};
 use deadlocks::Waits;
 pub(crate) use deadlocks::describe_holders;
@@ -198,7 +198,7 @@ fn open_attempt<P>(
     given_bytes: u64,
 ) -> Arc<Attempt> {
     let (kind, class) = task.kind_and_class().unzip();
-    let identity = Identity {
+    let identity = TaskFacts {
         id: start.id,
         kind: kind.cloned(),
         location: task.location(),

@@ -31,8 +31,8 @@ use tripod_memory::heap::{
 };
 use tripod_model::Priority;
 
-pub(crate) use attempt::{Attempt, Identity, Sort};
-use attempt::{Course, Status};
+pub(crate) use attempt::{Attempt, TaskFacts, Sort};
+use attempt::{AttemptState, Status};
 pub(crate) use class::Class;
 pub(crate) use forecast::Ending;
 pub(crate) use rule::{Awaits, STALL_NS};
@@ -105,7 +105,7 @@ impl Heap {
     /// Opens the account of an attempt that is about to [start](Self::may_start).
     pub(crate) fn open(
         &self,
-        task: Identity,
+        task: TaskFacts,
         priority: Priority,
         kind: Option<&Arc<Class>>,
         route: Option<&str>,
@@ -135,14 +135,14 @@ impl Heap {
 
     /// Returns true if an attempt may start now. Otherwise queues the attempt until a [review](Self::review) starts it.
     pub(crate) fn may_start(&self, attempt: &Arc<Attempt>, given_bytes: u64, now_ns: u64) -> bool {
-        let mut course = attempt.course();
-        attempt.set_given(&mut course, given_bytes);
-        if self.is_limited() && !attempt.is_tiny(&course) {
-            drop(course);
+        let mut state = attempt.state();
+        attempt.set_given(&mut state, given_bytes);
+        if self.is_limited() && !attempt.is_tiny(&state) {
+            drop(state);
             return self.ask(attempt, Some(given_bytes), now_ns);
         }
-        course.status = Status::Running;
-        self.report(attempt, course, None);
+        state.status = Status::Running;
+        self.report(attempt, state, None);
         true
     }
 
@@ -159,52 +159,52 @@ impl Heap {
             note_async_thread();
         }
         attempt.probe.forward_to(cx.waker());
-        let mut course = attempt.course();
+        let mut state = attempt.state();
         let asks =
-            course.status == Status::Running && self.is_limited() && attempt.must_ask(&course);
-        if (asks || course.status == Status::Paused)
+            state.status == Status::Running && self.is_limited() && attempt.must_ask(&state);
+        if (asks || state.status == Status::Paused)
             && let Some(now_ns) = pause_at()
         {
-            drop(course);
+            drop(state);
             // Ask only if the task itself was woken. Its caller may be polling it for the sake of another future, and asking
             // then could make two tasks wake each other for ever.
             if !asks || !attempt.probe.is_due() || !uncounted(|| self.ask(attempt, None, now_ns)) {
                 return None;
             }
-            course = attempt.course();
+            state = attempt.state();
         }
-        if matches!(course.status, Status::Running | Status::Resumed) {
-            course.status = Status::Polled;
+        if matches!(state.status, Status::Running | Status::Resumed) {
+            state.status = Status::Polled;
         }
-        (course.exchange.waits_for_sender, course.exchange.waits_for_reader) = (false, false);
-        drop(course);
+        (state.exchange.waits_for_sender, state.exchange.waits_for_reader) = (false, false);
+        drop(state);
         Some(attempt.probe.poll(|cx| attempt.account.count(|| poll(cx))))
     }
 
     /// Records how much an attempt has allocated. `given_bytes` is the current size of its reservation in the budget, which
     /// the task may have changed.
     pub(crate) fn measure(&self, attempt: &Arc<Attempt>, given_bytes: u64, is_pending: bool) {
-        let mut course = attempt.course();
-        if matches!(course.status, Status::Polled | Status::Running) {
-            course.status = Status::Running;
-            attempt.set_given(&mut course, given_bytes);
-            attempt.measure(&mut course, is_pending);
-            self.report(attempt, course, None);
+        let mut state = attempt.state();
+        if matches!(state.status, Status::Polled | Status::Running) {
+            state.status = Status::Running;
+            attempt.set_given(&mut state, given_bytes);
+            attempt.measure(&mut state, is_pending);
+            self.report(attempt, state, None);
         }
     }
 
     /// Ends an attempt. Memory that the attempt leaves on the heap still counts afterwards.
     pub(crate) fn close(&self, attempt: &Arc<Attempt>, is_complete: bool, now_ns: u64) {
-        let mut course = attempt.course();
-        let status = std::mem::replace(&mut course.status, Status::Ended);
+        let mut state = attempt.state();
+        let status = std::mem::replace(&mut state.status, Status::Ended);
         if status != Status::Unstarted {
-            attempt.teach(&course, is_complete.then(Ending::default));
+            attempt.teach(&state, is_complete.then(Ending::default));
         }
-        attempt.release_to(&mut course, 0);
-        attempt.set_given(&mut course, 0);
+        attempt.release_to(&mut state, 0);
+        attempt.set_given(&mut state, 0);
         let is_known =
-            course.reported.is_some() || matches!(status, Status::Unstarted | Status::Paused);
-        drop(course);
+            state.reported.is_some() || matches!(status, Status::Unstarted | Status::Paused);
+        drop(state);
         if attempt.task.sort == Sort::Blocking {
             self.blocking.fetch_sub(1, SeqCst);
         }
@@ -262,24 +262,24 @@ impl Heap {
     /// ever. It is safe, because each task asks again before its next poll.
     fn release_forecasts_of_tasks(&self) {
         for attempt in self.holders().iter().filter(|it| it.task.sort == Sort::Async) {
-            let mut course = attempt.course();
-            if course.status == Status::Running {
-                attempt.release_own(&mut course);
-                self.report(attempt, course, None);
+            let mut state = attempt.state();
+            if state.status == Status::Running {
+                attempt.release_own(&mut state);
+                self.report(attempt, state, None);
             }
         }
     }
 
     fn ask(&self, attempt: &Arc<Attempt>, given_bytes: Option<u64>, now_ns: u64) -> bool {
         let mut gate = self.gate();
-        let mut course = attempt.course();
-        match course.status {
+        let mut state = attempt.state();
+        match state.status {
             // The task of a request can end on another thread, so the attempt may have ended meanwhile.
             Status::Ended => return true,
             Status::Unstarted => {}
-            _ => course.status = Status::Paused,
+            _ => state.status = Status::Paused,
         }
-        drop(course);
+        drop(state);
         let Some(grant) =
             self.decide(now_ns, |at| gate.ask(attempt.seniority, attempt, given_bytes, at))
         else {
@@ -322,35 +322,35 @@ impl Heap {
         gate: &mut Gate<Arc<Attempt>>,
         Grant { task, claim, is_beyond }: &Grant<Arc<Attempt>>,
     ) {
-        let mut course = task.course();
-        if course.status == Status::Ended {
+        let mut state = task.state();
+        if state.status == Status::Ended {
             return;
         }
-        task.take(&mut course, *claim, *is_beyond);
-        let hold = task.hold(&course).unwrap_or_default();
-        course.reported = Some(hold);
+        task.take(&mut state, *claim, *is_beyond);
+        let hold = task.hold(&state).unwrap_or_default();
+        state.reported = Some(hold);
         gate.update(task.seniority, task, hold);
     }
 
     /// Reports to the gate how much memory an attempt holds, if that has changed. `done_ns` is the current time if the
     /// attempt has finished its work.
-    fn report(&self, attempt: &Arc<Attempt>, course: MutexGuard<'_, Course>, done_ns: Option<u64>) {
-        if course.reported == attempt.hold(&course) {
+    fn report(&self, attempt: &Arc<Attempt>, state: MutexGuard<'_, AttemptState>, done_ns: Option<u64>) {
+        if state.reported == attempt.hold(&state) {
             return;
         }
-        drop(course);
+        drop(state);
         let mut gate = self.gate();
-        let mut course = attempt.course();
-        if matches!(course.status, Status::Ended | Status::Paused) {
+        let mut state = attempt.state();
+        if matches!(state.status, Status::Ended | Status::Paused) {
             return;
         }
         done_ns.inspect(|now_ns| gate.note_done(attempt.seniority, *now_ns));
-        course.reported = attempt.hold(&course);
-        match course.reported {
+        state.reported = attempt.hold(&state);
+        match state.reported {
             Some(hold) => gate.update(attempt.seniority, attempt, hold),
             None => gate.remove(attempt.seniority, attempt),
         }
-        drop(course);
+        drop(state);
         self.unlock(gate);
     }
 
@@ -387,7 +387,7 @@ impl Heap {
     /// The bytes that an attempt needs, if the budget's limit is 0 and the attempt needs any memory at all.
     pub(crate) fn need_in_closed_budget(&self, attempt: &Attempt) -> Option<u64> {
         (self.limit_bytes() == 0)
-            .then(|| attempt.need(&attempt.course()).bytes())
+            .then(|| attempt.need(&attempt.state()).bytes())
             .filter(|bytes| *bytes > 0)
     }
 

@@ -59,7 +59,7 @@ pub(crate) use limiter::Rate;
 pub(crate) use slots::Executor;
 pub use slots::TaskId;
 pub use view::WaitReason;
-pub(crate) use view::{Search, Seen};
+pub(crate) use view::{Search, TaskSnapshot};
 
 use adaptive::Adaptive;
 use level::QueuePosition;

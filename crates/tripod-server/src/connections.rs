@@ -27,7 +27,7 @@ pub(crate) struct Connections {
 
 /// A permit that a connection holds until it is closed.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct ConnectionPermit {
     /// Whether the connection is served. If not, its first request gets a 503.
     pub(crate) is_served: bool,
     _permit: OwnedSemaphorePermit,
@@ -50,13 +50,13 @@ impl Connections {
 
     /// Gets a permit for a connection. This waits only while many connections are being refused; new ones then wait in
     /// the kernel.
-    pub(crate) async fn place(&self, is_of_owner: bool) -> Place {
+    pub(crate) async fn place(&self, is_of_owner: bool) -> ConnectionPermit {
         let take = |places: &Arc<Semaphore>| Arc::clone(places).try_acquire_owned().ok();
         let served = take(&self.served).or_else(|| take(&self.of_owner).filter(|_| is_of_owner));
         if let Some(permit) = served {
-            return Place { is_served: true, _permit: permit };
+            return ConnectionPermit { is_served: true, _permit: permit };
         }
         let permit = Arc::clone(&self.refused).acquire_owned().await.expect("nobody closes it");
-        Place { is_served: false, _permit: permit }
+        ConnectionPermit { is_served: false, _permit: permit }
     }
 }

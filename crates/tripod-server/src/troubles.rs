@@ -14,10 +14,10 @@ const AGE_MAX: Duration = Duration::from_secs(30);
 
 /// The result of the last search.
 #[derive(Debug, Default)]
-pub(crate) struct Troubles(Arc<Mutex<Option<Found>>>);
+pub(crate) struct Troubles(Arc<Mutex<Option<LastSearch>>>);
 
 #[derive(Debug)]
-struct Found {
+struct LastSearch {
     asked_at: Instant,
     troubles: Vec<Trouble>,
 }
@@ -38,7 +38,7 @@ impl Troubles {
         let queue = queue.clone();
         // The thread holds the lock, so that its result is kept even if this caller leaves.
         spawn_blocking(move || {
-            last.insert(Found { asked_at: now, troubles: queue.troubles() }).troubles.clone()
+            last.insert(LastSearch { asked_at: now, troubles: queue.troubles() }).troubles.clone()
         })
         .await
     }

@@ -49,7 +49,7 @@ const OPTIONS_WITH_VALUE: [&str; 20] = [
 
 /// Where a runner finds its program.
 #[derive(Debug, Clone, Copy)]
-enum Source {
+enum ProgramSource {
     /// In the environment or the scripts of the project.
     Project,
     /// In `node_modules`, or else outside the project.
@@ -63,7 +63,7 @@ enum Source {
 /// The program that a runner is asked to run.
 #[derive(Debug)]
 struct Target<'a> {
-    source: Source,
+    source: ProgramSource,
     /// The program and its arguments; empty if there is none.
     words: &'a [String],
 }
@@ -75,11 +75,11 @@ impl<'a> Target<'a> {
         let arguments = skip_options(arguments);
         let verbs: Vec<&str> = arguments.iter().take(2).map(String::as_str).collect();
         let (source, verb_count) = match (name_of(runner), &verbs[..]) {
-            ("npx" | "bunx", _) => (Source::NodePackage, 0),
-            ("bun", ["x", ..]) => (Source::NodePackage, 1),
-            ("bun" | "uv", ["run", ..]) => (Source::Project, 1),
-            ("bun", [script, ..]) if script.starts_with('/') => (Source::Script, 0),
-            ("uv", ["tool", "run"]) => (Source::Tool, 2),
+            ("npx" | "bunx", _) => (ProgramSource::NodePackage, 0),
+            ("bun", ["x", ..]) => (ProgramSource::NodePackage, 1),
+            ("bun" | "uv", ["run", ..]) => (ProgramSource::Project, 1),
+            ("bun", [script, ..]) if script.starts_with('/') => (ProgramSource::Script, 0),
+            ("uv", ["tool", "run"]) => (ProgramSource::Tool, 2),
             _ => return None,
         };
         Some(Self { source, words: skip_options(&arguments[verb_count..]) })
@@ -94,12 +94,12 @@ impl<'a> Target<'a> {
             return arguments.iter().all(|word| word.starts_with('-'));
         }
         let is_in_project = match self.source {
-            Source::Project => true,
+            ProgramSource::Project => true,
             // `npx -c` runs a line of shell, as a script of the project does.
-            Source::NodePackage => is_call(program) || has_node_package(directory, package),
-            Source::Tool => false,
+            ProgramSource::NodePackage => is_call(program) || has_node_package(directory, package),
+            ProgramSource::Tool => false,
             // Package managers install programs as links to their scripts.
-            Source::Script => {
+            ProgramSource::Script => {
                 package.contains("/node_modules/.bin/") || !Path::new(program).is_symlink()
             }
         };

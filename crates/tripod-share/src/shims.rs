@@ -48,7 +48,7 @@ pub(super) struct InstallArgs {
     tools: Vec<String>,
 
     #[command(flatten)]
-    place: Place,
+    place: ShimsDirectory,
 
     /// Let the tools give up with exit code 75 if they cannot start within TIME, such as 10m
     #[arg(long, value_name = "TIME", value_parser = check_max_wait)]
@@ -63,11 +63,11 @@ pub(super) struct UninstallArgs {
     tools: Vec<String>,
 
     #[command(flatten)]
-    place: Place,
+    place: ShimsDirectory,
 }
 
 #[derive(Debug, Args)]
-struct Place {
+struct ShimsDirectory {
     /// The directory of the scripts [default: ~/.local/shared-bin]
     #[arg(long, value_name = "DIR")]
     shims: Option<PathBuf>,
@@ -99,7 +99,7 @@ fn failed_at(path: &Path) -> impl FnOnce(io::Error) -> ShimError {
     move |error| ShimError::Io { path: path.to_owned(), error }
 }
 
-impl Place {
+impl ShimsDirectory {
     fn directory(&self) -> Result<PathBuf, ShimError> {
         let default = || Some(env::home_dir()?.join(".local/shared-bin"));
         let directory = self.shims.clone().or_else(default).ok_or(ShimError::NoHome)?;

@@ -18,7 +18,7 @@ use crate::dialog::{Dialog, Intent};
 use crate::fetch::{Answer, Fetched};
 use crate::format::Zone;
 use crate::json::to_json;
-use crate::link::{Link, Order};
+use crate::link::{Link, ConnectionAction};
 use crate::list::List;
 use crate::live::Live;
 use crate::place::Place;
@@ -379,10 +379,10 @@ impl App {
             }
             self.listed = place.clone();
         }
-        if let Place::Metrics(question) = &place
-            && !matches!(&self.place, Place::Metrics(last) if last.query == question.query)
+        if let Place::Metrics(parameters) = &place
+            && !matches!(&self.place, Place::Metrics(last) if last.query == parameters.query)
         {
-            question.query.clone_into(&mut self.draft);
+            parameters.query.clone_into(&mut self.draft);
             self.stop_query();
         }
         (self.place, self.pointer) = (place, None);
@@ -550,11 +550,11 @@ impl App {
         }
         if self.wants_frames() {
             match self.link.tick(self.now_ms) {
-                Some(Order::Open) => {
+                Some(ConnectionAction::Open) => {
                     self.live.restart();
                     self.outbox.open(METRICS, "metrics/live".to_owned());
                 }
-                Some(Order::Close) => self.outbox.effects.push(Effect::Close { stream: METRICS }),
+                Some(ConnectionAction::Close) => self.outbox.effects.push(Effect::Close { stream: METRICS }),
                 None => {}
             }
         }

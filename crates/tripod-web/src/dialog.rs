@@ -19,7 +19,7 @@ pub(crate) struct Dialog {
     pub(crate) button: String,
     pub(crate) is_destructive: bool,
     pub(crate) fields: Vec<Field>,
-    pub(crate) order: Order,
+    pub(crate) order: ConfirmedAction,
 }
 
 /// An input field of a dialog.
@@ -31,7 +31,7 @@ pub(crate) struct Field {
 
 /// The action that follows when the user confirms a dialog.
 #[derive(Debug)]
-pub(crate) enum Order {
+pub(crate) enum ConfirmedAction {
     Change(Bulk),
     EditRules(Box<Edit>),
     RemoveSchedule(String),
@@ -79,7 +79,7 @@ impl Dialog {
             button: change.label(&tasks),
             is_destructive: change.is_destructive(),
             fields: if is_typed { vec![Field { label, typed: String::new() }] } else { Vec::new() },
-            order: Order::Change(Bulk::new(change, preview.tasks, &query)),
+            order: ConfirmedAction::Change(Bulk::new(change, preview.tasks, &query)),
         }
     }
 
@@ -90,7 +90,7 @@ impl Dialog {
             button: "Remove".to_owned(),
             is_destructive: true,
             fields: Vec::new(),
-            order: Order::RemoveSchedule(name),
+            order: ConfirmedAction::RemoveSchedule(name),
         }
     }
 
@@ -101,7 +101,7 @@ impl Dialog {
             button: "Save".to_owned(),
             is_destructive: false,
             fields: rules::fields(&queue.settings),
-            order: Order::EditRules(Box::new(Edit::of(queue))),
+            order: ConfirmedAction::EditRules(Box::new(Edit::of(queue))),
         }
     }
 
@@ -114,7 +114,7 @@ impl Dialog {
     /// Whether the fields are filled in correctly, so that the user may confirm the dialog.
     pub(crate) fn is_ready(&self) -> bool {
         match (&self.order, self.fields.first()) {
-            (Order::Change(bulk), Some(field)) => {
+            (ConfirmedAction::Change(bulk), Some(field)) => {
                 field.typed.bytes().filter(u8::is_ascii_digit).eq(bulk.total().to_string().bytes())
             }
             _ => self.mistake().is_none(),
@@ -123,13 +123,13 @@ impl Dialog {
 
     /// If a field has invalid text, a hint on how to correct it.
     pub(crate) fn mistake(&self) -> Option<&'static str> {
-        let Order::EditRules(edit) = &self.order else { return None };
+        let ConfirmedAction::EditRules(edit) = &self.order else { return None };
         rules::read(&edit.shown, &self.fields).err()
     }
 
     /// Why the dialog is still open, although the user has agreed.
     pub(crate) fn refusal(&self) -> Option<&str> {
-        let Order::EditRules(edit) = &self.order else { return None };
+        let ConfirmedAction::EditRules(edit) = &self.order else { return None };
         edit.refusal.as_deref()
     }
 }

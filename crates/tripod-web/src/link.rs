@@ -40,23 +40,23 @@ enum State {
 
 /// What to do with the connection.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Order {
+pub(crate) enum ConnectionAction {
     Open,
     Close,
 }
 
 impl Link {
     /// Decides whether to open or close the connection. It must be called at least once a second.
-    pub(crate) fn tick(&mut self, now_ms: f64) -> Option<Order> {
+    pub(crate) fn tick(&mut self, now_ms: f64) -> Option<ConnectionAction> {
         let is_suspended = self.is_suspended();
         match self.state {
             State::Open { .. } if is_suspended => {
                 self.state = State::New;
-                Some(Order::Close)
+                Some(ConnectionAction::Close)
             }
             State::Open { last_byte_ms, .. } if now_ms - last_byte_ms > SILENCE_MAX_MS => {
                 self.lose(now_ms);
-                Some(Order::Close)
+                Some(ConnectionAction::Close)
             }
             State::New if !is_suspended => Some(self.open(now_ms)),
             State::Lost { retry_ms } if !is_suspended && now_ms >= retry_ms => {
@@ -66,9 +66,9 @@ impl Link {
         }
     }
 
-    fn open(&mut self, now_ms: f64) -> Order {
+    fn open(&mut self, now_ms: f64) -> ConnectionAction {
         self.state = State::Open { since_ms: now_ms, last_byte_ms: now_ms };
-        Order::Open
+        ConnectionAction::Open
     }
 
     /// Notes that bytes have arrived. `has_frame` is true if they completed a frame.
@@ -140,7 +140,7 @@ mod tests {
         let mut opened = Vec::new();
         for second in 0..120 {
             let now_ms = f64::from(second) * 1000.0;
-            if link.tick(now_ms) == Some(Order::Open) {
+            if link.tick(now_ms) == Some(ConnectionAction::Open) {
                 opened.push(second);
             }
         }
@@ -152,7 +152,7 @@ mod tests {
     #[test]
     fn values_are_outdated_after_three_seconds() {
         let mut link = Link::default();
-        assert_eq!(link.tick(0.0), Some(Order::Open));
+        assert_eq!(link.tick(0.0), Some(ConnectionAction::Open));
         assert!(!link.is_lost(100.0) && !link.is_live(100.0));
         link.note_bytes(1_000.0, true);
         assert!(link.is_live(3_900.0) && link.is_lost(4_000.0));
@@ -164,10 +164,10 @@ mod tests {
         link.tick(0.0);
         link.note_bytes(500.0, true);
         link.set_visible(false);
-        assert_eq!(link.tick(1_000.0), Some(Order::Close));
+        assert_eq!(link.tick(1_000.0), Some(ConnectionAction::Close));
         assert_eq!(link.tick(99_000.0), None);
         link.set_visible(true);
-        assert_eq!(link.tick(99_500.0), Some(Order::Open));
+        assert_eq!(link.tick(99_500.0), Some(ConnectionAction::Open));
         assert!(!link.is_lost(99_500.0));
     }
 }

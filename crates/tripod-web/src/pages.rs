@@ -21,7 +21,7 @@ use crate::action::Action;
 use crate::app::App;
 use crate::dialog::Dialog;
 use crate::format::duration;
-use crate::place::{Place, Question};
+use crate::place::{Place, PageParameters};
 use crate::view::{Element, Node, block, element, text};
 use parts::{button, meter};
 use tripod_api::TaskQuery;
@@ -77,21 +77,21 @@ pub(crate) fn page(app: &App) -> Vec<Node> {
             .text("Counting the tasks…")
             .into()
     }));
-    page.extend(app.dialog.as_ref().map(|question| dialog(question).into()));
+    page.extend(app.dialog.as_ref().map(|parameters| dialog(parameters).into()));
     page
 }
 
 /// The IDs of the series whose past values the current page shows.
 pub(crate) fn followed(app: &App) -> Vec<u32> {
     match &app.place {
-        Place::Metrics(question) => metrics::followed(app, question),
+        Place::Metrics(parameters) => metrics::followed(app, parameters),
         _ => Vec::new(),
     }
 }
 
 fn place(app: &App) -> Vec<Node> {
     match &app.place {
-        Place::Metrics(question) => metrics::page(app, question),
+        Place::Metrics(parameters) => metrics::page(app, parameters),
         Place::Overview(_) => overview::page(app),
         // All remaining pages need a task server.
         _ if !app.has_tasks() => {
@@ -100,7 +100,7 @@ fn place(app: &App) -> Vec<Node> {
         Place::Tasks(filter) => tasks::page(app, filter),
         Place::Unreadable { problem, .. } => tasks::unreadable(problem),
         Place::Task(id) => task::page(app, *id),
-        Place::Kinds(question) => kinds::page(app, question),
+        Place::Kinds(parameters) => kinds::page(app, parameters),
         Place::Queues => queues::page(app),
         Place::Queue(name) => queue::page(app, name),
         Place::Schedules => schedules::page(app),
@@ -112,10 +112,10 @@ fn header(app: &App) -> Element {
     let all = [
         Place::Overview(minutes),
         Place::Tasks(TaskQuery::default()),
-        Place::Kinds(Question::over(minutes)),
+        Place::Kinds(PageParameters::over(minutes)),
         Place::Queues,
         Place::Schedules,
-        Place::Metrics(Question::over(minutes)),
+        Place::Metrics(PageParameters::over(minutes)),
     ];
     let links =
         all.into_iter().filter(|place| app.has_tasks() || !needs_tasks(place)).map(|place| {

@@ -18,16 +18,16 @@ pub(crate) enum Place {
     },
     Task(u64),
     /// The statistics of the kinds whose names contain the search text.
-    Kinds(Question),
+    Kinds(PageParameters),
     Queues,
     Queue(String),
     Schedules,
-    Metrics(Question),
+    Metrics(PageParameters),
 }
 
 /// The parameters of the pages for metrics and kinds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Question {
+pub(crate) struct PageParameters {
     /// A query in PromQL, or an empty string.
     pub(crate) query: String,
     /// How much of the past to show.
@@ -36,7 +36,7 @@ pub(crate) struct Question {
     pub(crate) search: String,
 }
 
-/// The default of [`Question::minutes`].
+/// The default of [`PageParameters::minutes`].
 pub(crate) const MINUTES: u32 = 15;
 
 impl Default for Place {
@@ -45,7 +45,7 @@ impl Default for Place {
     }
 }
 
-impl Default for Question {
+impl Default for PageParameters {
     fn default() -> Self {
         Self { query: String::new(), minutes: MINUTES, search: String::new() }
     }
@@ -67,9 +67,9 @@ impl Place {
             ("queues", "") => Self::Queues,
             ("queues", name) => Self::Queue(name.to_owned()),
             ("schedules", _) => Self::Schedules,
-            ("metrics", _) => Self::Metrics(Question::parse(query)),
-            ("kinds", _) => Self::Kinds(Question::parse(query)),
-            _ => Self::Overview(Question::parse(query).minutes),
+            ("metrics", _) => Self::Metrics(PageParameters::parse(query)),
+            ("kinds", _) => Self::Kinds(PageParameters::parse(query)),
+            _ => Self::Overview(PageParameters::parse(query).minutes),
         }
     }
 
@@ -79,15 +79,15 @@ impl Place {
             false => format!("{path}?{query}"),
         };
         match self {
-            Self::Overview(minutes) => with("#/", Question::over(*minutes).to_query()),
-            Self::Kinds(question) => with("#/kinds", question.to_query()),
+            Self::Overview(minutes) => with("#/", PageParameters::over(*minutes).to_query()),
+            Self::Kinds(parameters) => with("#/kinds", parameters.to_query()),
             Self::Tasks(filter) => with("#/tasks", filter.to_query()),
             Self::Unreadable { address, .. } => address.clone(),
             Self::Task(id) => format!("#/tasks/{id}"),
             Self::Queues => "#/queues".to_owned(),
             Self::Queue(name) => format!("#/queues/{name}"),
             Self::Schedules => "#/schedules".to_owned(),
-            Self::Metrics(question) => with("#/metrics", question.to_query()),
+            Self::Metrics(parameters) => with("#/metrics", parameters.to_query()),
         }
     }
 
@@ -109,7 +109,7 @@ impl Place {
     pub(crate) fn minutes(&self) -> u32 {
         match self {
             Self::Overview(minutes) => *minutes,
-            Self::Kinds(question) | Self::Metrics(question) => question.minutes,
+            Self::Kinds(parameters) | Self::Metrics(parameters) => parameters.minutes,
             _ => MINUTES,
         }
     }
@@ -140,22 +140,22 @@ pub(crate) fn in_queue(queue: &str, states: &[TaskState]) -> TaskQuery {
     Filter { queue: Some(queue.to_owned()), states: states.to_vec(), ..Filter::default() }.into()
 }
 
-impl Question {
+impl PageParameters {
     pub(crate) fn over(minutes: u32) -> Self {
         Self { minutes, ..Self::default() }
     }
 
     fn parse(query: &str) -> Self {
-        let mut question = Self::default();
+        let mut parameters = Self::default();
         for (name, value) in form_urlencoded::parse(query.as_bytes()) {
             match &*name {
-                "query" => question.query = value.into_owned(),
-                "search" => question.search = value.into_owned(),
-                "minutes" => question.minutes = value.parse().unwrap_or(MINUTES).clamp(1, 1_440),
+                "query" => parameters.query = value.into_owned(),
+                "search" => parameters.search = value.into_owned(),
+                "minutes" => parameters.minutes = value.parse().unwrap_or(MINUTES).clamp(1, 1_440),
                 _ => {}
             }
         }
-        question
+        parameters
     }
 
     fn to_query(&self) -> String {
@@ -189,14 +189,14 @@ mod tests {
         let query = "sum(rate(x_total[1m])) by (queue)".to_owned();
         for place in [
             Place::Overview(360),
-            Place::Kinds(Question { search: "a&b".to_owned(), ..Question::over(60) }),
+            Place::Kinds(PageParameters { search: "a&b".to_owned(), ..PageParameters::over(60) }),
             Place::Tasks(TaskQuery::default()),
             Place::Tasks(search),
             Place::Queue("mail".to_owned()),
             Place::Task(17),
             Place::Queues,
             Place::Schedules,
-            Place::Metrics(Question { query, minutes: 60, search: "queue".to_owned() }),
+            Place::Metrics(PageParameters { query, minutes: 60, search: "queue".to_owned() }),
         ] {
             assert_eq!(Place::parse(&place.address()), place, "{}", place.address());
         }
@@ -209,7 +209,7 @@ mod tests {
             ("#/gone", Place::default()),
             (
                 "#/metrics?minutes=0&x=1",
-                Place::Metrics(Question { minutes: 1, ..Question::default() }),
+                Place::Metrics(PageParameters { minutes: 1, ..PageParameters::default() }),
             ),
         ] {
             assert_eq!(Place::parse(address), place);

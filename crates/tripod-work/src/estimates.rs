@@ -26,7 +26,7 @@ const NAMED_FILES_MAX: usize = 8;
 
 /// The facts about a task that are known before it runs.
 #[derive(Debug, Clone)]
-pub(crate) struct Traits {
+pub(crate) struct TaskFacts {
     pub(crate) kind: String,
     /// The key for the memory that the task leaves loaded in its process: the model that the task names, or else its
     /// kind.
@@ -34,7 +34,7 @@ pub(crate) struct Traits {
     pub(crate) names_model: bool,
     /// The memory that the task's hint asks for.
     pub(crate) given_bytes: Option<u64>,
-    /// The task's ID; `None` if these traits stand for any task of the kind.
+    /// The task's ID; `None` if these facts stand for any task of the kind.
     task: Option<u64>,
     features: Features,
     has_timeout: bool,
@@ -53,8 +53,8 @@ pub(crate) struct Estimates {
 
 #[derive(Debug)]
 struct KindOfTasks {
-    /// The traits of the last task of this kind that has ended. The next task is assumed to be similar.
-    usual: Traits,
+    /// The facts about the last task of this kind that has ended. The next task is assumed to be similar.
+    usual: TaskFacts,
     /// The highest stored peak of this kind. Earlier releases stored only this figure.
     record_bytes: Option<u64>,
 }
@@ -74,7 +74,7 @@ impl Estimates {
     pub(crate) fn recall(&mut self, kind: &str, learning: &Learning) {
         let record_bytes =
             learning.forecast(&self.name(kind), None).and_then(|it| it.memory_peak_bytes);
-        let usual = self.plain_traits(kind);
+        let usual = self.plain_facts(kind);
         self.kinds.entry(kind.to_owned()).or_insert(KindOfTasks { usual, record_bytes });
     }
 
@@ -82,8 +82,8 @@ impl Estimates {
         format!("work\0{}\0{kind}", self.program).into()
     }
 
-    fn plain_traits(&self, kind: &str) -> Traits {
-        Traits {
+    fn plain_facts(&self, kind: &str) -> TaskFacts {
+        TaskFacts {
             kind: kind.to_owned(),
             load: kind.to_owned(),
             names_model: false,
@@ -94,42 +94,42 @@ impl Estimates {
         }
     }
 
-    pub(crate) fn traits_of(&self, lease: &Lease) -> Traits {
-        let mut traits = self.plain_traits(&lease.kind);
+    pub(crate) fn facts_of(&self, lease: &Lease) -> TaskFacts {
+        let mut facts = self.plain_facts(&lease.kind);
         if let Some(model) = hints::model(&lease.labels, &lease.kind) {
-            traits.load = format!("model\0{model}");
-            traits.names_model = true;
-            traits.features.kind = hash(self.name(&format!("{}\0{model}", lease.kind)).as_bytes());
+            facts.load = format!("model\0{model}");
+            facts.names_model = true;
+            facts.features.kind = hash(self.name(&format!("{}\0{model}", lease.kind)).as_bytes());
         }
-        traits.given_bytes =
+        facts.given_bytes =
             hints::memory(&lease.labels, &lease.kind).and_then(|it| parse_size(it).ok());
-        traits.task = Some(lease.task);
-        traits.features.arguments = hash(lease.payload.get().as_bytes());
-        traits.features.input_bytes = input_bytes(lease.payload.get());
-        traits.has_timeout = lease.timeout_ms.is_some();
-        traits
+        facts.task = Some(lease.task);
+        facts.features.arguments = hash(lease.payload.get().as_bytes());
+        facts.features.input_bytes = input_bytes(lease.payload.get());
+        facts.has_timeout = lease.timeout_ms.is_some();
+        facts
     }
 
-    /// The expected traits of the next task of `kind`; `None` unless the kind was [recalled](Self::recall).
-    pub(crate) fn usual(&self, kind: &str) -> Option<&Traits> {
+    /// The expected facts about the next task of `kind`; `None` unless the kind was [recalled](Self::recall).
+    pub(crate) fn usual(&self, kind: &str) -> Option<&TaskFacts> {
         Some(&self.kinds.get(kind)?.usual)
     }
 
-    pub(crate) fn need<'a>(&self, traits: &'a Traits) -> Need<'a> {
-        let killed = traits.task.and_then(|task| self.killed.get(&task));
+    pub(crate) fn need<'a>(&self, facts: &'a TaskFacts) -> Need<'a> {
+        let killed = facts.task.and_then(|task| self.killed.get(&task));
         let (kills, had_bytes) = killed.copied().unwrap_or_default();
-        let prior = self.prior(traits).after_kills(kills, had_bytes);
+        let prior = self.prior(facts).after_kills(kills, had_bytes);
         let estimate = prior.known().map(|known| match prior {
             // A task with a timeout is killed instead of paused, so its own reservation has to include the margin.
-            Prior::Similar(_) | Prior::Repeated(_) if traits.has_timeout && kills == 0 => {
+            Prior::Similar(_) | Prior::Repeated(_) if facts.has_timeout && kills == 0 => {
                 Estimate::exactly(with_margin(known.claim_bytes, true))
             }
             _ => known,
         });
         let bounded = |bytes: u64| bytes.min(self.budget_bytes);
         Need {
-            kind: &traits.kind,
-            load: &traits.load,
+            kind: &facts.kind,
+            load: &facts.load,
             bytes: estimate.map(|it| bounded(it.expected_bytes)),
             spread_bytes: estimate
                 .map_or(0, |it| bounded(it.claim_bytes) - bounded(it.expected_bytes)),
@@ -137,14 +137,14 @@ impl Estimates {
         }
     }
 
-    fn prior(&self, traits: &Traits) -> Prior {
-        if let Some(bytes) = traits.given_bytes {
+    fn prior(&self, facts: &TaskFacts) -> Prior {
+        if let Some(bytes) = facts.given_bytes {
             return Prior::Given(bytes);
         }
         let mut peaks = self.peaks.borrow_mut();
-        let kind = self.kinds.get(&traits.kind);
+        let kind = self.kinds.get(&facts.kind);
         // A model that has never been loaded is assumed to need as much as the last task of the kind.
-        let learned = peaks.prior(traits.features).or_else(|| peaks.prior(kind?.usual.features));
+        let learned = peaks.prior(facts.features).or_else(|| peaks.prior(kind?.usual.features));
         let record = kind.and_then(|kind| kind.record_bytes).map(Estimate::exactly);
         learned.or(record.map(Prior::Similar)).unwrap_or_default()
     }
@@ -152,21 +152,21 @@ impl Estimates {
     /// Learns from a task that has ended by itself. Returns its measurement if that is a new record for its kind.
     pub(crate) fn learn(
         &mut self,
-        traits: &Traits,
+        facts: &TaskFacts,
         bytes: u64,
         ran: Duration,
     ) -> Option<Measurement> {
-        self.killed.remove(&traits.task?);
-        self.peaks.get_mut().add(Peak { features: traits.features, bytes });
-        let kind = self.kinds.get_mut(&traits.kind)?;
-        kind.usual = Traits { task: None, ..traits.clone() };
+        self.killed.remove(&facts.task?);
+        self.peaks.get_mut().add(Peak { features: facts.features, bytes });
+        let kind = self.kinds.get_mut(&facts.kind)?;
+        kind.usual = TaskFacts { task: None, ..facts.clone() };
         kind.usual.features.arguments = 0;
         if kind.record_bytes.is_some_and(|record_bytes| bytes <= with_margin(record_bytes, false)) {
             return None;
         }
         kind.record_bytes = Some(bytes);
         Some(Measurement {
-            kind: self.name(&traits.kind),
+            kind: self.name(&facts.kind),
             size_bytes: None,
             ran,
             peak_bytes: Some(bytes),
@@ -229,13 +229,13 @@ mod tests {
 
     /// The expected size and the claim.
     fn mib(estimates: &Estimates, lease: &Lease) -> Option<(u64, u64)> {
-        let traits = estimates.traits_of(lease);
-        let need = estimates.need(&traits);
+        let facts = estimates.facts_of(lease);
+        let need = estimates.need(&facts);
         need.bytes.map(|bytes| (bytes / MIB, (bytes + need.spread_bytes) / MIB))
     }
 
     fn learn(estimates: &mut Estimates, lease: &Lease, mib: u64) {
-        estimates.learn(&estimates.traits_of(lease), mib * MIB, Duration::ZERO);
+        estimates.learn(&estimates.facts_of(lease), mib * MIB, Duration::ZERO);
     }
 
     #[test]

@@ -15,7 +15,7 @@ use tripod_runner::{Limits, RESERVATION_BYTES_MIN, SMALL_BYTES};
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Need<'a> {
     pub(crate) kind: &'a str,
-    /// The key in [`Kept`] for the memory that the task leaves in its process.
+    /// The key in [`KeptMemory`] for the memory that the task leaves in its process.
     pub(crate) load: &'a str,
     /// The task's expected memory; `None` means an equal share of the budget.
     pub(crate) bytes: Option<u64>,
@@ -29,7 +29,7 @@ pub(crate) struct Need<'a> {
 /// The memory that the tasks of each kind or model have left in a process, such as a loaded model or a heap that can be
 /// reused.
 #[derive(Debug, Default, Clone)]
-pub(crate) struct Kept(HashMap<String, LeftBytes>);
+pub(crate) struct KeptMemory(HashMap<String, LeftBytes>);
 
 #[derive(Debug, Clone, Copy)]
 struct LeftBytes {
@@ -58,7 +58,7 @@ pub(crate) struct ProcessSnapshot<'a> {
     pub(crate) loaded_turn: Option<u64>,
     pub(crate) used_bytes: u64,
     pub(crate) reserved_bytes: u64,
-    pub(crate) kept: &'a Kept,
+    pub(crate) kept: &'a KeptMemory,
 }
 
 #[derive(Debug)]
@@ -100,7 +100,7 @@ pub(crate) fn equal_share_bytes(limits: Limits) -> u64 {
     (room_bytes(limits.budget_bytes, 0, 2) / limits.jobs.get() as u64).max(RESERVATION_BYTES_MIN)
 }
 
-impl Kept {
+impl KeptMemory {
     /// The most memory that one task with this `load` has left in the process.
     pub(crate) fn of(&self, load: &str) -> u64 {
         self.0.get(load).map_or(0, |left| left.most_bytes)

@@ -18,7 +18,7 @@ use tripod_runner::signals::Signals;
 use tripod_runner::{Runner, Setup};
 use tripod_text::units::Elapsed;
 
-use crate::estimates::{Estimates, Traits};
+use crate::estimates::{Estimates, TaskFacts};
 use crate::process::{ProcessEvent, STOP_GRACE};
 use crate::protocol::Abilities;
 use crate::server::{Server, ServerEvent};
@@ -49,7 +49,7 @@ struct Worker {
     starts: Starts,
     leasing: Leasing,
     /// The leased tasks that have not started.
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<WaitingTask>,
     /// How many tasks have started.
     turn: u64,
     waits_for_machine: bool,
@@ -60,10 +60,10 @@ struct Worker {
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct WaitingTask {
     lease: Lease,
     leased: Instant,
-    traits: Traits,
+    facts: TaskFacts,
 }
 
 /// Works until one of the `signals` of the supervisor comes.

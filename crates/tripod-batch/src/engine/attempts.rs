@@ -18,7 +18,7 @@ use tripod_text::printable::argument_label;
 
 use super::executor::Executor;
 use crate::log::journal::Journal;
-use crate::output::{Capture, Finished, OptionTemplates, Travel, results_dir};
+use crate::output::{Capture, Finished, OptionTemplates, RemoteSetup, results_dir};
 use crate::tasks::{Job, TaskGraph, Work};
 use crate::template::Text;
 
@@ -173,9 +173,9 @@ impl<'a> Attempts<'a> {
                 .map(PathBuf::from)
                 .collect()
         };
-        let travel = match &job.composed {
-            Some(composed) => composed.travel()?,
-            None => Travel {
+        let remote_setup = match &job.composed {
+            Some(composed) => composed.remote_setup()?,
+            None => RemoteSetup {
                 variables: spec.variables,
                 directory: spec.directory,
                 sent: paths(&self.templates.sent),
@@ -193,9 +193,9 @@ impl<'a> Attempts<'a> {
             attempt: spec.attempt,
             call: Call::new(spec.program, for_sh),
             niceness: self.niceness,
-            directory: travel.directory.map(Bytes::from),
+            directory: remote_setup.directory.map(Bytes::from),
             creates_directory: job.composed.is_some(),
-            variables: travel
+            variables: remote_setup
                 .variables
                 .into_iter()
                 .map(|(name, value)| (Bytes(name), Bytes(value)))
@@ -204,14 +204,14 @@ impl<'a> Attempts<'a> {
             cancel_grace: spec.cancel_grace,
             priority: spec.priority as usize,
             demand: job.need.demand(),
-            returns: travel.returned.into_iter().map(Bytes::from).collect(),
+            returns: remote_setup.returned.into_iter().map(Bytes::from).collect(),
         };
         Ok(tripod_fleet::client::Job {
             number: spec.number,
             label: spec.label,
             command,
-            files: travel.sent,
-            input: travel.input,
+            files: remote_setup.sent,
+            input: remote_setup.input,
         })
     }
 

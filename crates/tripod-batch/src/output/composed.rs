@@ -17,7 +17,7 @@ use crate::Stop;
 
 /// The variables, directory, files and input that a command needs on another machine.
 #[derive(Default)]
-pub struct Travel {
+pub struct RemoteSetup {
     pub variables: Vec<(OsString, OsString)>,
     /// The working directory on the other machine. It is created if it is missing.
     pub directory: Option<PathBuf>,
@@ -39,8 +39,8 @@ pub trait ComposedCommand: Starter {
     }
 
     /// Prepares an attempt on another machine, where [`Starter`] is not used.
-    fn travel(&self) -> io::Result<Travel> {
-        Ok(Travel::default())
+    fn remote_setup(&self) -> io::Result<RemoteSetup> {
+        Ok(RemoteSetup::default())
     }
 
     /// For live output: the tag before each line, and a line to print before the output.

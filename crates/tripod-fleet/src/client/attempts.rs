@@ -21,7 +21,7 @@ use super::{Client, Job, OnStart, OpenInput};
 use crate::engine::tool::in_one_line;
 use crate::files::{self, Arrival, wildcards};
 use crate::frame::{Bytes, Command, End, Ended, FilePlace, FromClient, Outbox, Piece, Ticket};
-use crate::rules::{Ending, Fate, Want, WorkerId};
+use crate::rules::{Ending, Fate, ExpectedUse, WorkerId};
 
 /// The cap on every number that a worker reports, so that sums cannot overflow: a petabyte, or 35 years in
 /// microseconds.
@@ -29,7 +29,7 @@ pub(super) const FIGURE_MAX: u64 = 1 << 50;
 
 type Done<O> = oneshot::Sender<Result<Finished<O>, NoResult>>;
 
-pub(super) struct Attempt<O> {
+pub(super) struct RemoteAttempt<O> {
     pub(super) label: String,
     pub(super) expected: Option<Forecast>,
     command: Arc<Command>,
@@ -86,7 +86,7 @@ impl<O: Output> Client<O> {
             output.ended(&outcome);
             return drop(done.send(Ok(Finished::without_a_run(output, outcome))));
         }
-        let attempt = Attempt {
+        let attempt = RemoteAttempt {
             label,
             expected: need.expected,
             command: Arc::new(command),
@@ -109,7 +109,7 @@ impl<O: Output> Client<O> {
         let is_given = matches!(need.prior, Prior::Given(_));
         self.rules.submit(
             number,
-            Want { bytes, is_given, duration: need.expected.map(|it| it.duration) },
+            ExpectedUse { bytes, is_given, duration: need.expected.map(|it| it.duration) },
         );
     }
 
@@ -165,7 +165,7 @@ impl<O: Output> Client<O> {
         attempt.upload = Some(task.abort_handle());
     }
 
-    pub(super) fn attempt(&mut self, worker: WorkerId, ticket: Ticket) -> Option<&mut Attempt<O>> {
+    pub(super) fn attempt(&mut self, worker: WorkerId, ticket: Ticket) -> Option<&mut RemoteAttempt<O>> {
         self.attempts.get_mut(&self.rules.number_of(worker, ticket)?).map(Box::as_mut)
     }
 
@@ -259,7 +259,7 @@ impl<O: Output> Client<O> {
 
     pub(super) fn on_ended(&mut self, worker: WorkerId, ended: Ended) {
         let Ended { ticket, end, peak_bytes, reserved_bytes, times_us, paused } = ended;
-        let Some(Attempt { finished, .. }) = self.attempt(worker, ticket) else { return };
+        let Some(RemoteAttempt { finished, .. }) = self.attempt(worker, ticket) else { return };
         [finished.wall_time, finished.user_time, finished.system_time] =
             times_us.map(|time| Duration::from_micros(time.min(FIGURE_MAX)));
         finished.memory_peak_bytes = peak_bytes.map(|bytes| bytes.min(FIGURE_MAX));
@@ -300,7 +300,7 @@ impl<O: Output> Client<O> {
 
     /// Handles a worker that the engine has killed for memory, by marking its largest command as the cause.
     pub(super) fn blame_largest(&mut self, worker: WorkerId) {
-        let of_worker = |it: &&mut Box<Attempt<O>>| {
+        let of_worker = |it: &&mut Box<RemoteAttempt<O>>| {
             it.started.is_some() && it.delivery.is_some_and(|(id, _)| id == worker)
         };
         if let Some(attempt) =
@@ -314,7 +314,7 @@ impl<O: Output> Client<O> {
 
     pub(super) fn conclude(&mut self, number: u64, fate: Fate) {
         let Some(attempt) = self.attempts.remove(&number) else { return };
-        let Attempt {
+        let RemoteAttempt {
             mut finished,
             done,
             upload,

@@ -7,7 +7,7 @@ use tripod_runner::command::Output;
 use tripod_text::units::Elapsed;
 
 use super::Client;
-use super::sources::Source;
+use super::sources::WorkerSource;
 use crate::engine::{HostList, Login};
 
 const READ_EVERY: Duration = Duration::from_millis(500);
@@ -59,7 +59,7 @@ impl<O: Output> Client<O> {
             self.sources.iter().filter_map(|source| source.engine.login().cloned()),
         );
         let added = logins.iter().filter(|login| !known.contains(login));
-        self.sources.extend(added.map(|login| Source::new(files.list.engine(login))));
+        self.sources.extend(added.map(|login| WorkerSource::new(files.list.engine(login))));
         for source in &mut self.sources {
             source
                 .set_listed(now, source.engine.login().is_some_and(|login| listed.contains(login)));

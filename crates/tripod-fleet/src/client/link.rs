@@ -20,7 +20,7 @@ use super::{Client, Event, WorkerRecord, WorkerState};
 use crate::engine::pool::Grant;
 use crate::engine::start::{NoWorker, Sign, unfit};
 use crate::engine::tool::in_one_line;
-use crate::engine::{CarrierKind, Engine, Order, slurm};
+use crate::engine::{CarrierKind, Engine, WorkerRequest, slurm};
 use crate::frame::{
     CONFIRM_EVERY_BYTES, Decoder, FromClient, FromWorker, Identity, Outbox, PROTOCOL, Setup,
 };
@@ -103,7 +103,7 @@ impl Link {
     pub(super) fn new(
         source: usize,
         engine: &Engine,
-        order: &Order,
+        order: &WorkerRequest,
         ordered: Duration,
         hangup: Rc<Notify>,
     ) -> Self {

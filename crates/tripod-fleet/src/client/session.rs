@@ -21,7 +21,7 @@ use super::carrier::Carrier;
 use crate::engine::pool::{Grant, Resource, Status};
 use crate::engine::start::{NoWorker, Sign};
 use crate::engine::tool::in_one_line;
-use crate::engine::{CarrierKind, Engine, Order};
+use crate::engine::{CarrierKind, Engine, WorkerRequest};
 use crate::frame::{Decoder, FromClient, FromWorker, Identity, Limits, Outbox};
 use crate::lease;
 
@@ -39,7 +39,7 @@ const ATTACH_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 struct Session<O> {
     client: Rc<RefCell<Client<O>>>,
     engine: Rc<Engine>,
-    order: Order,
+    order: WorkerRequest,
     reaper: Reaper,
     silence: Duration,
     /// The carriers that have reached the worker, with the current carrier last. The worker may be a child of the
@@ -73,7 +73,7 @@ struct Attachment {
 pub(super) async fn attend<O: Output>(
     client: Rc<RefCell<Client<O>>>,
     engine: Rc<Engine>,
-    order: Order,
+    order: WorkerRequest,
     hangup: Rc<Notify>,
 ) {
     let reaper = client.borrow().surroundings.reaper.clone();

@@ -16,9 +16,9 @@ use super::link::{Link, Stage};
 use super::{Client, Event, WorkerState, session};
 use crate::engine::pool::{Pool, Shape};
 use crate::engine::start::NoWorker;
-use crate::engine::{Engine, Order};
+use crate::engine::{Engine, WorkerRequest};
 use crate::frame::FromClient;
-use crate::rules::{Offer, Phase, Prospect, WorkerId};
+use crate::rules::{Offer, Phase, ComingWorkers, WorkerId};
 
 /// A source counts as hopeless only after this many workers in a row have failed to start.
 const FAILURES_MIN: u32 = 3;
@@ -35,7 +35,7 @@ const IDLE_AFTER: Duration = Duration::from_secs(10);
 const REASONS_MAX: usize = 5;
 
 #[derive(Debug)]
-pub(super) struct Source {
+pub(super) struct WorkerSource {
     pub(super) engine: Rc<Engine>,
     /// How many workers of this source currently have a task that attends to them.
     pub(super) attended: usize,
@@ -65,7 +65,7 @@ pub(super) struct Source {
     is_limit_told: bool,
 }
 
-impl Source {
+impl WorkerSource {
     pub(super) fn new(engine: Engine) -> Self {
         Self {
             has_worked: engine.pool().is_some(),
@@ -125,7 +125,7 @@ impl<O: Output> Client<O> {
                 self.order(now, index);
             }
         }
-        self.update_prospect(now);
+        self.update_coming_workers(now);
         self.explain_waits(now);
         let has_worker = self.rules.workers().any(|(_, worker)| worker.phase != Phase::Lost);
         let is_coming = |link: &Link| link.stage == Stage::Coming && link.memory_bytes.is_some();
@@ -137,7 +137,7 @@ impl<O: Output> Client<O> {
             && !self.attempts.is_empty()
         {
             let reason =
-                |it: &Source| Some(format!("{}: {}", it.engine.name(), it.problem.as_ref()?));
+                |it: &WorkerSource| Some(format!("{}: {}", it.engine.name(), it.problem.as_ref()?));
             let reasons =
                 Vec::from_iter(self.sources.iter().filter_map(reason).take(REASONS_MAX)).join("; ");
             let lacks_directory = self.sources.iter().all(|source| source.unfit == Some(true));
@@ -187,7 +187,7 @@ impl<O: Output> Client<O> {
 
     /// How many of the waiting commands a worker of `pool` will run at once, by its jobs and its memory.
     fn commands_for_each_worker(&self, pool: Pool) -> usize {
-        let least_bytes = self.rules.waiting().map(|want| want.bytes).min().flatten().unwrap_or(0);
+        let least_bytes = self.rules.waiting().map(|expected_use| expected_use.bytes).min().flatten().unwrap_or(0);
         let fitting = default_budget_of(pool.largest_bytes) / least_bytes.max(1);
         self.jobs_of(pool)
             .min(fitting.try_into().unwrap_or(usize::MAX))
@@ -198,9 +198,9 @@ impl<O: Output> Client<O> {
     /// An estimate only enlarges a worker. It may come from a small trial, and a worker that is too small kills its commands.
     fn memory_bytes(&self, pool: Pool, wanted_bytes: u64) -> u64 {
         let count = self.jobs_of(pool).min(self.rules.waiting().len() + self.backlog) as u64;
-        let typical = self.rules.waiting().map(|want| want.bytes).min().flatten();
+        let typical = self.rules.waiting().map(|expected_use| expected_use.bytes).min().flatten();
         let for_all_jobs = Pool::bytes_for(typical.unwrap_or(0).saturating_mul(count));
-        let usual_bytes = match self.rules.waiting().all(|want| want.is_given) {
+        let usual_bytes = match self.rules.waiting().all(|expected_use| expected_use.is_given) {
             _ if pool.is_crowded => pool.usual.memory_bytes,
             true => for_all_jobs,
             false => for_all_jobs.max(pool.usual.memory_bytes),
@@ -215,14 +215,14 @@ impl<O: Output> Client<O> {
         self.sources[index].attended += 1;
         let engine = Rc::clone(&self.sources[index].engine);
         let hangup = Rc::new(Notify::new());
-        let wanted_bytes = self.rules.waiting().filter_map(|want| want.bytes).max().unwrap_or(0);
+        let wanted_bytes = self.rules.waiting().filter_map(|expected_use| expected_use.bytes).max().unwrap_or(0);
         let wanted_bytes = wanted_bytes.min(self.budget_bytes_of(&self.sources[index]));
         let shape = engine.pool().map(|pool| Shape {
             memory_bytes: self.memory_bytes(pool, wanted_bytes),
             ..pool.usual
         });
         let order =
-            Order { tag: self.tag.clone(), number: self.orders, shape: shape.unwrap_or_default() };
+            WorkerRequest { tag: self.tag.clone(), number: self.orders, shape: shape.unwrap_or_default() };
         let mut link = Link::new(index, &engine, &order, now, Rc::clone(&hangup));
         link.wanted_bytes = wanted_bytes;
         self.links.insert(order.number, link);
@@ -231,12 +231,12 @@ impl<O: Output> Client<O> {
     }
 
     /// The largest budget that a worker of `source` may have.
-    fn budget_bytes_of(&self, source: &Source) -> u64 {
+    fn budget_bytes_of(&self, source: &WorkerSource) -> u64 {
         let of_pool = source.engine.pool().map(|pool| default_budget_of(pool.largest_bytes));
         source.budget_bytes.or(of_pool).unwrap_or(u64::MAX)
     }
 
-    fn update_prospect(&mut self, now: Duration) {
+    fn update_coming_workers(&mut self, now: Duration) {
         let hopeful =
             self.sources.iter().filter(|source| !source.is_hopeless(now, self.setup.silence));
         let budget_bytes = hopeful.map(|source| self.budget_bytes_of(source)).max().unwrap_or(0);
@@ -245,7 +245,7 @@ impl<O: Output> Client<O> {
                 && self.sources[link.source].failures == 0
                 && now < link.ordered + EXPECTED_WITHIN[0]
         };
-        self.rules.prospect = Prospect { budget_bytes, is_near: self.links.values().any(is_near) };
+        self.rules.coming_workers = ComingWorkers { budget_bytes, is_near: self.links.values().any(is_near) };
     }
 
     /// Releases the workers of pools that have nothing to do, or that can run none of the waiting commands.
@@ -333,7 +333,7 @@ impl<O: Output> Client<O> {
         let message = is_back.then(|| format!("{} works again", link.name));
         self.record(id, WorkerState::Arrived, None);
         message.into_iter().for_each(|message| self.say(message));
-        self.update_prospect(self.now());
+        self.update_coming_workers(self.now());
     }
 
     /// Handles a worker that has ended or failed to start. `reason` is `None` if the client told it to end.
@@ -386,7 +386,7 @@ impl<O: Output> Client<O> {
         if is_new {
             self.say(message);
         }
-        self.update_prospect(now);
+        self.update_coming_workers(now);
     }
 
     /// Ends all workers, and names the machines that never came.

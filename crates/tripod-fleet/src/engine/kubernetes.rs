@@ -11,7 +11,7 @@ use tripod_os::process::reaper::Reaper;
 
 use super::pool::{Obstacle, PROCESSOR_BYTES, Pool, Shape, Status};
 use super::tool::{self, ask};
-use super::{Options, Order, PlanError};
+use super::{Options, WorkerRequest, PlanError};
 
 mod status;
 
@@ -41,12 +41,12 @@ pub(crate) struct Kubernetes {
     template: Value,
 }
 
-pub(super) fn job_name(order: &Order) -> String {
+pub(super) fn job_name(order: &WorkerRequest) -> String {
     format!("tripod-{}-{}", order.tag, order.number)
 }
 
 /// Tells the [`KEEPER`] which process the worker is.
-pub(super) fn prelude(order: &Order) -> String {
+pub(super) fn prelude(order: &WorkerRequest) -> String {
     format!("echo $$ >/dev/shm/{}", job_name(order))
 }
 
@@ -73,7 +73,7 @@ impl Kubernetes {
         }
         let image = &mut kubernetes.template["spec"]["containers"][0]["image"];
         *image = options.image.as_deref().or(image.as_str()).ok_or(PlanError::NoImage)?.into();
-        let order = Order { tag: tag.to_owned(), number: 0, shape: pool.usual };
+        let order = WorkerRequest { tag: tag.to_owned(), number: 0, shape: pool.usual };
         kubernetes.try_out(&kubernetes.job(&order))?;
         kubernetes.fit_namespace(order)?;
         Ok(kubernetes)
@@ -81,7 +81,7 @@ impl Kubernetes {
 
     /// Changes Tripod's defaults until the server would accept the pod. The pod needs its own check, because the server
     /// accepts a Job even if it will refuse the Job's pod.
-    fn fit_namespace(&mut self, mut order: Order) -> Result<(), PlanError> {
+    fn fit_namespace(&mut self, mut order: WorkerRequest) -> Result<(), PlanError> {
         let mut is_restricted = false;
         // The server names only the first rule that a pod breaks.
         while let Err(error) = self.try_out(&self.pod(&order)) {
@@ -112,7 +112,7 @@ impl Kubernetes {
         ask("kubectl", words, object.to_string().as_bytes()).map(drop)
     }
 
-    fn pod(&self, order: &Order) -> Value {
+    fn pod(&self, order: &WorkerRequest) -> Value {
         let mut pod = self.job(order)["spec"]["template"].take();
         pod["apiVersion"] = "v1".into();
         pod["kind"] = "Pod".into();
@@ -170,7 +170,7 @@ impl Kubernetes {
             .collect()
     }
 
-    fn job(&self, order: &Order) -> Value {
+    fn job(&self, order: &WorkerRequest) -> Value {
         let name = job_name(order);
         let mut spec = self.template["spec"].clone();
         let container = &mut spec["containers"][0];
@@ -197,19 +197,19 @@ impl Kubernetes {
         })
     }
 
-    pub(super) async fn create(&self, reaper: &Reaper, order: &Order) -> Result<(), String> {
+    pub(super) async fn create(&self, reaper: &Reaper, order: &WorkerRequest) -> Result<(), String> {
         let words = self.kubectl(["create", "--validate=false", "--filename=-"]);
         tool::run(reaper, words, self.job(order).to_string().as_bytes()).await.map(drop)
     }
 
-    pub(super) async fn status(&self, reaper: &Reaper, order: &Order) -> Status {
+    pub(super) async fn status(&self, reaper: &Reaper, order: &WorkerRequest) -> Status {
         // An error is not final, since the API server may be back in a moment.
         self.read_status(reaper, order)
             .await
             .unwrap_or_else(|error| Status::Doubtful(Obstacle::new(error)))
     }
 
-    async fn read_status(&self, reaper: &Reaper, order: &Order) -> Result<Status, String> {
+    async fn read_status(&self, reaper: &Reaper, order: &WorkerRequest) -> Result<Status, String> {
         let name = job_name(order);
         let objects =
             self.get(reaper, "jobs,pods", &format!("--selector={JOB_LABEL}={name}")).await?;
@@ -253,7 +253,7 @@ impl Kubernetes {
         self.kubectl(["exec", "--stdin", pod, &format!("--container={container}"), "--"])
     }
 
-    pub(super) async fn delete(&self, reaper: &Reaper, order: &Order) {
+    pub(super) async fn delete(&self, reaper: &Reaper, order: &WorkerRequest) {
         // Ignore errors: the cleanup at the end of the run tries again.
         let _ = tool::run(
             reaper,

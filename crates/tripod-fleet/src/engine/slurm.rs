@@ -12,7 +12,7 @@ use tripod_os::process::reaper::Reaper;
 
 use super::pool::{Grant, PROCESSOR_BYTES, Pool, Resource, Shape, Status};
 use super::tool::{self, ask};
-use super::{Carrier, Options, Order, PlanError};
+use super::{Carrier, Options, WorkerRequest, PlanError};
 use arguments::{Arguments, parse_time};
 
 mod arguments;
@@ -139,7 +139,7 @@ impl Slurm {
     fn lower_until_accepted(&self, tag: &str) -> Result<(), PlanError> {
         loop {
             let pool = self.pool.get();
-            let order = Order { tag: tag.to_owned(), number: 0, shape: pool.usual };
+            let order = WorkerRequest { tag: tag.to_owned(), number: 0, shape: pool.usual };
             let trial = self.words(&order).into_iter().chain(["--test-only".into(), "true".into()]);
             let Err(error) = ask("srun", trial, &[]) else { return Ok(()) };
             // A warning before the error may name another resource.
@@ -152,7 +152,7 @@ impl Slurm {
         }
     }
 
-    pub(super) fn words(&self, order: &Order) -> Vec<OsString> {
+    pub(super) fn words(&self, order: &WorkerRequest) -> Vec<OsString> {
         // With the variables of a job around this process, `srun` would start a step of that job.
         let is_of_job = |name: &str| {
             (name.starts_with("SLURM") || name.starts_with("SRUN_"))
@@ -189,7 +189,7 @@ impl Slurm {
     }
 
     /// The state of the job for `order`. `srun_words` are the messages of its `srun`.
-    pub(super) async fn status(&self, reaper: &Reaper, order: &Order, srun_words: &str) -> Status {
+    pub(super) async fn status(&self, reaper: &Reaper, order: &WorkerRequest, srun_words: &str) -> Status {
         // `srun --quiet` does not print its job ID. Then look at all pending jobs of this run, which wait for the same
         // reasons.
         let selection = match queued_job(srun_words) {

@@ -113,14 +113,14 @@ async fn finish(child: Child, streams: Streams) -> Result<String, String> {
 
 /// Runs a command when this process ends, even by `kill -9`.
 #[derive(Debug)]
-pub(crate) struct Janitor {
+pub(crate) struct ExitCleanup {
     pub(crate) words: Vec<OsString>,
     trigger: PipeWriter,
     child: Child,
     streams: Streams,
 }
 
-impl Janitor {
+impl ExitCleanup {
     pub(crate) async fn start(reaper: &Reaper, words: Vec<OsString>) -> Result<Self, String> {
         let script = ["sh", "-c", "trap '' HUP INT TERM; read -r line; exec \"$@\"", "sh"];
         let mut command = command(script.map(OsString::from).into_iter().chain(words.clone()));

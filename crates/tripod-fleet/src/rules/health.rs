@@ -129,7 +129,7 @@ impl Rules {
                 history.blamed = Some(id);
                 let history = &self.histories[&number];
                 let has_chance = history.refusals < PROVEN_REFUSALS_MAX
-                    && self.has_better_worker(placed.command.want, Some(history));
+                    && self.has_better_worker(placed.command.expected_use, Some(history));
                 self.conclude(number, if has_chance { Fate::Doubted } else { Fate::Counts });
             }
             _ if is_second_failure => {
@@ -176,7 +176,7 @@ impl Rules {
                 [if worker.commands.is_empty() { 0 } else { 2 - usize::from(health.is_proven()) }];
             if self.is_careful
                 || waited >= held_for
-                || (others().next().is_none() && !self.prospect.is_near)
+                || (others().next().is_none() && !self.coming_workers.is_near)
             {
                 self.accept_held(id);
             }
@@ -193,7 +193,7 @@ impl Rules {
         };
         if others().any(is_witness) {
             self.set_aside(now, id);
-        } else if !self.prospect.is_near && !others().any(may_witness) {
+        } else if !self.coming_workers.is_near && !others().any(may_witness) {
             self.change(id, |worker| worker.health.strikes = 0);
             self.accept_held(id);
         } else if waited >= SUSPECTED_AFTER {

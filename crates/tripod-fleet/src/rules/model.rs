@@ -5,7 +5,7 @@
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
-use super::{Action, Ending, Fate, Offer, Rules, Want, WorkerId};
+use super::{Action, Ending, Fate, Offer, Rules, ExpectedUse, WorkerId};
 use crate::frame::{Backlog, Ticket};
 use crate::lease::{self, Lease};
 
@@ -103,7 +103,7 @@ impl World {
             );
             rules.set_open(id, true);
         }
-        rules.submit(1, Want::default());
+        rules.submit(1, ExpectedUse::default());
         let now = Duration::ZERO;
         let lease = Lease::new(SILENCE, now);
         Self {
@@ -137,7 +137,7 @@ impl World {
                 Action::Conclude(_, Fate::Counts) => self.results += 1,
                 Action::Conclude(number, fate) => {
                     assert_eq!(fate, Fate::Displaced, "a lost machine is no failure");
-                    self.rules.submit(number, Want::default());
+                    self.rules.submit(number, ExpectedUse::default());
                 }
                 Action::Disconnect(_) | Action::Forget(_) | Action::Tell(..) => {}
             }

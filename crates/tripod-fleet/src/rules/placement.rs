@@ -9,7 +9,7 @@ use std::time::Duration;
 use tripod_runner::RESERVATION_BYTES_MIN;
 
 use super::{
-    Action, Fate, Finding, History, LOSSES_MAX, Phase, Placed, Progress, Rules, Waiting, Want,
+    Action, Fate, Finding, History, LOSSES_MAX, Phase, Placed, Progress, Rules, WaitingCommand, ExpectedUse,
     Worker, WorkerId,
 };
 
@@ -27,7 +27,7 @@ const STUCK_AFTER: Duration = Duration::from_secs(1);
 
 /// A waiting command, with its requirements for a worker.
 struct Request<'a> {
-    want: Want,
+    expected_use: ExpectedUse,
     history: Option<&'a History>,
     /// Whether a trusted worker for this command exists or is expected soon. If so, the command does not go to a worker
     /// that is avoided or set aside.
@@ -53,18 +53,18 @@ impl Worker {
             .min(self.offer.budget_bytes)
     }
 
-    fn reservation_bytes(&self, want: Want) -> u64 {
-        want.bytes.unwrap_or_else(|| self.share_bytes())
+    fn reservation_bytes(&self, expected_use: ExpectedUse) -> u64 {
+        expected_use.bytes.unwrap_or_else(|| self.share_bytes())
     }
 
     /// Whether the worker has enough memory and remaining lifetime for a command. A new worker always counts as having
     /// enough time.
-    fn is_enough_for(&self, now: Duration, want: Want) -> bool {
+    fn is_enough_for(&self, now: Duration, expected_use: ExpectedUse) -> bool {
         let has_time = |(lifetime, duration): (Duration, Duration)| {
             now.saturating_sub(self.arrived) + duration.min(lifetime / 10 * 9) <= lifetime
         };
-        self.reservation_bytes(want) <= self.offer.budget_bytes
-            && self.offer.lifetime.zip(want.duration).is_none_or(has_time)
+        self.reservation_bytes(expected_use) <= self.offer.budget_bytes
+            && self.offer.lifetime.zip(expected_use.duration).is_none_or(has_time)
     }
 
     fn takes_ahead(&self, duration: Duration) -> bool {
@@ -88,7 +88,7 @@ impl Worker {
 impl Rules {
     /// The largest budget that a command can get.
     pub(crate) fn ceiling_bytes(&self) -> u64 {
-        self.largest_budget_bytes.max(self.prospect.budget_bytes)
+        self.largest_budget_bytes.max(self.coming_workers.budget_bytes)
     }
 
     /// Sends up to `count_max` waiting commands to workers, and returns their number.
@@ -98,7 +98,7 @@ impl Rules {
         let mut kept = None;
         while let Some(&command) = self.queue.get(index).filter(|_| count < count_max) {
             let budget_bytes = self.ceiling_bytes();
-            if command.want.is_given && budget_bytes > 0 && command.want.bytes > Some(budget_bytes)
+            if command.expected_use.is_given && budget_bytes > 0 && command.expected_use.bytes > Some(budget_bytes)
             {
                 self.queue.remove(index);
                 self.conclude(command.number, Fate::TooLarge { budget_bytes });
@@ -108,9 +108,9 @@ impl Rules {
             // Only the first command in the queue may be sent ahead. Otherwise later commands would keep all job slots
             // busy, and the first would never get one.
             if let Some(id) = self.choose(now, &request, kept, index == 0 && !self.is_careful) {
-                let want = request.want;
+                let expected_use = request.expected_use;
                 self.queue.remove(index);
-                self.send(id, command, want);
+                self.send(id, command, expected_use);
                 count += 1;
             } else if self.by_load.first().is_none_or(|(load, _)| *load >= FULL) {
                 break;
@@ -128,21 +128,21 @@ impl Rules {
         self.by_load.iter().map(|(_, id)| (*id, &self.workers[id]))
     }
 
-    fn request(&self, command: Waiting) -> Request<'_> {
+    fn request(&self, command: WaitingCommand) -> Request<'_> {
         let history = self.histories.get(&command.number);
         let ran = history.map(|history| history.ran + history.ran / 4).filter(|ran| !ran.is_zero());
-        let bytes = command.want.bytes.map(|bytes| bytes.min(self.ceiling_bytes()));
-        let want = Want { bytes, duration: command.want.duration.max(ran), ..command.want };
-        Request { want, history, requires_trusted_worker: self.has_better_worker(want, history) }
+        let bytes = command.expected_use.bytes.map(|bytes| bytes.min(self.ceiling_bytes()));
+        let expected_use = ExpectedUse { bytes, duration: command.expected_use.duration.max(ran), ..command.expected_use };
+        Request { expected_use, history, requires_trusted_worker: self.has_better_worker(expected_use, history) }
     }
 
-    pub(super) fn has_better_worker(&self, want: Want, history: Option<&History>) -> bool {
+    pub(super) fn has_better_worker(&self, expected_use: ExpectedUse, history: Option<&History>) -> bool {
         let is_better = |(id, worker): (WorkerId, &Worker)| {
             !worker.health.is_set_aside()
                 && worker.is_trusted_with(id, history)
-                && worker.reservation_bytes(want) <= worker.offer.budget_bytes
+                && worker.reservation_bytes(expected_use) <= worker.offer.budget_bytes
         };
-        self.prospect.is_near || self.open().any(is_better)
+        self.coming_workers.is_near || self.open().any(is_better)
     }
 
     fn suits(&self, now: Duration, id: WorkerId, worker: &Worker, request: &Request<'_>) -> bool {
@@ -150,7 +150,7 @@ impl Rules {
             worker.is_trusted_with(id, request.history)
                 && worker.health.may_try(now, worker.commands.is_empty())
         };
-        worker.is_enough_for(now, request.want)
+        worker.is_enough_for(now, request.expected_use)
             && !worker.health.awaits_verdict()
             && worker.commands.values().next().is_none_or(|other| {
                 ![request.history, self.histories.get(&other.command.number)]
@@ -168,31 +168,31 @@ impl Rules {
         kept: Option<WorkerId>,
         may_go_ahead: bool,
     ) -> Option<WorkerId> {
-        let want = request.want;
+        let expected_use = request.expected_use;
         let suits =
             |(id, it): &(WorkerId, &Worker)| kept != Some(*id) && self.suits(now, *id, it, request);
         let free = self.open().take_while(|(_, worker)| worker.load() < FULL);
         let mut fitting =
-            free.filter(|(_, it)| it.reservation_bytes(want) <= it.free_bytes()).filter(suits);
+            free.filter(|(_, it)| it.reservation_bytes(expected_use) <= it.free_bytes()).filter(suits);
         let chosen = match fitting.next() {
-            Some(first) if want.bytes > Some(first.1.share_bytes()) => {
+            Some(first) if expected_use.bytes > Some(first.1.share_bytes()) => {
                 [first].into_iter().chain(fitting).min_by_key(|(_, worker)| worker.free_bytes())
             }
             Some(first) => Some(first),
             None => {
-                let duration = want.duration.filter(|_| may_go_ahead)?;
+                let duration = expected_use.duration.filter(|_| may_go_ahead)?;
                 self.open().take(AHEAD_TRIES).filter(suits).find(|(_, it)| it.takes_ahead(duration))
             }
         };
         Some(chosen?.0)
     }
 
-    fn send(&mut self, id: WorkerId, command: Waiting, want: Want) {
+    fn send(&mut self, id: WorkerId, command: WaitingCommand, expected_use: ExpectedUse) {
         self.tickets += 1;
         let ticket = self.tickets;
         let number = command.number;
         let action = self.change(id, |worker| {
-            let reservation_bytes = worker.reservation_bytes(want);
+            let reservation_bytes = worker.reservation_bytes(expected_use);
             worker.reserved_bytes += reservation_bytes;
             worker.is_being_refilled = true;
             worker.commands.insert(
@@ -207,17 +207,17 @@ impl Rules {
             self.open().take(AHEAD_TRIES).take_while(|(_, worker)| worker.commands.is_empty());
         let is_news =
             |worker: &Worker| !worker.is_named_too_small && worker.offer.lifetime.is_none();
-        let small = idle.filter(|(_, it)| is_news(it) && want.bytes > Some(it.offer.budget_bytes));
+        let small = idle.filter(|(_, it)| is_news(it) && expected_use.bytes > Some(it.offer.budget_bytes));
         for id in Vec::from_iter(small.map(|(id, _)| id)) {
             self.change(id, |worker| worker.is_named_too_small = true);
-            let wanted_bytes = want.bytes.unwrap_or(0);
+            let wanted_bytes = expected_use.bytes.unwrap_or(0);
             self.actions.push_back(Action::Tell(id, Finding::TooSmall { wanted_bytes }));
         }
     }
 
     /// Whether commands wait, but the worker is too small or too near its end for all of them.
     pub(crate) fn is_outgrown(&self, now: Duration, worker: &Worker) -> bool {
-        let fits = |command: &Waiting| worker.is_enough_for(now, self.request(*command).want);
+        let fits = |command: &WaitingCommand| worker.is_enough_for(now, self.request(*command).expected_use);
         !self.queue.is_empty() && !self.queue.iter().any(fits)
     }
 
@@ -242,7 +242,7 @@ impl Rules {
             let patience = (STUCK_AFTER + 4 * worker.offer.round_trip) * (1 << moves);
             matches!(placed.progress, Progress::Delivered(at) if now >= at + patience)
                 && self.suits(now, free_id, free, &request)
-                && free.reservation_bytes(request.want) <= free.free_bytes()
+                && free.reservation_bytes(request.expected_use) <= free.free_bytes()
         };
         let busy = self.workers().filter(|(_, worker)| worker.phase == Phase::Open);
         let waiting =

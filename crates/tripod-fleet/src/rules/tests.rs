@@ -10,15 +10,15 @@ const SECOND: Duration = Duration::from_secs(1);
 struct Run {
     rules: Rules,
     now: Duration,
-    wants: BTreeMap<u64, Want>,
+    expected_uses: BTreeMap<u64, ExpectedUse>,
     /// By ticket: the worker, and the number of the command.
     sent: BTreeMap<Ticket, (WorkerId, u64)>,
     fates: BTreeMap<u64, Fate>,
     findings: Vec<(WorkerId, Finding)>,
 }
 
-fn of_gib(gib: u64) -> Want {
-    Want { bytes: Some(gib * GIB), ..Want::default() }
+fn of_gib(gib: u64) -> ExpectedUse {
+    ExpectedUse { bytes: Some(gib * GIB), ..ExpectedUse::default() }
 }
 
 impl Run {
@@ -29,7 +29,7 @@ impl Run {
         let mut run = Self {
             rules,
             now,
-            wants: [].into(),
+            expected_uses: [].into(),
             sent: [].into(),
             fates: [].into(),
             findings: Vec::new(),
@@ -46,11 +46,11 @@ impl Run {
         self.settle();
     }
 
-    fn submit(&mut self, wants: impl IntoIterator<Item = Want>) {
-        for want in wants {
-            let number = self.wants.len() as u64 + 1;
-            self.wants.insert(number, want);
-            self.rules.submit(number, want);
+    fn submit(&mut self, expected_uses: impl IntoIterator<Item = ExpectedUse>) {
+        for expected_use in expected_uses {
+            let number = self.expected_uses.len() as u64 + 1;
+            self.expected_uses.insert(number, expected_use);
+            self.rules.submit(number, expected_use);
         }
         self.settle();
     }
@@ -72,7 +72,7 @@ impl Run {
                     self.rules.returned(self.now, worker, ticket);
                 }
                 Action::Conclude(number, Fate::Doubted | Fate::Displaced) => {
-                    self.rules.submit(number, self.wants[&number])
+                    self.rules.submit(number, self.expected_uses[&number])
                 }
                 Action::Conclude(number, fate) => assert_eq!(self.fates.insert(number, fate), None),
                 Action::Tell(worker, finding) => self.findings.push((worker, finding)),
@@ -124,7 +124,7 @@ impl Run {
                     endings.entry(number).or_default().push(ending(id, number));
                     self.end(number, ending(id, number));
                 }
-                None if self.fates.len() == self.wants.len() => return endings,
+                None if self.fates.len() == self.expected_uses.len() => return endings,
                 None => self.wait(SECOND / 10),
             }
         }
@@ -136,7 +136,7 @@ impl Run {
 fn small_commands_spread_and_a_large_one_goes_where_it_fits_most_tightly() {
     let mut run = Run::new(&[(4, 16), (4, 8), (4, 2)]);
     run.submit([of_gib(7)]);
-    run.submit([Want::default(); 2]);
+    run.submit([ExpectedUse::default(); 2]);
     assert_eq!([0, 1, 2].map(|id| run.on(id)), [[2], [1], [3]]);
     assert_eq!(run.findings, [(2, Finding::TooSmall { wanted_bytes: 7 * GIB })]);
 }
@@ -153,10 +153,10 @@ fn one_worker_is_kept_free_for_a_command_that_fits_nowhere_now() {
 #[test]
 fn a_command_waits_for_a_larger_worker_while_one_may_come() {
     let mut run = Run::new(&[(1, 1)]);
-    run.rules.prospect.budget_bytes = 4 * GIB;
-    run.submit([Want { is_given: true, ..of_gib(2) }, of_gib(2)]);
+    run.rules.coming_workers.budget_bytes = 4 * GIB;
+    run.submit([ExpectedUse { is_given: true, ..of_gib(2) }, of_gib(2)]);
     assert!(run.sent.is_empty() && run.rules.is_outgrown(run.now, run.rules.worker(0).unwrap()));
-    run.rules.prospect.budget_bytes = 0;
+    run.rules.coming_workers.budget_bytes = 0;
     run.settle();
     assert_eq!((run.fates[&1], run.on(0)), (Fate::TooLarge { budget_bytes: GIB }, vec![2]));
 }
@@ -166,7 +166,7 @@ fn short_commands_go_ahead_and_come_back_from_behind_a_long_one() {
     let mut run = Run::new(&[]);
     let offer = Offer { jobs: 1, budget_bytes: GIB, round_trip: SECOND / 20, lifetime: None };
     run.add(0, offer);
-    run.submit([Want { duration: Some(SECOND / 100), ..Want::default() }; 24]);
+    run.submit([ExpectedUse { duration: Some(SECOND / 100), ..ExpectedUse::default() }; 24]);
     assert_eq!(run.on(0).len(), 23);
     run.rules.started(run.now, 0, 1);
     run.add(1, offer);
@@ -179,7 +179,7 @@ fn short_commands_go_ahead_and_come_back_from_behind_a_long_one() {
 fn short_commands_follow_together_when_half_have_ended() {
     let mut run = Run::new(&[]);
     run.add(0, Offer { jobs: 1, budget_bytes: GIB, ..Offer::default() });
-    run.submit([Want { duration: Some(SECOND / 200), ..Want::default() }; 20]);
+    run.submit([ExpectedUse { duration: Some(SECOND / 200), ..ExpectedUse::default() }; 20]);
     let held = [1, 2, 3, 4].map(|number| {
         run.end(number, Ending::Success);
         run.on(0).len()
@@ -194,7 +194,7 @@ fn a_command_avoids_a_worker_near_its_end_and_fails_if_it_outlasts_a_new_one() {
         Offer { jobs: 1, budget_bytes: GIB, lifetime: Some(100 * SECOND), ..Offer::default() };
     run.add(0, offer);
     run.wait(50 * SECOND);
-    run.submit([Want { duration: Some(60 * SECOND), ..Want::default() }]);
+    run.submit([ExpectedUse { duration: Some(60 * SECOND), ..ExpectedUse::default() }]);
     run.add(1, offer);
     assert_eq!(run.on(1), [1]);
     run.start_all();
@@ -206,7 +206,7 @@ fn a_command_avoids_a_worker_near_its_end_and_fails_if_it_outlasts_a_new_one() {
 #[test]
 fn a_command_that_has_lost_three_workers_fails() {
     let mut run = Run::new(&[(1, 1); 5]);
-    run.submit([Want::default()]);
+    run.submit([ExpectedUse::default()]);
     for (id, is_orderly) in [(0, false), (1, true), (2, false), (3, false)] {
         assert!(run.fates.is_empty());
         run.start_all();
@@ -219,7 +219,7 @@ fn a_command_that_has_lost_three_workers_fails() {
 fn machines_that_fail_everything_fail_no_command_and_are_named() {
     for fault in [Ending::Failure, Ending::NotFound, Ending::Refusal] {
         let mut run = Run::new(&[(2, 1); 3]);
-        run.submit([Want::default(); 50]);
+        run.submit([ExpectedUse::default(); 50]);
         let endings = run.finish(|id, _| if id == 2 { Ending::Success } else { fault });
         assert!(
             endings.values().all(|endings| endings.last() == Some(&Ending::Success)),
@@ -235,7 +235,7 @@ fn machines_that_fail_everything_fail_no_command_and_are_named() {
 fn commands_that_fail_everywhere_run_once_and_name_no_machine() {
     for fault in [Ending::Failure, Ending::NotFound] {
         let mut run = Run::new(&[(2, 1); 3]);
-        run.submit([Want::default(); 50]);
+        run.submit([ExpectedUse::default(); 50]);
         assert!(run.finish(|_, _| fault).values().all(|endings| endings.len() == 1));
         assert_eq!(run.findings, []);
     }
@@ -246,11 +246,11 @@ proptest! {
     #[test]
     fn every_command_gets_one_result_and_runs_at_most_twice(
         workers in proptest::collection::vec((1..4_usize, 1..5_u64), 1..5),
-        wants in proptest::collection::vec(proptest::option::of(1..6_u64), 1..30),
+        expected_uses in proptest::collection::vec(proptest::option::of(1..6_u64), 1..30),
         faults in any::<[[u8; 4]; 4]>(),
     ) {
         let mut run = Run::new(&workers);
-        run.submit(wants.into_iter().map(|gib| gib.map_or_else(Want::default, of_gib)));
+        run.submit(expected_uses.into_iter().map(|gib| gib.map_or_else(ExpectedUse::default, of_gib)));
         let all = [Ending::Success, Ending::Failure, Ending::NotFound, Ending::Refusal, Ending::Shortage];
         let endings = run.finish(|id, number| all[usize::from(faults[id as usize][number as usize % 4]) % all.len()]);
         let has_run = |ending: &&Ending| !matches!(ending, Ending::Refusal | Ending::Shortage);

@@ -12,7 +12,7 @@ use tripod_runner::CommandError;
 use tripod_runner::command::{Finished, Outcome, Output, Stream};
 
 use super::scratch::Folder;
-use crate::files::{self, Arrival, Entry, Stamp, wildcards};
+use crate::files::{self, Arrival, FileToSend, Stamp, wildcards};
 use crate::frame::{
     Bytes, Command, End, Ended, FilePlace, FromWorker, Outbox, PAYLOAD_BYTES_MAX, Piece, Ticket,
 };
@@ -207,7 +207,7 @@ impl Workspace {
     }
 
     /// The files to return, and why others cannot be returned.
-    fn list_returns(&self, place: FilePlace) -> (Vec<Entry>, Vec<io::Error>) {
+    fn list_returns(&self, place: FilePlace) -> (Vec<FileToSend>, Vec<io::Error>) {
         let root = self.directory.clone().unwrap_or_default();
         let names = self.names_to_return(&root);
         let mut entries = Vec::new();

@@ -39,7 +39,7 @@ struct Request {
 }
 
 #[derive(Debug)]
-pub(super) enum Change {
+pub(super) enum ConnectionEvent {
     /// The decoder may have new frames.
     Read,
     /// The connection is lost, and the client may attach again.
@@ -84,27 +84,27 @@ impl Connection {
     }
 
     /// Waits until bytes arrive, or the connection is lost or replaced. Cancel-safe.
-    pub(super) async fn next_change(&mut self) -> Change {
+    pub(super) async fn next_change(&mut self) -> ConnectionEvent {
         let read = async { Some(self.decoder.read(self.input.as_ref()?).await) };
         let request = async { self.requests.as_mut()?.0.recv().await };
         tokio::select! {
             biased;
             Some(request) = request => self.on_request(request),
-            Some(is_open) = read => if is_open { Change::Read } else { self.on_end() },
-            else => Change::Closed,
+            Some(is_open) = read => if is_open { ConnectionEvent::Read } else { self.on_end() },
+            else => ConnectionEvent::Closed,
         }
     }
 
-    fn on_end(&mut self) -> Change {
+    fn on_end(&mut self) -> ConnectionEvent {
         if !self.is_replaceable() || self.decoder.ends_with(frame::FAREWELL) {
-            return Change::Closed;
+            return ConnectionEvent::Closed;
         }
         self.input = None;
         self.outbox.detach();
-        Change::Detached
+        ConnectionEvent::Detached
     }
 
-    fn on_request(&mut self, Request { frame, input, output }: Request) -> Change {
+    fn on_request(&mut self, Request { frame, input, output }: Request) -> ConnectionEvent {
         match frame {
             FromClient::Attach { position: of_client, .. } => {
                 let position = self.decoder.position();
@@ -112,15 +112,15 @@ impl Connection {
                 // this connection alone.
                 let answer = frame::encoded(&FromWorker::Attached { position });
                 if output.try_write(&answer).is_err() || !self.outbox.attach(output, of_client) {
-                    return Change::Read;
+                    return ConnectionEvent::Read;
                 }
                 self.decoder = Decoder::new(Limits::OF_CLIENT);
                 self.decoder.continue_at(position);
                 self.input = Some(input);
-                Change::Attached
+                ConnectionEvent::Attached
             }
-            FromClient::Stop if !self.is_attached() => Change::Closed,
-            _ => Change::Read,
+            FromClient::Stop if !self.is_attached() => ConnectionEvent::Closed,
+            _ => ConnectionEvent::Read,
         }
     }
 }

@@ -18,10 +18,10 @@ const SPARE_BYTES: u64 = 256 << 20;
 
 /// The temporary directories of this machine, the preferred one first.
 #[derive(Debug)]
-pub(super) struct Scratch(Vec<Place>);
+pub(super) struct Scratch(Vec<ScratchLocation>);
 
 #[derive(Debug)]
-struct Place {
+struct ScratchLocation {
     parent: PathBuf,
     /// The worker's own directory within `parent`; `None` until it is needed.
     own: Option<io::Result<LockedFolder>>,
@@ -57,7 +57,7 @@ impl Scratch {
         };
         let mut parents: Vec<PathBuf> = chosen.map_or_else(usual, |path| vec![path.to_owned()]);
         parents.dedup();
-        let place = |parent| Some(Place { parent: std::path::absolute(parent).ok()?, own: None });
+        let place = |parent| Some(ScratchLocation { parent: std::path::absolute(parent).ok()?, own: None });
         Self(parents.into_iter().filter_map(place).collect())
     }
 
@@ -81,7 +81,7 @@ impl Scratch {
     pub(super) fn with_room_for(&mut self, bytes: u64) -> io::Result<PathBuf> {
         let mut fallbacks = Vec::new();
         let mut problems = Vec::new();
-        for Place { parent, own } in &mut self.0 {
+        for ScratchLocation { parent, own } in &mut self.0 {
             // A directory that was full may have room by now.
             own.take_if(|own| own.is_err());
             match own.get_or_insert_with(|| LockedFolder::create(parent)) {

@@ -21,7 +21,7 @@ use tripod_runner::signals::Signals;
 use tripod_runner::{Need, NoResult, Runner, Start};
 
 use super::attempt::{self, Forwarder, ReceivedInputs, Workspace, brief};
-use super::connection::{self, Change, Connection};
+use super::connection::{self, ConnectionEvent, Connection};
 use super::machine::{self, Unfit};
 use super::scratch::Scratch;
 use super::watchdog::Watchdog;
@@ -190,12 +190,12 @@ impl Session {
                 Some(Ok(ticket)) = self.reports.join_next() => drop(self.transfers.remove(&ticket)),
                 () = self.runner.until_sample_due() => {}
                 change = connection.next_change() => match change {
-                    Change::Read => {}
-                    Change::Attached => self.ping(),
+                    ConnectionEvent::Read => {}
+                    ConnectionEvent::Attached => self.ping(),
                     // Let the lease count again if it was suspended: the client may be gone, and the commands must not
                     // stay paused for ever.
-                    Change::Detached if self.has_worked => self.watchdog.with(Lease::resume),
-                    Change::Detached | Change::Closed => break "the client has gone".to_owned(),
+                    ConnectionEvent::Detached if self.has_worked => self.watchdog.with(Lease::resume),
+                    ConnectionEvent::Detached | ConnectionEvent::Closed => break "the client has gone".to_owned(),
                 },
             }
         };

@@ -43,7 +43,7 @@ impl Observation {
 
 /// The measurements of a command so far.
 #[derive(Debug, Default, Clone, Copy)]
-pub struct Course {
+pub struct UsageHistory {
     pub(crate) last: Observation,
     pub(crate) peak_bytes: u64,
     /// When the command last grew notably beyond its earlier peak. `grown_to_bytes` is the size that it reached then.
@@ -55,7 +55,7 @@ pub struct Course {
     rested: Duration,
 }
 
-impl Course {
+impl UsageHistory {
     pub(crate) fn observe(&mut self, new: Observation) {
         let elapsed = new.ran.saturating_sub(self.last.ran).min(tuning::GAP_MAX);
         let computed = new.processor_time.saturating_sub(self.last.processor_time);

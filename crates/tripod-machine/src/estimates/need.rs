@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::Course;
+use super::UsageHistory;
 use crate::tuning;
 
 /// The memory that a command will need.
@@ -68,21 +68,21 @@ impl Estimate {
     }
 
     /// The size for which a command seems to be heading.
-    fn heading_bytes(self, course: &Course) -> u64 {
-        if course.has_settled() { course.peak_bytes } else { self.extrapolate(course.peak_bytes) }
+    fn heading_bytes(self, history: &UsageHistory) -> u64 {
+        if history.has_settled() { history.peak_bytes } else { self.extrapolate(history.peak_bytes) }
     }
 }
 
 impl Peers {
-    pub(crate) fn add(&mut self, prior: Prior, course: &Course) {
+    pub(crate) fn add(&mut self, prior: Prior, history: &UsageHistory) {
         let known = prior.known().unwrap_or_default();
         let excess = |bytes: u64| bytes.saturating_sub(known.expected_bytes);
-        let seconds = course.last.ran.as_secs_f64();
-        self.excess_byte_seconds += excess(known.heading_bytes(course)) as f64 * seconds;
+        let seconds = history.last.ran.as_secs_f64();
+        self.excess_byte_seconds += excess(known.heading_bytes(history)) as f64 * seconds;
         self.seconds += seconds;
-        self.excess_bytes_max = self.excess_bytes_max.max(excess(course.peak_bytes));
+        self.excess_bytes_max = self.excess_bytes_max.max(excess(history.peak_bytes));
         if prior == Prior::Unknown {
-            self.watched = self.watched.max(course.last.ran);
+            self.watched = self.watched.max(history.last.ran);
         }
     }
 
@@ -125,25 +125,25 @@ impl Prior {
         if newer > own { Self::Repeated(Estimate::exactly(newer)) } else { self }
     }
 
-    /// The estimate for a command on this `course`, at most the budget of its run.
-    pub(crate) fn estimate(self, course: &Course, peers: &Peers, space: Space) -> Estimate {
+    /// The estimate for a command with this `history`, at most the budget of its run.
+    pub(crate) fn estimate(self, history: &UsageHistory, peers: &Peers, space: Space) -> Estimate {
         let Space { budget_bytes, tightest_bytes, is_strict } = space;
         let known = self.known().unwrap_or_default();
         let known_bytes = known.expected_bytes.min(budget_bytes);
         let peers = if matches!(self, Self::Given(_)) { &Peers::default() } else { peers };
-        let has_settled = course.has_settled();
+        let has_settled = history.has_settled();
 
         // Measured sizes count in full.
-        let measured_bytes = known_bytes.max(course.peak_bytes);
+        let measured_bytes = known_bytes.max(history.peak_bytes);
         let record_bytes =
             known.claim_bytes.max(known_bytes + peers.excess_bytes_max).min(budget_bytes);
 
         // Guesses count only up to a part of the budget.
-        let mut likely_bytes = known.heading_bytes(course);
+        let mut likely_bytes = known.heading_bytes(history);
         if !has_settled {
             likely_bytes = likely_bytes.max(known_bytes + peers.mean_excess_bytes());
         }
-        let mut possible_bytes = known.extrapolate(course.peak_bytes);
+        let mut possible_bytes = known.extrapolate(history.peak_bytes);
         match self {
             Self::Unknown => likely_bytes = likely_bytes.max(peers.guess_bytes(tightest_bytes)),
             Self::Similar(_) if !has_settled => {

@@ -29,12 +29,12 @@ fn peaks(all: &[(u64, u64)]) -> Peaks {
 }
 
 /// A command that has these sizes in MiB, one for each second, and gets no processor time.
-fn course(sizes: &[u64], is_busy: bool) -> Course {
-    let mut course = Course::default();
+fn history(sizes: &[u64], is_busy: bool) -> UsageHistory {
+    let mut history = UsageHistory::default();
     for (second, bytes) in (1..).zip(sizes.iter().map(|size| size * MIB)) {
         let ran = Duration::from_secs(second);
-        course.grant();
-        course.observe(Observation {
+        history.grant();
+        history.observe(Observation {
             ran,
             used_bytes: bytes,
             confirmed_bytes: bytes,
@@ -42,7 +42,7 @@ fn course(sizes: &[u64], is_busy: bool) -> Course {
             ..Observation::default()
         });
     }
-    course
+    history
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn only_new_peaks_of_kinds_that_matter_are_stored() {
 fn a_claim_rises_eight_times_as_fast_as_a_surprise_up_to_a_part_of_the_budget() {
     let space = Space { budget_bytes: 1000 * MIB, is_strict: true, tightest_bytes: 1000 * MIB };
     let estimate =
-        |sizes| Prior::Given(100 * MIB).estimate(&course(sizes, true), &Peers::default(), space);
+        |sizes| Prior::Given(100 * MIB).estimate(&history(sizes, true), &Peers::default(), space);
     assert_eq!(estimate(&[90]), mib(100, 100));
     assert_eq!(estimate(&[110]), mib(180, 180));
     assert_eq!(estimate(&[300]), mib(750, 750));
@@ -83,7 +83,7 @@ fn a_claim_rises_eight_times_as_fast_as_a_surprise_up_to_a_part_of_the_budget() 
 fn a_sleeping_command_becomes_idle_and_then_lasting_but_a_starved_one_works() {
     use Activity::{Idle, Lasting, Working};
     let after = |is_busy, usual| {
-        [10, 11, 121, 601].map(|seconds| course(&vec![50; seconds], is_busy).activity(usual))
+        [10, 11, 121, 601].map(|seconds| history(&vec![50; seconds], is_busy).activity(usual))
     };
     assert_eq!(after(false, None), [Working, Idle, Lasting, Lasting]);
     assert_eq!(after(true, None), [Working, Working, Working, Idle]);

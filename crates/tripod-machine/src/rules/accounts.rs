@@ -9,7 +9,7 @@ use tripod_model::Priority;
 
 use super::bank::{self, Command, Pool, Scope, Situation, Verdict, Wait};
 use crate::estimates::{
-    Activity, Course, Estimate, Features, Observation, Peaks, Peers, Prior, Space,
+    Activity, UsageHistory, Estimate, Features, Observation, Peaks, Peers, Prior, Space,
 };
 
 /// A command that wants to run.
@@ -49,7 +49,7 @@ pub struct Account {
     pub estimate: Estimate,
     arrival: u64,
     started: Option<Duration>,
-    course: Course,
+    history: UsageHistory,
 }
 
 /// A running command of another caller.
@@ -61,7 +61,7 @@ pub struct Rival {
 
 /// The limits that apply to the commands of a run.
 #[derive(Debug, Clone, Copy)]
-pub struct Bounds<'a> {
+pub struct RunLimits<'a> {
     /// The memory pools. The first pool is the budget of the run.
     pub pools: &'a [Pool],
     pub rivals: &'a [Rival],
@@ -90,20 +90,20 @@ impl Account {
     pub fn start(&mut self, now: Duration) {
         self.stage = Stage::Running;
         self.started = Some(now);
-        self.course = Course::default();
+        self.history = UsageHistory::default();
     }
 
     pub fn observe(&mut self, observation: Observation) {
-        self.course.observe(observation);
+        self.history.observe(observation);
     }
 
     /// Records that the command may continue at its present size.
     pub fn grant(&mut self) {
-        self.course.grant();
+        self.history.grant();
     }
 
     pub fn used_bytes(&self) -> u64 {
-        self.course.last.used_bytes
+        self.history.last.used_bytes
     }
 
     /// The memory that users see as reserved: the command's given or expected size, or its current use if that is
@@ -125,9 +125,9 @@ impl Account {
             estimate: self.estimate,
             keeps_given_size: matches!(prior, Prior::Given(bytes) if self.used_bytes() <= bytes)
                 && self.stage != Stage::Resting,
-            is_growing: self.course.is_growing() && self.stage != Stage::Ending,
+            is_growing: self.history.is_growing() && self.stage != Stage::Ending,
             activity: match self.stage {
-                Stage::Running if !is_service => self.course.activity(self.request.usual_duration),
+                Stage::Running if !is_service => self.history.activity(self.request.usual_duration),
                 Stage::Ending => Activity::Ending,
                 _ => Activity::Lasting,
             },
@@ -159,8 +159,8 @@ impl Accounts {
     }
 
     /// Renews the estimates, and applies the rule.
-    pub fn decide(&mut self, bounds: &Bounds<'_>) -> Orders {
-        let Bounds { pools, rivals, jobs, is_stalled } = *bounds;
+    pub fn decide(&mut self, bounds: &RunLimits<'_>) -> Orders {
+        let RunLimits { pools, rivals, jobs, is_stalled } = *bounds;
         self.estimate(pools);
         let mut running = Vec::from_iter(rivals.iter().map(|it| (None, it.started, it.command)));
         let mut waiting = Vec::new();
@@ -191,16 +191,16 @@ impl Accounts {
             tightest_bytes: pools.iter().map(|pool| pool.budget_bytes).fold(u64::MAX, u64::min),
         };
         let mut kinds = BTreeMap::<u64, Peers>::new();
-        for Account { request, course, .. } in self.by_number.values_mut() {
+        for Account { request, history, .. } in self.by_number.values_mut() {
             if request.follows_peaks {
                 let newer = self.peaks.prior(request.features).unwrap_or(request.prior);
                 request.prior =
                     if request.is_rerun { request.prior.raised_to(newer) } else { newer };
             }
-            kinds.entry(request.features.kind).or_default().add(request.prior, course);
+            kinds.entry(request.features.kind).or_default().add(request.prior, history);
         }
-        for Account { request, course, estimate, .. } in self.by_number.values_mut() {
-            *estimate = request.prior.estimate(course, &kinds[&request.features.kind], space);
+        for Account { request, history, estimate, .. } in self.by_number.values_mut() {
+            *estimate = request.prior.estimate(history, &kinds[&request.features.kind], space);
         }
     }
 }

@@ -105,7 +105,7 @@ impl LedgerView {
     }
 
     /// Whether a command of any member other than `member` lacks memory, or runs beyond the budget.
-    pub fn presses_on(&self, member: u64) -> bool {
+    pub fn others_lack_memory(&self, member: u64) -> bool {
         let Some(own) = self.holders().find(|entry| entry.member == member) else { return false };
         let lacks = |entry: &Entry, pool: Pool, memory: &PoolMemory| {
             if entry.is_holder() {

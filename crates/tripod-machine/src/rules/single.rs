@@ -9,7 +9,7 @@ use tripod_os::capacity::{self, Machine};
 
 use super::bank::{self, Bound, Command, Pool, Scope, Situation, Verdict};
 use super::{Entry, LedgerView, MACHINE, State};
-use crate::estimates::{Activity, Course, Observation};
+use crate::estimates::{Activity, UsageHistory, Observation};
 use crate::tuning;
 
 #[cfg(test)]
@@ -22,7 +22,7 @@ pub struct Single {
     reserved_bytes: u64,
     /// The command's size when it was last killed; 0 in its first run.
     killed_bytes: u64,
-    course: Course,
+    history: UsageHistory,
     /// The command's size when it last had room and did not grow, or less if it has shrunk since.
     settled_bytes: u64,
 }
@@ -33,14 +33,14 @@ impl Single {
     }
 
     pub fn observe(&mut self, observation: Observation) {
-        self.course.observe(observation);
+        self.history.observe(observation);
         self.settled_bytes = self.settled_bytes.min(observation.used_bytes);
     }
 
     /// Whether the command may be killed in order to run again later. It must first grow well beyond its size at the
     /// last kill, so the number of kills is finite.
     pub fn may_be_killed(&self) -> bool {
-        self.course.last.used_bytes > tuning::RERUN_FACTOR * self.killed_bytes
+        self.history.last.used_bytes > tuning::RERUN_FACTOR * self.killed_bytes
     }
 
     /// Applies the rule to the command of `own`.
@@ -52,7 +52,7 @@ impl Single {
         let allowed_bytes = (self.settled_bytes + allowance_bytes).saturating_sub(own.used_bytes);
         let command = Command {
             scope: Scope::Run,
-            is_growing: self.course.is_growing() && allowed_bytes == 0,
+            is_growing: self.history.is_growing() && allowed_bytes == 0,
             activity: Activity::Working,
             may_pause: own.may_pause,
             may_rerun: own.may_rerun && self.may_be_killed() && own.used_bytes > allowance_bytes,
@@ -60,10 +60,10 @@ impl Single {
         };
         let verdict = ledger.verdict(own, command, &self.pools(ledger, own));
         if !matches!(verdict, Verdict::Pause(_)) {
-            self.course.grant();
+            self.history.grant();
         }
         let Verdict::Run { room_bytes } = verdict else { return verdict };
-        if room_bytes > 0 && self.course.has_settled() {
+        if room_bytes > 0 && self.history.has_settled() {
             self.settled_bytes = own.used_bytes;
         }
         Verdict::Run { room_bytes: room_bytes.max(allowed_bytes) }

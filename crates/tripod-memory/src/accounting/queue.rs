@@ -14,7 +14,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::ledger::{Ledger, NodeId, ROOT};
-use turns::{Order, Turns};
+use turns::{PassingRule, Turns};
 
 #[cfg(test)]
 mod model;
@@ -201,7 +201,7 @@ impl<W> Queue<W> {
                 Some(_) => {}
             }
             let is_far_back =
-                plan.ahead_at(ROOT).len() >= LOOKAHEAD && self.turns.order(ROOT) != Order::Open;
+                plan.ahead_at(ROOT).len() >= LOOKAHEAD && self.turns.order(ROOT) != PassingRule::Open;
             if plan.grant.is_some() || is_far_back || plan.called.len() >= LOOKAHEAD {
                 break;
             }
@@ -222,7 +222,7 @@ impl<W> Queue<W> {
         if request.line() == later.line() || self.has_strict_turn(first, supply) {
             return true;
         }
-        if self.turns.order(node) == Order::Open {
+        if self.turns.order(node) == PassingRule::Open {
             return false;
         }
         let list = self.lists.get(&request.list()).into_iter();
@@ -234,7 +234,7 @@ impl<W> Queue<W> {
 
     fn has_strict_turn(&self, ticket: Ticket, supply: Supply<'_>) -> bool {
         let mut path = supply.ledger.path(self.waiters[&ticket].request.node);
-        path.any(|node| self.turns.order(node) == Order::StrictFor(ticket))
+        path.any(|node| self.turns.order(node) == PassingRule::StrictFor(ticket))
     }
 
     /// Returns the budget at which waiting requests hold back the request `new`, if there is one. A caller that cannot

@@ -10,7 +10,7 @@ use crate::accounting::queue::Request;
 use crate::api::budget::Budget;
 use crate::api::buffer::{AcquireError, Buffer};
 use crate::api::wait::{Stage, Wait};
-use crate::engine::leaks::{self, Note, Site};
+use crate::engine::leaks::{self, Note, CallSite};
 use crate::engine::local;
 use crate::engine::pointers::RecordPtr;
 use crate::engine::record::Record;
@@ -69,7 +69,7 @@ use crate::sync::{AtomicU64, Ordering};
 pub struct Reserve {
     wait: Wait,
     bytes: u64,
-    site: Site,
+    site: CallSite,
 }
 
 impl Reserve {
@@ -175,7 +175,7 @@ pub struct Reservation {
 impl Reservation {
     /// Wraps `bytes` that are already charged to the budget.
     #[inline]
-    pub(crate) fn granted(record: &Record, bytes: u64, site: Site) -> Self {
+    pub(crate) fn granted(record: &Record, bytes: u64, site: CallSite) -> Self {
         let note = record.engine.leaks.note_reservation(bytes, site);
         Self { record: RecordPtr::new(record), bytes: AtomicU64::new(bytes), note }
     }

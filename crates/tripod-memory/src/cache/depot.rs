@@ -173,7 +173,7 @@ impl Depot {
     }
 
     /// Removes the batches that have not moved since the last call, which stored `seen`.
-    pub(crate) fn take_stale(&self, seen: &mut Seen, mut take: impl FnMut(Batch)) {
+    pub(crate) fn take_stale(&self, seen: &mut SampledStates, mut take: impl FnMut(Batch)) {
         for (cell, seen) in self.cells.iter().zip(&mut seen.0) {
             let state = cell.state.load(Ordering::Relaxed);
             if state & STATE == FULL
@@ -189,4 +189,4 @@ impl Depot {
 
 /// The states of the cells at the last sample.
 #[derive(Debug, Default)]
-pub(crate) struct Seen([u32; CELLS]);
+pub(crate) struct SampledStates([u32; CELLS]);

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use super::reclaim::{ANY_AGE, DISCARD_BYTES_MAX, Eviction};
 use super::{Engine, State, mapping};
-use crate::cache::depot::Seen;
+use crate::cache::depot::SampledStates;
 use crate::cache::guard::{MAGAZINES, heavy_fence};
 use crate::sync::MutexGuard;
 
@@ -49,7 +49,7 @@ pub(crate) struct Ttl {
 #[derive(Debug)]
 pub(super) struct CollectionState {
     tick: u64,
-    depots: Vec<Seen>,
+    depots: Vec<SampledStates>,
     /// A run of spans that the last step did not finish, and how many bytes of it are done.
     unfinished: Option<(Eviction, usize)>,
     /// Whether the background collector has nothing to do for this engine.
@@ -224,7 +224,7 @@ impl Engine {
             if seen.try_reserve(missing).is_err() {
                 return;
             }
-            seen.resize_with(self.depots.len(), Seen::default);
+            seen.resize_with(self.depots.len(), SampledStates::default);
             let mut seen = std::mem::take(&mut state.collection.depots[class]);
             depot.take_stale(&mut seen, |batch| {
                 batch.iter().for_each(|slot| state.put_idle_since(class, slot, since));

@@ -19,14 +19,14 @@ use table::LeakTable;
 
 /// Where memory was requested; empty in a release build.
 #[cfg(debug_assertions)]
-pub(crate) type Site = &'static Location<'static>;
+pub(crate) type CallSite = &'static Location<'static>;
 #[cfg(not(debug_assertions))]
-pub(crate) type Site = ();
+pub(crate) type CallSite = ();
 
 /// The location of the caller, through all functions marked `track_caller`.
 #[inline(always)]
 #[cfg_attr(debug_assertions, track_caller)]
-pub(crate) fn site() -> Site {
+pub(crate) fn site() -> CallSite {
     #[cfg(debug_assertions)]
     Location::caller()
 }
@@ -166,7 +166,7 @@ pub(crate) struct Leaks {
 #[cfg(debug_assertions)]
 impl Leaks {
     /// Records a buffer by the address of its slot.
-    pub(crate) fn note_buffer(&self, slot: usize, bytes: u64, site: Site) {
+    pub(crate) fn note_buffer(&self, slot: usize, bytes: u64, site: CallSite) {
         self.table.add_buffer(slot, bytes, site);
     }
 
@@ -179,7 +179,7 @@ impl Leaks {
         self.forget_slot(buffer.as_ptr().addr());
     }
 
-    pub(crate) fn note_reservation(&self, bytes: u64, site: Site) -> Note {
+    pub(crate) fn note_reservation(&self, bytes: u64, site: CallSite) -> Note {
         Note { id: self.table.add_reservation(bytes, site) }
     }
 
@@ -202,7 +202,7 @@ impl Leaks {
     pub(crate) fn forget_buffer(&self, _buffer: &Buffer) {}
 
     #[inline(always)]
-    pub(crate) fn note_reservation(&self, _bytes: u64, _site: Site) -> Note {
+    pub(crate) fn note_reservation(&self, _bytes: u64, _site: CallSite) -> Note {
         Note {}
     }
 

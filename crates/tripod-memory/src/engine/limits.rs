@@ -10,14 +10,14 @@ use crate::sync::{AtomicU64, Ordering};
 /// The limit and the overdraft of a budget. They are written under the engine's lock, and Relaxed because nothing
 /// else is published through them.
 #[derive(Debug)]
-pub(crate) struct Standing {
+pub(crate) struct LimitStatus {
     limit_bytes: AtomicU64,
     /// By how much this budget itself exceeds its limit, without idle memory.
     excess_bytes: AtomicU64,
-    above: Option<Arc<Standing>>,
+    above: Option<Arc<LimitStatus>>,
 }
 
-impl Standing {
+impl LimitStatus {
     pub(super) fn new(limit_bytes: u64, above: Option<Arc<Self>>) -> Arc<Self> {
         let limit_bytes = AtomicU64::new(limit_bytes);
         let excess_bytes = AtomicU64::new(0);
@@ -44,7 +44,7 @@ impl Engine {
         let mut state = self.hold_caches(self.lock());
         state.ledger.set_limit(node, bytes);
         for record in &state.records {
-            record.standing.limit_bytes.store(state.ledger.limit(record.node), Ordering::Relaxed);
+            record.limit_status.limit_bytes.store(state.ledger.limit(record.node), Ordering::Relaxed);
         }
         state.caches.iter().for_each(|registered| registered.cache.close_credits());
         for (ticket, request) in Vec::from_iter(state.waiting.queue.requests()) {
@@ -84,7 +84,7 @@ impl State {
             // The record is the root's if the budget was removed.
             let record = &self.records[node];
             let bytes = self.excess_in_use(record.node);
-            let earlier = record.standing.excess_bytes.swap(bytes, Ordering::Relaxed);
+            let earlier = record.limit_status.excess_bytes.swap(bytes, Ordering::Relaxed);
             has_begun |= earlier == 0 && bytes > 0;
         }
         has_begun

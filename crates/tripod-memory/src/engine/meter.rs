@@ -270,7 +270,7 @@ impl Meter {
         let engine = Arc::downgrade(engine);
         let budget = Arc::downgrade(record);
         let node = record.node;
-        let standing = record.standing.clone();
+        let limit_status = record.limit_status.clone();
         let watch = |family: &Family<Gauge>, read: fn(&Engine, NodeId) -> u64| {
             let engine = engine.clone();
             let budget = budget.clone();
@@ -283,7 +283,7 @@ impl Meter {
         watch(&self.budgets.peak_bytes, |engine, node| engine.node_bytes(node).1)?;
         watch(&self.budgets.used_bytes, |engine, node| engine.node_bytes(node).0)?;
         self.budgets.limit_bytes.observe(&[&record.path], move || {
-            let limit_bytes = standing.limit_bytes();
+            let limit_bytes = limit_status.limit_bytes();
             (budget.strong_count() > 0 && limit_bytes < u64::MAX).then_some(limit_bytes as f64)
         })
     }

@@ -8,7 +8,7 @@ use tripod_metrics::Histogram;
 use crate::accounting::ledger::{NodeId, ROOT, Refusal};
 use crate::api::buffer::AcquireError;
 use crate::api::buffer::Buffer;
-use crate::engine::limits::Standing;
+use crate::engine::limits::LimitStatus;
 use crate::engine::pointers::EnginePtr;
 use crate::engine::{Denied, Engine, Shortage, local};
 use crate::sync::{AtomicU64, Ordering};
@@ -28,7 +28,7 @@ pub(crate) struct Record {
     pub(crate) parent: Option<NodeId>,
     pub(crate) name: Arc<str>,
     pub(crate) path: Arc<str>,
-    pub(crate) standing: Arc<Standing>,
+    pub(crate) limit_status: Arc<LimitStatus>,
     /// How many reservations without bytes refer to this budget. Changed only under the engine's lock.
     pub(crate) empties: AtomicU64,
     pub(crate) waits: Arc<Waits>,
@@ -71,7 +71,7 @@ impl Record {
             waits: Waits::of(&name),
             path: name.clone(),
             name,
-            standing: Standing::new(limit_bytes, None),
+            limit_status: LimitStatus::new(limit_bytes, None),
             empties: AtomicU64::new(0),
         }
     }
@@ -95,7 +95,7 @@ impl Record {
             name,
             waits: Waits::of(&path),
             path,
-            standing: Standing::new(limit_bytes, Some(parent.standing.clone())),
+            limit_status: LimitStatus::new(limit_bytes, Some(parent.limit_status.clone())),
             empties: AtomicU64::new(0),
             engine: parent.engine,
             entry: parent.entry,
@@ -143,7 +143,7 @@ impl Record {
     }
 
     pub(crate) fn limit_bytes(&self) -> u64 {
-        self.standing.limit_bytes()
+        self.limit_status.limit_bytes()
     }
 
     /// The most credit that a thread may have: a small share, so that credits of many threads leave most of the

@@ -8,7 +8,7 @@ use super::waiters::Failure;
 use super::{Engine, State, collector};
 use crate::accounting::ledger::NodeId;
 use crate::accounting::queue::Ticket;
-use crate::accounting::queue::turns::{STANDSTILL_NS, Standing, TURN_NS};
+use crate::accounting::queue::turns::{STANDSTILL_NS, FirstWaiter, TURN_NS};
 use crate::sync::MutexGuard;
 
 /// How often the queue is reviewed while requests wait.
@@ -128,7 +128,7 @@ impl Engine {
             Vec::from_iter(buffers).into_iter().for_each(|(ticket, _)| state.wake_buffer(ticket));
         }
         self.finish(state);
-        for report in new_turns.iter().filter_map(|standing| self.standstill(standing.node)) {
+        for report in new_turns.iter().filter_map(|first_waiter| self.standstill(first_waiter.node)) {
             tracing::warn!("{report}");
         }
         while let Some(stalled) = self.stalled() {
@@ -141,7 +141,7 @@ impl Engine {
         true
     }
 
-    fn stalled(&self) -> Option<Standing> {
+    fn stalled(&self) -> Option<FirstWaiter> {
         let mut state = self.lock();
         let timeout_ns = state.reviews.stall_timeout_ns?;
         state.with_queue(|queue, supply| queue.review(queue.now_ns(), supply));
@@ -186,13 +186,13 @@ impl Engine {
         let of_firsts = common().flat_map(|node| {
             state.waiting.plan.ahead_at(node).iter().filter_map(move |&first| leaves(node, first))
         });
-        let mut standings = ledger.path(request.node).filter_map(|node| queue.standing(node));
+        let mut first_waiters = ledger.path(request.node).filter_map(|node| queue.first_waiter(node));
         Some(WaitingRequest {
             ticket,
             leaves_bytes: common().filter_map(|node| leaves(node, ticket)).min()?,
             first_leaves_bytes: of_firsts.fold(u64::MAX, u64::min),
             has_had_a_turn: queue.waited_ns(ticket) >= TURN_NS,
-            is_in_open_standstill: standings.any(Standing::is_open_standstill),
+            is_in_open_standstill: first_waiters.any(FirstWaiter::is_open_standstill),
         })
     }
 
@@ -201,18 +201,18 @@ impl Engine {
     pub(crate) fn standstill(&self, node: NodeId) -> Option<String> {
         let state = self.lock();
         let queue = &state.waiting.queue;
-        let standing = state
+        let first_waiter = state
             .ledger
             .path(node)
-            .find_map(|node| queue.standing(node).filter(|it| it.age_ns >= STANDSTILL_NS))?;
-        let request = queue.request(standing.first)?;
+            .find_map(|node| queue.first_waiter(node).filter(|it| it.age_ns >= STANDSTILL_NS))?;
+        let request = queue.request(first_waiter.first)?;
         let sort = if request.is_buffer() { "buffer" } else { "reservation" };
-        let seconds = standing.age_ns / TURN_NS;
+        let seconds = first_waiter.age_ns / TURN_NS;
         drop(state);
         Some(format!(
             "the queue for memory has stood still for {seconds} s, at a {sort} of {} bytes: {}",
             request.bytes,
-            self.holders(standing.node)
+            self.holders(first_waiter.node)
         ))
     }
 

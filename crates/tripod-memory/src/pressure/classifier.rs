@@ -11,7 +11,7 @@ use super::{BudgetUse, Pressure, PressureLevel, Readings};
 const QUIET_PERIOD: Duration = Duration::from_secs(2);
 
 /// The thresholds of the levels.
-struct Bounds {
+struct Thresholds {
     /// The used share of the budget or of the cgroup at which the pressure is moderate. `critical_share` is the share
     /// at which it is critical.
     moderate_share: f64,
@@ -23,7 +23,7 @@ struct Bounds {
 }
 
 /// The thresholds for entering a level.
-const ENTER: Bounds = Bounds {
+const ENTER: Thresholds = Thresholds {
     moderate_share: 0.80,
     critical_share: 0.95,
     moderate_some: 10.0,
@@ -32,7 +32,7 @@ const ENTER: Bounds = Bounds {
 };
 
 /// The lower thresholds for staying at a level.
-const STAY: Bounds = Bounds {
+const STAY: Thresholds = Thresholds {
     moderate_share: 0.70,
     critical_share: 0.90,
     moderate_some: 5.0,
@@ -61,7 +61,7 @@ impl PressureClassifier {
         let budget_limit = Some(limit_bytes).filter(|&limit| limit != u64::MAX);
         let budget = share(used_bytes, budget_limit);
         let group = share(readings.cgroup_used_bytes.unwrap_or(0), readings.cgroup_limit_bytes);
-        let level_by = |bounds: &Bounds| bounds.level(budget.max(group), is_short, readings);
+        let level_by = |bounds: &Thresholds| bounds.level(budget.max(group), is_short, readings);
         self.move_to(now, level_by(&ENTER), level_by(&STAY));
         Pressure {
             level: self.level,
@@ -89,7 +89,7 @@ impl PressureClassifier {
     }
 }
 
-impl Bounds {
+impl Thresholds {
     fn level(&self, share: f64, is_short: bool, readings: &Readings) -> PressureLevel {
         let some = readings.psi_some_avg10.unwrap_or(0.0);
         let full = readings.psi_full_avg10.unwrap_or(0.0);

@@ -24,11 +24,11 @@ use super::Readings;
 pub struct SystemMemory {
     root: PathBuf,
     /// The latest location of the group; the list of mounts is read again only if the group has changed.
-    found: Option<Found>,
+    found: Option<FoundCgroup>,
 }
 
 #[derive(Clone, Debug)]
-struct Found {
+struct FoundCgroup {
     /// The names of the process's groups at the time when `path` was found.
     names: String,
     path: CgroupPath,
@@ -107,7 +107,7 @@ impl SystemMemory {
         if self.found.as_ref().is_none_or(|found| found.names != names) {
             let mut paths = CgroupPath::of(&self.root, &names).into_iter();
             let path = paths.find(|path| tightest(path).is_some())?;
-            self.found = Some(Found { names, path });
+            self.found = Some(FoundCgroup { names, path });
         }
         self.found.as_ref().map(|found| found.path.clone())
     }

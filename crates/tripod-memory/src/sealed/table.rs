@@ -128,7 +128,7 @@ impl KeyTable {
         let keys = keys as usize;
         let bytes = (keys + SHARED + shards * KEYS_AT_ONCE) * KEY_BYTES;
         let pages = Pages::map(bytes.next_multiple_of(page_bytes()), required)?;
-        let of_shelf = |shard: usize| {
+        let new_shard = |shard: usize| {
             // The lowest slots are taken first, so that few pages are touched while few keys are in use.
             let free = (shard..keys).step_by(shards).rev().map(|slot| slot as u32).collect();
             Shard(Mutex::new(ShardState { free, ready: 0 }))
@@ -136,7 +136,7 @@ impl KeyTable {
         Ok(Self {
             pages,
             slots: std::iter::repeat_with(Slot::new).take(keys + SHARED).collect(),
-            shards: (0..shards).map(of_shelf).collect(),
+            shards: (0..shards).map(new_shard).collect(),
             shared: Mutex::default(),
             epoch: AtomicU64::new(0),
             scanned_to: AtomicU64::new(0),

@@ -29,7 +29,7 @@ pub(super) struct LookUp<'a> {
 }
 
 #[derive(Debug)]
-struct Entry {
+struct CachedHandle {
     key: Key,
     /// The cache's `round` when this entry was last used.
     used: u64,
@@ -40,7 +40,7 @@ struct Entry {
 #[derive(Debug)]
 struct Cache {
     recorder: u64,
-    entries: HashTable<Entry>,
+    entries: HashTable<CachedHandle>,
     /// The `moment` of the last look-up.
     moment: u64,
     /// The number of sweeps so far. A sweep drops the entries that were not used since the previous sweep.
@@ -90,14 +90,14 @@ pub(super) fn remember(asked: LookUp<'_>, handle: Handle) {
 impl Cache {
     #[inline]
     fn find(&mut self, kind: Kind, key: &Key) -> Option<Handle> {
-        let is_it = |entry: &Entry| entry.handle.kind() == kind && entry.key == *key;
+        let is_it = |entry: &CachedHandle| entry.handle.kind() == kind && entry.key == *key;
         let entry = self.entries.find_mut(hash(key), is_it)?;
         entry.used = self.round;
         Some(entry.handle.clone())
     }
 
     /// Inserts an entry, and returns the entries that were removed to make room.
-    fn insert(&mut self, key: Key, handle: Handle) -> Vec<Entry> {
+    fn insert(&mut self, key: Key, handle: Handle) -> Vec<CachedHandle> {
         let mut forgotten = Vec::new();
         if self.entries.len() >= ENTRIES_MAX {
             forgotten = self.sweep();
@@ -107,14 +107,14 @@ impl Cache {
                 forgotten.extend(std::mem::take(&mut self.entries));
             }
         }
-        let entry = Entry { key, used: self.round, handle };
+        let entry = CachedHandle { key, used: self.round, handle };
         self.entries.insert_unique(hash(&entry.key), entry, |entry| hash(&entry.key));
         forgotten
     }
 
     /// Removes the entries not used since the last sweep.
     #[cold]
-    fn sweep(&mut self) -> Vec<Entry> {
+    fn sweep(&mut self) -> Vec<CachedHandle> {
         let ended = self.round;
         self.round += 1;
         self.entries.extract_if(|entry| entry.used < ended).collect()

@@ -55,10 +55,10 @@ struct Cache {
 #[derive(Default)]
 struct Bucket {
     hash: u64,
-    entry: Option<Box<Entry>>,
+    entry: Option<Box<CachedSeries>>,
 }
 
-struct Entry {
+struct CachedSeries {
     family: u64,
     generation: u64,
     values: Remembered,
@@ -109,7 +109,7 @@ pub(super) fn remember(family: u64, generation: u64, values: &[&str], cell: Owne
         let place = set.iter().position(|place| place.entry.is_none() || is_same(place));
         // The newest entry is first, so the last one is the oldest.
         set[..=place.unwrap_or(WAYS - 1)].rotate_right(1);
-        let entry = Entry { family, generation, values: key.remember(values), cell };
+        let entry = CachedSeries { family, generation, values: key.remember(values), cell };
         std::mem::replace(&mut set[0], Bucket { hash: key.hash(), entry: Some(Box::new(entry)) })
     });
 }
@@ -151,7 +151,7 @@ impl Cache {
     }
 
     #[inline]
-    fn find(&self, family: u64, key: &Key, values: &[&str]) -> Option<&Entry> {
+    fn find(&self, family: u64, key: &Key, values: &[&str]) -> Option<&CachedSeries> {
         let set = &self.sets[key.hash() as usize % SETS];
         set.iter().find_map(|place| place.leads_to(family, key, values))
     }
@@ -159,7 +159,7 @@ impl Cache {
 
 impl Bucket {
     #[inline]
-    fn leads_to(&self, family: u64, key: &Key, values: &[&str]) -> Option<&Entry> {
+    fn leads_to(&self, family: u64, key: &Key, values: &[&str]) -> Option<&CachedSeries> {
         let entry = self.entry.as_ref().filter(|_| self.hash == key.hash())?;
         (entry.family == family && key.is(&entry.values, values)).then_some(entry)
     }

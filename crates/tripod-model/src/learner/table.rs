@@ -14,10 +14,10 @@ pub(super) struct GroupStats {
 }
 
 /// A group takes at most half a KiB.
-const _: () = assert!(size_of::<Entry>() <= 512);
+const _: () = assert!(size_of::<GroupEntry>() <= 512);
 
 #[derive(Debug)]
-struct Entry {
+struct GroupEntry {
     key: u64,
     /// The neighbours in order of last use.
     newer: u32,
@@ -49,7 +49,7 @@ const NONE: u32 = u32::MAX;
 pub(super) struct GroupTable {
     keys_max: usize,
     numbers: HashMap<u64, u32, BuildHasherDefault<IdentityHasher>>,
-    entries: Vec<Entry>,
+    entries: Vec<GroupEntry>,
     newest: u32,
     oldest: u32,
 }
@@ -85,7 +85,7 @@ impl GroupTable {
     }
 
     fn add(&mut self, key: u64) -> u32 {
-        let entry = Entry { key, newer: NONE, older: NONE, stats: GroupStats::default() };
+        let entry = GroupEntry { key, newer: NONE, older: NONE, stats: GroupStats::default() };
         let number = if self.entries.len() < self.keys_max {
             self.entries.push(entry);
             self.entries.len() as u32 - 1
@@ -110,7 +110,7 @@ impl GroupTable {
     }
 
     fn unlink(&mut self, number: u32) {
-        let Entry { newer, older, .. } = self.entries[number as usize];
+        let GroupEntry { newer, older, .. } = self.entries[number as usize];
         match self.entries.get_mut(newer as usize) {
             Some(newer) => newer.older = older,
             None => self.newest = older,

@@ -68,7 +68,7 @@ struct State {
 
 /// The contents of the file `confirmed`, as found when the member starts.
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct ConfirmedFile {
     pub(super) exists: bool,
     pub(super) promises: Option<Promises>,
     pub(super) members: Option<StoredMembership>,
@@ -84,7 +84,7 @@ fn born(host: &Host, file: &Path) -> Option<u64> {
     host.disk.born(file, &host.folder.join(LINK))
 }
 
-impl Found {
+impl ConfirmedFile {
     pub(super) fn read(host: &Host, member: u64) -> io::Result<Self> {
         let file = match host.disk.open_to_read(&host.folder.join(NAME)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
@@ -104,7 +104,7 @@ impl Found {
 
 impl Confirmed {
     /// Makes `promises` durable, in the file that was `found` if there is one.
-    pub(super) fn open(host: &Host, found: &Found, promises: Promises) -> io::Result<Self> {
+    pub(super) fn open(host: &Host, found: &ConfirmedFile, promises: Promises) -> io::Result<Self> {
         let path = host.folder.join(NAME);
         let unfinished = host.folder.join("confirmed.tmp");
         let file = if found.exists {

@@ -15,7 +15,7 @@ use tripod_os::replace::{Durability, RealFileSystem, replace_on};
 use super::Member;
 use super::host::Host;
 use super::image::Image;
-use super::machine::Machine;
+use super::machine::ClusterState;
 use super::marks::{Marks, MarksFile};
 use super::raft::{LogId, Membership, SnapshotMeta, StoredMembership, Vote};
 use super::remnants::{Findings, Remnants};
@@ -287,14 +287,14 @@ pub(super) fn found(host: &Host, image: &mut Image, member: &Member) -> io::Resu
         // The other members of the old cluster may have issued higher task IDs and lease tokens.
         image.commands = renumber::skip_lost(&mut image.table, image.commands);
     }
-    image.machine = Machine {
+    image.machine = ClusterState {
         meta: SnapshotMeta {
             last_log_id: first,
             last_membership: StoredMembership::new(first, members),
         },
         roster: vec![member.clone()],
         settings: Arc::clone(&image.machine.settings),
-        ..Machine::default()
+        ..ClusterState::default()
     };
     host.disk.create_dir(&host.folder)?;
     image.write(host)?;

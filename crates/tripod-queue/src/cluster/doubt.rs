@@ -31,7 +31,7 @@ pub(super) const CONTRADICTED: &str = "the leader lacks changes that this member
 
 /// A member's report of the last entry that it has, and the last entry that it should have.
 #[derive(Debug)]
-pub(super) struct Account {
+pub(super) struct LogReport {
     term: u64,
     has: Option<LogId>,
     /// The last entry that the member has confirmed. Only set while the member is in doubt.
@@ -40,13 +40,13 @@ pub(super) struct Account {
     members: StoredMembership,
 }
 
-record!(Account { term, has, owes, is_sure, members });
+record!(LogReport { term, has, owes, is_sure, members });
 
-pub(super) async fn account(node: &Node) -> io::Result<Account> {
+pub(super) async fn account(node: &Node) -> io::Result<LogReport> {
     let (term, has) = node.position().await?;
     let is_sure = node.store.doubt().is_none();
     let owes = node.store.confirmed.promises().last.filter(|_| !is_sure);
-    Ok(Account { term, has, owes, is_sure, members: StoredMembership::clone(&node.members()) })
+    Ok(LogReport { term, has, owes, is_sure, members: StoredMembership::clone(&node.members()) })
 }
 
 /// Why this member does not count for the majority, as a phrase.
@@ -106,7 +106,7 @@ async fn inquire(node: &Node) -> io::Result<()> {
     let members = node.members();
     let others = members.nodes().filter(|(id, _)| **id != node.own.id());
     let others = others.filter(|(id, _)| members.voter_ids().any(|voter| voter == **id));
-    let asks = others.map(|(_, member)| node.ask::<Account>(member, Message::Account {}));
+    let asks = others.map(|(_, member)| node.ask::<LogReport>(member, Message::LogReport {}));
     let answers = join_all(Vec::from_iter(asks)).await;
     let newest =
         answers.iter().flatten().map(|other| &other.members).max_by_key(|all| all.log_id());
@@ -136,7 +136,7 @@ async fn inquire(node: &Node) -> io::Result<()> {
 }
 
 /// The last entry that may have been committed with the help of `own`, by the answers of all other voters.
-fn owed(own: &Account, others: &[Account]) -> Option<LogId> {
+fn owed(own: &LogReport, others: &[LogReport]) -> Option<LogId> {
     let newest = others.iter().map(|other| other.has).fold(own.has, Option::max);
     let voters = others.len() + 1;
     let sure = others.iter().filter(|other| other.is_sure).count();

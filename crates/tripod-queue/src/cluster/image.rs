@@ -1,10 +1,10 @@
-//! The whole state of a member as a snapshot: one block with its `Machine`, then the blocks of its table.
+//! The whole state of a member as a snapshot: one block with its `ClusterState`, then the blocks of its table.
 
 use std::io;
 use std::sync::Arc;
 
 use super::host::Host;
-use super::machine::Machine;
+use super::machine::ClusterState;
 use super::raft::{bytes_of, foreign, parse};
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::snapshots::BLOCK_BYTES;
@@ -12,7 +12,7 @@ use crate::table::Table;
 
 #[derive(Debug, Default)]
 pub(super) struct Image {
-    pub(super) machine: Machine,
+    pub(super) machine: ClusterState,
     /// The number of the last command. It differs from the index in Raft's log, where one entry holds many commands.
     pub(super) commands: u64,
     pub(super) table: Table,
@@ -23,7 +23,7 @@ pub(super) struct Image {
 
 /// The contents of a snapshot.
 #[derive(Debug)]
-pub(super) enum Source {
+pub(super) enum SnapshotSource {
     /// The file of the snapshot after the entry with this index. It is opened only once the receiver has answered.
     Stored(Host, u64),
     Received(Box<Image>),
@@ -73,7 +73,7 @@ pub(super) struct Frozen {
 }
 
 impl Frozen {
-    pub(super) fn new(machine: &Machine, commands: u64, table: &mut Table) -> Self {
+    pub(super) fn new(machine: &ClusterState, commands: u64, table: &mut Table) -> Self {
         let index = machine.meta.last_log_id.map_or(0, |id| id.index);
         Self { index, blocks: [bytes_of(&(commands, machine.clone())), table.freeze()] }
     }

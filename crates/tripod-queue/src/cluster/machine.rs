@@ -32,7 +32,7 @@ const MEMBERS_MAX: usize = 9;
 #[derive(Debug)]
 pub(super) struct Round {
     pub(super) level: u8,
-    /// The leader's [`Machine::checksum`] before this round.
+    /// The leader's [`ClusterState::checksum`] before this round.
     pub(super) checksum: u32,
     pub(super) now: Timestamp,
     /// Commands that time has made due, such as ending expired leases. They are applied before the proposals.
@@ -103,7 +103,7 @@ variants!(Operation {
 });
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Machine {
+pub(super) struct ClusterState {
     /// The last entry that was applied, and Raft's list of members.
     pub(super) meta: SnapshotMeta,
     /// A checksum of the effects of all commands so far.
@@ -118,7 +118,7 @@ pub(super) struct Machine {
     pub(super) settings: Arc<[u8]>,
 }
 
-record!(Machine { meta, checksum, roster, removed, tickets, invitations, settings });
+record!(ClusterState { meta, checksum, roster, removed, tickets, invitations, settings });
 
 /// The results of applying an entry, for the callers and subscribers in this process.
 #[derive(Debug, Default)]
@@ -129,7 +129,7 @@ pub(super) struct Outcome {
     pub(super) answers: Option<(Ticket, Vec<Answer>)>,
 }
 
-impl Machine {
+impl ClusterState {
     /// Applies a committed entry, in the process with this `session`.
     ///
     /// # Errors

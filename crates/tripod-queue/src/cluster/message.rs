@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use openraft::raft::{AppendError, TransferLeaderRequest};
 
-use super::image::{Image, Source};
+use super::image::{Image, SnapshotSource};
 use super::machine::Proposal;
 use super::node::{Node, STALE};
 use super::pace::Pace;
@@ -58,7 +58,7 @@ pub(super) enum Message {
     },
     /// Asks for a member's health. Members of level 1 know neither this message nor the following ones.
     Health {},
-    Account {},
+    LogReport {},
     /// Asks for the room on a member's disk. Older members do not know this message.
     Room {},
 }
@@ -76,7 +76,7 @@ variants!(Message {
     9 => Report {},
     10 => HandOver { to },
     11 => Health {},
-    12 => Account {},
+    12 => LogReport {},
     13 => Room {},
 });
 
@@ -190,7 +190,7 @@ pub(super) async fn handle(node: &Node, sender: u64, message: Message) -> io::Re
         Message::ReadIndex {} => bytes_of(&reads::read_index(node).await?),
         Message::Report {} => bytes_of(&contacts::report(node)),
         Message::Health {} => bytes_of(&contacts::health(node)),
-        Message::Account {} => bytes_of(&doubt::account(node).await?),
+        Message::LogReport {} => bytes_of(&doubt::account(node).await?),
         Message::Room {} => bytes_of(&node.rooms.own()),
         Message::HandOver { to } => bytes_of(&raft.trigger().transfer_leader(to).await.is_ok()),
     })
@@ -208,7 +208,7 @@ fn incoming(node: &Node, whose: (u64, u64), blocks: u64) -> io::Result<Image> {
 async fn install(node: &Node, vote: Vote, image: Image) -> io::Result<Vote> {
     let meta = image.machine.meta.clone();
     doubt::check_leader(node, &vote, meta.last_log_id.into_iter())?;
-    let snapshot = Snapshot { meta, snapshot: Source::Received(Box::new(image)) };
+    let snapshot = Snapshot { meta, snapshot: SnapshotSource::Received(Box::new(image)) };
     let answer = node.raft.install_full_snapshot(vote, snapshot).await.map_err(io::Error::other)?;
     node.store.confirmed.reach(node.replica.snapshot_last())?;
     Ok(answer.vote)

@@ -12,7 +12,7 @@ use openraft::{RaftNetworkFactory, RaftNetworkV2};
 
 use super::Member;
 use super::doubt::CONTRADICTED;
-use super::image::{self, Source};
+use super::image::{self, SnapshotSource};
 use super::message::{Appended, Message};
 use super::pace::Pace;
 use super::raft::{AppendRequest, Snapshot, Types, Vote, VoteRequest, VoteResponse};
@@ -48,8 +48,8 @@ impl Peer {
         answer.map_err(failed)
     }
 
-    async fn send_snapshot(&self, vote: Vote, source: Source) -> Result<Vote, Unreachable<Types>> {
-        let Source::Stored(host, index) = source else {
+    async fn send_snapshot(&self, vote: Vote, source: SnapshotSource) -> Result<Vote, Unreachable<Types>> {
+        let SnapshotSource::Stored(host, index) = source else {
             unreachable!("the current snapshot is a file")
         };
         self.ask::<bool>(Message::Offer { index }).await?;
@@ -74,7 +74,7 @@ fn failed(error: io::Error) -> Unreachable<Types> {
 type Answer<T> = Result<T, RPCError<Types>>;
 
 impl RaftNetworkV2<Types> for Peer {
-    type SnapshotData = Source;
+    type SnapshotData = SnapshotSource;
 
     async fn append_entries(
         &mut self,

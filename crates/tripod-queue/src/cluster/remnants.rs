@@ -13,7 +13,7 @@ use openraft::EntryPayload;
 
 use super::host::Host;
 use super::image::{self, Image};
-use super::machine::{Machine, Operation, Round};
+use super::machine::{ClusterState, Operation, Round};
 use super::marks::MarksFile;
 use super::raft::{Entry, LogId, parse};
 use super::{confirmed, standing, store};
@@ -270,8 +270,8 @@ fn read_set_aside(host: &Host) -> io::Result<Entries> {
     Ok(entries)
 }
 
-/// Rebuilds parts of a lost `Machine` from a round: the last ticket of each proposing member, and the earlier settings.
-fn infer(machine: &mut Machine, round: &Round) {
+/// Rebuilds parts of a lost `ClusterState` from a round: the last ticket of each proposing member, and the earlier settings.
+fn infer(machine: &mut ClusterState, round: &Round) {
     for proposal in &round.proposals {
         if machine.tickets.iter().all(|(member, _)| *member != proposal.member) {
             machine.tickets.push((proposal.member, proposal.after));

@@ -13,9 +13,9 @@ use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, Semaphore, watch};
 use tokio::time::Instant;
 
 use super::host::{FULL_PAUSE, Host};
-use super::image::{self, Frozen, Image, Source, Written};
+use super::image::{self, Frozen, Image, SnapshotSource, Written};
 use super::locked;
-use super::machine::{Machine, Ticket};
+use super::machine::{ClusterState, Ticket};
 use super::raft::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types, weight};
 use crate::applier::Applier;
 use crate::engine::{Answer, Engine};
@@ -32,7 +32,7 @@ const OVERDUE: u64 = u64::MAX / 2;
 pub(super) struct Replica {
     pub(super) host: Host,
     pub(super) engine: Arc<Engine>,
-    pub(super) machine: Mutex<Machine>,
+    pub(super) machine: Mutex<ClusterState>,
     pub(super) applier: Mutex<Applier>,
     /// A copy of the machine's settings, so that readers need not wait while an entry is applied.
     pub(super) settings: Mutex<Arc<[u8]>>,
@@ -157,14 +157,14 @@ impl Replica {
     fn current(&self) -> Snapshot {
         let meta = locked(&self.snapshot).0.clone();
         Snapshot {
-            snapshot: Source::Stored(self.host.clone(), meta.last_log_id.map_or(0, |id| id.index)),
+            snapshot: SnapshotSource::Stored(self.host.clone(), meta.last_log_id.map_or(0, |id| id.index)),
             meta,
         }
     }
 }
 
 impl RaftStateMachine<Types> for Arc<Replica> {
-    type SnapshotData = Source;
+    type SnapshotData = SnapshotSource;
     type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
@@ -200,11 +200,11 @@ impl RaftStateMachine<Types> for Arc<Replica> {
         Builder { replica: Self::clone(self), begun: Some((machine.meta.clone(), frozen, writing)) }
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, source: Source) -> io::Result<()> {
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, source: SnapshotSource) -> io::Result<()> {
         let _writing = self.writing.lock().await;
         let mut image = match source {
-            Source::Received(image) => *image,
-            Source::Stored(host, index) => Image::read(image::open(&host, index).await?)?,
+            SnapshotSource::Received(image) => *image,
+            SnapshotSource::Stored(host, index) => Image::read(image::open(&host, index).await?)?,
         };
         let written = loop {
             let host = self.host.clone();
@@ -240,7 +240,7 @@ pub(super) struct Builder {
 }
 
 impl RaftSnapshotBuilder<Types> for Builder {
-    type SnapshotData = Source;
+    type SnapshotData = SnapshotSource;
 
     /// Returns the last snapshot if there is no room for another, since an error would end the member.
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
@@ -255,7 +255,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
         match self.replica.host.run_blocking(write).await {
             Ok(written) => *locked(&self.replica.snapshot) = (meta, written),
             Err(error) => {
-                self.replica.engine.state().table.melt();
+                self.replica.engine.state().table.cancel_snapshot();
                 tracing::warn!(%error, "cannot write a snapshot; the log grows until one succeeds");
             }
         }

@@ -16,7 +16,7 @@ use super::message::{Message, is_unknown};
 use super::node::Node;
 use super::{Member, locked};
 use crate::codec::record;
-use crate::room::{Need, Room};
+use crate::room::{DiskNeed, Room};
 
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
@@ -95,7 +95,7 @@ pub(super) async fn run(node: Arc<Node>) {
 /// snapshot.
 pub(super) async fn review(node: &Node) -> bool {
     let engine = &node.replica.engine;
-    let need = Need::of(&engine.state().table);
+    let need = DiskNeed::of(&engine.state().table);
     let own = node.store.room(need).await;
     *locked(&node.rooms.own) = DiskReport { room: own, is_out: node.store.is_full() };
 
@@ -111,7 +111,7 @@ pub(super) async fn review(node: &Node) -> bool {
 }
 
 /// Whether this member leads, and sends entries to a member that has room only for a snapshot.
-fn would_a_snapshot_help_another(node: &Node, need: Need) -> bool {
+fn would_a_snapshot_help_another(node: &Node, need: DiskNeed) -> bool {
     let metrics = node.raft.metrics();
     let metrics = metrics.borrow_watched();
     let in_log = node.store.first()..metrics.last_applied.index().unwrap_or(0);

@@ -14,7 +14,7 @@ use openraft::{ChangeMembers, RaftMetrics};
 use tokio::time::sleep;
 
 use super::contacts::{self, MemberStatus, Status};
-use super::machine::{Machine, OVERTAKEN, Operation, refusal};
+use super::machine::{ClusterState, OVERTAKEN, Operation, refusal};
 use super::message::Message;
 use super::node::{Node, PATIENCE, UPKEEP};
 use super::raft::Types;
@@ -41,7 +41,7 @@ pub(super) async fn run(node: Arc<Node>) {
 /// The next change that brings Raft's list of members closer to the roster; `None` unless this member leads.
 fn next_change(
     metrics: &RaftMetrics<Types>,
-    machine: &Machine,
+    machine: &ClusterState,
 ) -> Option<ChangeMembers<u64, Member>> {
     let matched = metrics.replication.as_ref()?;
     // Wait until Raft's latest list of members has been applied. Before that, the roster may be older than that list.

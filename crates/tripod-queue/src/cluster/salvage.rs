@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use openraft::LogIdOptionExt;
 
-use super::confirmed::{Confirmed, Found, Promises};
+use super::confirmed::{Confirmed, ConfirmedFile, Promises};
 use super::host::Host;
 use super::image::{self, Image};
 use super::marks::{Marks, MarksFile};
@@ -28,7 +28,7 @@ pub(super) struct Opened {
 
 pub(super) fn open(host: &Host, options: &LogOptions, member: u64) -> io::Result<Opened> {
     let marked = read_marks(host)?;
-    let found = Found::read(host, member)?;
+    let found = ConfirmedFile::read(host, member)?;
     if found.is_copy {
         tracing::warn!("{} is a copy, which may be out of date", host.folder.display());
     }
@@ -83,7 +83,7 @@ fn write_marks(host: &Host, old: Option<(MarksFile, Marks)>, new: Marks) -> io::
 }
 
 /// Combines the files `marks` and `confirmed`, taking the later vote and the later entry.
-fn promises(marked: Option<&(MarksFile, Marks)>, found: &Found, member: u64) -> Promises {
+fn promises(marked: Option<&(MarksFile, Marks)>, found: &ConfirmedFile, member: u64) -> Promises {
     let is_first_start = !found.exists && marked.is_some_and(|(file, _)| !file.has_confirmed());
     let noted = found.promises.unwrap_or(Promises {
         member,

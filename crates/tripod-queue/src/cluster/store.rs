@@ -25,7 +25,7 @@ use super::pace::Delays;
 use super::raft::{Entry, LogId, StoredMembership, Types, Vote, parse, weight};
 use crate::codec::Encode;
 use crate::log::{self, Batch, Log, LogError, LogOptions, SegmentLog, Syncing};
-use crate::room::{Need, Room};
+use crate::room::{DiskNeed, Room};
 
 /// The approximate number of bytes of entries to send to another member in one message.
 const SENT_BYTES: usize = 2 << 20;
@@ -153,7 +153,7 @@ impl Store {
         self.is_full.load(Ordering::Relaxed)
     }
 
-    pub(super) async fn room(&self, need: Need) -> Room {
+    pub(super) async fn room(&self, need: DiskNeed) -> Room {
         self.log.lock().await.room(need)
     }
 

@@ -54,7 +54,7 @@ pub struct TornTail {
 }
 
 /// A file with the name of a segment.
-struct Found {
+struct SegmentFile {
     first: u64,
     path: PathBuf,
     header: Result<SegmentHeader, NoHeader>,
@@ -73,7 +73,7 @@ pub(super) fn scan(disk: &dyn Disk, directory: &Path, settle: bool) -> Result<Sc
         } else {
             scan.epoch = epoch;
             if is_start {
-                scan.stale.extend(found.drain(..).map(|file: Found| file.path));
+                scan.stale.extend(found.drain(..).map(|file: SegmentFile| file.path));
             }
             found.push(file);
         }
@@ -93,7 +93,7 @@ pub(super) fn scan(disk: &dyn Disk, directory: &Path, settle: bool) -> Result<Sc
 }
 
 /// The segments, sorted by first index.
-fn headers(disk: &dyn Disk, directory: &Path) -> Result<Vec<Found>, LogError> {
+fn headers(disk: &dyn Disk, directory: &Path) -> Result<Vec<SegmentFile>, LogError> {
     let names = disk.list(directory)?;
     let mut firsts: Vec<u64> = names.iter().filter_map(|name| segment::first_of(name)).collect();
     firsts.sort_unstable();
@@ -105,7 +105,7 @@ fn headers(disk: &dyn Disk, directory: &Path) -> Result<Vec<Found>, LogError> {
         let header = header.and_then(|header| {
             if header.first == first { Ok(header) } else { Err(NoHeader::Damaged) }
         });
-        found.push(Found { first, path, header });
+        found.push(SegmentFile { first, path, header });
     }
     Ok(found)
 }
@@ -122,7 +122,7 @@ fn settle_file(disk: &dyn Disk, path: &Path) -> io::Result<()> {
 
 impl Scan {
     /// Reads a segment that ends before `until`, or the last one.
-    fn add(&mut self, disk: &dyn Disk, file: &Found, until: Option<u64>) -> io::Result<()> {
+    fn add(&mut self, disk: &dyn Disk, file: &SegmentFile, until: Option<u64>) -> io::Result<()> {
         self.next = file.first;
         let Ok(header) = file.header else {
             self.damage = Some(damage(file, 0, file.first, 0));
@@ -147,12 +147,12 @@ impl Scan {
     }
 }
 
-fn damage(file: &Found, offset: u64, index: u64, intact_after: u64) -> Damage {
+fn damage(file: &SegmentFile, offset: u64, index: u64, intact_after: u64) -> Damage {
     Damage { file: file.path.clone(), offset, index, intact_after }
 }
 
 /// Counts the entries in readable segments.
-fn count_intact(disk: &dyn Disk, found: &[Found]) -> io::Result<u64> {
+fn count_intact(disk: &dyn Disk, found: &[SegmentFile]) -> io::Result<u64> {
     let mut intact = 0;
     for file in found {
         if let Ok(header) = file.header {

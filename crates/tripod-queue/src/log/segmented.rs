@@ -15,7 +15,7 @@ use super::segment::{self, RECORDS_START, Records, SegmentHeader};
 use super::syncing::{Progress, Syncing};
 use super::{Batch, Damage, Log, LogError, Visit, pending};
 use crate::disk::{Disk, DiskFile, Lock, LockError, RealDisk};
-use crate::room::{Files, Need, Room, Space};
+use crate::room::{Files, DiskNeed, Room, Space};
 use crate::snapshot;
 
 /// The file that is locked while a log is open.
@@ -197,7 +197,7 @@ impl SegmentLog {
     }
 
     /// Measures what the disk has room for. If space is tight, removes all spare segments but one.
-    pub(crate) fn room(&mut self, need: Need) -> Room {
+    pub(crate) fn room(&mut self, need: DiskNeed) -> Room {
         let space = Space {
             has_spare: self.preallocated.has_spare(),
             disk: self.disk.capacity(&self.directory),

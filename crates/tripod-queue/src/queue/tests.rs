@@ -16,7 +16,7 @@ use crate::Priority;
 use crate::clock::Reading;
 use crate::disk::simulated::{Faults, SimulatedDisk};
 use crate::log::{Batch, Log, LogError};
-use crate::room::{Need, Room};
+use crate::room::{DiskNeed, Room};
 
 /// A log in memory; before each sync and append, a test decides the outcome.
 struct Staged {
@@ -70,7 +70,7 @@ impl Log for Staged {
 }
 
 impl QueueLog for Staged {
-    fn room(&mut self, _: Need) -> Room {
+    fn room(&mut self, _: DiskNeed) -> Room {
         Room::PLENTY
     }
 }

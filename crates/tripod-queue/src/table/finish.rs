@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::queue::Queue;
-use super::shelf::{Needs, Shelf};
+use super::shelf::{Needs, RetentionList};
 use super::{TICK_TASKS_MAX, Table};
 use crate::command::{Action, Retention};
 use crate::effect::Effect;
@@ -52,7 +52,7 @@ impl Table {
         });
         let unneeded = if task.has_needs() { Vec::new() } else { task.needed() };
         let queue = task.queue;
-        self.shelve(id, queue, state, at);
+        self.add_to_retention_list(id, queue, state, at);
         for waiting in needed_by.into_iter().flatten() {
             if state == TaskState::Succeeded {
                 self.unblock(waiting, id, consequences);
@@ -68,9 +68,9 @@ impl Table {
     }
 
     /// Puts an ended task on the retention list of its queue. Its age counts from `at`.
-    pub(super) fn shelve(&mut self, id: TaskId, queue: u32, state: TaskState, at: Timestamp) {
+    pub(super) fn add_to_retention_list(&mut self, id: TaskId, queue: u32, state: TaskState, at: Timestamp) {
         let is_needed = self.is_needed(id);
-        let (kept, retention) = shelf(&mut self.queues[queue as usize], state);
+        let (kept, retention) = retention_list(&mut self.queues[queue as usize], state);
         kept.insert((at, id), is_needed);
         if !is_needed {
             self.prune_at = self.prune_at.min(at.plus_ms(retention.age_ms));
@@ -114,13 +114,13 @@ impl Table {
     /// Removes the oldest tasks that ended in the same state, until the limit of the queue is met.
     pub(super) fn keep_at_most(&mut self, queue: u32, state: TaskState, effects: &mut Vec<Effect>) {
         loop {
-            let (kept, retention) = shelf(&mut self.queues[queue as usize], state);
+            let (kept, retention) = retention_list(&mut self.queues[queue as usize], state);
             if kept.len(self.needs) <= retention.tasks_max as usize {
                 return;
             }
             let Some((at, id)) = kept.first(self.needs) else { return };
             kept.remove((at, id));
-            self.let_go(id, effects);
+            self.end_retention(id, effects);
         }
     }
 
@@ -128,9 +128,9 @@ impl Table {
     /// unique key that is still in effect, so a dead task with such a key stays until the next task dies.
     pub(crate) fn surplus(&self, name: &str) -> Option<Action> {
         let queue = &self.queues[*self.names.get(name)? as usize];
-        let oldest = |shelf: &Shelf, retention: Retention| {
-            let count = shelf.spare().len().saturating_sub(retention.tasks_max as usize);
-            Vec::from_iter(shelf.spare().iter().take(count).map(|(_, id)| *id))
+        let oldest = |retention_list: &RetentionList, retention: Retention| {
+            let count = retention_list.spare().len().saturating_sub(retention.tasks_max as usize);
+            Vec::from_iter(retention_list.spare().iter().take(count).map(|(_, id)| *id))
         };
         let mut tasks = oldest(&queue.history, queue.settings.history);
         tasks.truncate(TICK_TASKS_MAX);
@@ -145,7 +145,7 @@ impl Table {
 
     /// Removes a task whose retention has ended. If its unique key is still in effect, only the key
     /// is kept.
-    pub(super) fn let_go(&mut self, id: TaskId, effects: &mut Vec<Effect>) {
+    pub(super) fn end_retention(&mut self, id: TaskId, effects: &mut Vec<Effect>) {
         let now = self.now;
         let no_bytes = Arc::clone(&self.no_bytes);
         let no_text = Arc::clone(&self.no_text);
@@ -221,7 +221,7 @@ impl Table {
         for place in 0..self.queues.len() {
             for state in [TaskState::Succeeded, TaskState::Dead] {
                 loop {
-                    let (kept, retention) = shelf(&mut self.queues[place], state);
+                    let (kept, retention) = retention_list(&mut self.queues[place], state);
                     let Some((at, id)) = kept.first(self.needs) else { break };
                     let until = at.plus_ms(retention.age_ms);
                     if until > now || room == 0 {
@@ -230,7 +230,7 @@ impl Table {
                     }
                     kept.remove((at, id));
                     room -= 1;
-                    self.let_go(id, effects);
+                    self.end_retention(id, effects);
                     self.cancel_doomed(effects);
                 }
             }
@@ -240,12 +240,12 @@ impl Table {
     /// How long the removal of the oldest ended task is overdue. This is close to zero, unless removals were suspended
     /// because the clock was not trusted.
     pub(crate) fn overdue(&self) -> Duration {
-        let shelves = self.queues.iter().flat_map(|queue| {
+        let retention_lists = self.queues.iter().flat_map(|queue| {
             let history = queue.settings.history;
             let dead = queue.settings.dead;
             [(&queue.history, history), (&queue.dead, dead)]
         });
-        let ends = shelves.filter_map(|(kept, retention)| {
+        let ends = retention_lists.filter_map(|(kept, retention)| {
             kept.first(Needs::Kept).map(|(at, _)| at.plus_ms(retention.age_ms))
         });
         let stubs = self.stubs.first().map(|(until, _)| *until);
@@ -268,7 +268,7 @@ impl Table {
 }
 
 /// The retention list and retention settings for tasks that ended in this state.
-pub(super) fn shelf(queue: &mut Queue, state: TaskState) -> (&mut Shelf, Retention) {
+pub(super) fn retention_list(queue: &mut Queue, state: TaskState) -> (&mut RetentionList, Retention) {
     match state {
         TaskState::Dead => (&mut queue.dead, queue.settings.dead),
         _ => (&mut queue.history, queue.settings.history),

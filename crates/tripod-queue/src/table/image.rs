@@ -103,12 +103,12 @@ impl Table {
     }
 
     /// Cancels the current snapshot.
-    pub(crate) fn melt(&mut self) {
-        self.melt_for(SNAPSHOT);
+    pub(crate) fn cancel_snapshot(&mut self) {
+        self.cancel_snapshot_for(SNAPSHOT);
     }
 
-    pub(crate) fn melt_for(&mut self, reader: u64) {
-        self.tasks.melt(reader);
+    pub(crate) fn cancel_snapshot_for(&mut self, reader: u64) {
+        self.tasks.cancel_snapshot(reader);
     }
 
     /// The memory of the old task states that are kept for unfinished snapshots and backups, added up for all readers.
@@ -226,7 +226,7 @@ impl Table {
                 self.stubs.insert((task.unique_until(), id));
             }
             (state, None, Some(end)) if state.is_final() => {
-                self.shelve(id, task.queue, state, end.at);
+                self.add_to_retention_list(id, task.queue, state, end.at);
             }
             _ => {}
         }

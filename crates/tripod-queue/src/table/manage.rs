@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::finish::shelf;
+use super::finish::retention_list;
 use super::{DEFAULT_QUEUE, QUEUES_MAX, Table};
 use crate::command::QueueSettings;
 use crate::effect::{Effect, Refusal};
@@ -29,7 +29,7 @@ impl Table {
             TaskState::Dead if task.is_stub() => return Err(Refusal::UnknownTask { task: id }),
             // Dead tasks can be cancelled too, which also cancels their dependents.
             TaskState::Dead => {
-                take_from_shelf(queue, task.state, task.end.as_ref().map(|end| end.at), id);
+                take_from_retention_list(queue, task.state, task.end.as_ref().map(|end| end.at), id);
             }
             TaskState::Cancelled => return Ok(TaskState::Cancelled),
             state @ TaskState::Succeeded => return Err(Refusal::WrongState { task: id, state }),
@@ -78,7 +78,7 @@ impl Table {
         }
         let now = self.now;
         let (task, queue) = self.task_mut(id).expect("it was checked");
-        take_from_shelf(queue, task.state, task.end.as_ref().map(|end| end.at), id);
+        take_from_retention_list(queue, task.state, task.end.as_ref().map(|end| end.at), id);
         if let Some(unique) = task.unique() {
             queue.unique.insert(Arc::clone(&unique.key), id);
         }
@@ -140,7 +140,7 @@ impl Table {
         if !state.is_final() {
             return Err(Refusal::WrongState { task: id, state });
         }
-        if !take_from_shelf(queue, state, task.end.as_ref().map(|end| end.at), id) {
+        if !take_from_retention_list(queue, state, task.end.as_ref().map(|end| end.at), id) {
             let until = task.unique_until();
             self.stubs.remove(&(until, id));
         }
@@ -220,12 +220,12 @@ impl Table {
 }
 
 /// Removes an ended task from the retention list of its queue. Returns whether the task was on that list.
-fn take_from_shelf(
+fn take_from_retention_list(
     queue: &mut super::queue::Queue,
     state: TaskState,
     ended_at: Option<Timestamp>,
     id: TaskId,
 ) -> bool {
-    let (kept, _) = shelf(queue, state);
+    let (kept, _) = retention_list(queue, state);
     ended_at.is_some_and(|at| kept.remove((at, id)))
 }

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use super::Table;
-use super::finish::shelf;
+use super::finish::retention_list;
 use super::record::Task;
 use super::shelf::Needs;
 use crate::effect::{Effect, Refusal};
@@ -75,20 +75,20 @@ impl Table {
     pub(super) fn begin_needs(&mut self, by: TaskId, tasks: &[TaskId]) {
         for id in tasks {
             self.need_index.insert(*id, by);
-            self.reshelve(*id);
+            self.update_retention_list(*id);
         }
     }
 
     /// Notes that task `by` no longer needs these tasks, and applies their retention.
     pub(super) fn end_needs(&mut self, by: TaskId, tasks: &[TaskId], effects: &mut Vec<Effect>) {
-        let mut shelves = Vec::new();
+        let mut retention_lists = Vec::new();
         for id in tasks {
             if self.need_index.remove(*id, by) && !self.is_needed(*id) {
-                shelves.extend(self.reshelve(*id));
+                retention_lists.extend(self.update_retention_list(*id));
             }
         }
         if self.needs == Needs::Kept {
-            for (queue, state) in shelves {
+            for (queue, state) in retention_lists {
                 self.keep_at_most(queue, state, effects);
             }
         }
@@ -96,13 +96,13 @@ impl Table {
 
     /// Moves an ended task between the needed and the spare part of its retention list. Returns its queue and state if
     /// it is on such a list.
-    fn reshelve(&mut self, id: TaskId) -> Option<(u32, TaskState)> {
+    fn update_retention_list(&mut self, id: TaskId) -> Option<(u32, TaskState)> {
         let task = self.tasks.get(id).filter(|task| task.state.is_final())?;
         let queue = task.queue;
         let state = task.state;
         let at = task.end.as_ref()?.at;
-        shelf(&mut self.queues[queue as usize], state).0.remove((at, id)).then(|| {
-            self.shelve(id, queue, state, at);
+        retention_list(&mut self.queues[queue as usize], state).0.remove((at, id)).then(|| {
+            self.add_to_retention_list(id, queue, state, at);
             self.tasks.touch(id);
             (queue, state)
         })

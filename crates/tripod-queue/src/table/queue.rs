@@ -15,7 +15,7 @@ use super::lease_times::LeaseTimes;
 use super::rate_limiter::RateLimiter;
 use super::ready_queue::{KeyLine, ReadyKey, ReadyQueue};
 use super::record::Task;
-use super::shelf::Shelf;
+use super::shelf::RetentionList;
 use super::turns::{Turns, heads};
 use super::watch::Watch;
 use super::why::{AHEAD_MAX, Reason};
@@ -50,8 +50,8 @@ pub(super) struct Queue {
     pub(super) unique: BTreeMap<Arc<str>, TaskId>,
     counts: [u32; TaskState::ALL.len()],
     /// Tasks that succeeded or were cancelled.
-    pub(super) history: Shelf,
-    pub(super) dead: Shelf,
+    pub(super) history: RetentionList,
+    pub(super) dead: RetentionList,
 }
 
 /// The tasks of a queue with the same key.
@@ -90,8 +90,8 @@ impl Queue {
             wakes: [BTreeSet::new(), BTreeSet::new()],
             unique: BTreeMap::new(),
             counts: [0; TaskState::ALL.len()],
-            history: Shelf::default(),
-            dead: Shelf::default(),
+            history: RetentionList::default(),
+            dead: RetentionList::default(),
         }
     }
 

@@ -3,7 +3,7 @@
 //! Calendar times do not change: a task for tomorrow remains one for tomorrow. Timestamps from
 //! while the clock was ahead are shifted, so that delays, leases and ages keep their length.
 
-use super::finish::shelf;
+use super::finish::retention_list;
 use super::record::Task;
 use super::{Effect, Table};
 use crate::task::TaskId;
@@ -103,7 +103,7 @@ impl Table {
             queue.remove(now, id, task);
         }
         let was_kept = match &task.end {
-            Some(end) if stamps.is_final => shelf(queue, task.state).0.remove((end.at, id)),
+            Some(end) if stamps.is_final => retention_list(queue, task.state).0.remove((end.at, id)),
             _ => false,
         };
         let was_stub = self.stubs.remove(&(task.unique_until(), id));
@@ -128,7 +128,7 @@ impl Table {
             queue.insert(now, id, task);
         }
         if let Some(end) = task.end.as_ref().filter(|_| was_kept) {
-            shelf(queue, task.state).0.insert((end.at, id), self.need_index.has(id));
+            retention_list(queue, task.state).0.insert((end.at, id), self.need_index.has(id));
         }
         if was_stub {
             self.stubs.insert((task.unique_until(), id));

@@ -18,12 +18,12 @@ pub(super) enum Needs {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Shelf {
+pub(super) struct RetentionList {
     spare: BTreeSet<Ended>,
     needed: BTreeSet<Ended>,
 }
 
-impl Shelf {
+impl RetentionList {
     pub(super) fn insert(&mut self, ended: Ended, is_needed: bool) {
         if is_needed { &mut self.needed } else { &mut self.spare }.insert(ended);
     }

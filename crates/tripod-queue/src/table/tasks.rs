@@ -194,7 +194,7 @@ impl Tasks {
     }
 
     /// Cancels the snapshot.
-    pub(super) fn melt(&mut self, reader: u64) {
+    pub(super) fn cancel_snapshot(&mut self, reader: u64) {
         self.frozen.remove(&reader);
     }
 

@@ -11,7 +11,7 @@ use tripod_scheduler::Priority;
 
 use super::ready_queue::{ReadyKey, ReadyQueue, change_line};
 use super::record::Task;
-use super::usage::{Party, Rank, Usage};
+use super::usage::{FairKey, Rank, Usage};
 use super::why::{AHEAD_MAX, Reason};
 use crate::task::TaskId;
 use crate::time::Timestamp;
@@ -29,15 +29,16 @@ pub(super) struct Turns {
     keyless: ReadyQueue,
     keyless_by_kind: BTreeMap<Arc<str>, ReadyQueue>,
     /// The keys with queued tasks.
-    seats: BTreeMap<Party, Seat>,
+    queued_keys: BTreeMap<FairKey, QueuedKey>,
     /// The first tasks of all keys that are due, in the order of their turns.
     order: BTreeSet<(Line, Priority, Rank, ReadyKey)>,
     /// For each key, when the next of its first tasks becomes due.
-    wakes: BTreeSet<(Timestamp, Party)>,
+    wakes: BTreeSet<(Timestamp, FairKey)>,
 }
 
+/// A key that has queued tasks, with the values under which `order` and `wakes` list it.
 #[derive(Debug)]
-struct Seat {
+struct QueuedKey {
     /// The first tasks of the key. Empty while the key is at a limit.
     heads: Vec<Head>,
     rank: Rank,
@@ -75,34 +76,34 @@ impl Turns {
     }
 
     /// Replaces the first tasks of a key. `heads` is `None` if the key has no queued tasks.
-    pub(super) fn show(&mut self, now: Timestamp, party: Party, heads: Option<Vec<Head>>) {
-        self.unseat(&party);
+    pub(super) fn show(&mut self, now: Timestamp, fair_key: FairKey, heads: Option<Vec<Head>>) {
+        self.remove_key(&fair_key);
         if let Some(heads) = heads {
-            self.seat(now, party, heads);
+            self.insert_key(now, fair_key, heads);
         }
     }
 
-    pub(super) fn started(&mut self, now: Timestamp, party: Party) {
-        self.usage.start(now, &party);
-        self.reseat(now, party);
+    pub(super) fn started(&mut self, now: Timestamp, fair_key: FairKey) {
+        self.usage.start(now, &fair_key);
+        self.reinsert_key(now, fair_key);
     }
 
-    pub(super) fn resumed(&mut self, now: Timestamp, party: Party) {
-        self.usage.resume(&party);
-        self.reseat(now, party);
+    pub(super) fn resumed(&mut self, now: Timestamp, fair_key: FairKey) {
+        self.usage.resume(&fair_key);
+        self.reinsert_key(now, fair_key);
     }
 
-    pub(super) fn stopped(&mut self, now: Timestamp, party: Party) {
-        let others = self.seats.len() - usize::from(self.seats.contains_key(&party));
-        for party in self.usage.stop(now, &party, others).into_iter().chain([party]) {
-            self.reseat(now, party);
+    pub(super) fn stopped(&mut self, now: Timestamp, fair_key: FairKey) {
+        let others = self.queued_keys.len() - usize::from(self.queued_keys.contains_key(&fair_key));
+        for fair_key in self.usage.stop(now, &fair_key, others).into_iter().chain([fair_key]) {
+            self.reinsert_key(now, fair_key);
         }
     }
 
     /// Adds the first tasks of keys to `order` once they have become due.
     pub(super) fn wake(&mut self, now: Timestamp) {
-        while let Some((_, party)) = self.wakes.first().filter(|(at, _)| *at <= now) {
-            self.reseat(now, party.clone());
+        while let Some((_, fair_key)) = self.wakes.first().filter(|(at, _)| *at <= now) {
+            self.reinsert_key(now, fair_key.clone());
         }
     }
 
@@ -133,17 +134,17 @@ impl Turns {
         let ahead = own.count_ahead(now, task.priority, (task.due, id), AHEAD_MAX);
         let rank = self.usage.rank(&key);
         let turn = (Reverse(task.priority), rank, own.first_of(task.priority));
-        let goes_first = |seat: &Seat| {
-            let mut due = seat.heads.iter().filter(|(.., (due, _))| *due <= now);
-            due.any(|(_, priority, place)| (Reverse(*priority), seat.rank, Some(*place)) < turn)
+        let goes_first = |queued_key: &QueuedKey| {
+            let mut due = queued_key.heads.iter().filter(|(.., (due, _))| *due <= now);
+            due.any(|(_, priority, place)| (Reverse(*priority), queued_key.rank, Some(*place)) < turn)
         };
         let used_ms = self.usage.used_ms(now, &key);
         let mut keys_ahead = 0;
         let mut lead_ms = 0;
-        let others = self.seats.iter().filter(|(party, _)| **party != key).take(AHEAD_MAX);
-        for (party, _) in others.filter(|(_, seat)| goes_first(seat)) {
+        let others = self.queued_keys.iter().filter(|(fair_key, _)| **fair_key != key).take(AHEAD_MAX);
+        for (fair_key, _) in others.filter(|(_, queued_key)| goes_first(queued_key)) {
             keys_ahead += 1;
-            lead_ms = lead_ms.max(used_ms.saturating_sub(self.usage.used_ms(now, party)));
+            lead_ms = lead_ms.max(used_ms.saturating_sub(self.usage.used_ms(now, fair_key)));
         }
         match keys_ahead {
             0 => Reason::InLine { ahead },
@@ -151,29 +152,29 @@ impl Turns {
         }
     }
 
-    fn reseat(&mut self, now: Timestamp, party: Party) {
-        if let Some(heads) = self.unseat(&party) {
-            self.seat(now, party, heads);
+    fn reinsert_key(&mut self, now: Timestamp, fair_key: FairKey) {
+        if let Some(heads) = self.remove_key(&fair_key) {
+            self.insert_key(now, fair_key, heads);
         }
     }
 
-    fn seat(&mut self, now: Timestamp, party: Party, heads: Vec<Head>) {
-        let rank = self.usage.rank(&party);
+    fn insert_key(&mut self, now: Timestamp, fair_key: FairKey, heads: Vec<Head>) {
+        let rank = self.usage.rank(&fair_key);
         for (line, priority, place) in heads.iter().filter(|(.., (due, _))| *due <= now) {
             self.order.insert((line.clone(), *priority, rank, *place));
         }
         let wake_at = heads.iter().map(|(.., (due, _))| *due).filter(|due| *due > now).min();
-        self.wakes.extend(wake_at.map(|at| (at, party.clone())));
-        self.seats.insert(party, Seat { heads, rank, wake_at });
+        self.wakes.extend(wake_at.map(|at| (at, fair_key.clone())));
+        self.queued_keys.insert(fair_key, QueuedKey { heads, rank, wake_at });
     }
 
-    fn unseat(&mut self, party: &Party) -> Option<Vec<Head>> {
-        let Seat { heads, rank, wake_at } = self.seats.remove(party)?;
+    fn remove_key(&mut self, fair_key: &FairKey) -> Option<Vec<Head>> {
+        let QueuedKey { heads, rank, wake_at } = self.queued_keys.remove(fair_key)?;
         for (line, priority, place) in &heads {
             self.order.remove(&(line.clone(), *priority, rank, *place));
         }
         if let Some(at) = wake_at {
-            self.wakes.remove(&(at, party.clone()));
+            self.wakes.remove(&(at, fair_key.clone()));
         }
         Some(heads)
     }

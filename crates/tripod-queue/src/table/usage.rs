@@ -21,7 +21,7 @@ const SPARE_ACCOUNTS_MAX: usize = 1_000;
 const START_MS: u64 = 1;
 
 /// A key, or `None` for all tasks without one.
-pub(super) type Party = Option<Arc<str>>;
+pub(super) type FairKey = Option<Arc<str>>;
 
 /// The position of a key in the order of turns. The key with the lowest rank goes first.
 ///
@@ -39,7 +39,7 @@ impl Rank {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Account {
+struct KeyAccount {
     /// The number of the key's running tasks. Not stored in snapshots, since it can be derived from the tasks.
     running: u32,
     /// The time that the key had used when the clock was at `clock_ms`.
@@ -49,7 +49,7 @@ struct Account {
     closes_ms: u64,
 }
 
-impl Account {
+impl KeyAccount {
     fn used_at(&self, clock_ms: u64) -> u64 {
         let passed_ms = clock_ms.saturating_sub(self.clock_ms);
         self.used_ms.saturating_add(passed_ms.saturating_mul(self.running.into()))
@@ -69,13 +69,13 @@ impl Account {
 pub(super) struct Usage {
     /// The account of all keys together. Its clock is the clock of all accounts, and leaves out the jumps of the
     /// table's time.
-    total: Account,
+    total: KeyAccount,
     /// The table's time when `total` was last brought up to date.
     settled_at: Timestamp,
     floor_ms: u64,
-    accounts: BTreeMap<Party, Account>,
+    accounts: BTreeMap<FairKey, KeyAccount>,
     /// The accounts without running tasks, by when they close.
-    resting: BTreeSet<(u64, Party)>,
+    resting: BTreeSet<(u64, FairKey)>,
 }
 
 impl Usage {
@@ -83,41 +83,41 @@ impl Usage {
         Self { settled_at: now, ..Self::default() }
     }
 
-    pub(super) fn rank(&self, party: &Party) -> Rank {
-        self.accounts.get(party).map_or(Rank::FIRST, |account| {
+    pub(super) fn rank(&self, fair_key: &FairKey) -> Rank {
+        self.accounts.get(fair_key).map_or(Rank::FIRST, |account| {
             let gained_ms = i128::from(account.running) * i128::from(account.clock_ms);
             Rank { running: account.running, origin_ms: i128::from(account.used_ms) - gained_ms }
         })
     }
 
-    pub(super) fn used_ms(&self, now: Timestamp, party: &Party) -> u64 {
-        let account = self.accounts.get(party);
+    pub(super) fn used_ms(&self, now: Timestamp, fair_key: &FairKey) -> u64 {
+        let account = self.accounts.get(fair_key);
         account.map_or(0, |account| account.used_at(self.clock_ms(now))).max(self.floor_ms)
     }
 
-    pub(super) fn start(&mut self, now: Timestamp, party: &Party) {
-        let floor_ms = self.used_ms(now, party);
-        self.settle(now, party).start(floor_ms);
+    pub(super) fn start(&mut self, now: Timestamp, fair_key: &FairKey) {
+        let floor_ms = self.used_ms(now, fair_key);
+        self.settle(now, fair_key).start(floor_ms);
         self.total.start(0);
         self.floor_ms = floor_ms;
     }
 
     /// Refunds the time of a declined lease that is about to end. This is a rule of level 5.
-    pub(super) fn refund(&mut self, now: Timestamp, party: &Party, held_ms: u64) {
-        let account = self.settle(now, party);
+    pub(super) fn refund(&mut self, now: Timestamp, fair_key: &FairKey, held_ms: u64) {
+        let account = self.settle(now, fair_key);
         account.used_ms = account.used_ms.saturating_sub(held_ms).saturating_sub(START_MS);
     }
 
     /// Counts a task that was running before the snapshot, or before the queue became fair.
-    pub(super) fn resume(&mut self, party: &Party) {
-        self.open(party).running += 1;
+    pub(super) fn resume(&mut self, fair_key: &FairKey) {
+        self.open(fair_key).running += 1;
         self.total.running += 1;
     }
 
-    /// Counts the end of a lease of `party`. `others` is the number of other keys with queued tasks. Returns the keys
+    /// Counts the end of a lease of `fair_key`. `others` is the number of other keys with queued tasks. Returns the keys
     /// whose accounts were closed.
-    pub(super) fn stop(&mut self, now: Timestamp, party: &Party, others: usize) -> Vec<Party> {
-        self.settle(now, party).running -= 1;
+    pub(super) fn stop(&mut self, now: Timestamp, fair_key: &FairKey, others: usize) -> Vec<FairKey> {
+        self.settle(now, fair_key).running -= 1;
         self.total.running -= 1;
         let rivals = others as u64 + u64::from(self.total.running);
         if rivals == 0 {
@@ -125,12 +125,12 @@ impl Usage {
             return std::mem::take(&mut self.accounts).into_keys().collect();
         }
         let closed = self.close(others + SPARE_ACCOUNTS_MAX - 1);
-        if let Some(account) = self.accounts.get_mut(party).filter(|account| account.running == 0) {
+        if let Some(account) = self.accounts.get_mut(fair_key).filter(|account| account.running == 0) {
             // Allow twice the time that the other keys need to catch up, since one long task can take a key far beyond
             // this one.
             let owed_ms = account.used_ms.saturating_sub(self.floor_ms).saturating_mul(2 * rivals);
             account.closes_ms = self.total.used_ms.saturating_add(owed_ms);
-            self.resting.insert((account.closes_ms, party.clone()));
+            self.resting.insert((account.closes_ms, fair_key.clone()));
         }
         closed
     }
@@ -144,42 +144,42 @@ impl Usage {
         self.total.clock_ms.saturating_add(now.as_ms().saturating_sub(self.settled_at.as_ms()))
     }
 
-    fn settle(&mut self, now: Timestamp, party: &Party) -> &mut Account {
+    fn settle(&mut self, now: Timestamp, fair_key: &FairKey) -> &mut KeyAccount {
         let clock_ms = self.clock_ms(now);
         self.total.settle(clock_ms);
         self.settled_at = now;
-        let account = self.open(party);
+        let account = self.open(fair_key);
         account.settle(clock_ms);
         account
     }
 
-    fn open(&mut self, party: &Party) -> &mut Account {
-        let account = self.accounts.entry(party.clone()).or_default();
-        self.resting.remove(&(account.closes_ms, party.clone()));
+    fn open(&mut self, fair_key: &FairKey) -> &mut KeyAccount {
+        let account = self.accounts.entry(fair_key.clone()).or_default();
+        self.resting.remove(&(account.closes_ms, fair_key.clone()));
         account
     }
 
     /// Closes the resting accounts that are due, and the next ones until at most `kept_max` are left.
-    fn close(&mut self, kept_max: usize) -> Vec<Party> {
+    fn close(&mut self, kept_max: usize) -> Vec<FairKey> {
         let mut closed = Vec::new();
         while let Some((closes_ms, _)) = self.resting.first()
             && (*closes_ms <= self.total.used_ms || self.resting.len() > kept_max)
-            && let Some((_, party)) = self.resting.pop_first()
+            && let Some((_, fair_key)) = self.resting.pop_first()
         {
-            self.accounts.remove(&party);
-            closed.push(party);
+            self.accounts.remove(&fair_key);
+            closed.push(fair_key);
         }
         closed
     }
 }
 
-impl Encode for Account {
+impl Encode for KeyAccount {
     fn encode(&self, out: &mut Vec<u8>) {
         (self.used_ms, (self.clock_ms, self.closes_ms)).encode(out);
     }
 }
 
-impl Decode for Account {
+impl Decode for KeyAccount {
     fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
         let (used_ms, (clock_ms, closes_ms)) = Decode::decode(input)?;
         Ok(Self { running: 0, used_ms, clock_ms, closes_ms })
@@ -196,8 +196,8 @@ impl Encode for Usage {
 impl Decode for Usage {
     fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
         let (total, (settled_at, floor_ms)) = Decode::decode(input)?;
-        let accounts = BTreeMap::<Party, Account>::decode(input)?;
-        let resting = accounts.iter().map(|(party, account)| (account.closes_ms, party.clone()));
+        let accounts = BTreeMap::<FairKey, KeyAccount>::decode(input)?;
+        let resting = accounts.iter().map(|(fair_key, account)| (account.closes_ms, fair_key.clone()));
         Ok(Self { total, settled_at, floor_ms, resting: resting.collect(), accounts })
     }
 }

@@ -94,14 +94,14 @@ impl Table {
         if bytes == 0 {
             return ids;
         }
-        let mut shelves: Vec<_> =
+        let mut retention_lists: Vec<_> =
             self.queues.iter().map(|queue| queue.history.spare().iter()).collect();
-        let firsts = shelves.iter_mut().enumerate();
-        let firsts = firsts.filter_map(|(place, shelf)| Some((*shelf.next()?, place)));
+        let firsts = retention_lists.iter_mut().enumerate();
+        let firsts = firsts.filter_map(|(place, retention_list)| Some((*retention_list.next()?, place)));
         let mut firsts: BTreeSet<_> = firsts.collect();
         while found_bytes < bytes && ids.len() < TICK_TASKS_MAX {
             let Some(((_, id), place)) = firsts.pop_first() else { break };
-            firsts.extend(shelves[place].next().map(|next| (*next, place)));
+            firsts.extend(retention_lists[place].next().map(|next| (*next, place)));
             found_bytes += u64::from(self.tasks.weight(id).bytes);
             ids.push(id);
         }
@@ -115,7 +115,7 @@ impl Table {
             let Ok((task, queue)) = self.task_mut(*id) else { continue };
             let ended_at = task.end.as_ref().map(|end| end.at);
             if ended_at.is_some_and(|at| queue.history.remove((at, *id))) {
-                self.let_go(*id, &mut effects);
+                self.end_retention(*id, &mut effects);
                 self.cancel_doomed(&mut effects);
             }
         }

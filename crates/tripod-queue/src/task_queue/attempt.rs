@@ -11,8 +11,8 @@ use tripod_scheduler::TaskContext;
 use super::failure::Failure;
 use super::lease_worker::Handler;
 use super::leased::{Ending, Leased};
-use super::run::Run;
-use super::source::Source;
+use super::run::HandlerRun;
+use super::source::TaskSource;
 use crate::command::Claim;
 use crate::error::QueueError;
 use crate::queue::{DurableQueue, Enqueued};
@@ -59,13 +59,13 @@ pub struct Attempt {
 /// The state that the clones of an attempt share.
 #[derive(Debug)]
 pub(super) struct Held {
-    source: Source,
+    source: TaskSource,
     lease_thread: Handle,
     pub(super) lease: Leased,
     pub(super) duration: Duration,
     /// Whether the handler was registered for one kind of task, rather than for the whole queue.
     pub(super) has_kind: bool,
-    pub(super) run: Run,
+    pub(super) run: HandlerRun,
 }
 
 impl Held {
@@ -74,7 +74,7 @@ impl Held {
     /// task has ended.
     pub(super) async fn write<T, W>(
         &self,
-        change: impl FnOnce(Source) -> W,
+        change: impl FnOnce(TaskSource) -> W,
     ) -> Result<T, QueueError>
     where
         T: Send + 'static,
@@ -91,7 +91,7 @@ impl Attempt {
     /// Runs the handler of a leased task.
     pub(super) async fn run(
         context: TaskContext,
-        source: Source,
+        source: TaskSource,
         lease_thread: Handle,
         mut lease: Leased,
         handler: &Handler,
@@ -107,7 +107,7 @@ impl Attempt {
         let duration = handler.lease;
         let has_kind = handler.kind.is_some();
         let held =
-            Arc::new(Held { source, lease_thread, lease, duration, has_kind, run: Run::default() });
+            Arc::new(Held { source, lease_thread, lease, duration, has_kind, run: HandlerRun::default() });
         held.run
             .drive(&held.lease_thread, (handler.run)(Self { context, held: Arc::clone(&held) }))
             .await

@@ -147,16 +147,16 @@ impl HandlerState {
         (each * u128::from(self.handler.concurrency)).min(AHEAD_MAX) as u32
     }
 
-    pub(super) fn add(&mut self, priority: Priority) -> Arc<Start> {
+    pub(super) fn add(&mut self, priority: Priority) -> Arc<StartDecision> {
         self.priority = priority;
         (self.held, self.leased) = (self.held + 1, Some(Instant::now()));
         self.unstarted.fetch_add(1, Ordering::Relaxed);
         let unstarted = Arc::clone(&self.unstarted);
         let events = self.events.clone();
-        Arc::new(Start { at: OnceLock::new(), unstarted, events })
+        Arc::new(StartDecision { at: OnceLock::new(), unstarted, events })
     }
 
-    pub(super) fn remove(&mut self, start: &Start) {
+    pub(super) fn remove(&mut self, start: &StartDecision) {
         self.held -= 1;
         start.give_back();
         if let Some(Some(at)) = start.at.get() {
@@ -168,14 +168,14 @@ impl HandlerState {
 }
 
 /// Decides whether an attempt starts or is returned to the queue; the first decision holds.
-pub(super) struct Start {
+pub(super) struct StartDecision {
     /// When the attempt started; `None` if it was returned to the queue. Unset until that is decided.
     at: OnceLock<Option<Instant>>,
     unstarted: Arc<AtomicU32>,
     events: Events,
 }
 
-impl Start {
+impl StartDecision {
     /// Marks the attempt as started. Returns false if it was already returned to the queue.
     pub(super) fn begin(&self) -> bool {
         self.decide(Some(Instant::now()))

@@ -16,12 +16,12 @@ use tripod_scheduler::{Drain, SubmitError, Task, TaskError, TaskId, TaskSchedule
 
 use super::attempt::Attempt;
 use super::failure::Failure;
-use super::handler_state::{FOR_ROOM, HandlerState, STARTS_WITHIN, Start, Wanted};
+use super::handler_state::{FOR_ROOM, HandlerState, STARTS_WITHIN, StartDecision, Wanted};
 use super::leased::{Ended, Ending, Leased};
 use super::report::{self, Reports};
-use super::scheduled::{Occupant, Place, Site};
-use super::source::{Source, WORKER};
-use super::vacancies::{Found, Vacancies};
+use super::scheduled::{Occupant, SchedulerPlace, PlaceContext};
+use super::source::{TaskSource, WORKER};
+use super::vacancies::{CheckResult, Vacancies};
 use crate::command::Claim;
 use crate::engine::Change;
 use crate::error::QueueError;
@@ -79,7 +79,7 @@ pub(super) enum Event {
     Leaving(TaskId, oneshot::Sender<()>),
     Ended(TaskId, Result<Measured, TaskError>),
     /// The answer to a check for the [`Vacancies`] of this handler.
-    Checked(Arc<str>, Vec<Leased>, Origin, Found),
+    Checked(Arc<str>, Vec<Leased>, Origin, CheckResult),
     /// Tasks that have not started are back in their queue.
     Declined,
     /// These leases were lost, or their tasks cancelled.
@@ -104,11 +104,11 @@ pub(super) type Measured = (Ending, Option<u64>);
 /// A leased task that was submitted to the scheduler.
 struct Held {
     claim: Claim,
-    place: Place,
+    place: SchedulerPlace,
     origin: Origin,
     /// The time at which the task returns to its queue if it has not started by then.
     late_at: Instant,
-    start: Arc<Start>,
+    start: Arc<StartDecision>,
     /// The task was lost or cancelled, and the attempt was notified.
     is_told: bool,
 }
@@ -125,10 +125,10 @@ struct PendingResults {
 }
 
 pub(super) struct LeaseWorker {
-    source: Source,
+    source: TaskSource,
     scheduler: TaskScheduler,
     events: Events,
-    site: Arc<Site>,
+    place_context: Arc<PlaceContext>,
     stations: BTreeMap<Arc<str>, HandlerState>,
     /// The leased tasks, by their IDs in the scheduler.
     held: BTreeMap<TaskId, Held>,
@@ -154,9 +154,9 @@ pub(super) struct LeaseWorker {
 }
 
 impl LeaseWorker {
-    pub(super) fn new(source: Source, scheduler: TaskScheduler, events: Events) -> Self {
+    pub(super) fn new(source: TaskSource, scheduler: TaskScheduler, events: Events) -> Self {
         Self {
-            site: Site::new(source.clone(), events.clone()),
+            place_context: PlaceContext::new(source.clone(), events.clone()),
             source,
             scheduler,
             events,
@@ -358,10 +358,10 @@ impl LeaseWorker {
             match handler_state.vacancies.take(|place| place.suits(&handler, &occupant)) {
                 Some(place) => (Ok(place.fill(occupant)), STARTS_WITHIN),
                 None => (
-                    Place::submit(
+                    SchedulerPlace::submit(
                         &self.scheduler,
                         handler,
-                        &self.site,
+                        &self.place_context,
                         (claim.task, priority),
                         Some(occupant),
                     ),

@@ -19,8 +19,8 @@ use gathering::Gatherer;
 pub use requests::Requests;
 pub(super) use server::Server;
 
-use super::source::Source;
-use super::{Attempt, Failure, Owner, Registration, Shutdown};
+use super::source::TaskSource;
+use super::{Attempt, Failure, LeaseThreadOwner, Registration, Shutdown};
 use crate::error::{OpenError, QueueError};
 use crate::queue::Enqueued;
 use crate::task::{NewTask, TaskId, TaskInfo};
@@ -54,7 +54,7 @@ pub trait Transport: Send + Sync + 'static {
 /// returned. That blocks the thread for up to a second, or five if the server does not answer.
 #[derive(Clone)]
 pub struct RemoteQueue {
-    owner: Arc<Owner>,
+    owner: Arc<LeaseThreadOwner>,
     server: Arc<Server>,
 }
 
@@ -66,7 +66,7 @@ impl RemoteQueue {
     pub fn new(transport: impl Transport, scheduler: &TaskScheduler) -> Result<Self, OpenError> {
         let (gatherer, gathered) = Gatherer::new();
         let server = Arc::new(Server::new(transport, gatherer));
-        let owner = Owner::start(Source::Remote(Arc::clone(&server)), scheduler)?;
+        let owner = LeaseThreadOwner::start(TaskSource::Remote(Arc::clone(&server)), scheduler)?;
         owner.runtime.spawn(gathering::send_gathered(Arc::downgrade(&server), gathered));
         Ok(Self { owner, server })
     }

@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 
 use super::failure::Failure;
 use super::leased::{Ended, Wait};
-use super::source::Source;
+use super::source::TaskSource;
 use crate::error::QueueError;
 
 /// How long reports may hold up a request for tasks.
@@ -47,7 +47,7 @@ impl Reports {
 }
 
 pub(super) async fn complete(
-    source: Source,
+    source: TaskSource,
     results: Vec<(Ended, Vec<u8>)>,
 ) -> Result<(), QueueError> {
     match source.complete(&results).await {
@@ -60,7 +60,7 @@ pub(super) async fn complete(
 }
 
 async fn complete_alone(
-    source: Source,
+    source: TaskSource,
     (ended, result): (Ended, Vec<u8>),
 ) -> Result<(), QueueError> {
     match source.complete(&[(ended, result)]).await {
@@ -80,7 +80,7 @@ fn is_about_content(error: &QueueError) -> bool {
     )
 }
 
-pub(super) async fn suspend(source: Source, ended: Ended, wait: Wait) -> Result<(), QueueError> {
+pub(super) async fn suspend(source: TaskSource, ended: Ended, wait: Wait) -> Result<(), QueueError> {
     let names = wait.children.iter().map(|(name, _)| name).chain(&wait.sleeps);
     let steps = Vec::from_iter(names.map(|name| format!("step {name:?}"))).join(" and ");
     match source.suspend(ended, wait).await {

@@ -23,7 +23,7 @@ use super::leased::Ending;
 const BESIDE_WAIT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
-pub(super) struct Run {
+pub(super) struct HandlerRun {
     state: Mutex<State>,
     /// Set once the handler is gone.
     over: SetOnce<()>,
@@ -44,7 +44,7 @@ struct State {
     waker: Option<Waker>,
 }
 
-impl Run {
+impl HandlerRun {
     /// Polls the handler until it returns or the run is ended. Timers run on the runtime `timers`, since the handler's
     /// own runtime may have none.
     pub(super) async fn drive(
@@ -154,7 +154,7 @@ impl Run {
 }
 
 /// A guard for a running step, which counts in [`State::steps`] until it is dropped.
-pub(super) struct Running<'a>(&'a Run);
+pub(super) struct Running<'a>(&'a HandlerRun);
 
 impl Drop for Running<'_> {
     fn drop(&mut self) {
@@ -167,7 +167,7 @@ impl Drop for Running<'_> {
 }
 
 /// Marks the run as over, also after a panic or a cancellation.
-struct Over<'a>(&'a Run);
+struct Over<'a>(&'a HandlerRun);
 
 impl Drop for Over<'_> {
     fn drop(&mut self) {

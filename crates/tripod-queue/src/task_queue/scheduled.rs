@@ -1,6 +1,6 @@
 //! A leased task as a task of the scheduler.
 //!
-//! A task that waits for long goes back to its queue. Its [`Place`] in the scheduler stays for the next lease. Otherwise
+//! A task that waits for long goes back to its queue. Its [`SchedulerPlace`] in the scheduler stays for the next lease. Otherwise
 //! smaller tasks could overtake it for ever.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,25 +11,25 @@ use tokio::sync::{Notify, oneshot};
 use tripod_scheduler::{Priority, SubmitError, Task, TaskContext, TaskId, TaskScheduler};
 
 use super::attempt::Attempt;
-use super::handler_state::Start;
+use super::handler_state::StartDecision;
 use super::lease_worker::{Event, Events, Handler, tell};
 use super::leased::{Ending, Leased};
-use super::source::Source;
+use super::source::TaskSource;
 
 /// Only a task that has run for at least this long sends [`Event::Leaving`]. Shorter tasks need not, since their
 /// successors are leased ahead.
 const ANNOUNCES_AFTER: Duration = Duration::from_millis(1);
 
 /// The state that all places of one lease thread share.
-pub(super) struct Site {
-    source: Source,
+pub(super) struct PlaceContext {
+    source: TaskSource,
     events: Events,
     /// The index of the lowest priority that a place has had.
     lowest: AtomicUsize,
 }
 
-impl Site {
-    pub(super) fn new(source: Source, events: Events) -> Arc<Self> {
+impl PlaceContext {
+    pub(super) fn new(source: TaskSource, events: Events) -> Arc<Self> {
         Arc::new(Self { source, events, lowest: AtomicUsize::new(usize::MAX) })
     }
 
@@ -47,12 +47,12 @@ impl Site {
 
 pub(super) struct Occupant {
     lease: Leased,
-    start: Arc<Start>,
+    start: Arc<StartDecision>,
     deadline: Option<Instant>,
 }
 
 impl Occupant {
-    pub(super) fn new(lease: Leased, start: Arc<Start>) -> Self {
+    pub(super) fn new(lease: Leased, start: Arc<StartDecision>) -> Self {
         // The timeout counts from the lease, not from the start, as it does in the table. So the attempt ends before
         // the table can lease the task to another worker.
         let deadline = lease.task.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
@@ -93,7 +93,7 @@ impl Slot {
     }
 }
 
-pub(super) struct Place {
+pub(super) struct SchedulerPlace {
     pub(super) id: TaskId,
     /// The ID of the durable task that last occupied this place.
     pub(super) task: crate::TaskId,
@@ -103,22 +103,22 @@ pub(super) struct Place {
     slot: Arc<Slot>,
 }
 
-impl Place {
+impl SchedulerPlace {
     /// Submits a place to the scheduler, with or without an occupant. The lease thread gets [`Event::Ended`] when the
     /// place ends.
     pub(super) fn submit(
         scheduler: &TaskScheduler,
         handler: Arc<Handler>,
-        site: &Arc<Site>,
+        place_context: &Arc<PlaceContext>,
         (durable, priority): (crate::TaskId, Priority),
         occupant: Option<Occupant>,
     ) -> Result<Self, SubmitError> {
-        site.lowest.fetch_min(priority.index(), Ordering::Relaxed);
+        place_context.lowest.fetch_min(priority.index(), Ordering::Relaxed);
         let content = Mutex::new(Content { occupant, ready_since: None });
         let slot = Arc::new(Slot { content, filled: Notify::new(), returned: OnceLock::new() });
         let own_slot = Arc::clone(&slot);
         let own_handler = Arc::clone(&handler);
-        let own_site = Arc::clone(site);
+        let own_site = Arc::clone(place_context);
         let lease_thread = tokio::runtime::Handle::current();
         let task = Task::with_context(move |context: TaskContext| async move {
             let Some(Occupant { lease, deadline, .. }) =
@@ -152,7 +152,7 @@ impl Place {
         };
         let handle = scheduler.submit(task)?;
         let id = handle.id();
-        let events = site.events.clone();
+        let events = place_context.events.clone();
         tokio::spawn(async move { tell(&events, Event::Ended(id, handle.await)) });
         Ok(Self { id, task: durable, handler, priority, submitted: Instant::now(), slot })
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tripod_scheduler::{Drain, ShutdownReport};
 
-use super::Owner;
+use super::LeaseThreadOwner;
 use super::lease_worker::Event;
 
 /// A shutdown that begins when it is first awaited, and continues even if the future is dropped;
@@ -18,13 +18,13 @@ use super::lease_worker::Event;
 pub struct Shutdown(Stage);
 
 enum Stage {
-    Planned { owner: Arc<Owner>, drain: Drain, scheduler: tripod_scheduler::Shutdown },
+    Planned { owner: Arc<LeaseThreadOwner>, drain: Drain, scheduler: tripod_scheduler::Shutdown },
     Running(JoinHandle<ShutdownReport>),
     Begins,
 }
 
 impl Shutdown {
-    pub(super) fn new(owner: Arc<Owner>, drain: Drain) -> Self {
+    pub(super) fn new(owner: Arc<LeaseThreadOwner>, drain: Drain) -> Self {
         let scheduler = owner.scheduler.shutdown(drain);
         Self(Stage::Planned { owner, drain, scheduler })
     }
@@ -62,7 +62,7 @@ impl Shutdown {
 }
 
 async fn run(
-    owner: Arc<Owner>,
+    owner: Arc<LeaseThreadOwner>,
     drain: Drain,
     scheduler: tripod_scheduler::Shutdown,
 ) -> ShutdownReport {

@@ -25,13 +25,13 @@ pub(super) const WORKER: &str = "in-process";
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
-pub(super) enum Source {
+pub(super) enum TaskSource {
     Local(DurableQueue),
     #[cfg(feature = "remote")]
     Remote(Arc<Server>),
 }
 
-impl Source {
+impl TaskSource {
     pub(super) fn local(&self) -> Option<&DurableQueue> {
         match self {
             Self::Local(queue) => Some(queue),

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use tripod_scheduler::{Priority, TaskId, TaskScheduler, TaskStatus};
 
-use super::scheduled::Place;
+use super::scheduled::SchedulerPlace;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// How long a vacant place that has started keeps its memory while the queue does not answer.
@@ -20,7 +20,7 @@ const READY_LASTS: Duration = Duration::from_secs(2);
 
 /// What a check has found.
 #[derive(Clone, Copy)]
-pub(super) enum Found {
+pub(super) enum CheckResult {
     /// The check has leased tasks; this is their highest priority.
     Tasks(Priority),
     /// The task is still in line, but a limit holds it back.
@@ -31,7 +31,7 @@ pub(super) enum Found {
 pub(super) struct Vacancies {
     scheduler: TaskScheduler,
     /// The vacant places, by priority and then by age. The most urgent is first.
-    places: Vec<Place>,
+    places: Vec<SchedulerPlace>,
     /// When the last check ended, or began if it is still under way.
     checked: Instant,
     is_checking: bool,
@@ -59,7 +59,7 @@ impl Vacancies {
     }
 
     pub(super) fn ready_since(&self) -> Option<Instant> {
-        self.places.iter().filter_map(Place::ready_since).min()
+        self.places.iter().filter_map(SchedulerPlace::ready_since).min()
     }
 
     pub(super) fn lowest_priority(&self) -> Option<Priority> {
@@ -76,7 +76,7 @@ impl Vacancies {
     }
 
     /// Adds vacant places. Keeps the `most` most urgent of all places, and cancels the rest.
-    pub(super) fn keep(&mut self, places: Vec<Place>, most: usize) {
+    pub(super) fn keep(&mut self, places: Vec<SchedulerPlace>, most: usize) {
         self.places.extend(places);
         self.places.sort_by_key(|place| (Reverse(place.priority), place.submitted));
         self.truncate(most);
@@ -86,7 +86,7 @@ impl Vacancies {
     }
 
     /// Removes and returns a place for which `suits` is true, preferring one that has already started.
-    pub(super) fn take(&mut self, suits: impl Fn(&Place) -> bool) -> Option<Place> {
+    pub(super) fn take(&mut self, suits: impl Fn(&SchedulerPlace) -> bool) -> Option<SchedulerPlace> {
         let suitable = self.places.iter().enumerate().filter(|(_, place)| suits(place));
         let (index, _) = suitable.min_by_key(|(_, place)| place.ready_since().is_none())?;
         Some(self.places.remove(index))
@@ -120,14 +120,14 @@ impl Vacancies {
 
     /// Ends a check, after its leased tasks have filled their places. Cancels the remaining places that the check has
     /// shown to be useless.
-    pub(super) fn end_check(&mut self, found: Found) {
+    pub(super) fn end_check(&mut self, found: CheckResult) {
         let begun = std::mem::replace(&mut self.checked, Instant::now());
         self.is_checking = false;
         self.cancel(|place| match found {
             _ if place.ready_since().is_some_and(|since| since <= begun) => true,
-            Found::Tasks(highest) => highest != place.priority,
-            Found::Limit => false,
-            Found::Nothing => true,
+            CheckResult::Tasks(highest) => highest != place.priority,
+            CheckResult::Limit => false,
+            CheckResult::Nothing => true,
         });
     }
 
@@ -137,7 +137,7 @@ impl Vacancies {
         }
     }
 
-    fn cancel(&mut self, is_vain: impl Fn(&Place) -> bool) {
+    fn cancel(&mut self, is_vain: impl Fn(&SchedulerPlace) -> bool) {
         for place in self.places.extract_if(.., |place| is_vain(place)) {
             self.scheduler.cancel(place.id);
         }

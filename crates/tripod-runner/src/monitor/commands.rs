@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use tripod_machine::estimates::Peaks;
 use tripod_machine::rules::State;
-use tripod_machine::rules::accounts::{Accounts, Bounds, Stage};
+use tripod_machine::rules::accounts::{Accounts, RunLimits, Stage};
 use tripod_machine::rules::bank::{Bound, Verdict};
 use tripod_os::process::table::Processes;
 use tripod_os::process::tree::SharedPageCounter;
@@ -115,7 +115,7 @@ impl Commands {
     /// Asks the rule. Admits the commands that may start, and returns the verdicts on the others.
     pub(super) fn decide(&mut self, now: Instant) -> BTreeMap<u64, Verdict> {
         let Surroundings { limits, others, .. } = &self.surroundings;
-        let orders = self.accounts.decide(&Bounds {
+        let orders = self.accounts.decide(&RunLimits {
             pools: &self.surroundings.pools(),
             rivals: &others.rivals,
             jobs: limits.jobs.get(),

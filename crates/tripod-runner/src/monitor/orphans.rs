@@ -18,7 +18,7 @@ use super::{MARKER, is_own};
 /// The adopted processes as of the last scan.
 #[derive(Debug, Default)]
 pub(super) struct Orphans {
-    known: HashMap<i32, Owner>,
+    known: HashMap<i32, OrphanOrigin>,
     /// The processes found in the trees of commands, with the markers of the commands.
     members: HashMap<i32, String>,
     scanned: Option<Instant>,
@@ -28,7 +28,7 @@ pub(super) struct Orphans {
 
 /// The command from which an adopted process comes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Owner {
+enum OrphanOrigin {
     /// The command with this marker.
     Marked(String),
     /// Any command whose position in the order of starts is at most this number.
@@ -77,7 +77,7 @@ impl Orphans {
     /// The roots of the adopted trees that belong to the command with this marker.
     pub(super) fn of(&self, own: &str) -> impl Iterator<Item = i32> {
         self.known.iter().filter_map(move |(pid, owner)| match owner {
-            Owner::Marked(marker) if marker == own => Some(*pid),
+            OrphanOrigin::Marked(marker) if marker == own => Some(*pid),
             _ => None,
         })
     }
@@ -85,15 +85,15 @@ impl Orphans {
     /// The roots of the adopted trees that no single command can be charged with.
     pub(super) fn unattributed(&self) -> impl Iterator<Item = i32> {
         self.known.iter().filter_map(|(pid, owner)| match owner {
-            Owner::UpTo(_) => Some(*pid),
-            Owner::Marked(_) => None,
+            OrphanOrigin::UpTo(_) => Some(*pid),
+            OrphanOrigin::Marked(_) => None,
         })
     }
 
-    fn note_if_stray(&mut self, pid: i32, owner: &Owner) {
+    fn note_if_stray(&mut self, pid: i32, owner: &OrphanOrigin) {
         let mut tree = table::Processes::default();
         // A process that is ending by itself has lost its marker together with its memory.
-        if matches!(owner, Owner::UpTo(_))
+        if matches!(owner, OrphanOrigin::UpTo(_))
             && tree.add_child_tree(pid).is_ok()
             && tree.used_bytes > 0
         {
@@ -101,16 +101,16 @@ impl Orphans {
         }
     }
 
-    fn owner(&mut self, pid: i32, commands: &[MonitoredCommand], started: u64) -> Owner {
+    fn owner(&mut self, pid: i32, commands: &[MonitoredCommand], started: u64) -> OrphanOrigin {
         let before = self.known.remove(&pid);
-        if let Some(Owner::Marked(marker)) = before {
-            return Owner::Marked(marker);
+        if let Some(OrphanOrigin::Marked(marker)) = before {
+            return OrphanOrigin::Marked(marker);
         }
         // The marker is read again at each scan, because the environment is empty in the middle of an exec.
         let marker = table::environment_variable(pid, MARKER).filter(|marker| is_own(marker));
         let marker = marker.or_else(|| self.members.get(&pid).cloned());
         let marker = marker.or_else(|| marker_of_group(pid, commands));
-        marker.map(Owner::Marked).or(before).unwrap_or(Owner::UpTo(started))
+        marker.map(OrphanOrigin::Marked).or(before).unwrap_or(OrphanOrigin::UpTo(started))
     }
 }
 
@@ -128,10 +128,10 @@ enum Belongs {
     Nobody,
 }
 
-fn belongs_to(owner: &Owner, commands: &[MonitoredCommand]) -> Belongs {
+fn belongs_to(owner: &OrphanOrigin, commands: &[MonitoredCommand]) -> Belongs {
     let comes_from = |command: &&MonitoredCommand| match owner {
-        Owner::Marked(marker) => command.marker == *marker,
-        Owner::UpTo(id) => command.id <= *id,
+        OrphanOrigin::Marked(marker) => command.marker == *marker,
+        OrphanOrigin::UpTo(id) => command.id <= *id,
     };
     let possible = || commands.iter().filter(comes_from).map(|command| command.phase());
     if possible().any(|phase| phase == Phase::Starting) {
@@ -151,7 +151,7 @@ mod tests {
     // Decided on a table, not on processes: the children of other tests are own children too.
     #[test]
     fn a_process_is_a_leftover_once_no_command_can_own_it() {
-        let marked = |id: u64| Owner::Marked(format!("marker-{id}"));
+        let marked = |id: u64| OrphanOrigin::Marked(format!("marker-{id}"));
         let starting = Phase::Starting;
         let running = Phase::Running(4711);
         let ended = Phase::Ended;
@@ -164,9 +164,9 @@ mod tests {
             (marked(1), &[starting, running], Belongs::Starting),
             (marked(2), &[starting, running], Belongs::Running),
             // Without a marker, it may belong to any command up to this one.
-            (Owner::UpTo(2), &[ended, running, running], Belongs::Running),
-            (Owner::UpTo(2), &[ended, ended, running], Belongs::Nobody),
-            (Owner::UpTo(0), &[running], Belongs::Nobody),
+            (OrphanOrigin::UpTo(2), &[ended, running, running], Belongs::Running),
+            (OrphanOrigin::UpTo(2), &[ended, ended, running], Belongs::Nobody),
+            (OrphanOrigin::UpTo(0), &[running], Belongs::Nobody),
         ] {
             let commands: Vec<_> =
                 (1..).zip(phases).map(|(id, phase)| command(id, *phase)).collect();

@@ -23,7 +23,7 @@ const NAMED_TASKS: usize = 5;
 
 /// The task that has polled a request: a task of this scheduler, or any other tokio task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Owner {
+enum PollingTask {
     Task(TaskId),
     Tokio(Option<tokio::task::Id>),
 }
@@ -34,7 +34,7 @@ pub(super) struct Waits(Mutex<Known>);
 
 #[derive(Debug, Default)]
 struct Known {
-    owners: BTreeMap<Ticket, Owner>,
+    owners: BTreeMap<Ticket, PollingTask>,
     stopwatch: Stopwatch,
     /// When the most recent wait began.
     changed_ns: u64,
@@ -44,11 +44,11 @@ struct Known {
     is_passing: bool,
 }
 
-fn end_deadlock(engine: &impl Engine, queue: QueueOf<'_>, waits: &[(WaitingRequest, Owner)]) {
+fn end_deadlock(engine: &impl Engine, queue: QueueOf<'_>, waits: &[(WaitingRequest, PollingTask)]) {
     let mut stuck = BTreeSet::new();
     let mut requests = Vec::new();
     for (request, owner) in waits {
-        let Owner::Task(id) = owner else { continue };
+        let PollingTask::Task(id) = owner else { continue };
         let held = reservations_behind(engine, *id);
         if !held.is_empty() {
             requests.push(request);
@@ -115,7 +115,7 @@ impl Admission {
         uncounted(|| {
             known.owners.insert(
                 ticket,
-                task.map_or_else(|| Owner::Tokio(tokio::task::try_id()), Owner::Task),
+                task.map_or_else(|| PollingTask::Tokio(tokio::task::try_id()), PollingTask::Task),
             )
         });
         known.changed_ns = now;
@@ -170,8 +170,8 @@ impl Admission {
     pub(super) fn tasks_in_queue(&self) -> Vec<TaskId> {
         let owners = self.waits.lock().owners.clone();
         let waiting = owners.into_iter().filter_map(|(ticket, owner)| match owner {
-            Owner::Task(id) => QueueOf(self.budget.as_ref()?).request(ticket).map(|_| id),
-            Owner::Tokio(_) => None,
+            PollingTask::Task(id) => QueueOf(self.budget.as_ref()?).request(ticket).map(|_| id),
+            PollingTask::Tokio(_) => None,
         });
         waiting.collect()
     }
@@ -180,8 +180,8 @@ impl Admission {
     /// its start, or within a poll.
     pub(crate) fn standstill_for(&self, id: TaskId, waits_to_start: bool) -> Option<String> {
         let queue = QueueOf(self.budget.as_ref()?);
-        let own = |(ticket, owner): (&Ticket, &Owner)| {
-            (*owner == Owner::Task(id)).then_some(Some(*ticket))
+        let own = |(ticket, owner): (&Ticket, &PollingTask)| {
+            (*owner == PollingTask::Task(id)).then_some(Some(*ticket))
         };
         let tickets = Vec::from_iter(self.waits.lock().owners.iter().filter_map(own));
         tickets

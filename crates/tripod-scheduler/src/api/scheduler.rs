@@ -24,11 +24,11 @@ use crate::queue::{Search, TaskId};
 /// Closes the scheduler when the last [`TaskScheduler`] is dropped. Drivers, tasks and handles only hold the shared
 /// state.
 #[derive(Debug)]
-struct Owner {
+struct CloseOnDrop {
     shared: Arc<Shared>,
 }
 
-impl Drop for Owner {
+impl Drop for CloseOnDrop {
     fn drop(&mut self) {
         let live = self.shared.close(Drain::Now, false);
         if live > 0 {
@@ -66,7 +66,7 @@ impl Drop for Owner {
 /// ```
 #[derive(Clone)]
 pub struct TaskScheduler {
-    owner: Arc<Owner>,
+    owner: Arc<CloseOnDrop>,
 }
 
 impl fmt::Debug for TaskScheduler {
@@ -94,7 +94,7 @@ impl TaskScheduler {
     }
 
     pub(crate) fn of(shared: Arc<Shared>) -> Self {
-        Self { owner: Arc::new(Owner { shared }) }
+        Self { owner: Arc::new(CloseOnDrop { shared }) }
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared> {

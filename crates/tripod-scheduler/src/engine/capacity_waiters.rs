@@ -11,9 +11,9 @@ pub(crate) struct CapacityWaiters {
 }
 
 /// Counts a waiting submitter, and stops counting it if the wait is dropped.
-struct Waiting<'a>(&'a AtomicUsize);
+struct WaiterGuard<'a>(&'a AtomicUsize);
 
-impl Drop for Waiting<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -23,7 +23,7 @@ impl CapacityWaiters {
     /// Waits until there may be capacity. The first to wait is woken first.
     pub(crate) async fn wait(&self, has_room: impl FnOnce() -> bool) {
         self.waiting.fetch_add(1, Ordering::SeqCst);
-        let _waiting = Waiting(&self.waiting);
+        let _waiting = WaiterGuard(&self.waiting);
         let notified = self.notify.notified();
         let mut notified = std::pin::pin!(notified);
         // Registers before the check, so that capacity that appears in between is not missed.

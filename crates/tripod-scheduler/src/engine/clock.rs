@@ -12,7 +12,7 @@ use crate::sync::{AtomicBool, Ordering};
 
 #[derive(Debug)]
 pub(crate) struct Clock {
-    source: Source,
+    source: TimeSource,
     /// Whether tokio's clock was paused after the scheduler was built, in which case `source` is ignored.
     is_paused: AtomicBool,
     /// The moment of nanosecond 0. The next two fields hold the same moment on tokio's clock and on the system clock.
@@ -22,7 +22,7 @@ pub(crate) struct Clock {
 }
 
 #[derive(Debug)]
-enum Source {
+enum TimeSource {
     Counter {
         begin_ns: u64,
     },
@@ -32,7 +32,7 @@ enum Source {
     Still,
 }
 
-impl Source {
+impl TimeSource {
     #[cfg(any(loom, miri))]
     fn choose() -> Self {
         Self::Still
@@ -49,7 +49,7 @@ impl Source {
 
 impl Clock {
     pub(crate) fn new() -> Self {
-        let source = Source::choose();
+        let source = TimeSource::choose();
         let tokio_epoch = tokio::time::Instant::now();
         let system_epoch = SystemTime::now();
         let epoch = tokio_epoch.into_std();
@@ -60,13 +60,13 @@ impl Clock {
     #[inline]
     pub(crate) fn now_ns(&self) -> u64 {
         match &self.source {
-            Source::Counter { .. } if self.is_paused.load(Ordering::Relaxed) => {
+            TimeSource::Counter { .. } if self.is_paused.load(Ordering::Relaxed) => {
                 nanos(self.tokio_epoch.elapsed())
             }
-            Source::Counter { begin_ns } => fast_clock::now_ns().saturating_sub(*begin_ns),
-            Source::Tokio => nanos(self.tokio_epoch.elapsed()),
+            TimeSource::Counter { begin_ns } => fast_clock::now_ns().saturating_sub(*begin_ns),
+            TimeSource::Tokio => nanos(self.tokio_epoch.elapsed()),
             #[cfg(any(loom, miri))]
-            Source::Still => 0,
+            TimeSource::Still => 0,
         }
     }
 
@@ -78,7 +78,7 @@ impl Clock {
     /// on this clock, tokio's clock must be paused, and is followed from now on.
     pub(crate) fn note_sleep(&self, begin_ns: u64, slept: Duration) {
         let passed_ns = self.now_ns().saturating_sub(begin_ns);
-        if matches!(self.source, Source::Counter { .. }) && passed_ns < nanos(slept) / 2 {
+        if matches!(self.source, TimeSource::Counter { .. }) && passed_ns < nanos(slept) / 2 {
             self.is_paused.store(true, Ordering::Relaxed);
         }
     }
@@ -86,7 +86,7 @@ impl Clock {
     /// Returns the time of day.
     pub(crate) fn system_now(&self) -> SystemTime {
         match self.source {
-            Source::Counter { .. } if !self.is_paused.load(Ordering::Relaxed) => SystemTime::now(),
+            TimeSource::Counter { .. } if !self.is_paused.load(Ordering::Relaxed) => SystemTime::now(),
             _ => self.system_epoch + Duration::from_nanos(self.now_ns()),
         }
     }

@@ -131,7 +131,7 @@ pub(crate) struct Shared {
 /// Actions that follow from a change of the state, for after the lock is released.
 #[derive(Debug, Default)]
 pub(crate) struct DeferredActions {
-    finalized: Vec<End>,
+    finalized: Vec<EndToReport>,
     discards: Vec<(Token, Outcome, Option<Cause>)>,
     returned: Vec<Token>,
     woken: Vec<Token>,
@@ -153,7 +153,7 @@ pub(crate) struct DeferredActions {
 
 /// The end of a task that has to be reported.
 #[derive(Debug)]
-struct End {
+struct EndToReport {
     finalized: Finalized,
     attempt: EndedAttempt,
     priority: Priority,
@@ -431,7 +431,7 @@ impl Shared {
         let Finished { priority, outcome, attempt } = queue.finish(at, id, event, effects);
         tally.add_started(outcome);
         self.telemetry.ended(priority, outcome);
-        deferred.finalized.push(End { finalized: ended.finalize(), attempt, priority, outcome });
+        deferred.finalized.push(EndToReport { finalized: ended.finalize(), attempt, priority, outcome });
     }
 
     /// Finalizes all completed tasks.
@@ -460,7 +460,7 @@ impl Shared {
 
     /// Runs the actions that follow from a change, after the lock is released.
     fn run_deferred(&self, deferred: &mut DeferredActions) {
-        for End { finalized, attempt, priority, outcome } in deferred.finalized.drain(..) {
+        for EndToReport { finalized, attempt, priority, outcome } in deferred.finalized.drain(..) {
             let ran_ns = attempt.ran_ns;
             self.telemetry.ran(priority, ran_ns);
             if let Some(kind) = finalized.task().kind() {

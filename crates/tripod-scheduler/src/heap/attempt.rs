@@ -19,7 +19,7 @@ const GUESS_FACTOR: u64 = 128;
 
 /// The facts about a task that the heap accounting needs.
 #[derive(Debug)]
-pub(crate) struct Identity {
+pub(crate) struct TaskFacts {
     pub(crate) id: TaskId,
     pub(crate) kind: Option<Arc<str>>,
     pub(crate) location: &'static Location<'static>,
@@ -40,14 +40,14 @@ pub(crate) enum Sort {
 
 #[derive(Debug)]
 pub(crate) struct Attempt {
-    pub(crate) task: Identity,
+    pub(crate) task: TaskFacts,
     pub(crate) seniority: Seniority,
     pub(super) account: HeapAccount,
     pub(super) probe: Arc<Probe>,
     class: Arc<Class>,
     /// The limit of the budget when the attempt was opened.
     limit_bytes: u64,
-    course: Mutex<Course>,
+    state: Mutex<AttemptState>,
 }
 
 /// The state of an attempt with respect to the gate, which decides whether it may run.
@@ -65,7 +65,7 @@ pub(super) enum Status {
 
 /// The mutable state of an attempt. Lock order: first the gate, then this state, then the attempt's class.
 #[derive(Debug, Default)]
-pub(super) struct Course {
+pub(super) struct AttemptState {
     pub(super) status: Status,
     /// The attempt's reservation in the budget, which the task can change.
     pub(super) given_bytes: u64,
@@ -115,19 +115,19 @@ fn in_steps(bytes: u64) -> u64 {
 
 impl Attempt {
     pub(super) fn new(
-        task: Identity,
+        task: TaskFacts,
         seniority: Seniority,
         class: Arc<Class>,
         limit_bytes: u64,
     ) -> Arc<Self> {
         let account = HeapAccount::open(&class.total);
         let probe = Arc::default();
-        let course = Mutex::default();
-        Arc::new(Self { task, seniority, account, probe, class, limit_bytes, course })
+        let state = Mutex::default();
+        Arc::new(Self { task, seniority, account, probe, class, limit_bytes, state })
     }
 
-    pub(super) fn course(&self) -> MutexGuard<'_, Course> {
-        lock(&self.course)
+    pub(super) fn state(&self) -> MutexGuard<'_, AttemptState> {
+        lock(&self.state)
     }
 
     pub(crate) fn usage(&self) -> HeapUsage {
@@ -135,11 +135,11 @@ impl Attempt {
     }
 
     pub(crate) fn has_started(&self) -> bool {
-        self.course().status != Status::Unstarted
+        self.state().status != Status::Unstarted
     }
 
     pub(crate) fn is_paused(&self) -> bool {
-        self.course().status == Status::Paused
+        self.state().status == Status::Paused
     }
 
     /// Wakes the task after a pause. This calls its waker, which is user code.
@@ -153,28 +153,28 @@ impl Attempt {
         self.task.kind.is_none() && self.task.sort == Sort::Async
     }
 
-    fn size_bytes(&self, course: &Course) -> u64 {
+    fn size_bytes(&self, state: &AttemptState) -> u64 {
         let least_bytes = if self.task.sort == Sort::Request { BODY_BYTES_MIN } else { 0 };
-        self.task.size_bytes.unwrap_or(course.exchange.received_bytes).max(least_bytes)
+        self.task.size_bytes.unwrap_or(state.exchange.received_bytes).max(least_bytes)
     }
 
     /// The memory that the attempt is expected to need from now until its end.
-    pub(super) fn need(&self, course: &Course) -> Need {
+    pub(super) fn need(&self, state: &AttemptState) -> Need {
         if self.task.is_given
-            || (self.is_async_without_kind() && course.status != Status::Unstarted)
+            || (self.is_async_without_kind() && state.status != Status::Unstarted)
         {
             return Need { is_known: true, ..Need::default() };
         }
         let forecasts = self.class.forecasts();
-        let size_bytes = self.size_bytes(course);
+        let size_bytes = self.size_bytes(state);
         let sending = Need { is_known: true, ..forecasts.sending.need(size_bytes) };
         let work =
-            if course.exchange.is_sending { sending } else { forecasts.work.need(size_bytes) };
+            if state.exchange.is_sending { sending } else { forecasts.work.need(size_bytes) };
         drop(forecasts);
         let own_bytes = match work.is_known {
             _ if self.is_async_without_kind() => work.usual_bytes,
             true => work.own_bytes.max(sending.own_bytes),
-            false => work.own_bytes.max(self.guess_bytes(course)),
+            false => work.own_bytes.max(self.guess_bytes(state)),
         };
         // The peak of a single unfinished task may be an outlier, so it counts only up to half of the budget.
         let usual_bytes = if work.is_known {
@@ -189,18 +189,18 @@ impl Attempt {
 
     /// The expected size of the response body: the memory that the handler allocates and the response keeps. Memory
     /// that a stream allocates later does not count, because it belongs to work that ends by itself.
-    fn body_bytes(&self, course: &Course) -> u64 {
+    fn body_bytes(&self, state: &AttemptState) -> u64 {
         let forecasts = self.class.forecasts();
-        let size_bytes = self.size_bytes(course);
+        let size_bytes = self.size_bytes(state);
         forecasts.work.need(size_bytes).bytes().min(forecasts.sending.need(size_bytes).bytes())
     }
 
     /// Guesses the need from the size of the input. A request may claim any length, or process its body as it arrives.
     /// So for a request only the input that it actually holds counts.
-    fn guess_bytes(&self, course: &Course) -> u64 {
+    fn guess_bytes(&self, state: &AttemptState) -> u64 {
         let input_bytes = match self.task.sort {
-            Sort::Request => course.exchange.received_bytes.min(self.usage().bytes),
-            Sort::Async | Sort::Blocking => self.size_bytes(course),
+            Sort::Request => state.exchange.received_bytes.min(self.usage().bytes),
+            Sort::Async | Sort::Blocking => self.size_bytes(state),
         };
         // Cap the guess at just over half of the budget. Two large guesses then do not fit together, but one fits
         // beside tasks that never end.
@@ -208,8 +208,8 @@ impl Attempt {
     }
 
     /// Whether the attempt needs so little memory that it does not even ask the gate.
-    pub(super) fn is_tiny(&self, course: &Course) -> bool {
-        let need = self.need(course);
+    pub(super) fn is_tiny(&self, state: &AttemptState) -> bool {
+        let need = self.need(state);
         need.is_known
             && need.bytes() == 0
             && !need.spawns
@@ -218,117 +218,117 @@ impl Attempt {
     }
 
     /// Whether the attempt has to ask the gate before its next poll.
-    pub(super) fn must_ask(&self, course: &Course) -> bool {
-        if course.is_beyond || course.exchange.is_whole || self.task.sort == Sort::Blocking {
+    pub(super) fn must_ask(&self, state: &AttemptState) -> bool {
+        if state.is_beyond || state.exchange.is_whole || self.task.sort == Sort::Blocking {
             return false;
         }
-        let need = self.need(course);
-        let held_bytes = course.reserved.own_bytes.max(course.used_bytes);
+        let need = self.need(state);
+        let held_bytes = state.reserved.own_bytes.max(state.used_bytes);
         // A forecast fluctuates a little, which is no reason to wait. So allow a quarter more than the attempt holds.
         let lacks = need.own_bytes > held_bytes + held_bytes / 4;
         let is_new_trial = self.task.sort == Sort::Request
             && !need.is_known
-            && !course.is_trial
-            && !course.has_awaited;
-        course.has_outgrown
-            || (course.exchange.waits_for_sender && !self.task.is_given && !self.is_tiny(course))
+            && !state.is_trial
+            && !state.has_awaited;
+        state.has_outgrown
+            || (state.exchange.waits_for_sender && !self.task.is_given && !self.is_tiny(state))
             || lacks
             || is_new_trial
     }
 
     /// Reserves the memory that the gate has granted, and marks the attempt as started or resumed.
-    pub(super) fn take(&self, course: &mut Course, claim: Claim, is_beyond: bool) {
-        let is_start = course.status == Status::Unstarted;
-        course.status = if is_start { Status::Running } else { Status::Resumed };
-        course.reserved.outside_bytes = course.reserved.outside_bytes.max(claim.need.outside_bytes);
-        self.reserve(course, claim.need.own_bytes.max(course.kept_bytes));
+    pub(super) fn take(&self, state: &mut AttemptState, claim: Claim, is_beyond: bool) {
+        let is_start = state.status == Status::Unstarted;
+        state.status = if is_start { Status::Running } else { Status::Resumed };
+        state.reserved.outside_bytes = state.reserved.outside_bytes.max(claim.need.outside_bytes);
+        self.reserve(state, claim.need.own_bytes.max(state.kept_bytes));
         if (is_start && !self.is_async_without_kind()) || claim.may_refuse {
-            course.kept_bytes = course.reserved.own_bytes;
+            state.kept_bytes = state.reserved.own_bytes;
         }
-        course.body_bytes = claim.body_bytes;
-        course.checked_bytes = (is_beyond && claim.may_refuse).then_some(claim.need.usual_bytes);
-        (course.is_trial, course.is_beyond) = (claim.is_trial, is_beyond && !claim.may_refuse);
-        (course.exchange.waits_for_sender, course.exchange.waits_for_reader) = (false, false);
+        state.body_bytes = claim.body_bytes;
+        state.checked_bytes = (is_beyond && claim.may_refuse).then_some(claim.need.usual_bytes);
+        (state.is_trial, state.is_beyond) = (claim.is_trial, is_beyond && !claim.may_refuse);
+        (state.exchange.waits_for_sender, state.exchange.waits_for_reader) = (false, false);
     }
 
-    fn reserve(&self, course: &mut Course, own_bytes: u64) {
-        if std::mem::replace(&mut course.reserved.own_bytes, own_bytes) != own_bytes {
+    fn reserve(&self, state: &mut AttemptState, own_bytes: u64) {
+        if std::mem::replace(&mut state.reserved.own_bytes, own_bytes) != own_bytes {
             self.account.expect(own_bytes);
         }
     }
 
     /// Lowers the attempt's reservation to `own_bytes`. The attempt asks the gate again before a poll that needs more.
-    pub(super) fn release_to(&self, course: &mut Course, own_bytes: u64) {
-        course.kept_bytes = course.kept_bytes.min(own_bytes);
-        (course.reserved.outside_bytes, course.is_trial, course.is_beyond) = (0, false, false);
-        self.reserve(course, course.kept_bytes);
+    pub(super) fn release_to(&self, state: &mut AttemptState, own_bytes: u64) {
+        state.kept_bytes = state.kept_bytes.min(own_bytes);
+        (state.reserved.outside_bytes, state.is_trial, state.is_beyond) = (0, false, false);
+        self.reserve(state, state.kept_bytes);
     }
 
     /// Releases the memory that is reserved for the attempt's own heap. The memory for its work on other threads stays
     /// reserved, because a pause would not stop that work.
-    pub(super) fn release_own(&self, course: &mut Course) {
-        course.kept_bytes = 0;
-        self.reserve(course, 0);
+    pub(super) fn release_own(&self, state: &mut AttemptState) {
+        state.kept_bytes = 0;
+        self.reserve(state, 0);
     }
 
-    pub(super) fn set_given(&self, course: &mut Course, bytes: u64) {
-        if std::mem::replace(&mut course.given_bytes, bytes) != bytes {
+    pub(super) fn set_given(&self, state: &mut AttemptState, bytes: u64) {
+        if std::mem::replace(&mut state.given_bytes, bytes) != bytes {
             self.account.cover(bytes);
         }
     }
 
     /// Measures the attempt's heap. Reports a new peak to its class at once, so that similar tasks need not wait for
     /// this attempt to end to learn of it.
-    pub(super) fn measure(&self, course: &mut Course, is_pending: bool) {
+    pub(super) fn measure(&self, state: &mut AttemptState, is_pending: bool) {
         if is_pending
-            && !course.has_awaited
-            && !course.exchange.waits_for_sender
-            && !course.exchange.is_sending
+            && !state.has_awaited
+            && !state.exchange.waits_for_sender
+            && !state.exchange.is_sending
         {
-            course.has_awaited = true;
+            state.has_awaited = true;
             if self.task.sort == Sort::Request {
-                self.class.forecasts().work.note_await(self.size_bytes(course));
+                self.class.forecasts().work.note_await(self.size_bytes(state));
             }
         }
         let usage = self.usage();
-        let has_grown = usage.bytes >= course.high_bytes + STEP_BYTES;
-        course.used_bytes = usage.bytes;
-        course.has_outgrown = has_grown
+        let has_grown = usage.bytes >= state.high_bytes + STEP_BYTES;
+        state.used_bytes = usage.bytes;
+        state.has_outgrown = has_grown
             && usage.bytes
-                >= course
+                >= state
                     .checked_bytes
-                    .unwrap_or(course.reserved.own_bytes)
-                    .max(course.given_bytes)
+                    .unwrap_or(state.reserved.own_bytes)
+                    .max(state.given_bytes)
                     + STEP_BYTES;
         if has_grown {
-            course.high_bytes = usage.bytes;
+            state.high_bytes = usage.bytes;
         }
-        if usage.stage_peak_bytes >= course.taught_bytes + STEP_BYTES {
-            course.taught_bytes = usage.stage_peak_bytes;
-            self.teach(course, None);
+        if usage.stage_peak_bytes >= state.taught_bytes + STEP_BYTES {
+            state.taught_bytes = usage.stage_peak_bytes;
+            self.teach(state, None);
         }
         // If the forecast has risen since the attempt started, the higher amount stays reserved only if the task really
         // grows.
         if has_grown && !self.is_async_without_kind() {
-            course.kept_bytes = course.reserved.own_bytes;
+            state.kept_bytes = state.reserved.own_bytes;
         }
-        self.reserve(course, course.kept_bytes);
-        if course.exchange.waits_for_sender || self.hold(course).is_none() {
-            self.release_to(course, 0);
+        self.reserve(state, state.kept_bytes);
+        if state.exchange.waits_for_sender || self.hold(state).is_none() {
+            self.release_to(state, 0);
         }
     }
 
     /// Reports the peak of the current stage to the attempt's class. Without an `ending` the stage is not over, and the
     /// peak is only a lower bound.
-    pub(super) fn teach(&self, course: &Course, ending: Option<Ending>) {
+    pub(super) fn teach(&self, state: &AttemptState, ending: Option<Ending>) {
         let own_bytes = self.usage().stage_peak_bytes;
-        let size_bytes = self.size_bytes(course);
+        let size_bytes = self.size_bytes(state);
         let mut forecasts = self.class.forecasts();
         // While sending, ignore the probe. A stream is woken so often that its probe would measure the work of other
         // tasks.
-        let (forecast, outside_bytes) = match course.exchange.is_sending {
-            true => (&mut forecasts.sending, Some(course.exchange.body_outside_bytes)),
-            false => (&mut forecasts.work, course.has_awaited.then(|| self.probe.peak_bytes())),
+        let (forecast, outside_bytes) = match state.exchange.is_sending {
+            true => (&mut forecasts.sending, Some(state.exchange.body_outside_bytes)),
+            false => (&mut forecasts.work, state.has_awaited.then(|| self.probe.peak_bytes())),
         };
         let sure_outside_bytes = self.probe.sure_bytes().min(outside_bytes.unwrap_or(0));
         match ending {
@@ -340,30 +340,30 @@ impl Attempt {
 
     /// Ends the handler's stage, and keeps only the memory that sending the body is expected to need.
     #[cfg(feature = "tower")]
-    pub(super) fn begin_sending(&self, course: &mut Course, ending: Ending) {
-        self.teach(course, Some(ending));
+    pub(super) fn begin_sending(&self, state: &mut AttemptState, ending: Ending) {
+        self.teach(state, Some(ending));
         self.account.begin_stage();
-        (course.exchange.is_sending, course.taught_bytes, course.high_bytes) =
-            (true, 0, course.used_bytes);
-        (course.has_outgrown, course.checked_bytes) = (false, None);
-        self.release_to(course, self.need(course).own_bytes);
+        (state.exchange.is_sending, state.taught_bytes, state.high_bytes) =
+            (true, 0, state.used_bytes);
+        (state.has_outgrown, state.checked_bytes) = (false, None);
+        self.release_to(state, self.need(state).own_bytes);
     }
 
     /// The memory that the attempt holds; `None` if that is too little for the gate to track.
-    pub(super) fn hold(&self, course: &Course) -> Option<Hold> {
+    pub(super) fn hold(&self, state: &AttemptState) -> Option<Hold> {
         let hold = Hold {
-            own_bytes: in_steps(course.used_bytes)
-                .max(course.reserved.own_bytes)
-                .max(course.given_bytes),
-            outside_bytes: course.reserved.outside_bytes,
-            is_trial: course.is_trial,
+            own_bytes: in_steps(state.used_bytes)
+                .max(state.reserved.own_bytes)
+                .max(state.given_bytes),
+            outside_bytes: state.reserved.outside_bytes,
+            is_trial: state.is_trial,
             ..Hold::default()
         };
-        let is_with_client = course.exchange.waits_for_sender || course.exchange.waits_for_reader;
+        let is_with_client = state.exchange.waits_for_sender || state.exchange.waits_for_reader;
         // A blocking task is always tracked, because only another thread can watch it grow.
         (hold != Hold::default() || self.task.sort == Sort::Blocking).then_some(Hold {
             is_with_client,
-            body_bytes: course.body_bytes.min(hold.bytes()),
+            body_bytes: state.body_bytes.min(hold.bytes()),
             ..hold
         })
     }
@@ -375,14 +375,14 @@ impl Claimant for Arc<Attempt> {
     }
 
     fn claim(&self) -> Claim {
-        let course = self.course();
-        let need = self.need(&course);
+        let state = self.state();
+        let need = self.need(&state);
         Claim {
             need,
-            size_bytes: self.size_bytes(&course),
-            body_bytes: self.body_bytes(&course),
+            size_bytes: self.size_bytes(&state),
+            body_bytes: self.body_bytes(&state),
             class_bytes: self.class.total.bytes(),
-            may_refuse: self.task.sort == Sort::Request && !course.exchange.is_sending,
+            may_refuse: self.task.sort == Sort::Request && !state.exchange.is_sending,
             is_trial: !need.is_known && self.task.sort != Sort::Async,
         }
     }

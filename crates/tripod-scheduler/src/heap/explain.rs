@@ -54,7 +54,7 @@ impl Heap {
             self.describe_load(),
         ];
         let mut held = Vec::from_iter(self.holders().into_iter().filter_map(|attempt| {
-            let bytes = attempt.course().reported?.bytes();
+            let bytes = attempt.state().reported?.bytes();
             Some((attempt, bytes))
         }));
         held.sort_by_key(|(_, bytes)| Reverse(*bytes));

@@ -55,11 +55,11 @@ pub(crate) struct Ending {
 
 /// Forecasts by the binary logarithm of the input's size, which is `None` for tasks without one.
 #[derive(Debug, Default)]
-pub(crate) struct Forecast(BTreeMap<Option<u32>, Entry>);
+pub(crate) struct Forecast(BTreeMap<Option<u32>, MagnitudeForecast>);
 
 /// The forecast for inputs of one magnitude. Its sizes are per byte of input, or per task if the tasks have no input size.
 #[derive(Debug, Default)]
-struct Entry {
+struct MagnitudeForecast {
     peak: f64,
     outside_peak: f64,
     own: Recent,
@@ -119,7 +119,7 @@ impl Forecast {
         }
     }
 
-    fn similar(&self, magnitude: Option<u32>) -> Option<&Entry> {
+    fn similar(&self, magnitude: Option<u32>) -> Option<&MagnitudeForecast> {
         let smallest = magnitude.map(|it| it.saturating_sub(DOUBLINGS_MAX));
         let larger = self.0.range(magnitude..).filter(|_| magnitude.is_some());
         let mut near =

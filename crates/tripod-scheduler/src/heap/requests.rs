@@ -21,25 +21,25 @@ impl Attempt {
     /// Notes that the handler has received `bytes` more of the request's body. `None` means that it has to wait for
     /// the client.
     pub(crate) fn note_input(&self, bytes: Option<u64>) {
-        let exchange = &mut self.course().exchange;
+        let exchange = &mut self.state().exchange;
         exchange.received_bytes += bytes.unwrap_or(0);
         exchange.waits_for_sender = bytes.is_none();
     }
 
     pub(crate) fn waits_for_sender(&self) -> bool {
-        self.course().exchange.waits_for_sender
+        self.state().exchange.waits_for_sender
     }
 
     /// Whether the input received so far has raised the attempt's need, so that it has to yield and ask for more
     /// memory.
     pub(crate) fn lacks_room_for_input(&self) -> bool {
-        self.must_ask(&self.course())
+        self.must_ask(&self.state())
     }
 
     /// Notes the length of a response body that is complete in memory. Any part that the task has not allocated
     /// itself was allocated by other threads.
     pub(crate) fn note_length(&self, bytes: u64) {
-        let exchange = &mut self.course().exchange;
+        let exchange = &mut self.state().exchange;
         exchange.is_whole = true;
         exchange.body_outside_bytes =
             self.probe.newer_part(bytes.saturating_sub(self.usage().bytes));
@@ -48,7 +48,7 @@ impl Attempt {
     /// Notes that this poll hands a frame to the server, which asks for the next frame when the client has read
     /// enough.
     pub(crate) fn note_output(&self) {
-        self.course().exchange.waits_for_reader = true;
+        self.state().exchange.waits_for_reader = true;
     }
 }
 
@@ -56,9 +56,9 @@ impl Heap {
     /// Notes that the handler has returned a response.
     pub(crate) fn note_response(&self, attempt: &Arc<Attempt>, ending: Ending, now_ns: u64) {
         self.log_waiting_threads(now_ns);
-        let mut course = attempt.course();
-        attempt.begin_sending(&mut course, ending);
-        self.report(attempt, course, Some(now_ns));
+        let mut state = attempt.state();
+        attempt.begin_sending(&mut state, ending);
+        self.report(attempt, state, Some(now_ns));
     }
 
     /// Logs a warning if threads wait in the allocator, which cannot log by itself. Logs at most once per `STALL_NS`.
@@ -77,7 +77,7 @@ impl Heap {
 
     /// Explains to the client why its request gets no memory.
     pub(crate) fn shortage(&self, attempt: &Attempt) -> String {
-        let need_bytes = attempt.need(&attempt.course()).bytes();
+        let need_bytes = attempt.need(&attempt.state()).bytes();
         if self.gate().has_too_many_clients(attempt.seniority, self.limit_bytes()) {
             return "slow clients of this route hold half of the memory budget".to_owned();
         }

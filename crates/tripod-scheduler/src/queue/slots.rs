@@ -98,7 +98,7 @@ impl Executor {
 
 /// The queue's entry for a task. It fits into a cache line.
 #[derive(Debug)]
-pub(super) struct Entry<P> {
+pub(super) struct QueueEntry<P> {
     /// The caller's data for the task; `None` once the task has ended.
     pub(super) payload: Option<P>,
     /// Fields that only some tasks have.
@@ -122,7 +122,7 @@ pub(super) struct Entry<P> {
     pub(super) executor: Executor,
 }
 
-impl<P> Entry<P> {
+impl<P> QueueEntry<P> {
     fn free(user: u32) -> Self {
         Self {
             payload: None,
@@ -211,7 +211,7 @@ const CHUNK_SLOTS: usize = 1 << CHUNK_BITS;
 #[derive(Debug)]
 struct Chunk<P> {
     /// The entries of the chunk's slots; `None` while the chunk is freed.
-    entries: Option<Box<[Entry<P>; CHUNK_SLOTS]>>,
+    entries: Option<Box<[QueueEntry<P>; CHUNK_SLOTS]>>,
     /// Free slots. They are not linked through their entries, because taking one would then wait for an entry from
     /// another processor's cache.
     free: Vec<u16>,
@@ -334,7 +334,7 @@ impl<P> Slots<P> {
             self.chunks.len() as u32 - 1
         });
         let chunk = &mut self.chunks[number as usize];
-        let entries: Vec<_> = (0..CHUNK_SLOTS).map(|_| Entry::free(chunk.last_user)).collect();
+        let entries: Vec<_> = (0..CHUNK_SLOTS).map(|_| QueueEntry::free(chunk.last_user)).collect();
         chunk.entries = entries.into_boxed_slice().try_into().ok();
         chunk.free = (0..CHUNK_SLOTS as u16).rev().collect();
         self.open.push(number);
@@ -365,7 +365,7 @@ impl<P> Slots<P> {
 
     /// Whether the task of an entry has not ended, or is remembered.
     #[inline]
-    pub(super) fn is_known(&self, entry: &Entry<P>) -> bool {
+    pub(super) fn is_known(&self, entry: &QueueEntry<P>) -> bool {
         let is_past = || matches!(entry.state, State::Ended(_)) && entry.past() >= self.forgotten;
         entry.payload.is_some() || is_past()
     }
@@ -385,24 +385,24 @@ impl<P> Slots<P> {
     }
 
     /// Returns the entry of a slot, unless its chunk is freed.
-    pub(super) fn get(&self, slot: u32) -> Option<&Entry<P>> {
+    pub(super) fn get(&self, slot: u32) -> Option<&QueueEntry<P>> {
         let entries = self.chunks.get((slot >> CHUNK_BITS) as usize)?.entries.as_deref()?;
         Some(&entries[slot as usize % CHUNK_SLOTS])
     }
 }
 
 impl<P> Index<u32> for Slots<P> {
-    type Output = Entry<P>;
+    type Output = QueueEntry<P>;
 
     #[inline]
-    fn index(&self, slot: u32) -> &Entry<P> {
+    fn index(&self, slot: u32) -> &QueueEntry<P> {
         self.get(slot).expect(IN_USE)
     }
 }
 
 impl<P> IndexMut<u32> for Slots<P> {
     #[inline]
-    fn index_mut(&mut self, slot: u32) -> &mut Entry<P> {
+    fn index_mut(&mut self, slot: u32) -> &mut QueueEntry<P> {
         let entries = self.chunks[(slot >> CHUNK_BITS) as usize].entries.as_deref_mut();
         &mut entries.expect(IN_USE)[slot as usize % CHUNK_SLOTS]
     }
@@ -488,7 +488,7 @@ mod tests {
 
     #[test]
     fn an_entry_is_a_cache_line() {
-        assert_eq!(size_of::<Entry<std::ptr::NonNull<u8>>>(), 64);
+        assert_eq!(size_of::<QueueEntry<std::ptr::NonNull<u8>>>(), 64);
     }
 
     #[test]

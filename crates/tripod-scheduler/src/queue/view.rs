@@ -54,7 +54,7 @@ impl fmt::Display for WaitReason {
 
 /// A task as it is now, or was when it ended.
 #[derive(Clone, Debug)]
-pub(crate) struct Seen<P> {
+pub(crate) struct TaskSnapshot<P> {
     pub(crate) id: TaskId,
     /// The caller's data for the task; `None` once the task has ended.
     pub(crate) payload: Option<P>,
@@ -101,7 +101,7 @@ pub(crate) struct Search {
 
 impl<P: Copy> Queue<P> {
     /// Returns a task that has not ended, or is remembered.
-    pub(crate) fn see(&self, now: u64, id: TaskId) -> Option<Seen<P>> {
+    pub(crate) fn see(&self, now: u64, id: TaskId) -> Option<TaskSnapshot<P>> {
         let slot = self.slots.find(id)?;
         let entry = &self.slots[slot];
         let age = now.saturating_sub(entry.changed_at);
@@ -109,10 +109,10 @@ impl<P: Copy> Queue<P> {
         (!is_forgotten).then(|| self.seen(slot))
     }
 
-    fn seen(&self, slot: u32) -> Seen<P> {
+    fn seen(&self, slot: u32) -> TaskSnapshot<P> {
         let entry = &self.slots[slot];
         let cold = entry.cold.as_deref();
-        Seen {
+        TaskSnapshot {
             id: self.slots.id(slot),
             payload: entry.payload,
             state: entry.state,
@@ -205,7 +205,7 @@ impl<P: Copy> Queue<P> {
         first: u32,
         count: u32,
         search: &Search,
-        found: &mut Vec<Seen<P>>,
+        found: &mut Vec<TaskSnapshot<P>>,
     ) -> Option<u32> {
         let end = first.saturating_add(count).min(self.slots.len());
         for slot in first..end {

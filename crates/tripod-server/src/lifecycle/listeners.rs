@@ -17,7 +17,7 @@ use tripod_os::socket::{BoundSocket, SocketName};
 
 use crate::access::ListenerKind;
 use crate::certificate::Certificate;
-use crate::connections::Place;
+use crate::connections::ConnectionPermit;
 use crate::http::input::ClientInput;
 use crate::http::route::refuse;
 use crate::problems::unavailable;
@@ -190,7 +190,7 @@ impl ConnectionContext {
 }
 
 /// Runs a connection in a task, which holds the connection's permit until it ends.
-fn spawn(connection: impl Future<Output = ()> + Send + 'static, place: Place) {
+fn spawn(connection: impl Future<Output = ()> + Send + 'static, place: ConnectionPermit) {
     let limit = if place.is_served { None } else { Some(REFUSAL_TIMEOUT) };
     // Boxed, since the async block below would otherwise store the future twice.
     let connection = Box::pin(connection);

@@ -67,12 +67,12 @@ fn cursor(query: &str) -> Result<usize, QueryError> {
 /// A page of outcomes, whose texts are still shared with the table.
 pub(super) struct Page<'a> {
     steps: &'a [queue::Step],
-    found: Vec<Found<'a>>,
+    found: Vec<TaskOutcome<'a>>,
     bytes: usize,
     next: Option<u64>,
 }
 
-struct Found<'a> {
+struct TaskOutcome<'a> {
     /// The step that added this child; `None` for a dependency.
     step: Option<&'a str>,
     task: TaskId,
@@ -99,7 +99,7 @@ impl<'a> Page<'a> {
             let outcome = queue.look(|table| table.outcome(task));
             let end = outcome.as_ref().and_then(|(_, end)| end.as_ref());
             page.bytes += OUTCOME_BYTES + end.map_or(0, |end| end.result.len() + end.error.len());
-            page.found.push(Found { step, task, outcome });
+            page.found.push(TaskOutcome { step, task, outcome });
         }
         page
     }
@@ -126,7 +126,7 @@ impl<'a> Page<'a> {
     }
 }
 
-impl Found<'_> {
+impl TaskOutcome<'_> {
     fn into_outcome(self) -> Outcome {
         let (result, error) = match &self.outcome {
             None => (None, Some("it is no longer kept".to_owned())),

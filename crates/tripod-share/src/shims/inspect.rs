@@ -6,7 +6,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use super::{Place, TOOLS, head_of, in_path, is_program, is_shim, programs_in};
+use super::{ShimsDirectory, TOOLS, head_of, in_path, is_program, is_shim, programs_in};
 
 /// A shim in the default directory or in `PATH`.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ pub enum ShimState {
 /// The installed shims. Of several for one tool, only the first in `PATH` counts.
 pub fn installed_shims() -> Vec<Shim> {
     let path = env::var_os("PATH").unwrap_or_default();
-    let default = Place { shims: None }.directory().ok();
+    let default = ShimsDirectory { shims: None }.directory().ok();
     let directories = env::split_paths(&path).filter(|folder| has_shims(folder)).chain(default);
     let mut seen = BTreeSet::new();
     let mut shims = Vec::new();

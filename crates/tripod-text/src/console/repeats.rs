@@ -21,10 +21,10 @@ const LINES_MAX: usize = 1_000;
 
 /// The warnings of the last period, by their texts.
 #[derive(Debug, Default)]
-struct Repeats(BTreeMap<String, Seen>);
+struct Repeats(BTreeMap<String, RepeatCounts>);
 
 #[derive(Debug)]
-struct Seen {
+struct RepeatCounts {
     since: Instant,
     written: u64,
     left_out: u64,
@@ -43,7 +43,7 @@ impl Repeats {
         if self.0.len() >= LINES_MAX && !self.0.contains_key(&text) {
             return true;
         }
-        let seen = self.0.entry(text).or_insert(Seen { since: now, written: 0, left_out: 0 });
+        let seen = self.0.entry(text).or_insert(RepeatCounts { since: now, written: 0, left_out: 0 });
         let is_written = seen.written < WRITTEN_MAX;
         *(if is_written { &mut seen.written } else { &mut seen.left_out }) += 1;
         is_written

@@ -6,10 +6,10 @@ use super::ask::{ROWS_MAX, rows_max};
 use super::{App, Effect};
 use crate::action::{Action, Change, Target};
 use crate::bulk::Bulk;
-use crate::dialog::{Dialog, Intent, Order};
+use crate::dialog::{Dialog, Intent, ConfirmedAction};
 use crate::fetch::Answer;
 use crate::json::to_json;
-use crate::place::{Place, Question, all_of};
+use crate::place::{Place, PageParameters, all_of};
 use crate::rules;
 
 impl App {
@@ -60,8 +60,8 @@ impl App {
             Action::SetMinutes(minutes) if matches!(self.place, Place::Overview(_)) => {
                 self.navigate_to(&Place::Overview(minutes));
             }
-            Action::SetMinutes(minutes) => self.question(|question| question.minutes = minutes),
-            Action::SearchNames => self.question(|question| question.search = value),
+            Action::SetMinutes(minutes) => self.parameters(|parameters| parameters.minutes = minutes),
+            Action::SearchNames => self.parameters(|parameters| parameters.search = value),
             Action::Copy(text) => {
                 self.outbox.effects.push(Effect::Copy { text });
                 self.notify("Copied");
@@ -89,10 +89,10 @@ impl App {
         }
     }
 
-    fn question(&mut self, change: impl FnOnce(&mut Question)) {
+    fn parameters(&mut self, change: impl FnOnce(&mut PageParameters)) {
         let mut place = self.place.clone();
-        if let Place::Kinds(question) | Place::Metrics(question) = &mut place {
-            change(question);
+        if let Place::Kinds(parameters) | Place::Metrics(parameters) = &mut place {
+            change(parameters);
             self.navigate_to(&place);
         }
     }
@@ -102,7 +102,7 @@ impl App {
             self.stop_query();
         }
         query.clone_into(&mut self.draft);
-        self.question(|question| question.query = query.trim().to_owned());
+        self.parameters(|parameters| parameters.query = query.trim().to_owned());
     }
 
     fn select_all(&mut self) {
@@ -199,17 +199,17 @@ impl App {
     /// Carries out the order of a dialog that the user has confirmed.
     fn begin(&mut self, mut dialog: Dialog) {
         match dialog.order {
-            Order::Change(bulk) => {
+            ConfirmedAction::Change(bulk) => {
                 self.selected.clear();
                 self.bulk = Some(bulk);
             }
-            Order::EditRules(ref mut edit) => {
+            ConfirmedAction::EditRules(ref mut edit) => {
                 // A PUT replaces all settings, so the current settings have to be read first.
                 edit.reading = Some(self.outbox.send("GET", &queue_path(&edit.queue), None));
                 edit.refusal = None;
                 self.dialog = Some(dialog);
             }
-            Order::RemoveSchedule(name) => {
+            ConfirmedAction::RemoveSchedule(name) => {
                 let path = format!("v1/schedules/{}", segment(&name));
                 self.send("DELETE", &path, None, format!("{name} is removed"));
             }
@@ -219,7 +219,7 @@ impl App {
     /// If `answer` has the current settings of the queue that is being edited, saves the edited limits.
     pub(super) fn save_rules(&mut self, answer: &Answer) {
         const CHANGED: &str = "the limits were changed elsewhere. Check them, and save again.";
-        let Some(Dialog { order: Order::EditRules(edit), fields, .. }) = &mut self.dialog else {
+        let Some(Dialog { order: ConfirmedAction::EditRules(edit), fields, .. }) = &mut self.dialog else {
             return;
         };
         if edit.reading != Some(answer.request) {

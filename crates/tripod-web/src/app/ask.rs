@@ -232,7 +232,7 @@ impl Outbox {
 }
 
 /// Sends the requests that are due.
-struct Asker<'a> {
+struct RequestSender<'a> {
     outbox: &'a mut Outbox,
     now_ms: f64,
     stamp: u64,
@@ -241,7 +241,7 @@ struct Asker<'a> {
     only_new: bool,
 }
 
-impl Asker<'_> {
+impl RequestSender<'_> {
     fn ask<T: DeserializeOwned>(&mut self, fetched: &mut Fetched<T>, path: &str) {
         self.ask_at(fetched, path, path, self.stamp);
     }
@@ -369,37 +369,37 @@ impl App {
         let server_ms = self.server_now_ms() as f64;
         let only_new = self.is_paused() || self.link.is_suspended() || self.link.is_lost(now_ms);
         let Self { data, outbox, place, live, .. } = self;
-        let mut asker = Asker { outbox, now_ms, stamp: live.stamp(), only_new };
-        asker.once(&mut data.host, "dashboard/host.json");
+        let mut sender = RequestSender { outbox, now_ms, stamp: live.stamp(), only_new };
+        sender.once(&mut data.host, "dashboard/host.json");
         let Some(&Host { has_tasks, has_run, has_queries, .. }) = data.host.value() else { return };
         // Queries wait for the first frame, which gives the server's time.
         if has_queries && live.time_ms() != 0 {
             match place {
                 Place::Overview(minutes) => {
-                    asker.once(&mut data.earlier, &query::earlier(MINUTES, server_ms).0);
+                    sender.once(&mut data.earlier, &query::earlier(MINUTES, server_ms).0);
                     if *minutes > MINUTES {
                         let (path, step) = query::earlier(*minutes, server_ms);
-                        asker.ask_at(&mut data.longer, &minutes.to_string(), &path, step);
+                        sender.ask_at(&mut data.longer, &minutes.to_string(), &path, step);
                     }
                 }
-                Place::Kinds(question) if has_tasks => {
-                    let (path, stamp) = kinds::request(live, question.minutes);
-                    asker.ask_at(&mut data.kinds, &question.minutes.to_string(), &path, stamp);
+                Place::Kinds(parameters) if has_tasks => {
+                    let (path, stamp) = kinds::request(live, parameters.minutes);
+                    sender.ask_at(&mut data.kinds, &parameters.minutes.to_string(), &path, stamp);
                 }
-                Place::Metrics(question) if !question.query.is_empty() => {
+                Place::Metrics(parameters) if !parameters.query.is_empty() => {
                     // The answer changes whenever the shown time range advances by one step.
-                    let (path, step) = query::range(&question.query, question.minutes, server_ms);
-                    let key = format!("{} {}", question.minutes, question.query);
-                    asker.ask_at(&mut data.query, &key, &path, step);
+                    let (path, step) = query::range(&parameters.query, parameters.minutes, server_ms);
+                    let key = format!("{} {}", parameters.minutes, parameters.query);
+                    sender.ask_at(&mut data.query, &key, &path, step);
                 }
                 _ => {}
             }
         }
         if has_run {
-            asker.ask_run(data);
+            sender.ask_run(data);
         }
         if has_tasks {
-            asker.ask_server(data, place, live.running() + live.waiting() > 0.0);
+            sender.ask_server(data, place, live.running() + live.waiting() > 0.0);
         }
     }
 }

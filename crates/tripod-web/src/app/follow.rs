@@ -10,7 +10,7 @@ use crate::place::Place;
 const REOPEN_MS: f64 = 2_000.0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Attempt {
+struct AttemptId {
     task: u64,
     number: u32,
     /// When the task was due to run. A manual retry counts attempts from 1 again but changes this time, which tells its
@@ -18,7 +18,7 @@ struct Attempt {
     run_at: Time,
 }
 
-impl Attempt {
+impl AttemptId {
     fn of(task: &Task) -> Self {
         Self { task: task.id, number: task.attempts, run_at: task.run_at }
     }
@@ -26,7 +26,7 @@ impl Attempt {
 
 #[derive(Debug)]
 pub(crate) struct CommandOutput {
-    attempt: Attempt,
+    attempt: AttemptId,
     opened_ms: Option<f64>,
     /// Whether the stream stays open until the command ends.
     follows: bool,
@@ -72,7 +72,7 @@ impl App {
             _ => None,
         };
         let task = task.filter(|task| task.command.is_some() && task.attempts > 0);
-        let other = self.output.take_if(|output| task.map(Attempt::of) != Some(output.attempt));
+        let other = self.output.take_if(|output| task.map(AttemptId::of) != Some(output.attempt));
         if other.is_some_and(|output| output.has_stream()) {
             self.outbox.effects.push(Effect::Close { stream: OUTPUT });
         }
@@ -80,7 +80,7 @@ impl App {
         // A paused page reads the output that a running command has written so far, and does not follow it.
         let follows = !self.is_paused() || task.state.is_final();
         let output = self.output.get_or_insert_with(|| CommandOutput {
-            attempt: Attempt::of(task),
+            attempt: AttemptId::of(task),
             opened_ms: None,
             follows,
             flow: Flow::Interrupted,

@@ -6,17 +6,17 @@ use super::parts::{link, loading, name_search, number, problem, ranges, table, t
 use crate::app::App;
 use crate::format::{self, count};
 use crate::kinds::{Kind, Kinds, OTHERS, Work};
-use crate::place::{Place, Question};
+use crate::place::{Place, PageParameters};
 use crate::plot::{Line, Meaning, Unit, plot};
 use crate::view::{Element, Node, block, element, text};
 
 const ROWS_MAX: usize = 200;
 const CURVES_MAX: usize = 6;
 
-pub(super) fn page(app: &App, question: &Question) -> Vec<Node> {
-    let fields = block("div", "fields").with(name_search("Name", &question.search));
-    let content = match app.data.kinds.answer_to(&question.minutes.to_string()) {
-        Some(kinds) => content(app, kinds, question.search.trim()),
+pub(super) fn page(app: &App, parameters: &PageParameters) -> Vec<Node> {
+    let fields = block("div", "fields").with(name_search("Name", &parameters.search));
+    let content = match app.data.kinds.answer_to(&parameters.minutes.to_string()) {
+        Some(kinds) => content(app, kinds, parameters.search.trim()),
         None => app.data.kinds.problem().map_or_else(loading, problem),
     };
     vec![text("h1", "Kinds").into(), fields.with(ranges(app)).into(), content.into()]

@@ -1,12 +1,13 @@
 //! Every metric, with its value now, and queries over the last hours.
 
+use tripod_frames::{Kind, SeriesView};
+
 use super::parts::{button, loading, name_search, number, problem, ranges, table, timeline, wide};
 use crate::action::Action;
 use crate::app::App;
 use crate::format::{self, NONE, count};
-use crate::frames::{Kind, SeriesView};
 use crate::live::FOLLOWED_MAX;
-use crate::place::Question;
+use crate::place::PageParameters;
 use crate::plot::{self, Line, Meaning, Unit, plot};
 use crate::query::Curve;
 use crate::view::{Element, Node, block, element, text};
@@ -41,20 +42,21 @@ const FUNCTIONS: [&str; 8] = [
 ];
 const COMPLETIONS_MAX: usize = 50;
 
-pub(super) fn page(app: &App, question: &Question) -> Vec<Node> {
+pub(super) fn page(app: &App, parameters: &PageParameters) -> Vec<Node> {
     let mut page = vec![text("h1", "Metrics").into()];
     // A process without a history has no queries either.
     if app.has_queries() {
-        page.push(query(app, question).into());
+        page.push(query(app, parameters).into());
     }
     page.push(text("h2", "Now").into());
-    page.push(block("div", "fields").with(name_search("Name or label", &question.search)).into());
+    page.push(block("div", "fields").with(name_search("Name or label", &parameters.search)).into());
     if app.live.is_empty() {
         page.push(loading().into());
         return page;
     }
-    let matching = matching(app, question).count();
-    let rows: Vec<Element> = matching_rows(app, question).map(|series| row(app, &series)).collect();
+    let matching = matching(app, parameters).count();
+    let rows: Vec<Element> =
+        matching_rows(app, parameters).map(|series| row(app, &series)).collect();
     let shown = match matching {
         0 => "No metric matches.".to_owned(),
         _ if matching > ROWS_MAX => {
@@ -69,16 +71,22 @@ pub(super) fn page(app: &App, question: &Question) -> Vec<Node> {
 }
 
 /// The IDs of the series whose past values are kept: the first rows of the table.
-pub(super) fn followed(app: &App, question: &Question) -> Vec<u32> {
-    matching_rows(app, question).take(FOLLOWED_MAX).map(|series| series.id).collect()
+pub(super) fn followed(app: &App, parameters: &PageParameters) -> Vec<u32> {
+    matching_rows(app, parameters).take(FOLLOWED_MAX).map(|series| series.id).collect()
 }
 
-fn matching_rows<'a>(app: &'a App, question: &'a Question) -> impl Iterator<Item = SeriesView<'a>> {
-    matching(app, question).take(ROWS_MAX)
+fn matching_rows<'a>(
+    app: &'a App,
+    parameters: &'a PageParameters,
+) -> impl Iterator<Item = SeriesView<'a>> {
+    matching(app, parameters).take(ROWS_MAX)
 }
 
-fn matching<'a>(app: &'a App, question: &'a Question) -> impl Iterator<Item = SeriesView<'a>> {
-    let search = question.search.trim().as_bytes();
+fn matching<'a>(
+    app: &'a App,
+    parameters: &'a PageParameters,
+) -> impl Iterator<Item = SeriesView<'a>> {
+    let search = parameters.search.trim().as_bytes();
     app.live.series().filter(move |series| {
         // A single bucket of a histogram says little, so buckets are listed only when the user searches.
         if search.is_empty() {
@@ -127,7 +135,7 @@ fn name(app: &App, series: &SeriesView<'_>) -> Node {
     button(name, Action::TakeQuery(query)).set("class", "link").into()
 }
 
-fn query(app: &App, question: &Question) -> Element {
+fn query(app: &App, parameters: &PageParameters) -> Element {
     let field = element("input")
         .set("value", &app.draft)
         .set("spellcheck", "false")
@@ -144,13 +152,13 @@ fn query(app: &App, question: &Question) -> Element {
         .with(text("button", "Show"))
         .with(ranges(app));
     let section = element("section").with(form);
-    if question.query.is_empty() {
+    if parameters.query.is_empty() {
         let examples = if app.has_tasks() { EXAMPLES } else { EXAMPLES_WITHOUT_QUEUES };
         let examples = examples
             .map(|query| element("li").with(button(query, Action::TakeQuery(query.to_owned()))));
         return section.with(block("ul", "examples").all(examples));
     }
-    section.all(answer(app, question))
+    section.all(answer(app, parameters))
 }
 
 /// All ways to complete the last word of `draft`, each as a whole query.
@@ -177,7 +185,7 @@ fn completions<'a>(draft: &str, names: impl Iterator<Item = &'a str>) -> Vec<Str
     queries
 }
 
-fn answer(app: &App, question: &Question) -> Vec<Element> {
+fn answer(app: &App, parameters: &PageParameters) -> Vec<Element> {
     let fetched = &app.data.query;
     if let Some(error) = fetched.problem() {
         return vec![problem(error)];
@@ -195,7 +203,7 @@ fn answer(app: &App, question: &Question) -> Vec<Element> {
         .map(|curve| Line { name: curve.name(), meaning: meaning(curve), points: curve.points() })
         .collect();
     let now = app.server_ms() as i64;
-    let range = (now - i64::from(question.minutes) * 60_000, now);
+    let range = (now - i64::from(parameters.minutes) * 60_000, now);
     let is_size = curves.iter().all(|curve| curve.label("__name__").ends_with("_bytes"));
     let unit = if is_size { Unit::Bytes } else { Unit::Number };
     let rows = curves.iter().take(ROWS_MAX).map(|curve| {

@@ -11,7 +11,7 @@ use super::{incidents, tasks, workload};
 use crate::action::Action;
 use crate::app::App;
 use crate::format::{count, distance, duration, many};
-use crate::place::{Place, Question, in_queue};
+use crate::place::{Place, PageParameters, in_queue};
 use crate::view::{Element, Node, block, element, text};
 
 pub(super) fn page(app: &App, name: &str) -> Vec<Node> {
@@ -56,7 +56,7 @@ fn actions(app: &App, queue: &Queue) -> Element {
     }
     let query = format!("sum by (state) (tripod_queue_tasks{{queue=\"{}\"}})", queue.name);
     actions.with(
-        link("Chart", &Place::Metrics(Question { query, ..Question::default() }))
+        link("Chart", &Place::Metrics(PageParameters { query, ..PageParameters::default() }))
             .set("class", "button"),
     )
 }

@@ -5,7 +5,7 @@ use super::*;
 const MIB: u64 = 1 << 20;
 const FRESH_BYTES: u64 = 20 * MIB;
 
-fn pool<'a>(jobs: usize, kept: &'a Kept, processes: &[(Phase, u64)]) -> Pool<'a> {
+fn pool<'a>(jobs: usize, kept: &'a KeptMemory, processes: &[(Phase, u64)]) -> Pool<'a> {
     let seen = |(number, &(phase, mib)): (u64, &(Phase, u64))| ProcessSnapshot {
         number,
         phase,
@@ -30,7 +30,7 @@ fn need(kind: &str, mib: u64) -> Need<'_> {
 
 #[test]
 fn a_loaded_model_stays_for_its_kind_and_makes_way_for_another() {
-    let mut kept = Kept::default();
+    let mut kept = KeptMemory::default();
     kept.note("embed", 700 * MIB);
     let pool = pool(2, &kept, &[(Phase::Idle, 720)]);
     let start = Placement::Start { number: 1, used_bytes: 720 * MIB, reservation_bytes: 840 * MIB };
@@ -41,7 +41,7 @@ fn a_loaded_model_stays_for_its_kind_and_makes_way_for_another() {
 
 #[test]
 fn a_model_keeps_its_time_slice_only_against_tasks_that_came_after_it() {
-    let mut kept = Kept::default();
+    let mut kept = KeptMemory::default();
     kept.note("embed", 700 * MIB);
     let mut pool = pool(2, &kept, &[(Phase::Idle, 720)]);
     pool.processes[0].loaded_turn = Some(1);
@@ -52,14 +52,14 @@ fn a_model_keeps_its_time_slice_only_against_tasks_that_came_after_it() {
 
 #[test]
 fn the_first_task_beside_large_imports_gets_room_to_grow() {
-    let kept = Kept::default();
+    let kept = KeptMemory::default();
     let pool = Pool { fresh_bytes: 400 * MIB, ..pool(2, &kept, &[]) };
     assert_eq!(pool.whole_bytes(Need { bytes: None, ..need("ocr", 0) }), 800 * MIB);
 }
 
 #[test]
 fn small_tasks_overtake_only_while_older_ones_are_in_the_way() {
-    let kept = Kept::default();
+    let kept = KeptMemory::default();
     let pool = pool(4, &kept, &[(Phase::Busy, 300), (Phase::Idle, 20)]);
     let overtakes = |turn| pool.may_lease(need("small", 60), Some((need("large", 900), turn)));
     assert_eq!([1, 0].map(overtakes), [true, false]);
@@ -75,7 +75,7 @@ proptest! {
         is_rerun: bool,
         keeps in prop::collection::vec(any::<bool>(), 40),
     ) {
-        let mut kept = Kept::default();
+        let mut kept = KeptMemory::default();
         kept.note("large", kept_mib * MIB);
         let mut pool = pool(4, &kept, &processes);
         let mut turn = 4;

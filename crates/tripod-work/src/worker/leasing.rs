@@ -11,9 +11,9 @@ use tripod::Priority;
 use tripod::queue::{QueueError, Requests};
 use tripod_api::work::{Lease, LeaseRequest};
 
-use super::{Waiting, Worker};
+use super::{WaitingTask, Worker};
 use crate::WorkError;
-use crate::estimates::Traits;
+use crate::estimates::TaskFacts;
 use crate::rules::{Need, Phase};
 
 /// How long a lease request waits for a task. A request is never dropped, so a worker may take that long to stop.
@@ -51,7 +51,7 @@ struct Asked {
 
 #[derive(Debug)]
 struct Awaited {
-    traits: Traits,
+    facts: TaskFacts,
     priority: Priority,
     /// How many tasks had started when this task went back to its queue. `requests` is the number of lease requests at
     /// that time.
@@ -79,15 +79,15 @@ impl Leasing {
 
     pub(super) fn keep_room_for(
         &mut self,
-        traits: &Traits,
+        facts: &TaskFacts,
         task: u64,
         priority: Priority,
         turn: u64,
     ) {
-        if self.awaited.iter().all(|awaited| awaited.traits.kind != traits.kind) {
-            tracing::debug!(task, kind = traits.kind, "no room yet");
+        if self.awaited.iter().all(|awaited| awaited.facts.kind != facts.kind) {
+            tracing::debug!(task, kind = facts.kind, "no room yet");
             self.awaited.push(Awaited {
-                traits: traits.clone(),
+                facts: facts.clone(),
                 priority,
                 turn,
                 requests: self.requests,
@@ -100,15 +100,15 @@ impl Worker {
     /// The need of the next task of each kind.
     pub(super) fn needs(&self) -> impl Iterator<Item = Need<'_>> {
         self.abilities.kinds.iter().filter_map(|kind| {
-            let awaited = self.leasing.awaited.iter().find(|awaited| awaited.traits.kind == *kind);
-            let traits = awaited.map(|awaited| &awaited.traits).or(self.estimates.usual(kind))?;
-            Some(self.estimates.need(traits))
+            let awaited = self.leasing.awaited.iter().find(|awaited| awaited.facts.kind == *kind);
+            let facts = awaited.map(|awaited| &awaited.facts).or(self.estimates.usual(kind))?;
+            Some(self.estimates.need(facts))
         })
     }
 
     /// The need of the task for which room is kept, and how many tasks had started when it went back.
     pub(super) fn first_awaited(&self) -> Option<(Need<'_>, u64)> {
-        self.leasing.awaited.first().map(|it| (self.estimates.need(&it.traits), it.turn))
+        self.leasing.awaited.first().map(|it| (self.estimates.need(&it.facts), it.turn))
     }
 
     pub(super) fn keeps_order(&self) -> bool {
@@ -116,7 +116,7 @@ impl Worker {
     }
 
     pub(super) fn ask_for_tasks(&mut self, now: Instant) {
-        self.leasing.awaited.retain(|awaited| self.abilities.kinds.contains(&awaited.traits.kind));
+        self.leasing.awaited.retain(|awaited| self.abilities.kinds.contains(&awaited.facts.kind));
         if self.leasing.queues_due.is_none_or(|due| now >= due) {
             self.leasing.queues_due = Some(now + READ_QUEUES_EVERY);
             self.server.read_queues();
@@ -125,7 +125,7 @@ impl Worker {
         let leasing = &mut self.leasing;
         // Do not wait at the server for an awaited task: if another worker has taken it, the room kept for it should
         // not stay empty.
-        let is_urgent = leasing.awaited.iter().any(|awaited| kinds.contains(&awaited.traits.kind));
+        let is_urgent = leasing.awaited.iter().any(|awaited| kinds.contains(&awaited.facts.kind));
         let request = LeaseRequest {
             queues: self.abilities.queues.iter().cloned().collect(),
             worker: format!("{}:{}", tripod_os::host::name(), std::process::id()),
@@ -188,7 +188,7 @@ impl Worker {
             tracing::info!("the server answers again");
         }
         leasing.awaited.retain(|awaited| {
-            number <= awaited.requests || !asked.kinds.contains(&awaited.traits.kind)
+            number <= awaited.requests || !asked.kinds.contains(&awaited.facts.kind)
         });
         if asked.is_complete {
             leasing.overtaken_since = None;
@@ -196,9 +196,9 @@ impl Worker {
             leasing.overtaken_since.get_or_insert(now);
         }
         for lease in leases {
-            let traits = self.estimates.traits_of(&lease);
-            if !self.return_if_too_large(&lease, &traits) {
-                self.waiting.push_back(Waiting { lease, leased: now, traits });
+            let facts = self.estimates.facts_of(&lease);
+            if !self.return_if_too_large(&lease, &facts) {
+                self.waiting.push_back(WaitingTask { lease, leased: now, facts });
             }
         }
         self.waiting.make_contiguous().sort_by_key(|it| std::cmp::Reverse(it.lease.priority));

@@ -15,7 +15,7 @@ use crate::WorkError;
 use crate::code::Code;
 use crate::process::{Channel, Inherited, ProcessEvent};
 use crate::protocol::{Abilities, Failure, Ready};
-use crate::rules::{Kept, Phase, Pool, ProcessSnapshot};
+use crate::rules::{KeptMemory, Phase, Pool, ProcessSnapshot};
 use crate::server::Report;
 use crate::time_slice::{TimeSlice, UNUSED_AFTER};
 
@@ -39,7 +39,7 @@ pub(super) struct Process {
     pub(super) task: Option<Task>,
     /// See [`ProcessSnapshot::turn`].
     pub(super) turn: u64,
-    pub(super) kept: Kept,
+    pub(super) kept: KeptMemory,
     code: Code,
     /// The plain text that the process wrote to the socket while it crashed.
     last_words: String,
@@ -95,7 +95,7 @@ impl Process {
 
     pub(super) fn lasting_slice(&self, now: Instant) -> Option<TimeSlice> {
         let is_in_use =
-            self.task.as_ref().is_some_and(|task| self.is_loaded_for(&task.traits.load));
+            self.task.as_ref().is_some_and(|task| self.is_loaded_for(&task.facts.load));
         self.slice.filter(|slice| self.phase != Phase::Ending && slice.lasts(is_in_use, now))
     }
 }
@@ -190,7 +190,7 @@ impl Worker {
                 since: now,
                 task: None,
                 turn: 0,
-                kept: Kept::default(),
+                kept: KeptMemory::default(),
                 code: Code::of_words(&self.options.words),
                 last_words: String::new(),
                 is_extra: !self.processes.is_empty(),
@@ -446,14 +446,14 @@ impl Worker {
         }
         tracing::info!(
             task = claim.task,
-            kind = task.traits.kind,
+            kind = task.facts.kind,
             "killed for memory at {}; it runs again with more",
             Size(peak_bytes)
         );
         let had_bytes =
             if is_evicted { peak_bytes } else { peak_bytes.max(task.memory.reservation_bytes) };
         self.estimates.outgrew(claim.task, had_bytes.saturating_sub(self.starts.fresh_bytes));
-        self.leasing.keep_room_for(&task.traits, claim.task, task.memory.priority, self.turn);
+        self.leasing.keep_room_for(&task.facts, claim.task, task.memory.priority, self.turn);
         self.server.give_back(vec![claim]);
     }
 

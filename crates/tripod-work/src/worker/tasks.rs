@@ -12,8 +12,8 @@ use tripod_text::units::{Size, whole_ms};
 
 use super::leasing::AHEAD_TIME;
 use super::processes::Process;
-use super::{Waiting, Worker};
-use crate::estimates::Traits;
+use super::{WaitingTask, Worker};
+use crate::estimates::TaskFacts;
 use crate::protocol::{Answer, Failure, Message, Wait};
 use crate::rules::{Phase, Placement};
 use crate::server::{Reply, Report};
@@ -28,7 +28,7 @@ const TOO_LARGE_PAUSE: Duration = Duration::from_millis(2_100);
 #[derive(Debug)]
 pub(super) struct Task {
     pub(super) claim: Claim,
-    pub(super) traits: Traits,
+    pub(super) facts: TaskFacts,
     pub(super) memory: Assignment,
     /// When the task was leased, and its time limit.
     pub(super) timeout: Option<(Instant, Duration)>,
@@ -48,8 +48,8 @@ pub(super) struct Task {
 impl Worker {
     pub(super) fn start_tasks(&mut self, now: Instant) {
         while let Some(next) = self.waiting.pop_front() {
-            let Waiting { lease, leased, traits } = &next;
-            let need = self.estimates.need(traits);
+            let WaitingTask { lease, leased, facts } = &next;
+            let need = self.estimates.need(facts);
             let is_known = self.abilities.kinds.contains(&lease.kind)
                 && self.abilities.queues.contains(&lease.queue);
             let mut placement =
@@ -75,14 +75,14 @@ impl Worker {
                     continue;
                 }
             }
-            if placement == Placement::NoMemory && self.is_turn_of_another_model(traits, now) {
+            if placement == Placement::NoMemory && self.is_turn_of_another_model(facts, now) {
                 self.put_off(lease.claim(), UNUSED_AFTER);
                 continue;
             }
             let is_hopeless = self.is_dormant()
                 || (placement == Placement::NoMemory && self.leasing.ahead(now) == 0);
             if is_hopeless || (is_late && placement != Placement::NoProcess) {
-                self.leasing.keep_room_for(traits, lease.task, priority(lease.priority), self.turn);
+                self.leasing.keep_room_for(facts, lease.task, priority(lease.priority), self.turn);
                 self.server.decline(vec![lease.claim()]);
                 self.give_back(|other| {
                     other.lease.kind == lease.kind || now > other.leased + START_WITHIN
@@ -100,11 +100,11 @@ impl Worker {
 
     /// Whether the task names a model that is not loaded, while another model has its time slice. A request names only
     /// kinds, so the tasks for the loaded model can be reached only if this task is put off.
-    fn is_turn_of_another_model(&self, traits: &Traits, now: Instant) -> bool {
-        let has_own = |process: &Process| process.kept.of(&traits.load) >= SMALL_BYTES;
+    fn is_turn_of_another_model(&self, facts: &TaskFacts, now: Instant) -> bool {
+        let has_own = |process: &Process| process.kept.of(&facts.load) >= SMALL_BYTES;
         let has_slice =
             |process: &Process| process.kept.has_model() && process.lasting_slice(now).is_some();
-        traits.names_model
+        facts.names_model
             && !self.keeps_order()
             && !self.processes.values().any(has_own)
             && self.processes.values().any(has_slice)
@@ -112,9 +112,9 @@ impl Worker {
 
     /// Hands a task back to the server if it is known to need more than `--mem`, so that a larger worker can take it.
     /// Returns whether it did so.
-    pub(super) fn return_if_too_large(&mut self, lease: &Lease, traits: &Traits) -> bool {
+    pub(super) fn return_if_too_large(&mut self, lease: &Lease, facts: &TaskFacts) -> bool {
         let Some(budget_bytes) = self.options.limits.strict_bytes() else { return false };
-        if let Some(bytes) = traits.given_bytes.filter(|bytes| *bytes > budget_bytes) {
+        if let Some(bytes) = facts.given_bytes.filter(|bytes| *bytes > budget_bytes) {
             tracing::warn!(
                 kind = lease.kind,
                 "leaving a task of {} to a worker with more than {}",
@@ -141,7 +141,7 @@ impl Worker {
     }
 
     /// Returns the waiting tasks that are `unwanted`.
-    pub(super) fn give_back(&mut self, unwanted: impl Fn(&Waiting) -> bool) {
+    pub(super) fn give_back(&mut self, unwanted: impl Fn(&WaitingTask) -> bool) {
         let returned: std::collections::VecDeque<_>;
         (returned, self.waiting) = self.waiting.drain(..).partition(unwanted);
         self.server.decline(returned.iter().map(|it| it.lease.claim()).collect());
@@ -150,7 +150,7 @@ impl Worker {
     fn start(
         &mut self,
         number: u64,
-        Waiting { lease, leased, traits }: Waiting,
+        WaitingTask { lease, leased, facts }: WaitingTask,
         memory: Assignment,
     ) {
         let Some(process) = self.processes.get_mut(&number) else { return };
@@ -163,8 +163,8 @@ impl Worker {
             memory,
             timeout: timeout.map(|timeout| (leased, timeout)),
             failure: None,
-            is_rerun: self.estimates.need(&traits).is_rerun,
-            traits,
+            is_rerun: self.estimates.need(&facts).is_rerun,
+            facts,
             has_begun: false,
             later: None,
             may_wait: lease.attempts_max > 1
@@ -273,10 +273,10 @@ impl Worker {
         // allocate it too.
         let held_bytes = task.memory.used_bytes.saturating_sub(self.starts.fresh_bytes);
         let needed_bytes =
-            grown_bytes + process.kept.loaded_by_first(&task.traits.load).min(held_bytes);
+            grown_bytes + process.kept.loaded_by_first(&task.facts.load).min(held_bytes);
         let has_loaded =
-            process.kept.of(&task.traits.load) < SMALL_BYTES && kept_bytes >= SMALL_BYTES;
-        process.kept.note(&task.traits.load, kept_bytes);
+            process.kept.of(&task.facts.load) < SMALL_BYTES && kept_bytes >= SMALL_BYTES;
+        process.kept.note(&task.facts.load, kept_bytes);
         // A process that has become large without ever queueing in the ledger gets no slice.
         let more_bytes = task.memory.reservation_bytes.saturating_sub(task.memory.used_bytes);
         let has_queued = self.starts.fresh_bytes.max(more_bytes) >= SMALL_BYTES;
@@ -284,7 +284,7 @@ impl Worker {
         {
             let loading = self.starts.took + if has_loaded { ran } else { Duration::ZERO };
             process.slice = Some(TimeSlice::new(process.turn, task.memory.priority, loading, now));
-        } else if process.is_loaded_for(&task.traits.load)
+        } else if process.is_loaded_for(&task.facts.load)
             && let Some(slice) = &mut process.slice
         {
             slice.note_use(task.memory.priority, now);
@@ -306,9 +306,9 @@ impl Worker {
         if task.may_wait && ran < AHEAD_TIME {
             self.leasing.note_short_end(now);
         }
-        if let Some(measurement) = self.estimates.learn(&task.traits, needed_bytes, ran) {
+        if let Some(measurement) = self.estimates.learn(&task.facts, needed_bytes, ran) {
             if needed_bytes >= crate::rules::equal_share_bytes(self.options.limits) {
-                let (task, kind) = (task.claim.task, task.traits.kind);
+                let (task, kind) = (task.claim.task, task.facts.kind);
                 tracing::info!(
                     task,
                     kind,

@@ -37,7 +37,7 @@ enum PatternPart {
 
 /// The paths that a [`FileSet`] matches.
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct MatchedPaths {
     /// The matched paths. Directories are among them only if they are empty.
     matches: BTreeMap<PathBuf, Match>,
     /// The patterns that match nothing, not even an empty directory.
@@ -89,13 +89,13 @@ impl FileSet {
 
     /// The files that [`find`](Self::find) finds; an empty list if the search fails.
     pub fn files(&self, directory: &Path) -> Vec<PathBuf> {
-        self.find(directory).iter().flat_map(Found::files).cloned().collect()
+        self.find(directory).iter().flat_map(MatchedPaths::files).cloned().collect()
     }
 
     /// Finds the paths that the patterns match, relative to `directory`. An empty `directory` means the working
     /// directory.
-    pub(super) fn find(&self, directory: &Path) -> Result<Found, Unreadable> {
-        let mut found = Found::default();
+    pub(super) fn find(&self, directory: &Path) -> Result<MatchedPaths, Unreadable> {
+        let mut found = MatchedPaths::default();
         for pattern in &self.0 {
             let mut search = Search::default();
             pattern.paths.iter().try_for_each(|parts| search.start(directory, parts))?;
@@ -113,7 +113,7 @@ impl FileSet {
     }
 }
 
-impl Found {
+impl MatchedPaths {
     /// The matched files and empty directories.
     pub(super) fn paths(&self) -> impl Iterator<Item = &PathBuf> {
         self.matches.keys()

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use super::digest::{self, Digests, Snapshot};
-use super::file_set::Found;
+use super::file_set::MatchedPaths;
 use super::record::{self, Hashes, TaskRecord};
 use super::{Fingerprinted, TaskSpec, TrackedNode};
 use crate::log::change::{Change, ChangeKind};
@@ -170,7 +170,7 @@ impl TaskScan {
 fn outputs_of(
     now: SystemTime,
     dependency: &TrackedNode,
-    written: &Found,
+    written: &MatchedPaths,
     known: &Digests,
 ) -> Result<Snapshot, Change> {
     let found = dependency.spec.outputs.find(&dependency.spec.directory)?;

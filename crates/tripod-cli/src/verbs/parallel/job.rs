@@ -31,7 +31,7 @@ use crate::verbs::front_end::{StdoutMark, open_terminal};
 use tripod_batch::Stop;
 use tripod_batch::output::report::reason_with_hint;
 use tripod_batch::output::results_dir::{self, ResultFiles};
-use tripod_batch::output::{ComposedCommand, ConsoleWriter, Finished, Tag, Travel};
+use tripod_batch::output::{ComposedCommand, ConsoleWriter, Finished, Tag, RemoteSetup};
 
 #[derive(Debug)]
 pub(super) struct ParallelJob {
@@ -379,7 +379,7 @@ impl ComposedCommand for ParallelJob {
         self.retries
     }
 
-    fn travel(&self) -> io::Result<Travel> {
+    fn remote_setup(&self) -> io::Result<RemoteSetup> {
         self.write_copies()?;
         self.announce();
         let ([mut sent, returned], temporary) =
@@ -392,7 +392,7 @@ impl ComposedCommand for ParallelJob {
         let input = self.resources().data.clone().map(|data| Arc::new(move || open(&data)) as _);
         let mut variables = self.variables();
         variables.push(("PARALLEL_PID".into(), std::process::id().to_string().into()));
-        Ok(Travel { variables, directory: self.directory.clone(), sent, returned, input })
+        Ok(RemoteSetup { variables, directory: self.directory.clone(), sent, returned, input })
     }
 
     fn live_texts(&self) -> (Option<Tag>, Vec<u8>) {

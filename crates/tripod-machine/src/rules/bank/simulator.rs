@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::Verdict;
 use super::tests::cap;
 use crate::estimates::{Features, Observation, Peak, Prior};
-use crate::rules::accounts::{Accounts, Bounds, Request};
+use crate::rules::accounts::{Accounts, RunLimits, Request};
 use workload::{LARGEST_MIB, Program, Shape, Sizes};
 
 mod workload;
@@ -90,7 +90,7 @@ impl Simulation {
             );
         }
         let pools = &[cap((self.budget_mib * MIB) as u64)];
-        let orders = self.accounts.decide(&Bounds {
+        let orders = self.accounts.decide(&RunLimits {
             pools,
             rivals: &[],
             jobs: self.jobs,

@@ -28,7 +28,7 @@ pub(crate) const STANDSTILL_NS: u64 = 8 * TURN_NS;
 
 /// When a request may pass the requests of other lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Order {
+pub(super) enum PassingRule {
     #[default]
     Usual,
     Open,
@@ -63,13 +63,13 @@ struct Turn {
 
 /// The first request that waits at a budget, and how long it has been first.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Standing {
+pub(crate) struct FirstWaiter {
     pub(crate) node: NodeId,
     pub(crate) first: Ticket,
     pub(crate) age_ns: u64,
 }
 
-impl Standing {
+impl FirstWaiter {
     /// Whether the wait is long enough to count as a standstill, and is now in one of the periods that are never
     /// strict.
     pub(crate) fn is_open_standstill(self) -> bool {
@@ -83,12 +83,12 @@ fn period(age_ns: u64) -> Option<u32> {
 }
 
 impl Turn {
-    fn order(&self) -> Order {
+    fn order(&self) -> PassingRule {
         match (period(self.age_ns), self.first.zip(self.strict_from_ns())) {
-            (None, _) if self.begins_open => Order::Open,
-            (_, Some(((first, _), _))) => Order::StrictFor(first),
-            (Some(period), _) if period % 2 == 1 => Order::Open,
-            _ => Order::Usual,
+            (None, _) if self.begins_open => PassingRule::Open,
+            (_, Some(((first, _), _))) => PassingRule::StrictFor(first),
+            (Some(period), _) if period % 2 == 1 => PassingRule::Open,
+            _ => PassingRule::Usual,
         }
     }
 
@@ -110,13 +110,13 @@ impl Turn {
     }
 
     fn restart(&mut self) {
-        *self = Self { begins_open: self.order() == Order::Open, ..Self::default() };
+        *self = Self { begins_open: self.order() == PassingRule::Open, ..Self::default() };
     }
 }
 
 impl Turns {
-    pub(super) fn order(&self, node: NodeId) -> Order {
-        self.of_budget.get(&node).map_or(Order::Usual, Turn::order)
+    pub(super) fn order(&self, node: NodeId) -> PassingRule {
+        self.of_budget.get(&node).map_or(PassingRule::Usual, Turn::order)
     }
 
     pub(super) fn note_served(&mut self, node: NodeId, ticket: Ticket) {
@@ -128,7 +128,7 @@ impl Turns {
 impl<W> Queue<W> {
     /// Advances the time, and returns the budgets at which a new turn begins. The caller then wakes all futures that
     /// wait for a buffer, to find out whether they are still being polled.
-    pub(crate) fn review(&mut self, now_ns: u64, supply: Supply<'_>) -> Vec<Standing> {
+    pub(crate) fn review(&mut self, now_ns: u64, supply: Supply<'_>) -> Vec<FirstWaiter> {
         self.note_time(now_ns);
         let plan = self.plan(supply);
         self.turns.of_budget.retain(|node, turn| {
@@ -164,7 +164,7 @@ impl<W> Queue<W> {
             turn.first = Some((first, *since_ns));
             let before_ns = std::mem::replace(&mut turn.age_ns, now_ns - *since_ns);
             if period(before_ns) != period(turn.age_ns) {
-                changed.extend(self.standing(node));
+                changed.extend(self.first_waiter(node));
             }
         }
         changed
@@ -203,15 +203,15 @@ impl<W> Queue<W> {
         self.turns.now_ns
     }
 
-    pub(crate) fn standing(&self, node: NodeId) -> Option<Standing> {
+    pub(crate) fn first_waiter(&self, node: NodeId) -> Option<FirstWaiter> {
         let turn = self.turns.of_budget.get(&node).filter(|turn| turn.is_its_stop)?;
         let (first, _) = turn.first.filter(|(first, _)| self.waiters.contains_key(first))?;
-        Some(Standing { node, first, age_ns: turn.age_ns })
+        Some(FirstWaiter { node, first, age_ns: turn.age_ns })
     }
 
     /// Finds a budget whose queue has not moved for `timeout_ns`, and whose first request has itself waited that long.
-    pub(crate) fn stalled_for(&self, timeout_ns: u64) -> Option<Standing> {
-        let mut all = self.turns.of_budget.keys().filter_map(|&node| self.standing(node));
+    pub(crate) fn stalled_for(&self, timeout_ns: u64) -> Option<FirstWaiter> {
+        let mut all = self.turns.of_budget.keys().filter_map(|&node| self.first_waiter(node));
         all.find(|it| it.age_ns.min(self.waited_ns(it.first)) >= timeout_ns)
     }
 

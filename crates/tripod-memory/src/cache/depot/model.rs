@@ -9,7 +9,7 @@ use std::ptr::NonNull;
 use loom::sync::Arc;
 use loom::thread;
 
-use super::{Batch, CELLS, Depot, Seen};
+use super::{Batch, CELLS, Depot, SampledStates};
 use crate::cache::guard::{Guard, MAGAZINES, heavy_fence};
 
 fn batch<const N: usize>(slots: [usize; N]) -> Batch {
@@ -135,7 +135,7 @@ fn a_batch_is_stale_or_taken_never_both() {
     loom::model(|| {
         let depot = Arc::new(Depot::new());
         assert!(depot.put(&batch([1, 2]), CELLS));
-        let mut seen = Seen::default();
+        let mut seen = SampledStates::default();
         depot.take_stale(&mut seen, |_| unreachable!("it was not seen before"));
         let taker = thread::spawn({
             let depot = Arc::clone(&depot);

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use crate::accounting::ledger::{NodeId, ROOT};
-use crate::engine::limits::Standing;
+use crate::engine::limits::LimitStatus;
 use crate::engine::{Engine, collector};
 
 type Measure = Box<dyn Fn() -> u64 + Send + Sync>;
@@ -18,7 +18,7 @@ type Measure = Box<dyn Fn() -> u64 + Send + Sync>;
 /// The heap of one scheduler. Its atomics synchronise no other memory, so all accesses are Relaxed.
 pub(crate) struct CountedHeap {
     /// The scheduler's budget and the budgets above it.
-    path: Vec<Step>,
+    path: Vec<BudgetOnPath>,
     /// Measures the bytes that the scheduler's tasks have allocated or are expected to allocate, beyond their
     /// reservations in the ledger.
     of_tasks: Measure,
@@ -27,9 +27,9 @@ pub(crate) struct CountedHeap {
     wanted_bytes: AtomicU64,
 }
 
-struct Step {
+struct BudgetOnPath {
     node: NodeId,
-    standing: Arc<Standing>,
+    limit_status: Arc<LimitStatus>,
     /// The highest use of this budget that was measured.
     peak_bytes: AtomicU64,
 }
@@ -44,7 +44,7 @@ pub(crate) struct Heaps {
 impl CountedHeap {
     /// The scheduler's budget and the budgets above it, each with its limit.
     pub(crate) fn limits(&self) -> impl Iterator<Item = (NodeId, u64)> {
-        self.path.iter().map(|step| (step.node, step.standing.limit_bytes()))
+        self.path.iter().map(|step| (step.node, step.limit_status.limit_bytes()))
     }
 }
 
@@ -105,9 +105,9 @@ impl Engine {
         outside: fn() -> u64,
     ) -> Arc<CountedHeap> {
         let state = self.lock();
-        let step = |node: NodeId| Step {
+        let step = |node: NodeId| BudgetOnPath {
             node,
-            standing: Arc::clone(&state.records[node].standing),
+            limit_status: Arc::clone(&state.records[node].limit_status),
             peak_bytes: AtomicU64::new(0),
         };
         let path = state.ledger.path(node).map(step).collect();

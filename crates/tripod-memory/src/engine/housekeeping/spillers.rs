@@ -88,10 +88,10 @@ struct Shared {
 struct List {
     next_id: u64,
     /// The spillers by ID, which is the order of registration.
-    entries: BTreeMap<u64, Arc<Entry>>,
+    entries: BTreeMap<u64, Arc<RegisteredSpiller>>,
 }
 
-struct Entry {
+struct RegisteredSpiller {
     spiller: Weak<dyn Spill>,
     /// The budget to which the spiller's bytes are charged. That budget cannot be removed while this entry exists.
     node: NodeId,
@@ -109,7 +109,7 @@ impl Spillers {
     ) -> SpillRegistration {
         let spiller: Arc<dyn Spill> = spiller.clone();
         let spiller = Arc::downgrade(&spiller);
-        let entry = Arc::new(Entry { spiller, node, _budget: budget, lock: TryLock::default() });
+        let entry = Arc::new(RegisteredSpiller { spiller, node, _budget: budget, lock: TryLock::default() });
         let mut list = self.shared.lock();
         let id = list.next_id;
         list.next_id += 1;
@@ -190,14 +190,14 @@ impl Shared {
     }
 
     /// The registered spillers.
-    fn entries(&self) -> Vec<(u64, Arc<Entry>)> {
+    fn entries(&self) -> Vec<(u64, Arc<RegisteredSpiller>)> {
         self.lock().entries.iter().map(|(&id, entry)| (id, entry.clone())).collect()
     }
 }
 
-impl fmt::Debug for Entry {
+impl fmt::Debug for RegisteredSpiller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Entry").field("lock", &self.lock).finish_non_exhaustive()
+        f.debug_struct("RegisteredSpiller").field("lock", &self.lock).finish_non_exhaustive()
     }
 }
 
@@ -205,7 +205,7 @@ impl fmt::Debug for Entry {
 struct Candidate {
     id: u64,
     bytes: u64,
-    entry: Arc<Entry>,
+    entry: Arc<RegisteredSpiller>,
     spiller: Arc<dyn Spill>,
 }
 

@@ -6,7 +6,7 @@ use std::panic::Location;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::{LeakReport, LeakSite, Site};
+use super::{LeakReport, LeakSite, CallSite};
 
 /// The number of locks for buffers, which are selected by address.
 const PARTS: usize = 16;
@@ -19,14 +19,14 @@ pub(super) struct LeakTable {
     next_reservation: AtomicU64,
 }
 
-type Notes<K> = HashMap<K, (Site, u64)>;
+type Notes<K> = HashMap<K, (CallSite, u64)>;
 
 fn lock<K>(notes: &Mutex<Notes<K>>) -> MutexGuard<'_, Notes<K>> {
     notes.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Adds an entry, unless its allocation fails: leak tracking must not end the process.
-fn insert<K: Hash + Eq>(notes: &mut Notes<K>, key: K, note: (Site, u64)) {
+fn insert<K: Hash + Eq>(notes: &mut Notes<K>, key: K, note: (CallSite, u64)) {
     if notes.try_reserve(1).is_ok() {
         notes.insert(key, note);
     }
@@ -52,7 +52,7 @@ impl LeakTable {
         lock(&self.buffers[(slot >> 4 ^ slot >> 12 ^ slot >> 21) % PARTS])
     }
 
-    pub(super) fn add_buffer(&self, slot: usize, bytes: u64, site: Site) {
+    pub(super) fn add_buffer(&self, slot: usize, bytes: u64, site: CallSite) {
         insert(&mut self.part(slot), slot, (site, bytes));
     }
 
@@ -60,7 +60,7 @@ impl LeakTable {
         remove(&mut self.part(slot), slot);
     }
 
-    pub(super) fn add_reservation(&self, bytes: u64, site: Site) -> u64 {
+    pub(super) fn add_reservation(&self, bytes: u64, site: CallSite) -> u64 {
         let id = self.next_reservation.fetch_add(1, Ordering::Relaxed);
         insert(&mut lock(&self.reservations), id, (site, bytes));
         id

@@ -112,7 +112,7 @@ impl Mark<'_> {
 pub fn kill_marked(mark: Mark<'_>) -> usize {
     let is_marked = |pid: &i32| environment(*pid).is_some_and(|all| mark.is_on(*pid, &all));
     let spared = lineage(own_id()).filter(is_marked).last();
-    let mut family = Family { spared, ..Family::default() };
+    let mut family = MarkedProcesses { spared, ..MarkedProcesses::default() };
     let killed = kill_in_rounds(|| {
         let is_complete = family.scan(mark);
         (!is_complete || !family.living.is_empty()).then(|| Vec::from_iter(family.living.clone()))
@@ -146,7 +146,7 @@ fn kill_in_rounds(mut find: impl FnMut() -> Option<Vec<i32>>) -> usize {
 
 /// The processes for [`kill_marked`]. They are remembered, since a process loses its environment when it begins to exit.
 #[derive(Debug, Default)]
-struct Family {
+struct MarkedProcesses {
     living: HashSet<i32>,
     /// The process groups that a process of the family leads or has led.
     groups: HashSet<i32>,
@@ -154,7 +154,7 @@ struct Family {
     spared: Option<i32>,
 }
 
-impl Family {
+impl MarkedProcesses {
     /// Drops the processes that have ended, and adds new ones. Returns false if it may have missed one.
     fn scan(&mut self, mark: Mark<'_>) -> bool {
         let known = std::mem::take(&mut self.living);

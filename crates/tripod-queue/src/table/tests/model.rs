@@ -241,9 +241,9 @@ impl Model {
                 for id in tasks {
                     let mut queues = self.queues.iter();
                     if queues
-                        .any(|q| self.shelf(&q.name, false).iter().any(|(_, kept)| *kept == id))
+                        .any(|q| self.retention_list(&q.name, false).iter().any(|(_, kept)| *kept == id))
                     {
-                        self.let_go(id, &mut more);
+                        self.end_retention(id, &mut more);
                         self.cancel_waiting([id].into(), &mut more);
                     }
                 }
@@ -873,15 +873,15 @@ impl Model {
         let settings = self.queue(queue).expect("the queue of a task is there").settings;
         let kept_max = if is_dead { settings.dead } else { settings.history }.tasks_max;
         let mut gone = Vec::new();
-        while self.shelf(queue, is_dead).len() > kept_max as usize {
-            let (_, oldest) = self.shelf(queue, is_dead)[0];
-            self.let_go(oldest, more);
+        while self.retention_list(queue, is_dead).len() > kept_max as usize {
+            let (_, oldest) = self.retention_list(queue, is_dead)[0];
+            self.end_retention(oldest, more);
             gone.push(oldest);
         }
         gone
     }
 
-    /// Trims the shelves of those tasks that were `needed`, and no longer are.
+    /// Trims the retention lists of those tasks that were `needed`, and no longer are.
     fn trim_beside(&mut self, needed: &[TaskId], more: &mut More) {
         let tasks = needed.iter().filter(|id| self.level > 1 && !self.is_needed(**id));
         let tasks = tasks.filter_map(|id| self.tasks.iter().find(|task| task.info.id == *id));
@@ -900,7 +900,7 @@ impl Model {
     }
 
     /// The ended tasks that the current command may remove from a queue, oldest first.
-    fn shelf(&self, queue: &Arc<str>, is_dead: bool) -> Vec<(Timestamp, TaskId)> {
+    fn retention_list(&self, queue: &Arc<str>, is_dead: bool) -> Vec<(Timestamp, TaskId)> {
         let mut kept = self.ended(queue, is_dead);
         kept.retain(|(_, id)| self.level == 1 || !self.is_needed(*id));
         kept
@@ -920,7 +920,7 @@ impl Model {
         kept
     }
 
-    fn let_go(&mut self, id: TaskId, more: &mut More) {
+    fn end_retention(&mut self, id: TaskId, more: &mut More) {
         let now = self.now;
         let needed = self.needs_of(id);
         let task = self.there(id);
@@ -982,10 +982,10 @@ impl Model {
         }
         for queue in self.queues.clone() {
             for (is_dead, kept) in [(false, queue.settings.history), (true, queue.settings.dead)] {
-                while let Some((at, id)) = self.shelf(&queue.name, is_dead).first().copied()
+                while let Some((at, id)) = self.retention_list(&queue.name, is_dead).first().copied()
                     && at.plus_ms(kept.age_ms) <= now
                 {
-                    self.let_go(id, more);
+                    self.end_retention(id, more);
                     self.cancel_waiting([id].into(), more);
                 }
             }

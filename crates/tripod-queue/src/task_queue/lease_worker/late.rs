@@ -12,8 +12,8 @@ use tokio::sync::oneshot;
 use super::{Event, Handler, Held, LeaseWorker, tell};
 use crate::task_queue::handler_state::{FOR_ROOM, STARTS_WITHIN, Wanted};
 use crate::task_queue::leased::Leased;
-use crate::task_queue::scheduled::Place;
-use crate::task_queue::vacancies::Found;
+use crate::task_queue::scheduled::SchedulerPlace;
+use crate::task_queue::vacancies::CheckResult;
 
 const WAIT_MAX: Duration = Duration::from_millis(250);
 /// The scheduler usually requests the memory of a new place within this time.
@@ -79,10 +79,10 @@ impl LeaseWorker {
         if waiting.flatten().any(|priority| priority < place.priority)
             && let Some(state) = self.stations.get_mut(&place.handler.name)
             && state.unstarted_priority() < Some(place.priority)
-            && let Ok(next) = Place::submit(
+            && let Ok(next) = SchedulerPlace::submit(
                 &self.scheduler,
                 Arc::clone(&state.handler),
-                &self.site,
+                &self.place_context,
                 (place.task, place.priority),
                 None,
             )
@@ -179,9 +179,9 @@ impl LeaseWorker {
             let leases = source.lease_preferring(kinds, wanted).await.unwrap_or_default();
             let suitable = leases.iter().filter(|lease| is_for_any_kind || handler.takes(lease));
             let found = match suitable.map(|lease| lease.task.priority).max() {
-                Some(highest) => Found::Tasks(highest),
-                None if leases.is_empty() && source.is_in_line(task).await => Found::Limit,
-                None => Found::Nothing,
+                Some(highest) => CheckResult::Tasks(highest),
+                None if leases.is_empty() && source.is_in_line(task).await => CheckResult::Limit,
+                None => CheckResult::Nothing,
             };
             let origin = if ready > 0 { Origin::Turn } else { Origin::Look };
             tell(&events, Event::Checked(Arc::clone(&handler.name), leases, origin, found));
@@ -194,7 +194,7 @@ impl LeaseWorker {
         name: &str,
         leases: Vec<Leased>,
         origin: Origin,
-        found: Found,
+        found: CheckResult,
     ) {
         self.start_all(leases, origin);
         if let Some(state) = self.stations.get_mut(name) {

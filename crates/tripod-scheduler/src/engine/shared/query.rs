@@ -10,7 +10,7 @@ use crate::api::status::{TaskEvent, TaskInfo, TaskStatus};
 use crate::api::why::Why;
 use crate::engine::cell::{TaskPtr, TaskRef};
 use crate::engine::extra::Extra;
-use crate::queue::{Executor, Search, Seen, TaskId, WaitReason};
+use crate::queue::{Executor, Search, TaskSnapshot, TaskId, WaitReason};
 use crate::sync::{MutexGuard, Ordering};
 
 /// How many slots a search reads before it releases the lock for others.
@@ -107,7 +107,7 @@ impl Shared {
         Some(self.describe(&state, seen))
     }
 
-    fn describe(&self, state: &SchedulerState, seen: Seen<TaskPtr>) -> TaskInfo {
+    fn describe(&self, state: &SchedulerState, seen: TaskSnapshot<TaskPtr>) -> TaskInfo {
         // SAFETY: the lock is held, and a task with a payload has not ended.
         let task = seen.payload.map(|payload| unsafe { payload.share() });
         let extra = task.as_ref().and_then(|task| task.extra());
