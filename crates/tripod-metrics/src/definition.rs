@@ -166,11 +166,13 @@ impl Definition {
 
     /// The line names of the family in all formats; no other family may use them.
     pub(crate) fn line_names(&self) -> Vec<String> {
-        let suffixes: &[&str] = match self.kind() {
-            Kind::Counter => &["", "_total", "_created"],
-            Kind::Gauge => &[""],
-            Kind::Histogram => &["", "_bucket", "_sum", "_count", "_created"],
-            Kind::Summary => &["", "_sum", "_count", "_created"],
+        let suffixes: &[&str] = match self.shape {
+            Shape::Counter | Shape::FloatCounter => &["", "_total", "_created"],
+            Shape::Gauge => &[""],
+            Shape::Classic(_) | Shape::Exponential(_) => {
+                &["", "_bucket", "_sum", "_count", "_created"]
+            }
+            Shape::Summary(_) => &["", "_sum", "_count", "_created"],
         };
         suffixes.iter().map(|suffix| format!("{}{suffix}", self.family_name())).collect()
     }

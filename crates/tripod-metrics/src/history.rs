@@ -37,9 +37,10 @@ pub use tripod_history::{
     Finding, Labels, Point, SelectError, SeriesPoints, Source, Store, StoreConfig, StoreStats, Tier,
 };
 
+use tripod_frames::Number;
+
 use crate::collector::MetricsCollector;
 use crate::definition::Definition;
-use crate::frames::Number;
 use crate::samples::{Part, Sample};
 use crate::scan::{Columns, Reader, Scan};
 use crate::snapshot::Kind;

@@ -75,7 +75,6 @@ pub mod facade;
 mod family;
 #[cfg(test)]
 mod fixtures;
-mod frames;
 mod gauge;
 mod histogram;
 #[cfg(feature = "history")]

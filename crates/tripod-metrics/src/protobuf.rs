@@ -52,6 +52,8 @@ fn write_family(message: &mut Message<'_>, family: &FamilySnapshot) {
             Kind::Gauge => 1,
             Kind::Summary => 2,
             Kind::Histogram => 4,
+            // A kind that this function does not know yet is written as `UNTYPED`.
+            _ => 3,
         },
     );
     for series in &family.series {

@@ -11,7 +11,7 @@ pub(crate) use take::{family, value};
 
 use std::time::{Duration, SystemTime};
 
-pub use crate::frames::Kind;
+pub use tripod_frames::Kind;
 
 /// All families at one moment.
 ///

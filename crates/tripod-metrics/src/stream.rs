@@ -61,9 +61,9 @@ mod feed;
 #[cfg(test)]
 mod tests;
 
-pub use crate::frames::{
+pub use feed::Feed;
+pub use tripod_frames::{
     AddError, DecodeError, Decoder, Encoder, FAMILIES_MAX, FamilyInfo, Frame, FrameKind,
     LABELS_MAX, Number, Offered, QUEUED_FRAMES_MAX, SERIES_MAX, SYMBOL_BYTES_MAX, SeriesView,
     Subscription, Take,
 };
-pub use feed::Feed;

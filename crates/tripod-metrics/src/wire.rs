@@ -6,7 +6,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::frames::varint::{self, zigzag};
+use tripod_frames::varint::{self, zigzag};
 
 const VARINT: u64 = 0;
 const FIXED64: u64 = 1;

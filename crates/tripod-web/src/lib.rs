@@ -3,6 +3,8 @@
 //! It is compiled to WebAssembly by `cargo xtask web`, and `tripod-dashboard` contains the result. All of it is plain
 //! Rust that also runs in tests: [`App`] takes the browser's events, and returns the changes of the page. Only the
 //! module `host` talks to the browser, where `static/boot.js` is its counterpart.
+//!
+//! To change what a page shows, begin in the folder `pages`.
 
 mod action;
 mod app;
@@ -25,21 +27,5 @@ mod query;
 mod rules;
 mod tree;
 mod view;
-
-/// Includes the source of the frames from `tripod-metrics`, so that the page decodes them with the code that the server
-/// uses.
-#[allow(dead_code, unreachable_pub, unused_imports, reason = "the page only reads frames")]
-#[path = "../../tripod-metrics/src"]
-mod metrics {
-    pub(crate) mod frames;
-}
-
-/// Includes the source that picks an error's headline from `tripod-queue`, so that a row shows the same line by which
-/// the server groups errors.
-#[allow(dead_code, unreachable_pub, reason = "the page only needs the line")]
-#[path = "../../tripod-queue/src/table/headline.rs"]
-mod headline;
-
-use metrics::frames;
 
 pub use app::App;

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::frames::{Decoder, SeriesView};
+use tripod_frames::{Decoder, SeriesView};
 
 /// A frame that claims to be longer than this is treated as a broken stream.
 const FRAME_BYTES_MAX: usize = 32 << 20;
@@ -269,7 +269,7 @@ pub(crate) fn rates(past: &VecDeque<Moment>, total: fn(&Moment) -> f64) -> Vec<(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::frames::{Encoder, FamilyInfo, Kind, Number};
+    use tripod_frames::{Encoder, FamilyInfo, Kind, Number};
 
     fn with_length(frame: &[u8]) -> Vec<u8> {
         [&(frame.len() as u32).to_le_bytes(), frame].concat()

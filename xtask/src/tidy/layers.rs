@@ -9,15 +9,20 @@ use super::manifests::{Crate, members, workspace};
 use super::tree::Tree;
 
 /// Every crate of the workspace, and what it may use of ours; the table of the same content is in `ARCHITECTURE.md`.
-const LAYERS: [(&str, &[&str]); 22] = [
+const LAYERS: [(&str, &[&str]); 24] = [
     ("tripod-os", &[]),
     ("tripod-history", &["tripod-os"]),
-    ("tripod-metrics", &["tripod-history", "tripod-os"]),
+    ("tripod-frames", &[]),
+    ("tripod-metrics", &["tripod-frames", "tripod-history", "tripod-os"]),
     ("tripod-memory", &["tripod-metrics", "tripod-os"]),
     ("tripod-model", &["tripod-os"]),
     ("tripod-scheduler", &["tripod-os", "tripod-metrics", "tripod-memory", "tripod-model"]),
     ("tripod-api", &[]),
-    ("tripod-queue", &["tripod-api", "tripod-metrics", "tripod-os", "tripod-scheduler"]),
+    ("tripod-headline", &[]),
+    (
+        "tripod-queue",
+        &["tripod-api", "tripod-headline", "tripod-metrics", "tripod-os", "tripod-scheduler"],
+    ),
     ("tripod-dashboard", &[]),
     (
         "tripod",
@@ -90,7 +95,7 @@ const LAYERS: [(&str, &[&str]); 22] = [
             "tripod-dashboard",
         ],
     ),
-    ("tripod-web", &["tripod-api"]),
+    ("tripod-web", &["tripod-api", "tripod-frames", "tripod-headline"]),
     ("xtask", &[]),
 ];
 

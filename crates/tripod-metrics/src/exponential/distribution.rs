@@ -1,7 +1,8 @@
 //! Counts by bucket as plain data, with differences, totals, quantiles and a compact encoding.
 
+use tripod_frames::varint::{put, unzigzag, zigzag};
+
 use super::Scale;
-use crate::frames::varint::{put, unzigzag, zigzag};
 
 /// The counts of a series, or of a time span.
 ///

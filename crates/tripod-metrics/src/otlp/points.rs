@@ -1,7 +1,8 @@
 //! The data points of OTLP, one per series. Field numbers differ between types of points.
 
+use tripod_frames::varint;
+
 use super::{EXPONENTIAL_BUCKETS_MAX, write_attributes};
-use crate::frames::varint;
 use crate::snapshot::{
     Exemplar, ExponentialSnapshot, HistogramSnapshot, SeriesSnapshot, SummarySnapshot, Value,
 };

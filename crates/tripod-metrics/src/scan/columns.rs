@@ -5,9 +5,10 @@
 
 use std::collections::HashMap;
 
+use tripod_frames::Number;
+
 use super::{FamilyScan, Scan};
 use crate::definition::Definition;
-use crate::frames::Number;
 use crate::samples::{Part, Sample};
 use crate::series::SeriesId;
 

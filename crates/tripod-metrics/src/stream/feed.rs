@@ -2,7 +2,8 @@
 
 use std::collections::HashMap;
 
-use crate::frames::{Encoder, FamilyInfo, Frame, Number};
+use tripod_frames::{Encoder, FamilyInfo, Frame, Number};
+
 use crate::samples::{self, Part, Sample};
 use crate::snapshot::{FamilySnapshot, SeriesSnapshot, Snapshot};
 use crate::wire::unix_ms;

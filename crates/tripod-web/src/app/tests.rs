@@ -61,7 +61,7 @@ impl Page {
     /// Sends the first frame of the stream of metrics, which must be open.
     fn frame(&mut self, time_ms: i64) {
         assert!(self.streams.iter().any(|(stream, _)| *stream == METRICS));
-        let mut encoder = crate::frames::Encoder::new(1);
+        let mut encoder = tripod_frames::Encoder::new(1);
         encoder.tick(time_ms, &[]);
         let frame = encoder.key_frame();
         self.app.take_chunk(METRICS, &(frame.bytes.len() as u32).to_le_bytes());

@@ -1,9 +1,10 @@
 //! Shows the scheduler's tasks in a program, which the page knows only from metrics: the tasks that block their
 //! threads, and the heap of tasks.
 
+use tripod_frames::SeriesView;
+
 use super::parts::{number, table, wide};
 use crate::format::{NONE, bytes, count, duration, many};
-use crate::frames::SeriesView;
 use crate::live::{HEAP, Live, label};
 use crate::view::{Element, block, element, text};
 

@@ -4,12 +4,13 @@ use tripod_api::{
     StateCounts, Summary, Task, TaskQuery, TaskState, WAITS_IN_LINE, is_command_queue,
 };
 
+use tripod_headline::headline;
+
 use super::parts::{button, link, loading, number, problem, state, table, task_link, time, wide};
 use crate::action::{Action, Change, Target};
 use crate::app::App;
 use crate::app::ask::{ROWS, ROWS_MAX};
 use crate::format::{count, many};
-use crate::headline::headline;
 use crate::list::Row;
 use crate::place::{Place, all_of};
 use crate::view::{Element, Node, block, element, text};

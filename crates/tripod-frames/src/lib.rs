@@ -1,7 +1,11 @@
-//! The frames of the live stream: how they are written and read.
+//! The frames in which Tripod streams live metrics: how they are written and read.
 //!
-//! This module uses nothing from the rest of the crate, and needs no operating system. So the dashboard can include the
-//! same source to decode frames in the browser.
+//! A server writes frames with an [`Encoder`], and a client applies them to a [`Decoder`]. A [`Subscription`] decides
+//! which frames a slow client gets.
+//!
+//! Programs use these types through the module `stream` of `tripod-metrics`, which describes the format and has an
+//! example. They are a crate of their own so that the dashboard can decode frames in the browser. The crate therefore
+//! has no dependencies, and uses no clock, thread or file.
 
 mod decoder;
 mod encoder;
@@ -12,7 +16,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod value;
-pub(crate) mod varint;
+pub mod varint;
 
 pub use decoder::{DecodeError, Decoder};
 pub use encoder::{AddError, Encoder};

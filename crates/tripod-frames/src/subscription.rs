@@ -39,8 +39,7 @@ pub enum Take<B> {
 ///
 /// # Examples
 /// ```
-/// use tripod_metrics::stream::{FrameKind, Offered, Subscription, Take};
-///
+/// # use tripod_frames::{FrameKind, Offered, Subscription, Take};
 /// let mut subscription = Subscription::new();
 /// assert_eq!(subscription.take(), Take::KeyFrame);
 /// for frame in ["second", "third"] {
