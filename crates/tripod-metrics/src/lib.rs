@@ -5,38 +5,6 @@
 //! [`Gauge`] or [`Histogram`]. [`encode_text`](MetricsCollector::encode_text) writes all series as
 //! a page in the Prometheus text format.
 //!
-//! Guarantees:
-//! - counters are exact, and no update is lost under any number of threads;
-//! - a histogram's count, buckets and sum always agree;
-//! - two series are the same only if all their label values are equal;
-//! - a name that is registered with two definitions is an error that names both places in the code;
-//! - every page is valid, whatever help texts and label values contain;
-//! - no lock is held while user code runs.
-//!
-//! This crate knows nothing of the other crates.
-//!
-//! # Limits
-//! - A page is not one moment: each counter and each histogram is consistent, but not all of them
-//!   together.
-//! - Recording in a signal handler or a global allocator may lose the value or deadlock.
-//! - Each thread takes 4 KiB for each group of 512 cells that it writes to. It frees the cells of a
-//!   dropped collector when it next needs new ones, or ends.
-//! - The first value in a page of 32 exponential buckets takes a short lock, and an exemplar takes
-//!   a lock of its family.
-//! - The sum of a histogram is a sum of `f64` values, with its rounding.
-//! - While a client follows the live stream, each tick copies the names and labels of all series.
-//!
-//! # Features
-//! All are off by default:
-//! - `facade`: records what other crates report through the `metrics` facade; see `facade`.
-//! - `history`: an in-process history of all series, in memory and in files; see `history`.
-//! - `http`: serves the page in all formats, with an axum router or any server that uses the `http`
-//!   types; see `http`.
-//! - `otlp`, `remote-write`: pushes to other systems; see `otlp`, `remote_write`. Both need `push`.
-//! - `process`: the `process_*` metrics of this process; see `process`.
-//! - `tokio`: metrics of a tokio runtime; see `runtime`.
-//! - `tracing`: a layer that measures the duration of spans; see `spans`.
-//!
 //! # Examples
 //! ```
 //! use tripod_metrics::MetricsCollector;
@@ -61,6 +29,41 @@
 //! assert!(page.contains("request_seconds_bucket{le=\"0.1\"} 1\n"));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
+//!
+//! # Start with these
+//! | type | use it to |
+//! |---|---|
+//! | [`MetricsCollector`] | register metrics, and write the page |
+//! | [`Counter`] | count events, such as requests |
+//! | [`Gauge`] | show a number that goes up and down, such as open connections |
+//! | [`Histogram`] | count values in buckets, such as the sizes of responses |
+//! | [`Timer`] | measure durations |
+//! | [`Summary`] | get quantiles of recent values |
+//! | [`Family`] | split a metric by labels, such as the status of a response |
+//!
+//! The [modules](#modules) have the rest, by topic. The crate knows nothing of tasks and memory.
+//!
+//! # Guarantees
+//! - counters are exact, and no update is lost under any number of threads;
+//! - a histogram's count, buckets and sum always agree;
+//! - two series are the same only if all their label values are equal;
+//! - a name that is registered with two definitions is an error that names both places in the code;
+//! - every page is valid, whatever help texts and label values contain;
+//! - no lock is held while user code runs.
+//!
+//! A page is not one moment: each counter and each histogram is consistent, but not all of them together.
+//! [`recording`] lists the other limits.
+//!
+//! # Features
+//! All are off by default:
+//! - `facade`: records what other crates report through the `metrics` facade; see `facade`.
+//! - `history`: an in-process history of all series, in memory and in files; see `history`.
+//! - `http`: serves the page in all formats, with an axum router or any server that uses the `http`
+//!   types; see `http`.
+//! - `otlp`, `remote-write`: pushes to other systems; see `otlp`, `remote_write`. Both need `push`.
+//! - `process`: the `process_*` metrics of this process; see `process`.
+//! - `tokio`: metrics of a tokio runtime; see `runtime`.
+//! - `tracing`: a layer that measures the duration of spans; see `spans`.
 
 mod bounds;
 mod cells;
@@ -118,27 +121,29 @@ mod timer;
 mod typed;
 mod wire;
 
-pub use collector::{MetricsCollector, MetricsCollectorBuilder};
-pub use counter::{Counter, FloatCounter};
-pub use definition::{BUCKETS_MAX, OVERFLOW_LABEL};
-#[allow(deprecated, reason = "the previous name of `ConflictKind`")]
-pub use error::Clash;
-pub use error::{ConflictKind, LabelError, RegisterError};
-pub use exemplars::ExemplarError;
-pub use family::{DEFAULT_SERIES_MAX, Family, FamilyBuilder, TypedFamilyBuilder};
+// These modules sort the public items by topic, and contain only documentation and re-exports.
+pub mod recording;
+pub mod registration;
+pub mod sampling;
+pub mod typed_labels;
+
+pub use collector::MetricsCollector;
+pub use counter::Counter;
+pub use error::{LabelError, RegisterError};
+pub use family::{Family, FamilyBuilder};
 pub use gauge::Gauge;
-pub use histogram::{DEFAULT_BUCKETS, Histogram};
-pub use live::Subscriber;
-pub use metric::Metric;
+pub use histogram::Histogram;
 pub use page::{OPENMETRICS_CONTENT_TYPE, TEXT_CONTENT_TYPE};
-pub use rates::{Rates, SeriesRate};
-pub use resume::{ResumeError, Resumed, Start};
-pub use sampler::{Sampler, SamplerBuilder};
-pub use summary::{DEFAULT_QUANTILES, DEFAULT_WINDOWS, Summary};
-pub use timer::{Timed, Timer, TimerGuard};
+pub use summary::Summary;
+pub use timer::Timer;
 #[doc(hidden)]
 pub use typed::Interner;
-pub use typed::{LABEL_SETS_MAX, LabelSet, LabelValue, TypedFamily};
+
+// Every item of a topic can also be imported from the root. A glob keeps the items off the first page.
+pub use recording::*;
+pub use registration::*;
+pub use sampling::*;
+pub use typed_labels::*;
 
 #[cfg(test)]
 #[cfg(not(loom))]

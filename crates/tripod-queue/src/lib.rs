@@ -1,4 +1,44 @@
-//! Durable tasks: a deterministic state machine over a log.
+//! Durable tasks: they are stored in a directory, and survive a crash of the process.
+//!
+//! A [`DurableQueue`] stores tasks in named queues. A [`TaskQueue`] runs them in this process, with one handler for each
+//! queue. If an attempt fails or the process dies, the task runs again. A handler should therefore be safe to repeat, or
+//! save its [steps](Attempt::step).
+//!
+//! # Examples
+//! ```
+//! use tripod_queue::{DurableQueue, TaskQueue};
+//! use tripod_scheduler::TaskScheduler;
+//!
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let directory = tempfile::tempdir()?;
+//! let scheduler = TaskScheduler::builder().build()?;
+//! let queue = TaskQueue::new(DurableQueue::open(directory.path())?, &scheduler)?;
+//! queue.register("greet", async |_attempt, name: String| Ok(format!("Hello, {name}"))).await?;
+//!
+//! let added = queue.enqueue("greet", &"Ada").await?;
+//! let ended = queue.durable().wait(added.id).await.expect("it is kept");
+//! assert_eq!(ended.result::<String>()?, "Hello, Ada");
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # Start with these
+//! | type | use it to |
+//! |---|---|
+//! | [`TaskQueue`] | register handlers, and add tasks for them |
+//! | [`DurableQueue`] | open a directory, and find, cancel or schedule its tasks |
+//! | [`NewTask`] | add a task with options, such as a [`Priority`] |
+//! | [`Attempt`] | report progress and save steps, within a handler |
+//! | [`Failure`] | fail an attempt, and say whether to retry |
+//! | [`TaskInfo`] | read the [`TaskState`] and the result of a task |
+//!
+//! The [modules](#modules) have the rest, by topic.
+//!
+//! # Features
+//! Both are off by default:
+//! - `cluster`: one queue on several machines, by Raft; see `cluster`.
+//! - `remote`: `RemoteQueue`, in [`handling`], runs the tasks of `tripod serve` in this process.
 
 // The futures of the simulated cluster are nested deeply.
 #![cfg_attr(test, recursion_limit = "256")]
@@ -40,27 +80,25 @@ mod timekeeper;
 mod typed;
 mod writer;
 
-pub use codec::DecodeError;
-pub use command::{AfterFailure, Claim, Command, QueueSettings, Rate, Retention};
-pub use effect::{Effect, Refusal};
-pub use engine::{Change, Durability, Lease};
+// These modules sort the public items by topic, and contain only documentation and re-exports.
+pub mod configuring;
+pub mod handling;
+pub mod leasing;
+pub mod querying;
+pub mod state_machine;
+
 pub use error::{OpenError, QueueError};
-pub use open::repair;
-pub use policy::{Policy, Recipient};
-pub use queue::{Answers, DurableQueue, DurableQueueBuilder, Enqueued, LeaseRequest, Reach};
-pub use step::{AfterSave, Step, StepContent};
-pub use table::{
-    ErrorCount, FailedAttempt, Filter, Obstacle, Page, QueueInfo, Reason, ScheduleInfo, Search,
-    Summary, Table, Trouble, headline,
-};
-pub use task::{EndInfo, LeaseInfo, NewTask, TaskId, TaskInfo, TaskState};
+pub use queue::{DurableQueue, Enqueued};
+pub use task::{NewTask, TaskId, TaskInfo, TaskState};
 #[cfg(feature = "remote")]
 #[doc(hidden)]
 pub use task_queue::remote::Requests;
-#[cfg(feature = "remote")]
-pub use task_queue::remote::{RemoteQueue, Transport};
-pub use task_queue::{Attempt, Children, Failure, Registration, Shutdown, TaskQueue};
-pub use telemetry::TelemetryError;
-pub use time::Timestamp;
+pub use task_queue::{Attempt, Failure, TaskQueue};
 pub use tripod_scheduler::Priority;
-pub use typed::ResultError;
+
+// Every item of a topic can also be imported from the root. A glob keeps the items off the first page.
+pub use configuring::*;
+pub use handling::*;
+pub use leasing::*;
+pub use querying::*;
+pub use state_machine::*;

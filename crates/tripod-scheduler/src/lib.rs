@@ -1,26 +1,8 @@
 //! Priority tasks on tokio, with limits and memory budgets.
 //!
 //! A [`TaskScheduler`] runs [`Task`]s in a tokio runtime: futures or blocking code, with a [`Priority`] and other
-//! options. More urgent tasks are polled first. A [`TaskHandle`] awaits the result and cancels the task.
-//!
-//! It guarantees that
-//! - an urgent task with a permit waits for the current polls, not for all tasks that have started. An urgent task without a
-//!   permit gets the next free one. There is one permit for each task that may [run](TaskSchedulerBuilder::concurrency);
-//! - a task can await its children whatever the limits are: it lends them its permits;
-//! - no task starves;
-//! - permits and memory of a task are free before its handle resolves, whatever its outcome;
-//! - a future that timed out or was cancelled is dropped, not left running;
-//! - a panic in a future, a destructor or a callback affects only its own task;
-//! - every accepted task is in exactly one count of the [`ShutdownReport`].
-//!
-//! The scheduler can also [count the heap](TaskSchedulerBuilder::count_heap) of each task against the budget. A future that
-//! blocks its thread is [reported](TaskSchedulerBuilder::report_blocking_after) but cannot be interrupted, and no task
-//! survives the process. [`TaskStatus`] shows the life of a task, and `docs/design/library.md` explains the design.
-//!
-//! # Features
-//! - `rayon`: `Task::compute` runs code on a rayon pool.
-//! - `serde`: [`Why`] can be serialised.
-//! - `tower`: `SchedulerLayer` runs the requests of a service as tasks.
+//! options. More urgent tasks are polled first, and a task that declares its memory starts only when that memory is
+//! reserved. A [`TaskHandle`] awaits the result and cancels the task.
 //!
 //! # Examples
 //! ```
@@ -41,6 +23,38 @@
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! # Start with these
+//! | type | use it to |
+//! |---|---|
+//! | [`TaskScheduler`] | set the limits, submit tasks, and shut down |
+//! | [`Task`] | describe a piece of work and its options |
+//! | [`Priority`] | say how urgent a task is |
+//! | [`TaskHandle`] | await or cancel a task |
+//! | [`TaskContext`] | let a running task report its progress and reach its memory |
+//! | [`Retry`] | try a failed task again |
+//!
+//! The [modules](#modules) have the rest, by topic.
+//!
+//! # Guarantees
+//! The scheduler guarantees that
+//! - an urgent task with a permit waits for the current polls, not for all tasks that have started. An urgent task without a
+//!   permit gets the next free one. There is one permit for each task that may [run](TaskSchedulerBuilder::concurrency);
+//! - a task can await its children whatever the limits are: it lends them its permits;
+//! - no task starves;
+//! - permits and memory of a task are free before its handle resolves, whatever its outcome;
+//! - a future that timed out or was cancelled is dropped, not left running;
+//! - a panic in a future, a destructor or a callback affects only its own task;
+//! - every accepted task is in exactly one count of the [`ShutdownReport`].
+//!
+//! The scheduler can also [count the heap](TaskSchedulerBuilder::count_heap) of each task against the budget. A future that
+//! blocks its thread is [reported](TaskSchedulerBuilder::report_blocking_after) but cannot be interrupted, and no task
+//! survives the process. [`TaskStatus`] shows the life of a task, and `docs/design/library.md` explains the design.
+//!
+//! # Features
+//! - `rayon`: `Task::compute` runs code on a rayon pool.
+//! - `serde`: [`Why`] can be serialised.
+//! - `tower`: the module `request_tasks` runs the requests of a service as tasks.
 
 // `queue` and `heap` decide, `admission` gives tasks their memory, `engine` runs them, and `api` has the types that users
 // hold. Each module may import only the modules before it in this list, and the errors and reports of `api`;
@@ -53,33 +67,31 @@ mod heap;
 mod queue;
 mod sync;
 
-pub use api::builder::{BuildError, Overflow, TaskMemory, TaskSchedulerBuilder};
-pub use api::cancel_on_drop::CancelOnDrop;
-pub use api::context::TaskContext;
-pub use api::error::{SubmitError, TaskError, TelemetryError};
-pub use api::events::{EventsError, TaskEvents, TaskWatch};
-pub use api::group::TaskGroup;
-pub use api::handle::TaskHandle;
-pub use api::kind_limits::KindLimits;
-pub use api::local::LocalTaskHandle;
-#[allow(deprecated, reason = "the previous name of `MissedRuns`")]
-pub use api::recurrence::Missed;
-pub use api::recurrence::{MissedRuns, Recurrence, RecurrenceError};
-pub use api::recurring::RecurringTask;
-pub use api::retry::Retry;
-pub use api::scheduler::{TaskFilter, TaskScheduler};
-pub use api::shutdown::{Shutdown, ShutdownReport, UnstartedTask};
-pub use api::stats::{HeapStats, KindHeapStats, LongPoll, SchedulerStats, TaskHeapStats};
-pub use api::status::{Progress, TaskEnd, TaskEvent, TaskInfo, TaskStatus};
-pub use api::task::Task;
+// These modules sort the public items by topic, and contain only documentation and re-exports.
+pub mod admitting;
+pub mod inspection;
+pub mod recurring;
 #[cfg(feature = "tower")]
-pub use api::tower::{
-    CountedBody, HttpSchedulerLayer, Scheduled, ScheduledBody, ScheduledHttp, SchedulerLayer,
-};
-pub use api::why::Why;
-pub use queue::discipline::Discipline;
+pub mod request_tasks;
+pub mod stopping;
+pub mod task_handles;
+
+pub use api::builder::TaskSchedulerBuilder;
+pub use api::context::TaskContext;
+pub use api::error::{SubmitError, TaskError};
+pub use api::handle::TaskHandle;
+pub use api::retry::Retry;
+pub use api::scheduler::TaskScheduler;
+pub use api::task::Task;
+pub use queue::TaskId;
 pub use queue::drain::Drain;
-pub use queue::lifecycle::StopReason;
-pub use queue::policy::Policy;
-pub use queue::{TaskId, WaitReason};
-pub use tripod_model::{ParsePriorityError, Priority};
+pub use tripod_model::Priority;
+
+// Every item of a topic can also be imported from the root. A glob keeps the items off the first page.
+pub use admitting::*;
+pub use inspection::*;
+pub use recurring::*;
+#[cfg(feature = "tower")]
+pub use request_tasks::*;
+pub use stopping::*;
+pub use task_handles::*;

@@ -2,30 +2,10 @@
 //!
 //! [`Tripod::builder`] connects three components: a [`MemoryManager`] with a hard budget, a
 //! [`TaskScheduler`] that starts a task only when its memory is reserved, and a
-//! [`MetricsCollector`] that both report to. Each is a crate of its own, re-exported as [`memory`],
-//! [`scheduler`] and [`metrics`]; their main types are also at the root.
-//!
-//! The module [`queue`] adds durable tasks, which are stored in a directory and survive the
-//! process. With [`TripodBuilder::durable`] they run in this process, under the same limits as all
-//! other tasks.
-//!
-//! This crate adds no behaviour of its own; the docs of each component say what it guarantees.
-//!
-//! # Features
-//! All are off by default. Each enables the feature of the same name in one component, unless said otherwise:
-//! - `allocator-api2`: adds [`Budget`]`::allocator` to [`memory`], for collections in pooled
-//!   memory, such as those of `hashbrown`.
-//! - `cluster`: adds `cluster` to [`queue`], for one durable queue on several machines.
-//! - `dashboard`: adds `dashboard`, a page that shows what goes on in this process, live in a browser.
-//! - `protected`: adds `protected` to [`memory`], for blocks that detect and repair changed bits.
-//! - `remote`: adds `RemoteQueue` to [`queue`], which runs the tasks of `tripod serve` in this process.
-//! - `sealed`: adds `sealed` to [`memory`], for buffers that are encrypted while not in use, such
-//!   as tokens and keys.
-//! - `rayon` and `tower`: see [`scheduler`]; compute-bound tasks, and requests as tasks.
-//! - `facade`, `history`, `http`, `otlp`, `process`, `promql`, `remote-write`, `tokio` and
-//!   `tracing`: see [`metrics`].
+//! [`MetricsCollector`] that both report to.
 //!
 //! # Examples
+//! At most four tasks run at once here, and together they may reserve 256 MiB:
 //! ```
 //! use std::num::NonZeroUsize;
 //! use tripod::{Drain, Priority, Task, Tripod};
@@ -46,63 +26,41 @@
 //! # }
 //! ```
 //!
-//! A durable task is kept until it has run, even if the process crashes:
-//! ```
-//! use serde::{Deserialize, Serialize};
-//! use tripod::queue::NewTask;
-//! use tripod::{Drain, Priority, Tripod};
+//! # Start with these
+//! | type | use it to |
+//! |---|---|
+//! | [`Tripod`] | build the components, submit tasks, and shut down |
+//! | [`Task`] | describe a piece of work, with its [`Priority`] and its memory |
+//! | [`TaskHandle`] | await or cancel a task |
+//! | [`MemoryManager`] | get buffers and reservations within the budget |
+//! | [`MetricsCollector`] | add metrics of your own, and write the page for Prometheus |
 //!
-//! #[derive(Serialize, Deserialize)]
-//! struct Resize {
-//!     image: String,
-//!     width: u32,
-//! }
+//! # Where the rest is
+//! Each component is a crate of its own, re-exported as a module. This crate adds no behaviour, so the first page of each
+//! component says what it guarantees.
 //!
-//! # #[tokio::main(flavor = "current_thread")]
-//! # async fn main() -> Result<(), tripod::Error> {
-//! # let jobs = tempfile::tempdir().expect("a directory");
-//! # let jobs = jobs.path();
-//! let tripod = Tripod::builder().memory_budget_bytes(256 << 20).durable(jobs).build()?;
-//! let queue = tripod.queue()?;
-//! queue
-//!     .register("resize", |attempt, args: Resize| async move {
-//!         attempt.progress("reading").await?;
-//!         Ok(format!("{}-{}", args.width, args.image))
-//!     })
-//!     .concurrency(4)
-//!     .memory_bytes(64 << 20)
-//!     .await?;
+//! | module | content |
+//! |---|---|
+//! | [`memory`] | buffers, reservations, budgets for parts of a program, memory pressure |
+//! | [`scheduler`] | retries, limits, recurring tasks, and why a task waits |
+//! | [`metrics`] | counters, gauges, histograms, and ways to export them |
+//! | [`queue`] | durable tasks, which are stored in a directory and survive the process |
 //!
-//! let resize = Resize { image: "7.png".into(), width: 640 };
-//! let added = queue.enqueue("resize", &resize).await?;
-//! let ended = queue.durable().wait(added.id).await.expect("it is kept");
-//! assert_eq!(ended.result::<String>()?, "640-7.png");
+//! Durable tasks run in this process, under the same limits as all other tasks. [`TripodBuilder::durable`] has an example.
 //!
-//! // With a priority and other options:
-//! let urgent = NewTask::json("resize", &resize)?.priority(Priority::High).attempts(3);
-//! queue.durable().enqueue(urgent).await?;
-//! tripod.shutdown(Drain::FinishRunning).await;
-//! # Ok(())
-//! # }
-//! ```
-
-#![cfg_attr(
-    feature = "allocator-api2",
-    doc = r#"
-With `allocator-api2` a collection lives in pooled memory, under a budget:
-```
-use tripod::MemoryManager;
-use tripod::memory::allocator_api2::vec::Vec;
-
-let memory = MemoryManager::builder().build()?;
-let index = memory.budget("index").limit_bytes(64 << 10).create()?;
-let mut numbers = Vec::new_in(index.allocator());
-numbers.extend(0..1000_u64);
-assert_eq!(index.used_bytes(), 8192);
-# Ok::<(), tripod::Error>(())
-```
-"#
-)]
+//! # Features
+//! All are off by default. Each enables the feature of the same name in one component, unless said otherwise:
+//! - `allocator-api2`: adds `Budget::allocator` to [`memory`], for collections in pooled
+//!   memory, such as those of `hashbrown`.
+//! - `cluster`: adds `cluster` to [`queue`], for one durable queue on several machines.
+//! - `dashboard`: adds `dashboard`, a page that shows what goes on in this process, live in a browser.
+//! - `protected`: adds `protected` to [`memory`], for blocks that detect and repair changed bits.
+//! - `remote`: adds `RemoteQueue` to [`queue`], which runs the tasks of `tripod serve` in this process.
+//! - `sealed`: adds `sealed` to [`memory`], for buffers that are encrypted while not in use, such
+//!   as tokens and keys.
+//! - `rayon` and `tower`: see [`scheduler`]; compute-bound tasks, and requests as tasks.
+//! - `facade`, `history`, `http`, `otlp`, `process`, `promql`, `remote-write`, `tokio` and
+//!   `tracing`: see [`metrics`].
 
 #[cfg(feature = "dashboard")]
 pub mod dashboard;
@@ -120,14 +78,21 @@ pub use tripod_queue as queue;
 pub use tripod_scheduler as scheduler;
 
 pub use error::{Error, NotDurable};
-pub use memory::{Budget, Buffer, MemoryManager, MemoryStats, Reservation};
-pub use metrics::{Counter, Family, Gauge, Histogram, MetricsCollector, TEXT_CONTENT_TYPE};
-pub use scheduler::{
-    Drain, KindLimits, Priority, Recurrence, Retry, SchedulerStats, ShutdownReport, StopReason,
-    SubmitError, Task, TaskContext, TaskError, TaskHandle, TaskId, TaskScheduler,
-    TaskSchedulerBuilder, TaskStatus,
-};
+pub use memory::MemoryManager;
+pub use metrics::MetricsCollector;
+pub use scheduler::{Drain, Priority, Task, TaskHandle, TaskScheduler};
 pub use shutdown::Shutdown;
+
+// These can be imported from the root too, but only their own crates document them, which keeps the first page short.
+#[doc(hidden)]
+pub use memory::{Budget, Buffer, MemoryStats, Reservation};
+#[doc(hidden)]
+pub use metrics::{Counter, Family, Gauge, Histogram, TEXT_CONTENT_TYPE};
+#[doc(hidden)]
+pub use scheduler::{
+    KindLimits, Recurrence, Retry, SchedulerStats, ShutdownReport, StopReason, SubmitError,
+    TaskContext, TaskError, TaskId, TaskSchedulerBuilder, TaskStatus,
+};
 
 use queue::{DurableQueue, TaskQueue};
 
@@ -219,15 +184,44 @@ impl TripodBuilder {
     /// Stores durable tasks in `directory`, which is created if missing; default: no durable tasks.
     ///
     /// # Examples
+    /// A durable task is kept until it has run, even if the process crashes:
     /// ```
-    /// use tripod::Tripod;
+    /// use serde::{Deserialize, Serialize};
+    /// use tripod::queue::NewTask;
+    /// use tripod::{Drain, Priority, Tripod};
+    ///
+    /// #[derive(Serialize, Deserialize)]
+    /// struct Resize {
+    ///     image: String,
+    ///     width: u32,
+    /// }
     ///
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), tripod::Error> {
-    /// # let directory = tempfile::tempdir().expect("a directory");
-    /// # let directory = directory.path().join("jobs");
-    /// let tripod = Tripod::builder().durable(&directory).build()?;
-    /// assert_eq!(tripod.queue()?.durable().directory(), directory);
+    /// # let jobs = tempfile::tempdir().expect("a directory");
+    /// # let jobs = &jobs.path().join("jobs");
+    /// # let jobs = jobs.as_path();
+    /// let tripod = Tripod::builder().memory_budget_bytes(256 << 20).durable(jobs).build()?;
+    /// let queue = tripod.queue()?;
+    /// # assert_eq!(queue.durable().directory(), jobs);
+    /// queue
+    ///     .register("resize", |attempt, args: Resize| async move {
+    ///         attempt.progress("reading").await?;
+    ///         Ok(format!("{}-{}", args.width, args.image))
+    ///     })
+    ///     .concurrency(4)
+    ///     .memory_bytes(64 << 20)
+    ///     .await?;
+    ///
+    /// let resize = Resize { image: "7.png".into(), width: 640 };
+    /// let added = queue.enqueue("resize", &resize).await?;
+    /// let ended = queue.durable().wait(added.id).await.expect("it is kept");
+    /// assert_eq!(ended.result::<String>()?, "640-7.png");
+    ///
+    /// // With a priority and other options:
+    /// let urgent = NewTask::json("resize", &resize)?.priority(Priority::High).attempts(3);
+    /// queue.durable().enqueue(urgent).await?;
+    /// tripod.shutdown(Drain::FinishRunning).await;
     /// # Ok(())
     /// # }
     /// ```
@@ -307,6 +301,24 @@ impl Tripod {
     }
 
     /// Returns the memory manager.
+    #[cfg_attr(
+        feature = "allocator-api2",
+        doc = r#"
+# Examples
+With `allocator-api2` a collection lives in pooled memory, under a budget:
+```
+use tripod::MemoryManager;
+use tripod::memory::allocator_api2::vec::Vec;
+
+let memory = MemoryManager::builder().build()?;
+let index = memory.budget("index").limit_bytes(64 << 10).create()?;
+let mut numbers = Vec::new_in(index.allocator());
+numbers.extend(0..1000_u64);
+assert_eq!(index.used_bytes(), 8192);
+# Ok::<(), tripod::Error>(())
+```
+"#
+    )]
     #[must_use]
     pub fn memory(&self) -> &MemoryManager {
         &self.memory
