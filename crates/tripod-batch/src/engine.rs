@@ -11,8 +11,8 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tripod::MetricsCollector;
 use tripod_fleet::client::Event;
+use tripod_metrics::MetricsCollector;
 use tripod_os::process;
 use tripod_os::process::reaper::ExitStatus;
 use tripod_os::process::terminal::Terminal;
@@ -174,9 +174,9 @@ impl<'a> Engine<'a> {
             runner.environment().reaper.stop_with_children();
         }
         if let Some((listener, hosts)) = metrics {
-            displays.serve(listener, hosts, runner.tripod().metrics(), &stderr)?;
+            displays.serve(listener, hosts, runner.metrics(), &stderr)?;
         }
-        let memory = runner.tripod().memory().clone();
+        let memory = runner.memory().clone();
         let mut executor = Executor::new(runner, fleet.is_some());
         let (journal, mut resumed) = Journal::start(
             log,

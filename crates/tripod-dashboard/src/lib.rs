@@ -20,6 +20,8 @@
 //! # drop(service);
 //! ```
 
+mod metrics;
+
 use std::io::Read;
 
 use axum::Router;
@@ -32,6 +34,8 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use axum::routing::get;
 use flate2::read::GzDecoder;
+
+pub use metrics::{HAS_QUERIES, with_metrics};
 
 /// A file of the page, compressed by gzip.
 #[derive(Debug)]

@@ -196,7 +196,8 @@ impl<O: Output> Fleet<O> {
                 let _ = tool::run(reaper, words, &[]).await;
             }
             if let Some(words) = engine.cleanup(&plan.tag) {
-                exit_cleanups.push(ExitCleanup::start(reaper, words).await.map_err(io::Error::other)?);
+                exit_cleanups
+                    .push(ExitCleanup::start(reaper, words).await.map_err(io::Error::other)?);
             }
         }
         let changed = Rc::new(Notify::new());

@@ -288,7 +288,11 @@ impl Engine {
 
     /// Asks the engine for a job or pod for a worker. Do not cancel this future, or [`release`](Self::release) could
     /// overtake the request.
-    pub(crate) async fn request(&self, reaper: &Reaper, order: &WorkerRequest) -> Result<(), String> {
+    pub(crate) async fn request(
+        &self,
+        reaper: &Reaper,
+        order: &WorkerRequest,
+    ) -> Result<(), String> {
         if let Self::Kubernetes(kubernetes) = self {
             kubernetes.create(reaper, order).await
         } else {
@@ -312,7 +316,12 @@ impl Engine {
 
     /// Gives up a request that cannot get past `obstacle`, and returns the error. If a default size of Tripod was too
     /// large, later requests are smaller.
-    pub(crate) fn give_up(&self, order: &WorkerRequest, obstacle: Obstacle, is_final: bool) -> NoWorker {
+    pub(crate) fn give_up(
+        &self,
+        order: &WorkerRequest,
+        obstacle: Obstacle,
+        is_final: bool,
+    ) -> NoWorker {
         let reason = tool::in_one_line(obstacle.reason.lines());
         if let Some((pool, excess)) = self.pool_cell().zip(obstacle.excess)
             && let Some(lower) = pool.get().lowered(order.shape, excess)

@@ -277,7 +277,7 @@ pub struct Command {
     pub timeout: Option<Duration>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cancel_grace: Option<Duration>,
-    /// An index into [`Priority::ALL`](tripod::Priority::ALL).
+    /// An index into [`Priority::ALL`](tripod_scheduler::Priority::ALL).
     pub priority: usize,
     pub demand: Demand,
     /// The files to send back.

@@ -20,7 +20,7 @@ use tripod_os::private::{self, FILE_MODE};
 use tripod_os::user_dirs;
 use tripod_text::units::{Elapsed, Size};
 
-pub use course::{Activity, UsageHistory, Observation};
+pub use course::{Activity, Observation, UsageHistory};
 pub use need::{Estimate, Prior};
 pub(crate) use need::{Peers, Space};
 pub use peaks::{Features, Peak, Peaks, hash};

@@ -180,7 +180,8 @@ impl Exponential {
 
     /// Makes the series record in the file where its later blocks are. The series must not be shared yet.
     pub(crate) fn keep(&self, series: KeptSeries) {
-        self.kept.get_or_init(|| Box::new(PersistentPart { series, is_gone: AtomicBool::new(false) }));
+        self.kept
+            .get_or_init(|| Box::new(PersistentPart { series, is_gone: AtomicBool::new(false) }));
     }
 
     /// Marks the series as removed, so that the next process does not resume it.

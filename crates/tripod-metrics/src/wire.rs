@@ -101,13 +101,23 @@ pub(crate) fn put(out: &mut Vec<u8>, write: impl FnOnce(&mut Message<'_>)) {
 
 /// Appends a message preceded by its length.
 pub(crate) fn put_delimited(out: &mut Vec<u8>, write: impl FnOnce(&mut Message<'_>)) {
+    // Most messages are shorter than 128 bytes, so one byte is reserved for the length.
     let start = out.len();
+    out.push(0);
     write(&mut Message { out });
-    let mut length = Vec::with_capacity(5);
-    varint::put(&mut length, (out.len() - start) as u64);
-    // Most messages are short, so moving them by a byte or two is faster than computing their
-    // length first.
-    out.splice(start..start, length);
+    let length = out.len() - start - 1;
+    if length < 0x80 {
+        out[start] = length as u8;
+    } else {
+        widen_length(out, start, length);
+    }
+}
+
+/// Writes a length of several bytes at `start`, where only one byte was reserved.
+fn widen_length(out: &mut Vec<u8>, start: usize, length: usize) {
+    let mut encoded = Vec::with_capacity(5);
+    varint::put(&mut encoded, length as u64);
+    out.splice(start..=start, encoded);
 }
 
 /// Nanoseconds since 1970, negative before; saturates outside of the years 1677 to 2262.

@@ -174,7 +174,10 @@ impl TaskQueue {
     /// # Errors
     /// [`OpenError::Thread`] if a thread cannot be created.
     pub fn new(queue: DurableQueue, scheduler: &TaskScheduler) -> Result<Self, OpenError> {
-        Ok(Self { owner: LeaseThreadOwner::start(TaskSource::Local(queue.clone()), scheduler)?, queue })
+        Ok(Self {
+            owner: LeaseThreadOwner::start(TaskSource::Local(queue.clone()), scheduler)?,
+            queue,
+        })
     }
 
     /// Registers `handler` for the tasks of queue `name`, once the returned registration is

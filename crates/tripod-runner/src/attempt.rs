@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tripod::TaskContext;
 use tripod_machine::tuning::SHORTAGE_LASTS;
+use tripod_scheduler::TaskContext;
 
 use crate::command::{self, Finished, Outcome, Output, RunnerContext, Spec};
 use crate::monitor::{MemoryMonitor, Ticket};

@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 
 use tokio::net::unix::pipe;
 use tokio::sync::{Notify, oneshot};
-use tripod::{Priority, StopReason, TaskContext};
 use tripod_machine::resources::Uses;
 use tripod_machine::rules::Entry;
 use tripod_machine::rules::bank::Bound;
@@ -24,6 +23,7 @@ use tripod_os::process::reaper::{Exit, ExitStatus, Leftovers, Reaper};
 use tripod_os::process::terminal::Terminal;
 use tripod_os::process::{is_shortage, spares_leftovers, table};
 use tripod_os::signal::{SIGKILL, Signal};
+use tripod_scheduler::{Priority, StopReason, TaskContext};
 
 use super::child::Child;
 use super::gate::Gate;

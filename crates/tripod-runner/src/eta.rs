@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tripod::scheduler::adaptive::Forecast;
+use tripod_scheduler::adaptive::Forecast;
 
 /// This many standard deviations cover nine of ten cases.
 const DEVIATIONS: f64 = 1.64;
@@ -72,7 +72,7 @@ impl RemainingWork {
 
 #[cfg(test)]
 mod tests {
-    use tripod::scheduler::adaptive::{Learner, TaskProfile};
+    use tripod_scheduler::adaptive::{Learner, TaskProfile};
 
     use super::*;
 

@@ -30,17 +30,18 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use tripod::scheduler::adaptive::Forecast;
-use tripod::{
-    Drain, KindLimits, MetricsCollector, Reservation, SubmitError, Task, TaskError, TaskScheduler,
-    TaskStatus, Tripod,
-};
 use tripod_machine::estimates::{Learning, Measurement, Peaks, UnsavedEstimates};
 use tripod_machine::{ledger, tuning};
+use tripod_memory::{MemoryManager, Reservation};
+use tripod_metrics::MetricsCollector;
 use tripod_os::capacity::Memory;
 use tripod_os::process::cgroup::CommandGroups;
 use tripod_os::process::oom::KillCounter;
 use tripod_os::process::reaper::Reaper;
+use tripod_scheduler::adaptive::Forecast;
+use tripod_scheduler::{
+    Drain, KindLimits, SubmitError, Task, TaskError, TaskScheduler, TaskStatus,
+};
 use tripod_text::units::Size;
 
 use attempt::Attempt;
@@ -149,7 +150,9 @@ pub struct Runner {
     /// Mirrors the commands' reservations in the memory manager, so that its metrics show them. The rest of the budget is
     /// left for the commands' output.
     reserved: Reservation,
-    tripod: Tripod,
+    memory: MemoryManager,
+    scheduler: TaskScheduler,
+    metrics: MetricsCollector,
     environment: Arc<RunnerContext>,
     telemetry: Telemetry,
     learning: Learning,
@@ -188,21 +191,23 @@ impl Runner {
     pub fn start(setup: Setup, warn: impl Fn(String)) -> io::Result<Self> {
         let Setup { name, limits, remembers, .. } = setup;
         let permits = limits.jobs.saturating_add(setup.services);
-        let tripod = Tripod::builder()
-            .memory_budget_bytes(limits.budget_bytes)
-            .scheduler(
-                TaskScheduler::builder()
-                    .concurrency(permits)
-                    .emergency_slots(0)
-                    .report_blocking_after(Duration::MAX),
-            )
-            .metrics(setup.metrics)
+        let metrics = setup.metrics;
+        let memory = MemoryManager::builder()
+            .budget_bytes(limits.budget_bytes)
+            .metrics(&metrics)
+            .build()
+            .map_err(io::Error::other)?;
+        let scheduler = TaskScheduler::builder()
+            .concurrency(permits)
+            .emergency_slots(0)
+            .report_blocking_after(Duration::MAX)
+            .memory(&memory)
+            .metrics(&metrics)
             .build()
             .map_err(io::Error::other)?;
         let learning = Learning::start(remembers, &warn);
-        let monitor =
-            MemoryMonitor::start(limits, learning.stored_peaks(), tripod.scheduler().clone())?;
-        let telemetry = Telemetry::register(tripod.metrics(), name, &monitor);
+        let monitor = MemoryMonitor::start(limits, learning.stored_peaks(), scheduler.clone())?;
+        let telemetry = Telemetry::register(&metrics, name, &monitor);
         let telemetry = telemetry.map_err(io::Error::other)?;
         let sharing = Sharing::new(setup.ledger);
         // Use no control groups if leftover processes are spared: a group cannot be removed while processes are left in
@@ -233,12 +238,14 @@ impl Runner {
         // The rule already enforces the number of jobs. This limit only makes that number appear in the scheduler's
         // metrics.
         let jobs = u32::try_from(limits.jobs.get()).unwrap_or(u32::MAX);
-        tripod.scheduler().limit_kind(name, KindLimits::new().concurrency(jobs));
+        scheduler.limit_kind(name, KindLimits::new().concurrency(jobs));
         Ok(Self {
             name,
             limits,
-            reserved: tripod.memory().try_reserve(0).map_err(io::Error::other)?,
-            tripod,
+            reserved: memory.try_reserve(0).map_err(io::Error::other)?,
+            memory,
+            scheduler,
+            metrics,
             environment: Arc::new(environment),
             telemetry,
             learning,
@@ -312,7 +319,7 @@ impl Runner {
             need: need.clone(),
             awaited_bytes: need.awaited_bytes(self.limits.budget_bytes),
         };
-        let scheduler = self.tripod.scheduler().clone();
+        let scheduler = self.scheduler.clone();
         let slot = Arc::new(Mutex::new(None));
         let result_slot = Arc::clone(&slot);
         let task = Task::with_context(move |context| async move {
@@ -327,7 +334,7 @@ impl Runner {
         .priority(request.priority)
         .run_after(Duration::MAX)
         .cancel_grace(grace);
-        let handle = self.tripod.submit(task)?;
+        let handle = self.scheduler.submit(task)?;
         let task = handle.id();
         self.monitor().enqueue(number, request, task);
         self.submitted.add(number, SubmittedCommand { task, label, need: need.clone() });
@@ -407,7 +414,7 @@ impl Runner {
     /// Stops a command, or prevents its start. Returns false if it has already ended.
     pub fn cancel(&self, number: u64) -> bool {
         let command = self.submitted.get(number);
-        command.is_some_and(|command| self.tripod.scheduler().cancel(command.task))
+        command.is_some_and(|command| self.scheduler.cancel(command.task))
     }
 
     /// Prevents the start of a command that still waits.
@@ -441,8 +448,7 @@ impl Runner {
     }
 
     fn is_queued(&self, number: u64) -> bool {
-        let status =
-            self.submitted.get(number).and_then(|it| self.tripod.scheduler().status(it.task));
+        let status = self.submitted.get(number).and_then(|it| self.scheduler.status(it.task));
         matches!(status, Some(TaskStatus::Queued { .. } | TaskStatus::WaitingFor(_)))
     }
 
@@ -540,12 +546,20 @@ impl Runner {
         if drain != Drain::Finish {
             self.environment.gate.close();
         }
-        let scheduler = self.tripod.scheduler().clone();
+        let scheduler = self.scheduler.clone();
         tokio::spawn(async move { scheduler.shutdown(drain).await });
     }
 
-    pub fn tripod(&self) -> &Tripod {
-        &self.tripod
+    pub fn memory(&self) -> &MemoryManager {
+        &self.memory
+    }
+
+    pub fn scheduler(&self) -> &TaskScheduler {
+        &self.scheduler
+    }
+
+    pub fn metrics(&self) -> &MetricsCollector {
+        &self.metrics
     }
 
     pub fn environment(&self) -> &Arc<RunnerContext> {

@@ -14,7 +14,6 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
-use tripod::{TaskId, TaskScheduler};
 use tripod_machine::estimates::Peaks;
 use tripod_machine::rules::Entry;
 use tripod_machine::rules::accounts::Request;
@@ -23,6 +22,7 @@ use tripod_machine::tuning;
 use tripod_os::capacity::Memory;
 use tripod_os::process::cgroup::CommandGroup;
 use tripod_os::process::{descriptor_table, own_id, spares_leftovers, table, thread_priority};
+use tripod_scheduler::{TaskId, TaskScheduler};
 
 use crate::Limits;
 use command::MonitoredCommand;

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tripod::scheduler::adaptive::Forecast;
 use tripod_machine::estimates::{Estimate, Features, Prior, hash};
 use tripod_machine::rules::Entry;
 use tripod_machine::rules::accounts::Request;
 use tripod_machine::rules::bank::Bound;
 use tripod_machine::tuning;
+use tripod_scheduler::adaptive::Forecast;
 
 use super::command::{Finished, Spec};
 

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use tripod::TaskId;
-use tripod::scheduler::adaptive::Forecast;
+use tripod_scheduler::TaskId;
+use tripod_scheduler::adaptive::Forecast;
 
 use super::Need;
 use super::monitor::Running;

@@ -3,9 +3,9 @@
 use std::error::Error;
 use std::sync::Arc;
 
-use tripod::MetricsCollector;
-use tripod::metrics::{Counter, Family, FloatCounter, Histogram};
-use tripod::scheduler::adaptive::Forecast;
+use tripod_metrics::MetricsCollector;
+use tripod_metrics::{Counter, Family, FloatCounter, Histogram};
+use tripod_scheduler::adaptive::Forecast;
 
 use super::command::{Finished, Outcome};
 use super::monitor::MemoryMonitor;
@@ -115,8 +115,8 @@ impl Telemetry {
 mod tests {
     use std::time::Duration;
 
-    use tripod::TaskScheduler;
-    use tripod::scheduler::adaptive::{Learner, TaskProfile};
+    use tripod_scheduler::TaskScheduler;
+    use tripod_scheduler::adaptive::{Learner, TaskProfile};
 
     use super::*;
     use tripod_os::process::reaper::ExitStatus;

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use tripod::Priority;
 use tripod_machine::estimates::Estimate;
 use tripod_machine::rules::Entry;
+use tripod_scheduler::Priority;
 
 use super::Runner;
 use super::monitor::Usage;

@@ -21,7 +21,7 @@ use tripod_memory::heap::uncounted;
 use tripod_memory::watch::QueueOf;
 
 use crate::api::error::SubmitError;
-use crate::heap::{Attempt, Awaits, Heap, TaskFacts, Sort};
+use crate::heap::{Attempt, Awaits, Heap, Sort, TaskFacts};
 use crate::queue::{Cause, NEVER, Start, TaskId};
 use deadlocks::Waits;
 pub(crate) use deadlocks::describe_holders;

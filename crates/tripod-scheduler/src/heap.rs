@@ -31,7 +31,7 @@ use tripod_memory::heap::{
 };
 use tripod_model::Priority;
 
-pub(crate) use attempt::{Attempt, TaskFacts, Sort};
+pub(crate) use attempt::{Attempt, Sort, TaskFacts};
 use attempt::{AttemptState, Status};
 pub(crate) use class::Class;
 pub(crate) use forecast::Ending;
@@ -160,8 +160,7 @@ impl Heap {
         }
         attempt.probe.forward_to(cx.waker());
         let mut state = attempt.state();
-        let asks =
-            state.status == Status::Running && self.is_limited() && attempt.must_ask(&state);
+        let asks = state.status == Status::Running && self.is_limited() && attempt.must_ask(&state);
         if (asks || state.status == Status::Paused)
             && let Some(now_ns) = pause_at()
         {
@@ -334,7 +333,12 @@ impl Heap {
 
     /// Reports to the gate how much memory an attempt holds, if that has changed. `done_ns` is the current time if the
     /// attempt has finished its work.
-    fn report(&self, attempt: &Arc<Attempt>, state: MutexGuard<'_, AttemptState>, done_ns: Option<u64>) {
+    fn report(
+        &self,
+        attempt: &Arc<Attempt>,
+        state: MutexGuard<'_, AttemptState>,
+        done_ns: Option<u64>,
+    ) {
         if state.reported == attempt.hold(&state) {
             return;
         }

@@ -18,7 +18,7 @@ use crate::dialog::{Dialog, Intent};
 use crate::fetch::{Answer, Fetched};
 use crate::format::Zone;
 use crate::json::to_json;
-use crate::link::{Link, ConnectionAction};
+use crate::link::{ConnectionAction, Link};
 use crate::list::List;
 use crate::live::Live;
 use crate::place::Place;
@@ -554,7 +554,9 @@ impl App {
                     self.live.restart();
                     self.outbox.open(METRICS, "metrics/live".to_owned());
                 }
-                Some(ConnectionAction::Close) => self.outbox.effects.push(Effect::Close { stream: METRICS }),
+                Some(ConnectionAction::Close) => {
+                    self.outbox.effects.push(Effect::Close { stream: METRICS })
+                }
                 None => {}
             }
         }

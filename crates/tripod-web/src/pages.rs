@@ -21,7 +21,7 @@ use crate::action::Action;
 use crate::app::App;
 use crate::dialog::Dialog;
 use crate::format::duration;
-use crate::place::{Place, PageParameters};
+use crate::place::{PageParameters, Place};
 use crate::view::{Element, Node, block, element, text};
 use parts::{button, meter};
 use tripod_api::TaskQuery;

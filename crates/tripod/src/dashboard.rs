@@ -9,12 +9,10 @@
 //! router.
 
 use std::io;
-use std::sync::Arc;
 
 use axum::Router;
-use tripod_dashboard::Host;
 
-use crate::metrics::{MetricsCollector, http};
+use crate::metrics::MetricsCollector;
 
 /// Creates a router with the page at `/`, and the routes that the page needs: the metrics at `/metrics` and their live
 /// stream.
@@ -39,18 +37,5 @@ use crate::metrics::{MetricsCollector, http};
 /// # }
 /// ```
 pub fn router(metrics: &MetricsCollector) -> io::Result<Router> {
-    let sampler = metrics.sampler();
-    #[cfg(feature = "promql")]
-    let sampler = {
-        use crate::metrics::history::{Store, StoreConfig};
-        let store = Store::in_memory(StoreConfig::default()).map_err(io::Error::other)?;
-        sampler.history(Arc::new(store))
-    };
-    let host = Host { has_queries: cfg!(feature = "promql"), ..Host::default() };
-    let router = tripod_dashboard::router(host)
-        .merge(http::router(metrics.clone()))
-        .merge(http::live_router(Arc::new(sampler.start()?)));
-    #[cfg(feature = "promql")]
-    let router = router.merge(http::query_router(metrics.clone()));
-    Ok(router)
+    tripod_dashboard::with_metrics(metrics)
 }

@@ -23,7 +23,7 @@ const LAYERS: [(&str, &[&str]); 24] = [
         "tripod-queue",
         &["tripod-api", "tripod-headline", "tripod-metrics", "tripod-os", "tripod-scheduler"],
     ),
-    ("tripod-dashboard", &[]),
+    ("tripod-dashboard", &["tripod-metrics"]),
     (
         "tripod",
         &[
@@ -36,12 +36,35 @@ const LAYERS: [(&str, &[&str]); 24] = [
     ),
     ("tripod-text", &["tripod-os"]),
     ("tripod-machine", &["tripod-model", "tripod-os", "tripod-text"]),
-    ("tripod-runner", &["tripod", "tripod-api", "tripod-os", "tripod-text", "tripod-machine"]),
-    ("tripod-fleet", &["tripod", "tripod-os", "tripod-text", "tripod-machine", "tripod-runner"]),
+    (
+        "tripod-runner",
+        &[
+            "tripod-metrics",
+            "tripod-memory",
+            "tripod-scheduler",
+            "tripod-api",
+            "tripod-os",
+            "tripod-text",
+            "tripod-machine",
+        ],
+    ),
+    (
+        "tripod-fleet",
+        &[
+            "tripod-metrics",
+            "tripod-scheduler",
+            "tripod-os",
+            "tripod-text",
+            "tripod-machine",
+            "tripod-runner",
+        ],
+    ),
     (
         "tripod-batch",
         &[
-            "tripod",
+            "tripod-metrics",
+            "tripod-memory",
+            "tripod-scheduler",
             "tripod-api",
             "tripod-dashboard",
             "tripod-fleet",
@@ -91,6 +114,7 @@ const LAYERS: [(&str, &[&str]); 24] = [
             "tripod-text",
             "tripod-os",
             "tripod",
+            "tripod-scheduler",
             "tripod-api",
             "tripod-dashboard",
         ],

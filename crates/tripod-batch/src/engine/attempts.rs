@@ -9,11 +9,11 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use tripod::SubmitError;
 use tripod_fleet::frame::{Bytes, Call, Command};
 use tripod_os::process::terminal::Terminal;
 use tripod_runner::command::{Program, Spec};
 use tripod_runner::{NoResult, Start};
+use tripod_scheduler::SubmitError;
 use tripod_text::printable::argument_label;
 
 use super::executor::Executor;

@@ -164,7 +164,7 @@ impl Backlog {
 mod tests {
     use std::ffi::OsString;
 
-    use tripod::scheduler::adaptive::{Learner, TaskProfile};
+    use tripod_scheduler::adaptive::{Learner, TaskProfile};
 
     use super::*;
     use crate::input::Argument;

@@ -7,13 +7,13 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use tripod::Drain;
-use tripod::scheduler::adaptive::Forecast;
 use tripod_api::{RunningCommand, Workload};
 use tripod_fleet::client::{EarlierWorkers, Event, Fleet, SharedDirectory, Surroundings, Totals};
 use tripod_runner::command::Outcome;
 use tripod_runner::eta::Eta;
 use tripod_runner::{Need, RetryDecision, RetryReason, Runner};
+use tripod_scheduler::Drain;
+use tripod_scheduler::adaptive::Forecast;
 use tripod_text::units::whole_ms;
 
 use super::plan::FleetPlan;
@@ -248,7 +248,7 @@ impl Executor {
             memory_budget_bytes: summary
                 .memory_budget_bytes
                 .max(runner.monitor().totals().budget_bytes),
-            memory_waits: runner.tripod().scheduler().stats().memory_waits,
+            memory_waits: runner.scheduler().stats().memory_waits,
             machine_short_ms: whole_ms(runner.monitor().machine_delay()),
             ..summary
         };

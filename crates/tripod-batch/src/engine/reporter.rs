@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use tripod::MemoryManager;
+use tripod_memory::MemoryManager;
 use tripod_runner::CommandError;
 use tripod_runner::Limits;
 use tripod_runner::command::{Outcome, Output, Stream};

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use tripod::scheduler::adaptive::Forecast;
 use tripod_runner::Limits;
 use tripod_runner::eta::{Eta, RemainingWork};
+use tripod_scheduler::adaptive::Forecast;
 use tripod_text::units::whole_ms;
 
 use super::executor::Executor;

@@ -13,13 +13,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use tokio::sync::Notify;
-use tripod::MemoryManager;
-use tripod::scheduler::adaptive::Forecast;
 use tripod_fleet::client::WorkerRecord;
 use tripod_machine::rules::bank::Bound;
+use tripod_memory::MemoryManager;
 use tripod_os::private::{self, PrivateFolder};
 use tripod_runner::command::Stream;
 use tripod_runner::{Limits, Start};
+use tripod_scheduler::adaptive::Forecast;
 use tripod_text::units::{Elapsed, plural, unix_ms, whole_ms};
 
 use super::change::Change;

@@ -6,7 +6,7 @@ use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
-use tripod::{Buffer, MemoryManager};
+use tripod_memory::{Buffer, MemoryManager};
 use tripod_os::private;
 use tripod_runner::command::{self, Outcome, Output, Stream};
 use tripod_runner::gate::Gate;

@@ -61,7 +61,8 @@ impl Dashboard {
             requests: sender,
             has_ended: has_ended.clone(),
         });
-        let host = Host { has_run: true, has_queries: cfg!(feature = "queries"), has_tasks: false };
+        let host =
+            Host { has_run: true, has_queries: tripod_dashboard::HAS_QUERIES, has_tasks: false };
         let router = tripod_dashboard::router(host).merge(routes);
         let dashboard = Self { requests, last_request: None, has_ended, failures: VecDeque::new() };
         Ok((dashboard, router, token))

@@ -5,7 +5,7 @@ use std::io;
 use std::net::TcpListener;
 
 use tokio::time::{Instant, Interval, interval_at};
-use tripod::MetricsCollector;
+use tripod_metrics::MetricsCollector;
 
 use super::console_writer::ConsoleWriter;
 use super::dashboard::{Dashboard, StateRequest};

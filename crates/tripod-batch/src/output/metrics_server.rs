@@ -11,7 +11,7 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use tokio::net::TcpListener;
-use tripod::{MetricsCollector, dashboard};
+use tripod_metrics::MetricsCollector;
 
 /// The accepted values of the header `Host`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub(crate) fn start(
     let address = listener.local_addr()?;
     listener.set_nonblocking(true)?;
     let listener = TcpListener::from_std(listener)?;
-    let router = own.fallback_service(dashboard::router(collector)?);
+    let router = own.fallback_service(tripod_dashboard::with_metrics(collector)?);
     let router = match hosts {
         Hosts::Local => router.layer(middleware::from_fn(refuse_others)),
         Hosts::Any => router,

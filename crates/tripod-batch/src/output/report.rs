@@ -243,7 +243,7 @@ pub fn reason_with_hint(finished: &Finished, budget_bytes: u64) -> String {
 mod tests {
     use std::time::{Duration, UNIX_EPOCH};
 
-    use tripod::MemoryManager;
+    use tripod_memory::MemoryManager;
     use tripod_os::process::reaper::ExitStatus;
     use tripod_runner::command::Output;
 

@@ -6,10 +6,10 @@ use std::ffi::{OsStr, OsString};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tripod::Priority;
 use tripod_machine::estimates::Kind;
 use tripod_machine::resources::Uses;
 use tripod_runner::command::Program;
+use tripod_scheduler::Priority;
 
 use super::freshness::TrackedTask;
 use super::positions::Positions;

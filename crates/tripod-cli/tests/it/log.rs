@@ -117,7 +117,7 @@ fn files_that_are_not_of_a_log_are_not_touched() {
         fs::write(&file, text).unwrap();
         let output = bench.run(&["--log", "d", "echo", ":::", "a"], b"");
         assert_eq!((output.status.code(), stdout(&output)), (Some(2), String::new()), "{name}");
-        assert!(stderr(&output).contains("is not of a run log"), "{}", stderr(&output));
+        assert!(stderr(&output).contains("belongs to no run log"), "{}", stderr(&output));
         assert_eq!(fs::read_to_string(&file).unwrap(), text);
     }
 }

@@ -22,7 +22,7 @@ const MASKS: &[(&str, &str)] = &[
     // A peak is left out if the commands have ended before they were measured.
     (r"peak memory \[SIZE\] of", "memory budget"),
     (r"(It took \[TIME\]) and \[SIZE\]", "$1"),
-    // On a busy machine, a start takes a moment. `why` then lists that time beside the wait for memory.
+    // On a busy machine, a start can take over 100 ms. `why` then lists that time beside the wait for memory.
     (r"\[TIME\] for (one of the 3 jobs|results to be written)(, )?", ""),
     (r"\[TIME\] for other commands of the machine, or a resource(, )?", ""),
     (r"for memory, \.", "for memory."),

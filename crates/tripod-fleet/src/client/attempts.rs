@@ -8,12 +8,12 @@ use std::time::{Duration, Instant, SystemTime};
 
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
-use tripod::scheduler::adaptive::Forecast;
 use tripod_machine::estimates::Prior;
 use tripod_machine::rules::bank::Bound;
 use tripod_os::process::reaper::ExitStatus;
 use tripod_runner::command::{Finished, Outcome, Output, Paused, Remote, Stream};
 use tripod_runner::{CommandError, Need, NoResult};
+use tripod_scheduler::adaptive::Forecast;
 use tripod_text::printable::one_line;
 use tripod_text::units::{Elapsed, Size, plural};
 
@@ -21,7 +21,7 @@ use super::{Client, Job, OnStart, OpenInput};
 use crate::engine::tool::in_one_line;
 use crate::files::{self, Arrival, wildcards};
 use crate::frame::{Bytes, Command, End, Ended, FilePlace, FromClient, Outbox, Piece, Ticket};
-use crate::rules::{Ending, Fate, ExpectedUse, WorkerId};
+use crate::rules::{Ending, ExpectedUse, Fate, WorkerId};
 
 /// The cap on every number that a worker reports, so that sums cannot overflow: a petabyte, or 35 years in
 /// microseconds.
@@ -165,7 +165,11 @@ impl<O: Output> Client<O> {
         attempt.upload = Some(task.abort_handle());
     }
 
-    pub(super) fn attempt(&mut self, worker: WorkerId, ticket: Ticket) -> Option<&mut RemoteAttempt<O>> {
+    pub(super) fn attempt(
+        &mut self,
+        worker: WorkerId,
+        ticket: Ticket,
+    ) -> Option<&mut RemoteAttempt<O>> {
         self.attempts.get_mut(&self.rules.number_of(worker, ticket)?).map(Box::as_mut)
     }
 

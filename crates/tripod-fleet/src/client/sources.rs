@@ -18,7 +18,7 @@ use crate::engine::pool::{Pool, Shape};
 use crate::engine::start::NoWorker;
 use crate::engine::{Engine, WorkerRequest};
 use crate::frame::FromClient;
-use crate::rules::{Offer, Phase, ComingWorkers, WorkerId};
+use crate::rules::{ComingWorkers, Offer, Phase, WorkerId};
 
 /// A source counts as hopeless only after this many workers in a row have failed to start.
 const FAILURES_MIN: u32 = 3;
@@ -187,7 +187,13 @@ impl<O: Output> Client<O> {
 
     /// How many of the waiting commands a worker of `pool` will run at once, by its jobs and its memory.
     fn commands_for_each_worker(&self, pool: Pool) -> usize {
-        let least_bytes = self.rules.waiting().map(|expected_use| expected_use.bytes).min().flatten().unwrap_or(0);
+        let least_bytes = self
+            .rules
+            .waiting()
+            .map(|expected_use| expected_use.bytes)
+            .min()
+            .flatten()
+            .unwrap_or(0);
         let fitting = default_budget_of(pool.largest_bytes) / least_bytes.max(1);
         self.jobs_of(pool)
             .min(fitting.try_into().unwrap_or(usize::MAX))
@@ -215,14 +221,18 @@ impl<O: Output> Client<O> {
         self.sources[index].attended += 1;
         let engine = Rc::clone(&self.sources[index].engine);
         let hangup = Rc::new(Notify::new());
-        let wanted_bytes = self.rules.waiting().filter_map(|expected_use| expected_use.bytes).max().unwrap_or(0);
+        let wanted_bytes =
+            self.rules.waiting().filter_map(|expected_use| expected_use.bytes).max().unwrap_or(0);
         let wanted_bytes = wanted_bytes.min(self.budget_bytes_of(&self.sources[index]));
         let shape = engine.pool().map(|pool| Shape {
             memory_bytes: self.memory_bytes(pool, wanted_bytes),
             ..pool.usual
         });
-        let order =
-            WorkerRequest { tag: self.tag.clone(), number: self.orders, shape: shape.unwrap_or_default() };
+        let order = WorkerRequest {
+            tag: self.tag.clone(),
+            number: self.orders,
+            shape: shape.unwrap_or_default(),
+        };
         let mut link = Link::new(index, &engine, &order, now, Rc::clone(&hangup));
         link.wanted_bytes = wanted_bytes;
         self.links.insert(order.number, link);
@@ -245,7 +255,8 @@ impl<O: Output> Client<O> {
                 && self.sources[link.source].failures == 0
                 && now < link.ordered + EXPECTED_WITHIN[0]
         };
-        self.rules.coming_workers = ComingWorkers { budget_bytes, is_near: self.links.values().any(is_near) };
+        self.rules.coming_workers =
+            ComingWorkers { budget_bytes, is_near: self.links.values().any(is_near) };
     }
 
     /// Releases the workers of pools that have nothing to do, or that can run none of the waiting commands.

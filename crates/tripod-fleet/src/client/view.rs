@@ -3,8 +3,8 @@
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use tripod::scheduler::adaptive::Forecast;
 use tripod_runner::command::Output;
+use tripod_scheduler::adaptive::Forecast;
 
 use super::link::Stage;
 use super::{Client, Fleet};

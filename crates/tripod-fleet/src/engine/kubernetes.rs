@@ -11,7 +11,7 @@ use tripod_os::process::reaper::Reaper;
 
 use super::pool::{Obstacle, PROCESSOR_BYTES, Pool, Shape, Status};
 use super::tool::{self, ask};
-use super::{Options, WorkerRequest, PlanError};
+use super::{Options, PlanError, WorkerRequest};
 
 mod status;
 
@@ -197,7 +197,11 @@ impl Kubernetes {
         })
     }
 
-    pub(super) async fn create(&self, reaper: &Reaper, order: &WorkerRequest) -> Result<(), String> {
+    pub(super) async fn create(
+        &self,
+        reaper: &Reaper,
+        order: &WorkerRequest,
+    ) -> Result<(), String> {
         let words = self.kubectl(["create", "--validate=false", "--filename=-"]);
         tool::run(reaper, words, self.job(order).to_string().as_bytes()).await.map(drop)
     }

@@ -12,7 +12,7 @@ use tripod_os::process::reaper::Reaper;
 
 use super::pool::{Grant, PROCESSOR_BYTES, Pool, Resource, Shape, Status};
 use super::tool::{self, ask};
-use super::{Carrier, Options, WorkerRequest, PlanError};
+use super::{Carrier, Options, PlanError, WorkerRequest};
 use arguments::{Arguments, parse_time};
 
 mod arguments;
@@ -189,7 +189,12 @@ impl Slurm {
     }
 
     /// The state of the job for `order`. `srun_words` are the messages of its `srun`.
-    pub(super) async fn status(&self, reaper: &Reaper, order: &WorkerRequest, srun_words: &str) -> Status {
+    pub(super) async fn status(
+        &self,
+        reaper: &Reaper,
+        order: &WorkerRequest,
+        srun_words: &str,
+    ) -> Status {
         // `srun --quiet` does not print its job ID. Then look at all pending jobs of this run, which wait for the same
         // reasons.
         let selection = match queued_job(srun_words) {

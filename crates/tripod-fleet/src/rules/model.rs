@@ -5,7 +5,7 @@
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
-use super::{Action, Ending, Fate, Offer, Rules, ExpectedUse, WorkerId};
+use super::{Action, Ending, ExpectedUse, Fate, Offer, Rules, WorkerId};
 use crate::frame::{Backlog, Ticket};
 use crate::lease::{self, Lease};
 

@@ -9,8 +9,8 @@ use std::time::Duration;
 use tripod_runner::RESERVATION_BYTES_MIN;
 
 use super::{
-    Action, Fate, Finding, History, LOSSES_MAX, Phase, Placed, Progress, Rules, WaitingCommand, ExpectedUse,
-    Worker, WorkerId,
+    Action, ExpectedUse, Fate, Finding, History, LOSSES_MAX, Phase, Placed, Progress, Rules,
+    WaitingCommand, Worker, WorkerId,
 };
 
 /// The load of a worker whose jobs are all taken.
@@ -98,7 +98,9 @@ impl Rules {
         let mut kept = None;
         while let Some(&command) = self.queue.get(index).filter(|_| count < count_max) {
             let budget_bytes = self.ceiling_bytes();
-            if command.expected_use.is_given && budget_bytes > 0 && command.expected_use.bytes > Some(budget_bytes)
+            if command.expected_use.is_given
+                && budget_bytes > 0
+                && command.expected_use.bytes > Some(budget_bytes)
             {
                 self.queue.remove(index);
                 self.conclude(command.number, Fate::TooLarge { budget_bytes });
@@ -132,11 +134,23 @@ impl Rules {
         let history = self.histories.get(&command.number);
         let ran = history.map(|history| history.ran + history.ran / 4).filter(|ran| !ran.is_zero());
         let bytes = command.expected_use.bytes.map(|bytes| bytes.min(self.ceiling_bytes()));
-        let expected_use = ExpectedUse { bytes, duration: command.expected_use.duration.max(ran), ..command.expected_use };
-        Request { expected_use, history, requires_trusted_worker: self.has_better_worker(expected_use, history) }
+        let expected_use = ExpectedUse {
+            bytes,
+            duration: command.expected_use.duration.max(ran),
+            ..command.expected_use
+        };
+        Request {
+            expected_use,
+            history,
+            requires_trusted_worker: self.has_better_worker(expected_use, history),
+        }
     }
 
-    pub(super) fn has_better_worker(&self, expected_use: ExpectedUse, history: Option<&History>) -> bool {
+    pub(super) fn has_better_worker(
+        &self,
+        expected_use: ExpectedUse,
+        history: Option<&History>,
+    ) -> bool {
         let is_better = |(id, worker): (WorkerId, &Worker)| {
             !worker.health.is_set_aside()
                 && worker.is_trusted_with(id, history)
@@ -172,8 +186,9 @@ impl Rules {
         let suits =
             |(id, it): &(WorkerId, &Worker)| kept != Some(*id) && self.suits(now, *id, it, request);
         let free = self.open().take_while(|(_, worker)| worker.load() < FULL);
-        let mut fitting =
-            free.filter(|(_, it)| it.reservation_bytes(expected_use) <= it.free_bytes()).filter(suits);
+        let mut fitting = free
+            .filter(|(_, it)| it.reservation_bytes(expected_use) <= it.free_bytes())
+            .filter(suits);
         let chosen = match fitting.next() {
             Some(first) if expected_use.bytes > Some(first.1.share_bytes()) => {
                 [first].into_iter().chain(fitting).min_by_key(|(_, worker)| worker.free_bytes())
@@ -207,7 +222,8 @@ impl Rules {
             self.open().take(AHEAD_TRIES).take_while(|(_, worker)| worker.commands.is_empty());
         let is_news =
             |worker: &Worker| !worker.is_named_too_small && worker.offer.lifetime.is_none();
-        let small = idle.filter(|(_, it)| is_news(it) && expected_use.bytes > Some(it.offer.budget_bytes));
+        let small =
+            idle.filter(|(_, it)| is_news(it) && expected_use.bytes > Some(it.offer.budget_bytes));
         for id in Vec::from_iter(small.map(|(id, _)| id)) {
             self.change(id, |worker| worker.is_named_too_small = true);
             let wanted_bytes = expected_use.bytes.unwrap_or(0);
@@ -217,7 +233,9 @@ impl Rules {
 
     /// Whether commands wait, but the worker is too small or too near its end for all of them.
     pub(crate) fn is_outgrown(&self, now: Duration, worker: &Worker) -> bool {
-        let fits = |command: &WaitingCommand| worker.is_enough_for(now, self.request(*command).expected_use);
+        let fits = |command: &WaitingCommand| {
+            worker.is_enough_for(now, self.request(*command).expected_use)
+        };
         !self.queue.is_empty() && !self.queue.iter().any(fits)
     }
 

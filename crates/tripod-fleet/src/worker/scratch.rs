@@ -57,7 +57,8 @@ impl Scratch {
         };
         let mut parents: Vec<PathBuf> = chosen.map_or_else(usual, |path| vec![path.to_owned()]);
         parents.dedup();
-        let place = |parent| Some(ScratchLocation { parent: std::path::absolute(parent).ok()?, own: None });
+        let place =
+            |parent| Some(ScratchLocation { parent: std::path::absolute(parent).ok()?, own: None });
         Self(parents.into_iter().filter_map(place).collect())
     }
 

@@ -10,18 +10,19 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
-use tripod::{Drain, MetricsCollector, Priority};
 use tripod_machine::ledger;
 use tripod_machine::resources::Uses;
+use tripod_metrics::MetricsCollector;
 use tripod_os::clock;
 use tripod_os::process::{self, SIGNAL_PATIENCE, supervisor, table};
 use tripod_os::signal::{SIGTERM, SIGTSTP};
 use tripod_runner::command::{Finished, Outcome, Spec};
 use tripod_runner::signals::Signals;
 use tripod_runner::{Need, NoResult, Runner, Start};
+use tripod_scheduler::{Drain, Priority};
 
 use super::attempt::{self, Forwarder, ReceivedInputs, Workspace, brief};
-use super::connection::{self, ConnectionEvent, Connection};
+use super::connection::{self, Connection, ConnectionEvent};
 use super::machine::{self, Unfit};
 use super::scratch::Scratch;
 use super::watchdog::Watchdog;

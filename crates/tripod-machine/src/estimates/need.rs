@@ -69,7 +69,11 @@ impl Estimate {
 
     /// The size for which a command seems to be heading.
     fn heading_bytes(self, history: &UsageHistory) -> u64 {
-        if history.has_settled() { history.peak_bytes } else { self.extrapolate(history.peak_bytes) }
+        if history.has_settled() {
+            history.peak_bytes
+        } else {
+            self.extrapolate(history.peak_bytes)
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use tripod_model::Priority;
 
 use super::bank::{self, Command, Pool, Scope, Situation, Verdict, Wait};
 use crate::estimates::{
-    Activity, UsageHistory, Estimate, Features, Observation, Peaks, Peers, Prior, Space,
+    Activity, Estimate, Features, Observation, Peaks, Peers, Prior, Space, UsageHistory,
 };
 
 /// A command that wants to run.

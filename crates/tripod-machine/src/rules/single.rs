@@ -9,7 +9,7 @@ use tripod_os::capacity::{self, Machine};
 
 use super::bank::{self, Bound, Command, Pool, Scope, Situation, Verdict};
 use super::{Entry, LedgerView, MACHINE, State};
-use crate::estimates::{Activity, UsageHistory, Observation};
+use crate::estimates::{Activity, Observation, UsageHistory};
 use crate::tuning;
 
 #[cfg(test)]

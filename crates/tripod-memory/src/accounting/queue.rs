@@ -200,8 +200,8 @@ impl<W> Queue<W> {
                 None => plan.grant = Some(ticket),
                 Some(_) => {}
             }
-            let is_far_back =
-                plan.ahead_at(ROOT).len() >= LOOKAHEAD && self.turns.order(ROOT) != PassingRule::Open;
+            let is_far_back = plan.ahead_at(ROOT).len() >= LOOKAHEAD
+                && self.turns.order(ROOT) != PassingRule::Open;
             if plan.grant.is_some() || is_far_back || plan.called.len() >= LOOKAHEAD {
                 break;
             }

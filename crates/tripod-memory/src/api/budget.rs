@@ -166,7 +166,10 @@ impl Budget {
     /// ```
     #[inline]
     pub fn overdraft_bytes(&self) -> u64 {
-        self.record.limit_status.overdraft_bytes().max(self.engine().heap_overdraft_bytes(self.node()))
+        self.record
+            .limit_status
+            .overdraft_bytes()
+            .max(self.engine().heap_overdraft_bytes(self.node()))
     }
 
     /// Returns the bytes that are currently reserved and handed out through this budget and those below.

@@ -10,7 +10,7 @@ use crate::accounting::queue::Request;
 use crate::api::budget::Budget;
 use crate::api::buffer::{AcquireError, Buffer};
 use crate::api::wait::{Stage, Wait};
-use crate::engine::leaks::{self, Note, CallSite};
+use crate::engine::leaks::{self, CallSite, Note};
 use crate::engine::local;
 use crate::engine::pointers::RecordPtr;
 use crate::engine::record::Record;

@@ -44,7 +44,10 @@ impl Engine {
         let mut state = self.hold_caches(self.lock());
         state.ledger.set_limit(node, bytes);
         for record in &state.records {
-            record.limit_status.limit_bytes.store(state.ledger.limit(record.node), Ordering::Relaxed);
+            record
+                .limit_status
+                .limit_bytes
+                .store(state.ledger.limit(record.node), Ordering::Relaxed);
         }
         state.caches.iter().for_each(|registered| registered.cache.close_credits());
         for (ticket, request) in Vec::from_iter(state.waiting.queue.requests()) {

@@ -8,7 +8,7 @@ use super::waiters::Failure;
 use super::{Engine, State, collector};
 use crate::accounting::ledger::NodeId;
 use crate::accounting::queue::Ticket;
-use crate::accounting::queue::turns::{STANDSTILL_NS, FirstWaiter, TURN_NS};
+use crate::accounting::queue::turns::{FirstWaiter, STANDSTILL_NS, TURN_NS};
 use crate::sync::MutexGuard;
 
 /// How often the queue is reviewed while requests wait.
@@ -128,7 +128,8 @@ impl Engine {
             Vec::from_iter(buffers).into_iter().for_each(|(ticket, _)| state.wake_buffer(ticket));
         }
         self.finish(state);
-        for report in new_turns.iter().filter_map(|first_waiter| self.standstill(first_waiter.node)) {
+        for report in new_turns.iter().filter_map(|first_waiter| self.standstill(first_waiter.node))
+        {
             tracing::warn!("{report}");
         }
         while let Some(stalled) = self.stalled() {
@@ -186,7 +187,8 @@ impl Engine {
         let of_firsts = common().flat_map(|node| {
             state.waiting.plan.ahead_at(node).iter().filter_map(move |&first| leaves(node, first))
         });
-        let mut first_waiters = ledger.path(request.node).filter_map(|node| queue.first_waiter(node));
+        let mut first_waiters =
+            ledger.path(request.node).filter_map(|node| queue.first_waiter(node));
         Some(WaitingRequest {
             ticket,
             leaves_bytes: common().filter_map(|node| leaves(node, ticket)).min()?,

@@ -48,7 +48,11 @@ impl Peer {
         answer.map_err(failed)
     }
 
-    async fn send_snapshot(&self, vote: Vote, source: SnapshotSource) -> Result<Vote, Unreachable<Types>> {
+    async fn send_snapshot(
+        &self,
+        vote: Vote,
+        source: SnapshotSource,
+    ) -> Result<Vote, Unreachable<Types>> {
         let SnapshotSource::Stored(host, index) = source else {
             unreachable!("the current snapshot is a file")
         };

@@ -157,7 +157,10 @@ impl Replica {
     fn current(&self) -> Snapshot {
         let meta = locked(&self.snapshot).0.clone();
         Snapshot {
-            snapshot: SnapshotSource::Stored(self.host.clone(), meta.last_log_id.map_or(0, |id| id.index)),
+            snapshot: SnapshotSource::Stored(
+                self.host.clone(),
+                meta.last_log_id.map_or(0, |id| id.index),
+            ),
             meta,
         }
     }
@@ -200,7 +203,11 @@ impl RaftStateMachine<Types> for Arc<Replica> {
         Builder { replica: Self::clone(self), begun: Some((machine.meta.clone(), frozen, writing)) }
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, source: SnapshotSource) -> io::Result<()> {
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        source: SnapshotSource,
+    ) -> io::Result<()> {
         let _writing = self.writing.lock().await;
         let mut image = match source {
             SnapshotSource::Received(image) => *image,

@@ -15,7 +15,7 @@ use super::segment::{self, RECORDS_START, Records, SegmentHeader};
 use super::syncing::{Progress, Syncing};
 use super::{Batch, Damage, Log, LogError, Visit, pending};
 use crate::disk::{Disk, DiskFile, Lock, LockError, RealDisk};
-use crate::room::{Files, DiskNeed, Room, Space};
+use crate::room::{DiskNeed, Files, Room, Space};
 use crate::snapshot;
 
 /// The file that is locked while a log is open.

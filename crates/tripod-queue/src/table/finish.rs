@@ -68,7 +68,13 @@ impl Table {
     }
 
     /// Puts an ended task on the retention list of its queue. Its age counts from `at`.
-    pub(super) fn add_to_retention_list(&mut self, id: TaskId, queue: u32, state: TaskState, at: Timestamp) {
+    pub(super) fn add_to_retention_list(
+        &mut self,
+        id: TaskId,
+        queue: u32,
+        state: TaskState,
+        at: Timestamp,
+    ) {
         let is_needed = self.is_needed(id);
         let (kept, retention) = retention_list(&mut self.queues[queue as usize], state);
         kept.insert((at, id), is_needed);
@@ -268,7 +274,10 @@ impl Table {
 }
 
 /// The retention list and retention settings for tasks that ended in this state.
-pub(super) fn retention_list(queue: &mut Queue, state: TaskState) -> (&mut RetentionList, Retention) {
+pub(super) fn retention_list(
+    queue: &mut Queue,
+    state: TaskState,
+) -> (&mut RetentionList, Retention) {
     match state {
         TaskState::Dead => (&mut queue.dead, queue.settings.dead),
         _ => (&mut queue.history, queue.settings.history),

@@ -29,7 +29,12 @@ impl Table {
             TaskState::Dead if task.is_stub() => return Err(Refusal::UnknownTask { task: id }),
             // Dead tasks can be cancelled too, which also cancels their dependents.
             TaskState::Dead => {
-                take_from_retention_list(queue, task.state, task.end.as_ref().map(|end| end.at), id);
+                take_from_retention_list(
+                    queue,
+                    task.state,
+                    task.end.as_ref().map(|end| end.at),
+                    id,
+                );
             }
             TaskState::Cancelled => return Ok(TaskState::Cancelled),
             state @ TaskState::Succeeded => return Err(Refusal::WrongState { task: id, state }),

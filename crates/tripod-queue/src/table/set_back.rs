@@ -103,7 +103,9 @@ impl Table {
             queue.remove(now, id, task);
         }
         let was_kept = match &task.end {
-            Some(end) if stamps.is_final => retention_list(queue, task.state).0.remove((end.at, id)),
+            Some(end) if stamps.is_final => {
+                retention_list(queue, task.state).0.remove((end.at, id))
+            }
             _ => false,
         };
         let was_stub = self.stubs.remove(&(task.unique_until(), id));

@@ -136,12 +136,15 @@ impl Turns {
         let turn = (Reverse(task.priority), rank, own.first_of(task.priority));
         let goes_first = |queued_key: &QueuedKey| {
             let mut due = queued_key.heads.iter().filter(|(.., (due, _))| *due <= now);
-            due.any(|(_, priority, place)| (Reverse(*priority), queued_key.rank, Some(*place)) < turn)
+            due.any(|(_, priority, place)| {
+                (Reverse(*priority), queued_key.rank, Some(*place)) < turn
+            })
         };
         let used_ms = self.usage.used_ms(now, &key);
         let mut keys_ahead = 0;
         let mut lead_ms = 0;
-        let others = self.queued_keys.iter().filter(|(fair_key, _)| **fair_key != key).take(AHEAD_MAX);
+        let others =
+            self.queued_keys.iter().filter(|(fair_key, _)| **fair_key != key).take(AHEAD_MAX);
         for (fair_key, _) in others.filter(|(_, queued_key)| goes_first(queued_key)) {
             keys_ahead += 1;
             lead_ms = lead_ms.max(used_ms.saturating_sub(self.usage.used_ms(now, fair_key)));

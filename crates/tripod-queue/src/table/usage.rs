@@ -116,7 +116,12 @@ impl Usage {
 
     /// Counts the end of a lease of `fair_key`. `others` is the number of other keys with queued tasks. Returns the keys
     /// whose accounts were closed.
-    pub(super) fn stop(&mut self, now: Timestamp, fair_key: &FairKey, others: usize) -> Vec<FairKey> {
+    pub(super) fn stop(
+        &mut self,
+        now: Timestamp,
+        fair_key: &FairKey,
+        others: usize,
+    ) -> Vec<FairKey> {
         self.settle(now, fair_key).running -= 1;
         self.total.running -= 1;
         let rivals = others as u64 + u64::from(self.total.running);
@@ -125,7 +130,9 @@ impl Usage {
             return std::mem::take(&mut self.accounts).into_keys().collect();
         }
         let closed = self.close(others + SPARE_ACCOUNTS_MAX - 1);
-        if let Some(account) = self.accounts.get_mut(fair_key).filter(|account| account.running == 0) {
+        if let Some(account) =
+            self.accounts.get_mut(fair_key).filter(|account| account.running == 0)
+        {
             // Allow twice the time that the other keys need to catch up, since one long task can take a key far beyond
             // this one.
             let owed_ms = account.used_ms.saturating_sub(self.floor_ms).saturating_mul(2 * rivals);
@@ -197,7 +204,8 @@ impl Decode for Usage {
     fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
         let (total, (settled_at, floor_ms)) = Decode::decode(input)?;
         let accounts = BTreeMap::<FairKey, KeyAccount>::decode(input)?;
-        let resting = accounts.iter().map(|(fair_key, account)| (account.closes_ms, fair_key.clone()));
+        let resting =
+            accounts.iter().map(|(fair_key, account)| (account.closes_ms, fair_key.clone()));
         Ok(Self { total, settled_at, floor_ms, resting: resting.collect(), accounts })
     }
 }

@@ -97,7 +97,8 @@ impl Table {
         let mut retention_lists: Vec<_> =
             self.queues.iter().map(|queue| queue.history.spare().iter()).collect();
         let firsts = retention_lists.iter_mut().enumerate();
-        let firsts = firsts.filter_map(|(place, retention_list)| Some((*retention_list.next()?, place)));
+        let firsts =
+            firsts.filter_map(|(place, retention_list)| Some((*retention_list.next()?, place)));
         let mut firsts: BTreeSet<_> = firsts.collect();
         while found_bytes < bytes && ids.len() < TICK_TASKS_MAX {
             let Some(((_, id), place)) = firsts.pop_first() else { break };

@@ -106,8 +106,14 @@ impl Attempt {
         lease.task.after = lease.outcomes.inputs.iter().map(|input| input.task).collect();
         let duration = handler.lease;
         let has_kind = handler.kind.is_some();
-        let held =
-            Arc::new(Held { source, lease_thread, lease, duration, has_kind, run: HandlerRun::default() });
+        let held = Arc::new(Held {
+            source,
+            lease_thread,
+            lease,
+            duration,
+            has_kind,
+            run: HandlerRun::default(),
+        });
         held.run
             .drive(&held.lease_thread, (handler.run)(Self { context, held: Arc::clone(&held) }))
             .await

@@ -19,7 +19,7 @@ use super::failure::Failure;
 use super::handler_state::{FOR_ROOM, HandlerState, STARTS_WITHIN, StartDecision, Wanted};
 use super::leased::{Ended, Ending, Leased};
 use super::report::{self, Reports};
-use super::scheduled::{Occupant, SchedulerPlace, PlaceContext};
+use super::scheduled::{Occupant, PlaceContext, SchedulerPlace};
 use super::source::{TaskSource, WORKER};
 use super::vacancies::{CheckResult, Vacancies};
 use crate::command::Claim;

@@ -80,7 +80,11 @@ fn is_about_content(error: &QueueError) -> bool {
     )
 }
 
-pub(super) async fn suspend(source: TaskSource, ended: Ended, wait: Wait) -> Result<(), QueueError> {
+pub(super) async fn suspend(
+    source: TaskSource,
+    ended: Ended,
+    wait: Wait,
+) -> Result<(), QueueError> {
     let names = wait.children.iter().map(|(name, _)| name).chain(&wait.sleeps);
     let steps = Vec::from_iter(names.map(|name| format!("step {name:?}"))).join(" and ");
     match source.suspend(ended, wait).await {

@@ -86,7 +86,10 @@ impl Vacancies {
     }
 
     /// Removes and returns a place for which `suits` is true, preferring one that has already started.
-    pub(super) fn take(&mut self, suits: impl Fn(&SchedulerPlace) -> bool) -> Option<SchedulerPlace> {
+    pub(super) fn take(
+        &mut self,
+        suits: impl Fn(&SchedulerPlace) -> bool,
+    ) -> Option<SchedulerPlace> {
         let suitable = self.places.iter().enumerate().filter(|(_, place)| suits(place));
         let (index, _) = suitable.min_by_key(|(_, place)| place.ready_since().is_none())?;
         Some(self.places.remove(index))

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use tripod::TaskId;
 use tripod_machine::rules::bank::{Bound, Wait};
+use tripod_scheduler::TaskId;
 
 #[derive(Debug, Default)]
 pub(super) struct Queue {

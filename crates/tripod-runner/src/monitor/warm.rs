@@ -2,10 +2,10 @@
 
 use std::time::Instant;
 
-use tripod::Priority;
 use tripod_machine::estimates::{Estimate, Prior};
 use tripod_machine::rules::accounts::{Request, Stage};
 use tripod_machine::rules::{Entry, State};
+use tripod_scheduler::Priority;
 
 use super::command::Phase;
 use super::commands::Commands;

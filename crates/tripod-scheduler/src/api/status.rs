@@ -8,7 +8,7 @@ use tripod_model::Priority;
 
 use crate::api::stats::LongPoll;
 use crate::queue::lifecycle::{Outcome, State};
-use crate::queue::{TaskSnapshot, TaskId, WaitReason};
+use crate::queue::{TaskId, TaskSnapshot, WaitReason};
 
 /// The status of a task.
 ///
@@ -115,7 +115,12 @@ impl TaskStatus {
         }
     }
 
-    pub(crate) fn of<P>(seen: &TaskSnapshot<P>, since: Instant, progress: Progress, position: u64) -> Self {
+    pub(crate) fn of<P>(
+        seen: &TaskSnapshot<P>,
+        since: Instant,
+        progress: Progress,
+        position: u64,
+    ) -> Self {
         let attempt = u32::from(seen.attempt);
         match (seen.state, seen.waits_for) {
             (State::Running, _) => Self::Running { since, attempt, progress },

@@ -86,7 +86,9 @@ impl Clock {
     /// Returns the time of day.
     pub(crate) fn system_now(&self) -> SystemTime {
         match self.source {
-            TimeSource::Counter { .. } if !self.is_paused.load(Ordering::Relaxed) => SystemTime::now(),
+            TimeSource::Counter { .. } if !self.is_paused.load(Ordering::Relaxed) => {
+                SystemTime::now()
+            }
             _ => self.system_epoch + Duration::from_nanos(self.now_ns()),
         }
     }

@@ -431,7 +431,12 @@ impl Shared {
         let Finished { priority, outcome, attempt } = queue.finish(at, id, event, effects);
         tally.add_started(outcome);
         self.telemetry.ended(priority, outcome);
-        deferred.finalized.push(EndToReport { finalized: ended.finalize(), attempt, priority, outcome });
+        deferred.finalized.push(EndToReport {
+            finalized: ended.finalize(),
+            attempt,
+            priority,
+            outcome,
+        });
     }
 
     /// Finalizes all completed tasks.

@@ -160,8 +160,7 @@ impl Attempt {
 
     /// The memory that the attempt is expected to need from now until its end.
     pub(super) fn need(&self, state: &AttemptState) -> Need {
-        if self.task.is_given
-            || (self.is_async_without_kind() && state.status != Status::Unstarted)
+        if self.task.is_given || (self.is_async_without_kind() && state.status != Status::Unstarted)
         {
             return Need { is_known: true, ..Need::default() };
         }
@@ -295,10 +294,7 @@ impl Attempt {
         state.used_bytes = usage.bytes;
         state.has_outgrown = has_grown
             && usage.bytes
-                >= state
-                    .checked_bytes
-                    .unwrap_or(state.reserved.own_bytes)
-                    .max(state.given_bytes)
+                >= state.checked_bytes.unwrap_or(state.reserved.own_bytes).max(state.given_bytes)
                     + STEP_BYTES;
         if has_grown {
             state.high_bytes = usage.bytes;

@@ -43,7 +43,8 @@ impl Repeats {
         if self.0.len() >= LINES_MAX && !self.0.contains_key(&text) {
             return true;
         }
-        let seen = self.0.entry(text).or_insert(RepeatCounts { since: now, written: 0, left_out: 0 });
+        let seen =
+            self.0.entry(text).or_insert(RepeatCounts { since: now, written: 0, left_out: 0 });
         let is_written = seen.written < WRITTEN_MAX;
         *(if is_written { &mut seen.written } else { &mut seen.left_out }) += 1;
         is_written

@@ -6,10 +6,10 @@ use super::ask::{ROWS_MAX, rows_max};
 use super::{App, Effect};
 use crate::action::{Action, Change, Target};
 use crate::bulk::Bulk;
-use crate::dialog::{Dialog, Intent, ConfirmedAction};
+use crate::dialog::{ConfirmedAction, Dialog, Intent};
 use crate::fetch::Answer;
 use crate::json::to_json;
-use crate::place::{Place, PageParameters, all_of};
+use crate::place::{PageParameters, Place, all_of};
 use crate::rules;
 
 impl App {
@@ -60,7 +60,9 @@ impl App {
             Action::SetMinutes(minutes) if matches!(self.place, Place::Overview(_)) => {
                 self.navigate_to(&Place::Overview(minutes));
             }
-            Action::SetMinutes(minutes) => self.parameters(|parameters| parameters.minutes = minutes),
+            Action::SetMinutes(minutes) => {
+                self.parameters(|parameters| parameters.minutes = minutes)
+            }
             Action::SearchNames => self.parameters(|parameters| parameters.search = value),
             Action::Copy(text) => {
                 self.outbox.effects.push(Effect::Copy { text });
@@ -219,7 +221,8 @@ impl App {
     /// If `answer` has the current settings of the queue that is being edited, saves the edited limits.
     pub(super) fn save_rules(&mut self, answer: &Answer) {
         const CHANGED: &str = "the limits were changed elsewhere. Check them, and save again.";
-        let Some(Dialog { order: ConfirmedAction::EditRules(edit), fields, .. }) = &mut self.dialog else {
+        let Some(Dialog { order: ConfirmedAction::EditRules(edit), fields, .. }) = &mut self.dialog
+        else {
             return;
         };
         if edit.reading != Some(answer.request) {

@@ -388,7 +388,8 @@ impl App {
                 }
                 Place::Metrics(parameters) if !parameters.query.is_empty() => {
                     // The answer changes whenever the shown time range advances by one step.
-                    let (path, step) = query::range(&parameters.query, parameters.minutes, server_ms);
+                    let (path, step) =
+                        query::range(&parameters.query, parameters.minutes, server_ms);
                     let key = format!("{} {}", parameters.minutes, parameters.query);
                     sender.ask_at(&mut data.query, &key, &path, step);
                 }

@@ -6,7 +6,7 @@ use super::parts::{link, loading, name_search, number, problem, ranges, table, t
 use crate::app::App;
 use crate::format::{self, count};
 use crate::kinds::{Kind, Kinds, OTHERS, Work};
-use crate::place::{Place, PageParameters};
+use crate::place::{PageParameters, Place};
 use crate::plot::{Line, Meaning, Unit, plot};
 use crate::view::{Element, Node, block, element, text};
 

@@ -11,7 +11,7 @@ use super::{incidents, tasks, workload};
 use crate::action::Action;
 use crate::app::App;
 use crate::format::{count, distance, duration, many};
-use crate::place::{Place, PageParameters, in_queue};
+use crate::place::{PageParameters, Place, in_queue};
 use crate::view::{Element, Node, block, element, text};
 
 pub(super) fn page(app: &App, name: &str) -> Vec<Node> {

@@ -94,8 +94,7 @@ impl Process {
     }
 
     pub(super) fn lasting_slice(&self, now: Instant) -> Option<TimeSlice> {
-        let is_in_use =
-            self.task.as_ref().is_some_and(|task| self.is_loaded_for(&task.facts.load));
+        let is_in_use = self.task.as_ref().is_some_and(|task| self.is_loaded_for(&task.facts.load));
         self.slice.filter(|slice| self.phase != Phase::Ending && slice.lasts(is_in_use, now))
     }
 }

@@ -102,7 +102,7 @@ pub enum RunLogDirError {
     OtherCommand { path: PathBuf, then: Vec<OsString>, now: Vec<OsString>, own: Option<PathBuf> },
     #[error("the run in {path} had {difference}")]
     OtherWork { path: PathBuf, difference: Box<Difference> },
-    #[error("{path} is not of a run log, which would replace it")]
+    #[error("a new run log would replace {path}, which is damaged or belongs to no run log")]
     OtherFile { path: PathBuf },
     #[error("the log in {path} has version {version}, but this tripod reads up to {VERSION}")]
     Newer { path: PathBuf, version: u32 },

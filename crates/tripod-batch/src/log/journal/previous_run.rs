@@ -15,8 +15,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use sha2::{Digest, Sha256};
-use tripod::MemoryManager;
 use tripod_fleet::client::EarlierWorkers;
+use tripod_memory::MemoryManager;
 use tripod_os::private;
 use tripod_os::process::reaper::ExitStatus;
 use tripod_runner::CommandError;

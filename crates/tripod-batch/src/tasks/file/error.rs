@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use tripod::scheduler::ParsePriorityError;
 use tripod_machine::resources::ResourceError;
 use tripod_runner::RESERVATION_BYTES_MIN;
+use tripod_scheduler::ParsePriorityError;
 use tripod_text::printable::one_line;
 use tripod_text::text_file::TextFileError;
 use tripod_text::units::{DurationError, Size, SizeError};

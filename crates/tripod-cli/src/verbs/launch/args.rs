@@ -85,7 +85,7 @@ pub(crate) struct BatchArgs {
         help_heading = HEADING,
         hide_short_help = true
     )]
-    pub(crate) priority: tripod::Priority,
+    pub(crate) priority: tripod_scheduler::Priority,
 
     /// Let commands ask on the terminal, such as ssh for a password; one runs at a time, and its
     /// output is printed as it comes

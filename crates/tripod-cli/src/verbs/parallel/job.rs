@@ -31,7 +31,7 @@ use crate::verbs::front_end::{StdoutMark, open_terminal};
 use tripod_batch::Stop;
 use tripod_batch::output::report::reason_with_hint;
 use tripod_batch::output::results_dir::{self, ResultFiles};
-use tripod_batch::output::{ComposedCommand, ConsoleWriter, Finished, Tag, RemoteSetup};
+use tripod_batch::output::{ComposedCommand, ConsoleWriter, Finished, RemoteSetup, Tag};
 
 #[derive(Debug)]
 pub(super) struct ParallelJob {

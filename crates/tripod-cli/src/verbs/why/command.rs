@@ -6,7 +6,7 @@ use serde::Serialize;
 use tripod_text::printable::one_line;
 use tripod_text::units::{Size, plural};
 
-use super::limits::LimitTimes;
+use super::limits::{HANDOVER_MS, LimitTimes};
 use super::time;
 use tripod_batch::log::change::Change;
 use tripod_batch::log::{AttemptEnd, LoggedAttempt, LoggedCommand, RunLog, RunStatus};
@@ -228,7 +228,8 @@ impl CommandExplanation<'_> {
         ];
         let waits: Vec<String> = waits
             .into_iter()
-            .filter(|(waited_ms, _)| *waited_ms > 0)
+            // A shorter delay is the time that starting a command takes.
+            .filter(|(waited_ms, _)| *waited_ms >= HANDOVER_MS)
             .map(|(waited_ms, what)| format!("{} {what}", time(waited_ms)))
             .collect();
         let verb = if self.started_ms.is_some() { "waited" } else { "has waited" };

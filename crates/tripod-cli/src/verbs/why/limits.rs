@@ -7,7 +7,7 @@ use tripod_batch::log::timeline::{AttemptSpan, QueueLength};
 use tripod_batch::log::{RunLog, RunStatus};
 
 /// A job slot that is free for a shorter time counts as taken, since starting a command takes time.
-const HANDOVER_MS: u64 = 100;
+pub(super) const HANDOVER_MS: u64 = 100;
 
 /// Why no more commands ran.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]

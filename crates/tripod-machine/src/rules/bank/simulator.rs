@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::Verdict;
 use super::tests::cap;
 use crate::estimates::{Features, Observation, Peak, Prior};
-use crate::rules::accounts::{Accounts, RunLimits, Request};
+use crate::rules::accounts::{Accounts, Request, RunLimits};
 use workload::{LARGEST_MIB, Program, Shape, Sizes};
 
 mod workload;

@@ -109,7 +109,12 @@ impl Spillers {
     ) -> SpillRegistration {
         let spiller: Arc<dyn Spill> = spiller.clone();
         let spiller = Arc::downgrade(&spiller);
-        let entry = Arc::new(RegisteredSpiller { spiller, node, _budget: budget, lock: TryLock::default() });
+        let entry = Arc::new(RegisteredSpiller {
+            spiller,
+            node,
+            _budget: budget,
+            lock: TryLock::default(),
+        });
         let mut list = self.shared.lock();
         let id = list.next_id;
         list.next_id += 1;

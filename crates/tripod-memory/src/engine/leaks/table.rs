@@ -6,7 +6,7 @@ use std::panic::Location;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::{LeakReport, LeakSite, CallSite};
+use super::{CallSite, LeakReport, LeakSite};
 
 /// The number of locks for buffers, which are selected by address.
 const PARTS: usize = 16;

@@ -240,9 +240,9 @@ impl Model {
             Action::Shed { tasks } => {
                 for id in tasks {
                     let mut queues = self.queues.iter();
-                    if queues
-                        .any(|q| self.retention_list(&q.name, false).iter().any(|(_, kept)| *kept == id))
-                    {
+                    if queues.any(|q| {
+                        self.retention_list(&q.name, false).iter().any(|(_, kept)| *kept == id)
+                    }) {
                         self.end_retention(id, &mut more);
                         self.cancel_waiting([id].into(), &mut more);
                     }
@@ -982,7 +982,8 @@ impl Model {
         }
         for queue in self.queues.clone() {
             for (is_dead, kept) in [(false, queue.settings.history), (true, queue.settings.dead)] {
-                while let Some((at, id)) = self.retention_list(&queue.name, is_dead).first().copied()
+                while let Some((at, id)) =
+                    self.retention_list(&queue.name, is_dead).first().copied()
                     && at.plus_ms(kept.age_ms) <= now
                 {
                     self.end_retention(id, more);

@@ -10,7 +10,7 @@ use crate::api::status::{TaskEvent, TaskInfo, TaskStatus};
 use crate::api::why::Why;
 use crate::engine::cell::{TaskPtr, TaskRef};
 use crate::engine::extra::Extra;
-use crate::queue::{Executor, Search, TaskSnapshot, TaskId, WaitReason};
+use crate::queue::{Executor, Search, TaskId, TaskSnapshot, WaitReason};
 use crate::sync::{MutexGuard, Ordering};
 
 /// How many slots a search reads before it releases the lock for others.
