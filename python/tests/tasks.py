@@ -15,9 +15,10 @@ kept = []
 def meet():
     with socket.socket(socket.AF_UNIX) as door:
         door.connect("door")
-        door.send(b"%10d" % os.getpid())
         try:
+            # The test may close the connection before the task has sent anything.
             with contextlib.suppress(ConnectionError):
+                door.send(b"%10d" % os.getpid())
                 door.recv(1)
         except tripod.Cancelled:
             door.send(b"stopped")

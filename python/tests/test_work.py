@@ -1,6 +1,7 @@
 """What only `tripod work` does."""
 
 import os
+import select
 import signal
 import sys
 
@@ -256,6 +257,8 @@ class Needs(ServerCase):
         task = self.add("(fill(100), meet(), 7)[2]", "large")
         until_logged(small, "too large for this worker")
         until(lambda: "more than 60 MiB" in str(self.ask(f"/tasks/{task.id}/why")))
+        if select.select([self.door], [], [], 0)[0]:
+            self.meet().close()  # The killed process has come as far as `meet`.
         occupier.close()
         self.meet().close()
         self.assertEqual(task.result(DEADLINE), 7)

@@ -44,9 +44,9 @@ fn a_manager_that_ends_names_the_lines_that_asked_for_what_is_still_out() {
     assert_eq!((report.buffers, report.buffer_bytes, report.reserved_bytes), (3, 18_432, 150));
     if cfg!(debug_assertions) {
         let expected = [
-            (first_line + 3, 1, 10_240, 0, 0),
+            (first_line + 5, 1, 10_240, 0, 0),
             (first_line, 2, 8192, 0, 0),
-            (first_line + 2, 0, 0, 1, 150),
+            (first_line + 4, 0, 0, 1, 150),
         ];
         assert_eq!(sites(&report), expected);
         let text = report.to_string();

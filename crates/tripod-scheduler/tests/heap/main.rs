@@ -97,8 +97,8 @@ impl Peak {
 #[tokio::test(start_paused = true)]
 async fn the_heap_beyond_a_reservation_is_charged_shown_and_holds_new_tasks_back() {
     let ((scheduler, memory), gate) = (within(16), Gate::new());
+    let line = line!() + 1;
     let greedy = scheduler.submit(holding(100, &gate).kind("greedy").memory_bytes(MIB)).unwrap();
-    let line = line!();
     gate.until_arrivals(1).await;
     assert_eq!(memory.stats().reserved_bytes, 100 * MIB);
     let heap = scheduler.stats().heap.unwrap();

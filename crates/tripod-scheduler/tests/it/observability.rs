@@ -280,8 +280,8 @@ fn a_task_that_blocks_its_thread_is_named_while_it_does() {
         let scheduler = builder.build().unwrap();
         let (mut events, (end, ended)) = (scheduler.events(), std::sync::mpsc::channel::<()>());
         let blocker = Task::new(async move { ended.recv() }).kind("bad");
+        let line = line!() + 1;
         let blocker = scheduler.submit(blocker).unwrap();
-        let line = line!();
         let poll = loop {
             if let Some(poll) = events.next().await.unwrap().blocking {
                 break poll;

@@ -67,8 +67,8 @@ fn a_program_shows_a_task_while_it_blocks_and_the_heap_of_its_tasks() {
 
     let (release, released) = mpsc::channel::<()>();
     let task = Task::new(async move { released.recv() }).kind(HOSTILE);
+    let line = line!() + 1;
     let task = tripod.submit(task).unwrap();
-    let line = line!();
     browser.until_text(&format!("Task {} of kind {HOSTILE} has blocked its thread for", task.id()));
     browser.until_text(&format!("submitted at {}:{line}:", file!()));
 
