@@ -13,8 +13,11 @@ const MIRI_FOLDER: &str = "--target-dir=target/miri";
 const THREAD_SANITIZER_FOLDER: &str = "--target-dir=target/tsan";
 const ADDRESS_SANITIZER_FOLDER: &str = "--target-dir=target/asan";
 
+/// Runs the tests that are too slow for CI.
+const SLOW_TESTS: &str = "xtask/verify/slow-tests.sh";
+
 /// The commits of the releases.
-const RELEASES: [&str; 2] = ["2755bf6", "bb1ed0f"];
+const RELEASES: [&str; 3] = ["2755bf6", "bb1ed0f", "a7b6829"];
 
 /// Tests that Miri gets through in minutes: by package, how it is built and which tests are run.
 const MIRI_TESTS: [(&str, &[&str], &[&str]); 4] = [
@@ -171,7 +174,13 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
         Check::new("year", Load::Machine, with_release(root, "year/year.py")),
         sweep(root),
         Check::new("rolling-upgrade", Load::Machine, words("xtask/verify/upgrade.sh")),
-        portable_command(),
+        portable_command("portable", &[&cargo_program(), "test"]),
+        portable_command("portable-slow-tests", &[SLOW_TESTS]),
+        Check::new(
+            "slow-tests",
+            Load::Machine,
+            words(&format!("{SLOW_TESTS} --workspace --all-features --locked --")),
+        ),
         Check::new("slow-line", Load::Machine, ignored_test("crosses_a_slow_line")),
     ]);
     Ok(checks)
@@ -208,17 +217,10 @@ fn campaigns() -> [Check; 9] {
     let campaign = |name: &str, load, package: &str, test, variable| {
         let package = format!("--package={package}");
         let build = ["test", &package, "--all-features", "--test=it", "--release", "--locked"];
-        let command = cargo(&[&build[..], &[test, "--", "--nocapture"]].concat());
+        let command =
+            cargo(&[&build[..], &[test, "--", "--nocapture", "--include-ignored"]].concat());
         Check { variables: vec![variable], ..Check::new(name, load, command) }
     };
-    let mut examples = campaign(
-        "examples-of-parallel",
-        Load::Processor,
-        "tripod-cli",
-        "front_ends::examples::",
-        ("CI", "1"),
-    );
-    examples.command.push("--ignored".to_owned());
     [
         Check::new(
             "simulated-clusters",
@@ -233,7 +235,13 @@ fn campaigns() -> [Check; 9] {
                 "cluster::tests::",
             ]),
         ),
-        examples,
+        campaign(
+            "examples-of-parallel",
+            Load::Processor,
+            "tripod-cli",
+            "front_ends::examples::",
+            ("CI", "1"),
+        ),
         campaign(
             "drawn-lines-of-parallel",
             Load::Processor,
@@ -577,13 +585,12 @@ fn static_build() -> Check {
 }
 
 /// All tests of the program, with the code that it runs on macOS.
-fn portable_command() -> Check {
-    let features = "--features=tripod-os/portable-on-linux";
-    let command = cargo(&["test", "--package=tripod-cli", "--all-features", features, "--locked"]);
-    Check {
-        variables: vec![("TRIPOD_PORTABLE", "1")],
-        ..Check::new("portable", Load::Machine, command)
-    }
+fn portable_command(name: &str, runner: &[&str]) -> Check {
+    let mut command: Vec<String> = runner.iter().map(|&word| word.to_owned()).collect();
+    command.extend(words(
+        "--package=tripod-cli --all-features --features=tripod-os/portable-on-linux --locked --",
+    ));
+    Check { variables: vec![("TRIPOD_PORTABLE", "1")], ..Check::new(name, Load::Machine, command) }
 }
 
 /// Runs a script of `xtask/verify` with the path of a release build.

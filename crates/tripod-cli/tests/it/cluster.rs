@@ -14,6 +14,7 @@ use crate::serve::JSON;
 use lab::{Lab, THREE};
 
 #[test]
+#[ignore = "slow"]
 fn a_server_grows_to_three_and_loses_nothing_with_its_first_machine() {
     let Some(mut lab) = Lab::new() else { return };
     lab.start("a");
@@ -240,6 +241,7 @@ fn a_command_waits_for_its_member_unless_any_may_run_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_dashboard_shows_the_members() {
     let Some(mut lab) = Lab::new() else { return };
     let Some(mut browser) = Browser::start() else { return };

@@ -142,6 +142,7 @@ fn the_page_shows_what_a_token_allows() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_link_signs_in_the_owner_who_may_cancel_a_command() {
     let Some(mut browser) = Browser::start() else { return };
     let bench = Bench::new();
@@ -181,6 +182,7 @@ fn a_link_signs_in_the_owner_who_may_cancel_a_command() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn schedules_are_run_paused_and_removed() {
     let Some(mut browser) = Browser::start() else { return };
     let bench = Bench::new();
@@ -207,6 +209,7 @@ fn schedules_are_run_paused_and_removed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_limits_of_a_queue_are_edited_and_its_other_rules_stay() {
     let Some(mut scene) = Scene::new() else { return };
     scene.sh("tripod queues --add mail --concurrency 4 --keep 1h");

@@ -37,6 +37,7 @@ fn it_names_the_budget_and_why_the_kernel_does_not_hold_it() {
 /// of a process read the page size in the same way as this verb, and do so in programs of users.
 #[test]
 #[cfg(target_os = "linux")]
+#[ignore = "slow"]
 fn it_runs_under_valgrind() {
     let bench = Bench::new();
     let arguments = ["--quiet", "--tool=none", env!("CARGO_BIN_EXE_tripod"), "doctor"];

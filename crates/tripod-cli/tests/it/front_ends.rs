@@ -67,6 +67,7 @@ const SCRIPTS: [&str; 25] = [
 ];
 
 #[test]
+#[ignore = "slow"]
 fn scripts_do_the_same_with_links_of_those_names() {
     let oracle = Oracle::new(100);
     for script in SCRIPTS.into_iter().filter(|_| is_installed("parallel")) {

@@ -41,6 +41,7 @@ fn no_arguments_are_no_commands() {
 
 /// Has 2,000 arguments, or the number in `TRIPOD_ARGUMENTS`.
 #[test]
+#[ignore = "slow"]
 fn thousands_of_arguments_each_run_once() {
     let count = std::env::var("TRIPOD_ARGUMENTS").map_or(2000, |count| count.parse().unwrap());
     let input: String = (0..count).map(|i| format!("{i}\n")).collect();

@@ -94,6 +94,7 @@ impl Nginx {
 }
 
 #[test]
+#[ignore = "slow"]
 fn long_waits_and_events_work_behind_nginx() {
     let bench = Bench::new();
     let server = Server::start(&bench, &[]);

@@ -103,6 +103,7 @@ fn outputs(line: &str, program: &str) -> [Output; 2] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_line_for_gnu_parallel_prints_the_same() {
     for line in PARALLEL {
         // Otherwise it takes the nearest shell among its ancestors, which may be the one that runs the tests.

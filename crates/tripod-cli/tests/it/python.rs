@@ -47,6 +47,7 @@ fn tripod_work_follows_what_each_task_needs() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_plain_worker_keeps_the_rules() {
     passes("test_workers.Plain");
 }
@@ -57,11 +58,13 @@ fn the_worker_under_tripod_work_keeps_the_rules() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tripod_work_starts_and_stops_processes() {
     passes("test_work.Processes");
 }
 
 #[test]
+#[ignore = "slow"]
 fn tripod_work_keeps_its_budget() {
     passes("test_work.Memory");
 }

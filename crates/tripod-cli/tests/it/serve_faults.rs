@@ -156,6 +156,7 @@ fn a_backlog_that_has_filled_the_disk_can_end_and_frees_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backlog_drains_without_an_operator_although_its_results_are_larger_than_the_disk() {
     let bench = Bench::new();
     let Some(mut command) = in_own_mounts(&bench, "mount -t tmpfs -o size=32m none tasks") else {

@@ -39,6 +39,7 @@ def before_call(context, case, kwargs):
 
 /// Sends about 3,000 requests within 20 s; `TRIPOD_SCHEMA_SECONDS` changes the time.
 #[test]
+#[ignore = "slow"]
 fn every_response_matches_the_openapi_document() {
     let mut probe = Command::new("python3");
     probe.args(["-c", "import schemathesis"]).stderr(Stdio::null());

@@ -108,6 +108,7 @@ fn resume(lab: &Lab, name: Name) {
 
 /// Kills two leaders, or the number in `TRIPOD_LEADER_KILLS`, one every 5 s.
 #[test]
+#[ignore = "slow"]
 fn answers_hold_when_leaders_are_killed_and_the_power_fails() {
     let Some(mut lab) = Lab::new() else { return };
     let disks = "for name in a b c; do mkdir $name/tasks; mkfs.ext4 -q $name/disk 2G; mount -o loop $name/disk $name/tasks; done";

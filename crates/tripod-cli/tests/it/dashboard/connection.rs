@@ -13,6 +13,7 @@ const IS_GREY: &str =
     "document.querySelector('main[data-old]') && !document.querySelector('main button')";
 
 #[test]
+#[ignore = "slow"]
 fn a_server_that_was_killed_or_stopped_is_live_again_without_a_reload() {
     let Some(mut scene) = Scene::new() else { return };
     scene.open("/#/queues");
@@ -39,6 +40,7 @@ fn a_server_that_was_killed_or_stopped_is_live_again_without_a_reload() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_page_works_below_a_path_of_nginx_with_tls_a_password_and_a_token() {
     let Some(mut scene) = Scene::new() else { return };
     scene.sh(
@@ -83,6 +85,7 @@ fn the_page_works_below_a_path_of_nginx_with_tls_a_password_and_a_token() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hidden_tabs_leave_the_connections_to_the_one_in_front() {
     let Some(mut scene) = Scene::new() else { return };
     // A browser has six connections to a server.
@@ -106,6 +109,7 @@ fn hidden_tabs_leave_the_connections_to_the_one_in_front() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn visible_windows_leave_a_connection_for_requests() {
     const SHOWS_OUTPUT: &str =
         "document.querySelector('[data-follow]').innerText.includes('begun')";
@@ -142,6 +146,7 @@ fn visible_windows_leave_a_connection_for_requests() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_link_on_another_site_opens_its_list() {
     let Some(mut scene) = Scene::new() else { return };
     scene.add(&json!({ "kind": "letter" }), 2);
@@ -160,6 +165,7 @@ fn a_link_on_another_site_opens_its_list() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_browser_without_webassembly_or_scripts_is_told_of_the_terminal() {
     let Some(mut scene) = Scene::new() else { return };
     scene.browser.prepare("delete window.WebAssembly");

@@ -17,6 +17,7 @@ fn fail_all(server: &Server, error: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn failing_attempts_schedules_and_full_memory_need_attention_and_a_pause_does_not() {
     let Some(browser) = Browser::start() else { return };
     let bench = Bench::new();

@@ -56,6 +56,7 @@ fn load_axe(browser: &mut Browser) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_page_fits_a_phone_and_has_no_barriers() {
     let Some(mut scene) = Scene::new() else { return };
     scene.sign_in();
@@ -109,6 +110,7 @@ fn choose(browser: &mut Browser, text: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_dead_task_is_retried_by_keyboard() {
     let Some(mut scene) = Scene::new() else { return };
     add_dead_tasks(&scene.server, "mail", &["refused"]);

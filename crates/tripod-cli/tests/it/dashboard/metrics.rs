@@ -41,6 +41,7 @@ fn a_service_shows_the_values_of_its_text_page_also_after_a_slow_line() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_query_is_completed_drawn_stopped_and_kept_after_a_mistake() {
     let Some(mut scene) = Scene::new() else { return };
     scene.sh("tripod add --wait -- true");
@@ -69,6 +70,7 @@ fn a_query_is_completed_drawn_stopped_and_kept_after_a_mistake() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn times_are_those_of_the_server_in_the_zone_of_the_browser() {
     let Some(mut scene) = Scene::new() else { return };
     scene.browser.prepare("{ const now = Date.now; Date.now = () => now() - 3_600_000; }");

@@ -155,6 +155,7 @@ fn last_runs_and_busy_workers_outlast_a_restart() {
 
 /// One browser serves all parts, since its start takes the longest.
 #[test]
+#[ignore = "slow"]
 fn the_page_leads_from_a_schedule_to_the_child_that_has_failed() {
     let Some(mut scene) = Scene::new() else { return };
     let server = &scene.server;

@@ -133,6 +133,7 @@ fn an_answer_that_was_on_its_way_does_not_change_a_paused_page() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_wait_for_the_end_counts_among_the_streams_of_visible_windows() {
     let bench = Bench::new();
     let Some(mut browser) = Browser::start() else { return };
@@ -176,6 +177,7 @@ fn hidden_tabs_wait_for_the_end_on_one_connection() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_wait_for_the_end_outlasts_a_lost_connection_and_a_failing_proxy() {
     let bench = Bench::new();
     let Some(mut browser) = Browser::start() else { return };

@@ -24,6 +24,7 @@ fn a_new_server_says_how_to_begin_and_shows_the_first_task_at_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn dead_tasks_are_found_and_retried_together() {
     let Some(mut scene) = Scene::new() else { return };
     add_dead_tasks(
@@ -90,6 +91,7 @@ fn a_change_of_100_000_tasks_stops_and_reports_what_the_server_has_done() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reasons_are_those_of_the_command_line_and_are_summed_by_queue() {
     let Some(mut scene) = Scene::new() else { return };
     scene.sh(
@@ -116,6 +118,7 @@ fn reasons_are_those_of_the_command_line_and_are_summed_by_queue() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rows_keep_their_place_and_selection_while_10_000_tasks_come() {
     let Some(mut scene) = Scene::new() else { return };
     scene.add(&json!({}), 10);
@@ -148,6 +151,7 @@ fn rows_keep_their_place_and_selection_while_10_000_tasks_come() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_overview_says_when_commands_will_be_done_and_why_the_next_waits() {
     let Some(mut scene) = Scene::new() else { return };
     scene.sh("tripod add --wait --kind work -- true");
@@ -162,6 +166,7 @@ fn the_overview_says_when_commands_will_be_done_and_why_the_next_waits() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_retry_that_ends_unseen_replaces_the_output() {
     let Some(mut scene) = Scene::new() else { return };
     let shows =

@@ -17,6 +17,7 @@ fn remember(browser: &mut Browser, token: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn signing_out_reaches_all_tabs_and_a_refusal_only_its_own() {
     let Some(mut scene) = Scene::new() else { return };
     let token = scene.sh("tripod token add tasks all --role admin");
@@ -74,6 +75,7 @@ fn signing_out_reaches_all_tabs_and_a_refusal_only_its_own() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_path_of_a_proxy_has_its_own_token_and_a_long_one_locks_nobody_out() {
     let Some(mut scene) = Scene::new() else { return };
     let token = scene.sh("tripod token add tasks all --role admin");

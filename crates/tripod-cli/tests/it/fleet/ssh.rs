@@ -8,6 +8,7 @@ fn check(script: &str, expected: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_hosts_take_part_and_print_what_a_local_run_prints() {
     check(&format!("{MEET}{SAME_OUTPUT}"), "3\n");
 }
@@ -44,6 +45,7 @@ fn kills_at_random_lose_nothing_and_double_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hosts_need_no_tripod_may_talk_and_must_share_the_directory() {
     let script = r#"
         # The home of each host is its own, so none has this copy, and none shares that directory.
@@ -64,6 +66,7 @@ fn a_file_that_another_command_writes_is_not_replaced_by_its_own_copy() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn parallel_does_on_hosts_what_gnu_parallel_does() {
     let script = r#"
         ssh -MNf -S ~/b b; printf 'ControlPath ~/%%h\n' >> ~/.ssh/config

@@ -63,6 +63,7 @@ fn a_daemon_survives_the_kill_of_the_command_that_started_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_daemon_counts_for_a_command_only_with_what_it_takes_meanwhile() {
     if lacks_linux() || !is_installed("python3") {
         return;
