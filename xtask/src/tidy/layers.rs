@@ -9,16 +9,21 @@ use super::manifests::{Crate, members, workspace};
 use super::tree::Tree;
 
 /// Every crate of the workspace, and what it may use of ours; the table of the same content is in `ARCHITECTURE.md`.
-const LAYERS: [(&str, &[&str]); 22] = [
+const LAYERS: [(&str, &[&str]); 24] = [
     ("tripod-os", &[]),
     ("tripod-history", &["tripod-os"]),
-    ("tripod-metrics", &["tripod-history", "tripod-os"]),
+    ("tripod-frames", &[]),
+    ("tripod-metrics", &["tripod-frames", "tripod-history", "tripod-os"]),
     ("tripod-memory", &["tripod-metrics", "tripod-os"]),
     ("tripod-model", &["tripod-os"]),
     ("tripod-scheduler", &["tripod-os", "tripod-metrics", "tripod-memory", "tripod-model"]),
     ("tripod-api", &[]),
-    ("tripod-queue", &["tripod-api", "tripod-metrics", "tripod-os", "tripod-scheduler"]),
-    ("tripod-dashboard", &[]),
+    ("tripod-headline", &[]),
+    (
+        "tripod-queue",
+        &["tripod-api", "tripod-headline", "tripod-metrics", "tripod-os", "tripod-scheduler"],
+    ),
+    ("tripod-dashboard", &["tripod-metrics"]),
     (
         "tripod",
         &[
@@ -31,12 +36,35 @@ const LAYERS: [(&str, &[&str]); 22] = [
     ),
     ("tripod-text", &["tripod-os"]),
     ("tripod-machine", &["tripod-model", "tripod-os", "tripod-text"]),
-    ("tripod-runner", &["tripod", "tripod-api", "tripod-os", "tripod-text", "tripod-machine"]),
-    ("tripod-fleet", &["tripod", "tripod-os", "tripod-text", "tripod-machine", "tripod-runner"]),
+    (
+        "tripod-runner",
+        &[
+            "tripod-metrics",
+            "tripod-memory",
+            "tripod-scheduler",
+            "tripod-api",
+            "tripod-os",
+            "tripod-text",
+            "tripod-machine",
+        ],
+    ),
+    (
+        "tripod-fleet",
+        &[
+            "tripod-metrics",
+            "tripod-scheduler",
+            "tripod-os",
+            "tripod-text",
+            "tripod-machine",
+            "tripod-runner",
+        ],
+    ),
     (
         "tripod-batch",
         &[
-            "tripod",
+            "tripod-metrics",
+            "tripod-memory",
+            "tripod-scheduler",
             "tripod-api",
             "tripod-dashboard",
             "tripod-fleet",
@@ -86,11 +114,12 @@ const LAYERS: [(&str, &[&str]); 22] = [
             "tripod-text",
             "tripod-os",
             "tripod",
+            "tripod-scheduler",
             "tripod-api",
             "tripod-dashboard",
         ],
     ),
-    ("tripod-web", &["tripod-api"]),
+    ("tripod-web", &["tripod-api", "tripod-frames", "tripod-headline"]),
     ("xtask", &[]),
 ];
 

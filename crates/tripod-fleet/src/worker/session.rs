@@ -10,18 +10,19 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
-use tripod::{Drain, MetricsCollector, Priority};
 use tripod_machine::ledger;
 use tripod_machine::resources::Uses;
+use tripod_metrics::MetricsCollector;
 use tripod_os::clock;
 use tripod_os::process::{self, SIGNAL_PATIENCE, supervisor, table};
 use tripod_os::signal::{SIGTERM, SIGTSTP};
 use tripod_runner::command::{Finished, Outcome, Spec};
 use tripod_runner::signals::Signals;
 use tripod_runner::{Need, NoResult, Runner, Start};
+use tripod_scheduler::{Drain, Priority};
 
 use super::attempt::{self, Forwarder, ReceivedInputs, Workspace, brief};
-use super::connection::{self, Change, Connection};
+use super::connection::{self, Connection, ConnectionEvent};
 use super::machine::{self, Unfit};
 use super::scratch::Scratch;
 use super::watchdog::Watchdog;
@@ -190,12 +191,12 @@ impl Session {
                 Some(Ok(ticket)) = self.reports.join_next() => drop(self.transfers.remove(&ticket)),
                 () = self.runner.until_sample_due() => {}
                 change = connection.next_change() => match change {
-                    Change::Read => {}
-                    Change::Attached => self.ping(),
+                    ConnectionEvent::Read => {}
+                    ConnectionEvent::Attached => self.ping(),
                     // Let the lease count again if it was suspended: the client may be gone, and the commands must not
                     // stay paused for ever.
-                    Change::Detached if self.has_worked => self.watchdog.with(Lease::resume),
-                    Change::Detached | Change::Closed => break "the client has gone".to_owned(),
+                    ConnectionEvent::Detached if self.has_worked => self.watchdog.with(Lease::resume),
+                    ConnectionEvent::Detached | ConnectionEvent::Closed => break "the client has gone".to_owned(),
                 },
             }
         };
