@@ -46,7 +46,7 @@ pub enum Severity {
     Warning,
 }
 
-/// Something that will not go well by itself. `Display` writes it as one sentence.
+/// A problem that needs someone's attention, such as a full disk or a stalled queue. `Display` writes it as one sentence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Incident {

@@ -24,7 +24,7 @@ const POLL_EVERY_MAX: Duration = Duration::from_millis(50);
 const SETTLE_TIME: Duration = Duration::from_millis(250);
 /// How long readers may be idle, and how long feeders (trees that write to a reader) may run.
 const WAIT_MAX: Duration = Duration::from_secs(10);
-/// How long feeders may be idle while their pipes are empty.
+/// Feeders are stopped once all leftovers have been idle this long and their pipes are empty.
 const FEEDER_IDLE_MAX: Duration = Duration::from_secs(1);
 /// A second of processor time cancels this many seconds of idleness.
 const WORK_WEIGHT: u32 = 10;

@@ -77,7 +77,7 @@ impl Dependencies {
         }
     }
 
-    /// Records the end of a job.
+    /// Records the end of a job, and adds steps that release or omit the jobs that waited for it.
     pub(crate) fn ended(&mut self, number: u64, effect: Effect, steps: &mut Steps) {
         let Some(node) = self.nodes.get_mut(index_of(number)) else { return };
         let is_service = node.is_service;

@@ -118,7 +118,7 @@ struct Scanner<'a> {
     /// The index of the word's first segment, if commands have several arguments.
     word_start: usize,
     command: CommandWords,
-    /// Here-documents of finished commands, whose bodies begin at the next newline.
+    /// The here-documents of the commands already scanned on this line. Their bodies begin after the next newline.
     here_documents: Vec<HereDocument>,
     outer: Vec<Outer>,
 }

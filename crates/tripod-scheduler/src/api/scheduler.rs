@@ -358,8 +358,8 @@ impl TaskScheduler {
 ///
 /// # Examples
 /// ```
-/// let failed_imports = tripod_scheduler::TaskFilter::new().kind("import").live(false);
-/// # drop(failed_imports);
+/// let ended_imports = tripod_scheduler::TaskFilter::new().kind("import").live(false);
+/// # drop(ended_imports);
 /// ```
 #[derive(Clone, Debug, Default)]
 #[must_use = "a filter finds nothing by itself"]

@@ -42,7 +42,7 @@ impl<P: Copy> Queue<P> {
         self.slots.prefetch(id.slot());
     }
 
-    /// Accepts a task without cold fields under a reserved ID.
+    /// Queues a task under an ID that was reserved earlier. The task has none of the rare options in `ColdFields`.
     #[inline]
     pub(crate) fn submit_reserved(&mut self, now: u64, priority: Priority, id: TaskId, payload: P) {
         self.reserved -= 1;

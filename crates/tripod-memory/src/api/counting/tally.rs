@@ -20,7 +20,7 @@ const CARRY_BYTES: i64 = 4096;
 
 /// The number of allocated bytes and of allocations.
 pub(super) struct Tally {
-    /// The bytes moved from the shards.
+    /// The allocated bytes, except the small changes that are still pending in the shards.
     total: AtomicI64,
     /// The highest total when bytes were moved.
     peak: AtomicI64,

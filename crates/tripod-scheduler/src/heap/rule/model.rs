@@ -32,7 +32,7 @@ struct Task {
     is_waiting: bool,
     is_beyond: bool,
     has_ended: bool,
-    /// The last value of `moves_for` for this task, and since when it has been unchanged.
+    /// When this task's line last moved (`None` if it does not wait), and when the model first saw that value.
     seen: (Option<u64>, u64),
 }
 
