@@ -44,13 +44,14 @@
 
 mod access;
 mod attempt;
+mod claim;
 mod cluster;
 mod command;
+mod demand;
 mod event;
 mod filter;
 pub mod hints;
 mod incident;
-mod lease;
 pub mod limits;
 mod named_enum;
 mod outline;
@@ -66,16 +67,15 @@ mod task;
 mod time;
 mod why;
 pub mod work;
-mod worker;
 mod workload;
 
 // These modules sort the public items by topic, and contain only documentation and re-exports.
-pub mod adding;
-pub mod configuring;
-pub mod leasing;
+pub mod adding_tasks;
+pub mod holding_tasks;
 pub mod many_tasks;
-pub mod operating;
+pub mod queues_and_schedules;
 pub mod running_commands;
+pub mod server_state;
 pub mod task_details;
 
 pub use command::Command;
@@ -88,12 +88,12 @@ pub use task::{NewTask, Priority, Task, TaskPage, TaskState};
 pub use time::Time;
 
 // Every item of a topic can also be imported from the root. A glob keeps the items off the first page.
-pub use adding::*;
-pub use configuring::*;
-pub use leasing::*;
+pub use adding_tasks::*;
+pub use holding_tasks::*;
 pub use many_tasks::*;
-pub use operating::*;
+pub use queues_and_schedules::*;
 pub use running_commands::*;
+pub use server_state::*;
 pub use task_details::*;
 
 /// The default port of a server: `TRIP` on a phone keypad.

@@ -55,8 +55,8 @@ mod source;
 mod store;
 
 // These modules sort the public items by topic, and contain only documentation and re-exports.
-pub mod selecting;
-pub mod upkeep;
+pub mod maintenance;
+pub mod series_selection;
 
 pub use labels::Labels;
 pub use matcher::Matcher;
@@ -64,5 +64,5 @@ pub use source::{Point, SeriesPoints, Source};
 pub use store::{ColumnId, ColumnKind, Store, StoreConfig};
 
 // Every item of a topic can also be imported from the root. A glob keeps the items off the first page.
-pub use selecting::*;
-pub use upkeep::*;
+pub use maintenance::*;
+pub use series_selection::*;

@@ -20,17 +20,17 @@ use tripod_os::private::{self, FILE_MODE};
 use tripod_os::user_dirs;
 use tripod_text::units::{Elapsed, Size};
 
-pub use course::{Activity, Observation, UsageHistory};
 pub use need::{Estimate, Prior};
 pub(crate) use need::{Peers, Space};
 pub use peaks::{Features, Peak, Peaks, hash};
+pub use usage_history::{Activity, Observation, UsageHistory};
 
-mod course;
 mod need;
 mod peaks;
 mod peaks_file;
 #[cfg(test)]
 mod tests;
+mod usage_history;
 
 const NAME: &str = "learned";
 /// The maximum number of results to add to the file; more would hardly improve the estimates.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::command::{Action, Claim, Command};
 use crate::effect::Effect;
-use crate::engine::{Answer, Change, Engine, Grant, Lease, State};
+use crate::shared::{Answer, Change, Engine, Grant, Lease, State};
 use crate::syncer::Group;
 use crate::telemetry::Telemetry;
 use crate::time::Timestamp;

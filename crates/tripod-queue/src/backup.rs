@@ -31,12 +31,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::codec::{Decode, DecodeError, Encode};
 use crate::disk::RealDisk;
-use crate::engine::Engine;
+use crate::shared::Engine;
 use crate::snapshot;
 use crate::snapshot::format::{
     BLOCK_HEADER_BYTES, BlockHeader, FILE_HEADER_BYTES, FileHeader, NoHeader, VERSION,
 };
-use crate::snapshots::BLOCK_BYTES;
+use crate::snapshot_thread::BLOCK_BYTES;
 use crate::table::Table;
 use crate::{log, renumber};
 

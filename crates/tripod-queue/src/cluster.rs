@@ -21,6 +21,7 @@ mod marks;
 mod message;
 mod network;
 mod node;
+mod ownership;
 mod pace;
 mod progress;
 mod raft;
@@ -30,7 +31,6 @@ mod replica;
 mod rooms;
 mod roster;
 mod salvage;
-mod standing;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -55,9 +55,9 @@ pub use directory::{Seed, restore_mark};
 use host::Host;
 use machine::Operation;
 use node::Node;
+pub(crate) use ownership::keep_out;
+pub use ownership::{FOLDER, IDENTITY, Standing, is_in_member, is_member};
 pub use remnants::Findings;
-pub(crate) use standing::keep_out;
-pub use standing::{FOLDER, IDENTITY, Standing, is_in_member, is_member};
 
 /// The default of [`DurableQueueBuilder::election_timeout`].
 pub const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);

@@ -10,8 +10,8 @@
 //! If a directory cannot be opened because its log is damaged, see [`repair`].
 
 pub use crate::command::{QueueSettings, Rate, Retention};
-pub use crate::engine::Durability;
 pub use crate::open::repair;
 pub use crate::policy::{Policy, Recipient};
 pub use crate::queue::DurableQueueBuilder;
+pub use crate::shared::Durability;
 pub use crate::telemetry::TelemetryError;

@@ -38,7 +38,7 @@
 //! # Features
 //! Both are off by default:
 //! - `cluster`: one queue on several machines, by Raft; see `cluster`.
-//! - `remote`: `RemoteQueue`, in [`handling`], runs the tasks of `tripod serve` in this process.
+//! - `remote`: `RemoteQueue`, in [`handlers`], runs the tasks of `tripod serve` in this process.
 
 // The futures of the simulated cluster are nested deeply.
 #![cfg_attr(test, recursion_limit = "256")]
@@ -52,7 +52,6 @@ mod codec;
 mod command;
 mod disk;
 mod effect;
-mod engine;
 mod error;
 #[cfg(fuzzing)]
 pub mod fuzzing;
@@ -66,8 +65,9 @@ mod policy;
 mod queue;
 mod renumber;
 mod room;
+mod shared;
 pub mod snapshot;
-mod snapshots;
+mod snapshot_thread;
 mod step;
 mod sync;
 mod syncer;
@@ -82,8 +82,8 @@ mod writer;
 
 // These modules sort the public items by topic, and contain only documentation and re-exports.
 pub mod configuring;
-pub mod handling;
-pub mod leasing;
+pub mod handlers;
+pub mod manual_leases;
 pub mod querying;
 pub mod state_machine;
 
@@ -98,7 +98,7 @@ pub use tripod_scheduler::Priority;
 
 // Every item of a topic can also be imported from the root. A glob keeps the items off the first page.
 pub use configuring::*;
-pub use handling::*;
-pub use leasing::*;
+pub use handlers::*;
+pub use manual_leases::*;
 pub use querying::*;
 pub use state_machine::*;

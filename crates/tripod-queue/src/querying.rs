@@ -14,8 +14,8 @@
 //!
 //! A [`Reason`] says why a task does not run.
 
-pub use crate::engine::Change;
 pub use crate::queue::{Answers, Reach};
+pub use crate::shared::Change;
 #[doc(inline)]
 pub use crate::table::{
     ErrorCount, FailedAttempt, Filter, Obstacle, Page, QueueInfo, Reason, ScheduleInfo, Search,

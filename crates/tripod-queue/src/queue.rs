@@ -20,14 +20,14 @@ use crate::backup::Backup;
 use crate::clock::{SystemWatch, Watch};
 use crate::command::{Action, AfterFailure, Claim, QueueSettings, Schedule};
 use crate::effect::{Effect, Refusal};
-use crate::engine::{Answer, Ask, Change, Durability, Engine, Lease, Request};
 use crate::error::{OpenError, QueueError};
 use crate::holder;
 use crate::log::{LogOptions, SegmentLog};
 use crate::open::restore;
 use crate::policy::Policy;
+use crate::shared::{Answer, Ask, Change, Durability, Engine, Lease, Request};
 use crate::snapshot::SnapshotError;
-use crate::snapshots;
+use crate::snapshot_thread;
 use crate::syncer;
 use crate::table::{
     Filter, LEFT_OUT, Page, QueueInfo, ScheduleInfo, Search, Summarizer, Summary, TASK_BYTES,
@@ -183,7 +183,7 @@ impl DurableQueueBuilder {
         let snapshots = spawn("queue-snapshots", {
             let engine = Arc::clone(&engine);
             let directory = self.directory.clone();
-            move || snapshots::run(&engine, &directory, &snapshot_requests)
+            move || snapshot_thread::run(&engine, &directory, &snapshot_requests)
         });
         let snapshots = snapshots.inspect_err(|_| engine.close())?;
         Ok(self.into_queue(engine, vec![writer, syncer, snapshots]))
@@ -307,7 +307,7 @@ impl Inner {
             if self.engine.has_failed() || self.engine.front.get().is_some() {
                 Ok(())
             } else {
-                snapshots::take(&self.engine, &self.directory, false)
+                snapshot_thread::take(&self.engine, &self.directory, false)
             }
         };
         self.stop(snapshot).unwrap_or(Ok(()))

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::snapshot::SnapshotWriter;
-use crate::snapshots::BLOCK_BYTES;
+use crate::snapshot_thread::BLOCK_BYTES;
 use crate::table::Table;
 
 /// The minimum count of numbers to skip, in case the clock is wrong.

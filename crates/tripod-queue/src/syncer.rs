@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use tripod_metrics::Histogram;
 
-use crate::engine::{Answer, Change, Engine, PANICKED, Reply};
 use crate::group_commit::GroupCommit;
 use crate::inbox::Inbox;
 use crate::log::{LogError, Syncing};
+use crate::shared::{Answer, Change, Engine, PANICKED, Reply};
 
 /// The longest time that the syncer sleeps if nothing wakes it.
 const PATIENCE: Duration = Duration::from_secs(3_600);

@@ -27,9 +27,9 @@ mod queue;
 mod rate_limiter;
 mod ready_queue;
 mod record;
+mod retention_list;
 mod search;
 mod set_back;
-mod shelf;
 mod steps;
 mod summary;
 mod tasks;
@@ -68,7 +68,7 @@ use crate::time::Timestamp;
 use needs::NeedIndex;
 use queue::Queue;
 use record::Task;
-use shelf::Needs;
+use retention_list::Needs;
 use tasks::Tasks;
 
 /// The queue that always exists.

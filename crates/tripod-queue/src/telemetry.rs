@@ -15,7 +15,7 @@ use tripod_metrics::{
 
 use crate::command::Action;
 use crate::effect::Effect;
-use crate::engine::Engine;
+use crate::shared::Engine;
 use crate::table::{QUEUES_MAX, QueueInfo, Table};
 use crate::task::{TaskId, TaskState};
 use crate::time::Timestamp;

@@ -68,8 +68,8 @@ mod queue;
 mod sync;
 
 // These modules sort the public items by topic, and contain only documentation and re-exports.
-pub mod admitting;
 pub mod inspection;
+pub mod limits_and_order;
 pub mod recurring;
 #[cfg(feature = "tower")]
 pub mod request_tasks;
@@ -88,8 +88,8 @@ pub use queue::drain::Drain;
 pub use tripod_model::Priority;
 
 // Every item of a topic can also be imported from the root. A glob keeps the items off the first page.
-pub use admitting::*;
 pub use inspection::*;
+pub use limits_and_order::*;
 pub use recurring::*;
 #[cfg(feature = "tower")]
 pub use request_tasks::*;

@@ -20,7 +20,7 @@
 //! Beside them, `options` configures a server and `error` says why it ended. [`backup`] reads and restores a directory,
 //! `demand` records which workers ask for tasks, `peaks` records how much memory tasks need, and `outline` summarizes
 //! families of tasks. `certificate` has the TLS certificate for clients, `connections` limits the number of
-//! connections, `memory` limits large requests, `problems` builds the errors of the API, and `wire` converts between
+//! connections, `memory` limits large requests, `problems` builds the errors of the API, and `convert` translates between
 //! the types of the API and of the queue. The crate writes a log, but prints nothing.
 #![allow(
     missing_docs,
@@ -42,6 +42,7 @@ pub mod backup;
 mod certificate;
 pub mod commands;
 mod connections;
+mod convert;
 mod demand;
 pub mod directory;
 mod error;
@@ -57,9 +58,8 @@ mod peaks;
 mod problems;
 mod routes;
 mod server;
-mod troubles;
+mod trouble_cache;
 mod watchdog;
-mod wire;
 mod worker;
 
 /// How long to wait if the system has no resources for another connection.

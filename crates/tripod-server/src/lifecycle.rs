@@ -38,7 +38,7 @@ use crate::memory::BodyBudgets;
 use crate::peaks::Peaks;
 use crate::routes::{self, RequestHandler, history};
 use crate::server::Server;
-use crate::troubles::Troubles;
+use crate::trouble_cache::Troubles;
 use crate::watchdog;
 use crate::{Options, ServeError, demand, worker};
 use listeners::{ConnectionContext, Listeners, listener_kind};

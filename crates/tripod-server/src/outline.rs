@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use tripod::queue::{DurableQueue, Step, TaskId, TaskInfo, TaskState, headline};
 use tripod_api::{Family, Relative, StateCounts, StepOutline, TaskOutline};
 
-use crate::wire;
+use crate::convert;
 
 const ANCESTORS_MAX: usize = 3;
 /// The maximum number of steps to list for each task.
@@ -22,8 +22,8 @@ pub(crate) fn task(info: &TaskInfo) -> TaskOutline {
     TaskOutline {
         id: info.id.get(),
         kind: info.kind.to_string(),
-        state: wire::state(info.state),
-        added_at: wire::time(info.added_at),
+        state: convert::state(info.state),
+        added_at: convert::time(info.added_at),
         error: error.map(|error| beginning(headline(error).as_bytes())),
     }
 }
@@ -82,7 +82,7 @@ impl Walk<'_> {
             step.children().filter_map(|id| Some((id, table.state_of(id)?.1))).collect()
         });
         let counts = StateCounts::new(|state| {
-            kept.iter().filter(|(_, own)| wire::state(*own) == state).count() as u32
+            kept.iter().filter(|(_, own)| convert::state(*own) == state).count() as u32
         });
         kept.sort_by_key(|(id, state)| (!self.line.contains(id), rank(*state)));
         let room = self.take_room(kept.len().min(CHILDREN_MAX));
@@ -90,7 +90,7 @@ impl Walk<'_> {
         kept.sort_by_key(|(id, _)| *id);
         StepOutline {
             name: step.name.to_string(),
-            saved_at: wire::time(step.saved_at),
+            saved_at: convert::time(step.saved_at),
             result: step.result().map(beginning),
             children: step.children().len() as u32,
             counts,

@@ -22,7 +22,7 @@ use crate::kinds::AskedKinds;
 use crate::members::Membership;
 use crate::memory::BodyBudgets;
 use crate::peaks::Peaks;
-use crate::troubles::Troubles;
+use crate::trouble_cache::Troubles;
 
 /// The state of the server that requests and background tasks share.
 #[derive(Debug)]

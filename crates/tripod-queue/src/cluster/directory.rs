@@ -17,13 +17,13 @@ use super::host::Host;
 use super::image::Image;
 use super::machine::ClusterState;
 use super::marks::{Marks, MarksFile};
+use super::ownership::{self, FOLDER, Standing, is_member};
 use super::raft::{LogId, Membership, SnapshotMeta, StoredMembership, Vote};
 use super::remnants::{Findings, Remnants};
-use super::standing::{self, FOLDER, Standing, is_member};
 use crate::backup::Backup;
 use crate::disk::{Disk, RealDisk};
-use crate::engine::Engine;
 use crate::log::{self, LogOptions, SegmentLog};
+use crate::shared::Engine;
 use crate::{OpenError, Table, open, renumber, snapshot};
 
 /// The contents of a directory that is about to become a member. The directory is locked while this value exists.
@@ -51,7 +51,7 @@ impl Seed {
                 let lock = log::lock(&RealDisk, directory)?;
                 return Ok(Self::new(directory, Image::default(), Box::new(lock)));
             }
-            Standing::Empty | Standing::Single => standing::keep_out(directory)?,
+            Standing::Empty | Standing::Single => ownership::keep_out(directory)?,
         }
         // Nothing is appended, so no large file is needed.
         let mut log =
@@ -158,9 +158,9 @@ impl Seed {
         let has_more = match self.end {
             Some(_) => {
                 !self.findings.is_empty()
-                    || has(|name| standing::is_data(name) && !standing::is_live_data(name))
+                    || has(|name| ownership::is_data(name) && !ownership::is_live_data(name))
             }
-            None => has(standing::is_data),
+            None => has(ownership::is_data),
         };
         let mut names = (1..).map(|number| folder.join(format!("damaged-{number}")));
         names.find(|name| !name.exists()).filter(|_| has_more)
@@ -184,7 +184,7 @@ impl Seed {
         let snapshot = self.image.machine.meta.last_log_id.map_or(0, |id| id.index);
         remove_data(
             &host.folder,
-            standing::is_data,
+            ownership::is_data,
             Some(&snapshot::path(&host.folder, snapshot)),
         )?;
         mark(&self.directory)
@@ -213,7 +213,7 @@ impl Seed {
         let Some(kept) = self.keeps_files_in() else { return Ok(()) };
         RealDisk.create_dir(&kept)?;
         let is_wanted =
-            |name: &String| standing::is_data(name) || standing::PROMISES.contains(&&**name);
+            |name: &String| ownership::is_data(name) || ownership::PROMISES.contains(&&**name);
         for name in RealDisk.list(folder)?.into_iter().filter(is_wanted) {
             let from = folder.join(&name);
             let to = kept.join(&name);
@@ -238,7 +238,7 @@ pub fn restore_mark(directory: &Path) -> Result<(), OpenError> {
         return Ok(());
     }
     let _lock = log::lock(&RealDisk, directory)?;
-    if standing::has_single_queue(directory) {
+    if ownership::has_single_queue(directory) {
         return Err(OpenError::Member(io::Error::other(format!(
             "{} has the files of a member in its folder `{FOLDER}`, and those of a single server beside it (log-*, \
              snapshot-*); move those away that are not meant",
@@ -257,12 +257,12 @@ impl fmt::Debug for Seed {
 /// Removes the data files left by an interrupted attempt or by an earlier member.
 fn clear(host: &Host) -> io::Result<()> {
     host.disk.create_dir(&host.folder)?;
-    remove_data(&host.folder, standing::is_data, None)
+    remove_data(&host.folder, ownership::is_data, None)
 }
 
 /// Removes the files with the vote and the confirmed entries, because those promises were made under another key.
 fn forget_promises(host: &Host) -> io::Result<()> {
-    let paths = standing::PROMISES.map(|name| host.folder.join(name));
+    let paths = ownership::PROMISES.map(|name| host.folder.join(name));
     paths.iter().filter(|path| path.exists()).try_for_each(fs::remove_file)
 }
 
@@ -308,7 +308,7 @@ fn mark(directory: &Path) -> io::Result<()> {
     let file = RealDisk.create(&unfinished)?;
     let write = || file.write_at(&mark, 0).map(|()| &*file);
     replace_on(&RealFileSystem, &unfinished, &path, Durability::Durable, write)?;
-    remove_data(directory, standing::is_live_data, Some(&path))
+    remove_data(directory, ownership::is_live_data, Some(&path))
 }
 
 fn remove_data(folder: &Path, is_data: fn(&str) -> bool, kept: Option<&Path>) -> io::Result<()> {

@@ -19,9 +19,9 @@ use super::node::{Node, PATIENCE};
 use super::{contacts, locked};
 use crate::codec::Encode;
 use crate::command::Wanted;
-use crate::engine::{Answer, Ask, Reply, Request};
 use crate::error::QueueError;
 use crate::group_commit::GroupCommit;
+use crate::shared::{Answer, Ask, Reply, Request};
 
 /// A proposal takes no further request once it has this size.
 const PROPOSAL_BYTES: usize = 1 << 20;

@@ -7,7 +7,7 @@ use super::host::Host;
 use super::machine::ClusterState;
 use super::raft::{bytes_of, foreign, parse};
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
-use crate::snapshots::BLOCK_BYTES;
+use crate::snapshot_thread::BLOCK_BYTES;
 use crate::table::Table;
 
 #[derive(Debug, Default)]

@@ -13,7 +13,7 @@ use crate::applier::Applier;
 use crate::codec::{Decode, record, variants};
 use crate::command::{Action, Command};
 use crate::effect::{Effect, Refusal};
-use crate::engine::Answer;
+use crate::shared::Answer;
 use crate::syncer::Group;
 use crate::time::Timestamp;
 

@@ -26,7 +26,7 @@ use super::{Member, Transport, doubt, front, leader, locked, roster, salvage};
 use crate::codec::Decode;
 use crate::command::Action;
 use crate::effect::Effect;
-use crate::engine::{PANICKED, Reply};
+use crate::shared::{PANICKED, Reply};
 use crate::telemetry::Telemetry;
 use crate::{DurableQueueBuilder, OpenError, QueueError};
 

@@ -16,10 +16,10 @@ use super::image::{self, Image};
 use super::machine::{ClusterState, Operation, Round};
 use super::marks::MarksFile;
 use super::raft::{Entry, LogId, parse};
-use super::{confirmed, standing, store};
+use super::{confirmed, ownership, store};
 use crate::applier::Applier;
 use crate::codec::Decode;
-use crate::engine::Engine;
+use crate::shared::Engine;
 use crate::snapshot::{self, SnapshotError, SnapshotReader};
 use crate::{TaskId, log};
 
@@ -134,7 +134,7 @@ impl Remnants {
             }
         }
         let names = host.disk.list(&host.folder)?;
-        let numbered = names.iter().filter(|name| standing::is_data(name)).filter_map(|name| {
+        let numbered = names.iter().filter(|name| ownership::is_data(name)).filter_map(|name| {
             let index: u64 = name.strip_prefix("snapshot-")?.split('.').next()?.parse().ok()?;
             Some((index, name.ends_with(".tqs"), host.folder.join(name)))
         });

@@ -18,8 +18,8 @@ use super::locked;
 use super::machine::{ClusterState, Ticket};
 use super::raft::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types, weight};
 use crate::applier::Applier;
-use crate::engine::{Answer, Engine};
-use crate::snapshots::BLOCK_BYTES;
+use crate::shared::{Answer, Engine};
+use crate::snapshot_thread::BLOCK_BYTES;
 use crate::time::Timestamp;
 
 /// After applying this many bytes of entries, a member that is catching up yields, so that it can answer messages.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::queue::Queue;
-use super::shelf::{Needs, RetentionList};
+use super::retention_list::{Needs, RetentionList};
 use super::{TICK_TASKS_MAX, Table};
 use crate::command::{Action, Retention};
 use crate::effect::Effect;

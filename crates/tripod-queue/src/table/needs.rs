@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use super::Table;
 use super::finish::retention_list;
 use super::record::Task;
-use super::shelf::Needs;
+use super::retention_list::Needs;
 use crate::effect::{Effect, Refusal};
 use crate::task::{TaskId, TaskState};
 

@@ -15,7 +15,7 @@ use super::lease_times::LeaseTimes;
 use super::rate_limiter::RateLimiter;
 use super::ready_queue::{KeyLine, ReadyKey, ReadyQueue};
 use super::record::Task;
-use super::shelf::RetentionList;
+use super::retention_list::RetentionList;
 use super::turns::{Turns, heads};
 use super::watch::Watch;
 use super::why::{AHEAD_MAX, Reason};

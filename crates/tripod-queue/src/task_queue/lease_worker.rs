@@ -23,8 +23,8 @@ use super::scheduled::{Occupant, PlaceContext, SchedulerPlace};
 use super::source::{TaskSource, WORKER};
 use super::vacancies::{CheckResult, Vacancies};
 use crate::command::Claim;
-use crate::engine::Change;
 use crate::error::QueueError;
+use crate::shared::Change;
 use crate::task::TaskState;
 use late::Origin;
 

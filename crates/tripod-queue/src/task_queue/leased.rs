@@ -7,8 +7,8 @@ use serde::de::DeserializeOwned;
 
 use super::failure::Failure;
 use crate::command::Claim;
-use crate::engine::Lease;
 use crate::queue::DurableQueue;
+use crate::shared::Lease;
 use crate::step::{Group, StepContent};
 use crate::task::{TaskId, TaskInfo, TaskState};
 

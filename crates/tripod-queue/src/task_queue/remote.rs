@@ -2,10 +2,10 @@
 //!
 //! This crate builds the HTTP requests, but opens no connection: a [`Transport`] carries them.
 
+mod convert;
 mod gathering;
 mod requests;
 mod server;
-mod wire;
 
 use std::fmt;
 use std::pin::Pin;

@@ -16,11 +16,11 @@ use tripod_dashboard::Host;
 use super::tasks::{self, search_off_thread};
 use super::why;
 use crate::access::tokens::Role;
+use crate::convert;
 use crate::http::answer::BYTES;
 use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::route::Route;
 use crate::problems::unavailable;
-use crate::wire;
 
 const ERRORS_MAX: usize = 20;
 
@@ -72,11 +72,11 @@ fn to_api(found: &QueueSummary) -> Summary {
         error: count.error.to_string(),
         tasks: count.tasks,
         latest: count.latest.get(),
-        latest_at: wire::time(count.latest_at),
+        latest_at: convert::time(count.latest_at),
     };
     let reason = |&(obstacle, tasks)| ReasonCount { reason: why::kind(obstacle), tasks };
     Summary {
-        counts: StateCounts::new(|state| found.count(wire::state_from_api(state))),
+        counts: StateCounts::new(|state| found.count(convert::state_from_api(state))),
         errors: found.errors.iter().map(error).collect(),
         reasons: found.obstacles.iter().map(reason).collect(),
     }

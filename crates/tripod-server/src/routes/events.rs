@@ -18,12 +18,12 @@ use tripod_api::limits::QUEUE_CHARS_MAX;
 use tripod_api::{EventFilter, Missed, ProblemKind, TaskEvent};
 
 use crate::access::tokens::Role;
+use crate::convert;
 use crate::http::answer::streamed;
 use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::openapi::{text, whole_number};
 use crate::http::route::Route;
 use crate::server::Server;
-use crate::wire;
 
 const STREAM: &str = "text/event-stream";
 
@@ -98,10 +98,10 @@ impl Subscriber {
                 Ok(change) if covers(&self.filter, &change) => {
                     let event_data = TaskEvent {
                         index: change.index,
-                        at: wire::time(change.at),
+                        at: convert::time(change.at),
                         task: change.task.get(),
                         queue: change.queue.to_string(),
-                        state: wire::state(change.state),
+                        state: convert::state(change.state),
                     };
                     return Some(event("task", Some(change.index), &event_data));
                 }

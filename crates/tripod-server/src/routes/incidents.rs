@@ -12,12 +12,12 @@ use tripod_text::units::{Elapsed, Size};
 
 use super::{members, workers};
 use crate::access::tokens::Role;
+use crate::convert;
 use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::route::Route;
 use crate::kinds::{KnownKinds, some_of};
 use crate::problems::unavailable;
 use crate::server::Server;
-use crate::wire;
 
 /// How long tasks may wait while none is running before that counts as an incident.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
@@ -157,7 +157,7 @@ fn describe_stall(now: Timestamp, queue: &QueueInfo, workers: &Workers) -> Optio
     let waited = now.since(queue.ready_at.filter(|at| is_idle && *at <= now)?);
     // No worker asks for a queue of commands, since the server runs them itself.
     let silence = workers.silent_since(&queue.name).filter(|_| !is_command_queue(&queue.name));
-    match silence.map(|since| now.since(wire::time_from_api(since))) {
+    match silence.map(|since| now.since(convert::time_from_api(since))) {
         Some(silence) if silence >= STALLED_AFTER || workers.of(&queue.name).is_none() => {
             Some(format!("and no worker has asked for {}", Elapsed(silence)))
         }
@@ -252,7 +252,7 @@ mod tests {
         queue.enqueue(NewTask::new("default", "")).await.unwrap();
         let start = queue.queues()[0].ready_at.unwrap();
         let says = |seconds, waiting: Option<u32>| {
-            let since = wire::time(start);
+            let since = convert::time(start);
             let name = "default".to_owned();
             let demand = waiting.map(|waiting| Demand {
                 queue: name,

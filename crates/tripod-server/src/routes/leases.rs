@@ -11,6 +11,7 @@ use super::reports::Claims;
 use super::steps::Page;
 use super::tasks::{WAIT_LONGEST, WAIT_MAX};
 use crate::access::tokens::Role;
+use crate::convert;
 use crate::http::answer::LIST_BYTES_MAX;
 use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::input::ClientInput;
@@ -19,7 +20,6 @@ use crate::http::route::Route;
 use crate::memory::busy;
 use crate::problems::{invalid, unavailable};
 use crate::server::Server;
-use crate::wire;
 
 /// The maximum number of tasks in a lease request.
 const TASKS_MAX: u32 = 1_000;
@@ -145,6 +145,6 @@ async fn deliver(server: &Server, leases: Vec<queue::Lease>) -> ApiResult<Vec<Le
     }
     Ok(fitting
         .into_iter()
-        .map(|(lease, page)| wire::lease(lease, page.map(Page::into_outcomes)))
+        .map(|(lease, page)| convert::lease(lease, page.map(Page::into_outcomes)))
         .collect())
 }

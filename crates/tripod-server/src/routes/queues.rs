@@ -8,9 +8,9 @@ use tripod_api::{Policy, Problem, QueueSettings, QueueState, QueueStates};
 use super::policy;
 use crate::access::tokens::Role;
 use crate::commands::command_queue;
+use crate::convert;
 use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::route::Route;
-use crate::wire;
 
 pub(crate) fn routes() -> Vec<Route> {
     let existing = |route: Route| route.errors(&[UnknownQueue]);
@@ -48,7 +48,7 @@ async fn show(call: AuthorizedCall) -> ApiResult<QueueState> {
 }
 
 fn state(call: &AuthorizedCall, info: &QueueInfo) -> QueueState {
-    QueueState { queue: wire::queue(info), policy: policy::show(&call.caller, &info.policy) }
+    QueueState { queue: convert::queue(info), policy: policy::show(&call.caller, &info.policy) }
 }
 
 pub(crate) fn find(queue: &DurableQueue, name: &str) -> Result<QueueInfo, Problem> {
@@ -65,7 +65,7 @@ fn changeable(call: &AuthorizedCall) -> Result<&str, Problem> {
 }
 
 async fn configure(call: AuthorizedCall, settings: QueueSettings) -> ApiResult<QueueState> {
-    call.server.queue.configure(changeable(&call)?, wire::settings_from_api(&settings)).await?;
+    call.server.queue.configure(changeable(&call)?, convert::settings_from_api(&settings)).await?;
     show(call).await
 }
 

@@ -17,12 +17,12 @@ use tripod_api::{
 
 use super::tasks::combine;
 use crate::access::tokens::Role;
+use crate::convert;
 use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::openapi::whole_number;
 use crate::http::route::Route;
 use crate::kinds::KnownKinds;
 use crate::problems::{self, forbidden, invalid};
-use crate::wire;
 
 /// How long a task that has outgrown its worker is delayed, so that a larger worker gets it. A request of `tripod work`
 /// waits for a second. So after this delay the small worker's request is the newest, and any other worker is served
@@ -88,7 +88,7 @@ async fn fail(call: AuthorizedCall, request: Failures) -> ApiResult<TaskAnswers>
     };
     let answers = join_all(claims.own.iter().zip(&request.claims).map(async |(claim, held)| {
         let error = held.error.as_str();
-        let retry = wire::retry(held.retry);
+        let retry = convert::retry(held.retry);
         if let Some((bytes, known)) = &outgrown
             && let Some(task) = queue.task(claim.task)
             && known.largest_bytes(&task.queue, &task.kind) > Some(*bytes)
@@ -120,7 +120,10 @@ async fn release(call: AuthorizedCall, request: Releases) -> ApiResult<TaskAnswe
             return Ok(give_back(queue, &[*claim], held.unstarted).await?.remove(0)?);
         };
         let children = held.children.into_iter().map(move |(step, children)| {
-            (step.into(), children.into_iter().map(|child| wire::child(child, &parent)).collect())
+            (
+                step.into(),
+                children.into_iter().map(|child| convert::child(child, &parent)).collect(),
+            )
         });
         let then = AfterSave::Release {
             delay_ms: held.delay_ms.unwrap_or(0),
@@ -253,9 +256,9 @@ impl Claims {
     fn answers(&self, answers: impl IntoIterator<Item = Answer>) -> ApiResult<Vec<TaskAnswer>> {
         let answers =
             self.sent.iter().zip(answers).map(|(&Claim { task, token }, answer)| match answer {
-                Ok(state) => Ok(wire::answer(task, Ok(state))),
+                Ok(state) => Ok(convert::answer(task, Ok(state))),
                 Err(QueueError::Refused(Refusal::LeaseLost { .. })) => {
-                    Ok(wire::answer(task, Err(Refusal::LeaseLost { task, token })))
+                    Ok(convert::answer(task, Err(Refusal::LeaseLost { task, token })))
                 }
                 Err(
                     error @ (QueueError::Refused(_)

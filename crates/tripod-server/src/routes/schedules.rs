@@ -10,7 +10,7 @@ use crate::access::tokens::Role;
 use crate::commands::command_queue;
 use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::route::Route;
-use crate::{outline, wire};
+use crate::{convert, outline};
 
 pub(crate) fn routes() -> Vec<Route> {
     let change = |route: Route| route.status(StatusCode::NO_CONTENT).errors(&[UnknownSchedule]);
@@ -52,7 +52,7 @@ fn changeable(call: &AuthorizedCall) -> Result<&str, Problem> {
 
 async fn list(call: AuthorizedCall) -> ApiResult<ScheduleStates> {
     let schedules = call.server.queue.schedules();
-    Ok(ScheduleStates { schedules: schedules.iter().map(wire::schedule).collect() })
+    Ok(ScheduleStates { schedules: schedules.iter().map(convert::schedule).collect() })
 }
 
 async fn last_runs(call: AuthorizedCall) -> ApiResult<LastRuns> {
@@ -67,14 +67,14 @@ async fn last_runs(call: AuthorizedCall) -> ApiResult<LastRuns> {
 
 async fn set(call: AuthorizedCall, new: NewSchedule) -> ApiResult<ScheduleState> {
     let name = changeable(&call)?;
-    let task = wire::new_task(&tasks::accept(&call, new.task)?);
+    let task = convert::new_task(&tasks::accept(&call, new.task)?);
     call.server.queue.schedule(name, &new.cron, &new.zone, task).await?;
     let removed = || Problem::new(UnknownSchedule, "another request has removed the schedule");
-    Ok(wire::schedule(&find(&call).ok_or_else(removed)?))
+    Ok(convert::schedule(&find(&call).ok_or_else(removed)?))
 }
 
 async fn run(call: AuthorizedCall) -> ApiResult<Added> {
-    Ok(wire::added(&call.server.queue.run_schedule(changeable(&call)?).await?))
+    Ok(convert::added(&call.server.queue.run_schedule(changeable(&call)?).await?))
 }
 
 async fn pause(call: AuthorizedCall, paused: bool) -> ApiResult<()> {

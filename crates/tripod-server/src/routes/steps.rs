@@ -8,7 +8,7 @@ use crate::access::tokens::Role;
 use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::openapi::whole_number;
 use crate::http::route::Route;
-use crate::{outline, wire};
+use crate::{convert, outline};
 
 /// A page takes no further outcome once it has this length.
 const PAGE_BYTES: usize = 2 << 20;
@@ -37,8 +37,8 @@ async fn steps(call: AuthorizedCall) -> ApiResult<Steps> {
     let (task, steps) = task_with_steps(&call)?;
     let steps = steps.iter().filter(|step| !step.is_note()).map(|step| Step {
         name: step.name.to_string(),
-        saved_at: wire::time(step.saved_at),
-        result: step.result().map(wire::json_or_null),
+        saved_at: convert::time(step.saved_at),
+        result: step.result().map(convert::json_or_null),
         children: step.result().is_none().then(|| step.children().map(TaskId::get).collect()),
     });
     Ok(Steps { parent: task.parent.map(TaskId::get), steps: steps.collect() })
@@ -132,14 +132,14 @@ impl TaskOutcome<'_> {
             None => (None, Some("it is no longer kept".to_owned())),
             Some((_, None)) => (None, None),
             Some((TaskState::Succeeded, Some(end))) => {
-                (Some(wire::json_or_null(&end.result)), None)
+                (Some(convert::json_or_null(&end.result)), None)
             }
             Some((state, Some(end))) if end.error.is_empty() => {
                 (None, Some(format!("it is {state}")))
             }
             Some((_, Some(end))) => (None, Some(end.error.to_string())),
         };
-        let state = self.outcome.map(|(state, _)| wire::state(state));
+        let state = self.outcome.map(|(state, _)| convert::state(state));
         Outcome { task: self.task.get(), state, result, error }
     }
 }

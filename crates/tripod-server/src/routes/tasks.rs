@@ -14,12 +14,12 @@ use tripod_api::{
 
 use crate::access::tokens::Role;
 use crate::commands::command_queue;
+use crate::convert;
 use crate::http::answer::split_off_rest;
 use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::openapi::{text, whole_number};
 use crate::http::route::Route;
 use crate::problems::{invalid, malformed, unavailable};
-use crate::wire;
 use crate::worker;
 
 /// The default number of tasks in a list.
@@ -156,11 +156,12 @@ pub(crate) fn accept(call: &AuthorizedCall, task: NewTask) -> Result<NewTask, Pr
 
 /// Adds a task, unless an earlier request had the same `key`.
 async fn add_once(queue: &DurableQueue, task: &NewTask, key: &str) -> ApiResult<Added> {
-    let queue = queue.with(wire::durability(task.durability));
+    let queue = queue.with(convert::durability(task.durability));
     if task.unique.is_some() {
         return Err(invalid(format!("use either {IDEMPOTENCY_KEY} or `unique`, not both")).into());
     }
-    let new = wire::new_task(task).unique(format!("{IDEMPOTENCY_KEY}: {key}"), IDEMPOTENCY_WINDOW);
+    let new =
+        convert::new_task(task).unique(format!("{IDEMPOTENCY_KEY}: {key}"), IDEMPOTENCY_WINDOW);
     let added = queue.enqueue(new).await?;
     if !added.is_new && queue.task(added.id).is_some_and(|first| !is_same(&first, task)) {
         let detail = format!(
@@ -170,7 +171,7 @@ async fn add_once(queue: &DurableQueue, task: &NewTask, key: &str) -> ApiResult<
         );
         return Err(invalid(detail).into());
     }
-    Ok(wire::added(&added))
+    Ok(convert::added(&added))
 }
 
 /// Whether a task matches the request, as far as its fields are still stored.
@@ -184,9 +185,9 @@ async fn add_all(queue: &DurableQueue, tasks: &[NewTask]) -> ApiResult<Vec<Added
     let Some(durability) = tasks.iter().map(|task| task.durability).max() else {
         return Err(invalid("`tasks` is empty; give at least one").into());
     };
-    let queue = queue.with(wire::durability(durability));
-    let added = queue.enqueue_all(tasks.iter().map(wire::new_task).collect()).await?;
-    Ok(added.iter().map(wire::added).collect())
+    let queue = queue.with(convert::durability(durability));
+    let added = queue.enqueue_all(tasks.iter().map(convert::new_task).collect()).await?;
+    Ok(added.iter().map(convert::added).collect())
 }
 
 fn idempotency_key(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
@@ -199,10 +200,10 @@ fn idempotency_key(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
 
 async fn list(call: AuthorizedCall) -> ApiResult<TaskPage> {
     let (mut tasks, mut next) = find(&call, &TaskQuery::from_query(call.query())?).await?;
-    if !split_off_rest(&mut tasks, wire::outline_bytes).is_empty() {
+    if !split_off_rest(&mut tasks, convert::outline_bytes).is_empty() {
         next = tasks.last().map(|task| task.id.get());
     }
-    let mut tasks: Vec<_> = tasks.iter().map(wire::outline).collect();
+    let mut tasks: Vec<_> = tasks.iter().map(convert::outline).collect();
     worker::add_progress(&call.server, &mut tasks, false).await;
     Ok(TaskPage { tasks, next })
 }
@@ -247,7 +248,7 @@ fn to_search(call: &AuthorizedCall, search: &TaskQuery) -> queue::Search {
     if let Some(queue) = &mut filter.queue {
         call.server.resolve_queue(queue);
     }
-    let mut found = queue::Search::from(wire::filter(&filter)).containing(&search.text);
+    let mut found = queue::Search::from(convert::filter(&filter)).containing(&search.text);
     if let Some(error) = &search.error {
         found = found.failed_with(error);
     }
@@ -278,7 +279,7 @@ pub(crate) fn with_reasons(call: &AuthorizedCall) -> ApiResult<(TaskInfo, Vec<qu
 fn details(call: &AuthorizedCall) -> ApiResult<Task> {
     let (info, why) = with_reasons(call)?;
     let why = why.iter().map(ToString::to_string).collect();
-    let mut task = Task { why, ..wire::task(&info) };
+    let mut task = Task { why, ..convert::task(&info) };
     if !call.caller.may_run_commands() {
         command_queue::hide_values(&mut task);
     }
@@ -359,12 +360,14 @@ async fn change(
             answers
         }
         BulkAction::Reschedule(run_at) => {
-            queue.reschedule(&allowed, run_at.map(wire::time_from_api).unwrap_or_default()).await?
+            queue
+                .reschedule(&allowed, run_at.map(convert::time_from_api).unwrap_or_default())
+                .await?
         }
     };
     let mut answers = answers.into_iter();
     let answers = ids.iter().zip(refused).filter_map(|(id, problem)| match problem {
-        None => Some(wire::answer(*id, answers.next()?)),
+        None => Some(convert::answer(*id, answers.next()?)),
         problem => Some(TaskAnswer { task: id.get(), state: None, problem }),
     });
     Ok(TaskAnswers { next, ..combine(answers.collect())? })

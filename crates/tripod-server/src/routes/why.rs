@@ -9,10 +9,10 @@ use tripod_text::units::{Size, parse_size};
 
 use super::tasks;
 use crate::access::tokens::Role;
+use crate::convert;
 use crate::http::handler::{ApiResult, AuthorizedCall};
 use crate::http::route::Route;
 use crate::kinds::KnownKinds;
-use crate::wire;
 
 /// The maximum number of dependent tasks to list.
 const DEPENDENTS_MAX: usize = 100;
@@ -40,7 +40,7 @@ async fn failures(call: AuthorizedCall) -> ApiResult<FailedAttempts> {
     let failures = failures.into_iter().map(|failure| FailedAttempt {
         attempt: failure.attempt,
         worker: failure.worker.to_string(),
-        at: wire::time(failure.at),
+        at: convert::time(failure.at),
         duration_ms: failure.duration_ms,
         error: failure.error.to_string(),
     });
@@ -79,7 +79,7 @@ async fn why(call: AuthorizedCall) -> ApiResult<Why> {
             reasons.insert(0, Reason { kind: ReasonKind::Other, detail, until: None });
         }
     }
-    Ok(Why { task: task.id.get(), state: wire::state(state), reasons })
+    Ok(Why { task: task.id.get(), state: convert::state(state), reasons })
 }
 
 /// Returns a phrase if the present workers do not accept the kind of a task, or lack the memory for it.
@@ -114,7 +114,7 @@ fn what_workers_lack(table: &Table, task: &TaskInfo, known: &KnownKinds) -> Opti
 fn reason(reason: &queue::Reason) -> Reason {
     let until = match reason {
         queue::Reason::NotDue { at, .. } | queue::Reason::Rate { open_at: at, .. } => {
-            Some(wire::time(*at))
+            Some(convert::time(*at))
         }
         _ => None,
     };

@@ -13,7 +13,7 @@ use tripod_api::{self as api, work};
 
 use super::gathering::Gatherer;
 use super::requests::{RETRY_DELAY_MAX, Requests, unexpected};
-use super::{Transport, wire};
+use super::{Transport, convert};
 use crate::command::Claim;
 use crate::effect::Refusal;
 use crate::error::QueueError;
@@ -86,7 +86,7 @@ impl Server {
             let [high, low] = [0, 1].map(|half| RandomState::new().hash_one((half, &self.worker)));
             task = task.unique(format!("{high:016x}{low:016x}"), IDEMPOTENCY_WINDOW);
         }
-        let added = self.gatherer.add(self, wire::new_task(task)?).await?;
+        let added = self.gatherer.add(self, convert::new_task(task)?).await?;
         Ok(Enqueued { id: TaskId::new(added.id), is_new: added.is_new || !has_own_key })
     }
 
@@ -112,7 +112,7 @@ impl Server {
         loop {
             let task: api::Task = self.requests.get(&path).await?;
             if task.state.is_final() {
-                return Ok(wire::ended(task));
+                return Ok(convert::ended(task));
             }
         }
     }
@@ -152,7 +152,7 @@ impl Server {
         let answer = self.requests.lease(&request, None).await;
         let has_warned = self.has_warned.swap(answer.is_err(), Ordering::Relaxed);
         match answer {
-            Ok(leases) => leases.into_iter().map(wire::leased).collect(),
+            Ok(leases) => leases.into_iter().map(convert::leased).collect(),
             Err(error) => {
                 if !has_warned {
                     tracing::warn!(%error, queue = &*wanted.queue, "cannot lease tasks; trying again");
@@ -167,7 +167,10 @@ impl Server {
         &self,
         task: TaskId,
     ) -> Result<Outcomes, QueueError> {
-        self.requests.outcomes(task.get()).await.map(|all| wire::outcomes(all.inputs, all.children))
+        self.requests
+            .outcomes(task.get())
+            .await
+            .map(|all| convert::outcomes(all.inputs, all.children))
     }
 
     pub(in crate::task_queue) async fn renew(
@@ -185,8 +188,8 @@ impl Server {
         json: &[u8],
         lease: Duration,
     ) -> Result<TaskState, QueueError> {
-        let progress = Some(wire::raw("progress", json)?);
-        self.heartbeat(work::Heartbeat { progress, ..wire::heartbeat(claim) }, lease).await
+        let progress = Some(convert::raw("progress", json)?);
+        self.heartbeat(work::Heartbeat { progress, ..convert::heartbeat(claim) }, lease).await
     }
 
     pub(in crate::task_queue) async fn save(
@@ -196,8 +199,8 @@ impl Server {
         json: &[u8],
         lease: Duration,
     ) -> Result<TaskState, QueueError> {
-        let steps = [(step.to_owned(), wire::raw("its result", json)?)].into();
-        self.heartbeat(work::Heartbeat { steps, ..wire::heartbeat(claim) }, lease).await
+        let steps = [(step.to_owned(), convert::raw("its result", json)?)].into();
+        self.heartbeat(work::Heartbeat { steps, ..convert::heartbeat(claim) }, lease).await
     }
 
     async fn heartbeat(
@@ -209,7 +212,7 @@ impl Server {
         match self.requests.report("heartbeat", &[claim], Some(lease)).await {
             Ok(answers) => {
                 let state = answers.first().and_then(|answer| answer.state);
-                state.map(wire::state).ok_or_else(|| unexpected("it has no state"))
+                state.map(convert::state).ok_or_else(|| unexpected("it has no state"))
             }
             Err(error) if Requests::is_lost(&error) => Err(lost.into()),
             Err(error) => Err(error),
@@ -220,7 +223,7 @@ impl Server {
         &self,
         results: &[(Ended, Vec<u8>)],
     ) -> Result<(), QueueError> {
-        let claims = results.iter().map(wire::completion).collect::<Result<Vec<_>, _>>()?;
+        let claims = results.iter().map(convert::completion).collect::<Result<Vec<_>, _>>()?;
         self.end("complete", &claims).await
     }
 
@@ -229,7 +232,7 @@ impl Server {
         ended: Ended,
         failure: &Failure,
     ) -> Result<(), QueueError> {
-        self.end("fail", &[wire::failure(ended, failure)]).await
+        self.end("fail", &[convert::failure(ended, failure)]).await
     }
 
     pub(in crate::task_queue) async fn suspend(
@@ -237,7 +240,7 @@ impl Server {
         ended: Ended,
         wait: Wait,
     ) -> Result<(), QueueError> {
-        let claims = [wire::suspension(ended, wait)?];
+        let claims = [convert::suspension(ended, wait)?];
         // Statuses 404 and 409 are not ignored here, because they can also be about the queue of a child.
         self.requests.report("release", &claims, None).await.map(drop)
     }
@@ -249,7 +252,7 @@ impl Server {
     ) -> Result<(), QueueError> {
         let claims: Vec<_> = claims
             .iter()
-            .map(|claim| work::Release { unstarted, ..wire::release(*claim) })
+            .map(|claim| work::Release { unstarted, ..convert::release(*claim) })
             .collect();
         self.end("release", &claims).await
     }

@@ -11,8 +11,8 @@
 
 pub use crate::access::{Access, Session, SignIn, SignInCode};
 pub use crate::cluster::{Cluster, Invitation, Member};
+pub use crate::demand::{Demand, Workers};
 pub use crate::incident::{
     Incident, IncidentKind, Incidents, RatedIncident, RatedIncidents, Severity,
 };
 pub use crate::problem::ProblemKind;
-pub use crate::worker::{Demand, Workers};

@@ -4,8 +4,8 @@
 //! that carry them are in [`work`](crate::work). The deprecated types of this module stay for released programs.
 
 #[expect(deprecated, reason = "they stay for released programs")]
-pub use crate::lease::replaced::{
+pub use crate::claim::replaced::{
     Completion, Completions, Failure, Failures, Heartbeat, Heartbeats, Lease, LeaseRequest, Leases,
     Releases,
 };
-pub use crate::lease::{Claim, Retry};
+pub use crate::claim::{Claim, Retry};

@@ -6,7 +6,7 @@ use std::sync::mpsc::Receiver;
 
 use tokio::sync::oneshot;
 
-use crate::engine::{Engine, Request};
+use crate::shared::{Engine, Request};
 use crate::snapshot::{SnapshotError, SnapshotWriter};
 
 /// The number of bytes to copy from the table at a time. Each copy holds up the writer for about 100 µs.

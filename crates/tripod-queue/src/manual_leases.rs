@@ -11,7 +11,7 @@
 //! If the lease expires first, for example because the worker has crashed, the attempt has failed.
 
 pub use crate::command::{AfterFailure, Claim};
-pub use crate::engine::Lease;
 pub use crate::queue::LeaseRequest;
+pub use crate::shared::Lease;
 pub use crate::step::{AfterSave, Step, StepContent};
 pub use crate::task::LeaseInfo;
