@@ -1,4 +1,4 @@
-# A tag publishes. A start by hand only builds and tries the packages. See "Release" in CONTRIBUTING.md.
+# A tag publishes. A start by hand only builds and tries the packages. See "Release" in docs/maintaining.md.
 name: Release
 
 on:
