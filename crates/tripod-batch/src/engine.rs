@@ -63,11 +63,12 @@ const QUEUED_MAX: usize = 32;
 const UNWRITTEN_MAX: usize = 256;
 /// More arguments are read while the backlog has fewer jobs than this.
 const BACKLOG_MIN: usize = 1024;
-/// How long a resumed run waits for the end of its input, so that it can say exactly how many commands are left.
+/// How long a resumed run waits for the end of its input, so that it can say exactly how many commands are left. After this
+/// time, it assumes that the rest of the input matches the log.
 const COUNTING_TIME: Duration = Duration::from_millis(500);
 /// How long to wait before checking again whether a stopped service has left its port.
 const PORT_PAUSE: Duration = Duration::from_millis(20);
-/// How long writing may stall after the run was stopped by force.
+/// After the run was stopped by force, it gives up its unwritten output once writing has stalled for this long.
 const WRITE_GRACE: Duration = Duration::from_secs(1);
 
 /// Why no command was started.
@@ -236,7 +237,8 @@ impl<'a> Engine<'a> {
 
     /// Handles events until every job has its final result.
     async fn run_jobs(&mut self) {
-        // Register all named tasks before the first one starts, because its end releases or blocks others.
+        // Register all named tasks before the first one starts, because the end of a task releases or blocks the tasks that
+        // depend on it.
         while self.work.has_names() && self.intake.is_open() {
             let arguments = self.intake.read().await;
             self.on_input(arguments);
@@ -414,7 +416,8 @@ impl Engine<'_> {
         let mut arguments = match arguments {
             Ok(arguments) => arguments,
             Err(mut error) => {
-                // A front end reports the error only after the output of the commands before it.
+                // A front end (`tripod parallel` or `xargs`) reports the error only after the output of the commands before
+                // it.
                 if self.front_end.is_none() {
                     error = io::Error::other(format!("cannot read more arguments: {error}"));
                     self.stderr.line(format!("tripod: {error}"));
@@ -584,8 +587,8 @@ impl Engine<'_> {
         self.conclude_job(job, finished);
     }
 
-    /// Says that a command was killed for memory. Returns whether it may run again: the programs that front ends imitate
-    /// never print anything twice.
+    /// Says that a command was killed for memory. Returns whether it may run again: under `tripod parallel` and `xargs`, a
+    /// command must not print anything twice, since it would not under the GNU programs.
     fn announce_rerun(&self, job: &Job, finished: &Finished) -> bool {
         let has_printed = job.composed.as_ref().is_some_and(|composed| {
             composed.may_have_printed()
@@ -646,7 +649,8 @@ impl Engine<'_> {
         self.conclude_job(job, self.reporter.failure(reason.to_string()));
     }
 
-    /// Logs, counts and prints the final result of a job.
+    /// Logs, counts and prints the final result of a job, and releases or blocks its dependents. Stops the run if the
+    /// result calls for that, as with `--halt`.
     fn conclude_job(&mut self, job: Job, finished: Finished) {
         let attempt = job.attempt();
         let is_service = job.need.is_service;
@@ -709,7 +713,7 @@ impl Engine<'_> {
         }
     }
 
-    /// Counts a final result, and prints it in its turn.
+    /// Counts a final result, releases or blocks the jobs that depend on it, and prints it in its turn.
     fn show(&mut self, report: CommandReport) {
         self.statistics.counts.count(report.is_success());
         self.statistics.counts.failed_allowed += u64::from(report.is_failure_allowed);
@@ -728,7 +732,8 @@ impl Engine<'_> {
         }
     }
 
-    /// Ends a job without a result.
+    /// Ends a job that does not run, and reports it. A skipped task releases its dependents; any other omitted job blocks
+    /// them.
     fn omit(&mut self, job: Job, cause: OmissionCause) {
         let effect = if let OmissionCause::Skipped(skip) = cause {
             self.statistics.counts.skipped += 1;
@@ -796,7 +801,7 @@ impl Engine<'_> {
             self.executor.close(stop == Stop::Running);
             for number in self.submitted.numbers() {
                 self.executor.runner.withdraw(number);
-                // Services end after their users.
+                // Services are not cancelled here: each is stopped after the tasks that use it have ended.
                 if stop == Stop::Running && !self.submitted.is_service(number) {
                     self.executor.runner.cancel(number);
                 }

@@ -37,7 +37,7 @@ mod words;
 const BATCHES_AHEAD_MAX: usize = 128;
 const BATCH_LEN_MAX: usize = 1024;
 const READ_AHEAD_BYTES_MAX: usize = 32 << 20;
-/// How many batches of the input are compared with earlier runs, in order to choose the run to resume.
+/// To choose the run to resume, at most this many batches of the input are read ahead and compared with earlier runs.
 const BATCHES_COMPARED_MAX: usize = 8;
 
 /// The most memory that a batch may take: 256 KiB, or enough for two arguments of the greatest length on a system with
@@ -69,7 +69,7 @@ pub struct Input {
 #[derive(Debug)]
 pub struct BlockInput {
     pub records: RecordFormat,
-    /// The maximum number of blocks in memory.
+    /// The maximum number of blocks in memory. At this limit, reading waits until a command has finished with its block.
     pub count_max: NonZeroUsize,
 }
 
@@ -99,7 +99,7 @@ pub struct ListSpec {
 pub enum Source {
     /// Small arguments, which are read far ahead and sent in batches.
     Lists(Box<ArgumentReader>),
-    /// Blocks of data or the commands of a front end, which are sent one at a time.
+    /// Blocks of data, or the commands that `tripod parallel` or `xargs` has composed. They are sent one at a time.
     Stream(Box<dyn Iterator<Item = io::Result<Argument>> + Send>),
 }
 
@@ -122,7 +122,7 @@ pub struct Argument {
     pub stdin: Option<Arc<Block>>,
     /// The checksum of the header at the start of `stdin`. `values` identify the rest of that input.
     pub header_checksum: Option<u32>,
-    /// The command, if a front end has composed it.
+    /// The complete command, if `tripod parallel` or `xargs` has composed it.
     pub composed: Option<Arc<dyn ComposedCommand>>,
 }
 

@@ -27,7 +27,7 @@ use tripod_text::pem::{self, PemError};
 use crate::ClientError;
 use crate::address::Address;
 
-/// The time limit of a probe, including the time to connect.
+/// A server counts as unreachable if it does not answer a health check within this time, including the time to connect.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);

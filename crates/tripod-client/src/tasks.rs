@@ -11,10 +11,11 @@ use crate::{Client, ClientError, path_segment};
 /// The maximum number of tasks in a response.
 const PAGE_TASKS_MAX: usize = 1_000;
 
-/// How long the server may be unreachable, for example during a restart.
+/// How long a request is repeated while the server is unreachable, for example during a restart. After that, the request
+/// fails.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
 
-/// How long to wait before the next attempt.
+/// How long to wait before repeating a request to an unreachable server.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 impl Client {

@@ -44,19 +44,23 @@ mod sources;
 mod view;
 
 const TICK: Duration = Duration::from_millis(50);
-/// A tick that is this late shows that the client itself was stopped.
+/// If the client's timer fires only after this long, the client itself was stopped. The silence of workers during that time
+/// does not count against them.
 const STOPPED_AFTER: Duration = Duration::from_millis(500);
-/// How many commands may wait for a worker. The first limit is for commands without a forecast, which may get one soon.
-/// The second is for commands with a forecast.
+/// How many commands may wait for a worker before no more are submitted. The first limit is for commands without a
+/// forecast, which may get one soon. The second is for commands with a forecast.
 const WAITING_MAX: [usize; 2] = [2, 16];
-/// The most submitted commands beyond the workers' job slots. They wait here or on workers, and each takes memory.
+/// No more commands are submitted while this many are under way beyond the workers' job slots. They wait here or on
+/// workers, and each takes memory.
 const BEYOND_JOBS_MAX: usize = 4096;
-/// The most logins that are in progress at once, so that a jump host is not overloaded.
+/// The most logins that are in progress at once, so that a jump host is not overloaded. Further logins wait.
 const LOGINS_MAX: usize = 8;
-/// How long workers may take to say goodbye. Their carriers then have `END_TIMEOUT` to end.
+/// At the end of a run, how long workers may take to confirm that they have stopped. The client then hangs up, and waits up
+/// to `END_TIMEOUT` for the carriers (the processes such as `ssh` that lead to the workers) to end.
 const BYE_TIMEOUT: Duration = Duration::from_secs(3);
 const END_TIMEOUT: Duration = Duration::from_secs(20);
-/// If the client is killed, how long the supervisor must let the carriers and the cleanup keep running.
+/// If the client is killed, how long the supervisor must let the cleanup and the carriers (the processes such as `ssh` that
+/// lead to the workers) keep running.
 pub const CLEANUP_TIME: Duration = Duration::from_secs(15);
 
 /// How a run uses other machines.
@@ -156,7 +160,7 @@ struct Client<O> {
     /// How many commands the run has not submitted yet.
     backlog: usize,
     next_start: Duration,
-    /// When workers were last asked whether the lost workers of their machines are gone.
+    /// When the connected workers were last asked whether lost workers on the same machine have ended.
     asked: Duration,
     is_closed: bool,
     /// Whether the user has been warned that commands are expected to take longer than a worker lives.
@@ -184,7 +188,8 @@ macro_rules! opaque_debug {
 opaque_debug!(Surroundings, Job, Fleet<O>);
 
 impl<O: Output> Fleet<O> {
-    /// Begins to ask for workers.
+    /// Starts the client, which begins to ask for workers. First removes the jobs that earlier runs have left in Slurm or
+    /// Kubernetes, and arranges for this run's jobs to be removed when the process ends.
     pub async fn start(config: Config, surroundings: Surroundings) -> io::Result<Self> {
         let Config { plan, setup, common_files, common_root, delay, halts, failed_root } = config;
         tripod_os::files::raise_open_limit(descriptors_for(plan.workers()));
@@ -326,8 +331,8 @@ impl<O: Output> Fleet<O> {
     }
 }
 
-/// How many descriptors the client needs for `workers`. Each carrier has four pipes, and a worker has two carriers
-/// while its connection is replaced.
+/// How many file descriptors the client needs for `workers`. Each carrier (a process such as `ssh` that leads to a worker)
+/// has four pipes, and a worker has two carriers while its connection is replaced.
 fn descriptors_for(workers: usize) -> u64 {
     10 * workers as u64 + 1024
 }
@@ -370,7 +375,8 @@ impl<O: Output> Client<O> {
         self.publish_totals();
     }
 
-    /// Places commands, and carries out the actions of the rules.
+    /// Assigns waiting commands to workers if commands may start now, and carries out the actions that the rules have
+    /// queued.
     fn settle(&mut self) {
         self.apply_actions();
         let now = self.now();

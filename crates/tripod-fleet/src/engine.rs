@@ -98,7 +98,8 @@ pub(crate) enum Engine {
 pub(crate) struct Carrier {
     /// The name of the machine; `None` if the worker has to report its own name.
     name: Option<String>,
-    /// The command line of the carrier. It runs the word that is appended to it on the other machine.
+    /// The command line of the carrier, the local process such as `ssh` that leads to the worker. It runs the word that is
+    /// appended to it on the other machine.
     words: Vec<OsString>,
     processors: Option<usize>,
     kind: CarrierKind,
@@ -300,7 +301,8 @@ impl Engine {
         }
     }
 
-    /// The state of a request. `carrier_words` are the messages of its carrier so far.
+    /// The state of a request for a worker. `carrier_words` are the messages that its carrier process, such as `srun`, has
+    /// printed so far.
     pub(crate) async fn status(
         &self,
         reaper: &Reaper,
@@ -401,7 +403,8 @@ impl Engine {
         }
     }
 
-    /// Whether a worker can outlive its carrier. Slurm ends a step together with its `srun`.
+    /// Whether a worker can outlive its carrier process, such as `ssh`, so that the client can connect to it again. Slurm
+    /// ends a step together with its `srun`.
     pub(crate) fn can_attach_again(&self) -> bool {
         match self {
             Self::Fixed(carrier) => {

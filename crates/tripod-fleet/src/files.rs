@@ -18,7 +18,8 @@ use crate::frame::{Outbox, PAYLOAD_BYTES_MAX, Piece};
 
 pub(crate) mod wildcards;
 
-/// The most files and directories of one command. A limit is needed because links are followed, and may form a cycle.
+/// The most files and directories that are transferred for one command; more are an error. A limit is needed because links
+/// are followed, and may form a cycle.
 const ENTRIES_MAX: usize = 100_000;
 const TEMPORARY: &str = ".tripod-";
 
@@ -249,7 +250,7 @@ impl Arrival {
         Self { are_copies: true, ..Self::default() }
     }
 
-    /// Takes the next piece of a file below `root`. After an error, the rest is dropped.
+    /// Writes the next piece of an arriving file below `root`. After an error, all further pieces are dropped.
     pub(crate) fn take(&mut self, root: &Path, piece: &Piece, payload: &[u8]) {
         if self.error.is_none()
             && let Err(error) = self.write(root, piece, payload)

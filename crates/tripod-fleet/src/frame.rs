@@ -62,7 +62,7 @@ pub enum FromWorker {
         jobs: usize,
         budget_bytes: u64,
         round_trip: Duration,
-        /// Whether the worker outlives its connection, and takes [`Attach`](FromClient::Attach).
+        /// Whether the worker outlives its connection, and accepts a new one through [`Attach`](FromClient::Attach).
         #[serde(default)]
         is_attachable: bool,
         /// Whether the worker knows wildcards, `--worker-tmp` and the files of failed commands.
@@ -77,7 +77,7 @@ pub enum FromWorker {
     Received {
         position: u64,
     },
-    /// The worker cannot follow the setup.
+    /// The worker cannot run commands with the client's setup, for example because it lacks the client's directory.
     Unfit {
         reason: String,
         lacks_directory: bool,

@@ -26,7 +26,7 @@ pub(crate) type WorkerId = u64;
 /// ended in an orderly way while it ran.
 const LOSSES_MAX: u8 = 3;
 const DEPARTURES_MAX: u8 = 20;
-/// How long a worker may be silent once all commands are to be killed.
+/// Once all commands are to be killed, a worker that is silent for this long counts as lost, even if `--silence` is longer.
 const HURRIED_SILENCE: Duration = Duration::from_secs(3);
 
 /// The expected memory and duration of a command.
@@ -112,8 +112,8 @@ pub(crate) enum Finding {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Rules {
     silence: Duration,
-    /// Whether a failure may end the run, or starts are spaced by a delay. If so, no command is sent ahead, and
-    /// failures are not held for long.
+    /// Whether a failure may end the run, or starts are spaced by a delay. If so, a worker gets a command only for a free
+    /// job slot, and a failure is not held back to see whether more failures follow.
     is_careful: bool,
     is_closed: bool,
     is_hurried: bool,
@@ -304,7 +304,8 @@ impl Rules {
         self.workers.values_mut().for_each(|worker| worker.heard = now);
     }
 
-    /// Marks a worker as lost: its connection has ended, but it may live on.
+    /// Marks a worker as lost, disconnects it, and lets its held failures count. The worker may live on, so it keeps its
+    /// commands, unless the run starts no more commands.
     pub(crate) fn lose(&mut self, id: WorkerId) {
         if self.is_connected(id) {
             self.set_phase(id, Phase::Lost);
@@ -322,7 +323,9 @@ impl Rules {
         worker.answered.saturating_add(lease::longest_wait(self.silence))
     }
 
-    /// Removes a worker that has ended together with its commands. `is_orderly` is false if the worker was lost.
+    /// Removes a worker that has ended together with its commands. Commands that had not started go back to the queue.
+    /// Started commands are to be submitted again, or fail if they have lost too many workers or are too long for a
+    /// worker's lifetime. `is_orderly` is false if the worker was lost.
     pub(crate) fn remove_worker(&mut self, now: Duration, id: WorkerId, is_orderly: bool) {
         self.lose(id);
         let commands = self.take_commands(id);
@@ -415,7 +418,8 @@ impl Rules {
         self.progress(id, ticket).into_iter().for_each(|it| *it = Progress::Started(now));
     }
 
-    /// The worker gives back a command that has not started.
+    /// Handles a command that a worker gives back unstarted: puts it at the front of the queue, unless the run starts no
+    /// more commands.
     pub(crate) fn returned(&mut self, now: Duration, id: WorkerId, ticket: Ticket) {
         let Some(placed) = self.take(now, id, ticket) else { return };
         if self.is_closed || matches!(placed.progress, Progress::Started(_)) {
@@ -447,7 +451,8 @@ impl Rules {
         self.actions.push_back(Action::Conclude(number, fate));
     }
 
-    /// Starts no more commands.
+    /// Starts no more commands: the waiting commands end as not run, and workers are asked to give back the commands that
+    /// they have not started.
     pub(crate) fn close(&mut self) {
         self.is_closed = true;
         while let Some(waiting) = self.queue.pop_front() {

@@ -38,7 +38,8 @@ pub const VERB: &str = "worker";
 pub(crate) const PRINTS_ID: &str = "--id";
 pub(crate) const SPARES_LEFTOVERS: &str = "--spare-leftovers";
 
-/// How long a worker waits for its setup. At its end, it waits up to `FLUSH_TIMEOUT` for its last frames to be written.
+/// A worker exits if the client's setup has not arrived within this time. At its end, it waits up to `FLUSH_TIMEOUT` for
+/// its last frames to be written.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(120);
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -28,7 +28,8 @@ pub(crate) struct Attempt {
     pub(crate) ticket: Ticket,
     pub(crate) spec: Spec,
     pub(crate) need: Need,
-    /// See [`Need::awaited_bytes`].
+    /// The memory that the machine should have free before the command starts, because the kernel killed its last attempt
+    /// while other programs held the memory. See [`Need::awaited_bytes`].
     pub(crate) awaited_bytes: Option<u64>,
 }
 

@@ -49,7 +49,8 @@ pub const SLOT: &str = "PARALLEL_JOBSLOT";
 
 /// The time between SIGTERM and SIGKILL after a timeout.
 pub const TERMINATE_GRACE: Duration = Duration::from_secs(1);
-/// How often, and for how long, to check whether the background processes of a command have ended.
+/// How long to wait for the background processes of a stopped command to end. After that, the runner continues without
+/// them. They are checked every `GROUP_POLL_EVERY`.
 const GROUP_GRACE: Duration = Duration::from_secs(5);
 const GROUP_POLL_EVERY: Duration = Duration::from_millis(1);
 /// How long to wait for the exit status of a process that looks ended. A process also looks ended if only its first
@@ -85,8 +86,8 @@ impl RunnerContext {
 pub struct Spec {
     /// Identifies the command within its run.
     pub number: u64,
-    /// The number to put into the command's marker instead of `number`. A worker sets it, because the worker's own
-    /// numbers are tickets.
+    /// The number to put into the command's marker (the variable that identifies its processes) instead of `number`. A
+    /// worker sets it to the client's number of the command, because the worker numbers commands by delivery.
     pub shown_number: Option<u64>,
     pub attempt: u32,
     /// The name of the command in messages.
@@ -365,7 +366,7 @@ async fn supervise<O: Output>(
     }
 }
 
-/// Notes in `finished` whether the rule or the kernel has killed the command for memory.
+/// If the command has died from a kill for memory, by the rule or by the kernel, notes that in `finished`.
 fn note_kill<O>(
     shared: &RunnerContext,
     monitor: &MonitorHandle,
@@ -401,7 +402,7 @@ struct End {
     has_leftovers: bool,
     /// Whether the command was killed for memory while only its background processes still ran.
     was_killed_with_leftovers: bool,
-    /// See [`Finished::has_cut_work`].
+    /// Whether background processes of the command were stopped although they may have had work to do.
     has_cut_work: bool,
     /// Why the command's result may be incomplete.
     problem: Option<CommandError>,

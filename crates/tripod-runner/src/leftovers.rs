@@ -20,13 +20,16 @@ use super::monitor::MonitorHandle;
 
 const POLL_EVERY_MIN: Duration = Duration::from_millis(1);
 const POLL_EVERY_MAX: Duration = Duration::from_millis(50);
-/// How long a busy process may take to open its pipe, or to end by itself.
+/// How long a busy leftover process may take to open its pipe, or to end by itself. It is then stopped, unless it is part
+/// of a pipeline.
 const SETTLE_TIME: Duration = Duration::from_millis(250);
-/// How long readers may be idle, and how long feeders (trees that write to a reader) may run.
+/// A leftover process that reads from a pipe is stopped after being idle for this long. A feeder, which is a leftover that
+/// writes to such a pipe, is stopped after this time even if it is busy.
 const WAIT_MAX: Duration = Duration::from_secs(10);
-/// Feeders are stopped once all leftovers have been idle this long and their pipes are empty.
+/// Feeders (leftover processes that write to the pipe of another leftover) are stopped once all leftovers have been idle
+/// this long and their pipes are empty.
 const FEEDER_IDLE_MAX: Duration = Duration::from_secs(1);
-/// A second of processor time cancels this many seconds of idleness.
+/// Each second of processor time that the leftover processes use is subtracted this many times from their idle time.
 const WORK_WEIGHT: u32 = 10;
 
 /// The messages for the user about leftover processes. Only the first message of each kind is kept.
@@ -42,7 +45,7 @@ struct Unread {
 }
 
 impl Messages {
-    /// Reports that a process was stopped whose command is not known.
+    /// Adds a message for the user: a leftover process with this `name` was stopped, and its command is not known.
     pub(super) fn stopped_stray(&self, name: &str) {
         self.add("stopped", |unread| unread.texts.push(stopped_text(name)));
     }
@@ -174,7 +177,7 @@ impl Observations {
         (self.unread_bytes, self.processor_time) = (unread_bytes, processor_time);
     }
 
-    /// The leftovers that have to be stopped now.
+    /// The leftover process trees that have had their time, and have to be stopped now.
     fn due<'a>(&self, all: &'a [Leftover]) -> Vec<&'a Leftover> {
         let is_quiet = self.idle >= FEEDER_IDLE_MAX && self.unread_bytes == 0;
         let are_feeders_due = is_quiet || self.waited >= WAIT_MAX;

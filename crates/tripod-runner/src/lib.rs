@@ -116,7 +116,8 @@ pub enum RetryReason {
     Starved,
 }
 
-/// The duration from which a command counts as long.
+/// A command that is expected to take longer than this counts as long. Only a few long commands are submitted ahead of the
+/// running ones.
 pub const LONG_COMMAND_MIN: Duration = Duration::from_millis(50);
 /// How many long commands are submitted beyond those that run.
 const AHEAD_MAX_OF_LONG: usize = 2;
@@ -162,7 +163,7 @@ pub struct Runner {
     submitted_max_now: usize,
     /// The maximum number of submitted commands without a shortage.
     submitted_max: usize,
-    /// Whether commands were submitted since the rule was last asked.
+    /// Whether commands were submitted since the monitor was last asked to start the waiting commands that fit.
     has_new_commands: bool,
     /// Whether the message about low system memory was given. It is given only once, as is the message about an exceeded
     /// budget.
@@ -405,8 +406,8 @@ impl Runner {
         }
     }
 
-    /// Allows one more submitted command after a shortage of something other than memory, which may
-    /// be over.
+    /// Raises the limit on submitted commands by one, up to its normal value. A shortage of something other than memory,
+    /// such as file descriptors, has lowered that limit and may be over.
     pub fn allow_one_more(&mut self) {
         self.submitted_max_now = self.submitted_max_now.saturating_add(1).min(self.submitted_max);
     }

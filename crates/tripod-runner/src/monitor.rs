@@ -62,7 +62,7 @@ struct Shared {
     commands: Commands,
     /// When the next sample is due; `None` while nothing runs.
     sample_due: Option<Instant>,
-    /// No sample begins before this time.
+    /// The end of the monitor's pause after its last sample. No sample begins before this time.
     rested: Instant,
 }
 
@@ -112,7 +112,7 @@ impl std::fmt::Display for Shortage {
     }
 }
 
-/// The memory of a warm command after a task.
+/// The memory use of a warm command (a process that runs one task after the other), measured after a task.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Usage {
     pub used_bytes: u64,
@@ -252,7 +252,7 @@ impl MemoryMonitor {
         self.lock().commands.totals
     }
 
-    /// The name of a leftover that was killed since the last call, and whose command is unknown.
+    /// Takes the name of a leftover process that was killed since the last call, and whose command is unknown.
     pub(crate) fn take_killed_stray(&self) -> Option<String> {
         self.lock().commands.orphans.killed_stray.take()
     }

@@ -83,7 +83,8 @@ impl Need {
         }
     }
 
-    /// The need of a warm command until it is ready. A small command does not queue in the ledger; only its tasks do.
+    /// The need of a warm command (a process that runs one task after the other) until it is ready for its first task. A
+    /// small command does not queue in the ledger; only its tasks do.
     pub fn of_warm_start(bytes: u64) -> Self {
         Self {
             prior: Prior::Given(bytes),
@@ -116,7 +117,8 @@ impl Need {
         self.prior = prior.after_kills(self.memory_stops, self.killed_at_bytes);
     }
 
-    /// Prepares another attempt of a command that was killed for memory; false if it cannot get more than it had.
+    /// Records that the command was killed for memory, so that its next attempt gets more. Returns false if another attempt
+    /// is useless, because the command cannot get more than it had.
     pub fn recover<O>(&mut self, finished: &Finished<O>, budget_bytes: u64) -> bool {
         self.killed_at_bytes = finished.memory_peak_bytes.unwrap_or(0);
         self.was_killed_by_system = finished.was_killed_by_system;

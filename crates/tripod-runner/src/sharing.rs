@@ -130,7 +130,8 @@ impl Sharing {
         self.lock().memory.member.entry(number).copied().filter(|entry| entry.budget_bytes > 0)
     }
 
-    /// See [`LedgerView::crowds_out`].
+    /// Takes a turn in the ledger, and returns whether the active commands of other callers leave no room for `entry`. Only
+    /// commands with at least its priority count; see [`LedgerView::crowds_out`].
     pub(super) fn crowds_out(&self, entry: &Entry) -> bool {
         let membership = &mut self.lock().memory;
         let ledger = membership.turn().or_else(|| membership.member.turn().ok());
@@ -269,8 +270,8 @@ impl Membership {
         Some(admitted)
     }
 
-    /// The largest share that fits beside the run's services. The services may wait for this command, so asking for more
-    /// could deadlock.
+    /// The most memory that a command can get from the ledger while the run's services keep theirs. The services may wait
+    /// for this command, so asking for more could deadlock.
     fn beside_services_bytes(&self) -> u64 {
         let services =
             || self.member.entries().filter(|entry| entry.is_service() && entry.is_holder());

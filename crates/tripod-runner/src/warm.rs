@@ -21,7 +21,8 @@ const INSTANT: Duration = Duration::from_millis(1);
 /// How long memory that the ledger has granted is kept if no task takes it.
 const GRANT_LASTS: Duration = Duration::from_secs(2);
 
-/// How long other callers may need to start their next command, or to notice that memory has become free.
+/// When a warm command has left its memory to other callers, the run may ask for it again once they have not used it for
+/// this long. They may need this time to start their next command, or to notice the free memory.
 const UNUSED_TURN_MAX: Duration = Duration::from_secs(1);
 
 /// A period in which the memory of a warm command that has ended is left to other callers. No warm command of this run
@@ -84,8 +85,8 @@ impl Runner {
                 return false;
             }
         }
-        // Small tasks show no need in the ledger. Other callers must not wait for them to end, since the next small task
-        // always starts without asking.
+        // A small task is entered in the ledger as needing no memory. Other callers must not wait for it to end, since the
+        // next small task always starts without asking.
         let entry =
             Entry { number, need_bytes: zero_if_small(task.used_bytes + more_bytes), ..request };
         let estimate = Estimate {
@@ -132,7 +133,8 @@ impl Runner {
         }
     }
 
-    /// Whether other callers lack memory. The owner then has to end the resting commands that are not small.
+    /// Whether other callers lack memory. The runner's owner then has to end the warm commands that have no task and are
+    /// not small.
     pub fn is_pressed(&self) -> bool {
         self.is_pressed
     }
@@ -162,7 +164,8 @@ impl Runner {
         self.turn_of_others.is_some()
     }
 
-    /// Whether a task still waits for the machine's ledger. Gives up a grant that no task has taken.
+    /// Whether a task's request for memory still waits in the machine's ledger. Also gives granted memory back if no task
+    /// has taken it within `GRANT_LASTS`.
     pub fn waits_for_machine(&mut self) -> bool {
         let Some(since) = &mut self.last_request else { return false };
         let waits = self.environment.sharing.request_waits();

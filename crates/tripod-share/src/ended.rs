@@ -17,7 +17,7 @@ use tripod_text::units::{Elapsed, Size, unix_ms};
 use super::notice::VERSION;
 
 const FILE_BYTES_MAX: u64 = 256 << 10;
-/// The table shows this many commands.
+/// The table shows at most this many commands: the latest ones.
 const ROWS_MAX: usize = 40;
 
 /// A command that has ended. It has neither exit code nor signal if it gave up waiting.

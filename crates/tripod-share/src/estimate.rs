@@ -47,7 +47,8 @@ struct Expectation {
     duration: Option<Duration>,
     /// The total processor time and the total duration of the runs whose processor time was measured.
     work: (Duration, Duration),
-    /// Where the peak comes from.
+    /// How reliable the expected peak is: it comes from a complete run, from a killed run, or from a run with other
+    /// arguments.
     need: Need,
     /// Whether a complete run had the same words and directory.
     is_own: bool,
@@ -93,7 +94,8 @@ impl Estimate {
         self.expected.load()
     }
 
-    /// Learns from a run. `was_signalled` says that the command was asked to end.
+    /// Saves the time and memory of a run for later estimates, unless both this run and the earlier ones were trivial.
+    /// `was_signalled` says that the command was asked to end, so that the run does not count as complete.
     pub(super) fn learn(&self, status: ExitStatus, was_signalled: bool, used: Usage) {
         let Usage { ran, peak_bytes, processor_time } = used;
         // `timeout` and shells report the end of their program by these codes.

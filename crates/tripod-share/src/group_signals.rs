@@ -10,13 +10,15 @@ use std::time::{Duration, Instant};
 
 use tripod_os::signal::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU, SIGWINCH};
 
-/// How long a command is left alone after a signal, so that it can clean up and end.
+/// How long a command is left alone after a signal, so that it can clean up and end. Meanwhile it is not paused, and a
+/// SIGHUP or SIGTERM that it has probably received already is not passed on.
 pub(super) const SIGNAL_GRACE: Duration = Duration::from_secs(10);
 const TERMINAL_SIGNALS: [i32; 6] = [SIGINT, SIGQUIT, SIGTSTP, SIGTTIN, SIGTTOU, SIGWINCH];
 /// The signals with which supervisors end a job. They must not be passed on at once, because a second delivery ends a
 /// shell in the middle of its trap.
 const SUPERVISOR_SIGNALS: [i32; 2] = [SIGHUP, SIGTERM];
-/// Within this time, the proxy reports a signal that both processes have received.
+/// A signal counts as sent to the whole process group if the proxy reports it within this time after the watcher has
+/// received it.
 const REPORTED_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -52,7 +54,8 @@ impl GroupSignals {
         }
     }
 
-    /// Notes that a signal is not passed on now.
+    /// Holds back a signal that the command has probably received itself. SIGHUP and SIGTERM are passed on after
+    /// `SIGNAL_GRACE` all the same; other signals are dropped.
     pub(super) fn withhold(&mut self, now: Instant, signal: i32) {
         if SUPERVISOR_SIGNALS.contains(&signal) {
             self.withheld.entry(signal).or_insert(now + SIGNAL_GRACE);

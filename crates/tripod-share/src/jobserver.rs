@@ -32,7 +32,7 @@ mod sleepers;
 type Variables = Vec<(OsString, OsString)>;
 
 const MAKE_VARIABLE: &str = "MAKEFLAGS";
-/// How long a token may stay unused in the pipe while another command wants it.
+/// A token that has stayed unused in the pipe for this long is taken back if another command wants it.
 const UNUSED_FOR: Duration = Duration::from_millis(50);
 /// A command that has left its tokens unused is offered no tokens for a while. This rest doubles each time, from
 /// `REST_MIN` up to `REST_MAX`.

@@ -58,7 +58,7 @@ const EXIT_OWN_FAILURE: u8 = 125;
 const EXIT_CANNOT_RUN: u8 = 126;
 const EXIT_NOT_FOUND: u8 = 127;
 
-/// The number of the only command in the ledger.
+/// The number of this process's command in the ledger. `tripod share` runs only one command.
 const COMMAND: u64 = 0;
 
 const AFTER_HELP: &str = "\
@@ -192,7 +192,8 @@ struct Invocation {
 }
 
 impl Invocation {
-    /// Learns from the run, and adds it to the list of ended commands.
+    /// Saves the time and memory of the ended command for later estimates, and adds the command to the list for
+    /// `tripod share ls --ended`.
     fn record_end(&mut self, status: ExitStatus, was_signalled: bool, used: Usage) {
         self.estimate.learn(status, was_signalled, used);
         let (exit_code, signal) = match status {

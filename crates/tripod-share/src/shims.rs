@@ -289,7 +289,7 @@ pub(super) struct Repeats {
 
 impl Repeats {
     const VARIABLE: &str = "TRIPOD_SHARE_REPEATS";
-    /// From this count on, the command is taken to call itself for ever.
+    /// After this many repeated calls, the command is refused, because it seems to call itself for ever.
     pub(super) const MAX: usize = 32;
 
     pub(super) fn of(words: &[OsString], is_shim: bool) -> Self {

@@ -103,8 +103,8 @@ impl StartedCommand {
     }
 
     /// Sets kernel limits that hold the command to its part of `room_bytes`, the room that the rule gives it, until the
-    /// next turn. Limits apply only while a command with higher seniority is running. The kernel may kill the command
-    /// only if the command may run again.
+    /// next turn. Limits apply only while a command that takes precedence over this one is running. The kernel may kill the
+    /// command only if the command may run again.
     pub(super) fn limit_by_kernel(&mut self, ledger: &LedgerView, entry: &Entry, room_bytes: u64) {
         let has_senior = ledger.holders().any(|other| other.seniority() < entry.seniority());
         let growing = ledger.holders().filter(|other| other.is_growing && other.id() != entry.id());
@@ -192,8 +192,8 @@ impl StartedCommand {
         !self.is_paused() && self.terminal.as_ref().is_some_and(reads_keys)
     }
 
-    /// Call this when a process of the command is stopped, perhaps because it has used the terminal. Returns whether
-    /// the terminal was lent.
+    /// Lends the terminal to the command if the command has made a process group of its own, and returns whether it did.
+    /// Call this when a process of the command is stopped, since the cause may be that the process has used the terminal.
     pub(super) fn lend_terminal(&mut self) -> bool {
         let runs = !self.is_paused() && self.suspended.is_none();
         runs && self.terminal.as_mut().is_some_and(|terminal| terminal.lend(self.pid))

@@ -50,7 +50,7 @@ struct Watcher {
     is_proxy_stopped: bool,
     turn_due: Instant,
     groups: Option<CommandGroups>,
-    /// When the limits of the groups were last renewed.
+    /// When the memory limits of the control groups were last adjusted.
     renewed: Instant,
     /// The size of the command when it was last killed to run again.
     killed_bytes: u64,

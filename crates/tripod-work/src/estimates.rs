@@ -17,8 +17,8 @@ use tripod_text::units::parse_size;
 
 use crate::rules::Need;
 
-/// How many killed tasks to remember. A limit is needed because other workers may finish such tasks, and their entries
-/// would then stay.
+/// How many tasks that were killed for memory are remembered. At the limit, the task with the lowest ID is forgotten. A
+/// limit is needed because other workers may finish such tasks, and their entries would then stay.
 const KILLED_MAX: usize = 10_000;
 /// A payload above this size counts as the input itself. A shorter payload is searched for the names of input files.
 const SHORT_PAYLOAD_BYTES: usize = 4 << 10;

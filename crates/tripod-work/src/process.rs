@@ -27,13 +27,13 @@ use crate::protocol::{self, Failure, LINE_BYTES_MAX, Message, VARIABLES};
 
 /// The time between SIGTERM and SIGKILL.
 pub(crate) const STOP_GRACE: Duration = Duration::from_secs(3);
-/// How long to wait for the last lines of an ended process, if a daemon still has its socket.
+/// How long to wait for the last lines of an ended process, if a daemon still has its socket. Later lines are not read.
 const LAST_LINES_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) enum ProcessEvent {
     Line(Result<Message, Failure>),
-    /// Plain text from a process that crashes.
+    /// A line of plain text that the process has written while it crashed, such as a part of a stack trace.
     LastWords(String),
     /// The process has ended. This event comes after all its lines.
     Ended {
@@ -74,7 +74,8 @@ impl Starter for Inherited {
 }
 
 impl Channel {
-    /// Starts a process with a reservation of `bytes`.
+    /// Starts a process of the user's program with a reservation of `bytes`. Its lines and its end are sent to `events`,
+    /// with its `number`.
     pub(crate) fn open(
         runner: &mut Runner,
         options: &Options,

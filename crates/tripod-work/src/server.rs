@@ -17,11 +17,11 @@ use reports::Reports;
 
 mod reports;
 
-/// A cancelled task is noticed within this time.
+/// The longest time between two heartbeats to the server. A cancelled task is therefore noticed within this time.
 const HEARTBEAT_EVERY_MAX: Duration = Duration::from_secs(1);
 /// Results are batched into one request up to this size, which is the default limit of nginx.
 const BATCH_BYTES_MAX: usize = 1 << 20;
-/// The size of a claim in a request, without its result.
+/// The approximate size of one task's report in a request, without its result.
 const CLAIM_BYTES: usize = 128;
 /// While this many bytes of results wait to be sent, no more tasks are leased.
 const BACKLOG_BYTES_MAX: usize = 16 << 20;
@@ -216,7 +216,8 @@ impl Server {
         }
     }
 
-    /// Sends the results that have gathered, and the heartbeat if it is due.
+    /// Sends the next batch of waiting results to the server, unless a batch is already in flight. Also renews the leases
+    /// if a heartbeat is due.
     pub(crate) fn flush(&mut self, now: Instant) {
         if !self.is_completing && !self.completions.is_empty() {
             let reports = self.reports.clone();

@@ -30,9 +30,9 @@ mod leasing;
 mod processes;
 mod tasks;
 
-/// How often to look at the time limits.
+/// How often the worker's loop wakes without an event, to check the time limits.
 const TICK: Duration = Duration::from_millis(50);
-/// How long a worker that has stopped its tasks tries to tell the server.
+/// How long a worker that has stopped its tasks tries to report them to the server. It then exits without an answer.
 const LAST_REPORTS_WITHIN: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]

@@ -22,7 +22,8 @@ use crate::log::event::Sample;
 use crate::log::journal::Sampler;
 use crate::output::{Capture, Finished, ProgressSnapshot, RunningLine, Summary};
 
-/// How many commands and machines of a fleet the displays get.
+/// The most running commands, and the most machines, that the progress display and the dashboard list for a run on other
+/// machines.
 const SHOWN_MAX: usize = 100;
 
 pub(super) struct Executor {

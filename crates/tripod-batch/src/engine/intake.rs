@@ -133,7 +133,8 @@ impl<'a> Intake<'a> {
 
     /// The paths that this command depends on. A resumed run warns if one of them has changed.
     pub(super) fn paths_of(&self, report: &CommandReport) -> Vec<PathBuf> {
-        // A front end does not resume from the log, and a tracked task has declared its files.
+        // Two kinds of command have no such paths. `tripod parallel` and `xargs` do not resume from the run log, and a task
+        // with an up-to-date check has declared its files.
         let is_tracked = self.work.task(report.number).is_some_and(|task| task.tracked.is_some());
         if report.composed.is_some() || is_tracked {
             return Vec::new();

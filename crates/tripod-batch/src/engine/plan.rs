@@ -61,7 +61,7 @@ pub struct Reporting {
     pub is_verbose: bool,
     /// Whether to leave out the summary and most remarks.
     pub is_quiet: bool,
-    /// Whether a front end's live output is also kept for the run log.
+    /// Whether the live output of `tripod parallel` or `xargs` is also kept for the run log.
     pub keeps_live_output: bool,
     pub progress: ProgressMode,
     pub joblog: Option<Joblog>,

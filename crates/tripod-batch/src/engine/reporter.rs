@@ -74,7 +74,7 @@ impl<'a> Reporter<'a> {
         self.printer.backlog() > 0 || self.options.timing.is_live()
     }
 
-    /// Whether the output of `job` is printed live, by the rules of its front end.
+    /// Whether the output of `job` is printed live, by the rules of `tripod parallel` or `xargs`.
     pub(super) fn is_passed_through(&self, job: &Job) -> bool {
         job.composed.is_some() && self.options.timing.is_live()
     }

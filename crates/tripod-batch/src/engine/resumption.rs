@@ -11,7 +11,7 @@ use crate::named_files::FileStamps;
 use crate::output::ConsoleWriter;
 use crate::tasks::{NamedTask, TaskRole, Work};
 
-/// How many changed files or variables are named.
+/// How many changed files or variables a warning lists by name.
 const NAMED_MAX: usize = 5;
 /// A position in the log that is later than all others. It stands for a result that is yet to come.
 const NOT_YET_ENDED: u64 = u64::MAX;
@@ -22,8 +22,8 @@ pub(super) struct Resumption<'a> {
     journal: Journal,
     stderr: ConsoleWriter,
     counts: Counts,
-    /// For each task so far, a position in the log. The saved results of the task's dependents are valid only if they
-    /// come after that position.
+    /// For each task so far, the position in the log at which the task ended. The saved results of the task's dependents
+    /// are valid only if they come after that position.
     task_ends: Vec<u64>,
     /// For each task so far, the last time that another run started the task or one of its dependencies, and the number
     /// of that run.
@@ -60,8 +60,8 @@ impl<'a> Resumption<'a> {
         }
     }
 
-    /// Counts the next job. Drops its saved result if the job's work has changed since, or if a later start has
-    /// superseded the result.
+    /// Checks whether the saved result of the next job is still valid, and counts the job. The result is dropped if the
+    /// job's work has changed since, or if a later start has superseded the result.
     pub(super) fn review(
         &mut self,
         number: u64,

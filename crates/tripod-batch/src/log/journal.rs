@@ -50,10 +50,10 @@ pub mod variables;
 mod writer;
 
 /// How long the end of a run waits for the removal of old run logs. Without this wait, the logs of short runs would pile
-/// up.
+/// up. After this time, the run ends even if the removal is incomplete.
 const REMOVAL_GRACE: Duration = Duration::from_millis(200);
 
-/// The most reasons that are logged for a task that is not up to date.
+/// The most reasons that are logged for a task that is not up to date. Further reasons are only counted.
 const CHANGES_MAX: usize = 20;
 
 /// The log of a run, if it has one. Clones write to the same log.

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::event::Line;
 
-/// How many damaged lines a message names.
+/// How many damaged lines a message lists by number. The others are only counted.
 const NAMED_MAX: usize = 5;
 
 /// The whole lines of a log.

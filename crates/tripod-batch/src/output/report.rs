@@ -26,7 +26,7 @@ use crate::template::Values;
 /// The version of all JSON records that the program prints.
 pub const RECORD_VERSION: u32 = 1;
 
-/// The maximum length of a failed command in messages.
+/// A failed command is shortened to this width in messages.
 const COMMAND_WIDTH_MAX: usize = 400;
 
 /// The final result of a job.
@@ -57,7 +57,7 @@ pub struct CommandReport {
     pub(crate) is_failure_allowed: bool,
     /// Whether the result comes from the log of the resumed run.
     pub is_saved: bool,
-    /// Set if a front end has composed the command. The front end then prints the result.
+    /// Set if a front end (`tripod parallel` or `xargs`) has composed the command. The front end then prints the result.
     pub composed: Option<Arc<dyn ComposedCommand>>,
 }
 

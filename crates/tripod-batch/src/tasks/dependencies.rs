@@ -29,7 +29,8 @@ struct DependencyNode {
     dependents: Positions,
     /// How many dependencies have not ended, plus one if the task waits for the cleanup phase.
     missing: usize,
-    /// Whether a dependency has run in the present run, as opposed to the earlier run that is being resumed.
+    /// Whether a dependency has run in the present run, as opposed to the earlier run that is being resumed. The task's
+    /// saved result is then discarded.
     is_stale: bool,
 }
 
@@ -62,7 +63,8 @@ impl Dependencies {
         Self { nodes, held: BTreeMap::new(), open, is_in_cleanup: false }
     }
 
-    /// Adds a job. All jobs must be added before the first one ends.
+    /// Holds a job until its dependencies have ended, or releases it at once if it waits for none. All jobs must be added
+    /// before the first one ends.
     pub(crate) fn add(&mut self, job: Job, steps: &mut Steps) {
         match self.nodes.get(index_of(job.number)) {
             Some(node) if node.missing > 0 => drop(self.held.insert(job.number, job)),
@@ -70,7 +72,8 @@ impl Dependencies {
         }
     }
 
-    /// Releases the dependents of a service that could start now.
+    /// Counts a service that could start now as done for its dependents, and releases the dependents that wait for nothing
+    /// else. With `has_changed`, their saved results are discarded.
     pub(crate) fn offer(&mut self, service: u64, has_changed: bool, steps: &mut Steps) {
         for dependent in self.nodes[index_of(service)].dependents.clone().numbers() {
             self.count_down(dependent, has_changed, steps);

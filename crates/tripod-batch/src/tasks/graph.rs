@@ -25,7 +25,7 @@ use super::work::Work;
 use crate::log::journal::Journal;
 use crate::output::{Capture, ConsoleWriter, OmissionCause, Skip, TextWatch};
 
-/// How long a service without a `timeout` may take to get ready.
+/// A service without a `timeout` is stopped and fails if it is not ready within this time.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct TaskGraph<'a> {
@@ -138,7 +138,8 @@ impl<'a> TaskGraph<'a> {
         self.work.task(number)?.tracked.as_ref()
     }
 
-    /// Hands a job that is not skipped to the services.
+    /// Passes a job that is not skipped to the next stage. An ordinary job then waits for its services. A service releases
+    /// its dependents, and starts when the first of them needs it.
     fn proceed(&mut self, job: Job) {
         if job.need.is_service {
             self.dependencies.offer(job.number, !job.is_resumed, &mut self.steps);
@@ -327,7 +328,8 @@ impl<'a> TaskGraph<'a> {
         self.services.restart(number)
     }
 
-    /// Tells the dependents and the services of a job that it has ended.
+    /// Handles the end of a job: releases or omits the jobs that depend on it, and stops the services that no other task
+    /// needs.
     pub fn ended(&mut self, number: u64, effect: Effect) {
         self.dependencies.ended(number, effect, &mut self.steps);
         self.services.ended(number, effect, &mut self.steps);

@@ -20,7 +20,7 @@ pub struct Job {
     pub entry: u64,
     pub values: Values,
     pub stdin: Option<Arc<Block>>,
-    /// The command, if a front end has made it.
+    /// The complete command, if `tripod parallel` or `xargs` has composed it.
     pub composed: Option<Arc<dyn ComposedCommand>>,
     pub need: Need,
     pub attempts: u32,

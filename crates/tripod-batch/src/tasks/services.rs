@@ -114,7 +114,8 @@ impl Services {
         }
     }
 
-    /// Takes the job of a service that could start now.
+    /// Handles a service whose dependencies are done. If no task depends on it, it starts now. If all its users have
+    /// already ended, it is omitted. Otherwise it waits until a user has to run.
     pub(crate) fn offer(&mut self, job: Job, steps: &mut Steps) {
         let Some(node) = self.nodes.get_mut(&job.number) else { return };
         if node.is_standalone {
@@ -127,7 +128,8 @@ impl Services {
         }
     }
 
-    /// Takes a job that has to run, and starts its services.
+    /// Starts the services of a job that has to run, and queues the job once they are all ready. The job is omitted if one
+    /// of its services has failed.
     pub(crate) fn admit(&mut self, job: Job, steps: &mut Steps) {
         if let Some(cause) = self.obstacle(job.number) {
             return steps.push_back(Step::Omit(job, cause));
@@ -148,7 +150,8 @@ impl Services {
         }
     }
 
-    /// Records that a starting service is ready, or why it is not.
+    /// Handles the result of waiting for a starting service. A ready service releases the jobs that wait for it. The
+    /// service is stopped if it did not get ready, or if nothing needs it.
     pub(crate) fn probed(&mut self, number: u64, result: Result<(), NotReady>, steps: &mut Steps) {
         let Some(node) = self.nodes.get_mut(&number) else { return };
         match result {
@@ -176,7 +179,8 @@ impl Services {
         true
     }
 
-    /// Records the end of any job.
+    /// Handles the end of a service or a task. A service that has failed cancels its users. A task that was the last user
+    /// of a service stops that service.
     pub(crate) fn ended(&mut self, number: u64, effect: Effect, steps: &mut Steps) {
         for number in self.nodes.remove(&number).into_iter().flat_map(|node| node.users) {
             let user = self.users.get_mut(&number).filter(|user| !user.is_always);

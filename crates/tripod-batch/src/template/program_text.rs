@@ -207,13 +207,14 @@ impl Word {
         self.missing_column.clone().map_or(Ok(()), Err)
     }
 
-    /// The first placeholder with untrusted text. A number is harmless.
+    /// The first placeholder in the word that stands for an argument, and so for untrusted text. `{#}` and `{%}` are
+    /// harmless numbers, and do not count.
     pub(super) fn slot(&self) -> Option<Placeholder> {
         self.slots.iter().copied().find(|placeholder| !placeholder.is_number())
     }
 
-    /// Like [`slot`](Self::slot), unless the word is that placeholder alone: `sh -c {}` is meant to run the
-    /// argument.
+    /// The first placeholder for an argument, as from [`slot`](Self::slot), but `None` if the word is that placeholder
+    /// alone: `sh -c {}` is meant to run the argument.
     pub(super) fn slot_within_text(&self) -> Option<Placeholder> {
         let slot = self.slot()?;
         (self.text.trim_ascii() != slot.to_string().as_bytes()).then_some(slot)

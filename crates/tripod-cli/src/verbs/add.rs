@@ -44,7 +44,7 @@ Examples:
   tripod add --schedule backup --cron '30 2 * * *' -- make backup
   tripod add --queue mail --json-payload '{\"to\": \"a@example.org\"}'";
 
-/// How long a cluster recognizes a task that is sent again.
+/// For this long, a cluster recognizes a task that is sent again, and does not add it a second time.
 const RESEND_WINDOW_MS: u64 = 3_600_000;
 
 const COMMANDS: &str = "Options for a command";

@@ -50,7 +50,8 @@ pub(crate) const OWN: &[OptionSpec] = &[
 /// The settings that apply to a front end.
 const SETTINGS: [&str; 4] = ["mem", "task-mem", "priority", "no-learn"];
 
-/// How many arguments of a command are used to name it in messages, and to measure its input.
+/// Only this many of a command's first arguments name it in messages. For a command with more arguments, the size of its
+/// input is not measured.
 const VALUES_MAX: usize = 16;
 
 /// Runs `commands`, which are composed on a thread of their own, and returns the exit code. Commands with the same

@@ -126,8 +126,8 @@ fn commands(
     let slots = Slots::default();
     let mut next = move || {
         let options = &shared.options;
-        // With these options no command is composed ahead: a slot must be a job slot, and a question must come when
-        // its command can start.
+        // With `--process-slot-var` or `-p`, no command is composed in advance: the variable must hold the number of a real
+        // job slot, and the question must come when its command can start.
         let is_exact = options.slot_variable.is_some() || options.asks;
         loop {
             let Some(batch) = batches.next().map_err(io::Error::other)? else { return Ok(None) };

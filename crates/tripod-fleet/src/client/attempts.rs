@@ -302,7 +302,8 @@ impl<O: Output> Client<O> {
         self.rules.ended(self.now(), worker, ticket, ending);
     }
 
-    /// Handles a worker that the engine has killed for memory, by marking its largest command as the cause.
+    /// Marks the largest running command of a worker as killed for memory. Call it when Slurm or Kubernetes has killed the
+    /// whole worker for memory.
     pub(super) fn blame_largest(&mut self, worker: WorkerId) {
         let of_worker = |it: &&mut Box<RemoteAttempt<O>>| {
             it.started.is_some() && it.delivery.is_some_and(|(id, _)| id == worker)

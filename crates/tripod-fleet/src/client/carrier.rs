@@ -1,4 +1,5 @@
-//! The process of a carrier, such as `ssh`, with its pipes.
+//! A carrier and its pipes. A carrier is the local process, such as `ssh`, `srun` or `kubectl`, through whose standard
+//! input and output the client talks to a worker.
 
 use std::io::{self, PipeWriter, Write};
 use std::os::fd::OwnedFd;
@@ -16,21 +17,24 @@ use tripod_runner::child::Child;
 use crate::engine::tool;
 use crate::frame::{Decoder, FAREWELL, Limits};
 
-/// How long a carrier has to end by itself.
+/// How long a carrier process, such as `ssh`, has to end by itself before it gets SIGTERM.
 const OWN_END_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a carrier has to end after SIGTERM. A waiting `srun` withdraws its job at that signal.
+/// How long a carrier process, such as `ssh`, has to end after SIGTERM before it gets SIGKILL. A waiting `srun` withdraws
+/// its job at SIGTERM.
 const TERMINATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// A shell script that prints its argument if its input ends without a line. It retries, because the pipe to the
 /// carrier does not block and may be full.
 const FAREWELL_SCRIPT: &str =
     "trap '' HUP INT TERM; read -r line || until printf %s \"$0\"; do sleep 1; done";
 
-/// A running carrier. Dropping it terminates the process, and lets the worker behind it wait for a new connection.
+/// A running carrier: a process such as `ssh` that leads to a worker. Dropping it terminates the process, and lets the
+/// worker behind it wait for a new connection.
 pub(super) struct Carrier {
     child: Child,
     /// The task that reads the carrier's standard error.
     listener: JoinHandle<()>,
-    /// When this pipe closes, even by `kill -9`, a small shell says [farewell](FAREWELL) to the worker.
+    /// When this pipe closes, even by `kill -9`, a small shell sends the worker the [farewell](FAREWELL), a line that tells
+    /// it to end instead of waiting for a new connection.
     farewell: Option<PipeWriter>,
 }
 
@@ -71,14 +75,15 @@ impl Carrier {
         Ok((carrier, output.map_err(no_pipe)?, input))
     }
 
-    /// Cancels the farewell, so that the worker keeps running when this carrier ends.
+    /// Cancels the farewell line that would tell the worker to end, so that the worker keeps running when this carrier
+    /// ends.
     pub(super) fn retire(&mut self) {
         if let Some(mut trigger) = self.farewell.take() {
             let _ = trigger.write_all(b"\n");
         }
     }
 
-    /// Says farewell to the worker, and ends the carrier. With `may_end`, the carrier first gets a moment to end by
+    /// Tells the worker to end, and ends the carrier process. With `may_end`, the carrier first gets a moment to end by
     /// itself, and its status is returned if it does.
     pub(super) async fn end(mut self, may_end: bool) -> Option<ExitStatus> {
         self.farewell = None;

@@ -29,13 +29,14 @@ use crate::rules::{Finding, Offer, Phase, WorkerId};
 const JOBS_MAX: usize = 4096;
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
 const NAME_WIDTH_MAX: usize = 64;
-/// How many messages of a worker are shown. `LINES_MAX` is how many of the last lines of its carrier are kept.
+/// How many messages of a worker are shown; later ones are dropped. `LINES_MAX` is how many of the last lines are kept from
+/// the standard error of its carrier process, such as `ssh`.
 const NOTES_MAX: usize = 10;
 const LINES_MAX: usize = 4;
-/// A worker may exceed its output credit by this much for each job, because a command's output is read once more after
-/// the command has ended.
+/// A worker may send this much more output for each job than the client has allowed, because a command's output is read
+/// once more after the command has ended. A worker that sends still more is disconnected.
 const OVERDRAFT_BYTES_MAX: u64 = 4 << 20;
-/// A machine has at least this long for each step of its start.
+/// A starting worker is given up if it shows no sign of life for this long, or for `--silence` if that is longer.
 const START_TIMEOUT_MIN: Duration = Duration::from_secs(30);
 const SILENT: &str = "it does not answer";
 const ASK_EVERY: Duration = Duration::from_millis(250);
@@ -60,7 +61,7 @@ pub(super) struct Link {
     outbox: Option<Arc<Outbox>>,
     identity: Option<Identity>,
     pub(super) stage: Stage,
-    /// The last lines that the carrier has written to standard error.
+    /// The last lines that the worker's carrier process, such as `ssh`, has written to standard error.
     pub(super) words: VecDeque<String>,
     /// The engine's reason why the request for the worker still waits.
     pub(super) waits_for: Option<String>,
@@ -178,7 +179,7 @@ impl<O: Output> Client<O> {
         }
     }
 
-    /// Notes that the pod runs, perhaps with other limits than were requested.
+    /// Notes that the worker's Kubernetes pod runs, perhaps with other limits than were requested.
     pub(super) fn on_placed(&mut self, id: WorkerId, actual: Grant) {
         let link = self.link(id);
         link.waits_for = None;
@@ -189,7 +190,8 @@ impl<O: Output> Client<O> {
         };
     }
 
-    /// The engine knows better than the carrier why a worker has ended.
+    /// Replaces the last messages of the worker's carrier process, such as `srun`, with the `cause` that Slurm or
+    /// Kubernetes reports, which explains the worker's end better.
     pub(super) fn on_cause_of_end(&mut self, id: WorkerId, cause: &str) {
         self.link(id).words = [in_one_line(cause.lines())].into();
     }
@@ -562,7 +564,7 @@ impl<O: Output> Client<O> {
         }));
     }
 
-    /// Hangs up on a worker that the rules have given up on.
+    /// Marks a worker as lost and closes its connection, after the rules have given up on it.
     pub(super) fn disconnect(&mut self, id: WorkerId) {
         let link = self.link(id);
         if link.stage == Stage::Working {
@@ -574,7 +576,7 @@ impl<O: Output> Client<O> {
         }
     }
 
-    /// Notes that nothing more is read from the worker's carrier.
+    /// Handles the end of a worker's connection: the worker counts as lost, or as abandoned if it was still starting.
     pub(super) fn on_closed(&mut self, id: WorkerId) {
         let link = self.link(id);
         link.outbox = None;

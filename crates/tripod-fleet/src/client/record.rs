@@ -28,7 +28,7 @@ pub struct WorkerRecord {
     pub memory_budget_bytes: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub silence_ms: Option<u64>,
-    /// The tag that marks this run's jobs in the engine.
+    /// The random tag that marks this run's jobs in Slurm or Kubernetes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tag: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]

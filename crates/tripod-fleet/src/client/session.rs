@@ -25,9 +25,11 @@ use crate::engine::{CarrierKind, Engine, WorkerRequest};
 use crate::frame::{Decoder, FromClient, FromWorker, Identity, Limits, Outbox};
 use crate::lease;
 
-/// A login that takes longer than this gives up its place in the limit on logins, so that the next login can begin.
+/// A login that takes longer than this no longer counts towards the limit on simultaneous logins, so that the next login
+/// can begin.
 const LOGIN_TURN: Duration = Duration::from_secs(3);
-/// How long a request may be [doubtful](Status::Doubtful), at most.
+/// The longest time for which a request for a worker may be [doubtful](Status::Doubtful), that is, held up by an obstacle
+/// that may not go away. The request is then given up.
 const DOUBT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The shortest and the longest time between two status queries to an engine. The time grows with the wait.
 const POLL_EVERY: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(15)];
@@ -42,8 +44,8 @@ struct Session<O> {
     order: WorkerRequest,
     reaper: Reaper,
     silence: Duration,
-    /// The carriers that have reached the worker, with the current carrier last. The worker may be a child of the
-    /// first.
+    /// The carriers (processes such as `ssh`) that have reached the worker, with the current carrier last. The worker may
+    /// be a child of the first.
     carriers: RefCell<Vec<Carrier>>,
     /// How far the worker's frames have been read.
     position: Cell<u64>,
@@ -255,7 +257,8 @@ impl<O: Output> Session<O> {
         }
     }
 
-    /// The reason for a wait for room, with advice. Fails if the run has no worker, and a smaller one is to be asked for.
+    /// Returns the message, with advice, for a request that waits because the cluster has no room. If the wait `is_overdue`
+    /// and the pool has no worker yet, it makes later requests smaller if it can, and returns an error to end this request.
     fn explain_or_shrink(
         &self,
         reason: &str,

@@ -20,7 +20,8 @@ use crate::engine::{Engine, WorkerRequest};
 use crate::frame::FromClient;
 use crate::rules::{ComingWorkers, Offer, Phase, WorkerId};
 
-/// A source counts as hopeless only after this many workers in a row have failed to start.
+/// A source of workers (a host, Slurm or Kubernetes) is not given up for failed starts until this many workers in a row
+/// have failed to start.
 const FAILURES_MIN: u32 = 3;
 /// The shortest and the longest pause after a failure. The pause doubles with each failure.
 const PAUSES: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(60)];
@@ -31,7 +32,8 @@ const SHORT_LIFE: Duration = Duration::from_secs(10);
 const EXPECTED_WITHIN: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(2)];
 /// A worker of a pool is released after this time without a command.
 const IDLE_AFTER: Duration = Duration::from_secs(10);
-/// How many different reasons for a wait are shown for one engine, and for how many engines the last failure.
+/// The most items in messages about workers that have not come: different reasons for a wait at one engine, last failures
+/// of engines, and machines that never answered. Further items are left out.
 const REASONS_MAX: usize = 5;
 
 #[derive(Debug)]
@@ -90,7 +92,8 @@ impl WorkerSource {
         self.has_worked = true;
     }
 
-    /// Notes whether the host is on the list. The user gets time to correct the list, as if the host had worked.
+    /// Notes whether the host is still in the files of `--sshloginfile`. A removed host is not given up at once, so that
+    /// the user has time to correct the list.
     pub(super) fn set_listed(&mut self, now: Duration, is_listed: bool) {
         self.has_worked = true;
         if std::mem::replace(&mut self.is_removed, !is_listed) == is_listed {
@@ -400,7 +403,7 @@ impl<O: Output> Client<O> {
         self.update_coming_workers(now);
     }
 
-    /// Ends all workers, and names the machines that never came.
+    /// Tells all workers to end, and prints the names of the machines that never answered.
     pub(super) fn dismiss_all(&mut self) {
         let is_missed = |link: &&Link| {
             let source = &self.sources[link.source];

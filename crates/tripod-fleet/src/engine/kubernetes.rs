@@ -45,7 +45,7 @@ pub(super) fn job_name(order: &WorkerRequest) -> String {
     format!("tripod-{}-{}", order.tag, order.number)
 }
 
-/// Tells the [`KEEPER`] which process the worker is.
+/// The line of shell that writes the worker's process ID to a file, where the pod's main process ([`KEEPER`]) reads it.
 pub(super) fn prelude(order: &WorkerRequest) -> String {
     format!("echo $$ >/dev/shm/{}", job_name(order))
 }

@@ -20,9 +20,10 @@ use crate::worker::SPARES_LEFTOVERS;
 /// The last line before the frames of a worker.
 pub(crate) const GREETING: &str = "@tripod worker";
 const SCRIPT: &str = include_str!("start.sh");
-/// The most text before the greeting.
+/// The most text that a machine may print before the worker's greeting. A machine that prints more is not used.
 const NOISE_BYTES_MAX: usize = 1 << 20;
-/// How often the script may ask for the program: once for each of its directories.
+/// How often the start script may ask for a copy of this program: once for each directory in which it tries to store it.
+/// Further requests are ignored.
 const COPIES_MAX: usize = 3;
 
 #[derive(Debug)]
@@ -35,7 +36,7 @@ pub(crate) struct OwnProgram {
 /// Why there is no worker.
 #[derive(Debug)]
 pub(crate) enum NoWorker {
-    /// The carrier has ended, and its last messages on standard error say why.
+    /// The carrier process, such as `ssh`, has ended, and its last messages on standard error say why.
     Closed,
     Failed(String),
     /// The engine has refused a default of Tripod, and the next request is smaller.

@@ -15,7 +15,7 @@ const READ_BYTES: [usize; 2] = [4 << 10, 256 << 10];
 /// few dozen large pipes.
 const BUSY_BYTES: usize = 64 << 10;
 
-/// The largest frames that a side takes.
+/// The size limit for the frames that one side accepts. A longer frame is an error.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
     line_bytes: usize,

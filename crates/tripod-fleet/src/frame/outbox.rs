@@ -15,9 +15,9 @@ use super::Backlog;
 const UNWRITTEN_BYTES_MAX: usize = 256 << 10;
 /// Output and files also wait while this much is unconfirmed. That is far more than ssh has in flight.
 const UNCONFIRMED_BYTES_MAX: usize = 16 << 20;
-/// An outbox that gathers frames writes them after this time.
+/// If the outbox collects frames in order to write several at once, it writes them after this time at the latest.
 const GATHERING_TIME: Duration = Duration::from_millis(8);
-/// An outbox that gathers frames writes them early once they have this size.
+/// If the outbox collects frames in order to write several at once, it writes them early once they have this size.
 const GATHERED_BYTES_MAX: usize = 16 << 10;
 
 #[derive(Debug)]

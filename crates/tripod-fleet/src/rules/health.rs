@@ -11,7 +11,8 @@ use super::{Action, Fate, Finding, Progress, Rules, Worker, WorkerId};
 use crate::frame::Ticket;
 
 const STRIKES_MAX: u32 = 5;
-/// A worker is set aside when this many commands in a row could not start on it.
+/// When this many commands in a row could not start on a worker, the worker is set aside: it gets only an occasional trial
+/// command.
 const REFUSALS_MAX: u32 = 3;
 /// A command fails once this many workers could not start it, although they have run other commands successfully.
 const PROVEN_REFUSALS_MAX: u8 = 2;
@@ -21,7 +22,8 @@ const TRY_EVERY: Duration = Duration::from_secs(60);
 /// has had a success, and any other busy worker.
 const HELD_FOR: [Duration; 3] =
     [Duration::from_millis(50), Duration::from_secs(1), Duration::from_secs(10)];
-/// After waiting this long for a witness, the client tells the user.
+/// The client tells the user if commands keep failing on a worker, and for this long no other worker has shown by a success
+/// that the machine is at fault.
 const SUSPECTED_AFTER: Duration = Duration::from_secs(10);
 
 /// What the end of a command says about its machine.
@@ -85,7 +87,8 @@ impl Worker {
 }
 
 impl Rules {
-    /// Handles the result of a command. A result with an outdated or unknown ticket is ignored.
+    /// Handles the result of a command: updates the health of its worker, and decides whether the result counts, is held
+    /// back for now, or the command runs again. A result with an outdated or unknown ticket is ignored.
     pub(crate) fn ended(&mut self, now: Duration, id: WorkerId, ticket: Ticket, ending: Ending) {
         let Some(placed) = self.take(now, id, ticket) else { return };
         let number = placed.command.number;
@@ -161,7 +164,8 @@ impl Rules {
         }
     }
 
-    /// Decides on the held failures of a worker, or leaves that for later.
+    /// Decides on the failures of a worker that were held back. Either they count, or the worker is set aside as faulty and
+    /// its commands get another attempt, or the decision is left for later.
     fn judge(&mut self, now: Duration, id: WorkerId) {
         let worker = &self.workers[&id];
         let health = &worker.health;
@@ -186,8 +190,8 @@ impl Rules {
             other.health.is_proven()
                 && (!health.is_proven() || other.health.succeeded > health.struck.0)
         };
-        // Whether a worker may soon become a witness: it runs commands, or it is idle and about to get a waiting
-        // command.
+        // Whether a worker may soon have a success, which would show that the failing machine is at fault: it runs
+        // commands, or it is idle and about to get a waiting command.
         let may_witness = |other: &Worker| {
             !other.commands.is_empty() || (!self.queue.is_empty() && waited < HELD_FOR[1])
         };

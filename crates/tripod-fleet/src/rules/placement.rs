@@ -13,14 +13,15 @@ use super::{
     WaitingCommand, Worker, WorkerId,
 };
 
-/// The load of a worker whose jobs are all taken.
+/// The load of a worker whose job slots are all taken. Loads are in thousandths.
 const FULL: usize = 1000;
 /// A command is short if it takes at most this duration, or at most this number of round trips.
 const SHORT: (Duration, u32) = (Duration::from_millis(100), 20);
 /// Each job slot is sent enough short commands to last for two round trips plus this duration, but at most this number
 /// of commands.
 const AHEAD: (Duration, usize) = (Duration::from_millis(10), 32);
-/// How many workers are tried for a command that is sent ahead.
+/// How many of the least loaded workers are tried for a short command that is sent before a job slot is free. If none takes
+/// it, the command keeps waiting.
 const AHEAD_TRIES: usize = 16;
 /// A command that has not started after this time goes to a worker with a free job. The time doubles with each move.
 const STUCK_AFTER: Duration = Duration::from_secs(1);

@@ -17,7 +17,7 @@ use tripod_os::{process, rendezvous};
 
 use crate::frame::{self, Decoder, FromClient, FromWorker, Identity, Limits, Outbox};
 
-/// How long a process that has connected to the socket may take to send its first frame.
+/// A process that has connected to the worker's socket is disconnected unless it sends its first frame within this time.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
@@ -179,8 +179,8 @@ pub(super) async fn relay(mut input: pipe::Receiver, mut output: pipe::Sender, w
     let (mut from_worker, mut to_worker) = worker.into_split();
     let upward = async {
         if tokio::io::copy(&mut from_worker, &mut output).await.is_err() {
-            // The carrier no longer reads, but keep relaying its input: the farewell of a killed client may still
-            // arrive.
+            // The connection to the client can no longer be written, but keep relaying its input: a killed client may still
+            // send the line that tells the worker to end.
             std::future::pending::<()>().await;
         }
     };

@@ -19,7 +19,8 @@ use tripod_text::units::{jobs_for_processors, parse_memory};
 
 use crate::frame::{Bytes, Call, Directory, Setup};
 
-/// How long a network file system may take to show a new file.
+/// How long to wait for the client's marker file, since a network file system may show a new file late. After that, the
+/// directory counts as not shared.
 const MARKER_TIMEOUT: Duration = Duration::from_secs(5);
 const MARKER_POLL_EVERY: Duration = Duration::from_millis(100);
 
@@ -100,7 +101,8 @@ pub(super) fn uses(setup: &Setup, settings: &ledger::Settings) -> Result<Uses, U
     Ok(settings.uses(&requests)?)
 }
 
-/// The client's `variables` for commands. A function that loads software describes a machine, so this machine's own stays.
+/// The client's `variables` for commands, without the exported shell functions that load software, such as `module`, if
+/// this machine has its own. Such a function is specific to its machine.
 pub(super) fn variables(variables: Vec<(Bytes, Bytes)>) -> Vec<(OsString, OsString)> {
     const LOADERS: [&str; 6] = ["module", "ml", "_module_raw", "switchml", "scl", "spack"];
     let is_own_loader = |name: &OsStr| {

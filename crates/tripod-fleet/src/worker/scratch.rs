@@ -13,7 +13,8 @@ use tripod_text::printable::one_line;
 
 use crate::engine::start::random_tag;
 
-/// The room that a command should have beyond the first file that it is sent.
+/// A temporary directory is preferred if it has this much free space beyond the size of the first file that a command is
+/// sent.
 const SPARE_BYTES: u64 = 256 << 20;
 
 /// The temporary directories of this machine, the preferred one first.

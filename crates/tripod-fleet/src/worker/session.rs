@@ -32,12 +32,13 @@ use crate::frame::{
 };
 use crate::lease::{self, Lease};
 
-/// How many commands a ping lists.
+/// The most commands whose memory a ping reports to the client. The largest commands are chosen.
 const USAGE_MAX: usize = 256;
 /// Frames are not gathered until this many commands have ended. So if a command kills every worker, the client has at
 /// least heard that it started.
 const PROMPT_COMMANDS: u64 = 32;
-/// How long killed commands may take to end.
+/// How long the worker waits for killed commands to end. After that, it exits without confirming to the client that they
+/// have ended.
 const KILL_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) struct Session {

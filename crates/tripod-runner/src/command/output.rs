@@ -9,7 +9,8 @@ use tokio::sync::Notify;
 
 use super::Outcome;
 
-/// How long to wait for the output of an ended command if another process still holds its pipe.
+/// How long to wait for the output of an ended command if another process still holds its pipe. After this time, the pipes
+/// are emptied once more, and later output is not read.
 const OUTPUT_GRACE: Duration = Duration::from_secs(1);
 /// How many reads it takes to empty the largest pipe, which holds 1 MiB.
 const LAST_READS_MAX: usize = 16;

@@ -26,7 +26,8 @@ pub(super) struct MonitoredCommand {
     pub(super) entry: Entry,
     /// The verdict that is currently applied to the command's processes.
     pub(super) verdict: Verdict,
-    /// When to measure the command again, if it is steady.
+    /// When to measure the command again, if it is paused or has stopped growing. A growing command is measured in every
+    /// sample.
     pub(super) due: Instant,
     pub(super) waits_for_lock: bool,
     /// Whether the command may get SIGTERM before a kill. A warm process would mistake that signal for a request to
@@ -109,12 +110,13 @@ impl MonitoredCommand {
         self.tree.first_has_ended(leaves_group.then_some(pid));
     }
 
-    /// Records that the remaining processes are leftovers, to which the rules no longer apply.
+    /// Marks the command as ended. Its remaining processes now count as leftovers, to which the memory rules no longer
+    /// apply.
     pub(super) fn set_ended(&mut self) {
         self.phase = Phase::Ended;
     }
 
-    /// Whether enough pages may have been counted twice to change a verdict.
+    /// Whether the measured memory may be too high, because shared pages were counted twice, by enough to change a verdict.
     pub(super) fn may_seem_too_large(&self) -> bool {
         self.tree.has_doubt() && self.tree.may_count_pages_twice()
     }
@@ -152,7 +154,8 @@ impl MonitoredCommand {
         }
     }
 
-    /// Resets a warm command, so that it counts as a command that starts now.
+    /// Resets the entry, the start time and the pauses of a warm command (a process that runs one task after the other), so
+    /// that it counts as a command that starts now.
     pub(super) fn renew(&mut self, entry: Entry, now: Instant) {
         let started = clock::now();
         self.entry = Entry { state: self.entry.state, started, active: started, ..entry };

@@ -26,11 +26,13 @@ pub(super) const SAMPLE_INTERVAL_MAX: Duration = Duration::from_millis(100);
 pub(super) const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(1);
 /// The longest interval while a command may be growing.
 const GROWING_SAMPLE_INTERVAL_MAX: Duration = Duration::from_millis(50);
-/// A steady command may begin to grow at this rate, so it is measured sooner when it has little room.
+/// A command that has stopped growing may suddenly grow again at this rate. So the less room it has, the sooner it is
+/// measured again.
 const BURST_BYTES_PER_MS: u64 = 2 << 20;
 const STEADY_SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(10);
 
-/// With more commands than this, a sample takes milliseconds, during which no command can start or end.
+/// With more commands than this, a sample takes milliseconds, during which no command can start or end. The monitor then
+/// pauses after each sample for about as long as the sample took.
 const MANY_COMMANDS: usize = 64;
 
 #[derive(Debug)]

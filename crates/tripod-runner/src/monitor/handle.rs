@@ -101,7 +101,8 @@ impl MonitorHandle {
         self.monitor.lock().commands.accounts[self.number].reserved_bytes()
     }
 
-    /// See [`Tree::peak_bytes`](tripod_os::process::tree::Tree::peak_bytes).
+    /// The peak memory of the ended command. `largest_process_bytes` is the kernel's figure for its largest process. See
+    /// [`Tree::peak_bytes`](tripod_os::process::tree::Tree::peak_bytes).
     pub(crate) fn peak_bytes(&self, largest_process_bytes: u64) -> u64 {
         self.with(|command| command.tree.peak_bytes(largest_process_bytes))
     }

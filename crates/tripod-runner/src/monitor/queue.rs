@@ -35,7 +35,8 @@ impl Queue {
         self.waiters.remove(&number)
     }
 
-    /// Records which commands the rule lets start, and why the others wait.
+    /// Applies the rule's decisions in `starts`: adds the commands that may start to `admitted`, and records which command
+    /// waits for memory, and for how long.
     pub(super) fn update(&mut self, starts: &[(u64, Result<(), Wait>)], now: Instant) {
         let earlier = self.decided.replace(now).unwrap_or(now);
         if let Some((_, Bound::Machine)) = self.blocked.take() {

@@ -1,4 +1,5 @@
-//! The account of a warm command, which is reset for each of its tasks.
+//! The memory account of a warm command, which is a process that runs one task after the other. The account is reset for
+//! each task.
 
 use std::time::Instant;
 

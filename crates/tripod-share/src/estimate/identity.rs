@@ -47,7 +47,8 @@ impl Identity {
         }
     }
 
-    /// 3 for the same command, 2 for the same words in another worktree, 1 for the same verb, and otherwise 0.
+    /// How similar two commands are: 3 for the same command, 2 for the same words in another worktree, 1 for the same verb,
+    /// and otherwise 0.
     pub(super) fn likeness(&self, other: &Self) -> usize {
         let is_same_verb = (self.project, self.verb) == (other.project, other.verb);
         let levels = [is_same_verb, self.words == other.words, self.directory == other.directory];

@@ -8,10 +8,11 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-/// After this time without a token coming back, the jobs may be waiting for a job that has not started.
+/// If no token has come back for this long, make gets an extra token: its jobs may be waiting for a job that has not
+/// started.
 const STALLED_AFTER: Duration = Duration::from_secs(20);
 const SAMPLE_EVERY: Duration = Duration::from_millis(90);
-/// A decision takes this many samples, and ignores the two highest.
+/// How many samples of the number of busy threads are taken for one decision on extra tokens. The two highest are ignored.
 const SAMPLES: usize = 10;
 
 #[derive(Debug, Default)]

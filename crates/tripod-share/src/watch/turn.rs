@@ -21,9 +21,10 @@ use crate::{COMMAND, EXIT_WAIT_TIMED_OUT, Invocation};
 pub(super) const TURN_EVERY_MIN: Duration = Duration::from_millis(10);
 const TURN_EVERY_MAX: Duration = Duration::from_millis(100);
 const TURN_WHILE_SHORT: Duration = Duration::from_millis(1);
-/// How often the ceiling is adjusted to the memory use of the machine's other programs.
+/// How often the memory limits of the control groups are adjusted to the memory use of the machine's other programs.
 const RENEW_EVERY: Duration = Duration::from_millis(500);
-/// This many processes of the machine are expected to grow into the free budget at once.
+/// This many processes of the machine are expected to grow into the free budget at once. So the command is measured again
+/// before it can use up more than its part of that memory.
 const GROWING_PROCESSES: u64 = 4;
 
 impl Watcher {
@@ -57,7 +58,8 @@ impl Watcher {
         None
     }
 
-    /// Measures the command and updates its entry.
+    /// Measures the command, and updates its ledger entry: its memory, whether it may be paused or killed, and its
+    /// jobserver tokens.
     fn report(&mut self) {
         let Some(started) = &mut self.started else { return };
         if let Ok(used_bytes) = started.measure() {
@@ -96,7 +98,8 @@ impl Watcher {
             entry.used_bytes + room_bytes.min(ledger.unused_bytes(&entry)) / GROWING_PROCESSES;
         started.tree.limit(next_bytes.min(self.invocation.limit_bytes.unwrap_or(u64::MAX)));
         started.limit_by_kernel(ledger, &entry, room_bytes);
-        // No pause reaches a daemon, and the tree does not show its growth.
+        // Pausing the command does not stop a daemon that works for it, and the command's process tree does not show the
+        // daemon's growth.
         let daemon_may_grow = entry.is_growing && entry.used_bytes > started.tree.confirmed_bytes();
         if let Some(time) =
             started.tree.time_to_limit().or(daemon_may_grow.then_some(Duration::ZERO))

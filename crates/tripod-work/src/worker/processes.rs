@@ -37,7 +37,7 @@ pub(super) struct Process {
     /// When the current phase began.
     pub(super) since: Instant,
     pub(super) task: Option<Task>,
-    /// See [`ProcessSnapshot::turn`].
+    /// The sequence number of the process's latest task among all tasks that this worker has started; 0 if it has had none.
     pub(super) turn: u64,
     pub(super) kept: KeptMemory,
     code: Code,
@@ -347,7 +347,8 @@ impl Worker {
         stranded.into_iter().for_each(|number| self.stop(number, None));
     }
 
-    /// Ends a process. Afterwards its task fails, or goes back to its queue if there is no `failure`.
+    /// Ends a process. Afterwards its task fails, or goes back to its queue if there is no `failure`. A `failure` of a
+    /// process without a task counts as a failed start.
     pub(super) fn stop(&mut self, number: u64, failure: Option<Failure>) {
         let Some(process) = self.processes.get_mut(&number).filter(|it| it.phase != Phase::Ending)
         else {

@@ -140,7 +140,7 @@ impl Worker {
         self.server.report(claim, Report::Release(wait), None);
     }
 
-    /// Returns the waiting tasks that are `unwanted`.
+    /// Gives the leased tasks that have not started and are `unwanted` back to the server, without using up an attempt.
     pub(super) fn give_back(&mut self, unwanted: impl Fn(&WaitingTask) -> bool) {
         let returned: std::collections::VecDeque<_>;
         (returned, self.waiting) = self.waiting.drain(..).partition(unwanted);
@@ -277,7 +277,8 @@ impl Worker {
         let has_loaded =
             process.kept.of(&task.facts.load) < SMALL_BYTES && kept_bytes >= SMALL_BYTES;
         process.kept.note(&task.facts.load, kept_bytes);
-        // A process that has become large without ever queueing in the ledger gets no slice.
+        // A process that has become large without ever queueing in the ledger gets no time slice in which to keep its
+        // memory.
         let more_bytes = task.memory.reservation_bytes.saturating_sub(task.memory.used_bytes);
         let has_queued = self.starts.fresh_bytes.max(more_bytes) >= SMALL_BYTES;
         if has_loaded || (process.slice.is_none() && has_queued && usage.used_bytes >= SMALL_BYTES)

@@ -16,9 +16,11 @@ use crate::log::location;
 use crate::log::output::KeptOutput;
 use crate::output::{Capture, CapturedStream};
 
-/// Output up to this length is copied, both streams together.
+/// Output up to this length, both streams together, counts as short: it is copied in memory and appended to the shared
+/// files. Longer output gets files of its own.
 const SHORT_BYTES_MAX: u64 = 64 << 10;
-/// The maximum length of the copies that wait to be written.
+/// Once this many bytes of short outputs wait to be written, further outputs go to files of their own instead of being
+/// copied in memory.
 const WAITING_BYTES_MAX: usize = 4 << 20;
 
 pub(super) const STREAMS: [Stream; 2] = [Stream::Out, Stream::Err];

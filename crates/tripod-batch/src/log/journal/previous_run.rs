@@ -118,7 +118,8 @@ struct PastCommand {
 }
 
 impl PastCommand {
-    /// Lets the command run as if for the first time, if it has a result.
+    /// If the command has a result, forgets that result and its attempts, so that the command runs as if for the first
+    /// time.
     fn forget_result(&mut self) {
         if self.ended_at.is_some() {
             *self = Self { number: self.number, key: self.key, ..Self::default() };

@@ -14,7 +14,8 @@ use tripod_os::{files, private};
 use super::old_runs;
 use crate::log::location;
 
-/// A log counts as small while it takes at most the free space at its start divided by this number.
+/// A log counts as small while it takes at most the free space at its start divided by this number. A small log is never
+/// removed to free disk space.
 const SMALL_PARTS: u64 = 16;
 /// No log has to leave more free space than this. The free space is read each second, and few disks can write this much
 /// in a second.

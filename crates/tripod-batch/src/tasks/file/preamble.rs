@@ -13,7 +13,7 @@ use super::{dotenv, value};
 
 pub(super) const KEYS: [&str; 4] = ["vars", "dotenv", "env", "stop_on_error"];
 
-/// The largest dotenv file that is read. This is more than the system allows for the environment of a program.
+/// A larger dotenv file is an error. This size is more than the system allows for the environment of a program.
 const DOTENV_BYTES_MAX: u64 = 8 << 20;
 
 #[derive(Debug, Default)]

@@ -5,7 +5,7 @@
 
 use super::value::{is_in_name, is_name};
 
-/// The greatest depth of nested defaults, and of variables that refer to other variables.
+/// The greatest depth of nested defaults, and of variables that refer to other variables. Deeper nesting is an error.
 pub(super) const DEPTH_MAX: usize = 100;
 
 /// Why a text cannot be expanded.

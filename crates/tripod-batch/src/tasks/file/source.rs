@@ -13,7 +13,7 @@ use super::error::TaskFileError;
 use super::syntax::{self, Contents};
 
 const DEFAULT: &str = "tasks.toml";
-/// The size limit of a task file, which leaves room for a million tasks.
+/// A larger task file is an error. This size leaves room for a million tasks.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
 #[derive(Debug)]

@@ -11,7 +11,7 @@ use crate::log::location::PROJECT_DIR;
 
 /// Directories that change all the time. Only a pattern that spells out their name enters them.
 const SKIPPED: [&str; 2] = [".git", PROJECT_DIR];
-/// How many alternatives the braces in one pattern may expand to.
+/// A pattern is refused if its braces expand to more alternatives than this.
 const ALTERNATIVES_MAX: usize = 1000;
 
 /// A list of patterns, in which a later pattern overrules the earlier ones.

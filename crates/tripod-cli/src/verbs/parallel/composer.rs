@@ -37,8 +37,8 @@ pub(super) struct Composer {
     pub(super) protected: BatchFiles,
     pub(super) throttle: Option<LoadThrottle>,
     pub(super) slots: Slots,
-    /// How many jobs may exist at a time. If that equals the number of jobs that run at once, each job's permit is its
-    /// job slot.
+    /// How many jobs may exist at a time, running or composed in advance. Each job holds a numbered permit. If the limit
+    /// equals the number of jobs that run at once, that number is the job's slot.
     pub(super) permits: NonZeroUsize,
 }
 

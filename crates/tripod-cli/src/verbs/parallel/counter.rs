@@ -28,8 +28,8 @@ pub(super) struct JobCounter {
     /// The number of all commands, if they were read in advance.
     pub(super) total: OnceLock<u64>,
     counts: Mutex<Counts>,
-    /// For a run with workers: the permits of the jobs, how many permits there are beyond the jobs that run at once, and
-    /// the highest number of permits.
+    /// For a run with workers: the permits that limit how many jobs exist at a time, how many permits there are beyond the
+    /// jobs that run at once, and the highest number of permits.
     permits: OnceLock<(Slots, usize, NonZeroUsize)>,
 }
 
@@ -57,7 +57,8 @@ impl JobCounter {
         Self { halt, total: OnceLock::new(), counts: Mutex::default(), permits: OnceLock::new() }
     }
 
-    /// Lets the number of `permits` follow the jobs of the workers.
+    /// Makes the number of jobs that may exist at a time follow the workers: there are `ahead` more `permits` than the
+    /// workers have job slots, and at most `most`.
     pub(super) fn follow_workers(&self, permits: Slots, ahead: usize, most: NonZeroUsize) {
         self.permits.get_or_init(|| (permits, ahead, most));
         self.set_jobs(0);
@@ -126,7 +127,7 @@ impl JobCounter {
         end != JobStatus::SUCCESS && self.halt.is_some_and(|halt| halt.what == HaltOn::Failures)
     }
 
-    /// Ends the run after an error of `tripod parallel` itself.
+    /// Sets the exit code for an error of `tripod parallel` itself, and returns the stop that lets no more commands start.
     pub(super) fn abort(&self) -> Stop {
         self.counts().halted = Some(EXIT_ERROR);
         Stop::Starts

@@ -72,7 +72,7 @@ pub(super) fn of_stdin(
     Ok(Box::new(std::iter::once_with(shares).flatten()))
 }
 
-/// The parts of the files called `names`.
+/// Divides the files called `names` into parts for `--pipe-part`, one for each command.
 pub(super) fn of_files(
     names: &[&Path],
     given: &GivenOptions,

@@ -12,7 +12,7 @@ use tripod_text::units::{DurationError, Elapsed, parse_duration};
 /// The length of `2026-12-17`.
 const DATE_LEN: usize = 10;
 
-/// A start that is longer ago than this is probably a mistake, such as last year's date.
+/// A time for `--at` that is longer ago than this causes a warning. It is probably a mistake, such as last year's date.
 const LONG_AGO: Duration = Duration::from_secs(3_600);
 
 const EXAMPLES: &str = "write for example 2026-12-17T09:30, or 2026-12-17T09:30:00Z for UTC";

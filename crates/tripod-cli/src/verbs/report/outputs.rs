@@ -11,7 +11,7 @@ use tripod_batch::output::Section;
 
 /// The maximum number of failures to show with their output.
 const FAILURES_MAX: usize = 100;
-/// The maximum length of each output.
+/// Only this many bytes from the end of each output are shown.
 const TAIL_BYTES_MAX: u64 = 8 << 10;
 
 /// A failed command with its output.

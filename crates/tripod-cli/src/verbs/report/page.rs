@@ -18,7 +18,8 @@ use tripod_batch::log::machines::Machine;
 use tripod_batch::log::timeline::QueueLength;
 use tripod_batch::log::{AttemptEnd, LoggedAttempt, RunLog};
 
-/// The maximum number of attempts on the page: about 15 MB, which a browser opens in seconds.
+/// The maximum number of attempts on the page: about 15 MB, which a browser opens in seconds. If the run has more, the page
+/// keeps the failed attempts and the longest ones.
 const ATTEMPTS_MAX: usize = 200_000;
 /// The maximum number of points in a plot: more than a screen has columns.
 const POINTS_MAX: usize = 4000;

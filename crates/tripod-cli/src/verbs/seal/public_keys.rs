@@ -15,9 +15,10 @@ use tripod_text::console::say;
 use tripod_text::text_file;
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
-/// An upper limit for the length of a key.
+/// When a key that a mail program has wrapped is joined again, no word is added beyond this length.
 const KEY_CHARS_MAX: usize = 4096;
-/// The minimum length of another program's keys.
+/// A word with at least this many key characters in a row may be a key of another program, and so is not ignored as plain
+/// text.
 const FOREIGN_KEY_CHARS_MIN: usize = 32;
 
 const RECIPIENT: &str = "tripod_recipient";

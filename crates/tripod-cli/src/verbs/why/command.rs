@@ -12,7 +12,7 @@ use tripod_batch::log::change::Change;
 use tripod_batch::log::{AttemptEnd, LoggedAttempt, LoggedCommand, RunLog, RunStatus};
 use tripod_batch::output::Skip;
 
-/// How much of standard error the text shows.
+/// How many of the last lines of standard error the text shows.
 const STDERR_LINES_MAX: usize = 20;
 
 /// A command of a run. Times are in milliseconds from the start of the run, without pauses between

@@ -36,7 +36,7 @@ const EXIT_NOT_FOUND: u8 = 127;
 pub(super) struct XargsRun {
     pub(super) options: XargsOptions,
     has_failure: AtomicBool,
-    /// The exit code for the command that has ended the run.
+    /// The exit code of `xargs`, once the result of a command has stopped the run.
     halted: OnceLock<u8>,
 }
 
