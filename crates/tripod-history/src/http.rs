@@ -58,10 +58,10 @@ use crate::labels::Labels;
 use crate::promql::Engine;
 use crate::source::Source;
 
-/// The maximum size of a request body.
+/// The maximum size of a request body. A larger body is refused.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
-/// The default number of concurrent queries.
+/// The default number of concurrent queries. Further queries wait.
 const QUERIES_MAX: usize = 4;
 
 /// The default time limit of a query.

@@ -33,7 +33,8 @@ mod tests;
 mod usage_history;
 
 const NAME: &str = "learned";
-/// The maximum number of results to add to the file; more would hardly improve the estimates.
+/// The maximum number of measurements that one run adds to the file of estimates. Later ones are not saved, since they
+/// would hardly improve the estimates.
 const MEASUREMENTS_MAX: usize = 10_000;
 /// `tripod why` shows the estimates once at least this many commands have been measured.
 const SHOWN_FROM_RUNS: u32 = 4;

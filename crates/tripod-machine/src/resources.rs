@@ -10,7 +10,8 @@ use std::ffi::OsString;
 use std::fmt;
 use std::str::FromStr;
 
-/// The maximum number of units of a resource, which is the number of bits in [`Use::units`].
+/// The maximum number of units of a resource, which is the number of bits in [`Use::units`]. A request for more is
+/// refused.
 pub(crate) const UNITS_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 16;
 /// The prefix of every lock's name. No resource in the settings can have this prefix.

@@ -15,8 +15,8 @@ pub(crate) fn first_guess_bytes(budget_bytes: u64) -> u64 {
     guessed_size_bytes_max(budget_bytes).min(512 * MIB)
 }
 
-/// The largest size that is expected on a guess. It is a quarter of the budget, so that four unknown commands are always
-/// expected to fit.
+/// The upper limit for the expected size of a command, if that size is only a guess. It is a quarter of the budget, so
+/// that four unknown commands are always expected to fit.
 pub(crate) fn guessed_size_bytes_max(budget_bytes: u64) -> u64 {
     budget_bytes / 4
 }
@@ -75,7 +75,8 @@ pub const RERUN_FACTOR: u64 = 2;
 /// After this many kills a command gets the whole budget. It fails if that is not enough.
 pub const KILLS_BEFORE_RUNNING_ALONE: u32 = 2;
 
-/// How many peaks are kept: enough to recognise each command of a large run, in a file of 512 KiB.
+/// How many memory peaks of past commands are kept; older ones are dropped. The number is enough to recognise each
+/// command of a large run, in a file of 512 KiB.
 pub(crate) const REMEMBERED_PEAKS: usize = 16_384;
 
 /// How many of the latest peaks of a kind predict a new input. So an outlier raises the claims only for a while.
@@ -92,7 +93,8 @@ pub(crate) const EXPLAINED_MIN: f64 = 0.5;
 /// Known peaks give no estimate for an input that is more than this many times as large as the largest known input.
 pub(crate) const EXTRAPOLATION_MAX: f64 = 2.0;
 
-/// Below this size, asking the ledger or storing a peak takes about as long as the command may run.
+/// A command that is expected to need less than this reserves no memory in the ledger, and peaks are not stored for
+/// kinds that stay below it. Either would take about as long as such a command may run.
 pub const NEGLIGIBLE_BYTES: u64 = 16 * MIB;
 
 // What a running command does
@@ -145,7 +147,8 @@ pub(crate) fn allowance_bytes(budget_bytes: u64, callers: u64) -> u64 {
     (budget_bytes / 16 / callers.max(1)).max(NEGLIGIBLE_BYTES)
 }
 
-/// How much a killed command may still take to remove its partial output. It has to fit into the cushion.
+/// How much more memory a command that is being killed may allocate while it removes its partial output. The amount has
+/// to fit into the last part of the budget, which `cushion_bytes` keeps free.
 pub const CLEAN_UP_BYTES: u64 = 4 * MIB;
 
 /// How long a killed command may take to remove its partial output. The other commands stay paused meanwhile.
@@ -176,5 +179,6 @@ pub(crate) fn runaway_bytes(floor_bytes: u64) -> u64 {
 /// No command starts while all processes stall for memory for this percentage of the time. Reading files causes less.
 pub const STALLED_PERCENT: u8 = 10;
 
-/// How long a command that the kernel has killed waits for other programs to free the memory that it lacked.
+/// How long a command that the kernel has killed waits for other programs to free the memory that it lacked. Then it
+/// stops waiting, since they seem to keep that memory for good.
 pub const SHORTAGE_LASTS: Duration = Duration::from_secs(30);

@@ -103,7 +103,8 @@ impl Memory {
         self.watched.iter().map(Some).map(of).max().unwrap_or_else(|| of(None))
     }
 
-    /// As [`available_memory_bytes`].
+    /// The memory in bytes that is available now without swapping: the machine's available memory, or less if a control
+    /// group of this process has less left. `None` if unknown.
     pub fn available_bytes(&self) -> Option<u64> {
         let machine = machine_available_bytes()?;
         Some(self.groups.iter().filter_map(free_bytes).fold(machine, u64::min))

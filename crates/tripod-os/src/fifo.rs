@@ -125,7 +125,8 @@ fn poll_ends(ends: &[BorrowedFd<'_>], timeout: Option<Duration>) -> Vec<bool> {
     polled.iter().map(|end| !end.revents().is_empty()).collect()
 }
 
-/// As [`wait_for_any`], with this signal `mask` during the wait. On macOS, only this call can wait for a terminal.
+/// Waits until one of `ends` is readable or `timeout` has passed, and returns for each whether it is readable. `mask`
+/// is the signal mask during the wait. Unlike [`wait_for_any`], this can wait for a terminal on macOS.
 pub(crate) fn select(
     ends: &[BorrowedFd<'_>],
     timeout: Option<Duration>,

@@ -4,7 +4,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-/// How much of a file is read. The longest is the list of mounts on a machine with many containers.
+/// A file is read only up to this size, and the rest is ignored. The longest file is the list of mounts on a machine
+/// with many containers.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// Like [`std::fs::read_to_string`], but cheaper: that function takes up to ten system calls for a file that reports no

@@ -210,8 +210,8 @@ fn link_as(file: File, path: &Path, replaces: bool) -> io::Result<()> {
     }
 }
 
-/// Renames a file that [`Output::keep`] has synced already. The sync is there because a file that replaces nothing
-/// needs it too.
+/// Renames `temporary` to `path` without a sync. [`Output::keep`] has synced the file already, because it must do so
+/// even if no file is replaced.
 fn rename_synced(file: File, temporary: &Path, path: &Path) -> io::Result<()> {
     replace_on(&RealFileSystem, temporary, path, Durability::Unsynced, || Ok(file)).map(drop)
 }

@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 
 use rustix::process::geteuid;
 
-/// How long systemd may take to answer. Without this limit, `systemctl` and `busctl` would wait for a minute and a
-/// half.
+/// A call to systemd fails if it is not answered within this time. Without this limit, `systemctl` and `busctl` would
+/// wait for a minute and a half.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The systemd that a unit belongs to.

@@ -44,7 +44,7 @@ impl Applier {
         answers
     }
 
-    /// The tasks leased by entry `index`.
+    /// Collects the leases that log entry `index` has granted, for delivery to their worker; `None` if it granted none.
     fn grant(&self, state: &State, index: u64, effects: &[Effect]) -> Option<Grant> {
         if !matches!(effects.first(), Some(Effect::Leased(_))) {
             return None;
@@ -57,7 +57,8 @@ impl Applier {
         Some(Grant { leases: leases.collect(), engine: Arc::clone(&self.engine) })
     }
 
-    /// Records the changes for subscribers.
+    /// Adds the changes for subscribers to `news`, and also the callers to wake because the task that they wait for has
+    /// ended or is gone.
     fn notice(&self, state: &mut State, index: u64, effects: &[Effect], news: &mut Group) {
         let is_heard = self.engine.changes.receiver_count() > 0;
         if !is_heard && state.ends.is_empty() {

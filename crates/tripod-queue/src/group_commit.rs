@@ -7,10 +7,11 @@
 
 use std::time::{Duration, Instant};
 
-/// The maximum wait, even if the disk is slow.
+/// The longest time for which a sync is delayed so that more callers can share it, even if the disk is slow.
 const WAIT_MAX: Duration = Duration::from_millis(10);
 
-/// The maximum number of syncs between two attempts to wait for callers.
+/// After a wait in which too few callers arrived, some syncs start without waiting. Their number doubles with each such
+/// wait, up to this maximum.
 const REST_MAX: u32 = 128;
 
 /// Statistics about recent syncs and their callers.
@@ -36,7 +37,8 @@ impl GroupCommit {
         self.until?.checked_duration_since(now).filter(|left| !left.is_zero())
     }
 
-    /// Records that a sync begins for `present` callers.
+    /// Records that a sync begins for `present` callers. If it has waited and too few callers arrived, the next few
+    /// syncs will not wait.
     pub(crate) fn begin(&mut self, present: usize, have_waited: bool) {
         if self.rest > 0 {
             self.rest -= 1;
@@ -48,8 +50,8 @@ impl GroupCommit {
         }
     }
 
-    /// Records that a sync ended after `took` and its callers got their responses. `callers`
-    /// includes those who arrived during it.
+    /// Records that a sync ended after `took`, and sets how long the next sync may wait for the same callers to return.
+    /// `callers` includes the callers that arrived during the sync.
     pub(crate) fn end(&mut self, now: Instant, took: Duration, callers: usize) {
         // A periodic sync has no callers.
         if callers > 0 {

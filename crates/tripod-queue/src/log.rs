@@ -45,7 +45,8 @@ pub(crate) use {
     repair::repair_truncate_on, salvage::salvage_file, segment::member_mark, segmented::is_full,
 };
 
-/// The maximum index and epoch. It is low enough that adding two of them cannot overflow.
+/// The maximum index and epoch. A header with a higher value counts as damaged. The limit is low enough that adding two
+/// such values cannot overflow.
 const INDEX_MAX: u64 = u64::MAX / 4;
 
 /// The memory that an emptied batch keeps; the rest is freed.

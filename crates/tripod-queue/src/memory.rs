@@ -12,7 +12,7 @@ use crate::error::QueueError;
 use crate::table::{Table, Trouble};
 use crate::task::TaskId;
 
-/// A result of up to this size is always stored.
+/// A result of up to this size is stored even if the tasks exceed the memory limit.
 const RESULT_BYTES_MAX_IF_FULL: usize = 1 << 10;
 
 /// The memory of all tasks, and its limit.

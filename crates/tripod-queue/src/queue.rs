@@ -39,16 +39,16 @@ use crate::time::Timestamp;
 use crate::writer::{QueueLog, Writer};
 pub use inspect::Reach;
 
-/// The maximum size of one call's tasks in bytes.
+/// The maximum size in bytes of the tasks that one call adds. A larger batch is refused.
 const BATCH_BYTES_MAX: usize = 64 << 20;
 
-/// The maximum size of a name, key or label: 1024 characters in any script.
+/// The maximum size of a name, key or label: 1024 characters in any script. A task with a longer one is refused.
 const NAME_BYTES_MAX: usize = 4 * 1024;
 
-/// The maximum size of a stored error message.
+/// The maximum size of a stored error message. A longer message has its middle cut out.
 const ERROR_BYTES_MAX: usize = 64 << 10;
 
-/// The maximum size of a stored error message while tasks exceed the memory limit.
+/// While memory or disk space is short, error messages are shortened to this size before they are stored.
 const ERROR_BYTES_MAX_IF_FULL: usize = 1 << 10;
 
 /// The number of tasks to check before releasing the table's lock for others.

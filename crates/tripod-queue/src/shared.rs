@@ -252,7 +252,7 @@ impl Engine {
         self.inbox.is_closed()
     }
 
-    /// Stops permanently, because the disk has failed.
+    /// Marks the queue as permanently failed for the reason `why`, and drops all queued and future requests.
     pub(crate) fn fail(&self, why: String) {
         let _ = self.failure.set(why);
         self.inbox.leave();

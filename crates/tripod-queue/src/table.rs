@@ -74,10 +74,11 @@ use tasks::Tasks;
 /// The queue that always exists.
 pub const DEFAULT_QUEUE: &str = "default";
 
-/// The maximum number of queues.
+/// The maximum number of queues. A request to create another is refused.
 pub(crate) const QUEUES_MAX: usize = 10_000;
 
-/// The maximum number of tasks that one tick ends or removes, to limit its duration.
+/// The maximum number of tasks that one command expires or removes, so that the command stays short. The remaining
+/// tasks are left to later commands.
 const TICK_TASKS_MAX: usize = 1_000;
 
 /// The durable tasks of a directory: a state machine whose only inputs are [`Command`]s.

@@ -26,7 +26,7 @@ use crate::telemetry::Telemetry;
 use crate::time::Timestamp;
 use crate::timekeeper::{Advance, Timekeeper};
 
-/// The maximum time between a write and its sync.
+/// A write to the log that no caller waits for is synced after this time at the latest.
 const SYNC_AFTER: Duration = Duration::from_millis(50);
 
 /// The maximum sleep if nothing is scheduled.
@@ -378,7 +378,7 @@ impl Writer {
             }
         };
         let mut is_all_served = true;
-        // From the back, so that workers who got nothing return to the front in the same order.
+        // Go through the workers in reverse, so that those who got no task return to the front in their original order.
         for ((ask, waits), answer) in served.into_iter().zip(answers).rev() {
             if answer.grant.is_some() {
                 self.keep(ask.durability, ask.reply, answer);
@@ -390,7 +390,8 @@ impl Writer {
         Ok(is_all_served && !workers.is_empty())
     }
 
-    /// Starts the necessary syncs, and sends responses.
+    /// Starts a sync if one is needed, and sends the responses that need none. Also asks for a snapshot if the log has
+    /// grown enough.
     fn settle(&mut self) -> Result<(), LogError> {
         self.early.drain(..).for_each(|(reply, answer)| give(reply, answer));
         let is_old = self.unsynced_since.is_some_and(|since| since.elapsed() >= SYNC_AFTER);

@@ -8,14 +8,14 @@ use tripod::queue::{DurableQueue, Table};
 use tripod_api::work::LeaseRequest;
 use tripod_api::{Demand, Time, Workers, is_command_queue};
 
-/// How many names of workers to keep for each queue.
+/// How many names of workers to keep for each queue. The workers that were heard from least recently are dropped.
 pub(crate) const WORKERS_MAX: usize = 10;
 
 /// A worker without a lease counts as gone if it has sent no request for this long. No lease request waits longer than
 /// this.
 pub(crate) const GONE_AFTER: Duration = Duration::from_secs(60);
 
-/// The maximum number of leases to search for busy workers, since the search keeps the table locked.
+/// The search for busy workers stops after this many leases, since it keeps the table locked.
 pub(crate) const LEASES_MAX: usize = 50_000;
 
 /// The demand for each queue, since the server has started.

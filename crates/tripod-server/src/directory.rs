@@ -18,12 +18,14 @@ use crate::commands::output_log;
 /// The folder with the output of commands.
 pub(crate) const OUTPUT: &str = "output";
 
-/// How long a process that was killed may still look healthy: `kill` returns before its target has been scheduled to
-/// handle the signal.
+/// How long to wait for the directory's lock if the previous server looks healthy. It may just have been killed: `kill`
+/// returns before its target has been scheduled to handle the signal.
 const SIGNAL_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long the system may take to release the lock of a process that has ended.
+/// How long to wait for the directory's lock if the previous server has ended. The system may take a moment to release
+/// the lock.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a server may take to answer its requests, stop its commands and write a snapshot.
+/// How long to wait for the directory's lock if the previous server is stopping. It has to answer its requests, stop
+/// its commands and write a snapshot.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why the directory of a stopped server cannot be changed or read.

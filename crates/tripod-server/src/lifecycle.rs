@@ -51,10 +51,11 @@ mod signals;
 /// The time between two attempts to get the lock of a killed server.
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
-/// How long open requests may take when the server stops.
+/// How long a stopping server waits for open requests. Then it logs a warning, and closes the queue anyway.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long running commands may take when the server stops. Stopped commands run again after the next start.
+/// How long a stopping server lets running commands continue. Then it stops them, and they run again after the next
+/// start.
 const COMMAND_DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The time between SIGTERM and SIGKILL.

@@ -43,7 +43,7 @@ pub(crate) mod transport;
 /// The file that caches the last working IP address of each member's host name.
 const ADDRESSES: &str = "addresses.json";
 
-/// How long another member may take to answer while a client waits.
+/// A question that is sent to another member on behalf of a client fails if it is not answered within this time.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 
 const CHECK_EVERY: Duration = Duration::from_millis(500);

@@ -14,13 +14,13 @@ use tripod_api::{Problem, ProblemKind};
 use crate::access::tokens::Role;
 use crate::problems::unavailable;
 
-/// The maximum size of requests and responses that are not counted.
+/// Requests and responses of up to this size need no reservation in the memory budgets.
 pub(crate) const SMALL_BYTES: usize = 64 << 10;
 
 /// How many copies of a body are in memory until the response: the text, the parsed values, and the log entry.
 pub(crate) const COPIES: usize = 3;
 
-/// How long a request waits for memory.
+/// How long a request waits for memory before it is refused with a 503.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The budgets of a server.

@@ -119,7 +119,7 @@ pub(crate) async fn prepare(server: &Server) -> bool {
 }
 
 fn warn(error: &QueueError) {
-    // The log already names the members that are missing.
+    // A missing majority needs no warning here, since the missing members have been logged already.
     if !matches!(error, QueueError::NoMajority(_)) {
         tracing::warn!(%error, "cannot run commands for now");
     }
@@ -218,8 +218,8 @@ fn start(
     })
 }
 
-/// Waits for the end of a command, and records it. Recording is retried while the cluster is unavailable or the disk is
-/// full.
+/// Renews the lease of a command until the command ends, and then reports the result to the queue. The report is
+/// retried while the cluster is unavailable or the disk is full.
 async fn finish(
     server: &Server,
     lease: &Lease,

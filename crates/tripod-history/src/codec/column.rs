@@ -34,7 +34,7 @@ use pco::{ChunkConfig, DeltaSpec};
 use super::CodecError;
 use super::varint::{self, Reader};
 
-/// The minimum number of values for `pco`.
+/// A column with fewer values than this is stored in a simpler encoding, rather than compressed by the `pco` crate.
 const PCO_VALUES_MIN: usize = 128;
 
 /// Below this, every integer is exact as a float.
@@ -104,7 +104,8 @@ pub fn decode_column(bytes: &[u8], len: usize) -> Result<Vec<f64>, CodecError> {
     Ok(values)
 }
 
-/// Whether a value is better stored as an exception.
+/// Whether a value is NaN, infinite or negative zero. Such values are stored separately, as exceptions, so that the
+/// other values compress well.
 fn is_exception(value: f64) -> bool {
     !value.is_finite() || (value == 0.0 && value.is_sign_negative())
 }

@@ -9,11 +9,11 @@
 
 use super::error::QueryError;
 
-/// The maximum length of a query in bytes.
+/// The maximum length of a query in bytes. A longer query is refused.
 const BYTES_MAX: usize = 64 * 1024;
-/// The maximum number of open brackets.
+/// The maximum number of brackets that are open at once. A query with more is refused.
 const BRACKETS_MAX: usize = 64;
-/// The maximum number of operators. Each may add a level of nesting.
+/// The maximum number of operators, each of which may add a level of nesting. A query with more is refused.
 const OPERATORS_MAX: usize = 128;
 
 /// Checks a query.

@@ -344,7 +344,7 @@ fn gather(
         values.clear();
         presence.set_all(rows.len());
     }
-    // Usually every series has a value in every row.
+    // A fast path for the usual case, in which every series has a value in every row.
     let slots = first..first + tile.len();
     let full = rows.iter().take_while(|row| {
         let Some(cells) = row.full(slots.clone()) else { return false };

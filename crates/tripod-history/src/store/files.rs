@@ -86,7 +86,8 @@ impl Store {
         Ok(())
     }
 
-    /// Merges some blocks; returns false if one of them is damaged.
+    /// Merges `group` into one block, writes that block to its file, and removes the original blocks. Returns false if
+    /// one of them is damaged.
     fn merge_group(
         &self,
         tier: usize,

@@ -18,7 +18,8 @@ use super::row::{Row, Rows};
 use crate::labels::Labels;
 use crate::source::STALE_NAN;
 
-/// If the clock goes back by up to this much, ticks are dropped until it has caught up.
+/// If the clock goes back by up to this much, new rows are refused until it has caught up. After a larger jump,
+/// recording continues at the earlier time.
 const JUMP_MS: i64 = 60_000;
 
 /// Why [`Store::append`](super::Store::append) refused a tick. The store remains usable.

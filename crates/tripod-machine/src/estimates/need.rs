@@ -47,8 +47,8 @@ pub(crate) struct Space {
 pub(crate) struct Peers {
     /// The longest time that a command of unknown size has run.
     watched: Duration,
-    /// The sum of the amounts by which the commands seem set to exceed their expected sizes, each weighted by its run
-    /// time.
+    /// The sum of the amounts by which the commands are projected to exceed their expected sizes, each weighted by its
+    /// run time.
     excess_byte_seconds: f64,
     seconds: f64,
     /// The largest amount by which any of the commands has exceeded its expected size.
@@ -94,7 +94,8 @@ impl Peers {
         if self.seconds > 0.0 { (self.excess_byte_seconds / self.seconds) as u64 } else { 0 }
     }
 
-    /// The first guess, which fades as unknown commands show their real sizes.
+    /// The guessed memory need of a command of unknown size. The guess shrinks the longer such commands have run,
+    /// because by then they show their real sizes.
     fn guess_bytes(&self, budget_bytes: u64) -> u64 {
         let half_lives = self.watched.div_duration_f64(tuning::GUESS_HALF_LIFE);
         (tuning::first_guess_bytes(budget_bytes) as f64 / half_lives.exp2()) as u64
@@ -110,7 +111,8 @@ impl Prior {
         }
     }
 
-    /// The prior of a command that was killed for memory `kills` times, most recently at a size of `peak_bytes`.
+    /// Raises this estimate for a command that was killed for memory `kills` times, most recently at a size of
+    /// `peak_bytes`. After repeated kills, the command gets the whole budget.
     pub fn after_kills(self, kills: u32, peak_bytes: u64) -> Self {
         let claim_bytes = self.known().unwrap_or_default().claim_bytes;
         match claim_bytes.max(peak_bytes * tuning::RERUN_FACTOR) {
@@ -122,8 +124,8 @@ impl Prior {
         }
     }
 
-    /// Raises the prior of a killed command to the claim of `newer`, the latest prior for its kind, if that claim is
-    /// larger.
+    /// Raises this estimate for a killed command to the claim of `newer`, the latest estimate for its kind, if that
+    /// claim is larger. A claim is the size up to which a command may grow.
     pub(crate) fn raised_to(self, newer: Self) -> Self {
         let [own, newer] = [self, newer].map(|it| it.known().unwrap_or_default().claim_bytes);
         if newer > own { Self::Repeated(Estimate::exactly(newer)) } else { self }

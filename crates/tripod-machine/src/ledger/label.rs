@@ -10,7 +10,7 @@ use tripod_os::private;
 
 use super::store::{MemberFile, Store};
 
-/// The maximum number of characters in each field of a label.
+/// The maximum number of characters in each field of a label. The rest is cut off.
 const CHARACTERS_MAX: usize = 1000;
 const FILE_BYTES_MAX: u64 = 1 << 14;
 

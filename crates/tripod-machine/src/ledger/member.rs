@@ -55,7 +55,8 @@ impl Member {
         &self.viewer
     }
 
-    /// Counts the stalls of the control group in `directory` as those of the machine.
+    /// Also watches the memory stalls of the control group in `directory`, and treats them as stalls of the whole
+    /// machine.
     pub fn watch_stalls(&mut self, directory: &std::path::Path) {
         self.viewer.memory.watch(directory);
     }

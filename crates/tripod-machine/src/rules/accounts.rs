@@ -158,7 +158,8 @@ impl Accounts {
         self.by_number.values().filter(|account| account.stage != Stage::Waiting)
     }
 
-    /// Renews the estimates, and applies the rule.
+    /// Updates the memory estimates, and decides which commands start, run, are paused or are killed. The commands that
+    /// may start are marked as admitted.
     pub fn decide(&mut self, bounds: &RunLimits<'_>) -> Orders {
         let RunLimits { pools, rivals, jobs, is_stalled } = *bounds;
         self.estimate(pools);

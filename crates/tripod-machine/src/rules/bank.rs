@@ -119,7 +119,8 @@ pub struct Decision {
     pub waiting: Vec<Result<(), Wait>>,
 }
 
-/// Applies the rule.
+/// Decides for each running command whether it continues, is paused or is killed, and for each waiting command whether
+/// it starts.
 pub fn decide(situation: &Situation<'_>) -> Decision {
     let Situation { pools, running, .. } = *situation;
     let rooms: Vec<Vec<u64>> = pools.iter().map(|pool| pool.rooms(running)).collect();
@@ -198,7 +199,8 @@ impl Pool {
         let mut beside_claims_bytes = u64::MAX;
         for (index, command) in self.members(running) {
             let lacking_bytes = command.reserved_bytes() - command.used_bytes;
-            // Only a command that is expected to stop growing within the free memory may use the cushion.
+            // The cushion is the last part of the budget. Only a command that is expected to stop growing within the
+            // free memory may use it.
             let planned_bytes = if lacking_bytes <= free_bytes { lacking_bytes } else { 0 };
             let room_bytes = free_bytes.saturating_sub(cushion_bytes).max(planned_bytes);
             rooms[index] = room_bytes.min(beside_expected_bytes).min(beside_claims_bytes);

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use super::{Entry, EntryId, LedgerView, State};
 
-/// How many waiting commands get a forecast. The cost of a forecast grows with the square of this number.
+/// Only this many commands at the front of the queue get a forecast of their start. The cost of a forecast grows with
+/// the square of this number.
 const WAITERS_MAX: usize = 64;
 
 impl LedgerView {

@@ -10,9 +10,9 @@ use tripod_model::Priority;
 
 use super::{Entry, LedgerView};
 
-/// A command that uses less than this part of a processor has no load.
+/// A command that uses less than this fraction of a processor counts as using none.
 const BUSY_MIN: f64 = 0.1;
-/// A command that is expected to end sooner does not wait.
+/// A command that is expected to run for less than this time never waits for free processors.
 pub const LONG_MIN: Duration = Duration::from_secs(2);
 
 /// The [load](Entry::load) of a command that has used `processor_time` within `elapsed`. A busy command counts as at
@@ -39,7 +39,8 @@ impl LedgerView {
         others.map(|other| u64::from(other.load)).sum::<u64>() >= u64::from(self.readings.jobs)
     }
 
-    /// Whether `waiter` leaves the processors to `holder`. Later commands do not count, so the wait ends.
+    /// Whether the waiting command `waiter` must let the running command `holder` use the processors first. Commands
+    /// that have overtaken `waiter` do not count, so that its wait ends.
     pub(crate) fn has_turn_before(&self, holder: &Entry, waiter: &Entry) -> bool {
         takes_turns(holder)
             && holder.load > 0

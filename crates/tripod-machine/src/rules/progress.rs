@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use super::{Entry, EntryId, LedgerView, State};
 
-/// A command that has not been active for this long is idle.
+/// A command that has not been active for this long is idle. It is no longer expected to end, so other commands do not
+/// wait for it.
 pub(super) const IDLE_AFTER: Duration = Duration::from_secs(30);
 /// A command with a pipe to another command counts as idle after this shorter time, because it probably waits for the
 /// other command.
 const IDLE_IN_PIPELINE_AFTER: Duration = Duration::from_secs(2);
-/// An active command is expected to end within this time, or within twice its learned duration if that is more.
+/// An active command is expected to end within this time, or within twice its learned duration if that is more. After
+/// that, other commands no longer wait for it, unless it is still growing.
 const LASTING_AFTER: Duration = Duration::from_secs(600);
 /// The maximum number of pipeline stages to follow. A limit is needed because named pipes can form a cycle.
 const STAGES_MAX: usize = 16;

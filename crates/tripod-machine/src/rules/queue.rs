@@ -15,7 +15,8 @@ use super::{Entry, LedgerView, State};
 use crate::resources::{Name, Use, Uses};
 use crate::tuning::NEGLIGIBLE_BYTES;
 
-/// Within this time, lasting commands give up the memory that they have not used.
+/// How long a command waits before it may start on the machine's real free memory, although the budget has no room.
+/// Within this time, commands that are not expected to end give up the memory that they have not used.
 const RELEASED_WITHIN: Duration = Duration::from_secs(1);
 
 /// Once a command has waited this long, other members should give up memory that they only keep for later.
@@ -247,7 +248,8 @@ impl PoolMemory {
         }
     }
 
-    /// Whether `entry` starts with whatever is free, since no holder may ever free more.
+    /// Whether `entry` may start although the budget lacks room for it, because the running commands may never free
+    /// more memory.
     fn starts_with_less(&self, entry: &Entry, pool: Pool, ledger: &LedgerView) -> bool {
         let guess_fits =
             entry.is_guess && self.free_bytes(pool) > kept_for_small_bytes(entry.budget_bytes);
@@ -256,7 +258,8 @@ impl PoolMemory {
             || (has_waited && self.fits_machine(entry, pool, ledger))
     }
 
-    /// Whether the machine's real free memory is enough for `entry`, once only lasting holders are left.
+    /// Whether the machine's real free memory will be enough for `entry`, once the commands that are expected to end
+    /// have ended.
     fn fits_machine(&self, entry: &Entry, pool: Pool, ledger: &LedgerView) -> bool {
         let mut supply = ledger.supply(pool);
         supply.available_bytes = supply.available_bytes.saturating_add(self.ending_bytes());
@@ -273,7 +276,7 @@ impl PoolMemory {
         is_certain && entry.share_bytes().min(least_bytes) <= room_bytes
     }
 
-    /// Whether `entry` can start once only lasting holders are left.
+    /// Whether `entry` can start once the commands that are expected to end have ended.
     fn will_admit(&self, entry: &Entry, pool: Pool, ledger: &LedgerView) -> bool {
         entry.share_bytes() + self.held_bytes - self.ending_bytes() <= pool.budget_bytes
             || self.fits_machine(entry, pool, ledger)

@@ -43,7 +43,7 @@ impl Single {
         self.history.last.used_bytes > tuning::RERUN_FACTOR * self.killed_bytes
     }
 
-    /// Applies the rule to the command of `own`.
+    /// Decides whether the command of `own` continues, is paused or is killed.
     pub fn decide(&mut self, ledger: &LedgerView, own: &Entry) -> Verdict {
         if own.is_nested {
             return Verdict::Run { room_bytes: u64::MAX };

@@ -4,8 +4,8 @@
 //! for different threads. The program chooses its allocator, so weak references find out which allocators are linked:
 //! the linker resolves a weak reference to a missing symbol as null.
 
-/// Returns the free pages of glibc's allocator, mimalloc and jemalloc. It does nothing outside Linux, where no control group
-/// counts them.
+/// Gives the free pages of glibc's allocator, mimalloc and jemalloc back to the system. It does nothing outside Linux,
+/// where no control group counts them.
 pub fn trim_heap() {
     #[cfg(all(target_os = "linux", target_env = "gnu", not(miri)))]
     // SAFETY: it takes the allocator's locks, and touches only free memory.
@@ -15,7 +15,7 @@ pub fn trim_heap() {
     linked::trim();
 }
 
-/// Returns the empty pages that mimalloc keeps for the calling thread.
+/// Gives the empty pages that mimalloc keeps for the calling thread back to the system.
 pub fn trim_own_thread() {
     linked::collect();
 }
@@ -25,7 +25,8 @@ pub fn is_mimalloc_global() -> bool {
     linked::is_of_mimalloc(&Box::new(0))
 }
 
-/// Returns the whole pages within a block of the heap that is about to be freed. It does nothing outside Linux.
+/// Gives the whole pages within a block of the heap back to the system, just before the block is freed. It does nothing
+/// outside Linux.
 ///
 /// # Safety
 /// The caller owns `len` bytes from `start`, and does not need their contents.

@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicPtr, AtomicUsize, Ordering, compiler_fence};
 #[cfg(all(target_os = "linux", not(miri)))]
 mod handler;
 
-/// How many replaced pages are remembered, which is the highest number of members in a stripe. Further pages are
-/// replaced, but not reported.
+/// How many replaced pages are remembered. The number equals the most pages in a stripe, a group of pages that share
+/// parity. Further pages are replaced, but not reported.
 const REPLACED_PAGES_MAX: usize = 34;
 
 /// The memory of a pool, as the handler needs it.
@@ -41,7 +41,8 @@ impl Watched {
         }
     }
 
-    /// Replaces lost pages while this thread copies.
+    /// Until the returned guard is dropped, a page of this pool that is lost to a hardware error is replaced by an
+    /// empty page when this thread touches it. The process then survives the access.
     #[inline]
     pub fn watch(&self) -> Watch<'_> {
         WATCHED.with(|watched| watched.store(ptr::from_ref(self).cast_mut(), Ordering::Relaxed));
@@ -70,7 +71,7 @@ impl Drop for Watch<'_> {
     }
 }
 
-/// Lets the process survive lost pages of pools from now on.
+/// Installs the handler for SIGBUS that lets the process survive when a page of a pool is lost to a hardware error.
 pub fn install() -> io::Result<()> {
     on_linux!(return handler::install());
     Err(io::Error::new(io::ErrorKind::Unsupported, "only Linux reports lost pages to a program"))

@@ -163,8 +163,8 @@ pub unsafe fn map_file(
 ) -> io::Result<NonNull<u8>> {
     let offset = offset.try_into().map_err(|_| io::ErrorKind::InvalidInput)?;
     let flags = if shared { libc::MAP_SHARED } else { libc::MAP_PRIVATE };
-    // Elsewhere first, and then moved. If a file system refuses only when it is asked, Linux
-    // (before 6.12) has made room already, and another thread could map something there.
+    // Map the file at another address first, and move it afterwards. If a file system refused a mapping at the target,
+    // Linux (before 6.12) would have unmapped that range already, and another thread could map something there.
     // SAFETY: without `MAP_FIXED` the kernel chooses addresses that nothing uses.
     let elsewhere =
         unsafe { libc::mmap(ptr::null_mut(), len, READ_WRITE, flags, file.as_raw_fd(), offset) };

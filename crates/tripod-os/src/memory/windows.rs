@@ -17,7 +17,7 @@ pub use views::{map_file, sync_file};
 
 mod views;
 
-/// The page size of Windows is the same on x86 and on ARM.
+/// Returns the page size, which on Windows is the same for x86 and ARM.
 pub(super) fn system_page_bytes() -> usize {
     PAGE_BYTES_MIN
 }

@@ -23,7 +23,8 @@ use super::{ceiling, table};
 use crate::cgroup::{RUN_PREFIX, stat};
 use crate::kernel_file;
 
-/// How long killed processes may take to leave the groups of a run.
+/// How long to wait for killed processes to leave the control groups of a run. Then the groups are left behind, with a
+/// warning.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How much memory one write to `memory.reclaim` moves to swap. Between two writes, the swapping stops if the command
 /// was resumed.
@@ -125,7 +126,8 @@ impl CommandGroups {
         }
     }
 
-    /// The group that has the ceiling, and its limit as the kernel reports it.
+    /// The control group whose memory limit keeps the commands from exhausting the machine, and that limit as the
+    /// kernel reports it.
     pub fn ceiling(&self) -> Option<(&Path, u64)> {
         let group = self.ceiling_group()?;
         Some((group, read_number(group, "memory.max")?))

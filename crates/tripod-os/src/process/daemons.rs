@@ -44,7 +44,8 @@ impl Daemons {
             self.serving.retain(|old| !found.iter().any(|new| new.pid == old.pid));
             self.release();
             self.serving = found;
-            // Otherwise the kernel would kill every small command before a daemon that leaks.
+            // Make the daemons preferred victims of the OOM killer. Otherwise the kernel would kill every small command
+            // before a daemon that leaks.
             self.pids().for_each(|pid| oom::prefer(pid, Preference::BySize));
             self.search_due =
                 Some(now + (now.elapsed() * SEARCH_PAUSE_FACTOR).min(SEARCH_PAUSE_MAX));

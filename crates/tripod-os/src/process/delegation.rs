@@ -312,7 +312,7 @@ impl Unit {
         let mut slice = APP_SLICE;
         if self.manager == Manager::User {
             slice = binding_slice(directory).unwrap_or(APP_SLICE);
-            // So `systemctl stop` of the terminal stops the commands too.
+            // Tie the scope to the terminal's unit, so that `systemctl stop` of the terminal stops the commands too.
             properties.push(words(&["PartOf", "as", "1", &self.name]));
         }
         let mut slice = format!("{}{COMMON_SLICE}", slice.trim_end_matches(".slice"));

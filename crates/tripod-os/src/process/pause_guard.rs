@@ -11,7 +11,8 @@ use std::io::{self, PipeWriter, Read, Write};
 use super::tree::Tree;
 use crate::signal::{self, SIGCONT};
 
-/// A child of this process, which the caller reaps. It ends without an effect when this is dropped.
+/// A guard process that continues a paused command if this process is killed. It is a child of this process, and the
+/// caller reaps it. When this value is dropped, the guard ends without doing anything.
 #[derive(Debug)]
 pub struct PauseGuard {
     line: PipeWriter,

@@ -65,7 +65,8 @@ impl SignalQueue {
         Some((signal as i32, SENDERS[signal].swap(NO_SENDER, Ordering::Relaxed)))
     }
 
-    /// Waits for a signal, or as [`fifo::wait_for_any`]. Returns whether the first of `ends` can be read.
+    /// Waits until a signal arrives, one of `ends` can be read, or `timeout` has passed. Returns whether the first of
+    /// `ends` can be read.
     pub fn wait_beside(&self, ends: &[BorrowedFd<'_>], timeout: Option<Duration>) -> bool {
         let ready = match &self.queue {
             Some(queue) => fifo::wait_for_any(&[ends, &[queue.as_fd()]].concat(), timeout),

@@ -150,7 +150,8 @@ impl Processes {
         self.processor_time
     }
 
-    /// As `used_bytes`, but shared pages count once.
+    /// The memory that the processes need, with each shared page counted only once. `used_bytes` may count such pages
+    /// several times.
     ///
     /// Costs a walk through the page tables of each process, so use it only when the cheaper upper
     /// bound would lead to a decision.

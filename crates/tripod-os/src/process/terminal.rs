@@ -31,8 +31,10 @@ pub struct Terminal {
 }
 
 impl Terminal {
+    /// Opens the controlling terminal, and saves its settings.
+    ///
     /// # Errors
-    /// If this process has none.
+    /// If this process has no controlling terminal.
     pub fn open() -> io::Result<Self> {
         let file = File::options().read(true).write(true).open("/dev/tty")?;
         let settings = tcgetattr(&file).ok();

@@ -134,7 +134,7 @@ impl Tree {
         self.roots.orphans = Some(pids);
     }
 
-    /// Measures the memory, and sees whether a resumption has reached all processes.
+    /// Measures the memory of the processes. After a pause, it also checks whether all of them run again.
     ///
     /// # Errors
     /// If the system lacks a resource. The earlier measurement stays valid.
@@ -187,7 +187,7 @@ impl Tree {
         self.peak_bytes = self.peak_bytes.max(confirmed_bytes);
     }
 
-    /// Whether enough of the measured memory may be shared between the processes to be worth a count.
+    /// Whether the processes may share so much memory that it is worth counting their shared pages, which is slow.
     pub fn has_doubt(&self) -> bool {
         let Processes { pids, used_bytes, maybe_shared_bytes, .. } = &self.processes;
         self.group.is_none()
@@ -223,8 +223,8 @@ impl Tree {
         self.used_bytes
     }
 
-    /// As [`used_bytes`](Self::used_bytes), but as a lower bound: until the next count of shared pages, new forks may
-    /// make it too low.
+    /// A lower bound for the memory that the command needs. Until the next count of shared pages, new forks may make it
+    /// too low, whereas they make [`used_bytes`](Self::used_bytes) too high.
     pub fn confirmed_bytes(&self) -> u64 {
         self.confirmed_bytes
     }
@@ -318,7 +318,8 @@ impl Tree {
             u64::MAX => bytes,
             _ => bytes.saturating_sub(self.used_bytes).max(KERNEL_ROOM_BYTES_MIN),
         };
-        // The kernel should first slow down a command that grows in steps.
+        // Keep the hard limit well above the soft limit, so that the kernel slows a growing command down before it
+        // kills it.
         let room_bytes = [
             room(soft_bytes),
             room(hard_bytes).max(room(soft_bytes).saturating_add(2 * KERNEL_ROOM_BYTES_MIN)),

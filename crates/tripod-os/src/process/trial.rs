@@ -18,7 +18,8 @@ const HELD_MIB: usize = 4;
 /// The memory limit of the trial process's control group. The process touches `TOUCHED_MIB` there, which is more.
 pub const LIMIT_MIB: usize = 16;
 pub const TOUCHED_MIB: usize = 32;
-/// The kernel updates the figures of a control group at least every two seconds.
+/// How long a trial waits for the measurements to show the expected change before it gives up. The kernel updates the
+/// figures of a control group at least every two seconds.
 const SEEN_WITHIN: Duration = Duration::from_secs(5);
 
 /// Which steps of the trial have worked.

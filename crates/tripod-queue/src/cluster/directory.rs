@@ -46,7 +46,7 @@ impl Seed {
     pub fn read(directory: &Path) -> Result<Self, OpenError> {
         match Standing::of(directory) {
             Standing::Member | Standing::Unmarked => return Self::salvage(directory)?.if_whole(),
-            // The remaining files are kept, but the seed starts empty.
+            // The remaining files are kept, but the new cluster starts without tasks.
             Standing::Remains => {
                 let lock = log::lock(&RealDisk, directory)?;
                 return Ok(Self::new(directory, Image::default(), Box::new(lock)));

@@ -48,7 +48,8 @@ impl Signs {
     }
 }
 
-/// Notes a message from the leader with `vote`.
+/// Notes a message from the leader with `vote`, and resets this member's election attempts. The message is ignored if
+/// this member has a later vote.
 pub(super) fn heard(node: &Node, vote: Vote) {
     if node.store.vote().is_some_and(|own| own > vote) {
         return;
@@ -59,7 +60,7 @@ pub(super) fn heard(node: &Node, vote: Vote) {
     *signs = Signs { heard: Some((vote, now)), served: served.or(Some(now)), ..Signs::default() };
 }
 
-/// Notes that the leader has answered a question that needs a majority.
+/// Notes that the leader has answered a question that needs a majority, and resets this member's election attempts.
 pub(super) fn served(node: &Node) {
     let mut signs = locked(&node.elections);
     *signs = Signs { heard: signs.heard, served: Some(Instant::now()), ..Signs::default() };

@@ -23,7 +23,7 @@ use crate::error::QueueError;
 use crate::group_commit::GroupCommit;
 use crate::shared::{Answer, Ask, Reply, Request};
 
-/// A proposal takes no further request once it has this size.
+/// Once a proposal has this size, further requests wait for the next proposal.
 const PROPOSAL_BYTES: usize = 1 << 20;
 
 struct Caller {
@@ -60,7 +60,7 @@ pub(super) async fn run(
         last_number: 0,
     };
     while !engine.has_failed() {
-        // The leases of a proposal that was given up return to their queues.
+        // Drop the answers to a proposal that was given up, so that any tasks leased by it return to their queues.
         let unclaimed = locked(&front.node.replica.answers).take();
         drop(unclaimed);
         let is_closed = engine.is_closed();

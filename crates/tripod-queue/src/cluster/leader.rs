@@ -25,7 +25,8 @@ use crate::timekeeper::{Advance, Timekeeper};
 /// logged time.
 const TIME_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A round that takes longer means an outage, in which no worker can renew its lease.
+/// The timeout for committing a round, which is one log entry with a batch of proposals. A round that takes longer
+/// counts as an outage, during which no worker could renew its lease.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What became of a proposal.

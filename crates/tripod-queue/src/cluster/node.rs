@@ -30,10 +30,11 @@ use crate::shared::{PANICKED, Reply};
 use crate::telemetry::Telemetry;
 use crate::{DurableQueueBuilder, OpenError, QueueError};
 
-/// How long a request waits for a majority. That covers a few elections.
+/// How long a request waits for a majority before it fails. The time is long enough for a few elections.
 pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 
-/// A member that has not been up to date for this long is of no use.
+/// A member that has not been up to date for this long reports itself as stale. The leader likewise counts a member as
+/// stalled if it lacks entries and saves none for this long.
 pub(super) const STALE: Duration = Duration::from_secs(3);
 
 /// The pause before the same leader is asked again.
@@ -137,7 +138,8 @@ impl Node {
         Ok((own(), own().work(tasks)))
     }
 
-    /// Waits until one of the tasks ends, and then ends the member.
+    /// Waits until one of the member's background `tasks` ends. Then hands over the leadership if this member has it,
+    /// aborts the other tasks, and shuts Raft down.
     async fn work(self: Arc<Self>, mut tasks: Vec<JoinHandleOf<Types, ()>>) {
         if futures_util::future::select_all(&mut tasks).await.0.is_err() {
             self.replica.engine.fail(PANICKED.to_owned());

@@ -174,7 +174,8 @@ impl Store {
         self.host.run_blocking(move || work(&mut log).map_err(plain)).await
     }
 
-    /// Removes entries at the end, or all, as soon as the disk has room for a new segment.
+    /// Truncates or empties the log by calling `cut`, and clears the caches of entries. If the disk has no room for a
+    /// new segment, waits until it has.
     async fn cut(
         &self,
         cut: impl Fn(&mut SegmentLog) -> Result<(), LogError> + Copy + Send + 'static,

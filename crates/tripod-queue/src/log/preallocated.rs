@@ -12,7 +12,8 @@ use std::thread::{self, JoinHandle};
 
 use crate::disk::Disk;
 
-/// The maximum number of prepared files. More files would take space that a log rarely needs.
+/// The maximum number of spare files that are kept ready to become segments. Further files are removed, since a log
+/// rarely needs them.
 const READY_MAX: usize = 4;
 
 /// The number of bytes zeroed between two syncs of a new file. It bounds the data that a sync of the log may have to

@@ -71,7 +71,8 @@ impl Table {
         &self.ended_leases
     }
 
-    /// Notes that the lease of a task is about to end.
+    /// Records the duration and outcome of a task's lease for the metrics, just before the lease ends. A success also
+    /// updates how long tasks of this kind usually take, which is used to detect hung tasks.
     pub(super) fn note_lease_end(&mut self, id: TaskId, outcome: LeaseOutcome) {
         let Some(task) = self.tasks.get(id) else { return };
         let Some(lease) = &task.lease else { return };

@@ -147,7 +147,8 @@ impl Table {
         self.tasks.get(id)?.is_unique_at(self.now).then_some(id)
     }
 
-    /// The rarely used fields of a task; `None` for most tasks.
+    /// Builds the rarely used fields of a new task, and registers the task with its dependencies. Returns `None` if the
+    /// task has no key, unique key, labels or dependencies.
     fn cold(&mut self, id: TaskId, new: &NewTask, earlier: &[TaskId]) -> Option<Box<ColdFields>> {
         let is_plain = new.key.is_none()
             && new.unique.is_none()

@@ -11,7 +11,7 @@ use crate::time::Timestamp;
 /// How many failed attempts a task keeps: the first, which often has the cause, and the latest ones.
 const FAILURES_MAX: usize = 10;
 
-/// How much of each error is kept.
+/// The error of a failed attempt is cut off after this many bytes in the task's list of failures.
 const ERROR_BYTES_MAX: usize = 1 << 10;
 
 /// An attempt that has failed.

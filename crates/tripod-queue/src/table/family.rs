@@ -14,8 +14,8 @@ use crate::step::{Group, Step, StepContent};
 use crate::task::{TaskId, TaskState};
 use crate::time::Timestamp;
 
-/// The maximum number of ancestors of a task. It stops tasks that add children endlessly, and bounds the recursive
-/// functions in this module.
+/// The maximum number of ancestors of a task. A task at this depth is refused when it adds children. The limit stops
+/// endless nesting, and bounds the recursive functions in this module.
 const DEPTH_MAX: u32 = 100;
 
 /// The fields of a task that has steps or a parent, or has slept.

@@ -12,8 +12,9 @@ use crate::task::{EndInfo, TaskId, TaskState};
 use crate::time::Timestamp;
 
 impl Table {
-    /// Ends a task that is neither queued nor leased, and cancels the tasks that can no longer
-    /// start.
+    /// Ends a task that is neither queued nor leased, and updates the tasks that wait for it. Its dependents are
+    /// unblocked if it succeeded, and cancelled if it was cancelled. Its parent is queued if this was the last
+    /// unfinished child. The oldest ended tasks are removed if the queue now keeps too many.
     pub(super) fn end(
         &mut self,
         id: TaskId,
@@ -83,7 +84,8 @@ impl Table {
         }
     }
 
-    /// Tells a blocked task that its dependency `needed` has succeeded.
+    /// Removes the dependency `needed`, which has succeeded, from the tasks that task `id` waits for. Queues task `id`
+    /// if it waits for nothing else.
     fn unblock(&mut self, id: TaskId, needed: TaskId, consequences: &mut Vec<Effect>) {
         let Some(task) = self.tasks.get_mut(id) else { return };
         let Some(cold) = &mut task.cold else { return };

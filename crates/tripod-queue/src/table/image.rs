@@ -20,7 +20,7 @@ use crate::command::{QueueSettings, Schedule};
 use crate::task::{TaskId, TaskState};
 use crate::time::Timestamp;
 
-/// The maximum task ID in a snapshot, so that there are always IDs left.
+/// A snapshot whose last task ID is higher than this is refused as invalid, so that there are always IDs left.
 const LAST_ID_MAX: u64 = u64::MAX >> 1;
 
 /// The reader ID that is used for the queue's own snapshots. Each backup reads the table under another ID.

@@ -162,8 +162,8 @@ impl Table {
         effects
     }
 
-    /// Ends one task as succeeded. Repeating the call with the same token, for example after a lost response, has no
-    /// effect.
+    /// Ends one task as succeeded, and unblocks the tasks that waited only for it. Repeating the call with the same
+    /// token, for example after a lost response, has no effect.
     fn complete_one(
         &mut self,
         held: Claim,
@@ -203,7 +203,8 @@ impl Table {
         consequences
     }
 
-    /// Ends an attempt of a leased task that did not succeed.
+    /// Ends a failed attempt of a leased task, and queues the task for a retry after a delay. The task is dead instead
+    /// if it may not be retried, and cancelled if it was asked to stop. Returns the new state.
     fn fail_attempt(
         &mut self,
         id: TaskId,

@@ -131,7 +131,8 @@ impl Table {
         Ok(task.state)
     }
 
-    /// Removes an ended task.
+    /// Removes an ended task before its retention is over, and cancels the tasks that then can no longer start. Refuses
+    /// if another task still needs this task, unless the other task is dead and is removed too, as one of `all`.
     pub(super) fn prune(
         &mut self,
         id: TaskId,

@@ -6,7 +6,7 @@ use super::headline::{CAUSED_BY, with_cause};
 /// Stands for a number, an ID, or the end of a long line.
 pub(super) const MASK: char = '…';
 
-/// The maximum length of a pattern, in characters.
+/// The maximum length of a pattern, in characters. The rest of a longer error is cut off.
 pub(super) const CHARS_MAX: usize = 200;
 
 /// The number of characters of a pattern that are reserved for the error's cause, if it has one.

@@ -111,7 +111,8 @@ pub(crate) fn next_time(
     Ok(next.map_or(Timestamp::MAX, Timestamp::from))
 }
 
-/// As [`next_time`], for an existing schedule.
+/// The first time after `now` at which a stored schedule is due; `Timestamp::MAX` if there is none, or if its cron
+/// expression or time zone cannot be read.
 fn next_time_of(schedule: &Schedule, now: Timestamp) -> Timestamp {
     let recurrence = Recurrence::stored_cron(&schedule.cron, &schedule.zone).ok();
     recurrence
@@ -209,7 +210,8 @@ impl Table {
         self.search(&filter.clone().into(), below, tasks_max, looks_max)
     }
 
-    /// As [`tasks`](Self::tasks), for a search.
+    /// Returns a page of up to `tasks_max` tasks that match `search` and have an ID lower than `below`, the newest
+    /// first. The page ends early once `looks_max` tasks were checked.
     pub(crate) fn search(
         &self,
         search: &Search,

@@ -163,7 +163,8 @@ impl Queue {
         }
     }
 
-    /// Counts a task that was dequeued to start.
+    /// Charges a starting task to the rate limits and to its key. If the key is now at a limit, its other tasks are
+    /// held back.
     pub(super) fn started(&mut self, now: Timestamp, key: Option<&Arc<str>>) {
         if let Some(turns) = &mut self.turns {
             turns.started(now, key.cloned());
@@ -197,7 +198,7 @@ impl Queue {
         }
     }
 
-    /// Counts a task that has stopped running.
+    /// Stops counting a task as running for its key. If the key is now below its limits, its next task can start.
     pub(super) fn stopped(&mut self, now: Timestamp, key: Option<&Arc<str>>) {
         if let Some(turns) = &mut self.turns {
             turns.stopped(now, key.cloned());
@@ -316,7 +317,8 @@ impl Queue {
         Some(due.max(open_at))
     }
 
-    /// Checks the keys that are due.
+    /// Updates the keys whose time to be checked has come. A key whose rate limit allows a start again gets its tasks
+    /// back in the ready queue, and a key with no state left is removed.
     pub(super) fn wake(&mut self, now: Timestamp) {
         if let Some(turns) = &mut self.turns {
             turns.wake(now);

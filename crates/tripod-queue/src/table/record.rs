@@ -65,8 +65,8 @@ pub(super) struct ColdFields {
     pub(super) family: Option<Box<Family>>,
 }
 
-/// A tag for the data that follows the other cold fields; this value means none. Snapshots of version 1 have a flag in
-/// its place, so they use only `NOTHING` and `STUB`.
+/// A tag in the encoding of `ColdFields`, the fields that few tasks have. The tag says which optional data follows, and
+/// this value means none. Snapshots of version 1 have a flag in its place, so they use only `NOTHING` and `STUB`.
 const NOTHING: u8 = 0;
 const STUB: u8 = 1;
 const FAILURES: u8 = 2;

@@ -88,7 +88,7 @@ impl Table {
         for queue in &mut self.queues {
             queue.set_back(self.now, by_ms);
         }
-        // Check the ages again.
+        // Make the next tick check again which ended tasks are old enough to be removed.
         self.prune_at = self.now;
         vec![Effect::Set]
     }

@@ -14,11 +14,11 @@ use crate::effect::{Effect, Refusal};
 use crate::step::{AfterSave, Group, Results, Step, StepContent};
 use crate::task::{TaskId, TaskState};
 
-/// The maximum number of steps of a task.
+/// The maximum number of steps of a task. A further step is refused.
 const STEPS_MAX: usize = 10_000;
-/// The maximum size of all steps of a task together.
+/// The maximum size of all steps of a task together. A step that would exceed it is refused.
 const STEPS_BYTES_MAX: usize = 8 << 20;
-/// The maximum number of children of a task, over all its steps.
+/// The maximum number of children of a task, over all its steps. A step that would exceed it is refused.
 pub(super) const CHILDREN_MAX: usize = 100_000;
 
 impl Table {

@@ -13,7 +13,7 @@ use crate::effect::Refusal;
 use crate::task::{TaskId, TaskState};
 use crate::time::Timestamp;
 
-/// The maximum number of different errors to tell apart.
+/// The maximum number of groups of errors in a summary. Once it is reached, an error with a new pattern gets no group.
 const ERRORS_MAX: usize = 10_000;
 
 /// How many tasks match a filter.

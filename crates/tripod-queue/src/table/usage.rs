@@ -14,7 +14,8 @@ use std::sync::Arc;
 use crate::codec::{Decode, DecodeError, Encode};
 use crate::time::Timestamp;
 
-/// The maximum number of accounts without running tasks, beyond one for each key with queued tasks.
+/// The maximum number of accounts that are kept for keys without running tasks, in addition to one for each key with
+/// queued tasks. Beyond it, accounts are closed early, so the time that their keys have used is forgotten.
 const SPARE_ACCOUNTS_MAX: usize = 1_000;
 
 /// The time that each start is charged, so that keys take turns even if their tasks are too short to measure.

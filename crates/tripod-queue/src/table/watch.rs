@@ -12,7 +12,7 @@ use crate::time::Timestamp;
 /// inherit the label.
 pub(super) const NOTICE_LABEL: &str = "tripod.notice";
 
-/// The maximum number of task IDs that a notice lists.
+/// The maximum number of task IDs that a notice lists. Further tasks are only counted.
 pub(super) const NAMED_MAX: usize = 100;
 
 impl Task {

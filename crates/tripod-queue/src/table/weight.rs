@@ -10,13 +10,15 @@ use crate::task::{TaskId, TaskState};
 /// The memory of a task without its texts: the record, and its entries in the indexes of the table.
 pub(crate) const TASK_BYTES: u64 = 400;
 
-/// The memory of a failed attempt without its texts, with a share of the cold fields.
+/// The memory of a failed attempt without its texts. It includes a share of the box that holds a task's rarely used
+/// fields (`ColdFields`).
 const FAILURE_BYTES: usize = 160;
 
 /// The memory that a text takes beyond its length.
 pub(crate) const TEXT_BYTES: usize = 24;
 
-/// The memory of a `Family` without its steps, with a share of the cold fields.
+/// The memory of a `Family` without its steps. It includes a share of the box that holds a task's rarely used fields
+/// (`ColdFields`).
 const FAMILY_BYTES: usize = 200;
 /// The memory of a step without its name and result.
 const STEP_BYTES: usize = 100;

@@ -8,7 +8,7 @@ use super::record::Task;
 use crate::task::{TaskId, TaskState};
 use crate::time::Timestamp;
 
-/// The maximum number of tasks to count ahead of another.
+/// When explaining why a task waits, counting the tasks ahead of it stops at this number.
 pub(super) const AHEAD_MAX: usize = 100_000;
 
 /// A reason why a task does not run.

@@ -10,11 +10,11 @@ use tripod_scheduler::Priority;
 use super::lease_worker::{Event, Events, Handler, tell};
 use super::vacancies::Vacancies;
 
-/// Tasks that start within this time may be leased ahead. An urgent task that arrives later waits
-/// up to this long for them.
+/// A handler leases as many extra tasks as it is expected to start within this time, so that it need not wait for the
+/// queue between tasks. An urgent task that arrives later waits up to this long behind them.
 const AHEAD: Duration = Duration::from_millis(20);
 
-/// The maximum number of tasks leased ahead.
+/// The maximum number of extra tasks that a handler leases in advance, beyond its concurrency limit.
 const AHEAD_MAX: u128 = 1_000;
 
 /// How long the other kinds of a queue wait for one kind's leased tasks to start, before they lease tasks ahead of that

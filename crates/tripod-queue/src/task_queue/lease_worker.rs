@@ -33,14 +33,15 @@ mod late;
 /// The maximum number of events to process before writing the results.
 const EVENTS_MAX: usize = 1024;
 
-/// The maximum size of the results in one entry, unless a single one is larger.
+/// Once the collected results have this size, they are written at once, so that one log entry does not grow too large.
 const RESULTS_BYTES_MAX: usize = 8 << 20;
 
 /// The longest time between two renewals at a server. It is short, because the server reports cancelled tasks in its
 /// answers to renewals.
 const SERVER_RENEWAL_MAX: Duration = Duration::from_secs(1);
 
-/// How long closing waits for the answers of a server.
+/// How long closing waits for the answers of a server. Then it gives up with a warning, and the unreported tasks run
+/// again after their leases expire.
 const SERVER_CLOSE_MAX: Duration = Duration::from_secs(5);
 
 /// The maximum sleep while no task is leased.
@@ -417,7 +418,9 @@ impl LeaseWorker {
         }
     }
 
-    /// Records how an attempt has ended.
+    /// Stops tracking an attempt that the scheduler has ended, and arranges for its outcome to be reported to the
+    /// queue: the task has succeeded, has failed, waits, or is returned. If `id` held no attempt, only forgets that
+    /// place in the scheduler.
     fn end(&mut self, id: TaskId, end: Result<Measured, TaskError>) {
         let Some(held) = self.held.remove(&id) else {
             return self.stations.values_mut().for_each(|state| state.vacancies.forget(id));

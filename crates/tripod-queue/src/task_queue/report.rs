@@ -10,7 +10,7 @@ use super::leased::{Ended, Wait};
 use super::source::TaskSource;
 use crate::error::QueueError;
 
-/// How long reports may hold up a request for tasks.
+/// How long a request for new tasks waits for the reports of ended attempts to reach the queue. Then it is sent anyway.
 const ARRIVAL_MAX: Duration = Duration::from_secs(1);
 
 /// The reports that are on their way. Until they arrive, a fair queue counts their tasks as running, and lets other

@@ -18,8 +18,8 @@ use tokio::task::JoinSet;
 use super::failure::Failure;
 use super::leased::Ending;
 
-/// How long running steps may continue once a wait has been recorded. The limit exists because a step may depend on the
-/// code that waits.
+/// Once a handler has asked to sleep or to wait for children, its running steps get this long to finish. Then the
+/// attempt ends without them. The limit exists because a step may depend on the code that waits.
 const BESIDE_WAIT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]

@@ -16,8 +16,8 @@ use super::lease_worker::{Event, Events, Handler, tell};
 use super::leased::{Ending, Leased};
 use super::source::TaskSource;
 
-/// Only a task that has run for at least this long sends [`Event::Leaving`]. Shorter tasks need not, since their
-/// successors are leased ahead.
+/// Only a task that has run for at least this long announces its end by [`Event::Leaving`], so that a place in the
+/// scheduler is kept for the next task. After shorter tasks, the next ones have been leased in advance.
 const ANNOUNCES_AFTER: Duration = Duration::from_millis(1);
 
 /// The state that all places of one lease thread share.

@@ -18,8 +18,8 @@ use crate::error::QueueError;
 use crate::task::{NewTask, TaskState, whole_ms};
 use crate::typed::to_json;
 
-/// The maximum number of children of one step. A server has the same limit, so a handler can move to a server
-/// unchanged.
+/// The maximum number of children of one step. A step with more is refused. A server has the same limit, so a handler
+/// can move to a server unchanged.
 const CHILDREN_MAX: usize = 10_000;
 
 impl Attempt {

@@ -15,7 +15,8 @@ use tripod_scheduler::{Priority, TaskId, TaskScheduler, TaskStatus};
 use super::scheduled::SchedulerPlace;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// How long a vacant place that has started keeps its memory while the queue does not answer.
+/// A vacant place is a task of the scheduler that has no leased task to run. If the scheduler has started one and the
+/// queue supplies no task within this time, the place is cancelled, which frees its memory.
 const READY_LASTS: Duration = Duration::from_secs(2);
 
 /// What a check has found.

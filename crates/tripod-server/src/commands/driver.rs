@@ -160,7 +160,7 @@ impl Driver {
                 }
             }
         }
-        // This includes processes that no longer belong to a command's process tree.
+        // Kill all remaining descendants, including those that no longer belong to a command's process tree.
         table::kill_all_descendants();
         save(self.runner.take_unsaved());
         // `CommandThread::stop` waits for this channel to close.
@@ -267,7 +267,7 @@ impl Driver {
         workload
     }
 
-    /// Starts no more commands, and sets when to stop the running ones.
+    /// Starts no more commands, ends the waiting ones as not started, and sets when to stop the running ones.
     pub(super) fn stop(&mut self, timeout: Duration) {
         let due = Instant::now() + timeout;
         if !std::mem::replace(&mut self.is_stopping, true) {
@@ -325,7 +325,7 @@ impl Driver {
         self.conclude(number, end);
     }
 
-    /// Returns the final result of a command to the server.
+    /// Returns the final result of a command to the server, and frees the command's slot for another.
     fn conclude(&mut self, number: u64, end: CommandEnd) {
         let Some(pending) = self.pending.remove(&number) else { return };
         self.load.send_modify(|load| load.used = load.used.saturating_sub(1));

@@ -15,7 +15,8 @@ use tripod_runner::command::{Outcome, Output, Stream};
 
 use super::TaskAttempt;
 
-/// How much of a stream to buffer while no file descriptor is available for its file.
+/// How much of a stream to buffer while no file descriptor is available for its file. Beyond that, the buffered output
+/// and all further output are dropped.
 const UNWRITTEN_BYTES_MAX: usize = 1 << 20;
 
 /// Output is cut off when less than this is free on the disk, or less than half of a small disk.
@@ -64,7 +65,8 @@ impl OutputLog {
     /// Discards the output of an earlier run of the attempt.
     pub(super) fn begin(paths: Vec<PathBuf>, bytes_max: u64) -> Self {
         for path in &paths {
-            // Truncate the file instead of removing it, so that its readers notice. It seldom exists.
+            // Truncate the file instead of removing it, so that its readers notice. Errors are ignored, since the file
+            // usually does not exist.
             let _ = File::options().write(true).truncate(true).open(path);
         }
         let outputs =
@@ -85,7 +87,8 @@ impl OutputLog {
         }
     }
 
-    /// Counts output that could not be written as dropped.
+    /// If `written` is an error, drops the unwritten output of file `index` and remembers the error, so that no further
+    /// output is stored.
     fn record(&mut self, index: usize, written: io::Result<()>) {
         let Err(error) = written else { return };
         let output = &mut self.outputs[index];
@@ -98,7 +101,8 @@ impl OutputLog {
 }
 
 impl Output for OutputLog {
-    /// Never fails: losing output to a full disk is no reason to rerun a finished command.
+    /// Stores output up to the size limit, and counts the rest as dropped. Never fails, since losing output to a full
+    /// disk is no reason to run a command again.
     fn append(&mut self, stream: Stream, bytes: &[u8]) -> io::Result<()> {
         self.look_at_disk(bytes.len() as u64);
         let room_bytes = match self.error {
@@ -125,7 +129,8 @@ impl Output for OutputLog {
         let _ = self.append(stream, text.as_bytes());
     }
 
-    /// The pipes of the command are closed now, so descriptors are available for the unwritten output.
+    /// Writes the output that is still buffered. The pipes of the command are closed now, so file descriptors are
+    /// available again.
     fn ended(&mut self, _: &Outcome) {
         for index in 0..self.outputs.len() {
             let written = self.outputs[index].write_out();

@@ -20,17 +20,18 @@ use crate::memory::{COPIES, SMALL_BYTES, adjust, reserve};
 use crate::problems::{invalid, malformed, unavailable};
 use crate::server::Server;
 
-/// How long a client may send more slowly than [`BYTES_PER_S_MIN`]. It equals the timeout for the head of a request.
+/// How long a client may send more slowly than [`BYTES_PER_S_MIN`] before its request is refused as too slow. It equals
+/// the timeout for the head of a request.
 const GRACE: Duration = Duration::from_secs(30);
 
-/// The minimum speed of a body: 32 kbit/s.
+/// The minimum speed at which a client must send a request body: 32 kbit/s. A client that stays slower is refused.
 const BYTES_PER_S_MIN: u32 = 4 << 10;
 
-/// The maximum time for a whole body, since a large one occupies memory. To arrive within this time, the largest body
-/// needs 256 kbit/s.
+/// A request is refused if its whole body has not arrived within this time, since a large body occupies memory. To
+/// arrive within this time, the largest body needs 256 kbit/s.
 const BODY_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// How long the rest of a body may take once the server is stopping.
+/// Once the server is stopping, a request is refused unless the rest of its body arrives within this time.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 
 /// The text of a body, and the reservation of its memory, which a small body does not need.

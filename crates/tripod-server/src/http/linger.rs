@@ -18,7 +18,7 @@ use tokio::time::timeout;
 
 use crate::server::Server;
 
-/// The longest time for which the rest of a body is read.
+/// The unread rest of a request body is read and discarded for at most this long.
 const TIME_MAX: Duration = Duration::from_secs(10);
 /// Reading stops once more than this many bytes of the rest have arrived.
 const BYTES_MAX: usize = 64 << 20;

@@ -25,16 +25,17 @@ use crate::routes::RequestHandler;
 use crate::server::Server;
 use crate::{Options, ServeError, wait_on_shortage};
 
-/// How long a client may take for the head of a request, and for a TLS handshake.
+/// How long a client may take for the head of a request, and for a TLS handshake. Then the connection is closed.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The maximum size of a request head: 64 KiB each for the URL and the headers.
+/// The maximum size of a request head: 64 KiB each for the URL and the headers. A request with a larger head is
+/// refused.
 const HEAD_BYTES_MAX: usize = 128 << 10;
 
-/// How long an excess connection may stay open to receive its 503.
+/// A connection beyond the connection limit is closed after this time, even if it has not received its 503 yet.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a client may leave a response unread.
+/// The connection of a client that leaves a response unread for this long is closed.
 const UNREAD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The listeners for clients.

@@ -58,7 +58,7 @@ const STRANGERS_MAX: usize = 128;
 const STRANGER_BYTES_MAX: u32 = 4 << 10;
 const STRANGER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The maximum number of idle connections to keep to one member.
+/// The maximum number of idle connections to keep to one member. Further ones are closed.
 const IDLE_MAX: usize = 8;
 /// How long a connection from another member may stay idle before it is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(900);

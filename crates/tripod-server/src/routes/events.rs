@@ -27,7 +27,8 @@ use crate::server::Server;
 
 const STREAM: &str = "text/event-stream";
 
-/// The longest silence on a stream, shorter than the timeouts of usual proxies.
+/// After this long without an event, the stream sends a comment to keep the connection alive. The time is shorter than
+/// the timeouts of usual proxies.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 
 pub(crate) fn routes() -> Vec<Route> {

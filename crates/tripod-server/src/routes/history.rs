@@ -23,14 +23,16 @@ use crate::http::body::unless_interrupted;
 use crate::http::route::refuse;
 use crate::server::Server;
 
-/// The maximum number of samples in a query, about 32 MB. Each listener runs one query at a time.
+/// The maximum number of samples in a query, about 32 MB. A query that needs more fails. Each listener runs one query
+/// at a time.
 const SAMPLES_MAX: usize = 2_000_000;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 const FORM_BYTES_MAX: usize = 64 << 10;
 const FORM_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The memory for the history. A thousand series take some 10 MiB.
+/// The memory limit for the history of the metrics. Beyond it, the oldest points are dropped. A thousand series take
+/// some 10 MiB.
 const BYTES_MAX: usize = 32 << 20;
 
 /// Records the metrics every second. A failure is only logged.

@@ -21,7 +21,7 @@ use crate::memory::busy;
 use crate::problems::{invalid, unavailable};
 use crate::server::Server;
 
-/// The maximum number of tasks in a lease request.
+/// A lease request that asks for more tasks than this is refused.
 const TASKS_MAX: u32 = 1_000;
 
 pub(crate) fn routes() -> Vec<Route> {

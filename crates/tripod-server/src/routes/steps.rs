@@ -10,7 +10,7 @@ use crate::http::openapi::whole_number;
 use crate::http::route::Route;
 use crate::{convert, outline};
 
-/// A page takes no further outcome once it has this length.
+/// Once a page of outcomes has this length, the remaining outcomes are left for the next page.
 const PAGE_BYTES: usize = 2 << 20;
 
 /// The approximate length of an outcome without its result and error.

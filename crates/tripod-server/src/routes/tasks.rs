@@ -24,12 +24,12 @@ use crate::worker;
 
 /// The default number of tasks in a list.
 const LIMIT: u32 = 100;
-/// The maximum number of tasks in a list.
+/// A request that asks for a list of more tasks than this is refused.
 const LIMIT_MAX: u32 = 1_000;
 
 /// How long a request waits by default. This is shorter than the timeouts of usual proxies.
 const WAIT: Duration = Duration::from_secs(30);
-/// The longest wait that a request may ask for.
+/// The longest wait that a request may ask for. A request for a longer wait is refused.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The longest time that a request really waits, even if it asks for more. Proxies such as nginx give up after a minute
@@ -42,7 +42,7 @@ static IDEMPOTENCY_HEADER: HeaderName = HeaderName::from_static("idempotency-key
 /// The path to add and list tasks.
 const PATH: &str = "/v1/tasks";
 
-/// How long an `Idempotency-Key` stays in use.
+/// For this long, a request that repeats an `Idempotency-Key` adds no second task.
 const IDEMPOTENCY_WINDOW: Duration = Duration::from_secs(24 * 60 * 60);
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -101,7 +101,7 @@ pub(crate) fn with_filter(route: Route) -> Route {
         || json!({ "type": "string", "format": "date-time", "maxLength": limits::TIME_CHARS_MAX });
     let states = json!({ "enum": tripod_api::TaskState::ALL });
     let states = json!({ "type": "array", "maxItems": limits::STATES_MAX, "items": states });
-    // A name, a colon and a value.
+    // A label is written as a name, a colon and a value.
     let label_chars_max = 2 * limits::NAME_CHARS_MAX + 1;
     let label = json!({ "type": "string", "pattern": "^[^:]*:", "maxLength": label_chars_max });
     let labels = json!({ "type": "array", "maxItems": limits::LABELS_MAX, "items": label });

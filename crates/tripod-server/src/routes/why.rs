@@ -53,7 +53,8 @@ async fn why(call: AuthorizedCall) -> ApiResult<Why> {
     let is_command = *task.queue == *call.server.command_queue();
     let mut reasons: Vec<_> = reasons.iter().map(reason).collect();
     let command_error = call.server.command_error.borrow().clone();
-    // If commands cannot run, a running task is still leased by an earlier server.
+    // If this server cannot run commands, a task that shows as running is only still leased by an earlier server
+    // process.
     let is_due = matches!(state, queue::TaskState::Queued | queue::TaskState::Running);
     if let Some(error) = command_error.filter(|_| is_command && is_due) {
         let detail = format!("waiting until the server can run commands: {error}");

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 const WAITING_BYTES_MAX: usize = 1 << 20;
 
-/// How long the end of the process waits for the reader.
+/// How long an exiting process waits for its remaining lines to be written. Lines that are still unwritten then are
+/// lost.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often the thread calls its `tick` while there is nothing to write.

@@ -96,7 +96,7 @@ pub(super) fn log_sums() {
     log_sums_at(Instant::now());
 }
 
-/// Logs all sums, even of periods that are not over.
+/// Logs how often each repeated line was left out, even if its counting period is not over.
 pub(super) fn log_last_sums() {
     log_sums_at(Instant::now() + PERIOD);
 }

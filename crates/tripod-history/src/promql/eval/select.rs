@@ -23,7 +23,8 @@ impl Evaluation<'_> {
         self.each_last(selector, grid, |point| point.value)
     }
 
-    /// As [`select`](Self::select), but returns the timestamps in seconds instead of the values.
+    /// Returns the timestamp, in seconds, of the point that [`select`](Self::select) finds for each series at each
+    /// step.
     pub(super) fn select_timestamps(
         &mut self,
         selector: &Selector,

@@ -24,7 +24,8 @@ impl<'a> Vacancy<'a> {
 
     fn admits(&self, new: &Command, running: &[Command]) -> bool {
         let Estimate { expected_bytes, claim_bytes } = new.estimate;
-        // A command of high priority is senior from its start, so the room for its claim has to be there already.
+        // A new command goes before the running commands of lower priority from its start. So there must already be
+        // room for the most that it may need.
         let juniors = running.iter().rev().take_while(|it| it.priority < new.priority);
         let junior_bytes: u64 =
             juniors.filter(|it| it.scope == Scope::Run).map(|it| it.used_bytes).sum();

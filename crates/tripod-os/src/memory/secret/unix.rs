@@ -11,12 +11,13 @@ use super::{Backing, FailedCall};
 use crate::memory::page_bytes;
 use crate::memory::unix::{ANONYMOUS, READ_WRITE};
 
-/// The length before the secret pages: the marker and a guard page.
+/// The length of the two pages before the secret pages: the marker page, by which a fork is detected, and a guard page.
 fn before() -> usize {
     2 * page_bytes()
 }
 
-/// The length including the marker and both guard pages.
+/// The length of the whole mapping for `len` secret bytes, including both guard pages and the marker page that detects
+/// a fork.
 fn whole(len: usize) -> usize {
     before() + len + page_bytes()
 }

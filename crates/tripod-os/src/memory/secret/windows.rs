@@ -34,7 +34,8 @@ impl Area {
         Ok(area)
     }
 
-    /// A process may lock only its minimum working set, which is 200 KiB until it asks for more.
+    /// Locks the pages in memory, and enlarges the process's minimum working set if necessary. A process can lock no
+    /// more than that set, which is 200 KiB at first.
     fn lock(&self) -> Result<(), FailedCall> {
         static WORKING_SET: Mutex<()> = Mutex::new(());
         let _turn = WORKING_SET.lock();
@@ -80,7 +81,7 @@ fn grow_working_set(bytes: usize) -> bool {
     }
 }
 
-/// Windows has no fixed limit.
+/// Returns `None`, since Windows has no fixed limit on the memory that a process may lock.
 pub fn lockable_bytes() -> Option<u64> {
     None
 }

@@ -18,7 +18,8 @@ use windows_sys::Win32::System::Memory::{
 use super::{PAGE_BYTES_MIN, region_at, reserve, unmap};
 
 const VIEW_ALIGN: usize = 64 << 10;
-/// How often to try to place a view. Another thread may take the addresses that were just found to be free.
+/// How many times to try to map a view before failing with `OutOfMemory`. An attempt fails if another thread takes the
+/// addresses that were just found to be free.
 const TRIES_MAX: usize = 1000;
 
 /// # Safety

@@ -54,7 +54,8 @@ pub(crate) fn spawn(call: Call<'_>, mask: SignalSet, group: Option<&File>) -> io
     unsafe { start(&call, &[], &prepare) }
 }
 
-/// See [`Redirected::spawn`].
+/// Starts a program in a process group of its own, with the standard streams, directory and control group that `child`
+/// gives. Returns its process ID. This implements [`Redirected::spawn`] on Linux.
 pub(super) fn spawn_redirected(child: Redirected) -> io::Result<i32> {
     let Redirected { words, name, variables, withheld, directory, stdin, stdout, stderr, group } =
         child;

@@ -12,9 +12,11 @@ use crate::process::groups::{group_of, has_members, session_of};
 use crate::process::own_id;
 use crate::signal::{self, SIGKILL};
 
-/// How long to wait for a process that does not react, such as that of another user, or one that waits for a disk.
+/// Killing gives up once it has made no progress for this long. A process may not react because it belongs to another
+/// user, or waits for a disk.
 const REACTS_WITHIN: Duration = Duration::from_secs(2);
-/// How long to wait for a process that exits. It keeps its locks and ports until its memory is freed.
+/// Killing gives up after this time in total, even if processes are still exiting. The time is long, because a process
+/// keeps its locks and ports until its memory is freed.
 const EXITS_WITHIN: Duration = Duration::from_secs(30);
 const ROUND_EVERY: Duration = Duration::from_millis(1);
 

@@ -58,7 +58,8 @@ pub(super) fn variable() -> &'static [String; 2] {
     })
 }
 
-/// Notes a descendant, if descendants are marked.
+/// Records `pid` as a descendant, in memory that is shared with forks of this process. Does nothing unless `begin` was
+/// called.
 pub(crate) fn note(pid: i32) {
     let Some(marks) = MARKS.get() else { return };
     let mut noted = marks.noted.lock().unwrap_or_else(PoisonError::into_inner);

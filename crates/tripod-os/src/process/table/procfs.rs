@@ -36,7 +36,7 @@ pub(super) fn have_same_memory(_: i32, _: i32) -> bool {
 #[cfg(target_os = "linux")]
 pub(super) fn waits_for_lock(pid: i32) -> bool {
     let call = kernel_file::read(format!("/proc/{pid}/syscall")).unwrap_or_default();
-    // No other use of `fcntl` sleeps.
+    // A process that sleeps in `fcntl` waits for a lock, since no other use of that call sleeps.
     let number = call.split(' ').next().and_then(|number| number.parse().ok());
     matches!(number, Some(libc::SYS_flock | libc::SYS_fcntl))
 }

@@ -63,7 +63,8 @@ pub(super) fn row(pid: i32) -> Option<Row> {
     known.or_else(|| current_row(pid))
 }
 
-/// As [`row`], but always read from the system now, and with the real parent even for an adopted orphan.
+/// Reads the state of a process from the system now, whereas [`row`] may use the last scan. The result has the real
+/// parent, even for an adopted orphan.
 pub(super) fn current_row(pid: i32) -> Option<Row> {
     read_rows(&[pid]).remove(&pid)
 }
@@ -84,7 +85,8 @@ pub(super) fn adopted() -> Vec<i32> {
     all.filter(|(_, row)| row.is_adopted && !row.stat.is_zombie).map(|(pid, _)| *pid).collect()
 }
 
-/// Scans, unless the last scan is recent and a new one would not add `descendant`.
+/// Scans the processes of the system, unless the last scan is recent and either has found `descendant` or that process
+/// is gone.
 pub(super) fn scan_for(descendant: i32) -> io::Result<()> {
     let is_good = |it: &Snapshot| {
         Instant::now() < it.valid_until

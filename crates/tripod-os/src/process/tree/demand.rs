@@ -18,7 +18,8 @@ pub(super) struct Demand {
 }
 
 impl Demand {
-    /// Adds a measurement. `is_busy` says whether any thread runs or waits for a processor, and is slow.
+    /// Adds a measurement. `is_busy` returns whether any thread runs or waits for a processor. It is slow, so it is
+    /// called only when needed.
     pub(super) fn observe(
         &mut self,
         elapsed: Duration,

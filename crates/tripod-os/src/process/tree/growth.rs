@@ -14,7 +14,7 @@ const GROWTH_BYTES_PER_SECOND_MIN: u64 = 256 << 20;
 const GROWTH_SAFETY: u64 = 4;
 /// After this time, the remembered growth rate has fallen to less than a half.
 const FADES_IN: Duration = Duration::from_millis(100);
-/// A command without growth for this long counts as idle.
+/// A command that has not grown for this long is no longer expected to grow.
 const IDLE_AFTER: Duration = Duration::from_millis(250);
 
 /// How fast a command grows while it runs.

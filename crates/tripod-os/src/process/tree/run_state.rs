@@ -54,7 +54,7 @@ impl RunState {
         *self = Self::Killed;
     }
 
-    /// Records a complete sample, and whether it found a stopped process.
+    /// Marks a resuming command as running if a measurement of all its processes has found none stopped.
     pub(super) fn observe(&mut self, has_stopped: bool) {
         if self.is_resuming() && !has_stopped {
             *self = Self::Running;
@@ -71,7 +71,8 @@ impl RunState {
         }
     }
 
-    /// Records that the signal was sent, and whether it reached all processes.
+    /// Records that the signal was sent, and whether it reached all processes. Once it has reached all of them
+    /// `SENT_TO_ALL_MAX` times, a resuming command counts as running.
     pub(super) fn sent(&mut self, is_to_all: bool) {
         if let Self::Resuming { sent_to_all } = self
             && is_to_all

@@ -15,7 +15,8 @@ use super::Transport;
 use crate::error::QueueError;
 use crate::typed::to_json;
 
-/// The time limit of one request. It is needed because a connection can go silent without an error.
+/// A request without a response after this time counts as failed. The limit is needed because a connection can go
+/// silent without an error.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The first delay before a request is repeated. The delay doubles each time, up to `RETRY_DELAY_MAX`.

@@ -23,10 +23,11 @@ use crate::task_queue::failure::Failure;
 use crate::task_queue::handler_state::Wanted;
 use crate::task_queue::leased::{Ended, Leased, Outcomes, Wait};
 
-/// How long a request is repeated while the server is unreachable.
+/// How long a request is repeated while the server is unreachable. Then the caller gets the error.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
 
-/// How long a request waits for tasks. It is short, since a shutdown waits for the answer.
+/// How long the server may hold a lease request if no task is ready, before it answers with none. The time is short,
+/// since a shutdown waits for the answer.
 const LEASE_WAIT_MS: u64 = 1_000;
 
 /// The maximum number of tasks that a server leases in one request.

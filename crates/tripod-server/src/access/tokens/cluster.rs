@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Role, TokenError, TokenSet};
 
-/// The maximum length of the JSON text of a cluster's tokens. It is enough for 5,000 tokens.
+/// The maximum length of the JSON text of a cluster's tokens. A request with a longer text is refused. The limit is
+/// enough for 5,000 tokens.
 const CHARS_MAX: usize = 1 << 20;
 
 /// A change of the tokens of a cluster.

@@ -15,7 +15,7 @@ use tripod::queue::cluster::Cluster;
 use super::sessions::{Sessions, Sponsor};
 use super::{Role, Token, TokenError, TokenSet, hash, is_same_hash, path, read};
 
-/// How old the server's copy of the tokens may be when it checks a request.
+/// If the server's copy of the tokens is older than this when a request arrives, the file is checked for changes first.
 pub(crate) const AGE_MAX: Duration = Duration::from_millis(100);
 
 /// How often to check the file for changes while requests are open.

@@ -10,7 +10,7 @@ use super::super::steps::Present;
 pub(super) struct Top {
     count: usize,
     largest: bool,
-    /// The first element is the next to be removed.
+    /// The values kept so far, as a binary heap whose first element is the next to be removed.
     heap: Vec<Present>,
 }
 
