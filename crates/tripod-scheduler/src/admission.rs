@@ -168,7 +168,7 @@ impl Admission {
         }
     }
 
-    /// Starts or resumes the tasks whose heap now has room. Returns the latest time for the next review.
+    /// Starts or resumes the tasks whose heap now has room. Returns the time by which this must be called again.
     fn review_heap(&self, engine: &impl Engine) -> u64 {
         let Some(heap) = &self.heap else { return NEVER };
         let review = heap.review(|| self.awaits(engine), engine.now_ns());

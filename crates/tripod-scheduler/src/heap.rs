@@ -54,7 +54,8 @@ pub(crate) struct Heap {
     /// Notified when a [review](Self::review) may be able to start or resume a task.
     pub(crate) changed: Notify,
     arrivals: AtomicU64,
-    /// See [`Situation::initial_bytes`].
+    /// The lowest size that the heap outside of tasks has had. It is passed to the rule as
+    /// [`Situation::initial_bytes`].
     initial_bytes: AtomicU64,
     /// Whether the control group had too little room when it was last checked.
     lacks_room: AtomicBool,
@@ -215,7 +216,8 @@ impl Heap {
         }
     }
 
-    /// Applies the rule to the waiters.
+    /// Checks which of the tasks that wait for room for their heap may start or continue now, and grants them their
+    /// memory.
     pub(crate) fn review(&self, awaits: impl FnOnce() -> Awaits, now_ns: u64) -> Review {
         let mut review = Review::default();
         let Some((load, _)) = &self.budget else { return review };
@@ -250,7 +252,7 @@ impl Heap {
         review
     }
 
-    /// See [`Gate::first_wait`].
+    /// How many bytes the first waiting task lacks, and since when its line has not moved; `None` if no task waits.
     fn first_wait(&self, now_ns: u64) -> Option<(u64, u64)> {
         let gate = self.gate();
         gate.has_waiters().then(|| self.decide(now_ns, |at| gate.first_wait(at))).flatten()
@@ -331,8 +333,8 @@ impl Heap {
         gate.update(task.seniority, task, hold);
     }
 
-    /// Reports to the gate how much memory an attempt holds, if that has changed. `done_ns` is the current time if the
-    /// attempt has finished its work.
+    /// Tells the gate, which decides which tasks may run, how much memory an attempt holds, if that has changed.
+    /// `done_ns` is the current time if the attempt has finished its work.
     fn report(
         &self,
         attempt: &Arc<Attempt>,

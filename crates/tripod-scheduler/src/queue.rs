@@ -77,7 +77,8 @@ pub(crate) fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(NEVER)
 }
 
-/// How many throttled tasks one call may come across before it returns, so that the lock is released soon.
+/// One call of `dispatch` looks at no more than this many tasks beyond the number that it was asked to start. It then
+/// returns even if it has started fewer, so that the lock is released soon.
 const CHECKS_MAX: usize = 64;
 
 /// The settings of a queue.
@@ -241,7 +242,8 @@ pub(crate) struct Queue<P> {
     oldest: BTreeSet<(Priority, u64, u32)>,
     /// When the latest task was queued.
     arrived_ns: u64,
-    /// Counts the arrivals of tasks with cold fields, to order tasks that arrive at the same time; may wrap.
+    /// Counts the arrivals of tasks that have `ColdFields` (rarely used options), to order tasks that arrive at the
+    /// same time; may wrap.
     arrivals: u32,
     /// How many tasks of each priority or a higher one have started; may wrap.
     started: [u32; Priority::COUNT],
@@ -346,7 +348,7 @@ impl<P: Copy> Queue<P> {
         Ok(id)
     }
 
-    /// Queues a new task without cold fields.
+    /// Queues a new task that has none of the rarely used options in `ColdFields`.
     #[inline]
     fn enqueue_plain(&mut self, now: u64, slot: u32, priority: Priority, payload: P) {
         let queued_at = self.fill(now, slot, priority, payload);
@@ -458,7 +460,8 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Whether a task with cold fields may start now. If not, it is throttled or ended.
+    /// Whether a task that has `ColdFields` (options such as limits and expiry) may start now. If not, this also
+    /// throttles or ends the task.
     fn may_start(&mut self, now: u64, slot: u32, effects: &mut Vec<Effect<P>>) -> bool {
         self.note_dequeued(slot);
         if self.waiting_ns(slot) <= now {
@@ -477,13 +480,13 @@ impl<P: Copy> Queue<P> {
         hold.is_none()
     }
 
-    /// Records that a task was taken out of the ready queue without starting.
+    /// Tells the adaptive order, if there is one, that a task was taken out of the ready queue without starting.
     fn withdraw(&mut self, slot: u32) {
         let ready = &mut self.executors[self.slots[slot].executor as usize].ready;
         ready.withdraw(&mut self.slots, slot);
     }
 
-    /// Records that a task has stopped running.
+    /// Tells the adaptive order, if there is one, that a task has stopped running. `note` is the method to call on it.
     fn note_stop(&mut self, now: u64, slot: u32, note: fn(&mut Adaptive, u64, u32)) {
         let entry = &self.slots[slot];
         if let Some(cold) = entry.cold.as_deref()
@@ -514,7 +517,8 @@ impl<P: Copy> Queue<P> {
         Start { id, payload, priority, waited_ns, memory_bytes, may_overtake, is_overdue }
     }
 
-    /// Updates limiters, timer and memory for a task that starts.
+    /// Updates limiters, timer and memory for a task that starts. Returns how many bytes the caller must reserve, and
+    /// whether the task may take them before tasks that already wait for memory.
     fn apply_start(&mut self, now: u64, slot: u32) -> (u64, bool) {
         let limiter_ids = self.slots[slot].limiter_ids();
         self.limiters.for_each(limiter_ids, |limit| limit.enter(now));
@@ -541,7 +545,8 @@ impl<P: Copy> Queue<P> {
         (bytes, is_any_short)
     }
 
-    /// Ends a running task and takes its permits back.
+    /// Ends a running task and takes its permits back. Tasks that waited for its kind or key may then be queued, and
+    /// tasks that depend on it are unblocked or cancelled.
     ///
     /// `event` is [`Event::Returned`], [`Event::Failed`] or [`Event::Stopped`].
     ///
@@ -630,7 +635,7 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Remembers an ended task, and forgets the oldest ended tasks.
+    /// Adds an ended task to the history, and drops the tasks that exceed the history's size or age limit.
     #[inline]
     fn remember(&mut self, now: u64, slot: u32) {
         self.forget_awaits(slot);

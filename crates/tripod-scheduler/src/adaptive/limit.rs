@@ -17,9 +17,11 @@ use window::Window;
 
 /// The default initial limit, the same as in Netflix's library.
 const START: u32 = 20;
-/// Latencies up to this many times the floor count as noise. Envoy needed this much at Lyft (envoy#9038).
+/// Latencies up to this many times the floor (the latency without queueing) count as noise. A higher latency lowers the
+/// limit. Envoy needed this much at Lyft (envoy#9038).
 const NOISE_FACTOR: f64 = 1.25;
-/// The limit never falls below this share at once, so that one bad moment has little effect. Netflix does the same.
+/// In one step, the limit never falls below this share of its value, so that one bad moment has little effect. Netflix
+/// does the same.
 const FALL_MAX: f64 = 0.5;
 /// Failures up to this share do not affect the limit.
 const FAILURES_USUAL: f64 = 0.1;
@@ -27,8 +29,8 @@ const FAILURES_USUAL: f64 = 0.1;
 const FAILURES_MAX: f64 = 5.0;
 /// After too many failures the limit falls to this share of its value, as in Netflix's `AIMDLimit`.
 const BACK_OFF: f64 = 0.9;
-/// After this many windows the floor is measured again. In total a steady service loses 2 % of the throughput of the
-/// best fixed limit (`tripod-bench adaptive`).
+/// After this many windows of measurements, the floor (the latency without queueing) is measured again. In total a
+/// steady service loses 2 % of the throughput of the best fixed limit (`tripod-bench adaptive`).
 const PROBE_WINDOWS: u32 = 50;
 
 /// An ended task, as reported to a [`ConcurrencyLimit`].
@@ -91,7 +93,8 @@ pub struct ConcurrencyLimit {
     windows: u32,
     /// Failures beyond the usual share.
     failures: f64,
-    /// Whether there were too many failures since the floor was last measured.
+    /// Whether there were too many failures since `floor_s` was last measured. If so, the limit rises by only one task
+    /// at a time.
     is_careful: bool,
 }
 
@@ -177,7 +180,8 @@ impl ConcurrencyLimit {
         }
     }
 
-    /// Moves the limit by the gradient.
+    /// Adjusts the limit by comparing the current latency with `floor_s`, the latency without queueing. Tries a lower
+    /// limit if tasks are clearly slower, and raises the limit if few tasks queue at the service.
     fn follow(&mut self, floor_s: f64, latency_s: f64) {
         let gradient = floor_s / latency_s;
         // The number of tasks that wait at the service, by Little's law. A few tasks should wait, so that the service
@@ -195,7 +199,7 @@ impl ConcurrencyLimit {
         }
     }
 
-    /// Measures the floor: halves the limit for as long as tasks become faster.
+    /// Starts to measure the latency without queueing: the limit is halved for as long as tasks become faster.
     fn probe(&mut self, latency_s: f64) {
         self.windows = 0;
         self.is_careful = false;

@@ -18,7 +18,7 @@ use tripod_memory::watch::{QueueOf, REVIEW_EVERY, Stopwatch, Ticket, WaitingRequ
 use super::{Admission, Applicant, Engine};
 use crate::queue::{NEVER, TaskId, nanos};
 
-/// How many tasks a message names.
+/// A message names at most this many tasks that hold memory, and only counts the rest.
 const NAMED_TASKS: usize = 5;
 
 /// The task that has polled a request: a task of this scheduler, or any other tokio task.
@@ -103,7 +103,9 @@ impl Waits {
 }
 
 impl Admission {
-    /// Notes that the calling thread has begun to wait in the queue of the budget.
+    /// Records which task has begun to wait in the budget's queue with `ticket`. Requests an immediate check for
+    /// deadlocks if that task or a task that awaits it holds a reservation, if the last check let a request overtake,
+    /// or if no check is due soon.
     pub(crate) fn note_wait(&self, engine: &impl Engine, ticket: Ticket) {
         if engine.is_over() {
             return;
@@ -160,7 +162,8 @@ impl Admission {
         let mut known = self.waits.lock();
         ended.iter().for_each(|ticket| _ = known.owners.remove(ticket));
         (known.stopwatch, known.is_passing) = (stopwatch, passed > 0);
-        // The turns of a standstill get longer as the wait goes on, so the reviews can become less frequent too.
+        // The memory queue changes its order at ever longer intervals while it is stuck, so the reviews can become less
+        // frequent too.
         let next = now + nanos(REVIEW_EVERY).max(now.saturating_sub(known.changed_ns) / 8);
         known.review_ns = known.review_ns.or(is_active.then_some(next));
         known.review_ns.unwrap_or(NEVER)

@@ -42,7 +42,8 @@ pub(crate) trait Engine {
     /// Wakes a task after a pause.
     fn resume(&self, attempt: &Attempt);
 
-    /// Schedules a call of [`Admission::review_soon`](super::Admission::review_soon) at `due_ns`.
+    /// Schedules a check of the tasks that wait for memory at `due_ns`, through
+    /// [`Admission::review_soon`](super::Admission::review_soon).
     fn review_at(&self, due_ns: u64);
 
     /// Ends the waits of tasks whose memory is held by the tasks that await them.

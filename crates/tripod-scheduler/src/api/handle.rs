@@ -214,7 +214,7 @@ impl<T> Drop for TaskHandle<T> {
     }
 }
 
-/// The task that awaits a handle, if the scheduler has been told of the wait.
+/// The ID of the task that awaits a handle, or `TaskId::NONE` if no such wait is registered with the scheduler.
 #[derive(Debug)]
 pub(crate) struct Awaiter(TaskId);
 
@@ -234,13 +234,13 @@ impl Awaiter {
         }
     }
 
-    /// Notes that the awaited task has ended.
+    /// Clears the awaiting task without telling the scheduler. Called when the awaited task has ended.
     #[inline]
     pub(crate) fn forget(&mut self) {
         self.0 = TaskId::NONE;
     }
 
-    /// Notes that the task `awaited` is no longer awaited.
+    /// Tells the scheduler that the task `awaited` is no longer awaited, if a wait was registered.
     #[inline]
     pub(crate) fn leave(&mut self, shared: &Arc<Shared>, awaited: TaskId) {
         if self.0 != TaskId::NONE {

@@ -19,7 +19,8 @@ use std::time::{Duration, SystemTime};
 
 use calendar::Calendar;
 
-/// The latest due time counts as on time if it is no older than this.
+/// The latest due time counts as on time if it is no older than this. An older one counts as missed, and the policy for
+/// missed runs decides whether it runs.
 const ON_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// If the clock is set back by more than this, it was wrong before, so the calendar is followed from the new time on.

@@ -78,7 +78,8 @@ impl ShutdownReport {
     }
 }
 
-/// How long a shutdown waits after its deadline for tasks that were dropped.
+/// At its deadline, a shutdown drops the running tasks and waits this long for them to end. After that it stops
+/// waiting, even if some have not ended.
 const WAIT_AFTER_DEADLINE: Duration = Duration::from_millis(100);
 
 /// A shutdown that begins when it is awaited; created by [`TaskScheduler::shutdown`](crate::TaskScheduler::shutdown).

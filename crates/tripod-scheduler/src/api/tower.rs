@@ -173,7 +173,7 @@ impl<R> SchedulerLayer<R> {
         task.submitted_at(self.location).submit_to(self.scheduler.shared())
     }
 
-    /// Sets the options that all requests have.
+    /// Gives the task of a request its `priority`, and the kind and timeout that are set on this layer.
     fn with_own<T>(&self, mut task: Task<T>, priority: Priority) -> Task<T> {
         if let Some(kind) = &self.kind {
             task = task.kind(Arc::clone(kind));

@@ -13,7 +13,8 @@ use crate::engine::panics::catch;
 use crate::engine::shared::Shared;
 use crate::queue::NEVER;
 
-/// The longest single sleep. It stays well below tokio's limit of about two years.
+/// The longest single sleep; for a later timer, the alarm wakes up and sleeps again. This stays well below tokio's
+/// limit of about two years.
 const SLEEP_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Fires the timers of the queue when they are due.

@@ -14,7 +14,7 @@ struct Threads {
     /// Tasks that the queue has already started. Threads run these before they take new tasks.
     started: Vec<Token>,
     count: usize,
-    /// How many threads should look for a task.
+    /// How many wake-ups are pending. Each makes one thread look for a task.
     calls: usize,
     idle: usize,
     is_over: bool,

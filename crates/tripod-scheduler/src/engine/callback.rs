@@ -9,7 +9,7 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use crate::api::status::{TaskEnd, TaskStatus};
 use crate::engine::panics::catch;
 
-/// The maximum number of callbacks that run at the same time.
+/// The most callbacks that run at the same time. Further callbacks wait in a queue.
 const THREADS_MAX: usize = 4;
 
 /// The outcomes for which a callback is called.

@@ -68,7 +68,7 @@ const SCHEDULED: u64 = 1;
 const RUNNING: u64 = 1 << 1;
 /// The future will not be polled again.
 const ENDED: u64 = 1 << 2;
-/// The queue has recorded the end.
+/// The queue has recorded the task's end, so the result now belongs to the handle.
 const FINALIZED: u64 = 1 << 3;
 /// The task ended with a panic or an error.
 const FAILED: u64 = 1 << 4;
@@ -297,7 +297,8 @@ impl TaskPtr {
         prefetch(place);
     }
 
-    /// Like [`share`](Self::share), for the task that this thread polls.
+    /// Creates a new counted reference to the task that this thread polls. It is the safe form of
+    /// [`share`](Self::share).
     pub(crate) fn share_current(self) -> TaskRef {
         // SAFETY: `current` contains a task only during its poll, which holds a reference.
         unsafe { self.share() }
@@ -476,7 +477,8 @@ impl TaskRef {
         self.schedule(|_| 0)
     }
 
-    /// Ends the grace of a task that was told to stop.
+    /// Ends the grace period of a task that was told to stop, so that its next poll drops the future. If this returns a
+    /// token, the caller must schedule it.
     pub(crate) fn abort(&self) -> Option<Token> {
         self.signal(ABORT).1
     }
@@ -622,7 +624,8 @@ impl Token {
         state & ABORT != 0 || grace != Some(true)
     }
 
-    /// Leaves the task to its waker, unless it was woken during the poll.
+    /// Gives up the right to poll after a pending poll, so that the task sleeps until it is woken. If the task was
+    /// woken during the poll, returns the token instead.
     fn pause(self) -> PollOutcome {
         let state = &self.0.header().state;
         let mut now = state.load(Ordering::Relaxed);
@@ -750,7 +753,8 @@ impl Token {
     }
 }
 
-/// A task that has ended and is not finalized. It holds the references of its token and of its entry.
+/// A task that has ended, but whose end the queue has not recorded yet. It holds two references: the token's, and the
+/// one of the task's entry in the queue.
 #[derive(Debug)]
 pub(crate) struct Ended(TaskRef);
 

@@ -1,4 +1,5 @@
-//! Tasks that have ended at a driver and are not finalized.
+//! Tasks that have ended at a driver, but are not finalized: the queue has not yet recorded their end or freed their
+//! permits.
 //!
 //! The driver writes the ring without a lock. Every thread may read it, under the lock of the scheduler state.
 #![allow(unsafe_code, reason = "ended tasks are in atomic pointers")]

@@ -43,7 +43,7 @@ const GATHER_NS: u64 = 1_000;
 pub(crate) const LONG_POLL_NS: u64 = 1_000_000;
 /// How long a driver searches for work before it sleeps. Only one driver searches at a time.
 const SEARCH_NS: u64 = 30_000;
-/// Lower priorities are checked once in this many polls.
+/// Once in this many polls, a driver checks whether a task of a lower priority is overdue.
 const CHECK_LOWER_EVERY: u32 = 61;
 
 #[derive(Debug)]
@@ -224,7 +224,7 @@ impl Driver {
         fence(Ordering::SeqCst);
     }
 
-    /// Finalizes completed tasks and starts new ones, with one lock.
+    /// Takes the scheduler's lock once, to hand in this driver's completed tasks and to start new ones.
     fn start_new(&mut self, priority: Priority, fair: usize) {
         let Self { shared, cursor, starts, deferred, .. } = self;
         let remote = &shared.drivers.remotes()[self.number];
@@ -323,7 +323,8 @@ impl Driver {
         }
     }
 
-    /// Puts an ended task into the ring, or finalizes it now if its result or permits are awaited.
+    /// Puts an ended task into this driver's completion ring, so that the queue records its end later. If its result or
+    /// permits are awaited, the end is recorded at once.
     fn end(&mut self, ended: Ended, watch: Option<TaskRef>) {
         self.must_report |= ended.task().extra().is_some() || self.shared.reports_all();
         if self.remote().completed.is_full() {

@@ -81,13 +81,15 @@ impl DriverPool {
         }
     }
 
-    /// Calls a stand-in, if drivers may be blocked.
+    /// Spawns a stand-in if the drivers may all be blocked. A stand-in is an extra tokio task that polls one task in
+    /// their place.
     #[inline]
     pub(crate) fn call_stand_in(&self) {
         self.stand_ins.call(&self.runtime);
     }
 
-    /// Notes that a stand-in has begun. Returns false if the stand-in is not needed, because a driver is free.
+    /// Called when a stand-in (an extra tokio task that polls in place of blocked drivers) begins. Returns true if all
+    /// drivers are busy, so that it is needed. The answer also decides whether further stand-ins are spawned.
     pub(crate) fn begin_stand_in(&self) -> bool {
         self.stand_ins.note_begin();
         let is_needed = self.are_all_working();
@@ -124,7 +126,8 @@ impl DriverPool {
         }
     }
 
-    /// Notes that a driver is about to poll tasks.
+    /// Counts the calling driver as polling tasks. Also wakes a parked worker of the runtime if another driver is awake
+    /// but has no worker to run on.
     pub(crate) fn start_work(&self) {
         let working = self.working.0.fetch_add(1, Ordering::SeqCst) + 1;
         let is_awaited = working + self.sleeping.load(Ordering::Relaxed) < self.remotes.len();

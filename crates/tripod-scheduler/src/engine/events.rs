@@ -12,7 +12,8 @@ use crate::api::status::TaskEvent;
 use crate::queue::TaskId;
 use crate::sync::{AtomicUsize, Mutex, Ordering, lock};
 
-/// How many events are kept for a slow listener.
+/// How many events are kept for a slow listener. A listener that falls further behind loses the oldest events, and is
+/// told how many.
 const EVENTS_MAX: usize = if cfg!(any(loom, miri)) { 1 } else { 4096 };
 
 /// A guard that counts as one listener until it is dropped.

@@ -39,7 +39,7 @@ pub(crate) struct Extra {
     parent_span: Option<tracing::Span>,
     /// The span of the current attempt.
     span: Mutex<Option<tracing::Span>>,
-    /// Whether the task was polled. Only then does its grace apply.
+    /// Whether the task has been polled. Only then does it get its grace period when it is told to stop.
     has_begun: AtomicBool,
     /// The token that is cancelled when the task is told to stop. It is created on first use.
     stop: OnceLock<CancellationToken>,
@@ -135,7 +135,7 @@ impl Extra {
         self.attempt.load(Ordering::Relaxed)
     }
 
-    /// Records that the attempt failed, and whether it was the last one.
+    /// Stores the error of a failed attempt. If `is_last`, the task as a whole counts as failed.
     pub(crate) fn fail(&self, error: String, is_last: bool) {
         *lock(&self.error) = Some(error.into());
         self.has_failed.store(is_last, Ordering::Relaxed);

@@ -101,7 +101,8 @@ impl Kind {
         Arc::clone(&self.callbacks.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Counts a start.
+    /// Records how long a task of this kind waited for its start. A first attempt also adds to the kind's budget for
+    /// retries.
     pub(crate) fn note_start(&self, now_ns: u64, attempt: u32, waited_ns: u64) {
         if attempt == 1
             && let Some(retries) = &mut *lock(&self.retries)

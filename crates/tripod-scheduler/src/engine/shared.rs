@@ -139,7 +139,7 @@ pub(crate) struct DeferredActions {
     raised: Vec<(TaskRef, Priority)>,
     /// Tasks that start with permits that other tasks have lent them.
     started: Vec<(Start<TaskPtr>, Executor)>,
-    /// Tasks that had ended before they could be told to stop.
+    /// Tasks that had already ended when the request to stop reached them.
     missed: Vec<TaskId>,
     wakes: bool,
     /// Whether tasks wait for the blocking pool or the compute pool.
@@ -404,7 +404,8 @@ impl Shared {
         }
     }
 
-    /// Records the ends of a driver's completed tasks. Called under the lock.
+    /// Empties a driver's ring of completed tasks. For each task, the queue frees its permits and unblocks its
+    /// dependents; waking its handle is added to `deferred`. Called under the lock.
     fn finalize_completed(
         &self,
         state: &mut SchedulerState,
@@ -439,7 +440,8 @@ impl Shared {
         });
     }
 
-    /// Finalizes all completed tasks.
+    /// Makes the queue record the end of all tasks that the drivers have completed, which frees their permits and wakes
+    /// their handles.
     pub(crate) fn finalize_all(&self) {
         let now = self.clock.now_ns();
         let mut state = self.state_with_submissions();
@@ -452,7 +454,8 @@ impl Shared {
         self.run_deferred(&mut deferred);
     }
 
-    /// Finalizes a task that ended on a thread without a ring.
+    /// Records the end of a task in the queue, frees its permits and wakes its handle. This is for threads other than
+    /// drivers, which have no completion ring.
     pub(crate) fn finalize_one(&self, ended: Ended) {
         let now = self.clock.now_ns();
         let mut state = self.state();
@@ -488,7 +491,8 @@ impl Shared {
         }
     }
 
-    /// Adapts the limit of a kind to an attempt. Takes the lock only if the limit changes.
+    /// Lets a kind with an adaptive concurrency limit learn from an ended attempt, and passes a changed limit to the
+    /// queue. Takes the lock only in that case.
     #[cold]
     fn adapt(&self, kind: &Kind, attempt: EndedAttempt, outcome: Outcome) {
         if kind.learn(attempt, outcome) {
@@ -660,7 +664,7 @@ impl Shared {
         self.change(|state, _| state.queue.add_await(awaiter, awaited));
     }
 
-    /// Notes that the handle of an awaited task is gone.
+    /// Removes the record that a task awaits `awaited`, because the handle of `awaited` is gone.
     #[cold]
     pub(crate) fn remove_await(&self, awaited: TaskId) {
         self.state().queue.remove_await(awaited);

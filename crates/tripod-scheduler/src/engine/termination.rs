@@ -6,7 +6,7 @@ use crate::engine::cell::Token;
 use crate::queue::lifecycle::Outcome;
 use crate::sync::{AtomicBool, Mutex, Ordering, lock};
 
-/// The counts of a [`ShutdownReport`](crate::ShutdownReport).
+/// How many tasks have ended in each way. A [`ShutdownReport`](crate::ShutdownReport) shows these counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tally {
     pub(crate) finished: u64,
@@ -33,7 +33,8 @@ pub(crate) struct Termination {
 }
 
 impl Termination {
-    /// Records that the last task has ended.
+    /// Marks the scheduler as ended, and passes the final counts to the callers that wait for the shutdown. Called when
+    /// the last task has ended.
     pub(crate) fn finish(&self, tally: Tally) {
         // Setting fails for a second shutdown of a drained scheduler. That is harmless, since the counts are the
         // same.

@@ -100,7 +100,8 @@ impl Watchdog {
         self.polls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a thread that polls.
+    /// Starts watching one more polling thread. Returns the record into which that thread writes the task that it
+    /// polls.
     pub(crate) fn add(&self) -> Arc<CurrentPoll> {
         let current = Arc::<CurrentPoll>::default();
         let seen = current.read();

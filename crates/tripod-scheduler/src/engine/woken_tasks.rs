@@ -11,7 +11,8 @@ use crate::sync::{AtomicU32, Mutex, Ordering, lock};
 /// Tasks with long polls get one in this many turns, while other woken tasks wait too.
 const LONG_EVERY: u32 = 4;
 
-/// How many successors, which are tasks that another task has woken, may overtake other woken tasks in a row.
+/// How many successors, which are tasks that another task has woken, may overtake other woken tasks in a row. After
+/// that, one of the overtaken tasks goes next.
 const SUCCESSORS_MAX: u32 = 3;
 
 /// The woken tasks of one priority.

@@ -73,7 +73,7 @@ pub(super) struct AttemptState {
     /// between polls.
     reserved: Need,
     kept_bytes: u64,
-    /// See [`Claim::body_bytes`].
+    /// The memory that the body of the task's response is expected to hold.
     body_bytes: u64,
     is_trial: bool,
     /// Whether any poll was pending for a reason other than waiting for the request's body.

@@ -67,8 +67,8 @@ impl Class {
         Arc::clone(&routes.entry(name.to_owned()).or_insert((Self::within(&self.total), 1)).0)
     }
 
-    /// The learned need of a task without an input size, or the highest need of any route for a request without a
-    /// body.
+    /// The heap that a task of this class is expected to need if it has no input size. For a class with routes, it is
+    /// the highest need of any route for a request without a body.
     pub(crate) fn learned_bytes(&self) -> Option<u64> {
         let routes = lock(&self.routes);
         let of_routes =

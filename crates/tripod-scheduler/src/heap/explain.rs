@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::rule::LITTLE_PARTS;
 use super::{Heap, STALL_NS};
 
-/// How many tasks a report names.
+/// A report names at most this many of the tasks that hold memory.
 const NAMED_TASKS: usize = 5;
 
 pub(super) fn mib(bytes: u64) -> f64 {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 /// After each task that needs less than the forecast, the forecast falls by this share of the difference.
 const FADES_BY: f64 = 1.0 / 16.0;
-/// An input may be up to this many doublings larger than the known inputs and still get a forecast from them.
+/// A task gets a forecast from tasks with smaller inputs only if its own input is at most this many doublings larger.
 const DOUBLINGS_MAX: u32 = 2;
 /// A value counts as *usual* if at least `USUAL_RANK` of the last `RECENT` tasks have reached it.
 const RECENT: usize = 8;

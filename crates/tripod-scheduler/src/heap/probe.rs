@@ -22,8 +22,8 @@ thread_local! {
 #[derive(Debug, Default)]
 pub(super) struct Probe {
     waker: Mutex<Option<Arc<Waker>>>,
-    /// [`allocated_outside_bytes`] at the first poll. Freed memory that exceeds the growth of this value since then belongs
-    /// to older work.
+    /// The value of [`allocated_outside_bytes`], the count of bytes allocated outside of tasks, at the task's first
+    /// poll. Freed memory that exceeds the growth of this count since then belongs to older work.
     began_at_bytes: AtomicU64,
     peak_bytes: AtomicU64,
     /// Like `peak_bytes`, but measured only on threads that do one job at a time, where the memory certainly belongs to this

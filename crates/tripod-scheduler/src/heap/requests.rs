@@ -53,7 +53,8 @@ impl Attempt {
 }
 
 impl Heap {
-    /// Notes that the handler has returned a response.
+    /// Called when the handler has returned a response. Ends the handler's stage of the attempt, and releases all
+    /// reserved memory except the amount that sending the body is expected to need.
     pub(crate) fn note_response(&self, attempt: &Arc<Attempt>, ending: Ending, now_ns: u64) {
         self.log_waiting_threads(now_ns);
         let mut state = attempt.state();
@@ -70,7 +71,8 @@ impl Heap {
         }
     }
 
-    /// A number that changes while the line of a waiting request moves; `None` if the request does not wait.
+    /// A number that changes whenever the line in which a request waits for memory advances; `None` if the request does
+    /// not wait. A caller compares two values to detect a stalled line.
     pub(crate) fn moves_for(&self, attempt: &Attempt) -> Option<u64> {
         self.gate().moves_for(attempt.seniority)
     }

@@ -25,7 +25,8 @@ mod model;
 
 /// A need of up to `1 / SMALL_PARTS` of the budget is *small*, and does not queue.
 const SMALL_PARTS: u64 = 64;
-/// Up to `1 / LITTLE_PARTS` of the budget counts as *little*. The small tasks of one class may hold that much together.
+/// Up to `1 / LITTLE_PARTS` of the budget counts as *little*. For example, tasks with small needs skip the queue only
+/// while their class holds no more than this.
 pub(super) const LITTLE_PARTS: u64 = 16;
 /// Small requests, and a request that runs alone, may exceed the budget by `1 / HEADROOM_PARTS` of it.
 const HEADROOM_PARTS: u64 = 5;
@@ -50,7 +51,8 @@ pub(crate) struct Claim {
     pub(crate) class_bytes: u64,
     /// Whether the task is a request that can still be refused with a 503.
     pub(crate) may_refuse: bool,
-    /// Whether the task runs as a [trial](TRIAL_NS).
+    /// Whether the task runs as a [trial](TRIAL_NS): the need of its class is unknown, so only a few such tasks may run
+    /// at once.
     pub(crate) is_trial: bool,
 }
 
@@ -125,7 +127,8 @@ struct ClassSums {
     with_clients_bytes: u64,
     bodies_bytes: u64,
     trials: u64,
-    /// When the first of the running trials began, and the heap outside of tasks then.
+    /// When the first of the running trials began, and the size of the heap outside of tasks then. A trial is a task
+    /// that runs while the need of its class is still unknown.
     trials_began: (u64, u64),
 }
 
@@ -140,7 +143,8 @@ pub(crate) struct Gate<T> {
     /// The holders that were allowed to continue beyond the budget.
     beyond: BTreeSet<Seniority>,
     classes: BTreeMap<usize, ClassSums>,
-    /// The sums of [`Waiter::given_bytes`] and [`Hold::outside_bytes`].
+    /// Two totals: the bytes that waiting tasks have already reserved in the budget (`given_bytes`), and the bytes that
+    /// started tasks hold for their work on other threads (`outside_bytes`).
     given_bytes: u64,
     outside_bytes: u64,
     /// The heap outside of tasks that no forecast explains.
@@ -320,8 +324,8 @@ impl<T: Claimant> Gate<T> {
         self.holders.get(&key).is_some_and(|it| it.hold.is_trial)
     }
 
-    /// Whether the candidate fits, and leaves enough room for the first of the `heads` once the tasks senior to that head
-    /// have ended.
+    /// Whether the candidate fits into the budget without delaying the most senior waiter, the first of `heads`. That
+    /// waiter must still fit once the tasks senior to it have ended.
     fn has_turn(&self, it: &Candidate, heads: &[Candidate], at: &Situation<'_>) -> bool {
         let mut earlier = heads.iter().take_while(|head| head.key < it.key);
         let kept_bytes = earlier.find(|first| self.could_run_alone(first, at)).map_or(0, |first| {
@@ -374,8 +378,8 @@ impl<T: Claimant> Gate<T> {
             + (self.foreign_bytes + self.outside_bytes).saturating_sub(at.load.outside_bytes)
     }
 
-    /// The memory that counts against the budget for this candidate. For a task that cannot be refused, foreign heap counts
-    /// as at most three quarters of the budget.
+    /// The memory that counts against the budget for this candidate. For a task that cannot be refused, heap outside of
+    /// tasks that no forecast explains counts as at most three quarters of the budget.
     fn used_bytes(&self, it: &Candidate, at: &Situation<'_>) -> u64 {
         let Load { limit_bytes, used_bytes, spare_bytes, .. } = at.load;
         let foreign_bytes_max =

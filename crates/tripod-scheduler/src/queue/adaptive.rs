@@ -28,9 +28,10 @@ use observed_durations::ObservedDurations;
 use peak::Peak;
 use simulated_schedule::{SimulatedSchedule, SimulatedTask};
 
-/// The comparison fades over this many ended tasks.
+/// The comparison of the two orders covers about this many ended tasks; older tasks gradually lose their weight.
 const WINDOW: f64 = 2000.0;
-/// The share of the total time that shortest first must save to be chosen, and may cost before it is given up.
+/// Shortest first is chosen once it would save this share of the tasks' total time. It is given up once it costs this
+/// share more than the order of arrival.
 const MARGIN: f64 = 0.05;
 /// How many tasks must end before the order can change for the first time, and before shortest first is tried again.
 const ENDS_MIN: u32 = 200;
@@ -205,7 +206,8 @@ impl Adaptive {
         (place.started_ns != NEVER).then_some(place.started_ns)
     }
 
-    /// Returns the length of a task with this forecast. Without one, the mean of all tasks counts.
+    /// Converts a forecast to a step on the logarithmic scale of durations. Without a forecast, the mean duration of
+    /// all tasks is used.
     pub(super) fn length(&self, expected_ns: Option<u64>) -> Magnitude {
         Magnitude::of(expected_ns.unwrap_or_else(|| self.observed.mean_ns()))
     }
@@ -221,7 +223,7 @@ impl Adaptive {
         record
     }
 
-    /// Records that a task has started.
+    /// Advances the simulations to `now`, and records that a task has really started.
     pub(super) fn start(&mut self, now: u64, record: u32) {
         self.advance(now);
         self.records[record].started_ns = now;
@@ -232,13 +234,14 @@ impl Adaptive {
         self.conclude(record, 0);
     }
 
-    /// Records that a start was taken back.
+    /// Records that a task that was about to start went back to waiting. It counts as having run for no time.
     pub(super) fn turn_back(&mut self, now: u64, record: u32) {
         self.advance(now);
         self.conclude(record, 0);
     }
 
-    /// Records that a running task has ended.
+    /// Learns the run time of a task that has ended, and switches between shortest first and order of arrival if the
+    /// other order has become better.
     pub(super) fn end(&mut self, now: u64, record: u32) {
         self.advance(now);
         let Record { length, started_ns, .. } = self.records[record];

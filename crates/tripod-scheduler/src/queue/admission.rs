@@ -16,7 +16,8 @@ use crate::queue::lifecycle::{Event, State};
 /// The bit that marks a timer's key as the number of a limiter. Keys without this bit are the slots of tasks.
 pub(super) const LIMITER_TIMER: u32 = 1 << 31;
 
-/// How many smaller tasks may overtake the task that has waited longest for memory.
+/// How many smaller tasks may overtake the task that has waited longest for memory. After that, only tasks of a higher
+/// priority may.
 pub(super) const OVERTAKES_MAX: u32 = 16;
 
 /// How many tasks a limiter admits at once. Each of them admits more when it starts.
@@ -49,7 +50,8 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Queues a task with limiters, where it counts as one of priority `rank`.
+    /// Puts a task into the ready queue, and counts it as queued at the limiters of its kind and key. At those limiters
+    /// it counts with the priority `rank`.
     pub(super) fn enqueue_as(&mut self, slot: u32, rank: Priority) {
         let candidate = Candidate { priority: rank, ..self.slots[slot].candidate() };
         self.limiters.for_each(self.slots[slot].limiter_ids(), |limit| limit.add_queued(candidate));
@@ -88,7 +90,8 @@ impl<P: Copy> Queue<P> {
         (cold.lacks_memory() && !self.may_ask_for_memory(slot)).then_some(Hold::Memory)
     }
 
-    /// Sets aside a task that cannot start now.
+    /// Throttles a task that cannot start now: it waits outside of the ready queue for the reason in `hold`. Other
+    /// tasks may be queued in its place.
     pub(super) fn throttle(&mut self, now: u64, slot: u32, hold: Hold) {
         self.step(now, slot, Event::Refused);
         self.hold_at(now, slot, hold);
@@ -126,7 +129,7 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Takes out a throttled task.
+    /// Removes a throttled task from the list in which it waits for a limiter or for memory.
     pub(super) fn unhold(&mut self, slot: u32) {
         let hold = self.slots[slot].cold.as_deref_mut().and_then(|cold| cold.hold.take());
         match hold {
@@ -146,7 +149,8 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Returns the permits that a running task had from its limiters.
+    /// Frees the permits that a running task had at the limiters of its kind and key, and queues throttled tasks that
+    /// now have room.
     pub(super) fn leave_limiters(&mut self, now: u64, slot: u32) {
         let limiter_ids = self.slots[slot].limiter_ids();
         self.limiters.for_each(limiter_ids, Limit::leave);
@@ -228,7 +232,8 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Called when the timer of a limiter has fired.
+    /// Handles the timer of a limiter: queues the tasks that its rate allows now, or removes the limiter if it belongs
+    /// to a key without tasks.
     pub(super) fn on_limiter_timer(&mut self, now: u64, limiter: u32) {
         *self.limiters.timer(limiter) = Timer::NONE;
         if !self.limiters.is_of_key(limiter) {
@@ -326,7 +331,7 @@ impl<P: Copy> Queue<P> {
         self.memory_waiters.iter().rev().find_map(List::first)
     }
 
-    /// Takes a start back because there is no memory. The task now waits for memory.
+    /// Undoes the start of a task because its memory is not free. The task now waits for memory.
     ///
     /// Returns false if the task was told to stop in the meantime. It must then be polled, so that it ends.
     pub(crate) fn return_for_memory(
@@ -338,7 +343,8 @@ impl<P: Copy> Queue<P> {
         self.take_start_back(now, id, Hold::Memory, effects)
     }
 
-    /// Like `return_for_memory`, for a task that has its reservation but no room for its heap.
+    /// Undoes the start of a task that has its reservation but no room for its heap. The task now waits for that room.
+    /// Returns false if the task was told to stop in the meantime.
     pub(crate) fn return_for_heap(
         &mut self,
         now: u64,

@@ -14,7 +14,8 @@ use super::slots::NONE;
 const BLOCK_BITS: u32 = 10;
 const BLOCK: usize = 1 << BLOCK_BITS;
 
-/// This many gaps are always allowed, however few tasks there are.
+/// Gaps are the places of tasks that have left from the middle of the queue. Once there are this many more gaps than
+/// tasks, the tasks are moved together.
 const GAPS_FREE: usize = 4 * BLOCK;
 
 #[derive(Debug)]

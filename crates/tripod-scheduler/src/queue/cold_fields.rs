@@ -32,16 +32,16 @@ pub(super) enum Hold {
 #[derive(Clone, Debug)]
 pub(crate) struct ColdFields {
     pub(crate) memory_bytes: u64,
-    /// When the task should start.
+    /// The time by which the task should start. It only affects the order of tasks.
     pub(crate) deadline_ns: u64,
-    /// When the task may start.
+    /// The earliest time at which the task may start.
     pub(crate) run_at_ns: u64,
     /// When the task expires unless it has started.
     pub(crate) expires_ns: u64,
-    /// When the task must have ended.
+    /// The time by which the task must have ended; otherwise it times out.
     pub(crate) end_ns: u64,
     pub(crate) tenant: Option<Arc<str>>,
-    /// How many turns of its tenant the task costs.
+    /// How much of its tenant's share the task uses up, when tenants take turns.
     pub(crate) cost: u32,
     /// The limiter of the task's kind.
     pub(crate) kind: Option<u32>,
@@ -60,8 +60,8 @@ pub(crate) struct ColdFields {
     /// The forecast of the task's duration, if there is one.
     pub(crate) expected_ns: Option<u64>,
 
-    /// The task's expected length, while it is queued by length. `record` is the number of its record in the
-    /// comparison of orders.
+    /// The task's expected duration, while it is queued by that duration. `record` identifies the task in the
+    /// simulations that compare shortest first with order of arrival.
     pub(super) length: Option<Magnitude>,
     pub(super) record: u32,
     /// The number of the queue of the task's tenant.

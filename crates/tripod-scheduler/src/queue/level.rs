@@ -18,7 +18,8 @@ use super::by_length::ByLength;
 use super::slots::{List, NONE, Slots};
 use super::sorted::Sorted;
 
-/// How many empty queues of tenants are kept.
+/// When the last tenant leaves, the empty queues are kept for reuse if there are at most this many. Otherwise all are
+/// freed.
 const TENANTS_KEPT: usize = 64;
 
 /// How many tasks ahead the processor prefetches.
@@ -307,7 +308,8 @@ impl Level {
         self.common.push(slots, slot);
     }
 
-    /// Appends a new task without cold fields, and returns the ticket for its entry.
+    /// Appends a new task that has none of the rarely used options in `ColdFields`. Returns its ticket, which is its
+    /// place in the order of arrival.
     #[inline]
     pub(super) fn join(&mut self, slot: u32, now: u64) -> u32 {
         self.len += 1;

@@ -163,7 +163,8 @@ impl Limit {
         self.running += 1;
     }
 
-    /// Like [`leave`](Self::leave), for a task that did not start after all.
+    /// Frees the permit of a task that did not start after all. Unlike [`leave`](Self::leave), it also refunds the
+    /// start to the rate limit.
     pub(super) fn turn_back(&mut self) {
         self.running -= 1;
         if let Some(rate_limiter) = &mut self.rate_limiter {
@@ -386,7 +387,8 @@ impl Limiters {
         self.get_mut(limiter).group_mut(kind, executor)
     }
 
-    /// For a task that has a key and waits for its kind, returns the `sent` bits of its group at the key's limiter.
+    /// For a task that has a key and waits for its kind, returns the `sent` bits of its group at the key's limiter. A
+    /// set bit holds back the group's other tasks of that priority.
     fn sent_from<P>(
         &mut self,
         slots: &Slots<P>,

@@ -18,11 +18,12 @@ use super::slots::{Executor, TaskId};
 use super::{Cause, Effect, Queue};
 use crate::queue::lifecycle::{Event, State};
 
-/// How deep a chain of awaited tasks is followed when a lender gets its permits back. Every task on the way has
-/// started, so it looks for a permit itself when it awaits another task.
+/// The search for a task that can start with lent permits follows a chain of awaited tasks to this depth, and then
+/// gives up. That is harmless: every task on the way has started, so it looks for a permit itself when it awaits
+/// another task.
 const DEPTH_MAX: u32 = 32;
 
-/// Something that a task needs to run, and that others lack meanwhile.
+/// A permit that a task needs to run, and that no other task can use meanwhile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Permit {
     Executor,
@@ -133,7 +134,8 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Notes a new member of a family, which a task may await.
+    /// Called when a task joins a family (a group, or the children of a task). If a task awaits the whole family, it
+    /// now awaits the new member too.
     pub(super) fn note_member(&mut self, family: Family, member: TaskId) {
         if let Some(awaiter) = self.loans.families.get(&family) {
             self.add_await(*awaiter, member);

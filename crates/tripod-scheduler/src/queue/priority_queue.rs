@@ -102,7 +102,8 @@ impl PriorityQueue {
         self.adaptive.as_deref()
     }
 
-    /// Registers a task that is about to be queued in the comparison of orders.
+    /// Adds a task that is about to be queued to the simulations of the adaptive order, and stores its expected
+    /// duration. Does nothing if the order is not adaptive.
     fn register<P>(&mut self, slots: &mut Slots<P>, slot: u32) {
         let Some(adaptive) = &mut self.adaptive else { return };
         let entry = &mut slots[slot];
@@ -112,7 +113,7 @@ impl PriorityQueue {
         cold.record = adaptive.arrive(entry.changed_at, entry.priority, length);
     }
 
-    /// Records that a task has left without starting.
+    /// Tells the adaptive order, if there is one, that a task has left the queue without starting.
     pub(super) fn withdraw<P>(&mut self, slots: &mut Slots<P>, slot: u32) {
         let Some(adaptive) = &mut self.adaptive else { return };
         let Some(cold) = slots[slot].cold.as_deref_mut() else { return };
@@ -147,7 +148,8 @@ impl PriorityQueue {
         self.levels[priority.index()].get_or_insert_default().push(slots, slot);
     }
 
-    /// Appends a new task without cold fields that is due at `due_ns`, and returns the ticket for its entry.
+    /// Appends a new task that is due at `due_ns` and has none of the rarely used options in `ColdFields`. Returns its
+    /// ticket, which is its place in the order of arrival.
     #[inline]
     pub(super) fn join(&mut self, slot: u32, priority: Priority, now: u64, due_ns: u64) -> u32 {
         if self.occupied & bit(priority) == 0 {

@@ -91,7 +91,8 @@ impl<P: Copy> Queue<P> {
         self.set_timer(slot, self.waiting_ns(slot));
     }
 
-    /// Unlinks an ended task from its key, its families and the tasks that wait for it, and remembers it.
+    /// Unlinks an ended task from its key and its families, and adds it to the history. Tasks that depend on it are
+    /// unblocked, or cancelled if they needed it to succeed.
     pub(super) fn unlink_related(
         &mut self,
         now: u64,
@@ -144,7 +145,7 @@ impl<P: Copy> Queue<P> {
         }
         let dependents = std::mem::take(&mut cold.dependents);
         cold.after = Vec::new();
-        // Keep the cold fields only if they hold something that a search can show: an error, a kind or labels.
+        // Keep the task's `ColdFields` only if they hold something that a search can show: an error, a kind or labels.
         let is_remarkable =
             cold.error.is_some() || cold.kind_name.is_some() || !cold.labels.is_empty();
         self.slots[slot].cold = is_remarkable.then_some(cold);

@@ -101,7 +101,7 @@ impl Executor {
 pub(super) struct QueueEntry<P> {
     /// The caller's data for the task; `None` once the task has ended.
     pub(super) payload: Option<P>,
-    /// Fields that only some tasks have.
+    /// Options and state that only some tasks have. They are boxed, to keep the entry small.
     pub(super) cold: Option<Box<ColdFields>>,
     /// When the task was submitted, or became due.
     pub(super) queued_at: u64,

@@ -11,7 +11,8 @@ use super::{Cause, Effect, NEVER, Queue};
 use crate::queue::drain::Drain;
 use crate::queue::lifecycle::{Event, Outcome, State};
 
-/// How many timers one [`Queue::tick`] may fire or move, which takes about 50 us.
+/// How many timers one [`Queue::tick`] may fire or move, which takes about 50 us. The remaining timers are left for the
+/// next call.
 const TICK_WORK_MAX: u32 = 512;
 
 impl<P: Copy> Queue<P> {
@@ -116,7 +117,8 @@ impl<P: Copy> Queue<P> {
         self.unlink_related(now, slot, outcome, effects);
     }
 
-    /// Ends a waiting task, but keeps its links to others.
+    /// Ends a waiting task that was already taken out of its list, and asks the caller to discard it. Its links to its
+    /// key, its families and its dependents remain.
     pub(super) fn drop_withdrawn(
         &mut self,
         now: u64,
@@ -229,7 +231,8 @@ impl<P: Copy> Queue<P> {
         }
     }
 
-    /// Returns what happens to a waiting task whose time has passed.
+    /// Returns the event for a waiting task that has run out of time: `Expired` if it had to start by now, and
+    /// otherwise `TimeoutPassed`.
     pub(super) fn late_event(&self, now: u64, slot: u32) -> Event {
         match self.slots[slot].cold.as_deref() {
             Some(cold) if cold.expires_ns <= now => Event::Expired,
@@ -242,7 +245,8 @@ impl<P: Copy> Queue<P> {
         self.wheel.next_ns()
     }
 
-    /// Limits how long a running task may continue: by its timeout, or by its grace after a stop request.
+    /// Limits how long a running task may continue. `due_ns` is the end of its timeout, or of its grace period after a
+    /// stop request.
     pub(crate) fn limit_run(&mut self, id: TaskId, due_ns: u64) {
         if let Some(slot) = self.slots.find(id)
             && matches!(self.slots[slot].state, State::Running | State::Stopping(_))
@@ -277,7 +281,7 @@ impl<P: Copy> Queue<P> {
         self.slots[slot].cold.as_deref().map_or(NEVER, |cold| cold.end_ns)
     }
 
-    /// Returns the next time limit of a waiting task.
+    /// Returns when the timer of a waiting task has to fire next: when the task expires, times out, or ends its delay.
     pub(super) fn waiting_ns(&self, slot: u32) -> u64 {
         let entry = &self.slots[slot];
         let Some(cold) = entry.cold.as_deref() else { return NEVER };
@@ -343,8 +347,8 @@ impl<P: Copy> Queue<P> {
         }
         self.unlist_oldest(slot);
         self.slots[slot].priority = priority;
-        // Give the task cold fields, because the queue assumes that a task without them is younger than all queued
-        // tasks.
+        // Give the task `ColdFields`, even empty ones, because the queue assumes that a task without them is younger
+        // than all queued tasks.
         self.slots[slot].cold.get_or_insert_default();
         self.waiting[earlier.index()] -= 1;
         self.waiting[priority.index()] += 1;

@@ -69,7 +69,7 @@ impl Window {
         self.mean.exp()
     }
 
-    /// Whether the limit was reached, or nearly.
+    /// Whether the number of running tasks has reached `limit` during this window, or nearly.
     pub(super) fn has_reached(&self, limit: u32) -> bool {
         f64::from(self.running_max) >= 0.9 * f64::from(limit)
     }

@@ -23,7 +23,8 @@ use crate::heap::{Attempt, Ending};
 /// so the task lasts until nearly all its data is sent.
 const FRAME_BYTES_MAX: usize = 256 << 10;
 
-/// A handler that returns within this time, at its first poll, is instant.
+/// A handler that returns at its first poll and within this time counts as instant. Routes with instant handlers that
+/// need almost no memory are treated like health checks: their requests may use an emergency slot.
 const INSTANT_NS: u64 = 1_000_000;
 
 /// A request that has started.
@@ -87,7 +88,8 @@ impl Running {
         }))
     }
 
-    /// As [`Placeholder::poll`], but reads ahead while the task is paused.
+    /// Polls a future as a part of the request's task, like [`Placeholder::poll`]. While the task is paused, it keeps
+    /// reading the request's body.
     fn poll<R>(
         &mut self,
         cx: &mut Context<'_>,

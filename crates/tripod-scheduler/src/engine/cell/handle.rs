@@ -52,7 +52,8 @@ impl<T> HandleRef<T> {
         if state.load(Ordering::Acquire) & FINALIZED != 0 { self.take() } else { Poll::Pending }
     }
 
-    /// Takes the waker back; false if the task was finalized in the meantime.
+    /// Clears `WAITER`, so that the handle may replace its stored waker. Returns false if the task was finalized in the
+    /// meantime, which means that the result is ready.
     fn withdraw(&self) -> bool {
         let state = &self.task.header().state;
         let before = state.fetch_and(!WAITER, Ordering::AcqRel);

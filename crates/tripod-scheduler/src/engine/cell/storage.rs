@@ -18,7 +18,7 @@ const STEP_BYTES: usize = 64;
 const CLASSES: usize = 16;
 /// How many blocks threads exchange at a time.
 const BATCH: usize = 32;
-/// How many batches of each size an idle scheduler keeps.
+/// How many batches of each size an idle scheduler keeps. It returns the other batches to the allocator.
 const BATCHES_KEPT: usize = 8;
 
 /// How many blocks ahead the processor prefetches.

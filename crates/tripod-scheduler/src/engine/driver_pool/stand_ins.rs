@@ -20,7 +20,8 @@ use tokio::runtime::Handle;
 
 use crate::engine::job::Jobs;
 
-/// For how many ticks of the watchdog stand-ins stay armed after a long poll.
+/// After a long poll, stand-ins may be spawned for this many ticks of the watchdog. After that, none is spawned until
+/// the next long poll.
 const ARMED_TICKS: u32 = 100;
 
 #[derive(Debug, Default)]
@@ -36,13 +37,15 @@ pub(crate) struct StandIns {
 }
 
 impl StandIns {
-    /// Notes that the program blocks in place, and arms the stand-ins. From now on only the passing of ticks disarms them.
+    /// Records that the program uses `block_in_place`, and enables stand-ins (*arms* them). From now on a needless
+    /// stand-in does not disable them; only the passing of ticks does.
     pub(crate) fn expect_blocking(&self) {
         self.expects_blocking.store(true, Relaxed);
         self.arm();
     }
 
-    /// Notes a long poll, and arms the stand-ins. Must be called on the thread that ran the poll.
+    /// Records that this thread ran a long poll, and enables stand-ins for a while. Must be called on the thread that
+    /// ran the poll.
     pub(crate) fn note_long_poll(&self, drivers: usize) {
         if !self.expects_blocking.load(Relaxed) {
             let mut threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);

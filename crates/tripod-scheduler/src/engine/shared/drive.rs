@@ -35,7 +35,7 @@ impl Shared {
         self.run_deferred(deferred);
     }
 
-    /// Finalizes the `completed` tasks.
+    /// Records the ends of a driver's `completed` tasks in the queue, which frees their permits.
     #[inline]
     pub(crate) fn hand_in(
         &self,
@@ -59,7 +59,7 @@ impl Shared {
         self.begin(&starts.pop()?)
     }
 
-    /// Wakes a driver or calls a stand-in, if any task could be polled.
+    /// If any task could be polled, wakes a driver, or spawns a stand-in to poll in place of blocked drivers.
     pub(crate) fn wake_for_work(&self) {
         if self.has_work() {
             self.drivers.wake_one();

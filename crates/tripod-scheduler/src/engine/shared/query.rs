@@ -68,8 +68,8 @@ impl Shared {
         }
     }
 
-    /// Locks the state, after adding all tasks that arrived and recording all that ended. The caller must only read
-    /// the state.
+    /// Locks the state, after bringing it up to date with all tasks that were submitted or have ended. The caller must
+    /// only read the state.
     pub(crate) fn current_state(&self) -> MutexGuard<'_, SchedulerState> {
         self.finalize_all();
         self.state()

@@ -43,7 +43,8 @@ impl Shared {
         Some(token)
     }
 
-    /// Counts a poll that blocked a worker of the runtime for a long time.
+    /// Handles a poll that blocked a worker of the runtime for a long time. Counts it in the metrics, keeps it if it is
+    /// the longest so far, and enables stand-ins, which poll tasks while all drivers are blocked.
     #[cold]
     pub(crate) fn note_long_poll(
         &self,
@@ -192,7 +193,7 @@ impl Shared {
         live
     }
 
-    /// Drops all running tasks, without waiting for their grace.
+    /// Drops all running tasks, without waiting for their grace periods to end.
     pub(crate) fn abort_all(&self) {
         for task in self.running_tasks(Executor::Driver) {
             if let Some(token) = task.abort() {

@@ -15,7 +15,8 @@ use super::{
     Candidate, Claimant, Gate, LITTLE_PARTS, SMALL_PARTS, Seniority, Situation, ceiling_bytes,
 };
 
-/// A line that has not moved for this long counts as stalled. Most queries take less time, and most clients wait longer.
+/// A line of waiting tasks that has not moved for this long counts as stalled: a paused task then continues beyond the
+/// budget, and a waiting request is refused. Most queries take less time, and most clients wait longer.
 pub(crate) const STALL_NS: u64 = 5_000_000_000;
 /// The short wait before going beyond the budget. During it, a consumer may free the memory that earlier tasks have left.
 const SETTLE_NS: u64 = 1_000_000_000;

@@ -93,7 +93,8 @@ impl<T: Claimant> Gate<T> {
         }
     }
 
-    /// Notes that a task has done its work.
+    /// Called when a task has done its work. This counts as progress for the lines that wait behind the task, and so
+    /// restarts their stall timers.
     pub(crate) fn note_done(&mut self, key: Seniority, now_ns: u64) {
         if !self.waiters.contains_key(&key) {
             self.note_move(key.1, now_ns);
@@ -117,7 +118,7 @@ impl<T: Claimant> Gate<T> {
         }
     }
 
-    /// Marks as moved each line whose first task did not arrive before the task with the number `arrival`.
+    /// Restarts the stall timer of each line whose first task arrived with the number `arrival` or later.
     fn note_move(&mut self, arrival: u64, now_ns: u64) {
         let behind = self
             .lines
@@ -126,7 +127,8 @@ impl<T: Claimant> Gate<T> {
         behind.for_each(|line| line.moved_ns = now_ns);
     }
 
-    /// A number that changes while the line of a waiter moves; `None` if the task does not wait.
+    /// When the line of a waiting task last moved, or when the task began to wait if that is later; `None` if the task
+    /// does not wait. Callers only check whether the value has changed.
     #[cfg(any(test, feature = "tower"))]
     pub(crate) fn moves_for(&self, key: Seniority) -> Option<u64> {
         self.waiters.contains_key(&key).then(|| self.still_since_ns(key))

@@ -8,7 +8,7 @@ use tripod_model::Magnitude;
 /// The mean follows a change within about this many tasks.
 const TASKS_IN_MEAN: u64 = 100;
 
-/// How many lengths form a class, so that each has enough tasks for a mean.
+/// How many adjacent steps on the scale of expected durations share one mean, so that each mean has enough tasks.
 const STEPS: usize = 2;
 const CLASSES: usize = Magnitude::COUNT / STEPS;
 
