@@ -25,31 +25,35 @@ use crate::cache::guard::{CREDITS, Guard, MAGAZINES, Revoked};
 use crate::sync::{AtomicPtr, AtomicU32, AtomicU64, Ordering};
 use crate::sys::heap::{self, Shared};
 
-/// The newest buffer of a magazine at the collector's last sample, and how many buffers had been acquired by then.
+/// The newest buffer in a thread's cache for one size class at the collector's last sample, and how many buffers had
+/// been acquired by then.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SeenNewest {
     address: usize,
     acquires: u64,
 }
 
-/// For how many budgets a thread can hold credit at the same time.
+/// For how many budgets a thread can hold credit (released bytes that stay charged, for reuse) at the same time.
+/// Budgets that find no free entry use the engine's lock instead.
 #[cfg(not(loom))]
 const CREDITS_MAX: usize = 16;
 #[cfg(loom)]
 const CREDITS_MAX: usize = 2;
 
-/// The initial limit of a magazine in bytes, not counting the newest buffer.
+/// How many bytes of one size class a thread may cache at first, not counting the newest buffer. Further buffers go to
+/// the shared depot or the arena.
 const FIRST_BYTES: usize = 128 << 10;
 
 /// If a magazine exchanges this many batches with the depot or the arena between two samples of the collector, its
 /// limit doubles. With fewer exchanges their cost does not matter, but the memory held does.
 const GROWTH_EXCHANGES: u32 = 128;
 
-/// The limit of a depot in bytes, for a class with few exchanges.
+/// How many bytes the depot, through which threads exchange buffers, may hold of a class with few exchanges. Further
+/// batches go back to the arena.
 const DEPOT_BYTES: usize = 256 << 10;
 
-/// The highest limit of a magazine for buffers of `size` bytes: enough to make exchanges rare when buffers constantly
-/// move from one thread to another.
+/// The highest limit of a magazine (a thread's cache for one size class) for buffers of `size` bytes. It is enough to
+/// make exchanges rare when buffers constantly move from one thread to another.
 fn limit_max(size: usize) -> usize {
     match size {
         0 => 0,
@@ -60,7 +64,8 @@ fn limit_max(size: usize) -> usize {
     }
 }
 
-/// The initial limit of a magazine: 0 for large buffers, so that a thread keeps little.
+/// The initial limit of a magazine (a thread's cache for one size class): 0 for large buffers, so that a thread keeps
+/// little.
 fn limit_first(size: usize) -> usize {
     (FIRST_BYTES / size.max(1)).min(limit_max(size))
 }
@@ -239,7 +244,8 @@ impl Cache {
         taken
     }
 
-    /// Records that something was taken out of a place, with the engine's lock held.
+    /// Records that a reclaimer has emptied this place of the fast path, so that the cache's thread learns of it later.
+    /// Call this with the engine's lock held.
     fn note_taken(&self, FastSlot(index): FastSlot) {
         let notes = &self.taken[index / 64];
         notes.store(notes.load(Ordering::Relaxed) | 1 << (index % 64), Ordering::Relaxed);
@@ -444,7 +450,7 @@ impl Cache {
         self.credits.iter().for_each(|credit| credit.max.store(0, Ordering::Relaxed));
     }
 
-    /// Undoes [`spend`](Self::spend).
+    /// Adds `bytes` back to the buffer credit of `node`, after [`spend`](Self::spend) has taken them.
     fn refund(&self, node: NodeId, bytes: u64) {
         let own = self.credits[node % CREDITS_MAX].of(CreditKind::Buffers);
         own.store(own.load(Ordering::Relaxed) + bytes, Ordering::Relaxed);
@@ -535,7 +541,8 @@ impl Cache {
         lowest as usize + usize::from(is_rested)
     }
 
-    /// Ends a sample of `class`. Only for the collector.
+    /// Ends the collector's sample of `class`: resets its count of exchanges, and lowers its limit if `is_unneeded`.
+    /// Only for the collector.
     pub(crate) fn end_sample(&self, class: usize, is_unneeded: bool) {
         self.magazines[class].end_sample(is_unneeded);
     }
@@ -599,7 +606,8 @@ impl MagazineAccess<'_> {
         (batch.len() > 0).then_some(batch)
     }
 
-    /// Counts a batch that was added.
+    /// Counts the refill of the magazine as an exchange with the depot or the arena. Frequent exchanges double the
+    /// magazine's limit.
     pub(crate) fn refilled(&self) {
         self.magazine.exchanged();
     }
@@ -801,7 +809,8 @@ fn take_back(newest: &AtomicPtr<u8>) -> bool {
     newest.swap(std::ptr::null_mut(), Ordering::Relaxed).is_null()
 }
 
-/// Like [`take_back`], for bytes.
+/// Takes back the reserved bytes that the thread has stored while the fast path was closed. Returns true if a reclaimer
+/// has already taken them.
 #[cold]
 #[inline(never)]
 fn take_bytes_back(last: &AtomicU64) -> bool {
@@ -822,7 +831,7 @@ fn set(place: &AtomicPtr<u8>, slot: *mut u8) {
     }
 }
 
-/// Like [`set`], for bytes.
+/// Stores `bytes` into a place that a reclaimer swaps, with the ordering that [`set`] explains.
 #[inline(always)]
 fn set_u64(place: &AtomicU64, bytes: u64) {
     if cfg!(loom) {

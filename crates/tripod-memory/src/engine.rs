@@ -82,7 +82,8 @@ pub(crate) struct Engine {
     layouts: Box<[ClassLayout]>,
     depots: Box<[OnceLock<Box<Depot>>]>,
     state: Mutex<State>,
-    /// Signalled when leaving bytes are back with the system, and when a thread has yielded cached memory.
+    /// Signalled when bytes that were being discarded are back with the system, and when a thread has handed its cached
+    /// memory back.
     changed: Condvar,
     pub(crate) meter: Meter,
     pub(crate) ttl: collect::Ttl,
@@ -117,7 +118,8 @@ struct State {
     records: Vec<Arc<Record>>,
     children: BTreeMap<(NodeId, Arc<str>), NodeId>,
     caches: Vec<Registered>,
-    /// The flags of [`guard`](crate::cache::guard) that are revoked on every cache.
+    /// The parts that are revoked on every thread's cache, so that the threads may not use them. These are flags of
+    /// [`guard`](crate::cache::guard).
     level: u32,
     /// How many running operations need all caches to stay revoked.
     holds: u32,
@@ -563,8 +565,8 @@ impl Engine {
         self.finish(state);
     }
 
-    /// Like [`discharge`](Self::discharge), but it also opens a credit entry, so that the thread can keep the next
-    /// bytes that it releases as credit.
+    /// Releases the charge of a buffer, like [`discharge`](Self::discharge). It also opens a credit entry, so that the
+    /// thread can keep the next bytes that it releases and reuse them without the lock.
     fn discharge_and_open_credit(
         &self,
         cache: Option<&Cache>,
@@ -621,7 +623,8 @@ impl State {
         has_children || Arc::strong_count(record) > 2 || record.empties.load(Ordering::Relaxed) > 0
     }
 
-    /// Releases the charge of a buffer. The root counts committed memory instead.
+    /// Releases the charge of a buffer at `node` and above. Does nothing for the root, which counts committed memory
+    /// instead of buffers.
     fn release_buffer(&mut self, node: NodeId, bytes: u64) {
         if node != ROOT {
             self.ledger.release(Charge::Used, node, bytes);

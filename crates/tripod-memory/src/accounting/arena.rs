@@ -61,8 +61,8 @@ pub(crate) struct SizeClassArena {
     low_watermarks: LowWatermarks,
 }
 
-/// Totals of an arena. A span is either committed, leaving or vacant. The ledger is charged `committed_bytes +
-/// leaving_bytes`.
+/// Totals of an arena. A span is either committed, leaving (being returned to the system) or vacant. The ledger is
+/// charged `committed_bytes + leaving_bytes`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ArenaSums {
     pub(crate) committed_bytes: u64,
@@ -87,7 +87,7 @@ pub(crate) struct Leaving {
     pub(crate) len_bytes: usize,
 }
 
-/// The result of [`SizeClassArena::left`].
+/// The memory that was returned to the system, as [`SizeClassArena::left`] reports it.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use = "a region handed back is mapped until its receiver unmaps it"]
 pub(crate) struct Left {
@@ -212,7 +212,8 @@ impl SizeClassArena {
         }
     }
 
-    /// Ends the current interval of the low watermarks. The interval has lasted for `samples` sampling periods.
+    /// Closes the current sample of the low watermark, the lowest number of idle spans, and begins a new one. The
+    /// sample has lasted for `samples` sampling periods.
     pub(crate) fn sample(&mut self, samples: u64) {
         self.low_watermarks.sample(samples, self.totals.idle_spans);
     }
@@ -336,7 +337,7 @@ impl SizeClassArena {
         result
     }
 
-    /// Updates the region's position in every order.
+    /// Updates the region's position in each of the sorted sets by which the arena chooses regions.
     fn refile(&mut self, RegionId(id): RegionId) {
         let region = self.regions[id as usize].as_mut().expect("the caller has just accessed it");
         let belongs = region.belongs(&self.layout);

@@ -172,7 +172,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Returns the result that [`Ledger::take`] would return, without charging anything.
+    /// Checks whether there is room to charge `bytes` to `node`, as [`Ledger::take`] does, but charges nothing.
     pub(crate) fn check(&self, charge: Charge, node: NodeId, bytes: u64) -> Result<(), Refusal> {
         self.check_satisfiable(node, bytes)?;
         let full = self.path(node).find(|&step| charge.counts_at(step) && self.room(step) < bytes);
@@ -235,7 +235,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Undoes [`Ledger::commit`], after `bytes` were returned to the system.
+    /// Stops counting `bytes` at the root, after they were returned to the system. It undoes [`Ledger::commit`].
     pub(crate) fn uncommit(&mut self, bytes: u64) {
         assert!(bytes <= self.committed, "only committed bytes are returned");
         self.committed -= bytes;
@@ -259,7 +259,7 @@ impl Ledger {
         self.nodes[node].charged
     }
 
-    /// The highest value of [`Ledger::charged`] so far.
+    /// The most bytes that have counted at `node` at any one time.
     pub(crate) fn node_peak(&self, node: NodeId) -> u64 {
         self.nodes[node].peak
     }

@@ -76,7 +76,8 @@ pub(crate) struct Queue<W> {
     lists: BTreeMap<(NodeId, bool), BTreeSet<Ticket>>,
     /// The first waiter of each list in `lists`.
     heads: BTreeSet<Ticket>,
-    /// The requests that go before all others, for as long as they fit.
+    /// The requests that were moved to the front to get a stuck queue moving. They go before all others, for as long as
+    /// they fit.
     urged: BTreeSet<Ticket>,
     arrivals: u64,
     turns: Turns,
@@ -172,8 +173,8 @@ impl<W> Default for Queue<W> {
 
 /// The rule that decides which request is next.
 impl<W> Queue<W> {
-    /// Decides which requests get memory next. It looks at the urged requests, and then at the first request of each
-    /// list, in queue order.
+    /// Decides which requests get memory next. It looks at the requests in `urged`, which were moved to the front, and
+    /// then at the first request of each list, in queue order.
     pub(crate) fn plan(&mut self, supply: Supply<'_>) -> Plan {
         self.urged.retain(|ticket| supply.shortage(self.waiters[ticket].request).is_none());
         let mut plan = Plan::default();
@@ -238,7 +239,8 @@ impl<W> Queue<W> {
     }
 
     /// Returns the budget at which waiting requests hold back the request `new`, if there is one. A caller that cannot
-    /// wait does not have to leave room for other lines, except during a strict turn.
+    /// wait does not have to leave room for other lines, except during a strict turn, in which no request may pass the
+    /// first one.
     pub(crate) fn obstacle(
         &mut self,
         new: Request,

@@ -40,7 +40,7 @@ use self::inner::{Inner, Make, Reset};
 /// The default time to live of idle objects.
 const TTL_DEFAULT: Duration = Duration::from_secs(30);
 
-/// The default limit of idle objects.
+/// The default limit of idle objects. An object that is returned to a full pool is dropped.
 const IDLE_MAX_DEFAULT: usize = 1024;
 
 /// A pool of objects. They are created on demand, reset when they are returned, and dropped when they have been idle

@@ -43,11 +43,12 @@ use crate::sys;
 #[cfg(all(test, loom))]
 mod model;
 
-/// The magazines are revoked.
+/// Set while a reclaimer has taken the cached buffers (the magazines) away from the thread, which may not use them.
 pub(crate) const MAGAZINES: u32 = 1;
-/// The credits are revoked.
+/// Set while a reclaimer has taken the prepaid budget bytes (the credits) away from the thread, which may not use them.
 pub(crate) const CREDITS: u32 = 2;
-/// The thread was busy when its cache was revoked, and yields the memory when it leaves.
+/// The thread was in the middle of an operation when its cache was revoked, and has to hand the memory back to the
+/// engine when that operation ends.
 pub(crate) const PENDING: u32 = 4;
 /// The kernel lacks `membarrier`, so the thread executes full fences itself. This never changes.
 const SYMMETRIC: u32 = 8;
@@ -171,7 +172,7 @@ impl Guard {
         self.revoked.store(before & !PENDING, Ordering::Release);
     }
 
-    /// The revoked parts.
+    /// The flags of the parts of the cache that its thread may not use at the moment.
     pub(crate) fn revoked(&self) -> u32 {
         self.revoked.load(Ordering::Relaxed) & (MAGAZINES | CREDITS)
     }

@@ -23,17 +23,18 @@ use crate::cache::depot::SampledStates;
 use crate::cache::guard::{MAGAZINES, heavy_fence};
 use crate::sync::MutexGuard;
 
-/// Ticks per time to live.
+/// The collector counts time in ticks. The shortest time to live has this many.
 const TICKS: u64 = 8;
 
-/// For how many ticks memory must be idle. Together with the ticks in which idleness begins and is noticed, that is
-/// one time to live.
+/// Memory that has been idle for this many ticks goes back to the system. Together with the ticks in which idleness
+/// begins and is noticed, that is one time to live.
 const IDLE_TICKS: u64 = 6;
 
 /// How many caches are sampled before the lock is released.
 const CACHES_AT_ONCE: usize = 32;
 
-/// The number of the first tick. It is well above 0, so that a stamp can lie before it.
+/// The number of the first tick. It is well above 0, so that the time at which memory became idle can be dated before
+/// it.
 const FIRST_TICK: u64 = 1 << 16;
 
 /// The time to live of each size class.

@@ -38,7 +38,8 @@ const ACCOUNTS_EVERY: Duration = Duration::from_secs(1);
 /// How often spillers are called again while a request waits.
 const SPILL_EVERY: Duration = Duration::from_millis(100);
 
-/// How many times in a row all spillers are called while that helps.
+/// The most rounds in which all spillers are called in a row. Memory that is still missing then has to wait for the
+/// next collection.
 const ROUNDS_MAX: usize = 16;
 
 /// Everything that the collector looks after besides idle memory.
@@ -206,7 +207,7 @@ impl Engine {
         }
     }
 
-    /// The latest memory pressure; see [`PressureMonitor::current`].
+    /// The latest memory pressure. If the latest sample is outdated, the budget is sampled again first.
     pub(crate) fn pressure(&self) -> Pressure {
         self.housekeeping.pressure.current(Instant::now(), || self.budget_use())
     }

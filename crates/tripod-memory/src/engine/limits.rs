@@ -60,7 +60,8 @@ impl Engine {
         self.report_shortage();
     }
 
-    /// Tells the pressure monitor and the spillers that a limit or an overdraft is new.
+    /// Called after a limit has changed or an overdraft has begun. Marks the sampled memory pressure as outdated, and
+    /// wakes the collector if a subscriber or a spiller has to react.
     pub(super) fn report_shortage(&self) {
         self.housekeeping.pressure.outdate();
         self.wake_for_waiters();

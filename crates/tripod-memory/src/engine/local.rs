@@ -59,7 +59,8 @@ pub(crate) fn with_cache<R>(entry: u8, work: impl FnOnce(&Cache) -> R) -> Option
     unsafe { cache.as_ref() }.map(work)
 }
 
-/// Yields the memory that was revoked while the calling thread was busy in its cache of the engine with this `entry`.
+/// Hands cached memory back to the engine with this `entry`. A reclaimer asked for that memory while the calling thread
+/// was in the middle of using its cache.
 ///
 /// Yielding wakes tasks, which may end the engine and the cache. Both are kept alive until this function returns, and
 /// the caller borrows neither.

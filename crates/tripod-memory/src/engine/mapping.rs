@@ -45,7 +45,7 @@ pub(super) fn discard(leaving: &Leaving) {
     discard_part(leaving, 0, leaving.len_bytes);
 }
 
-/// Like [`discard`], for `len` bytes starting at `from`.
+/// Discards `len` bytes of a run of spans, starting at the offset `from`. They read as zeroes afterwards.
 pub(super) fn discard_part(leaving: &Leaving, from: usize, len: usize) {
     debug_assert!(from + len <= leaving.len_bytes);
     // SAFETY: leaving spans are within their region.

@@ -12,13 +12,13 @@ use crate::cache::CreditKind;
 use crate::cache::guard::{CREDITS, MAGAZINES, heavy_fence};
 use crate::sync::MutexGuard;
 
-/// The most bytes that one system call returns.
+/// The most bytes that one system call gives back to the system. More memory takes several calls.
 pub(super) const DISCARD_BYTES_MAX: usize = 2 << 20;
 
 /// Each time this many bytes have been newly committed, as much idle memory is returned to the system.
 const DEBT_BYTES: u64 = 256 << 10;
 
-/// Higher than any stamp of idle memory.
+/// A time that is later than any time at which memory became idle, so that it selects idle memory of every age.
 pub(super) const ANY_AGE: u64 = u64::MAX;
 
 /// A run of spans that is being returned to the system.
@@ -62,7 +62,8 @@ impl Engine {
         }
     }
 
-    /// Revokes all caches and waits until their threads have yielded them. The caller lowers `holds` afterwards.
+    /// Takes the cached memory of all threads, and waits until busy threads have handed theirs back. The caches stay
+    /// disabled until the caller lowers `holds`.
     pub(super) fn hold_caches<'a>(
         &self,
         mut state: MutexGuard<'a, State>,
@@ -159,7 +160,8 @@ impl Engine {
         state
     }
 
-    /// Ends a change: grants requests and adjusts caches, then wakes the granted waiters.
+    /// Completes a change of the state, and releases the lock. Grants the waiting requests that now fit, revokes or
+    /// restores the threads' caches, and returns idle memory that is in the way. Then wakes the granted waiters.
     pub(super) fn finish<'a>(&'a self, mut state: MutexGuard<'a, State>) {
         loop {
             if state.adjust_level() {
@@ -250,7 +252,8 @@ impl State {
         }
     }
 
-    /// Takes the parts in `flags` from each cache; busy threads yield them themselves.
+    /// Takes the parts in `flags` (buffers, credits or both) from each thread's cache. A thread that is using its cache
+    /// at the moment hands them back itself.
     fn reclaim(&mut self, flags: u32) {
         for registered in &self.caches {
             registered.cache.guard.revoke(flags);
@@ -330,7 +333,8 @@ impl State {
         })
     }
 
-    /// Like [`choose_eviction`](Self::choose_eviction), for one class.
+    /// Chooses a run of idle spans of one size class to discard; [`choose_eviction`](Self::choose_eviction) chooses
+    /// among all classes.
     pub(super) fn choose_of(
         &mut self,
         class: usize,

@@ -146,8 +146,8 @@ impl Record {
         self.limit_status.limit_bytes()
     }
 
-    /// The most credit that a thread may have: a small share, so that credits of many threads leave most of the
-    /// budget free.
+    /// The most released bytes that a thread may keep charged to this budget for reuse (its *credit*). This is a small
+    /// share, so that the credits of many threads leave most of the budget free.
     pub(crate) fn credit_max(&self) -> u32 {
         (self.limit_bytes() / 32).min(16 << 20) as u32
     }

@@ -33,7 +33,8 @@ impl Engine {
         Some((engine, cache))
     }
 
-    /// Removes everything from the cache of a thread that ends.
+    /// Unregisters the cache of a thread that ends. Its buffers, credits and counters go to the engine, and waiting
+    /// requests that now fit are granted.
     pub(crate) fn retire(&self, cache: &Shared<Cache>) {
         let mut state = self.lock();
         state.caches.retain(|registered| !Shared::is_same(&registered.cache, cache));
@@ -66,7 +67,7 @@ impl Engine {
         cache.open(Some(place))
     }
 
-    /// Yields the memory that was revoked while the thread was busy in its cache.
+    /// If `must_yield`, hands back the cached memory that a reclaimer asked for while this thread was using its cache.
     #[inline(always)]
     pub(crate) fn yield_revoked(&self, cache: &Cache, must_yield: bool) {
         if must_yield {

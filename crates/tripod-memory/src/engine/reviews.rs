@@ -13,7 +13,7 @@ use crate::sync::MutexGuard;
 
 /// How often the queue is reviewed while requests wait.
 pub const REVIEW_EVERY: Duration = Duration::from_nanos(TURN_NS / 4);
-/// How many budgets a report names.
+/// A report of a stuck queue names at most this many of the budgets that hold memory.
 const NAMED_BUDGETS: usize = 5;
 
 /// The interface of a scheduler, which knows which tasks wait and which hold reservations. The engine holds no lock
@@ -43,7 +43,8 @@ pub struct WaitingRequest {
     pub first_leaves_bytes: u64,
     /// Whether the request has waited for at least a second.
     pub has_had_a_turn: bool,
-    /// Whether the queue is stuck at one of the request's budgets, and is in an open turn there.
+    /// Whether the queue is stuck at one of the request's budgets, and currently lets any request that fits pass there
+    /// (an *open turn*).
     pub is_in_open_standstill: bool,
 }
 
@@ -161,7 +162,7 @@ impl Engine {
         }
     }
 
-    /// See [`Queue::urge`](crate::accounting::queue::Queue::urge).
+    /// Lets a waiting request go before all others if it fits, and returns whether it fits.
     pub(crate) fn urge(&self, ticket: Ticket) -> bool {
         let mut state = self.lock();
         let fits = state.with_queue(|queue, supply| queue.urge(ticket, supply));

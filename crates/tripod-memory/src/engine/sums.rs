@@ -161,7 +161,7 @@ impl Engine {
 }
 
 impl State {
-    /// The reserved bytes without the credits of threads.
+    /// The reserved bytes, without the credits: released bytes that threads keep charged for reuse.
     fn reserved(&self) -> u64 {
         let mut credit = 0;
         for known in &self.caches {
@@ -170,7 +170,8 @@ impl State {
         self.ledger.reserved(ROOT).saturating_sub(credit)
     }
 
-    /// The bytes charged to `node`, without the credits of threads there and below.
+    /// The bytes charged to `node`, without the credits there and below: released bytes that threads keep charged for
+    /// reuse.
     fn charged(&self, node: NodeId) -> u64 {
         let mut credit = 0;
         for known in &self.caches {

@@ -31,7 +31,8 @@ pub(super) struct Waiting {
     failures: BTreeMap<Ticket, Failure>,
     /// The wake-ups and statistics to deliver once the lock is released.
     pub(super) notices: Vec<Notice>,
-    /// The values of the [`WaitFlags`].
+    /// The values that were last stored in the [`WaitFlags`]: whether requests wait at the root, and whether any wait
+    /// at all.
     published: [bool; 2],
 }
 
@@ -147,7 +148,8 @@ impl Engine {
         Progress::Waiting
     }
 
-    /// Ends the attempt to acquire a buffer. If `is_done` is false, the request keeps its place in the queue.
+    /// Ends a waiting request's attempt to acquire its buffer, and lets the queue serve the next requests. If `is_done`
+    /// is false, the request keeps its place in the queue.
     pub(crate) fn end_taking(&self, ticket: Ticket, is_done: bool) {
         let mut state = self.lock();
         state.waiting.taking -= 1;

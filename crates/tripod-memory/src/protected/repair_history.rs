@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use super::store::BlockPosition;
 
-/// After how many repairs within [`WINDOW`] a page is retired.
+/// After this many repairs within [`WINDOW`], a page is retired: its block moves to other memory.
 const REPAIRS_MAX: usize = 3;
 const WINDOW: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// How many repairs are remembered, for all pages together.
+/// How many repairs are remembered, for all pages together. Beyond this number, the oldest repair is forgotten.
 const HISTORY_MAX: usize = 1024;
 
 /// The latest repairs.
@@ -39,7 +39,8 @@ impl RepairHistory {
         count >= REPAIRS_MAX && self.left > 0
     }
 
-    /// Records that the page was moved to other memory.
+    /// Called when a page's block was moved to other memory. Forgets the page's repairs, and lowers the number of pages
+    /// that may still be retired.
     pub(super) fn retired(&mut self, page: BlockPosition) {
         self.repairs.retain(|(_, repaired)| *repaired != page);
         self.left = self.left.saturating_sub(1);

@@ -173,7 +173,8 @@ impl Store {
         self.commit_locked(slot.place(), block, &mut lost)
     }
 
-    /// Removes leaked readers of a slot, which nothing can refer to any more.
+    /// Resets the count of a slot's readers to 0. The caller has exclusive access, so any reader that is still counted
+    /// was leaked.
     pub(super) fn release(&self, slot: &mut Slot) {
         self.member(slot.place()).hold.forget_readers();
     }
@@ -209,7 +210,8 @@ impl Store {
         Some((old, parity, Outcome::default()))
     }
 
-    /// Like [`old_parts`](Self::old_parts), after repairing the stripe.
+    /// Repairs the stripe, and then returns the old block and the old parity blocks, as [`old_parts`](Self::old_parts)
+    /// does.
     #[cold]
     fn repaired_parts(
         &self,

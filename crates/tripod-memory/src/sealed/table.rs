@@ -34,7 +34,7 @@ use crate::sys::page_bytes;
 /// The number of slots for shared keys. After each rotation, the next shared key takes an unused one of these slots.
 const SHARED: usize = 8;
 
-/// The highest number of shards. With more threads than this, threads share shards.
+/// The most shards, which are separate lists of free key slots. With more threads than this, threads share shards.
 const SHARDS_MAX: usize = 16;
 
 const KEY_BYTES: usize = size_of::<Key>();

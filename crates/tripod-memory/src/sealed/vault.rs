@@ -19,10 +19,10 @@ use crate::engine::meter::MeterError;
 use crate::sealed::secret::pages::lockable_bytes;
 use crate::sealed::secret::{Denied, PageProtection, SecretError};
 
-/// The default number of slots for keys: 128 KiB.
+/// The default number of slots for keys: 128 KiB. When all are in use, further buffers share a key.
 const KEY_SLOTS_DEFAULT: u32 = 4096;
 
-/// The default limit of secret pages for opened contents.
+/// The default limit of secret pages for opened contents. Opening a buffer fails if it would exceed the limit.
 const OPEN_BYTES_DEFAULT: u64 = 4 << 20;
 
 /// The keys of sealed buffers, in pages that are hidden from the rest of the system.
@@ -228,7 +228,7 @@ impl Inner {
         self.ttl_min.fetch_min(nanos(ttl), Ordering::Relaxed);
     }
 
-    /// Counts a sealing, and informs the collector if the key can expire.
+    /// Counts a sealing in the metrics. If the key can expire, wakes the collector in case it sleeps.
     pub(super) fn note_sealed(&self, len: usize, due: u64) {
         self.meter.sealed(len);
         if due != NEVER {

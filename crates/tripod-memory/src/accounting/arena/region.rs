@@ -14,12 +14,13 @@ use crate::sys::{Base, heap};
 pub(super) struct Region {
     pub(super) base: Base,
     pub(super) counts: Counts,
-    /// The region's positions in the orders of the arena, which maintains them.
+    /// The region's positions in the sorted sets by which the arena chooses regions. The arena maintains them.
     pub(super) filed: Filed,
     /// Whether the region was handed out to be collapsed into huge pages, and none of its spans has been discarded
     /// since.
     pub(super) huge: bool,
-    /// A lower bound for the stamps of idle spans; a scan raises it.
+    /// No idle span of this region has been idle since before this time. The bound may be too low, until a scan raises
+    /// it.
     oldest: u64,
     /// The free slots.
     free: Bits,
@@ -41,7 +42,8 @@ pub(super) struct Counts {
     pub(super) leaving_spans: u32,
 }
 
-/// A region's positions in the orders of the arena; `None` where it is not included.
+/// A region's positions in the sorted sets by which the arena chooses regions; `None` for a set that does not include
+/// it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Filed {
     pub(super) with_free: Option<u8>,
@@ -65,7 +67,8 @@ enum State {
     Leaving,
 }
 
-/// Whether a span with this stamp is old enough; `u64::MAX` accepts every age.
+/// Whether a span that became idle at the time `stamp` is old enough to be returned. An `idle_before` of `u64::MAX`
+/// accepts every age.
 pub(super) fn is_due(stamp: u64, idle_before: u64) -> bool {
     stamp < idle_before || idle_before == u64::MAX
 }
@@ -90,7 +93,7 @@ impl Region {
         })
     }
 
-    /// Returns the positions that the region should have in the orders of the arena, given its current state.
+    /// Returns the positions that the region should have in the arena's sorted sets, given its current state.
     pub(super) fn belongs(&self, layout: &ClassLayout) -> Filed {
         let counts = &self.counts;
         let rank = rank(counts.taken_slots, layout.slots());

@@ -21,9 +21,11 @@ use std::collections::BTreeMap;
 use super::{Queue, Supply, Ticket};
 use crate::accounting::ledger::NodeId;
 
-/// The length of the first turn.
+/// How long the first request waits before the queue first changes the rule for passing it. Later turns double in
+/// length.
 pub(crate) const TURN_NS: u64 = 1_000_000_000;
-/// After this time both remedies have failed, and the wait is reported.
+/// After this time, neither holding back other requests nor letting them pass has helped, and the wait is reported as a
+/// standstill.
 pub(crate) const STANDSTILL_NS: u64 = 8 * TURN_NS;
 
 /// When a request may pass the requests of other lines.
@@ -53,7 +55,7 @@ struct Turn {
     first: Option<(Ticket, u64)>,
     age_ns: u64,
     begins_open: bool,
-    /// Whether the first request is stopped here, and not at a budget above.
+    /// Whether this budget, and not a budget above it, is the one that lacks room for the first request.
     is_its_stop: bool,
     /// Whether the first request would fit if the other lines held nothing.
     is_crowded_out: bool,
@@ -92,7 +94,8 @@ impl Turn {
         }
     }
 
-    /// If the current turn is strict, returns the age of the wait at which the turn began.
+    /// If the current turn is strict, which means that other lines may not pass the first request, returns how long
+    /// that request had waited when the turn began.
     fn strict_from_ns(&self) -> Option<u64> {
         let (first, _) = self.first.filter(|_| self.is_crowded_out)?;
         if first.priority.0 > 0 && self.age_ns < STANDSTILL_NS {

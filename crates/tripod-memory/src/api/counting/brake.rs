@@ -70,8 +70,8 @@ fn error_for(resident_bytes: u64) -> i64 {
     resident_bytes.cast_signed() - counted_bytes().cast_signed()
 }
 
-/// Corrects the count upward, given that `bytes` are resident. Resident bytes beyond the count are believed only after
-/// a trim, because before a trim they may just be the allocator's free pages.
+/// Corrects the estimate of the process's resident memory upward, given that `bytes` are really resident. Bytes beyond
+/// the counted heap are believed only if `is_trimmed`, that is, after the allocator has returned its free pages.
 pub(super) fn note_resident(bytes: u64, is_trimmed: bool) {
     let error = error_for(bytes);
     if is_trimmed && error > 0 {
@@ -81,8 +81,8 @@ pub(super) fn note_resident(bytes: u64, is_trimmed: bool) {
     }
 }
 
-/// Updates this thread's job after its heap outside of tasks has changed by `bytes`. The change is already in the
-/// process's sum.
+/// Called after this thread's heap outside of tasks has changed by `bytes`. A thread with a large heap counts as
+/// running a *job*, and may be made to wait; this begins or ends that job. The change is already in the process's sum.
 pub(super) fn note_change(bytes: i64) {
     JOB_BYTES.set(JOB_BYTES.get().saturating_add_signed(bytes));
     let mark_bytes = MARK_BYTES.load(Relaxed);

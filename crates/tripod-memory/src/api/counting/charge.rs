@@ -15,8 +15,8 @@ use crate::engine::collector;
 use crate::engine::housekeeping::ChargedAccount;
 use crate::sync::try_lock::TryLock;
 
-/// How many times to try growing the reservation. One attempt is not enough, because the free room may change between
-/// two attempts.
+/// How many times to try growing the reservation; bytes that still do not fit stay uncharged until the next collection.
+/// One attempt is not enough, because the free room may change between two attempts.
 const ATTEMPTS: usize = 4;
 
 /// Keeps the bytes of an [`AllocationAccount`] reserved until it is dropped; comes from [`Budget::follow`].

@@ -19,14 +19,17 @@ use tripod_os::memory::{is_mimalloc_global, own_resident_bytes, trim_heap, trim_
 
 use super::brake;
 
-/// The resident size is read from the kernel whenever the heap has grown by the mark divided by this number.
+/// The resident size is read from the kernel whenever the heap has grown by `MARK_BYTES`, the limit on resident memory,
+/// divided by this number.
 const CHECKS_PER_MARK: u64 = 64;
-/// Eager freeing ends when the resident size falls below the mark divided by this number.
+/// Freed pages stop going back to the system at once when the resident size falls below `MARK_BYTES`, the limit on
+/// resident memory, divided by this number.
 const RELAXED_PARTS: u64 = 4;
 /// The smallest block whose pages are returned when it is freed. A smaller block has too few whole pages to be worth a
 /// system call.
 const LARGE_BLOCK_BYTES: usize = 16 << 10;
-/// An eager thread returns its empty pages once it has allocated and freed this much.
+/// While memory is short (freeing is *eager*), a thread returns its empty pages once it has allocated and freed this
+/// much.
 const TURNOVER_BYTES: u64 = 256 << 10;
 
 /// The *mark*: how many bytes the process may have resident; 0 without a limit.
@@ -41,7 +44,7 @@ thread_local! {
     static TURNED_OVER_BYTES: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Sets the mark. Unlike the other functions of this module, it allocates.
+/// Sets how many bytes the process may have resident. Unlike the other functions of this module, it allocates.
 pub(super) fn set_mark(bytes: u64) {
     IS_MIMALLOC.store(is_mimalloc_global(), Relaxed);
     MARK_BYTES.store(bytes, Relaxed);
@@ -70,7 +73,8 @@ pub(super) fn note_end_of_poll() {
     }
 }
 
-/// Notes `bytes` that were just allocated, and may not be touched yet.
+/// Counts `bytes` that were just allocated, and may not be touched yet. After enough growth it reads the resident size,
+/// and makes the allocator return its free pages if the process is about to exceed its limit.
 pub(super) fn note_growth(bytes: u64) {
     let mark_bytes = MARK_BYTES.load(Relaxed);
     if mark_bytes == 0

@@ -15,24 +15,25 @@ use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize};
 /// How many threads can count on separate cache lines.
 const SHARDS: usize = 16;
 
-/// How many bytes a shard collects before it moves them to the total, approximately.
+/// A shard is a partial sum that one or a few threads update. Once it has changed by about this many bytes, they are
+/// added to the shared total.
 const CARRY_BYTES: i64 = 4096;
 
 /// The number of allocated bytes and of allocations.
 pub(super) struct Tally {
     /// The allocated bytes, except the small changes that are still pending in the shards.
     total: AtomicI64,
-    /// The highest total when bytes were moved.
+    /// The highest value of `total` so far. It is updated only when `total` changes, and not for each small allocation.
     peak: AtomicI64,
     shards: [Shard; SHARDS],
 }
 
-/// The changes that one or a few threads have made since the shard was last moved to the total.
+/// A partial sum: the changes that one or a few threads have made, and that are not in the shared total yet.
 #[repr(align(128))]
 struct Shard {
     /// Negative if more was freed than allocated.
     pending: AtomicI64,
-    /// The highest value of `pending` since it was last moved.
+    /// The highest value of `pending` since `pending` was last added to the total.
     high: AtomicI64,
     allocations: AtomicU64,
 }
@@ -99,7 +100,7 @@ impl Tally {
         }
     }
 
-    /// Moves the pending bytes to the total.
+    /// Adds the pending bytes of a shard to the shared total, and resets them to 0.
     #[cold]
     fn carry(&self, shard: &Shard) {
         // Use a swap, so that the bytes are moved only once if two threads share the shard.

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use super::ObjectPoolStats;
 use super::shard::Shard;
 
-/// The highest number of shards, regardless of the number of processors.
+/// The most shards (stacks of idle objects, each with its own lock) in a pool. With more processors than this, they
+/// share shards.
 const SHARDS_MAX: usize = 64;
 
 /// Creates an object.
@@ -72,7 +73,7 @@ impl<T> Inner<T> {
         }
     }
 
-    /// The shard at which the calling thread starts.
+    /// The index of the shard (stack of idle objects) that the calling thread tries first.
     #[inline]
     pub(crate) fn home(&self) -> usize {
         this_thread() & (self.shards.len() - 1)
@@ -165,7 +166,7 @@ impl<T> Inner<T> {
         self.count_dropped();
     }
 
-    /// See [`ObjectPool::collect`](super::ObjectPool::collect).
+    /// Drops up to `max` objects that have been idle for the time to live, and returns how many.
     pub(crate) fn collect(&self, now: Instant, max: usize) -> usize {
         // All shards are sampled first, so that objects left over because of `max` do not look younger.
         self.shards.iter().for_each(|shard| shard.sample(now, self.ttl));

@@ -128,7 +128,7 @@ impl<T> Shard<T> {
         }
     }
 
-    /// Records the idle objects, so that they expire one TTL from now.
+    /// Starts the time to live for the objects that have become idle since the last sample.
     pub(crate) fn sample(&self, now: Instant, ttl: Duration) {
         let mut stack = self.lock();
         let height = stack.idle.len();

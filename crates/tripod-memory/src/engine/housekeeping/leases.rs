@@ -14,7 +14,8 @@ use crate::engine::collector;
 use self::table::LeaseTable;
 pub(crate) use self::table::Refusal;
 
-/// How late the background collector may run, so that it handles many leases at once.
+/// An expired lease may be released up to this much later, so that the background collector handles many leases in one
+/// run.
 const DELAY_MAX: Duration = Duration::from_millis(20);
 
 /// Identifies a leased buffer; comes from [`MemoryManager::lease`](crate::MemoryManager::lease) and

@@ -16,7 +16,8 @@ const INTERVAL_MIN: Duration = Duration::from_millis(1);
 
 /// An object pool as the collector sees it. It ends when its handles are gone and all objects have been returned.
 pub(crate) trait Collect: Send + Sync {
-    /// See [`ObjectPool::collect`](crate::ObjectPool::collect); `None` if the pool no longer exists.
+    /// Drops up to `max` objects that have been idle for the time to live, and returns how many; `None` if the pool no
+    /// longer exists.
     fn collect(&self, now: Instant, max: usize) -> Option<usize>;
 
     /// Drops up to `max` idle objects, however young, and returns how many. `None` if the pool no longer exists.

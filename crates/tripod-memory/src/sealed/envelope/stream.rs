@@ -265,7 +265,8 @@ impl<R: Read> EnvelopeReader<R> {
         self.reader
     }
 
-    /// Verifies one more chunk, unless the end is reached.
+    /// Reads, verifies and decrypts the next chunk, unless the end is reached. After the last chunk it also verifies
+    /// the end of the envelope.
     fn advance(&mut self) -> Result<(), OpenError> {
         match self.state {
             State::AtEnd => return Ok(()),

@@ -98,7 +98,8 @@ impl Password {
         Self::key_of(self.expose(), kdf_params, salt)
     }
 
-    /// Like [`key`](Self::key), with the bytes that editors have added.
+    /// Derives a key like [`key`](Self::key), but from the password as it was read, including any byte-order mark or
+    /// carriage return that an editor has added.
     pub(super) fn key_as_read(
         &self,
         kdf_params: KdfParams,

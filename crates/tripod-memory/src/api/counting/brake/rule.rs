@@ -18,8 +18,8 @@ pub(super) const SETTLED_AFTER: Duration = Duration::from_secs(1);
 /// instance on a lock.
 const PATIENCE: Duration = Duration::from_secs(20);
 const LEAD_PARTS: u64 = 10;
-/// A thread counts as running a *job* once its heap has grown by the mark divided by this number. Other threads never
-/// wait, because they may be logging or shrinking caches.
+/// A thread counts as running a *job* once its heap has grown by the mark (the limit on resident memory) divided by
+/// this number. Other threads never wait, because they may be logging or shrinking caches.
 pub(super) const JOB_PARTS: u64 = 256;
 
 /// How far the process may grow.
@@ -30,8 +30,8 @@ pub(super) struct Room {
 }
 
 impl Room {
-    /// The limit for all threads except the leader. It falls with the number of jobs: the more jobs share the memory,
-    /// the more the leader still needs to finish.
+    /// The limit for all threads except the leader, which is the one thread that may grow further. It falls with the
+    /// number of jobs: the more jobs share the memory, the more the leader still needs to finish.
     pub(super) fn common_bytes(self) -> u64 {
         self.mark_bytes - (self.mark_bytes / JOB_PARTS * self.jobs).min(self.mark_bytes / 4)
     }

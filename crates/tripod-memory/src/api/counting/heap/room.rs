@@ -10,8 +10,8 @@ use crate::pressure::SystemMemory;
 
 /// Allocators round small blocks up. The rounding is estimated as the requested bytes divided by this number.
 const ROUNDING_PARTS: u64 = 4;
-/// Overhead up to the mark divided by this number is assumed to be gaps in the allocator's pages, which the rounding
-/// can fill.
+/// Overhead up to the limit on resident memory divided by this number is assumed to be gaps in the allocator's pages,
+/// which the rounding can fill.
 const GAP_PARTS: u64 = 16;
 /// How often the control group's limit is read. `RESIDENT_EVERY_NS` is the same for the resident bytes.
 const LIMIT_EVERY_NS: u64 = 1_000_000_000;
@@ -23,9 +23,9 @@ const OVERHEAD_EVERY_NS: u64 = 1_000_000_000;
 /// The part of the limit that is kept free for the kernel, the program's code, and tasks that outgrow their forecast.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Margin {
-    /// An eighth of the limit, in addition to an allowance for the allocator's rounding.
+    /// Keep an eighth of the control group's limit free, in addition to an allowance for the allocator's rounding.
     Usual,
-    /// A sixteenth of the limit, for one request whose need is known.
+    /// Keep a sixteenth of the control group's limit free. This is for one request whose need is known.
     Narrow,
 }
 
