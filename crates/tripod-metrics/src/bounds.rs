@@ -6,7 +6,8 @@
 //! exactly if the value is above the slice's own bound. So a search takes one load and no branch. If bounds are too
 //! close to each other for a small table, binary search is used.
 
-/// The maximum number of slices: the table takes eight bytes for each, per family.
+/// The most entries in the search table, which takes eight bytes for each, per family. Bounds that would need more use
+/// binary search instead.
 const SLICES_MAX: u64 = 4096;
 
 /// Upper bounds, finite and strictly ascending; the bucket up to +Inf is implied.

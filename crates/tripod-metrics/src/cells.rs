@@ -176,7 +176,8 @@ impl Cells {
         }
     }
 
-    /// The slow path of [`add`](Self::add), used after [`try_add`] has failed.
+    /// Adds to the integer at `slot`, after [`try_add`] has failed because the calling thread has no chunk of cells
+    /// there yet.
     #[cold]
     pub(crate) fn add_slowly(&self, slot: Slot, amount: u64) {
         self.with_new(slot, |chunk| chunk.add(slot.cell(), amount));

@@ -18,7 +18,7 @@ pub(crate) struct Exemplars {
     newest: Mutex<BTreeMap<(u32, i32), Exemplar>>,
 }
 
-/// The maximum number of exemplars per series.
+/// The most exemplars per series. Beyond this number, the oldest is dropped.
 const SERIES_MAX: usize = 64;
 
 impl Exemplars {
@@ -66,7 +66,8 @@ impl Exemplars {
     }
 }
 
-/// The maximum length of an exemplar's labels in characters, as OpenMetrics 1.0 requires.
+/// The maximum length of an exemplar's labels in characters, as OpenMetrics 1.0 requires. An exemplar with longer
+/// labels is refused.
 pub(crate) const LABELS_CHARACTERS_MAX: usize = 128;
 
 /// Why an exemplar was not stored. The observation itself was recorded.

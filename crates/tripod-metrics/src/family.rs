@@ -17,7 +17,7 @@ use crate::sync::{Arc, Ordering};
 use crate::timer::{OUTCOME_LABEL, Timer};
 use crate::typed::{LabelSet, TypedFamily};
 
-/// The default series limit of a family.
+/// The default limit on the number of series in a family. Further label values share one overflow series.
 pub const DEFAULT_SERIES_MAX: usize = 2000;
 
 /// Declares a family before it is registered.

@@ -14,7 +14,8 @@ use crate::scan::{Columns, Reader, Scan};
 use crate::stream::{Encoder, FamilyInfo, Frame, Number, Subscription, Take};
 use crate::wire::unix_ms;
 
-/// How long a new subscriber waits for the sampler to make the first frame.
+/// How long a new subscriber waits for the sampler to make the first frame. After this time, subscribing returns
+/// anyway, and the frame arrives later.
 const READY_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The feed and its subscribers.

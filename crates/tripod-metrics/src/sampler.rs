@@ -225,7 +225,7 @@ impl TickConsumers {
         Extent::Cumulative
     }
 
-    /// Ends the subscriptions.
+    /// Ends all series in the history, if there is one, and ends the subscriptions of the live stream.
     fn end(&self) {
         #[cfg(feature = "history")]
         if let Some(recorder) = &self.recorder {

@@ -162,7 +162,8 @@ impl SeriesSet {
         self.hold_text(&self.text(values), || self.observed(values))
     }
 
-    /// As [`hold`](Self::hold), but with any label names.
+    /// Returns a reference to the series with these label pairs, creating it if necessary. Unlike [`hold`](Self::hold),
+    /// it accepts any label names.
     #[cfg(feature = "facade")]
     pub(crate) fn hold_pairs(
         self: &Arc<Self>,
@@ -186,7 +187,8 @@ impl SeriesSet {
         })
     }
 
-    /// Runs `action` under the lock on a series that is not marked for removal.
+    /// Finds or creates the series with the labels `text`, and runs `action` on it under the lock. If the series was
+    /// marked for removal, the mark is cleared first.
     fn with_series<R>(&self, text: &str, action: impl FnOnce(&SeriesTable, u32, bool) -> R) -> R {
         {
             let table = read(&self.table);
@@ -391,7 +393,7 @@ fn is_retiring(table: &SeriesTable, position: u32) -> bool {
     table.idle(position).is_some_and(|idle| idle.is_retiring)
 }
 
-/// Removes the mark from a series that was about to be removed.
+/// Keeps an idle series from being removed, by clearing its mark for removal.
 fn keep(table: &mut SeriesTable, position: u32) {
     if let Some(idle) = table.idle(position) {
         table.set_idle(position, table::Idle { is_retiring: false, ..idle });

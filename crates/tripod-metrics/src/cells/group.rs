@@ -46,7 +46,8 @@ impl Group {
         self.number
     }
 
-    /// Marks the group as unused.
+    /// Marks the group as ended, because its collector was dropped. Threads free their chunks of it when they next need
+    /// a new chunk.
     pub(crate) fn end(&self) {
         self.ended.store(true, Ordering::Release);
     }

@@ -11,10 +11,12 @@ use metrics::Key;
 use super::Kind;
 use super::handle::Handle;
 
-/// The maximum number of entries per thread and recorder, at about 200 bytes each.
+/// The most entries per thread and recorder, at about 200 bytes each. A full cache drops its unused entries, or all
+/// entries if most are in use.
 const ENTRIES_MAX: usize = 16_384;
 
-/// The maximum number of recorders per thread; most programs have one.
+/// The most recorders for which a thread has a cache; most programs have one. A further recorder replaces the oldest
+/// cache.
 const RECORDERS_MAX: usize = 8;
 
 /// The arguments of a look-up in the cache.
@@ -41,7 +43,7 @@ struct CachedHandle {
 struct Cache {
     recorder: u64,
     entries: HashTable<CachedHandle>,
-    /// The `moment` of the last look-up.
+    /// How many times the collector had looked for idle series at the last look-up in this cache.
     moment: u64,
     /// The number of sweeps so far. A sweep drops the entries that were not used since the previous sweep.
     round: u64,

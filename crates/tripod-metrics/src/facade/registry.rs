@@ -17,7 +17,8 @@ use crate::metric::Metric;
 use crate::series::{Held, OwnedCell, SeriesSet};
 use crate::summary::Summary;
 
-/// The maximum number of label names per family, to bound memory; more indicate a mistake.
+/// The most label names per family, to bound memory. More indicate a mistake, so a series with a further name is
+/// refused.
 const LABEL_NAMES_MAX: usize = 256;
 
 /// Why a facade call was refused.

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use super::{Response, Transport, TransportError};
 
-/// The maximum number of bytes kept of a response body.
+/// The most bytes of a response body that are read for an error message. A longer body gives an empty message.
 const MESSAGE_BYTES_MAX: u64 = 1024;
 
 /// Sends requests over plain HTTP, with persistent connections.

@@ -19,10 +19,11 @@
 
 use crate::cells::PAGE_BYTES;
 
-/// The index of the word with the end of the records.
+/// The index of the header word that holds the position at which the valid records end.
 pub(super) const COMMITTED: usize = 8;
 
-/// The index of the word that is 0 while the file is complete.
+/// The index of the header word that marks the file as void, so that the next process starts from zero. It is 0 while
+/// the file is complete.
 pub(super) const VOID: usize = 9;
 
 const MAGIC: [u8; 8] = *b"TRPDCTRS";

@@ -41,7 +41,7 @@ pub(crate) struct PersistentCells {
 
 #[derive(Debug)]
 struct Journal {
-    /// `None` once the file is void.
+    /// The open files. `None` after a failed write has made them void, so that nothing more is recorded.
     files: Option<Files>,
     families: HashMap<String, Family>,
     next_family: u32,
@@ -220,7 +220,8 @@ impl PersistentCells {
         }
     }
 
-    /// Marks the file as void, if it is not yet, and counts a failure.
+    /// Stops recording after a failure, and counts that failure. The file is marked as void, so that the next process
+    /// starts from zero.
     fn give_up(&self, journal: &mut Journal) {
         if let Some(Files { series, .. }) = journal.files.take() {
             series.make_void();

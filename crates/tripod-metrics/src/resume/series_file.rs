@@ -63,7 +63,7 @@ impl SeriesFile {
         Ok(())
     }
 
-    /// Marks the file as void, permanently.
+    /// Marks the file as void, permanently. The next process then ignores its records and starts from zero.
     pub(super) fn make_void(&self) {
         self.head.word(VOID).store(void(true), Ordering::SeqCst);
     }

@@ -26,8 +26,8 @@ impl SeriesSet {
         removed
     }
 
-    /// As [`expire`](Self::expire); passes the last fingerprint of each removed series to
-    /// `removed`.
+    /// Removes the idle series, as [`expire`](Self::expire) does. For each, calls `removed` with its last fingerprint,
+    /// a number that changes whenever a value is recorded.
     fn expire_each(&self, now_ms: u64, removed: impl FnMut(u64)) {
         let Some(timeout) = self.definition.idle_timeout else { return };
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
