@@ -23,7 +23,8 @@ pub use profile::TaskProfile;
 use durations::Durations;
 use table::GroupTable;
 
-/// How many groups of tasks are remembered.
+/// The most groups of similar tasks that are remembered. Beyond this number, a new group replaces the least recently
+/// used one.
 const KEYS_MAX: usize = 10_000;
 
 /// The forecast for a task.

@@ -5,7 +5,8 @@ use super::codec::Codec;
 
 /// This many standard deviations are subtracted from each deviation, so that small deviations are ignored.
 const SLACK: f32 = 0.5;
-/// The sum of deviations that counts as a change. It is reached by chance once in some thousand tasks.
+/// Once the deviations in one direction add up to more than this, the normal duration counts as changed. That happens
+/// by chance once in a few thousand tasks.
 const ALARM: f32 = 8.0;
 /// How many tasks must have ended before a change of their normal duration can be detected.
 const COUNT_MIN: u32 = 10;
@@ -21,7 +22,7 @@ pub(super) struct Drift {
 }
 
 impl Drift {
-    /// Adds the logarithm of a duration; true if the normal duration has changed.
+    /// Adds the logarithm of a duration. If the normal duration has changed, resets the detector and returns true.
     pub(super) fn note(&mut self, ln: f32) -> bool {
         if self.count >= COUNT_MIN {
             // The limit prevents a single outlier from counting as a change.

@@ -42,7 +42,7 @@ pub(super) struct Durations {
     mean_s: f64,
     recent_s: f64,
     last_s: [f32; 2],
-    /// The mean logarithmic error of the submitter's estimates, and their number.
+    /// The mean logarithmic error of the durations that submitters have estimated. `estimates` counts those estimates.
     bias: f32,
     estimates: u32,
     by_size: Regression,

@@ -103,7 +103,8 @@ impl TaskProfile {
         self.estimate.map(|estimate| estimate.as_secs_f64()).filter(|estimate| *estimate > 0.0)
     }
 
-    /// Returns the groups of the task, from the most specific one to the group of all tasks.
+    /// Returns the key of each group of similar tasks that this task belongs to, from the most specific group to the
+    /// group of all tasks.
     pub(super) fn keys(&self) -> [u64; LEVELS] {
         let doublings = |bytes: u64| u64::from(bytes.max(1).ilog2()) | 1 << 63;
         let shape = self.shape.or(self.size_bytes.map(doublings)).map(u64::to_le_bytes);
