@@ -59,6 +59,7 @@ class Client:
         deadline, pause = time.monotonic() + patience, 0.0
         while True:
             problems, first = [], self._current
+            summary = "no server answers"
             for index in [*range(first, len(self._endpoints)), *range(first)]:
                 endpoint = self._endpoints[index]
                 try:
@@ -66,14 +67,17 @@ class Client:
                 except ssl.SSLCertVerificationError as error:
                     problems.append(f"{endpoint.url}: {error}; set SSL_CERT_FILE to the certificates to trust")
                     deadline = 0
-                except (OSError, http.client.HTTPException, Unreachable) as error:
+                except Unreachable as error:
+                    summary = "no server can take the request now"
+                    problems.append(f"{endpoint.url}: {error}")
+                except (OSError, http.client.HTTPException) as error:
                     problems.append(f"{endpoint.url}: {error}")
                 else:
                     self._current = index
                     return answer
             # The first round may only have found a connection that was closed.
             if pause and time.monotonic() >= deadline:
-                raise Unreachable("no server answers: " + "; ".join(problems))
+                raise Unreachable(f"{summary}: " + "; ".join(problems))
             time.sleep(random.uniform(pause / 2, pause))
             pause = min(2 * pause + 0.05, 1)
 

@@ -1,10 +1,11 @@
 //! A transport over plain HTTP/1.1.
 
+use std::io::Read;
 use std::time::{Duration, SystemTime};
 
 use super::{Response, Transport, TransportError};
 
-/// The most bytes of a response body that are read for an error message. A longer body gives an empty message.
+/// The most bytes of a response body that are kept as the error message.
 const MESSAGE_BYTES_MAX: u64 = 1024;
 
 /// Sends requests over plain HTTP, with persistent connections.
@@ -59,12 +60,12 @@ impl Transport for HttpTransport {
         let retry_after = header("retry-after")
             .and_then(|text| retry_after(text, header("date"), SystemTime::now()));
         // The status has arrived; if the body is cut off, only the message is shorter.
-        let body = answer.body_mut().with_config().limit(MESSAGE_BYTES_MAX).lossy_utf8(true);
-        let message = body.read_to_string().unwrap_or_default();
+        let mut body = Vec::new();
+        let _ = answer.body_mut().as_reader().take(MESSAGE_BYTES_MAX).read_to_end(&mut body);
         Ok(Response {
             status: answer.status().as_u16(),
             retry_after,
-            message: message.trim().to_owned(),
+            message: String::from_utf8_lossy(&body).trim().to_owned(),
         })
     }
 }
@@ -100,6 +101,15 @@ mod tests {
         assert_eq!(after("Sun, 06 Nov 1994 08:50:37 GMT", date), Some(10));
         assert_eq!(after("Sun, 06 Nov 1994 07:00:00 GMT", None), Some(0));
         assert_eq!(after("soon", None), None);
+    }
+
+    #[test]
+    fn a_long_error_keeps_its_beginning() {
+        let (port, _requests) =
+            oracle::serve(|_| ("HTTP/1.1 400 Bad Request".to_owned(), vec![b'x'; 5000]));
+        let url = format!("http://127.0.0.1:{port}/");
+        let answer = HttpTransport::default().post(&url, &[], b"").unwrap();
+        assert_eq!(answer.message, "x".repeat(1024));
     }
 
     #[test]

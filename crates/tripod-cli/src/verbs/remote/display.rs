@@ -42,7 +42,8 @@ pub(crate) fn task_note(now: Time, task: &Task) -> String {
     match (task.state, &task.lease, error) {
         _ if is_waiting(task) => WAITS_IN_LINE.to_owned(),
         (TaskState::Running | TaskState::Stopping, Some(lease), _) => {
-            format!("{} for {}", lease.worker, between(lease.started_at, now))
+            let worker = if lease.worker.is_empty() { "a worker" } else { &lease.worker };
+            format!("{worker} for {}", between(lease.started_at, now))
         }
         (TaskState::Queued, ..) if task.run_at > now => {
             let when = format!("in {}", between(now, task.run_at));
