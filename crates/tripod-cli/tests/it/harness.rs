@@ -334,6 +334,32 @@ pub(crate) fn replay(session: &str, run: impl Fn(&str) -> String) -> String {
     brief.flat_map(|line| [line.trim_end(), "\n"]).collect()
 }
 
+/// Like [`assert_session!`], but the lines that begin with `$` are one script, so they share variables, functions and
+/// the directory. `shell` runs that script and returns what it prints, which must be the lines below each command.
+///
+/// Empty lines and those that begin with `#` are for the reader. `$?` does not last from one line to the next.
+macro_rules! assert_shell_session {
+    ($shell:expr, @$session:literal) => {
+        insta::assert_snapshot!($crate::harness::replay_in_shell($session, $shell), @$session)
+    };
+}
+pub(crate) use assert_shell_session;
+
+pub(crate) fn replay_in_shell(session: &str, shell: impl FnOnce(&str) -> String) -> String {
+    let mut script = String::new();
+    for line in session.trim().lines().map(str::trim_start) {
+        let command = line.strip_prefix("$ ");
+        if command.is_some() || line.is_empty() || line.starts_with("# ") {
+            let quoted = line.replace('\'', r"'\''");
+            script += &format!("printf '%s\\n' '{quoted}'\n{}\n", command.unwrap_or_default());
+        }
+    }
+    let printed = shell(&script);
+    // A snapshot ignores white space at its end.
+    assert_eq!(&printed[printed.trim_end().len()..], "\n", "at the end of:\n{printed}");
+    printed
+}
+
 /// The output of `--json`.
 pub(crate) fn records(output: &Output) -> Vec<serde_json::Value> {
     stdout(output).lines().map(|line| serde_json::from_str(line).expect(line)).collect()

@@ -1,24 +1,38 @@
 //! Which work is the same, and which run is meant.
 
 use super::shell;
+use crate::harness::assert_shell_session;
 
 #[test]
 fn an_option_that_changes_the_result_starts_another_run() {
-    let script = "mkdir x y; echo x >x/f; echo y >y/f
-        map --wd x cat ::: f; map --resume --wd y cat ::: f; map --resume --wd ./x/ -j3 --tag cat ::: f
-        map --results r1 echo ::: a; map --resume --results r2 echo ::: a; cat r2/1/a/stdout
-        map --log log --wd x cat ::: f; map --log log --resume cat ::: f; echo $?";
-    insta::assert_snapshot!(shell(script), @r"
+    assert_shell_session!(shell, @r"
+    $ mkdir x y
+    $ echo x >x/f
+    $ echo y >y/f
+    $ map --wd x cat ::: f
     x
+    $ map --resume --wd y cat ::: f
     tripod: there is no run to resume: run 1 had --wd x instead of --wd y; starting a new one
     y
+
+    # Another spelling of the directory, -j and --tag do not change the result.
+    $ map --resume --wd ./x/ -j3 --tag cat ::: f
     tripod: resuming run 1: 1 done, 0 failed, 0 left
     f	x
+
+    # --results does.
+    $ map --results r1 echo ::: a
+    $ map --resume --results r2 echo ::: a
     tripod: there is no run to resume: run 3 had --results r1 instead of --results r2; starting a new one
+    $ cat r2/1/a/stdout
     a
+
+    # A named log has no room for another run.
+    $ map --log log --wd x cat ::: f
     x
+    $ map --log log --resume cat ::: f || echo exit code $?
     tripod: the run in log had --wd x; repeat it as it was, or choose a new --log directory
-    2
+    exit code 2
     ");
 }
 
@@ -105,11 +119,28 @@ fn a_task_with_inputs_is_out_of_date_after_a_variable_of_its_script_has_changed(
 
 #[test]
 fn a_task_runs_again_once_after_another_run_has_built_its_dependency() {
-    let script = r#"echo 'task.build = { command = "cp source app", inputs = "source", outputs = "app" }
-        task.deploy = { command = "cat app >>site", after = "build" }' >tasks.toml
-        run() { tripod run "$@" 2>/dev/null; }; echo one >source; run deploy --resume
-        echo other >source; run build; run deploy --resume; run deploy --resume; cat site"#;
-    assert_eq!(shell(script), "one\nother\n");
+    assert_shell_session!(shell, @r#"
+    $ echo 'task.build = { command = "cp source app", inputs = "source", outputs = "app" }' >tasks.toml
+    $ echo 'task.deploy = { command = "cat app >>site", after = "build" }' >>tasks.toml
+    $ echo one >source
+    $ tripod run deploy --resume 2>/dev/null
+    $ cat site
+    one
+
+    # Another run builds anew, so the task runs again.
+    $ echo other >source
+    $ tripod run build 2>/dev/null
+    $ tripod run deploy --resume 2>/dev/null
+    $ cat site
+    one
+    other
+
+    # But only once.
+    $ tripod run deploy --resume 2>/dev/null
+    $ cat site
+    one
+    other
+    "#);
 }
 
 #[test]
@@ -153,16 +184,26 @@ fn a_command_with_a_process_substitution_runs_again() {
 
 #[test]
 fn a_result_does_not_count_if_a_later_run_has_left_it_half_done() {
-    let script = r#"line='echo {} >>ran; echo begin >{}.out; [ ! -e stop ] || exit 1; echo end >>{}.out'
-        map "$line" ::: a b c; map "$line" ::: b; touch stop; map "$line" ::: a 2>/dev/null; rm stop ran
-        map --resume "$line" ::: a b c 2>&1 | grep -v 'has changed'; cat ran a.out"#;
-    insta::assert_snapshot!(shell(script), @r"
+    assert_shell_session!(shell, @r#"
+    $ line='echo {} >>ran; echo begin >{}.out; [ ! -e stop ] || exit 1; echo end >>{}.out'
+    $ map "$line" ::: a b c
+
+    # Later runs repeat b to its end, and a only halfway.
+    $ map "$line" ::: b
+    $ touch stop
+    $ map "$line" ::: a 2>/dev/null
+    $ rm stop ran
+
+    # Only a runs again, and its file is whole.
+    $ map --resume "$line" ::: a b c 2>&1 | grep -v 'has changed'
     tripod: run 3 has since started some commands again without success, so their saved results do not count
     tripod: resuming run 1: 2 done, 0 failed, 1 left
+    $ cat ran
     a
+    $ cat a.out
     begin
     end
-    ");
+    "#);
 }
 
 #[test]
@@ -180,22 +221,47 @@ fn misplaced_words_are_named() {
 
 #[test]
 fn a_report_does_not_replace_a_file_of_its_run() {
-    let script = r#"printf '[task.a]\ncommand="cat in"\n' >tasks.toml; echo data >in; tripod run -q a >/dev/null
-        for file in in tasks.toml page page; do tripod report -o $file >/dev/null 2>&1; echo $?; done; cat in"#;
-    assert_eq!(shell(script), "2\n2\n0\n0\ndata\n");
+    assert_shell_session!(shell, @r#"
+    $ printf '[task.a]\ncommand="cat in"\n' >tasks.toml
+    $ echo data >in
+    $ tripod run -q a >/dev/null
+    $ report_to() { tripod report -o $1 >/dev/null 2>&1; echo exit code $?; }
+
+    # Neither a file that a command names, nor the file of tasks.
+    $ report_to in
+    exit code 2
+    $ report_to tasks.toml
+    exit code 2
+
+    # It does write a new file, and replace an earlier report.
+    $ report_to page
+    exit code 0
+    $ report_to page
+    exit code 0
+
+    $ cat in
+    data
+    "#);
 }
 
 #[test]
 fn a_trial_does_not_hide_the_long_run_but_a_new_start_does() {
-    let script = "line='[ {} != 7 ]'
-        map \"$line\" ::: {1..20} 2>/dev/null; map \"$line\" ::: 1; map \"$line\" ::: 21
-        map --resume \"$line\" ::: {1..30}
-        map --fail-fast \"$line\" ::: {1..30} 2>/dev/null; map --resume \"$line\" ::: {1..30} 2>&1 | grep resuming";
-    insta::assert_snapshot!(shell(script), @r"
+    assert_shell_session!(shell, @r#"
+    $ line='[ {} != 7 ]'
+    $ map "$line" ::: {1..20} 2>/dev/null
+
+    # Runs 2 and 3 are trials, so run 1 is resumed.
+    $ map "$line" ::: 1
+    $ map "$line" ::: 21
+    $ map --resume "$line" ::: {1..30}
     tripod: resuming run 1: 19 done, 1 failed, 10 left; --resume-failed runs failed commands again
     tripod: #7 failed (exit code 1, earlier; --resume-failed runs it again): [ 7 != 7 ]
+
+    # Run 4 is a new start, although it does not get far.
+    $ map --fail-fast "$line" ::: {1..30} 2>/dev/null
+    $ map --resume "$line" ::: {1..30} 2>&1 | grep resuming
     tripod: resuming run 4: 6 done, 1 failed, 23 left; --resume-failed runs failed commands again
-    ");
+    "#);
 }
 
 #[test]

@@ -4,12 +4,17 @@ use serde_json::{Value, json};
 
 use super::Machine;
 use crate::guides::is_installed;
-use crate::harness::{hog, records, stdout};
+use crate::harness::{assert_shell_session, hog, records, stdout};
 
-/// Runs a script in which `reserved` runs a command and prints its reservation. Returns those in MiB.
-fn reserved_mib(script: &str) -> Vec<u64> {
+/// Runs a script in which `reserved` runs a command and prints its reservation in bytes, and `$hog N` takes N MiB.
+fn with_reserved(script: &str) -> String {
     let function = r#"reserved() { share --json -- "$@" 2>&1 | sed -n 's/.*"reserved_bytes":\([0-9]*\).*/\1/p'; }"#;
-    let printed = Machine::new().shell(&format!("{function}\nhog={}\n{script}", hog().display()));
+    Machine::new().shell(&format!("{function}\nhog={}\n{script}", hog().display()))
+}
+
+/// The reservations that a script for [`with_reserved`] prints, in MiB.
+fn reserved_mib(script: &str) -> Vec<u64> {
+    let printed = with_reserved(script);
     printed.lines().map(|line| line.parse::<u64>().expect(&printed) >> 20).collect()
 }
 
@@ -18,16 +23,43 @@ fn estimates_carry_over_to_other_worktrees_and_arguments_until_they_are_forgotte
     if !is_installed("git") {
         return;
     }
-    let found = reserved_mib(
-        "git init -q one; cd one; git -c user.name=a -c user.email=a@b -c commit.gpgsign=false commit -qm a --allow-empty
-        git worktree add -q --detach ../two
-        reserved $hog 30; cd ../two; reserved $hog 1; reserved $hog 30
-        share forget -- other 2> /dev/null; reserved $hog 2
-        share forget -- $hog 2> /dev/null; cd ../one; reserved $hog 30
-        share forget --all 2> /dev/null; reserved $hog 30",
-    );
-    let is_learned: Vec<bool> = found.iter().map(|mib| (30..45).contains(mib)).collect();
-    assert_eq!(is_learned, [false, true, true, true, false, false], "{found:?}");
+    // Runs a command, and says whether its reservation fits an earlier run that took 30 MiB.
+    let start = r#"
+        estimate() {
+            mib=$(( $(reserved "$@") >> 20 ))
+            if [ $mib -ge 30 ] && [ $mib -lt 45 ]; then echo about 30 MiB; else echo not learned; fi
+        }"#;
+    assert_shell_session!(|script| with_reserved(&format!("{start}\n{script}")), @r"
+    $ git init -q one
+    $ cd one
+    $ git -c user.name=a -c user.email=a@b -c commit.gpgsign=false commit -qm a --allow-empty
+    $ git worktree add -q --detach ../two
+    $ estimate $hog 30
+    not learned
+
+    # In another worktree, with other arguments and with the same.
+    $ cd ../two
+    $ estimate $hog 1
+    about 30 MiB
+    $ estimate $hog 30
+    about 30 MiB
+
+    # Forgetting another command changes nothing.
+    $ share forget -- other 2> /dev/null
+    $ estimate $hog 2
+    about 30 MiB
+
+    # Forgetting this one holds for both worktrees.
+    $ share forget -- $hog 2> /dev/null
+    $ cd ../one
+    $ estimate $hog 30
+    not learned
+
+    # What that run has taught goes with all the rest.
+    $ share forget --all 2> /dev/null
+    $ estimate $hog 30
+    not learned
+    ");
 }
 
 #[test]

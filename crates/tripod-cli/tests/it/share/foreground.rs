@@ -4,7 +4,7 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::Command;
 
 use super::{Caller, Machine, finish, until_state};
-use crate::harness::{run_on, send, stderr, stdout};
+use crate::harness::{assert_shell_session, run_on, send, stderr, stdout};
 use crate::terminal::Terminal;
 
 #[test]
@@ -46,20 +46,29 @@ fn a_pipe_that_the_command_closes_is_closed() {
 
 #[test]
 fn a_script_that_names_no_interpreter_runs_in_the_shell() {
-    let script = "echo 'echo \"$1\"' > s; chmod +x s; $TRIPOD-share -- ./s 'a b'; $TRIPOD-share -- $TRIPOD-share -- ./s c";
-    assert_eq!(Machine::new().shell(script), "a b\nc\n");
+    assert_shell_session!(|script| Machine::new().shell(script), @r#"
+    $ echo 'echo "$1"' > script
+    $ chmod +x script
+    $ $TRIPOD-share -- ./script 'a b'
+    a b
+    $ $TRIPOD-share -- $TRIPOD-share -- ./script nested
+    nested
+    "#);
 }
 
 #[test]
 fn locks_on_inherited_files_last_as_long_as_they_do_alone() {
-    let released =
-        "(exec 9> a; flock 9; exec $TRIPOD-share -- sh -c 'exec 9>&-; flock -w 60 a echo free')";
-    let lock = "import fcntl, os, sys; file = open('b', 'w'); fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)";
-    let kept = format!(
-        "python3 -c \"{lock}; os.set_inheritable(file.fileno(), True); os.execv(sys.argv[1], sys.argv[1:])\" \
-         $TRIPOD-share -- python3 -c \"{lock}\" 2>&1 | grep -o BlockingIOError"
-    );
-    assert_eq!(Machine::new().shell(&format!("{released}\n{kept}")), "free\nBlockingIOError\n");
+    assert_shell_session!(|script| Machine::new().shell(script), @r#"
+    # A command that closes the file releases the lock that its caller has taken with flock(2).
+    $ (exec 9> a; flock 9; exec $TRIPOD-share -- sh -c 'exec 9>&-; flock -w 60 a echo free')
+    free
+
+    # A lock of fcntl(2) outlasts the start of the command, which therefore cannot take it.
+    $ lock="import fcntl, os, sys; file = open('b', 'w'); fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)"
+    $ then_exec="os.set_inheritable(file.fileno(), True); os.execv(sys.argv[1], sys.argv[1:])"
+    $ python3 -c "$lock; $then_exec" $TRIPOD-share -- python3 -c "$lock" 2>&1 | grep -o BlockingIOError
+    BlockingIOError
+    "#);
 }
 
 #[test]

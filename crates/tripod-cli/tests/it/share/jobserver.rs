@@ -6,7 +6,7 @@ use std::fs;
 use std::process::Command;
 
 use super::{Caller, Machine, finish};
-use crate::harness::{stderr, stdout, within_deadline};
+use crate::harness::{assert_shell_session, stderr, stdout, within_deadline};
 
 const JOB: &str = "echo >> started; while test -e gate; do :; done";
 
@@ -124,14 +124,25 @@ fn make_runs_in_parallel_only_if_somebody_has_asked_for_it() {
 fn the_number_of_jobs_counts_without_a_jobserver_too() {
     let machine = Machine::new();
     let script = "unset MAKEFLAGS; $TRIPOD share -j 3 -- printenv MAKEFLAGS";
-    assert_eq!(stdout(&machine.run("", script)), " -j3\n");
-    let show = "printenv MAKEFLAGS CARGO_BUILD_JOBS";
-    let script =
-        format!("share -j 3 -- {show}; MAKEFLAGS=-j2 CARGO_BUILD_JOBS=1 share -j 3 -- {show}");
-    assert_eq!(machine.shell(&script), " -j3\n3\n-j2\n1\n");
-    let script =
-        "ln -s /bin/echo ninja; for own in '' -j2 '-j 8'; do share -j 3 -- ./ninja $own all; done";
-    assert_eq!(machine.shell(script), "all -j3\n".to_owned() + "all -j2\nall -j3\n");
+    assert_eq!(stdout(&machine.run("", script)), " -j3\n", "inside another shared command");
+    assert_shell_session!(|script| machine.shell(script), @r"
+    # make and cargo get it in their variables, unless those ask for fewer jobs.
+    $ share -j 3 -- printenv MAKEFLAGS CARGO_BUILD_JOBS
+     -j3
+    3
+    $ MAKEFLAGS=-j2 CARGO_BUILD_JOBS=1 share -j 3 -- printenv MAKEFLAGS CARGO_BUILD_JOBS
+    -j2
+    1
+
+    # ninja gets it as an argument, unless its own is lower. This one prints its arguments.
+    $ ln -s /bin/echo ninja
+    $ share -j 3 -- ./ninja all
+    all -j3
+    $ share -j 3 -- ./ninja -j2 all
+    all -j2
+    $ share -j 3 -- ./ninja -j 8 all
+    all -j3
+    ");
 }
 
 #[test]
@@ -236,48 +247,73 @@ fn jobs_that_sleep_do_not_keep_others_from_starting() {
 
 #[test]
 fn each_version_of_make_gets_the_jobserver_in_its_own_form() {
-    let script = r#"
-        printf '#!/bin/sh\ntest "$1" = --version && echo "GNU Make $VERSION" || echo "$*|$MAKEFLAGS"' > make
+    // A stand-in for make, which prints what it gets. `pipe` stands for two descriptors, and `fifo` for a path.
+    let start = r#"
+        echo '#!/bin/sh
+            test "$1" = --version && echo "GNU Make $VERSION" || echo "arguments [$*], MAKEFLAGS [$MAKEFLAGS]"' > make
         chmod +x make
-        for VERSION in 3.80 3.81 4.1 4.2.1 4.4; do
-            export VERSION; share -- ./make -j3 | sed 's/fifo:.*/fifo/; s/[0-9]*,[0-9]*$/pipe/'
-        done"#;
-    let expected = [
-        "-j3|",
-        "| -j --jobserver-fds=pipe",
-        "| -j --jobserver-fds=pipe",
-        "| -j3 --jobserver-auth=pipe",
-        "| -j3 --jobserver-auth=fifo",
-    ];
-    assert_eq!(Machine::new().shell(script).lines().collect::<Vec<_>>(), expected);
+        make_of_version() { VERSION=$1 share -- ./make $2 | sed 's/fifo:.*]$/fifo]/; s/[0-9]*,[0-9]*]$/pipe]/'; }"#;
+    assert_shell_session!(|script| Machine::new().shell(&format!("{start}\n{script}")), @r"
+    $ make_of_version 3.80 -j3
+    arguments [-j3], MAKEFLAGS []
+    $ make_of_version 3.81 -j3
+    arguments [], MAKEFLAGS [ -j --jobserver-fds=pipe]
+    $ make_of_version 4.1 -j3
+    arguments [], MAKEFLAGS [ -j --jobserver-fds=pipe]
+    $ make_of_version 4.2.1 -j3
+    arguments [], MAKEFLAGS [ -j3 --jobserver-auth=pipe]
+    $ make_of_version 4.4 -j3
+    arguments [], MAKEFLAGS [ -j3 --jobserver-auth=fifo]
+    ");
 }
 
 #[test]
 fn cargo_gets_a_jobserver_only_for_a_build_that_may_run_several_jobs() {
-    let machine = Machine::new();
-    let script = r#"
+    // A stand-in for cargo, which prints its arguments and those of three variables that have a value.
+    let start = r#"
         export CARGO_HOME=$PWD/home
-        printf '#!/bin/sh\necho "$*|${CARGO_MAKEFLAGS:+jobserver}|$CARGO_BUILD_JOBS|$MAKEFLAGS"' > cargo
-        chmod +x cargo
-        for words in build 'build -j 2' 'build -j1' 'build --config build.jobs=1' test 'test --no-run' 'run -j2'; do
-            share -- ./cargo $words
-        done
-        CARGO_BUILD_JOBS=1 share -- ./cargo check
-        mkdir home; echo 'build.jobs = 1' > home/config.toml; share -j 4 -- ./cargo doc
-        mkdir .cargo; printf '[build]\njobs = 2' > .cargo/config.toml; share -j 4 -- ./cargo fix"#;
-    let expected = [
-        "build|jobserver||",
-        "build|jobserver|2|",
-        "build -j1|||",
-        "build --config build.jobs=1|||",
-        "test|||",
-        "test --no-run|jobserver||",
-        "run -j2|||",
-        "check||1|",
-        "doc||1| -j4",
-        "fix|jobserver|2|",
-    ];
-    assert_eq!(machine.shell(script).lines().collect::<Vec<_>>(), expected);
+        echo '#!/bin/sh
+            printf %s "cargo $*"
+            printf %s "${CARGO_MAKEFLAGS:+, with a jobserver}"
+            printf %s "${CARGO_BUILD_JOBS:+, CARGO_BUILD_JOBS=$CARGO_BUILD_JOBS}"
+            echo "${MAKEFLAGS:+, MAKEFLAGS=$MAKEFLAGS}"' > cargo
+        chmod +x cargo"#;
+    assert_shell_session!(|script| Machine::new().shell(&format!("{start}\n{script}")), @r"
+    $ share -- ./cargo build
+    cargo build, with a jobserver
+    $ share -- ./cargo build -j 2
+    cargo build, with a jobserver, CARGO_BUILD_JOBS=2
+
+    # One job needs none.
+    $ share -- ./cargo build -j1
+    cargo build -j1
+    $ share -- ./cargo build --config build.jobs=1
+    cargo build --config build.jobs=1
+
+    # A command that also runs what it builds gets none.
+    $ share -- ./cargo test
+    cargo test
+    $ share -- ./cargo test --no-run
+    cargo test --no-run, with a jobserver
+    $ share -- ./cargo run -j2
+    cargo run -j2
+
+    # The number of jobs can come from a variable,
+    $ CARGO_BUILD_JOBS=1 share -- ./cargo check
+    cargo check, CARGO_BUILD_JOBS=1
+
+    # from the settings of the user,
+    $ mkdir home
+    $ echo 'build.jobs = 1' > home/config.toml
+    $ share -j 4 -- ./cargo doc
+    cargo doc, CARGO_BUILD_JOBS=1, MAKEFLAGS= -j4
+
+    # or from those of the project, which count more.
+    $ mkdir .cargo
+    $ printf '[build]\njobs = 2' > .cargo/config.toml
+    $ share -j 4 -- ./cargo fix
+    cargo fix, with a jobserver, CARGO_BUILD_JOBS=2
+    ");
 }
 
 #[test]
