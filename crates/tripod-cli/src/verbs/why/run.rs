@@ -123,8 +123,13 @@ impl fmt::Display for RunExplanation<'_> {
             RunStatus::Killed => "The run was killed after",
         };
         let wall = time(self.wall_ms);
-        let limit = self.describe_limit();
+        let limit = self.describe(self.limited_by);
         writeln!(f, "{state} {wall}. For {percent} % of that time, {limit}.")?;
+        // A user can mend a lack of memory, so it is named even if another limit applied longer.
+        let memory_percent = self.limits.memory_ms * 100 / self.wall_ms.max(1);
+        if self.limited_by != Limit::Memory && memory_percent >= 10 {
+            writeln!(f, "For another {memory_percent} %, {}.", self.describe(Limit::Memory))?;
+        }
         if let Some(last) = self.last.as_ref().filter(|last| last.alone_ms * 10 > self.wall_ms) {
             let [title, command] = [&last.title, &last.command].map(one_line);
             writeln!(
@@ -158,9 +163,9 @@ impl fmt::Display for RunExplanation<'_> {
 
 impl RunExplanation<'_> {
     /// Says what the limit was, and suggests a remedy.
-    fn describe_limit(&self) -> String {
+    fn describe(&self, limit: Limit) -> String {
         let Self { jobs, processor_percent, .. } = self;
-        match self.limited_by {
+        match limit {
             Limit::Jobs if *jobs > 1 && (90..=110).contains(&(processor_percent * jobs)) => {
                 format!(
                     "all {jobs} jobs were taken, by commands that together used one processor: if they \
