@@ -40,30 +40,63 @@ pub(super) struct Signs {
     yielded: Option<Instant>,
     /// How many times this member has voted since it last had a leader.
     attempts: u32,
+    /// How many messages of a leader this member has received and not yet answered.
+    unanswered: usize,
 }
 
 impl Signs {
     fn note_vote(&mut self) {
         (self.voted, self.attempts) = (Some(Instant::now()), self.attempts + 1);
     }
+
+    fn forget_elections(&mut self) {
+        self.voted = None;
+        self.yielded = None;
+        self.attempts = 0;
+    }
+}
+
+/// An answer that this member owes to the leader. The leader sends nothing more until it has the answer, so its silence
+/// counts only from the moment at which this value is dropped.
+pub(super) struct OwedAnswer<'a> {
+    node: &'a Node,
+    vote: Vote,
+}
+
+impl<'a> OwedAnswer<'a> {
+    pub(super) fn to_leader(node: &'a Node, vote: Vote) -> Self {
+        heard(node, vote);
+        locked(&node.elections).unanswered += 1;
+        Self { node, vote }
+    }
+}
+
+impl Drop for OwedAnswer<'_> {
+    fn drop(&mut self) {
+        heard(self.node, self.vote);
+        locked(&self.node.elections).unanswered -= 1;
+    }
 }
 
 /// Notes a message from the leader with `vote`, and resets this member's election attempts. The message is ignored if
 /// this member has a later vote.
-pub(super) fn heard(node: &Node, vote: Vote) {
+fn heard(node: &Node, vote: Vote) {
     if node.store.vote().is_some_and(|own| own > vote) {
         return;
     }
     let mut signs = locked(&node.elections);
     let now = Instant::now();
     let served = signs.served.filter(|_| signs.heard.is_some_and(|(own, _)| own == vote));
-    *signs = Signs { heard: Some((vote, now)), served: served.or(Some(now)), ..Signs::default() };
+    signs.heard = Some((vote, now));
+    signs.served = served.or(Some(now));
+    signs.forget_elections();
 }
 
 /// Notes that the leader has answered a question that needs a majority, and resets this member's election attempts.
 pub(super) fn served(node: &Node) {
     let mut signs = locked(&node.elections);
-    *signs = Signs { heard: signs.heard, served: Some(Instant::now()), ..Signs::default() };
+    signs.served = Some(Instant::now());
+    signs.forget_elections();
 }
 
 /// Whether this member leads, and a majority has answered recently.
@@ -79,7 +112,8 @@ fn has_leader(node: &Node) -> bool {
     if node.raft.is_leader() {
         return has_majority(node);
     }
-    let Signs { heard: Some((_, heard)), served: Some(served), .. } = *locked(&node.elections)
+    let Signs { heard: Some((_, heard)), served: Some(served), unanswered, .. } =
+        *locked(&node.elections)
     else {
         return false;
     };
@@ -91,7 +125,7 @@ fn has_leader(node: &Node) -> bool {
         // A long message is in transit, and delays the short ones. So allow more time.
         unserved < 5 * patience
     } else {
-        heard.elapsed() < silence && unserved < patience
+        (unanswered > 0 || heard.elapsed() < silence) && unserved < patience
     }
 }
 

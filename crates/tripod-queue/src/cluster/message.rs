@@ -140,7 +140,7 @@ impl Message {
 
 /// Whether a member has failed to answer because its version does not know the message.
 pub(super) fn is_unknown(error: &io::Error) -> bool {
-    error.to_string().ends_with("newer version of tripod")
+    error.to_string().ends_with(super::raft::NEWER_VERSION)
 }
 
 pub(super) async fn answer(node: &Node, key: &[u8], bytes: &[u8]) -> io::Result<Vec<u8>> {
@@ -218,14 +218,12 @@ async fn append(node: &Node, request: AppendRequest) -> io::Result<Appended> {
     let vote = request.vote;
     let ids = request.entries.iter().map(|entry| entry.log_id);
     doubt::check_leader(node, &vote, request.prev_log_id.into_iter().chain(ids))?;
-    election::heard(node, vote);
+    let _owed = election::OwedAnswer::to_leader(node, vote);
     // With a full disk, this member refuses entries, but still votes and hears the leader.
     if !request.entries.is_empty() {
         node.store.make_room(request.entries.iter().map(weight).sum()).await?;
     }
     let answer = node.raft.append_entries(request).await.map_err(io::Error::other)?;
-    // Note the leader again: it sent nothing meanwhile only because it was waiting for this answer.
-    election::heard(node, vote);
     Ok(match answer {
         Ok(_) => Appended::All {},
         Err(AppendError::Conflict { .. }) => Appended::Conflict {},

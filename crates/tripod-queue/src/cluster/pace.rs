@@ -1,6 +1,7 @@
 //! Adaptive timeouts. A timeout grows with the recent delays of disk and network, and does not expire while bytes are
 //! flowing.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -25,15 +26,18 @@ pub(super) const CROWDED_MAX: Duration = Duration::from_secs(60);
 /// The longest of recent delays.
 #[derive(Debug, Default)]
 pub(super) struct Delays {
-    longest: Mutex<Option<(Duration, Instant)>>,
+    /// Each delay that is longer than all later delays, and when it was measured. The first is the oldest and the
+    /// longest; when it is forgotten, the next takes its place.
+    peaks: Mutex<VecDeque<(Duration, Instant)>>,
     syncing_since: Mutex<Option<Instant>>,
 }
 
 impl Delays {
     pub(super) fn add(&self, delay: Duration) {
-        if delay >= self.longest() {
-            *locked(&self.longest) = Some((delay.min(DELAY_MAX), Instant::now()));
-        }
+        let delay = delay.min(DELAY_MAX);
+        let mut peaks = locked(&self.peaks);
+        while peaks.pop_back_if(|(earlier, _)| *earlier <= delay).is_some() {}
+        peaks.push_back((delay, Instant::now()));
     }
 
     /// Measures work of the disk that the leader may be waiting for.
@@ -51,8 +55,9 @@ impl Delays {
     }
 
     fn longest(&self) -> Duration {
-        let recent = locked(&self.longest).filter(|(_, at)| at.elapsed() < MEMORY);
-        recent.map_or(Duration::ZERO, |(delay, _)| delay)
+        let mut peaks = locked(&self.peaks);
+        while peaks.pop_front_if(|(_, at)| at.elapsed() >= MEMORY).is_some() {}
+        peaks.front().map_or(Duration::ZERO, |(delay, _)| *delay)
     }
 }
 
@@ -112,5 +117,24 @@ impl Pace {
                 return Ok(done);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn when_the_longest_delay_is_forgotten_the_next_longest_counts() {
+        let delays = Delays::default();
+        let mut longest_ms = Vec::new();
+        for delay_ms in [2_003, 2_001, 4, 5, 3] {
+            delays.add(Duration::from_millis(delay_ms));
+            longest_ms.push(delays.longest().as_millis());
+            advance(MEMORY / 3).await;
+        }
+        assert_eq!(longest_ms, [2_003, 2_003, 2_003, 2_001, 5]);
     }
 }
