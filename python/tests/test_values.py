@@ -12,7 +12,7 @@ from collections import OrderedDict, deque
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from pathlib import Path
-from typing import Any, Generic, Literal, NamedTuple, NewType, TypedDict, TypeVar
+from typing import Annotated, Any, Generic, Literal, NamedTuple, NewType, TypedDict, TypeVar
 from zoneinfo import ZoneInfo, available_timezones
 
 import tripod
@@ -183,6 +183,9 @@ class RoundTrip(unittest.TestCase):
             with self.subTest(message), self.assertRaisesRegex(tripod.Mismatch, message):
                 dump(value, annotation, "it")
 
+    def test_an_annotation_needs_no_hash(self):
+        self.assertEqual(arrives({7}, Annotated[set[int], []]), {7})
+
     @unittest.skipUnless(all(map(importlib.util.find_spec, ["numpy", "pydantic"])), "needs numpy and pydantic")
     def test_models_and_the_scalars_of_numpy(self):
         import numpy
@@ -199,6 +202,10 @@ class RoundTrip(unittest.TestCase):
         for more, path in [({"password": pydantic.SecretStr("x")}, "it.password"), ({"extra": date.min}, "it.extra")]:
             with self.assertRaisesRegex(tripod.Mismatch, path):
                 dump(Login(**fields, **more), Login, "it")
+        if "Europe/Berlin" in available_timezones():
+            dump(Login(when=datetime.now(ZoneInfo("UTC")), counts={}), Login, "it")
+            with self.assertRaisesRegex(tripod.Mismatch, "it.at would lose its time zone Europe/Berlin"):
+                dump(Login(when=datetime.now(ZoneInfo("Europe/Berlin")), counts={}), Login, "it")
         self.assertEqual(arrives([numpy.int64(7), numpy.float32(0.5), numpy.True_], Any), [7, 0.5, True])
         self.assertEqual(repr(arrives(numpy.float32(0.1), numpy.float32)), repr(numpy.float32(0.1)))
         with self.assertRaisesRegex(tripod.Mismatch, "tolist"):

@@ -21,10 +21,12 @@ def encode(value: object) -> bytes:
 
 def stored(value: object, what: str, bytes_max: int = VALUE_BYTES_MAX) -> Any:
     """Returns the value as a later attempt would read it."""
+    if value is None:
+        return None
     try:
         text = encode(value)
     except (TypeError, ValueError, RecursionError) as error:
         raise Fatal(f"cannot save {what}: {error}") from None
     if len(text) > bytes_max:
         raise Fatal(f"cannot save {what}: it has {len(text)} bytes, and the limit is {bytes_max}")
-    return json.loads(text)
+    return json.loads(text.decode())

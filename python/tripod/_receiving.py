@@ -5,6 +5,7 @@ What needs no conversion, such as a `list[int]`, is passed on unchecked. Types t
 
 import dataclasses
 import enum
+import functools
 import json
 import sys
 from collections import Counter, OrderedDict, abc, defaultdict, deque
@@ -31,6 +32,8 @@ _JSON_TYPES: dict[Any, tuple[type, ...]] = {
 
 def load(data: Any, annotation: Any, path: str, source: Source | None = None) -> Any:
     """`path` names the value in a `Mismatch`. Handles of tasks ask the `source`."""
+    if not _converts(annotation):
+        return data
     return _Reader(source, is_strict=False).read(data, annotation, path)
 
 
@@ -47,8 +50,22 @@ def _is_typed_dict(kind: Any) -> bool:
     return isinstance(kind, type) and issubclass(kind, dict) and hasattr(kind, "__required_keys__")
 
 
-def _converts(annotation: Any, within: tuple[Any, ...] = ()) -> bool:
+def _converts(annotation: Any) -> bool:
     """Whether any part of such a value differs from its JSON."""
+    try:
+        return _converts_cached(annotation)
+    except TypeError:
+        # An annotation such as `Annotated[int, []]` has no hash.
+        return _has_converted_part(annotation, ())
+
+
+@functools.lru_cache(1024)
+def _converts_cached(annotation: Any) -> bool:
+    return _has_converted_part(annotation, ())
+
+
+def _has_converted_part(annotation: Any, within: tuple[Any, ...]) -> bool:
+    """`within` holds the enclosing annotations, so that the search ends for a recursive type."""
     if annotation is Any or annotation in within:
         return False
     within = (*within, annotation)
@@ -58,13 +75,13 @@ def _converts(annotation: Any, within: tuple[Any, ...] = ()) -> bool:
     if kind is Literal:
         return any(isinstance(option, enum.Enum) for option in parts)
     if _is_typed_dict(kind):
-        return any(_converts(part, within) for part in (*_annotations.of_fields(kind).values(), *parts))
+        return any(_has_converted_part(part, within) for part in (*_annotations.of_fields(kind).values(), *parts))
     if kind in (OrderedDict, Counter) or (kind in _DICTS and parts and unwrap(parts[0]) in (int, float, bool)):
         return True
     if kind in _DICTS and parts and get_origin(unwrap(parts[0])) in (*UNIONS, Literal):
         return True
     if kind in (*UNIONS, *_LISTS, *_DICTS):
-        return any(_converts(part, within) for part in parts)
+        return any(_has_converted_part(part, within) for part in parts)
     if not isinstance(kind, type):
         return False
     is_record = dataclasses.is_dataclass(kind) or is_model(kind)

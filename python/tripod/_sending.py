@@ -10,6 +10,7 @@ from collections import deque
 from collections.abc import Iterable, Mapping
 from datetime import datetime
 from typing import Any, Literal, get_origin
+from zoneinfo import ZoneInfo
 
 from ._errors import Mismatch
 from ._handle import Handle
@@ -136,11 +137,21 @@ def _compare(sent: Any, arrived: Any, path: str) -> None:
             if is_comparable and type(item) in (*_PLAIN, float) and item != others.get(name):
                 raise Mismatch(f"{path}.{name} would arrive as another value: {others.get(name)!r:.80}")
             _compare(item, others.get(name), f"{path}.{name}")
+    elif _loses_zone(sent, arrived):
+        raise Mismatch(f"{path} would lose its time zone {sent.tzinfo}; send it in UTC, and the zone in a field of its own")
     elif not _is_same(sent, arrived):
         name = kind.__name__
         if type(arrived) is kind:
             raise Mismatch(f"{path} would arrive as another {name}: {arrived!r:.80}")
         raise Mismatch(f"Object of type {name} would arrive as {type(arrived).__name__}; annotate {path} as {name}")
+
+
+def _loses_zone(sent: Any, arrived: Any) -> bool:
+    """Pydantic keeps only the offset from UTC. A task that adds days to such a time would miss a change to summer time."""
+    if not (isinstance(sent, datetime) and isinstance(arrived, datetime) and isinstance(sent.tzinfo, ZoneInfo)):
+        return False
+    has_fixed_offset = sent.tzinfo.utcoffset(None) is not None
+    return not has_fixed_offset and str(arrived.tzinfo) != str(sent.tzinfo)
 
 
 def _is_same(sent: Any, arrived: Any) -> bool:

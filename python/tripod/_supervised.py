@@ -87,7 +87,7 @@ class SupervisedWorker:
         with contextlib.suppress(ConnectionError):
             self._socket.sendall(encode({verb: fields}) + b"\n")
             if (line := self._lines.readline()).endswith(b"\n"):
-                return dict(json.loads(line))
+                return dict(json.loads(line.decode()))
         raise Cancelled
 
     def _terminate(self) -> None:
