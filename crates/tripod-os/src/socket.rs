@@ -53,6 +53,18 @@ pub fn client_path() -> PathBuf {
     if is_without_login && !path.exists() && of_logins.exists() { of_logins } else { path }
 }
 
+/// Whether there is no socket at `path`, or only one that a killed server has left. Never blocks, and sends nothing.
+pub fn has_no_listener(path: &Path) -> bool {
+    let connect = || {
+        let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+        socket.set_nonblocking(true)?;
+        socket.connect(&SockAddr::unix(path)?)
+    };
+    connect().is_err_and(|error| {
+        matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused)
+    })
+}
+
 /// A socket that a server listens on.
 #[derive(Debug)]
 pub struct BoundSocket {

@@ -75,7 +75,7 @@ enum UiEvent {
 struct NoTerminal;
 
 pub(super) async fn run(args: &TopArgs) -> VerbResult {
-    let client = args.server.client()?;
+    let client = args.server.client_without_waiting()?;
     if args.json {
         return print_events(&client)
             .await

@@ -139,7 +139,7 @@ fn check_failure(output: &Output, code: i32, message: &str) {
 #[test]
 fn without_a_server_every_verb_names_the_remedy() {
     let folder = tempfile::tempdir().unwrap();
-    for words in [
+    let verbs = [
         &["ls"][..],
         &["add", "--", "ls"],
         &["show", "1"],
@@ -154,10 +154,25 @@ fn without_a_server_every_verb_names_the_remedy() {
         &["dashboard", "--print"],
         &["top", "--json"],
         &["why", "--task", "1"],
-    ] {
-        let output = client(folder.path().into(), words).output().unwrap();
+    ];
+    let start = |words| client(folder.path().into(), words).stderr(Stdio::piped()).spawn().unwrap();
+    for verb in verbs.map(start) {
+        let output = verb.wait_with_output().unwrap();
         check_failure(&output, 3, "tripod.sock; start one with `tripod serve DIR`");
     }
+}
+
+#[test]
+fn a_verb_waits_for_a_server_that_is_just_starting() {
+    let folder = tempfile::tempdir().unwrap();
+    let begin = std::time::Instant::now();
+    let mut add = client(folder.path().into(), &["add", "--", "true"]);
+    let add = add.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let _server = Server::start_in(folder, &[]);
+    // On a very busy machine, the server can take longer than a verb waits.
+    let was_too_slow = begin.elapsed().as_secs() >= 3;
+    let output = add.wait_with_output().unwrap();
+    assert!(stdout(&output) == "1\n" || was_too_slow, "{}", stderr(&output));
 }
 
 #[test]

@@ -1,9 +1,11 @@
 //! Finds the address of the server and the access token: on the command line, in the environment, or by default the
 //! socket of the user's own server.
 
-use std::env;
 use std::ffi::OsString;
+use std::io::{self, IsTerminal};
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
+use std::{env, thread};
 
 use clap::Args;
 use tripod_client::{Address, Client};
@@ -17,6 +19,10 @@ use crate::verbs::no_effect;
 use crate::verbs::overwrite::ProtectedFiles;
 
 const TOKEN_FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// How long a verb waits for the user's own server to start. Then the verb reports that there is no server.
+const START_TIMEOUT: Duration = Duration::from_secs(3);
+const START_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 const HEADING: &str = "Server";
 
@@ -48,7 +54,17 @@ enum TokenFileError {
 }
 
 impl ServerArgs {
+    /// Returns a client. Without a named server, this first gives the user's own server time to start, so that a script
+    /// can continue right after `tripod serve DIR &`.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
+        if self.named().is_none() {
+            wait_for_own_server();
+        }
+        self.client_without_waiting()
+    }
+
+    /// Returns a client at once, for a verb that also works without a server.
+    pub(crate) fn client_without_waiting(&self) -> Result<Client, Failure> {
         Ok(self.client_and_variables()?.0)
     }
 
@@ -116,6 +132,20 @@ impl ServerArgs {
             }
             token => Ok(token),
         }
+    }
+}
+
+fn wait_for_own_server() {
+    let is_absent = || socket::has_no_listener(&socket::client_path());
+    if !is_absent() {
+        return;
+    }
+    if io::stderr().is_terminal() {
+        say(format_args!("waiting up to {} s for a server to start", START_TIMEOUT.as_secs()));
+    }
+    let deadline = Instant::now() + START_TIMEOUT;
+    while is_absent() && Instant::now() < deadline {
+        thread::sleep(START_POLL_INTERVAL);
     }
 }
 
