@@ -239,7 +239,7 @@ impl<'a> Engine<'a> {
     async fn run_jobs(&mut self) {
         // Register all named tasks before the first one starts, because the end of a task releases or blocks the tasks that
         // depend on it.
-        while self.work.has_names() && self.intake.is_open() {
+        while self.work.is_task_file() && self.intake.is_open() {
             let arguments = self.intake.read().await;
             self.on_input(arguments);
         }
@@ -256,9 +256,9 @@ impl<'a> Engine<'a> {
             self.on_fleet_events();
             self.submit_backlog();
             self.submitted.log_pauses(&self.executor.runner, &self.journal);
-            if self.work.has_names() {
-                let is_quiet = self.graph.checks.is_empty() && self.backlog.next_due().is_none();
-                let at_rest = |number| is_quiet && self.graph.is_ready_service(number);
+            if self.work.is_task_file() {
+                let is_idle = self.graph.checks.is_empty() && self.backlog.next_due().is_none();
+                let at_rest = |number| is_idle && self.graph.is_ready_service(number);
                 self.executor.runner.end_deadlock(at_rest, |number| self.work.uses_service(number));
             }
             if self.is_over() {
@@ -350,8 +350,8 @@ impl<'a> Engine<'a> {
                     self.executor.worker_file.iter_mut().for_each(|file| file.add(&record));
                     self.journal.worker(record);
                 }
-                Event::Hopeless { .. } if self.stopping.level.is_some() => {}
-                Event::Hopeless { mut reasons, lacks_directory } => {
+                Event::NoUsableWorkers { .. } if self.stopping.level.is_some() => {}
+                Event::NoUsableWorkers { mut reasons, lacks_directory } => {
                     if lacks_directory {
                         reasons += "; let files travel with --send and --return, or name a directory there with --wd, such as `--wd .`";
                     }
@@ -387,7 +387,7 @@ impl<'a> Engine<'a> {
             (Some(self.intake.count), self.statistics.eta(&self.executor, waiting))
         };
         let (total, is_total_final) = (total.unwrap_or(self.intake.count), total.is_some());
-        let snapshot = self.statistics.progress(&self.executor, self.work.has_names());
+        let snapshot = self.statistics.progress(&self.executor, self.work.is_task_file());
         ProgressSnapshot { total, is_total_final, eta, ..snapshot }
     }
 
@@ -426,7 +426,7 @@ impl Engine<'_> {
                 return;
             }
         };
-        if !self.work.has_names() && self.front_end.is_none() {
+        if !self.work.is_task_file() && self.front_end.is_none() {
             self.intake.remove_log_files(&mut arguments);
         }
         for argument in arguments {
@@ -717,6 +717,7 @@ impl Engine<'_> {
     fn show(&mut self, report: CommandReport) {
         self.statistics.counts.count(report.is_success());
         self.statistics.counts.failed_allowed += u64::from(report.is_failure_allowed);
+        self.statistics.counts.unfinished += u64::from(report.is_unfinished());
         if let Some(dashboard) = self.displays.dashboard.as_mut().filter(|_| !report.is_success()) {
             dashboard.note_failure(&report);
         }

@@ -113,7 +113,7 @@ pub enum Event {
     Message(String),
     Worker(WorkerRecord),
     /// No worker is left, and none can come. `lacks_directory` says that no machine shares the directory.
-    Hopeless {
+    NoUsableWorkers {
         reasons: String,
         lacks_directory: bool,
     },

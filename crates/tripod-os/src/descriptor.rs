@@ -34,7 +34,7 @@ impl Descriptor {
     fn named_by(path: PathBuf) -> Option<Self> {
         let number = path.file_name()?.to_str()?.parse().ok()?;
         let folder = folder(&path).canonicalize().ok()?;
-        // On Linux this is a link into /proc.
+        // For macOS and FreeBSD. On Linux, /dev/fd has just been resolved to a folder in /proc.
         if folder == Path::new("/dev/fd") {
             return Some(Self::Own(number));
         }

@@ -33,7 +33,8 @@ impl Need {
     fn should_drop_reservation(self, ledger: &LedgerView, entry: &Entry) -> bool {
         let is_optional = match self {
             Self::Given => false,
-            // The earlier run was a runaway. This run may be testing a fix, so it should not wait for the whole budget.
+            // The earlier run grew until it was killed. This run may be testing a fix, so it should not wait for the
+            // whole budget.
             Self::CutShort if entry.need_bytes > entry.budget_bytes => true,
             Self::Learned | Self::CutShort => entry.need_bytes <= ledger.allowance_bytes(entry),
             Self::Guessed => true,

@@ -142,7 +142,7 @@ impl Executor {
 
     pub(super) fn set_suspended(&self, is_suspended: bool) {
         match &self.fleet {
-            // The local monitor is left out: it would mistake the processes that connect to the workers for leftovers.
+            // Do not tell the local monitor: it would mistake `ssh` or `srun` for processes that a command has left behind.
             Some(fleet) => fleet.set_suspended(is_suspended),
             None => self.runner.monitor().set_suspended(is_suspended),
         }

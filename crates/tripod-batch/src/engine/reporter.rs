@@ -132,7 +132,7 @@ impl<'a> Reporter<'a> {
             number: job.number,
             command: self.work.command_text(job.composed.as_deref(), &job.values, job.number),
             composed: job.composed.clone(),
-            is_named: self.work.has_names(),
+            is_named: self.work.is_task_file(),
             values: job.values.clone(),
             attempts: job.attempts,
             memory_stops: job.need.memory_stops,

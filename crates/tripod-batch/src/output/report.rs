@@ -103,6 +103,11 @@ impl CommandReport {
         self.finished.outcome.is_success()
     }
 
+    /// Whether the command was killed because the run was stopped, and so is not to blame for its end.
+    pub(crate) fn is_unfinished(&self) -> bool {
+        self.finished.outcome == Outcome::Killed && !self.is_failure_allowed
+    }
+
     /// The line that reports a failure, such as `#3 failed (exit code 1): gzip -9 'a b'`. A task has its name instead of
     /// `#3`.
     pub(crate) fn failure_line(&self) -> String {
@@ -121,7 +126,8 @@ impl CommandReport {
         let place =
             self.finished.remote.as_ref().map(|it| format!(" on {}", it.name)).unwrap_or_default();
         let saved = if self.is_saved { ", earlier; --resume-failed runs it again" } else { "" };
-        format!("{name} failed{place} ({reason}{attempts}{allowed}{saved}): {command}")
+        let end = if self.is_unfinished() { "did not finish" } else { "failed" };
+        format!("{name} {end}{place} ({reason}{attempts}{allowed}{saved}): {command}")
     }
 }
 
@@ -335,6 +341,22 @@ mod tests {
         too_large.finished.memory_peak_bytes = Some(2 << 30);
         let line = too_large.failure_line();
         assert!(line.contains("more than the whole budget of 1 GiB"), "{line}");
+    }
+
+    #[test]
+    fn a_command_that_was_stopped_with_its_run_is_not_called_failed() {
+        assert_eq!(
+            report(b"", Outcome::Killed).failure_line(),
+            "#3 did not finish (killed when the run was stopped, 2 attempts): gzip 'a b'"
+        );
+    }
+
+    #[test]
+    fn the_counts_of_the_summary_add_up_to_its_total() {
+        let ended = Summary { commands: 4, succeeded: 1, failed: 3, ..Summary::default() };
+        let text = Summary { unfinished: 2, skipped: 5, not_run: 6, ..ended }.to_string();
+        let counts = "15 commands: 1 succeeded, 1 failed, 2 unfinished, 5 skipped, 6 not run;";
+        assert!(text.starts_with(counts), "{text}");
     }
 
     #[test]

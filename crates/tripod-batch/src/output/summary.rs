@@ -16,6 +16,10 @@ pub struct Summary {
     pub failed: u64,
     /// How many of the failed tasks have `may_fail`.
     pub(crate) failed_allowed: u64,
+    /// How many of the other failed commands were killed because the run was stopped. Only the line of text tells them
+    /// apart: scripts expect them in the field `failed`.
+    #[serde(skip)]
+    pub(crate) unfinished: u64,
     /// Tasks that did not have to run.
     pub skipped: u64,
     /// Arguments that were read but not run, after an interrupt or with `--fail-fast`.
@@ -51,10 +55,12 @@ impl Summary {
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {} succeeded", plural(self.commands as usize, "command"), self.succeeded)?;
+        let total = self.commands + self.skipped + self.not_run;
+        write!(f, "{}: {} succeeded", plural(total as usize, "command"), self.succeeded)?;
         for (count, what) in [
-            (self.failed - self.failed_allowed, "failed"),
+            (self.failed - self.failed_allowed - self.unfinished, "failed"),
             (self.failed_allowed, "failed as allowed"),
+            (self.unfinished, "unfinished"),
             (self.skipped, "skipped"),
             (self.not_run, "not run"),
         ] {

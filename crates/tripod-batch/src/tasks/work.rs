@@ -124,7 +124,7 @@ impl Work {
         })
     }
 
-    pub fn has_names(&self) -> bool {
+    pub fn is_task_file(&self) -> bool {
         matches!(self, Self::Tasks { .. })
     }
 

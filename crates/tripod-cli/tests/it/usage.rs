@@ -186,7 +186,7 @@ fn a_run_ends_with_a_summary_its_failures_and_advice() {
     exit code: 1
     --- stderr
     tripod: #1 failed (exit code 1): exit 1
-    tripod: 1 command: 0 succeeded, 1 failed, 1 not run; [TIME AND MEMORY]
+    tripod: 2 commands: 0 succeeded, 1 failed, 1 not run; [TIME AND MEMORY]
       #1 failed (exit code 1): exit 1
     $ tripod map test {} = --keep-order ::: a
     exit code: 1

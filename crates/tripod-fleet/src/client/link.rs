@@ -401,7 +401,7 @@ impl<O: Output> Client<O> {
             let mut client = client.borrow_mut();
             match sent {
                 Ok(()) => client.rules.set_open(id, true),
-                Err(error) => client.add_event(Event::Hopeless {
+                Err(error) => client.add_event(Event::NoUsableWorkers {
                     reasons: format!("cannot send {error}"),
                     lacks_directory: false,
                 }),

@@ -144,7 +144,7 @@ impl<O: Output> Client<O> {
             let reasons =
                 Vec::from_iter(self.sources.iter().filter_map(reason).take(REASONS_MAX)).join("; ");
             let lacks_directory = self.sources.iter().all(|source| source.unfit == Some(true));
-            self.add_event(Event::Hopeless {
+            self.add_event(Event::NoUsableWorkers {
                 reasons: format!("there is no worker, and none can come ({reasons})"),
                 lacks_directory,
             });

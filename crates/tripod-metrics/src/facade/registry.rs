@@ -31,8 +31,8 @@ pub(super) enum Refusal {
     /// A family that was registered outside of the facade uses the name, or has a line of that
     /// name.
     Taken,
-    /// A label name is a duplicate, maps to the same name as another one, or exceeds the limit on
-    /// names.
+    /// A label name occurs twice, two labels would be exported under the same name, or the family would have too many
+    /// label names.
     Labels,
     /// The description came after the first series was created.
     Description,

@@ -32,7 +32,7 @@ const REWRITE_BYTES_MIN: u64 = 1 << 20;
 #[derive(Debug)]
 pub(crate) struct PersistentCells {
     directory: PathBuf,
-    /// The number of pages, series and families that could not be recorded.
+    /// How often a write to the journal or the allocation of a page has failed.
     failures: AtomicU64,
     /// Held while a page of an exponential series is created.
     making: Mutex<()>,
@@ -136,7 +136,7 @@ impl PersistentCells {
         }
     }
 
-    /// The number of pages, series and families that could not be recorded.
+    /// How often a write to the journal or the allocation of a page has failed.
     pub(crate) fn failures(&self) -> u64 {
         self.failures.load(Ordering::Relaxed)
     }

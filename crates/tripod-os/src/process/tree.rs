@@ -38,7 +38,7 @@ const COUNT_PAUSE_FACTOR: u32 = 20;
 pub struct Tree {
     roots: Roots,
     group: Option<CommandGroup>,
-    /// The process group that has outlived the first process.
+    /// The command's process group, if that group has outlived the process with which the command began.
     process_group: Option<i32>,
     /// The processes that the last measurement found.
     processes: Processes,

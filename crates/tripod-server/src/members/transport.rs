@@ -54,7 +54,7 @@ const NO_ADDRESS: &str = "its name has no address";
 
 /// The maximum number of open connections that have not presented the key of a member. The next two limits apply to
 /// each such connection.
-const STRANGERS_MAX: usize = 128;
+const UNAUTHENTICATED_MAX: usize = 128;
 const STRANGER_BYTES_MAX: u32 = 4 << 10;
 const STRANGER_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -246,7 +246,7 @@ impl Links {
         listener.set_nonblocking(true)?;
         let listener = TcpListener::from_std(listener)?;
         let links = self.clone();
-        let strangers = Arc::new(Semaphore::new(STRANGERS_MAX));
+        let strangers = Arc::new(Semaphore::new(UNAUTHENTICATED_MAX));
         tokio::spawn(async move {
             while let Ok(permit) = Arc::clone(&strangers).acquire_owned().await {
                 match listener.accept().await {

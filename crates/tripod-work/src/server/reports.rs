@@ -50,7 +50,7 @@ impl Reports {
     pub(super) async fn save(&self, heartbeat: Heartbeat) -> Reply {
         let sent =
             self.requests.report("heartbeat", std::slice::from_ref(&heartbeat), Some(self.lease));
-        only_reply(sent.await).naming(first_step(&heartbeat.steps), "the progress")
+        only_reply(sent.await).with_context(first_step(&heartbeat.steps), "the progress")
     }
 
     pub(super) async fn give_back(&self, claims: &[Claim], unstarted: bool) {
@@ -69,7 +69,7 @@ impl Reports {
             if batch.len() > 1 && matches!(reply, Reply::Refused(_)) {
                 reply = self.tell("complete", completion).await;
             }
-            match reply.naming(None, "the result") {
+            match reply.with_context(None, "the result") {
                 Reply::Refused(failure) => {
                     self.fail(claim(completion), failure, completion.memory_peak_bytes).await
                 }
@@ -89,7 +89,7 @@ impl Reports {
         // lease instead, reporting the failure has no effect.
         let sent = self.requests.report("release", std::slice::from_ref(&release), None).await;
         let reply = sent.map_or_else(Reply::refused, |_| Reply::Accepted);
-        if let Reply::Refused(failure) = reply.naming(step, "the wait") {
+        if let Reply::Refused(failure) = reply.with_context(step, "the wait") {
             self.fail(
                 Claim { task: release.task, token: release.token },
                 failure,
@@ -164,7 +164,7 @@ impl Reply {
     }
 
     /// Adds to the error of a refusal which thing could not be saved: `step`, or else `otherwise`.
-    fn naming(mut self, step: Option<&String>, otherwise: &str) -> Self {
+    fn with_context(mut self, step: Option<&String>, otherwise: &str) -> Self {
         if let Self::Refused(Failure { error, .. }) = &mut self
             && !error.starts_with("cannot save")
         {

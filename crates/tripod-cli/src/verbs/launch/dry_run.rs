@@ -33,7 +33,7 @@ pub(super) fn print_commands(work: &Work, source: Source) -> io::Result<()> {
             } else {
                 (text.into_owned(), command.as_bytes().into())
             };
-            if work.has_names() {
+            if work.is_task_file() {
                 out.write_all(&[name.as_bytes(), b": "].concat())?;
             }
             out.write_all(&command)?;
