@@ -53,12 +53,14 @@ pub fn client_path() -> PathBuf {
     if is_without_login && !path.exists() && of_logins.exists() { of_logins } else { path }
 }
 
-/// Whether there is no socket at `path`, or only one that a killed server has left. Never blocks, and sends nothing.
-pub fn has_no_listener(path: &Path) -> bool {
+/// Whether there is no socket at the [client's path](client_path), or only one that a killed server has left. Never
+/// blocks, and never connects to a socket that may belong to another user.
+pub fn is_server_absent() -> bool {
     let connect = || {
+        trusted_owner()?.ok_or(io::ErrorKind::PermissionDenied)?;
         let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
         socket.set_nonblocking(true)?;
-        socket.connect(&SockAddr::unix(path)?)
+        socket.connect(&SockAddr::unix(client_path())?)
     };
     connect().is_err_and(|error| {
         matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused)

@@ -136,15 +136,14 @@ impl ServerArgs {
 }
 
 fn wait_for_own_server() {
-    let is_absent = || socket::has_no_listener(&socket::client_path());
-    if !is_absent() {
+    if !socket::is_server_absent() {
         return;
     }
     if io::stderr().is_terminal() {
         say(format_args!("waiting up to {} s for a server to start", START_TIMEOUT.as_secs()));
     }
     let deadline = Instant::now() + START_TIMEOUT;
-    while is_absent() && Instant::now() < deadline {
+    while socket::is_server_absent() && Instant::now() < deadline {
         thread::sleep(START_POLL_INTERVAL);
     }
 }
