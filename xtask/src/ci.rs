@@ -27,26 +27,12 @@ const FIRST: [Step; 3] = [
     cargo("build", "test --workspace --all-features --locked --no-run"),
 ];
 
-const TESTS: [Step; 2] = [
-    cargo("test", "test --workspace --all-features --locked"),
-    // The tests closest to the system run again, with the code for macOS and FreeBSD.
-    cargo(
-        "portable",
-        "test --workspace --all-features --locked --tests --config=env.TRIPOD_PORTABLE=\"1\" -- \
-         portable:: memory::tests:: acquire:: file::a_ page_sizes:: zeroed:: threads:: sealed::a_ process::the_ log_kill:: share::foreground:: doorbell::",
-    ),
-];
+const TESTS: [Step; 1] = [cargo("test", "test --workspace --all-features --locked")];
 
-const BESIDE_TEST: [Step; 3] = [
+const BESIDE_TEST: [Step; 2] = [
     // It has a build folder of its own, so it does not keep `TESTS` from starting.
     cargo("web", "xtask web --check"),
     cargo("clippy", "clippy --workspace --all-targets --all-features --locked -- -D warnings"),
-    // What is behind a feature must not be needed by what is not.
-    cargo(
-        "features",
-        "clippy --package=tripod-metrics --package=tripod-history --package=tripod-memory --package=tripod \
-         --package=tripod-cli --no-default-features --locked -- -D warnings",
-    ),
 ];
 
 const fn cargo(name: &'static str, arguments: &'static str) -> Step {
@@ -56,7 +42,7 @@ const fn cargo(name: &'static str, arguments: &'static str) -> Step {
 /// What the step runs, as one would type it.
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "cargo {}", self.arguments.replace('"', "\\\""))
+        write!(f, "cargo {}", self.arguments)
     }
 }
 
@@ -189,7 +175,7 @@ mod tests {
     #[test]
     fn no_step_starts_after_a_failure() {
         assert_eq!(run_with("build").0, ["format", "tidy", "build"]);
-        assert!(!run_with("clippy").0.contains(&"features"));
+        assert!(!run_with("web").0.contains(&"clippy"));
     }
 
     #[test]

@@ -154,7 +154,7 @@ impl Session {
     }
 
     fn catch(&self, check: &Check, control: &Control) -> Result<Result<(), String>, TaskError> {
-        let tests = ["--exact", "--include-ignored", &control.caught_by];
+        let tests = ["--exact", &control.caught_by];
         let run = self.scratch.with_bug(control, || self.run_tests(check, &tests, true))?;
         Ok(run.and_then(|run| run.check_caught(control).map_err(|problem| explain(&problem, &run))))
     }
@@ -172,9 +172,9 @@ impl Session {
         let limited =
             format!("setpriv --pdeathsig=TERM timeout --kill-after=10 {RUN_SECONDS_MAX} {line}");
         let mut command = command(&limited, &self.scratch.tree);
-        command.envs(variables).arg("--").args(tests);
+        command.envs(variables).args(["--", "--include-ignored"]).args(tests);
         if !is_short {
-            command.envs(&long.variables).args(&long.arguments);
+            command.envs(&long.variables);
         }
         // A bug changes only one file, so incremental builds pay off even where they are otherwise turned off.
         command.env("CARGO_INCREMENTAL", "1").env("CARGO_TARGET_DIR", &self.scratch.build);

@@ -30,6 +30,8 @@ __declspec(dllexport) BOOL WINAPI ProcessPrng(BYTE *out, SIZE_T count) {
 END
 
 cargo xtask libraries --target x86_64-pc-windows-gnu -- "$@"
+xtask/verify/slow-tests.sh --locked --all-features --tests --target x86_64-pc-windows-gnu \
+    --package=tripod-{history,frames,metrics,memory,scheduler,queue} -- "$@"
 
 # Each start of Wine's server is a boot.
 boot() {

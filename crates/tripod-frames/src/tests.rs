@@ -178,6 +178,7 @@ fn change_a_tenth(rng: &mut TestRng, values: &mut [(u32, Number)]) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_tick_of_ten_thousand_series_with_a_tenth_changed_fits_into_5_kb() {
     let mut rng = TestRng::from_seed(RngAlgorithm::ChaCha, &[7; 32]);
     let (mut encoder, mut values) = busy_process();

@@ -43,9 +43,6 @@ pub(crate) struct Check {
 pub(crate) struct Long {
     #[serde(default)]
     pub(crate) variables: BTreeMap<String, String>,
-    /// Arguments for the test harness, such as `--include-ignored`.
-    #[serde(default)]
-    pub(crate) arguments: Vec<String>,
 }
 
 /// A sentence of the docs that is checked.

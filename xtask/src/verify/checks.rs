@@ -84,9 +84,9 @@ const OF_THE_PROCESS: [&str; 16] = [
     "sealed::secret::residue::tests::a_careless_copy_is_found_unless_the_stack_is_wiped",
 ];
 
-/// The arguments for the tests themselves that leave those out.
-fn skipped() -> Vec<&'static str> {
-    OF_THE_PROCESS.iter().flat_map(|test| ["--skip", test]).collect()
+/// The arguments of the test harness under a sanitizer: with the slow tests, and without [`OF_THE_PROCESS`].
+fn sanitizer_selection() -> Vec<&'static str> {
+    OF_THE_PROCESS.iter().flat_map(|test| ["--skip", test]).chain(["--include-ignored"]).collect()
 }
 
 /// One thing to run, if its tool is there.
@@ -145,6 +145,7 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
             Load::Machine,
             cargo(&["clippy", "--package=tripod", "--locked", "--", "-D", "warnings"]),
         ),
+        lints_without_features(),
         rustdoc(),
         packages(),
         install(),
@@ -233,6 +234,8 @@ fn campaigns() -> [Check; 9] {
                 "--lib",
                 "--locked",
                 "cluster::tests::",
+                "--",
+                "--include-ignored",
             ]),
         ),
         campaign(
@@ -338,7 +341,8 @@ fn thread_sanitizer(package: &str, targets: &[&str], tests: &[&str]) -> Check {
         &package_flag,
         THREAD_SANITIZER_FOLDER,
     ];
-    let command = nightly(&[&command[..], targets, &["--"], tests, &skipped()].concat());
+    let command =
+        nightly(&[&command[..], targets, &["--"], tests, &sanitizer_selection()].concat());
     Check {
         // The standard library has to be built with it as well, which needs its source.
         tool: Some(Tool {
@@ -363,7 +367,7 @@ fn address_sanitizer(package: &str) -> Check {
         "--locked",
         ADDRESS_SANITIZER_FOLDER,
     ];
-    let command = nightly(&[&command[..], &["--"], &skipped()].concat());
+    let command = nightly(&[&command[..], &["--"], &sanitizer_selection()].concat());
     Check {
         tool: Some(Tool {
             probe: nightly(&["--version"]),
@@ -380,6 +384,7 @@ fn address_sanitizer(package: &str) -> Check {
 fn optimised(package: &str) -> Check {
     let package_flag = format!("--package={package}");
     let command = ["test", &package_flag, "--all-features", "--release", "--locked", "--test=it"];
+    let command = [&command[..], &["--", "--include-ignored"]].concat();
     Check::new(&format!("optimised-{package}"), Load::Machine, cargo(&command))
 }
 
@@ -427,6 +432,13 @@ fn hot_paths() -> Check {
         tool: Some(Tool { probe: words("valgrind --version"), remedy: "apt-get install valgrind" }),
         ..Check::new("hot-paths", Load::Machine, words("bench/scaling/paths.py"))
     }
+}
+
+/// Code outside a feature does not need code behind it. README's first command builds the program this way.
+fn lints_without_features() -> Check {
+    let command = "clippy --package=tripod-metrics --package=tripod-history --package=tripod-memory --package=tripod \
+                   --package=tripod-cli --no-default-features --locked -- -D warnings";
+    Check::new("no-features", Load::Machine, cargo(&Vec::from_iter(command.split(' '))))
 }
 
 /// The documentation of all items builds, and its links lead somewhere.

@@ -200,6 +200,7 @@ fn without_a_majority_each_verb_says_what_to_do() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_waits_for_its_member_unless_any_may_run_it() {
     let Some(mut lab) = Lab::new() else { return };
     lab.found();

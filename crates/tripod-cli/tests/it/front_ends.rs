@@ -26,6 +26,7 @@ fn seeds() -> std::ops::Range<u64> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn drawn_lines_do_the_same_as_with_gnu_parallel() {
     if is_installed("parallel") {
         hold(&Oracle::new(10), 3, seeds().map(|seed| (seed, grammar::parallel(seed))));

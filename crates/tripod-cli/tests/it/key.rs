@@ -139,6 +139,7 @@ fn imported_keys_stay_encrypted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_export_can_have_another_password() {
     let bench = passwords();
     let own = ["--password-file", "right", "--export-password-file", "wrong"];

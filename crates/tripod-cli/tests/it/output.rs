@@ -211,6 +211,7 @@ fn a_run_without_a_folder_for_temporary_files_ends_with_an_error() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn few_file_descriptors_slow_a_run_down_and_fail_nothing() {
     let bench = Bench::new();
     let tripod = env!("CARGO_BIN_EXE_tripod");

@@ -146,6 +146,7 @@ fn after_fail_fast_the_rest_is_run() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn records_of_ended_commands_are_those_of_their_run() {
     let bench = Bench::new();
     // One output beyond what is held in memory, one that is no text.

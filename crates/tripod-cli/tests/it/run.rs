@@ -344,6 +344,7 @@ fn a_task_whose_variables_have_changed_is_run_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn results_that_wait_for_a_task_do_not_keep_it_from_starting() {
     let bench = Bench::new();
     // As many results in files as may wait for an earlier one, before `next` can start.
@@ -384,6 +385,7 @@ fn a_file_is_the_same_however_an_editor_has_saved_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_long_file_with_many_mistakes_is_answered_at_once() {
     let bench = Bench::new();
     let task = |number| format!("[task.t{number}]\ncommand = 'true'\nafter = 'none{number}'\n");

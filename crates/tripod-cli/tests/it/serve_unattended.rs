@@ -242,6 +242,7 @@ fn add_questions_a_start_long_past_and_asks_for_the_payload_of_a_kind() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_whose_reader_stalls_ends_once_it_costs_much_memory() {
     let bench = Bench::new();
     let server = Server::start(&bench, &[]);

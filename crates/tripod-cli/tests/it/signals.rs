@@ -342,6 +342,7 @@ fn a_command_that_ends_in_time_succeeds_although_the_runner_is_late() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ctrl_z_and_fg_leave_no_command_stopped_in_its_start() {
     const PRESSES: usize = 30;
     for verb in ["map", "parallel"] {

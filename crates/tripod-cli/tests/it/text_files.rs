@@ -140,6 +140,7 @@ fn bodies_of_requests() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn certificates_and_their_keys() {
     let bench = Bench::new();
     let made = shell(

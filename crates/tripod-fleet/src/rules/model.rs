@@ -268,12 +268,14 @@ fn explore(horizon: Duration, more: &[Step]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_never_runs_twice_at_once_counts_once_and_ends() {
     explore(HORIZON, &[World::lose_carrier, World::end_worker]);
 }
 
 /// The horizon lets the worker's lease end, and the client give the command to the other worker.
 #[test]
+#[ignore = "slow"]
 fn replaced_connections_lose_no_frame_and_run_no_command_twice() {
     explore(lease::longest_wait(SILENCE), &[World::break_connection, World::attach_again]);
 }

@@ -42,6 +42,7 @@ fn ask_ours(source: &Memory, query: &Query) -> Result<QueryValue, QueryError> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn answers_are_those_of_prometheus() {
     let seed = Random::seed_from_environment();
     eprintln!("seed: {seed} (set TRIPOD_SEED to repeat or to try another)");

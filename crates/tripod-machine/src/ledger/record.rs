@@ -256,6 +256,7 @@ mod tests {
 
     proptest! {
         #[test]
+        #[ignore = "slow"]
         fn the_rules_bear_whatever_records_say(
             records in prop::collection::vec((1..=5_u8, prop::collection::vec(prop_oneof![Just(0), Just(255), any::<u8>()], RECORD_BYTES)), 1..6)
         ) {

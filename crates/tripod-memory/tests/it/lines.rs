@@ -168,6 +168,7 @@ proptest! {
 
     /// One round ends what was held before, and the next one what has passed.
     #[test]
+    #[ignore = "slow"]
     fn clients_of_both_kinds_do_not_starve_a_large_request(
         wishes in prop::array::uniform6((0..3_usize, any::<bool>(), 1..=2_usize)),
         large in (0..3_usize, any::<bool>(), 8..=16_usize),

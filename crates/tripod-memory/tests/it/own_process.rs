@@ -13,7 +13,7 @@ pub(crate) fn alone(test: &str, work: impl FnOnce()) {
         return work();
     }
     let output = Command::new(std::env::current_exe().expect("a test has a program"))
-        .args([test, "--exact", "--nocapture", "--test-threads=1"])
+        .args([test, "--exact", "--include-ignored", "--nocapture", "--test-threads=1"])
         .env(VARIABLE, test)
         // Otherwise each new thread may add 64 MiB of address space for its allocations.
         .env("MALLOC_ARENA_MAX", "1")

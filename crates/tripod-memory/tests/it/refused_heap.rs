@@ -129,6 +129,7 @@ fn round(granted: u64) -> (u64, usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_failed_heap_allocation_is_an_error() {
     // Each round fails one allocation later, until none fails.
     let mut granted = 0;

@@ -275,6 +275,7 @@ fn a_million_idle(memory: &MemoryManager) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_collection_has_bounded_steps_however_much_is_idle() {
     let mut clocked = Clocked::new(u64::MAX);
     let memory = clocked.memory.clone();

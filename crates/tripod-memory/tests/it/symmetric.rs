@@ -35,6 +35,7 @@ fn take_membarrier_away() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_membarrier_no_byte_is_lost_and_no_refusal_is_wrong() {
     alone("symmetric::without_membarrier_no_byte_is_lost_and_no_refusal_is_wrong", || {
         take_membarrier_away();

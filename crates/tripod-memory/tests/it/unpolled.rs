@@ -94,6 +94,7 @@ fn tenants<const N: usize>(memory: &MemoryManager) -> [Budget; N] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_buffers_of_a_slow_consumer_keep_their_order_across_budgets() {
     for slowness in (500..5000).step_by(260) {
         let memory = manager();
@@ -166,6 +167,7 @@ proptest! {
     })]
 
     #[test]
+    #[ignore = "slow"]
     fn all_are_woken_and_served_and_nothing_is_left(
         steps in prop::collection::vec((0..10, 0..3_usize, 0..6_usize, 1..=12_usize), 0..60),
     ) {

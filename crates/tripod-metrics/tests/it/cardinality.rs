@@ -171,6 +171,7 @@ fn a_limit_holds_beyond_removals() {
 
 /// Series that come and go without scrapes only take the memory of those that exist at one time.
 #[test]
+#[ignore = "slow"]
 fn series_that_come_and_go_leave_no_values_or_exemplars_behind() {
     let (clock, metrics) = Clock::with_collector();
     let minute = Duration::from_secs(60);
@@ -219,6 +220,7 @@ fn series_that_come_and_go_leave_no_values_or_exemplars_behind() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn recorders_go_on_while_a_hundred_thousand_series_are_removed() {
     const SERIES: usize = 100_000;
     let (clock, metrics) = Clock::with_collector();

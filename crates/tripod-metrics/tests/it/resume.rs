@@ -288,6 +288,7 @@ fn check_churn(
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_is_lost_or_counted_twice_when_a_process_is_killed() {
     let long = std::env::var("TRIPOD_LONG").ok();
     let rounds = long.map_or(40, |rounds| rounds.parse().ok().filter(|n| *n > 1).unwrap_or(200));

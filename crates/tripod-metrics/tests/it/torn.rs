@@ -89,6 +89,7 @@ fn look_through_pages(watched: &Watched) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_histogram_is_torn_in_a_hundred_thousand_looks() {
     let watched = watched();
     watched.observe();

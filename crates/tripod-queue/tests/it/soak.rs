@@ -69,6 +69,7 @@ async fn open(builder: DurableQueueBuilder) -> DurableQueue {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_log_takes_no_more_of_the_disk_however_many_tasks_there_were() {
     const SEGMENT_BYTES: u64 = 256 << 10;
     const SNAPSHOT_AFTER_BYTES: u64 = 1 << 20;

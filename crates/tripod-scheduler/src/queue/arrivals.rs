@@ -245,6 +245,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
         #[test]
+        #[ignore = "slow"]
         fn members_and_ranks_are_those_of_a_plain_list(
             first in prop_oneof![Just(0), Just(u32::MAX - 2000)],
             steps in prop::collection::vec(step(), 1..30),

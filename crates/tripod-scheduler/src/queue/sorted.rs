@@ -91,6 +91,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(32))]
         #[test]
+        #[ignore = "slow"]
         fn members_and_ranks_are_those_of_a_plain_set(
             steps in prop::collection::vec((any::<bool>(), 0..5_000_u32, 1..2_000_u32), 1..40),
         ) {

@@ -35,6 +35,7 @@ fn two_kinds(tasks: u64) -> Log {
 }
 
 #[test]
+#[ignore = "slow"]
 fn on_real_logs_most_of_the_gain_is_kept_and_nobody_waits_for_ever() {
     for name in ["KTH-SP2-1996-2.1-cln.swf.gz", "NASA-iPSC-1993-3.1-cln.swf.gz"] {
         let Some(log) = real_log(name) else { continue };

@@ -337,6 +337,7 @@ fn restless(random: &mut Random, wakers: &Arc<Mutex<Vec<Waker>>>) -> Task<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_task_is_lost_whoever_wakes_and_cancels_it_and_when() {
     // Ten tasks in each round, two million in total.
     let rounds = if is_long() { 200_000 } else { 2_000 };

@@ -65,6 +65,7 @@ fn a_member_never_starts_as_a_single_server() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_log_of_a_member_is_never_repaired() {
     let Some(lab) = member() else { return };
     assert!(lab.sh("a", "tripod data check a/tasks").ends_with("the log is intact"));

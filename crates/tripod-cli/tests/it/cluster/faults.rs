@@ -257,6 +257,7 @@ fn a_member_whose_log_was_cut_elects_nobody_who_lacks_its_tasks() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_old_copy_that_is_written_over_a_member_is_noticed() {
     let Some(lab) = Lab::new() else { return };
     lab.sh("a", "tripod cluster new a/tasks --name a --address 10.0.0.1");

@@ -98,6 +98,7 @@ fn the_pods_of_the_guide_form_one_cluster_and_outlive_an_empty_disk() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_on_one_machine_form_one_cluster_in_spite_of_kills() {
     let Some(lab) = Lab::new() else { return };
     let options = "serve tasks --listen 127.0.0.1:0 --peers 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003 \

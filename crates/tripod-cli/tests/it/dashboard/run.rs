@@ -152,6 +152,7 @@ fn the_wait_for_the_end_counts_among_the_streams_of_visible_windows() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hidden_tabs_wait_for_the_end_on_one_connection() {
     let bench = Bench::new();
     let Some(mut browser) = Browser::start() else { return };

@@ -43,6 +43,7 @@ fn a_command_waits_for_room_and_a_small_one_does_not() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hundred_callers_that_come_at_once_all_run_alone() {
     let machine = Machine::new();
     let start = |_| {

@@ -15,6 +15,7 @@ fn resetting(tick: i64) -> f64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn thirty_days_fit_the_tiers_and_growth_stays_what_it_was() {
     // A tick every 15 s keeps the test short; the tiers are the default ones.
     let disk = Arc::new(SimDisk::default());

@@ -131,6 +131,7 @@ fn a_failed_writer_refuses_more_data() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_byte_of_an_envelope_can_be_changed() {
     let signer = Signer::generate().unwrap();
     for signer in [None, Some(&signer)] {

@@ -309,6 +309,7 @@ fn run(faults: u64, seed: u64) -> BTreeMap<Fault, (u64, u64)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_fault_gives_wrong_bytes_and_all_within_the_promise_are_repaired() {
     let number = |name: &str, default: u64| {
         std::env::var(name).map_or(default, |text| text.parse().expect("a number"))

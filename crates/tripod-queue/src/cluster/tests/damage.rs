@@ -118,6 +118,7 @@ async fn until_all_have(world: &World, tasks: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_that_has_lost_something_elects_nobody_who_lacks_it() {
     // With one task lost, its log is as short as that of 2, which stands. With one of two, it could stand itself.
     let cases = [("log", 1), ("log", 2), ("snapshot", 2), ("marks", 2), ("confirmed", 2)]

@@ -286,6 +286,7 @@ fn new_requests_wait_until_all_members_are_known_to_read_them() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_policy_waits_for_all_members_and_its_turns_and_deaths_outlast_the_leader() {
     with_three(async |world| {
         let member = world.process(1);

@@ -18,6 +18,7 @@ fn trouble(world: &World, seen_by: usize, of: usize) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_large_request_crosses_a_slow_line_once() {
     for at in [0, 1] {
         with_three(async |world| {
@@ -101,6 +102,7 @@ fn a_leader_that_nobody_can_connect_to_is_replaced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_whose_disk_hangs_is_no_spare_and_does_not_lead() {
     for at in [0, 2] {
         with_three(async |world| {

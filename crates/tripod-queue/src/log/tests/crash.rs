@@ -164,6 +164,7 @@ fn cut_power(seed: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_was_synced_survives_power_cuts_and_what_was_truncated_does_not() {
     for seed in 0..300 {
         let result = std::panic::catch_unwind(|| cut_power(seed));

@@ -98,6 +98,7 @@ fn closed_log() -> (SimulatedDisk, Vec<Vec<u8>>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_log_with_any_byte_changed_has_all_entries_or_says_what_is_damaged() {
     let (disk, all) = closed_log();
     let mut random = Random(7);

@@ -443,6 +443,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_restored_table_goes_on_as_the_one_that_was_never_gone(
         before in steps(100),
         meanwhile in steps(40),
