@@ -1,5 +1,6 @@
 """Each kind has one function, each item of a `map` gets its own result, and hooks see each attempt."""
 
+import asyncio
 import contextlib
 import dataclasses
 import functools
@@ -129,6 +130,20 @@ class Hooks(unittest.TestCase):
         (call,) = sentry.capture_exception.call_args_list
         self.assertEqual((type(call.args[0]), call.kwargs["extras"]["task_kind"]), (KeyError, "invoice"))
         sentry.isolation_scope.return_value.__exit__.assert_called_once()
+
+    def test_a_cancellation_from_within_the_task_is_logged_as_a_failure(self):
+        own = tripod.App()
+
+        @own.task(attempts=1)
+        async def fetch():
+            answer = asyncio.Future()
+            answer.cancel()
+            await answer
+
+        with tripod.testing.Queue(own) as queue, self.assertLogs("tripod", "ERROR") as logs:
+            fetch.add()
+            queue.run()
+        self.assertEqual([record.exc_info[0] for record in logs.records], [asyncio.CancelledError])
 
     def test_a_hook_sees_each_attempt_and_its_exception_but_no_wait(self):
         own, seen = tripod.App(), []

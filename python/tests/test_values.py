@@ -169,6 +169,7 @@ class RoundTrip(unittest.TestCase):
             ({"a": [date.min]}, Any, r"date would arrive as str; annotate it\['a'\]\[0\] as date"),
             (Order(1, parts=[Rush(2)]), Order, r"annotate it.parts\[0\] as Rush"),
             (Order(1, datetime.now(timezone.utc)), Order, "it.due is no"),
+            (deque([1], maxlen=1), deque[int], "would lose its maxlen"),
             ({1}, list[int], "annotate it as set"),
             (Path("a"), Path | str, "would arrive as str"),
             ({1: 0, "1": 0}, Any, "two keys"),

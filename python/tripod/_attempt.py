@@ -112,6 +112,7 @@ class Attempt:
         self._outer_transactions = open_transactions()
         self._lock = threading.Lock()
         self._is_over = False
+        self._was_stopped = False
         # Once this is set, it counts, whatever the function returns or raises.
         self._report: Report | None = None
 
@@ -139,7 +140,7 @@ class Attempt:
                 for hook in task.app._hooks:
                     hooks.enter_context(hook(current()))
                 report = self._run(task, run_async)
-                if report[0] == "fail" and not isinstance(self.error, asyncio.CancelledError):
+                if report[0] == "fail" and not self._was_stopped:
                     is_raised = self.error is not None and not isinstance(self.error, Suspended)
                     failure = self.error if self.error and is_raised else Fatal(report[1]["error"])
                     self.log(logging.ERROR, "has failed", failure)
@@ -204,7 +205,9 @@ class Attempt:
         except (Cancelled, KeyboardInterrupt):
             raise
         except BaseException as error:  # noqa: BLE001
-            if isinstance(error, asyncio.CancelledError) and not self._report:
+            # A task also gets this exception if it awaits something that it has cancelled itself. That is a failure.
+            if isinstance(error, asyncio.CancelledError) and self._is_over and not self._report:
+                self._was_stopped = True
                 self._log_stop(error)
             self.error = error
             report = self._report = self._report or _failure(error)

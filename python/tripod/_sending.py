@@ -45,6 +45,8 @@ def _dump(value: Any, path: str) -> Any:
         return str.__str__(value)
     if isinstance(value, int):
         return int(value)
+    if isinstance(value, deque) and value.maxlen is not None:
+        raise Mismatch(f"{path} would lose its maxlen; send a list, and build the deque in the task")
     if isinstance(value, list | tuple | deque):
         return [item if type(item) in _PLAIN else _dump(item, f"{path}[{index}]") for index, item in enumerate(value)]
     if isinstance(value, Mapping):
@@ -141,6 +143,8 @@ def _compare(sent: Any, arrived: Any, path: str) -> None:
         raise Mismatch(f"{path} would lose its time zone {sent.tzinfo}; send it in UTC, and the zone in a field of its own")
     elif not _is_same(sent, arrived):
         name = kind.__name__
+        if type(arrived) is kind and isinstance(sent, datetime):
+            raise Mismatch(f"{path} is {sent}, but would arrive as {arrived}; does that time exist in {sent.tzinfo}?")
         if type(arrived) is kind:
             raise Mismatch(f"{path} would arrive as another {name}: {arrived!r:.80}")
         raise Mismatch(f"Object of type {name} would arrive as {type(arrived).__name__}; annotate {path} as {name}")
