@@ -104,7 +104,9 @@ pub(crate) enum KeyError {
     Write { path: PathBuf, error: KeyFileError },
     #[error("{path}: {error}")]
     PasswordFile { path: PathBuf, error: PasswordError },
-    #[error("no keys in {path}; create one with `tripod key generate`")]
+    #[error(
+        "no keys in {path}; create one with `tripod key generate`, or restore yours with `tripod key import`"
+    )]
     Missing { path: PathBuf },
     #[error("{path} already contains keys; `tripod key rotate` adds a new one")]
     KeysExist { path: PathBuf },

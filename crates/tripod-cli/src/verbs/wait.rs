@@ -1,9 +1,10 @@
 //! `tripod wait`: waits until tasks have ended.
 
+use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 
 use clap::Args;
-use tripod_api::TaskState;
+use tripod_api::{TaskState, Why};
 use tripod_client::Client;
 use tripod_text::console::say;
 use tripod_text::failure::{OutputError, VerbResult};
@@ -40,6 +41,10 @@ pub(super) async fn wait(client: &Client, ids: &[u64], is_json: bool) -> VerbRes
     }
     let mut exit_code = ExitCode::SUCCESS;
     for id in ids {
+        // A script in which all goes well stays silent.
+        if exit_code == ExitCode::FAILURE || io::stderr().is_terminal() {
+            explain_if_blocked(client, *id).await;
+        }
         let task = client.wait(*id).await?;
         if is_json {
             print_json(&task).or_else(OutputError::unless_closed)?;
@@ -50,4 +55,15 @@ pub(super) async fn wait(client: &Client, ids: &[u64], is_json: bool) -> VerbRes
         }
     }
     Ok(exit_code)
+}
+
+/// Says which other tasks a task waits for. If one of them is dead, the wait lasts until somebody retries or cancels it.
+async fn explain_if_blocked(client: &Client, id: u64) {
+    // The wait itself handles an outage.
+    let Ok(why) = client.get::<Why>(&format!("/v1/tasks/{id}/why")).await else { return };
+    if why.state == TaskState::Blocked {
+        for reason in why.reasons {
+            say(format_args!("task {id} is blocked: {reason}"));
+        }
+    }
 }

@@ -176,6 +176,19 @@ fn a_verb_waits_for_a_server_that_is_just_starting() {
 }
 
 #[test]
+fn wait_names_a_task_that_a_dead_one_blocks() {
+    let server = Server::start();
+    server.ok(&["add", "--", "false"]);
+    server.ok(&["add", "--after", "1", "--", "true"]);
+    let mut wait = server.command(&["wait", "1", "2"]).stderr(Stdio::piped()).spawn().unwrap();
+    let errors = BufReader::new(wait.stderr.take().unwrap());
+    let line = within_deadline(move || errors.lines().nth(1).unwrap().unwrap());
+    wait.kill().unwrap();
+    wait.wait().unwrap();
+    assert!(line.starts_with("tripod: task 2 is blocked: ") && line.contains('1'), "{line}");
+}
+
+#[test]
 fn an_empty_list_points_to_the_commands_beside_the_server() {
     let server = Server::start();
     assert_eq!(stderr(&server.run(&["ls"])), "");

@@ -60,7 +60,7 @@ fn an_old_key_opens_old_files_after_a_rotation() {
     $ tripod key show --keys missing
     exit code: 2
     --- stderr
-    tripod: no keys in missing; create one with `tripod key generate`
+    tripod: no keys in missing; create one with `tripod key generate`, or restore yours with `tripod key import`
     ");
 }
 

@@ -145,3 +145,12 @@ fn state(folder: &Path, command: &str) -> Value {
     let record: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
     record["state"].clone()
 }
+
+#[test]
+fn more_jobs_are_not_advised_if_each_command_had_one() {
+    let bench = crate::harness::Bench::new();
+    let run = bench.tripod("map").args(["-j", "2", "sleep", ":::", "0.3", "0.3"]).output().unwrap();
+    assert!(run.status.success());
+    let text = stdout(&bench.tripod("why").output().unwrap());
+    assert!(text.starts_with("The run took") && !text.contains("--jobs"), "{text}");
+}

@@ -22,6 +22,9 @@ pub(super) struct RunExplanation<'a> {
     limited_by: Limit,
     limits: LimitTimes,
     jobs: u64,
+    /// Whether the run had a job for each of its commands, so that more jobs would have stayed unused.
+    #[serde(skip)]
+    had_enough_jobs: bool,
     /// The processor use of a command while it ran.
     processor_percent: u64,
     /// The command that ended last.
@@ -67,6 +70,10 @@ impl<'a> RunExplanation<'a> {
             limited_by: limits.longest().0,
             limits,
             jobs: log.jobs,
+            had_enough_jobs: log
+                .summary
+                .as_ref()
+                .is_some_and(|summary| summary.commands + summary.not_run <= log.jobs),
             processor_percent: log.timeline.processor_ms * 100 / busy_ms.max(1),
             last: last_command(log, text_of),
             pauses: Vec::from_iter(log.timeline.pauses.iter().map(
@@ -166,6 +173,9 @@ impl RunExplanation<'_> {
     fn describe(&self, limit: Limit) -> String {
         let Self { jobs, processor_percent, .. } = self;
         match limit {
+            Limit::Jobs if self.had_enough_jobs => {
+                "all commands were running; none had to wait for a job".into()
+            }
             Limit::Jobs if *jobs > 1 && (90..=110).contains(&(processor_percent * jobs)) => {
                 format!(
                     "all {jobs} jobs were taken, by commands that together used one processor: if they \
