@@ -12,7 +12,7 @@ use tripod_metrics::{Counter, DEFAULT_SERIES_MAX, Family, MetricsCollector};
 
 use crate::checker;
 use crate::clock::{Clock, remove};
-use crate::short_threads::resident_bytes;
+use crate::own_process::{has_run_alone, resident_bytes};
 
 fn counters(metrics: &MetricsCollector) -> Family<Counter> {
     metrics.counter("jobs_total", "Jobs.").labels(["x", "y"]).register().unwrap()
@@ -100,6 +100,9 @@ fn eight_threads_that_look_up_the_same_new_label_set_share_one_series() {
 #[cfg_attr(not(target_os = "linux"), ignore = "it reads /proc")]
 fn a_million_label_sets_are_two_thousand_series_and_the_total_is_kept() {
     const SETS: u64 = 1_000_000;
+    if has_run_alone() {
+        return;
+    }
     let metrics = MetricsCollector::new();
     let family = counters(&metrics);
     let before = resident_bytes();
@@ -117,8 +120,7 @@ fn a_million_label_sets_are_two_thousand_series_and_the_total_is_kept() {
             });
         }
     });
-    // The series without a limit would take more than 100 MB. Other tests run concurrently, so the
-    // limit here is generous.
+    // The series without a limit would take more than 100 MB.
     let grown = resident_bytes().saturating_sub(before);
     assert!(grown < 60 << 20, "{grown} bytes more");
     let page = metrics.encode_text();

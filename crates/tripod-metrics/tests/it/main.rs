@@ -18,6 +18,7 @@ mod http;
 #[cfg(feature = "http")]
 mod live_http;
 mod observers;
+mod own_process;
 mod page;
 #[cfg(feature = "process")]
 mod process;

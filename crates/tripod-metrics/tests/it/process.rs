@@ -5,6 +5,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use tripod_metrics::{MetricsCollector, process};
 
+use crate::own_process::has_run_alone;
 use crate::promtool;
 
 /// The plain samples of a page that begin with `process_`.
@@ -17,6 +18,9 @@ fn read(collector: &MetricsCollector) -> BTreeMap<String, f64> {
 
 #[test]
 fn the_numbers_are_those_of_this_process() {
+    if has_run_alone() {
+        return;
+    }
     let collector = MetricsCollector::new();
     process::register(&collector).unwrap();
     promtool::assert_clean(&collector.encode_text());
@@ -37,8 +41,7 @@ fn the_numbers_are_those_of_this_process() {
         assert!(before.contains_key("process_major_page_faults_total"));
     }
 
-    // Repeat until the values have grown as expected, since a reading is reused for a while. Other
-    // tests also open and close files, but not hundreds.
+    // Repeat until the values have grown as expected, since a reading is reused for a while.
     let files: Vec<_> = (0..300).map(|_| std::fs::File::open("Cargo.toml").unwrap()).collect();
     let memory = vec![1_u8; 64 << 20];
     let deadline = Instant::now() + std::time::Duration::from_secs(60);

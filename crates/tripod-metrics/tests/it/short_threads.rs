@@ -5,20 +5,19 @@ use std::thread;
 
 use tripod_metrics::MetricsCollector;
 
+use crate::own_process::{has_run_alone, resident_bytes};
+
 const THREADS: u64 = 20_000;
 /// The number of concurrent threads.
 const AT_ONCE: u64 = 8;
 const EACH: u64 = 100;
 
-/// Resident memory of the process.
-pub(crate) fn resident_bytes() -> u64 {
-    let pages = std::fs::read_to_string("/proc/self/statm").unwrap();
-    pages.split(' ').nth(1).and_then(|pages| pages.parse::<u64>().ok()).unwrap() * 4096
-}
-
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "it reads /proc")]
 fn nothing_is_lost_over_twenty_thousand_short_threads_and_memory_stays() {
+    if has_run_alone() {
+        return;
+    }
     let metrics = MetricsCollector::new();
     let counter = metrics.counter("jobs_total", "Jobs.").register().unwrap().plain();
     let float = metrics.float_counter("work_total", "Work.").register().unwrap().plain();
@@ -53,8 +52,7 @@ fn nothing_is_lost_over_twenty_thousand_short_threads_and_memory_stays() {
     assert_eq!((snapshot.count, snapshot.sum), (total, 0.25 * total as f64));
     let expected = 0.1 * total as f64;
     assert!((float.get() - expected).abs() < 1e-9 * expected, "{} of {expected}", float.get());
-    // A chunk per thread would take 80 MB. Other tests run concurrently, so the limit here is
-    // generous.
+    // A chunk per thread would take 80 MB.
     let grown = resident_bytes().saturating_sub(before);
     println!("{} KiB more than after 800 threads", grown >> 10);
     assert!(grown < 60 << 20, "{grown} bytes more");
