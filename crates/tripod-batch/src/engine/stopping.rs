@@ -27,7 +27,7 @@ pub(super) struct Stopping {
     pub(super) is_interrupted: bool,
     /// Whether the reader of standard output has gone.
     pub(super) is_output_closed: bool,
-    /// Whether Ctrl-C has reached only the command that had the terminal.
+    /// Whether Ctrl-C has reached the command that had the terminal, but not Tripod itself.
     pub(super) has_taken_ctrl_c: bool,
     /// The signal that decides the exit code.
     pub(super) exit_signal: Option<i32>,

@@ -82,7 +82,7 @@ pub enum OpenError {
     },
 }
 
-/// The contents of a directory.
+/// The state of a store, as loaded from its directory.
 pub(super) struct Opened {
     pub(super) tiers: Tiers,
     pub(super) catalog: Catalog,

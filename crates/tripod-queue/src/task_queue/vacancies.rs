@@ -31,7 +31,7 @@ pub(super) enum CheckResult {
 
 pub(super) struct Vacancies {
     scheduler: TaskScheduler,
-    /// The vacant places, by priority and then by age. The most urgent is first.
+    /// The scheduler tasks that have no leased task to run: the highest priority first, and then the oldest.
     places: Vec<SchedulerPlace>,
     /// When the last check ended, or began if it is still under way.
     checked: Instant,

@@ -6,7 +6,7 @@ use super::{Forecasts, Log, Outcome};
 use crate::queue::discipline::Discipline;
 
 /// The results of one start order, compared with starting tasks in order of arrival. Only the second half of a log
-/// counts, because the first half is needed for learning.
+/// counts, because the first half is needed for learning. The exception is `whole_ratio`.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Row {
