@@ -17,32 +17,35 @@ use crate::error::TaskError;
 /// One step: its name and what it runs.
 struct Step {
     name: &'static str,
-    /// The arguments of cargo, separated by blanks.
-    arguments: &'static str,
+    /// Cargo or a script, and its arguments, separated by blanks.
+    command: &'static str,
 }
 
 const FIRST: [Step; 3] = [
-    cargo("format", "fmt --all -- --check"),
-    cargo("tidy", "xtask tidy"),
-    cargo("build", "test --workspace --all-features --locked --no-run"),
+    step("format", "cargo fmt --all -- --check"),
+    step("tidy", "cargo xtask tidy"),
+    step("build", "cargo test --workspace --all-features --locked --no-run"),
 ];
 
-const TESTS: [Step; 1] = [cargo("test", "test --workspace --all-features --locked")];
+const TESTS: [Step; 2] = [
+    step("test", "cargo test --workspace --all-features --locked"),
+    step("real-programs", "xtask/verify/real_programs/compare.py --quick"),
+];
 
 const BESIDE_TEST: [Step; 2] = [
     // It has a build folder of its own, so it does not keep `TESTS` from starting.
-    cargo("web", "xtask web --check"),
-    cargo("clippy", "clippy --workspace --all-targets --all-features --locked -- -D warnings"),
+    step("web", "cargo xtask web --check"),
+    step("clippy", "cargo clippy --workspace --all-targets --all-features --locked -- -D warnings"),
 ];
 
-const fn cargo(name: &'static str, arguments: &'static str) -> Step {
-    Step { name, arguments }
+const fn step(name: &'static str, command: &'static str) -> Step {
+    Step { name, command }
 }
 
 /// What the step runs, as one would type it.
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "cargo {}", self.arguments)
+        f.write_str(self.command)
     }
 }
 
@@ -100,14 +103,16 @@ fn run_until_failure(
 /// Runs a step, and returns whether it holds.
 fn perform(step: &Step, lane: Lane, root: &Path) -> Result<bool, TaskError> {
     let not_started = |source| TaskError::Start { command: step.to_string(), source };
-    // `cargo xtask` would wait for the lock on the build folder, only to start this program again.
-    let (program, arguments) = match step.arguments.strip_prefix("xtask ") {
-        Some(arguments) => (env::current_exe().map_err(not_started)?, arguments),
-        None => (cargo_program().into(), step.arguments),
+    let words: Vec<&str> = step.command.split(' ').collect();
+    let (program, arguments) = match words.as_slice() {
+        // `cargo xtask` would wait for the lock on the build folder, only to start this program again.
+        ["cargo", "xtask", arguments @ ..] => (env::current_exe().map_err(not_started)?, arguments),
+        ["cargo", arguments @ ..] => (cargo_program().into(), arguments),
+        _ => (root.join(words[0]), &words[1..]),
     };
     let mut command = Command::new("nice");
     command.args(["-n", if lane == Lane::Background { "19" } else { "0" }]).arg(program);
-    command.args(arguments.split(' '));
+    command.args(arguments);
     command.current_dir(root).stdin(Stdio::null());
     if lane == Lane::Foreground {
         return Ok(command.status().map_err(not_started)?.success());

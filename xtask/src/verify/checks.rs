@@ -171,6 +171,7 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
         fleet(),
         static_build(),
         real_builds(root),
+        real_programs(root),
         Check::new("pipeline", Load::Machine, with_release(root, "pipeline.py")),
         Check::new("year", Load::Machine, with_release(root, "year/year.py")),
         sweep(root),
@@ -632,6 +633,18 @@ fn real_builds(root: &Path) -> Check {
             remedy: "see the head of xtask/verify/builds.py",
         }),
         ..Check::new("real-builds", Load::Machine, with_release(root, "builds.py"))
+    }
+}
+
+/// Real programs in containers that are too small for all jobs at once, under `xargs` and under a release build.
+fn real_programs(root: &Path) -> Check {
+    let script = "real_programs/compare.py";
+    Check {
+        tool: Some(Tool {
+            probe: words(&format!("xtask/verify/{script} --probe")),
+            remedy: "run it as root, on Linux with control groups",
+        }),
+        ..Check::new("real-programs", Load::Machine, with_release(root, script))
     }
 }
 

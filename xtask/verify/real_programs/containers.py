@@ -1,0 +1,125 @@
+"""The containers: each holds one run to a memory limit, without swap. They know nothing of what runs in them.
+
+A new kind of container is an entry in `CONTAINERS`.
+"""
+
+import os
+import pwd
+import signal
+import subprocess
+import time
+import uuid
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+MOUNT = Path("/sys/fs/cgroup")
+IS_VERSION_2 = (MOUNT / "cgroup.controllers").exists()
+
+
+@dataclass(frozen=True)
+class Container:
+    # The words before a command that start it in the container, in the current directory.
+    entry: list[str]
+    # The control group that counts all its processes.
+    group: Path
+
+    def kernel_kills(self) -> int:
+        return self._counters("memory.events" if IS_VERSION_2 else "memory.oom_control")["oom_kill"]
+
+    def unreclaimable_bytes(self) -> int:
+        counters = self._counters("memory.stat")
+        return sum(counters[it] for it in (("anon", "shmem") if IS_VERSION_2 else ("total_rss", "total_shmem")))
+
+    def kill_all(self) -> None:
+        while processes := self._processes():
+            for process in processes:
+                with suppress(ProcessLookupError):
+                    os.kill(process, signal.SIGKILL)
+            time.sleep(0.02)
+
+    def _processes(self) -> list[int]:
+        found: list[int] = []
+        for folder, _, _ in os.walk(self.group):
+            # Tripod and systemd remove their groups at any time.
+            with suppress(OSError):
+                found += map(int, Path(folder, "cgroup.procs").read_text().split())
+        return found
+
+    def _counters(self, file: str) -> dict[str, int]:
+        return {name: int(value) for name, value in map(str.split, (self.group / file).read_text().splitlines())}
+
+
+def parent_group() -> Path | None:
+    """The nearest control group in which this process may make groups with a memory limit."""
+    with suppress(FileNotFoundError, KeyError):
+        paths = dict(line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
+        own = Path(paths["" if IS_VERSION_2 else "memory"].lstrip("/"))
+        if IS_VERSION_2:
+            groups = [MOUNT / it for it in (own, *own.parents) if "memory" in (MOUNT / it / "cgroup.subtree_control").read_text()]
+        else:
+            groups = [MOUNT / "memory" / own]
+        return next((it for it in groups if os.access(it, os.W_OK)), None)
+    return None
+
+
+@contextmanager
+def control_group(limit_bytes: int, user: str | None) -> Iterator[Container]:
+    parent = parent_group()
+    if parent is None:
+        raise PermissionError("this user may not make a control group with a memory limit")
+    group = parent / unique_name()
+    entry = ["sh", "-c", 'echo $$ >"$0" && exec "$@"', str(group / "cgroup.procs")]
+    if user:
+        entry += ["setpriv", f"--reuid={user}", f"--regid={pwd.getpwnam(user).pw_gid}", "--clear-groups"]
+    container = Container(entry, group)
+    limit, swap = ("memory.max", "memory.swap.max") if IS_VERSION_2 else ("memory.limit_in_bytes", "memory.swappiness")
+    group.mkdir()
+    try:
+        (group / limit).write_text(str(limit_bytes))
+        if (group / swap).exists():
+            (group / swap).write_text("0")
+        yield container
+    finally:
+        container.kill_all()
+        for folder, _, _ in os.walk(group, topdown=False):
+            remove_group(folder)
+
+
+@contextmanager
+def service(properties: list[str], limit_bytes: int, user: str | None) -> Iterator[Container]:
+    """A service of systemd. Its slice keeps the counters when the service has ended."""
+    name = f"{unique_name()}.slice"
+    properties = [*properties, f"Slice={name}", f"MemoryMax={limit_bytes}", "MemorySwapMax=0", f"User={user or 'root'}"]
+    entry = ["systemd-run", "--quiet", "--wait", "--pipe", "--collect", "--same-dir", *(f"--property={it}" for it in properties)]
+    container = Container(entry, MOUNT / name)
+    subprocess.run(["systemctl", "start", name], check=True)
+    try:
+        yield container
+    finally:
+        container.kill_all()
+        subprocess.run(["systemctl", "stop", name], check=True)
+
+
+def remove_group(folder: str) -> None:
+    # A group stays busy while the threads of a killed process free their memory.
+    for _ in range(100):
+        with suppress(OSError):
+            return os.rmdir(folder)
+        time.sleep(0.05)
+    os.rmdir(folder)
+
+
+def unique_name() -> str:
+    return f"real_programs_{uuid.uuid4().hex[:8]}"
+
+
+CONTAINERS: dict[str, Callable[[int, str | None], AbstractContextManager[Container]]] = {
+    "group": control_group,
+    # Tripod gives each command a control group.
+    "delegated": partial(service, ["Delegate=yes", "OOMPolicy=continue"]),
+    # As in Kubernetes, Tripod can make no groups, and `memory.oom.group` lets one kill by the kernel end everything.
+    "pod": partial(service, ["OOMPolicy=kill"]),
+}

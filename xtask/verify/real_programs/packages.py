@@ -1,0 +1,26 @@
+"""Finds the programs, and installs those that are missing."""
+
+import os
+import subprocess
+import sys
+from collections.abc import Iterable
+
+from programs import Program
+
+# Debian's programs come first, because every user may run them, and Debian's Python finds Debian's numpy.
+ENVIRONMENT = {"PATH": f"/usr/bin:/bin:{os.environ['PATH']}", "LC_ALL": "C"}
+
+
+def install_missing(programs: Iterable[Program]) -> None:
+    missing = sorted({it.package for it in programs if not is_installed(it)})
+    if not missing:
+        return
+    install = ["apt-get", "install", "-qy", "--no-install-recommends", *missing]
+    if os.geteuid() != 0:
+        sys.exit(f"programs are missing; install them with: sudo {' '.join(install)}")
+    for command in ["apt-get", "update", "-q"], install:
+        subprocess.run(command, env=os.environ | {"DEBIAN_FRONTEND": "noninteractive"}, stdin=subprocess.DEVNULL, check=True)
+
+
+def is_installed(program: Program) -> bool:
+    return subprocess.run(program.probe, shell=True, env=ENVIRONMENT, capture_output=True, check=False).returncode == 0
