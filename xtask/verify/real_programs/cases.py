@@ -13,7 +13,8 @@ from references import SIZES_PERCENT
 
 FACTORS = [1.2, 1.5, 2.5, 8]
 ORDERS = ["falling", "shuffled", "rising"]
-QUICK = {"programs": ["jq", "pool", "sqlite"], "factors": [1.5], "orders": ["rising"], "no_xargs": True, "show_logs": True}
+# Falling sizes are the hardest, because the largest jobs start while nothing is known.
+QUICK = {"programs": ["jq", "pool", "sqlite"], "factors": [1.5], "orders": ["falling"], "no_xargs": True, "show_logs": True}
 
 
 @dataclass(frozen=True)
