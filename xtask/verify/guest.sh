@@ -11,12 +11,15 @@
 #     IMAGES   where the machines are kept between runs (guests in cargo's build folder)
 #
 # Needs the Debian packages qemu-system-x86, mmdebstrap, genext2fs and e2fsprogs, and uidmap unless run as root. The
-# machines have no network, and need no KVM. A release takes about 20 minutes on two processors.
+# machines have no network, and need no KVM. A release takes about 25 minutes on two processors.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 PATH=$PATH:/usr/sbin:/sbin
 
 . xtask/verify/machine.sh
+
+# What the checks run. An image with other tools is made anew.
+tools=sudo,procps,python3,jq,zstd
 
 # make_image SUITE FOLDER: a system with the users ann and ben, which runs the program on its second disk at boot.
 make_image() {
@@ -24,7 +27,7 @@ make_image() {
     local mirror
     mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p)
     mkdir -p "$2"
-    mmdebstrap --quiet --variant=essential --architectures=amd64 --format=ext2 --include="$packages,sudo,procps,python3" \
+    mmdebstrap --quiet --variant=essential --architectures=amd64 --format=ext2 --include="$packages,$tools" \
         --essential-hook='mkdir -p "$1/etc/initramfs-tools/conf.d"' \
         --essential-hook='printf "MODULES=list\nRESUME=none\n" >"$1/etc/initramfs-tools/conf.d/small"' \
         --customize-hook='upload xtask/verify/guest/checks.service /etc/systemd/system/checks.service' \
@@ -35,6 +38,7 @@ make_image() {
     e2fsck -fy "$2/new.img" >/dev/null || (($? == 1))
     resize2fs "$2/new.img" 4G
     mv "$2/new.img" "$2/root.img"
+    echo "$tools" >"$2/tools"
 }
 
 # run_checks FOLDER TEST...: boots the machine, and prints its results as they come. Its disks are not changed.
@@ -60,9 +64,11 @@ done
 mkdir "$folder/files"
 install -s "${TRIPOD:-$(target_folder)/release/tripod}" "$folder/files/tripod"
 install xtask/verify/guest/{checks.py,allocate,desktop} docs/guide/tripod.service "$folder/files"
+mkdir -p "$folder/files/xtask/verify"
+cp -r xtask/verify/real_programs "$folder/files/xtask/verify"
 for suite in ${SUITES:-bookworm trixie}; do
     image=${IMAGES:-$(target_folder)/guests}/$suite
-    [[ -f $image/root.img ]] || make_image "$suite" "$image"
+    grep -qsx "$tools" "$image/tools" || make_image "$suite" "$image"
     echo "Debian $suite"
     run_checks "$image" "$@"
 done

@@ -228,6 +228,43 @@ class Enforcement(unittest.TestCase):
         self.assertLessEqual(set(victims), {"allocate", "bash", "sh"})
 
 
+class NoHarm(unittest.TestCase):
+    LIMITED = ("User=ben", "MemoryMax=150M", "MemorySwapMax=0")
+    # As in Kubernetes: Tripod can make no groups, and one kill by the kernel ends everything.
+    POD = (*LIMITED, "OOMPolicy=kill")
+    DELEGATED = (*LIMITED, "OOMPolicy=continue", "Delegate=yes")
+    WITHOUT_GROUPS = (*LIMITED, "OOMPolicy=continue")
+
+    def test_a_command_that_is_too_large_fails_alone(self):
+        self.assertEqual(service("cat $(group $$)/memory.oom.group", *self.POD), "1\n")
+        script = "$map -j 2 'allocate steps {} 1 && touch {}' ::: 20 400 21 22; echo ended with $?, done: *"
+        for unit in self.POD, self.DELEGATED, self.WITHOUT_GROUPS:
+            with self.subTest(unit):
+                self.assertIn("ended with 1, done: 20 21 22\n", service(script, *unit))
+
+    def test_a_pipeline_whose_sort_is_killed_does_not_succeed(self):
+        root("yes $(printf %0999d 1) | head -n 200000 >/var/tmp/lines")
+        self.addCleanup(os.remove, "/var/tmp/lines")
+        script = "$map 'sort -S 1G {} | uniq >out' ::: /var/tmp/lines; echo ended with $?"
+        for unit in self.POD, self.DELEGATED, self.WITHOUT_GROUPS:
+            with self.subTest(unit):
+                self.assertRegex(service(script, *unit), "memory(.|\n)*ended with 1\n")
+
+    def compare_real_programs(self, container):
+        # These programs have small inputs, which suits the slow emulated disk.
+        options = "--programs jq zstd --factors 1.5 --orders falling --no-xargs --user ben --show-logs"
+        options += f" --container {container} --cache /var/tmp/real-programs"
+        print()
+        comparison = subprocess.run(f"xtask/verify/real_programs/compare.py tripod {options}".split(), cwd="/usr/local/bin", check=False)
+        self.assertEqual(comparison.returncode, 0)
+
+    def test_real_programs_with_delegated_groups(self):
+        self.compare_real_programs("delegated")
+
+    def test_real_programs_in_a_pod(self):
+        self.compare_real_programs("pod")
+
+
 class Desktop(unittest.TestCase):
     """A small program stands for the desktop, and reports how long its frames take. Times are only printed."""
 
