@@ -13,6 +13,9 @@ pub const COMMAND_QUEUE: &str = "commands";
 /// A placeholder for the name of a member. It selects the first member of the cluster that has room for the command.
 pub const ANY_MEMBER: &str = "any";
 
+/// The server never starts a command a second time by itself if its task has this label, with the value `true`.
+pub const NO_RERUN_LABEL: &str = "tripod.no_rerun";
+
 /// Returns the name of the queue for commands that must run on one member of a cluster. On that member,
 /// [`COMMAND_QUEUE`] is an alias for this queue.
 #[must_use]

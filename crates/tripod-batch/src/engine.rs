@@ -36,6 +36,7 @@ use attempts::{AttemptInputs, Attempts, EndedAttempt};
 use backlog::{Backlog, Order};
 use executor::Executor;
 use intake::Intake;
+use interventions::Interventions;
 pub use plan::{Advice, BatchOptions, BatchPlan, FleetPlan, FrontEnd, OutputTiming, Reporting};
 use reporter::Reporter;
 use signalled::SignalledResults;
@@ -48,6 +49,7 @@ mod backlog;
 mod executor;
 pub mod halt;
 mod intake;
+mod interventions;
 mod plan;
 mod reporter;
 mod resumption;
@@ -138,6 +140,7 @@ struct Engine<'a> {
     /// The signals that the supervisor forwards; `None` after the supervisor has died.
     signals: Option<Signals>,
     statistics: Statistics,
+    interventions: Interventions,
     reporter: Reporter<'a>,
     displays: Displays,
     journal: Journal,
@@ -228,6 +231,7 @@ impl<'a> Engine<'a> {
             stopping: Stopping::new(options.halt, front_end.clone()),
             signals: Some(Signals::listen(signals)?),
             statistics: Statistics::new(limits),
+            interventions: Interventions::default(),
             front_end,
             reporter,
             displays,
@@ -570,6 +574,7 @@ impl Engine<'_> {
             self.backlog.reorder(|job| self.executor.runner.update_forecast(&mut job.need));
         }
         self.statistics.add_attempt(&finished);
+        self.interventions.add_attempt(job.number, &finished);
         let attempt = job.attempt();
         if self.prepare_retry(&mut job, &finished.outcome, decision.again) {
             self.journal.ended(attempt, &finished);
@@ -578,10 +583,7 @@ impl Engine<'_> {
                 None => self.backlog.add_again(job),
             };
         }
-        if finished.outcome == Outcome::OutOfMemory
-            && !finished.was_killed_by_system
-            && self.submitted.has_services()
-        {
+        if finished.lacks_budget() && self.submitted.has_services() {
             // Services held part of the budget, so the message of `OutOfMemory` would be wrong.
             finished.outcome = Outcome::Error(CommandError::Given(JobError::NoRoom.to_string()));
         }
@@ -717,6 +719,7 @@ impl Engine<'_> {
     /// Counts a final result, releases or blocks the jobs that depend on it, and prints it in its turn.
     fn show(&mut self, report: CommandReport) {
         self.statistics.counts.count(report.is_success());
+        self.interventions.add_result(&report);
         self.statistics.counts.failed_allowed += u64::from(report.is_failure_allowed);
         self.statistics.counts.unfinished += u64::from(report.is_unfinished());
         if let Some(dashboard) = self.displays.dashboard.as_mut().filter(|_| !report.is_success()) {
@@ -832,6 +835,9 @@ impl Engine<'_> {
         if let Err(error) = ignore_broken_pipe(self.reporter.printer.finish(&summary)) {
             self.stderr.line(format!("tripod: cannot write results: {error}"));
             exit_code = exit_code.max(EXIT_FAILED);
+        }
+        for remark in self.interventions.remarks() {
+            self.stderr.printable(remark);
         }
         if !self.stopping.is_output_closed
             && let Some(text) = self.reporter.conclusion(&summary, self.intake.count)

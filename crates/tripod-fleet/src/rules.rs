@@ -36,6 +36,8 @@ pub(crate) struct ExpectedUse {
     pub(crate) bytes: Option<u64>,
     /// Whether the user has set `bytes`, so that a smaller reservation is not acceptable.
     pub(crate) is_given: bool,
+    /// Whether the command must not be sent again once it may have started.
+    pub(crate) runs_once: bool,
     pub(crate) duration: Option<Duration>,
 }
 
@@ -89,6 +91,8 @@ pub(crate) enum Fate {
     Displaced,
     NotRun,
     LostWorkers(u8),
+    /// The worker of a command that must not run twice is gone.
+    MayHaveRun,
     /// The command was cut off after running for most of the lifetime of a worker.
     TooLong,
     TooLarge {
@@ -332,6 +336,15 @@ impl Rules {
         let commands = self.take_commands(id);
         let Some(worker) = self.workers.remove(&id) else { return };
         for placed in commands.into_values().rev() {
+            let may_have_run = match placed.progress {
+                Progress::Started(_) => true,
+                // The news of its start may have been lost with the worker.
+                Progress::Travelling | Progress::Delivered(_) | Progress::Withdrawn => !is_orderly,
+            };
+            if may_have_run && placed.command.expected_use.runs_once {
+                self.conclude(placed.command.number, Fate::MayHaveRun);
+                continue;
+            }
             let (Progress::Started(started), number) = (placed.progress, placed.command.number)
             else {
                 self.queue.push_front(placed.command);

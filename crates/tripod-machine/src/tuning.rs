@@ -29,16 +29,20 @@ pub(crate) const GUESS_HALF_LIFE: Duration = Duration::from_millis(500);
 /// factor, commands that grow together fill the budget before the oldest is done.
 pub(crate) const SURPRISE_FACTOR: u64 = 8;
 
-/// The most that a command claims on a guess: three quarters of the budget while it grows, and half once it has settled,
-/// since it may still peak at its end. The rest keeps other commands at work. If the budget is not strict, the claim is a
-/// quarter less, because the machine's other memory can cover that quarter.
+/// The most that a command claims on a guess: three quarters of the budget while it may still grow. The rest keeps other
+/// commands at work. A command that has reached its size claims half, since it may still peak at its end. If the budget
+/// is not strict, that is a quarter less, because the machine's other memory can cover that quarter.
 pub(crate) fn guessed_claim_bytes_max(
     budget_bytes: u64,
     is_strict: bool,
-    has_settled: bool,
+    has_reached_size: bool,
 ) -> u64 {
-    let quarters = if has_settled { 2 } else { 3 };
-    budget_bytes / 4 * if is_strict { quarters } else { quarters - 1 }
+    let quarters = match (has_reached_size, is_strict) {
+        (false, _) => 3,
+        (true, true) => 2,
+        (true, false) => 1,
+    };
+    budget_bytes / 4 * quarters
 }
 
 /// The most that a command of `share` claims while it does not grow. The longer it has run, the less likely sudden growth
@@ -153,7 +157,8 @@ pub(crate) fn allowance_bytes(budget_bytes: u64, callers: u64) -> u64 {
 /// to fit into the last part of the budget, which `cushion_bytes` keeps free.
 pub const CLEAN_UP_BYTES: u64 = 4 * MIB;
 
-/// How long a killed command may take to remove its partial output. The other commands stay paused meanwhile.
+/// How long a command may take to remove its partial output: the usual time between SIGTERM and SIGKILL. After a kill for
+/// memory, the other commands stay paused meanwhile.
 pub const CLEAN_UP_TIME: Duration = Duration::from_secs(1);
 
 /// How much output may stay in memory while it waits for the output of earlier commands. The rest goes to files.
@@ -170,6 +175,12 @@ pub fn floor_bytes(budget_bytes: u64) -> u64 {
 /// With less available memory than this, the kernel drops the pages of running programs, and is about to kill.
 pub fn exhausted_bytes(floor_bytes: u64) -> u64 {
     floor_bytes / 4
+}
+
+/// How much of a container of `capacity_bytes` stays free if a kill by the kernel would end the whole container. A
+/// command can take about 4 MiB in each millisecond by which a measurement is late.
+pub fn container_margin_bytes(capacity_bytes: u64) -> u64 {
+    (capacity_bytes / 20).clamp(12 * MIB, 64 * MIB)
 }
 
 /// With less available memory than this, a command of `share` that still grows is killed. The kernel's ceiling leaves

@@ -91,6 +91,21 @@ impl Memory {
         limits.min_by_key(|(_, bytes)| *bytes)
     }
 
+    /// The free swap space that this process may use, within the limits of its control groups (version 2).
+    pub fn free_swap_bytes(&self) -> u64 {
+        let left = |group: &Cgroup| {
+            let limit_bytes = group.read_bytes("memory.swap.max")?;
+            Some(limit_bytes.saturating_sub(group.read_bytes("memory.swap.current")?))
+        };
+        // In version 1, several settings can bar a group from swap, so none is counted on.
+        let is_barred = self.groups.iter().any(|group| group.version == Version::V1);
+        if is_barred {
+            0
+        } else {
+            self.groups.iter().filter_map(left).fold(free_swap_bytes(), u64::min)
+        }
+    }
+
     /// Identifies the control group that limits the memory; 0 if none does.
     pub fn group(&self) -> u64 {
         self.tightest.unwrap_or(0)

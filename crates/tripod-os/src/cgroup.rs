@@ -143,7 +143,7 @@ impl Cgroup {
         keys.into_iter().filter_map(|key| stat(&text, key)).fold(0, u64::saturating_add)
     }
 
-    fn read_bytes(&self, file: &str) -> Option<u64> {
+    pub(crate) fn read_bytes(&self, file: &str) -> Option<u64> {
         bytes(&kernel_file::read(self.directory.join(file)).ok()?)
     }
 }

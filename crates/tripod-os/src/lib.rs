@@ -64,6 +64,8 @@ pub mod load;
 #[cfg(feature = "program")]
 pub mod network;
 #[cfg(feature = "program")]
+pub mod open_watch;
+#[cfg(feature = "program")]
 pub mod output_file;
 #[cfg(feature = "program")]
 pub mod private;

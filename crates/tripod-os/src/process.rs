@@ -21,6 +21,7 @@ pub mod daemons;
 pub mod delegation;
 pub mod descriptor_table;
 pub mod ending;
+pub mod fate;
 #[cfg(target_os = "freebsd")]
 pub(crate) mod freebsd;
 pub mod groups;
@@ -31,6 +32,7 @@ pub mod leaks;
 #[cfg(target_os = "macos")]
 mod macos;
 pub mod oom;
+pub mod open_files;
 pub mod pause_guard;
 mod pipe_end;
 pub mod pipes;

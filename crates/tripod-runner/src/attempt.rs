@@ -73,7 +73,8 @@ impl Attempt {
             Err(problem) => return Some(Finished::without_a_run(output, Outcome::Error(problem))),
         };
         spec.variables.extend(admission.variables());
-        let finished = command::run(&environment, spec, entry, output, context).await;
+        let finished =
+            command::run(&environment, spec, entry, need.partial_files, output, context).await;
         if let Some(peak) = finished.peak(request.features) {
             environment.monitor.with_peaks(|peaks| peaks.add(peak));
         }

@@ -7,22 +7,21 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::process::Command;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::net::unix::pipe;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::Notify;
 use tripod_machine::resources::Uses;
 use tripod_machine::rules::Entry;
 use tripod_machine::rules::bank::Bound;
+use tripod_machine::tuning::CLEAN_UP_TIME;
 use tripod_os::process::cgroup::{CommandGroup, CommandGroups};
-use tripod_os::process::groups;
 use tripod_os::process::launch::{Redirected, id_of};
-use tripod_os::process::oom::KillCounter;
 use tripod_os::process::reaper::{Exit, ExitStatus, Leftovers, Reaper};
 use tripod_os::process::terminal::Terminal;
 use tripod_os::process::{is_shortage, spares_leftovers, table};
-use tripod_os::signal::{SIGKILL, Signal};
+use tripod_os::signal::Signal;
 use tripod_scheduler::{Priority, StopReason, TaskContext};
 
 use super::child::Child;
@@ -32,6 +31,7 @@ pub use super::monitor::Paused;
 use super::monitor::{
     MemoryMonitor, MonitorHandle, NewCommand, OUTER_MARKERS, marking, own_marker,
 };
+use super::partial_files::{Evidence, PartialFiles};
 use super::sharing::Sharing;
 use super::slots::{Slot, Slots};
 use super::{CommandError, STOP_GRACE};
@@ -47,8 +47,6 @@ mod program;
 /// The variable with the number of the [slot](super::slots) of a command, as GNU parallel has it.
 pub const SLOT: &str = "PARALLEL_JOBSLOT";
 
-/// The default time between SIGTERM and SIGKILL: after a timeout, and for a command with a [`Starter`].
-pub const TERMINATE_GRACE: Duration = Duration::from_secs(1);
 /// How long to wait for the remaining processes of an ended command to die after they were signalled. After that, the
 /// runner continues without them.
 const GROUP_GRACE: Duration = Duration::from_secs(5);
@@ -58,8 +56,8 @@ const GROUP_POLL_EVERY: Duration = Duration::from_millis(1);
 const REAP_GRACE: Duration = Duration::from_millis(500);
 /// How often to check the timeout of a paused command whose time is nearly up.
 const TIMEOUT_PRECISION: Duration = Duration::from_millis(5);
-/// How often to repeat SIGKILL, for processes that were forked during the scan.
-const KILL_AGAIN_AFTER: Duration = Duration::from_millis(20);
+/// How often to look after a command that is being terminated.
+const TERMINATION_POLL_EVERY: Duration = Duration::from_millis(20);
 
 /// The parts of the runner that all commands share.
 #[derive(Debug)]
@@ -68,17 +66,10 @@ pub struct RunnerContext {
     pub monitor: Arc<MemoryMonitor>,
     /// The parent of the commands' control groups, if the system permits them.
     pub groups: Option<CommandGroups>,
-    pub(crate) kernel_kills: Mutex<KillCounter>,
     pub slots: Slots,
     pub gate: Arc<Gate>,
     pub sharing: Sharing,
     pub leftovers: Messages,
-}
-
-impl RunnerContext {
-    pub(crate) fn kernel_kills(&self) -> MutexGuard<'_, KillCounter> {
-        self.kernel_kills.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// A command to run.
@@ -112,8 +103,7 @@ pub struct Spec {
     pub uses: Uses,
     /// How long the command may run. The time counts from its start, and not while it is paused.
     pub timeout: Option<Duration>,
-    /// The time between SIGTERM and SIGKILL if the command is cancelled or times out. With `None`, a cancelled command
-    /// is killed at once, and a command that times out gets [`TERMINATE_GRACE`].
+    /// The time between SIGTERM and SIGKILL if the command is cancelled or times out; `None` for [`CLEAN_UP_TIME`].
     pub cancel_grace: Option<Duration>,
     pub starter: Option<Arc<dyn Starter>>,
 }
@@ -131,22 +121,29 @@ pub trait Starter: std::fmt::Debug + Send + Sync {
 
     /// The signals that ask the command to end, each with the time to wait before the next.
     fn stop_signals(&self) -> &[(Signal, Duration)] {
-        &[(Signal::TERM, TERMINATE_GRACE)]
+        &[(Signal::TERM, CLEAN_UP_TIME)]
     }
 }
 
 impl Spec {
-    /// The time between SIGTERM and SIGKILL; `None` to kill the command at once.
-    fn grace(&self, reason: StopReason) -> Option<Duration> {
-        self.cancel_grace.or((reason == StopReason::TimedOut).then_some(TERMINATE_GRACE))
+    pub(crate) fn grace(&self) -> Duration {
+        self.cancel_grace.unwrap_or(CLEAN_UP_TIME)
+    }
+
+    fn stop_signals(&self) -> Vec<(Signal, Duration)> {
+        match &self.starter {
+            Some(starter) => starter.stop_signals().to_vec(),
+            None => vec![(Signal::TERM, self.grace())],
+        }
     }
 }
 
-/// Runs `spec` until it ends, or until the task that it belongs to ends.
+/// Runs `spec` until it ends, or until the task that it belongs to ends. Killed attempts have left the `partial_files`.
 pub(crate) async fn run<O: Output>(
     shared: &RunnerContext,
     spec: Spec,
     entry: Entry,
+    partial_files: PartialFiles,
     output: O,
     context: &TaskContext,
 ) -> Finished<O> {
@@ -156,9 +153,16 @@ pub(crate) async fn run<O: Output>(
         // This deadline catches a start that hangs. The command's own timeout begins when its process exists.
         context.set_timeout(timeout.saturating_add(STOP_GRACE));
     }
+    let mut evidence = None;
     let work = async {
+        finished.obstacle = partial_files.obstacle_to_start().await;
+        if finished.obstacle.is_some() {
+            return Outcome::OutOfMemory;
+        }
         match start(shared, &spec, entry, context).await {
-            Ok(started) => supervise(shared, started, &spec, context, &mut finished).await,
+            Ok(started) => {
+                supervise(shared, started, &spec, context, &mut finished, &mut evidence).await
+            }
             Err(error) if is_shortage(&error) => Outcome::Starved(start_error(&spec, &error)),
             Err(error) => Outcome::Error(start_error(&spec, &error)),
         }
@@ -169,6 +173,9 @@ pub(crate) async fn run<O: Output>(
         never = time_out(&shared.monitor, &spec, context) => match never {},
     };
     finished.wall_time = clock.elapsed();
+    if let Some(evidence) = evidence {
+        finished.judge_by_files(partial_files, evidence).await;
+    }
     if finished.has_cut_work {
         finished.output.note_cut_work();
     }
@@ -307,6 +314,7 @@ async fn supervise<O: Output>(
     spec: &Spec,
     context: &TaskContext,
     finished: &mut Finished<O>,
+    evidence: &mut Option<Evidence>,
 ) -> Outcome {
     let RunningProcess { mut child, monitor, out, err, slot: _slot } = started;
     let mut output_error = None;
@@ -317,8 +325,11 @@ async fn supervise<O: Output>(
         let mut ended = pin!(async {
             let mut end = wait_or_stop(&mut child, &monitor, spec, context).await?;
             monitor.reaped(child.pid, end.exit.leaves_group);
-            finish_cleanup(&monitor).await;
             finish_leftovers(&mut end, &monitor, &shared.leftovers, spec, context).await;
+            finish_termination(&monitor).await;
+            while monitor.has_unexamined_kills() {
+                tokio::time::sleep(GROUP_POLL_EVERY).await;
+            }
             monitor.end();
             if end.has_leftovers {
                 monitor.leftovers();
@@ -336,7 +347,7 @@ async fn supervise<O: Output>(
             }
         }
     };
-    let End { exit, reason, problem, was_killed_with_leftovers, has_cut_work, .. } = match end {
+    let End { exit, reason, problem, has_cut_work, .. } = match end {
         Ok(end) => end,
         Err(problem) => return Outcome::Error(problem),
     };
@@ -347,7 +358,8 @@ async fn supervise<O: Output>(
     finished.memory_peak_bytes = Some(peak_bytes).filter(|bytes| *bytes > 0);
     finished.memory_reserved_bytes = monitor.reserved_bytes().max(peak_bytes);
     finished.paused = monitor.paused();
-    note_kill(shared, &monitor, exit.status, was_killed_with_leftovers, finished);
+    note_kill(&monitor, exit, &spec.label, finished);
+    *evidence = Some(monitor.take_evidence());
     drop(monitor);
     if let Some(terminal) = &spec.terminal {
         terminal.take_back();
@@ -367,25 +379,14 @@ async fn supervise<O: Output>(
     }
 }
 
-/// If the command has died from a kill for memory, by the rule or by the kernel, notes that in `finished`.
-fn note_kill<O>(
-    shared: &RunnerContext,
-    monitor: &MonitorHandle,
-    status: ExitStatus,
-    was_killed_with_leftovers: bool,
-    finished: &mut Finished<O>,
-) {
-    // If the command ended by itself just before the kill, the kill does not count, so that the command is not rerun.
-    let has_died = monitor.was_terminated()
-        || was_killed_with_leftovers
-        || status == ExitStatus::Signal(SIGKILL);
-    finished.killed_for = monitor.killed_for().filter(|_| has_died);
-    if finished.killed_for.is_some() || status == ExitStatus::Code(0) {
+/// If the rule or the kernel has killed a process of the command for memory, notes that in `finished`. The exit code
+/// cannot tell: a pipeline that has lost its first program still exits with 0.
+fn note_kill<O>(monitor: &MonitorHandle, exit: Exit, label: &str, finished: &mut Finished<O>) {
+    finished.killed_for = monitor.killed_for();
+    if finished.killed_for.is_some() {
         return;
     }
-    let by_kernel = monitor
-        .was_killed_for_memory()
-        .unwrap_or_else(|| shared.kernel_kills().explains(status, Instant::now()));
+    let by_kernel = monitor.has_lost_process(exit, label);
     if by_kernel && monitor.has_hit_limit() {
         // The kernel only enforced the run's own budget, so this is no shortage of the machine.
         finished.killed_for = Some(Bound::Budget);
@@ -401,8 +402,6 @@ struct End {
     /// Set if the command was terminated because it was cancelled or timed out.
     reason: Option<StopReason>,
     has_leftovers: bool,
-    /// Whether the command was killed for memory while only its background processes still ran.
-    was_killed_with_leftovers: bool,
     /// Whether background processes of the command were killed although they may have had work to do.
     has_cut_work: bool,
     /// Why the command's result may be incomplete.
@@ -414,23 +413,17 @@ impl End {
         let are_spared = reason.is_none() && !exit.wanted_terminal && spares_leftovers();
         exit.leaves_group &= !are_spared;
         let has_leftovers = !are_spared && (exit.leaves_group || table::may_have_adopted());
-        Self {
-            exit,
-            reason,
-            has_leftovers,
-            was_killed_with_leftovers: false,
-            has_cut_work: false,
-            problem: None,
-        }
+        Self { exit, reason, has_leftovers, has_cut_work: false, problem: None }
     }
 }
 
-/// After a command got SIGTERM for lack of memory, waits for its programs that have outlived their shell. The monitor
-/// kills them when their time to clean up is over.
-async fn finish_cleanup(monitor: &MonitorHandle) {
-    let deadline = Instant::now() + GROUP_GRACE;
-    while monitor.was_terminated() && !monitor.leftovers().is_empty() && Instant::now() < deadline {
-        tokio::time::sleep(KILL_AGAIN_AFTER).await;
+/// If the command is being terminated, waits for its programs that have outlived their shell. A shell dies at once, but
+/// its programs may need to clean up.
+async fn finish_termination(monitor: &MonitorHandle) {
+    while monitor.advance_termination().is_some_and(|since_kill| since_kill < GROUP_GRACE)
+        && !monitor.leftovers().is_empty()
+    {
+        tokio::time::sleep(TERMINATION_POLL_EVERY).await;
     }
 }
 
@@ -445,16 +438,14 @@ async fn finish_leftovers(
     if !end.has_leftovers || end.reason.is_some() || end.exit.wanted_terminal {
         return;
     }
-    let had_work = !monitor.leftovers().is_empty();
     tokio::select! {
         biased;
         result = leftovers::finish(monitor, messages) => (end.has_cut_work, end.problem) = (result == Ok(true), result.err()),
         () = context.cancelled() => end.reason = context.stop_reason(),
     }
-    if let Some(grace) = end.reason.and_then(|reason| spec.grace(reason)) {
-        let _ = tokio::time::timeout(grace, leftovers::terminate(monitor)).await;
+    if end.reason.is_some() {
+        monitor.terminate(&spec.stop_signals());
     }
-    end.was_killed_with_leftovers = had_work && monitor.killed_for().is_some();
 }
 
 /// Kills the processes that an ended command has left in its groups, and waits until their memory is free.
@@ -466,8 +457,7 @@ async fn kill_remaining(monitor: &MonitorHandle) {
     }
 }
 
-/// Waits for the child to end. If the task is cancelled or times out, kills the child. A command with a grace period is
-/// first asked to end.
+/// Waits for the child to end. If the task is cancelled or times out, terminates the command.
 async fn wait_or_stop(
     child: &mut Child,
     monitor: &MonitorHandle,
@@ -488,49 +478,13 @@ async fn wait_or_stop(
     {
         return exit.map(|exit| End::of(exit, None)).map_err(|_| CommandError::Lost);
     }
-    if let Some(grace) = reason.and_then(|reason| spec.grace(reason)) {
-        let mut ended = None;
-        let terminated = until_ended(pid, exit, &mut ended);
-        let usual = [(Signal::TERM, grace)];
-        let signals = spec.starter.as_ref().map_or(&usual[..], |starter| starter.stop_signals());
-        tokio::select! {
-            biased;
-            () = ask_to_end(monitor, signals) => {}
-            () = terminated => {}
-        }
-        if let Some(exit) = ended {
-            // The caller kills the rest of the command's process group.
-            return Ok(End::of(exit, reason));
-        }
-    }
-    let given_up = Instant::now() + STOP_GRACE;
-    while Instant::now() < given_up {
-        monitor.signal(Signal::KILL);
-        match tokio::time::timeout(KILL_AGAIN_AFTER, &mut *exit).await {
+    monitor.terminate(&spec.stop_signals());
+    while monitor.advance_termination().is_some_and(|since_kill| since_kill < STOP_GRACE) {
+        match tokio::time::timeout(TERMINATION_POLL_EVERY, &mut *exit).await {
             Ok(Ok(exit)) => return Ok(End::of(exit, reason)),
             Ok(Err(_)) => break,
             Err(_) => {}
         }
     }
     Err(CommandError::Unstoppable)
-}
-
-/// Sends each of `signals` to the whole process tree, and after each signal waits for the time that is paired with it.
-async fn ask_to_end(monitor: &MonitorHandle, signals: &[(Signal, Duration)]) {
-    monitor.forbid_pauses();
-    for (signal, time) in signals {
-        monitor.signal(*signal);
-        // A paused process receives the signal only when it resumes.
-        monitor.signal(Signal::CONT);
-        tokio::time::sleep(*time).await;
-    }
-}
-
-/// Waits until the process group of `pid` has ended. A shell dies at once, but the programs that it runs may need to
-/// clean up.
-async fn until_ended(pid: i32, exit: &mut oneshot::Receiver<Exit>, ended: &mut Option<Exit>) {
-    *ended = exit.await.ok();
-    while ended.is_some_and(|exit| exit.leaves_group) && groups::has_members(pid) {
-        tokio::time::sleep(GROUP_POLL_EVERY).await;
-    }
 }

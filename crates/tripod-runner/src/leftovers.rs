@@ -266,12 +266,3 @@ pub(super) async fn finish(
         Err(CommandError::AbandonedReader { name, seconds: WAIT_MAX.as_secs() })
     })
 }
-
-/// Asks the leftovers of a command to end, and waits until they have.
-pub(super) async fn terminate(monitor: &MonitorHandle) {
-    monitor.signal(Signal::TERM);
-    monitor.signal(Signal::CONT);
-    while !monitor.leftovers().is_empty() {
-        tokio::time::sleep(POLL_EVERY_MAX).await;
-    }
-}

@@ -13,6 +13,7 @@
 //! | [`command`], [`child`] | start its process, read its output, and wait for its end |
 //! | [`monitor`] | measures it, and carries out what the rule decides |
 //! | `leftovers` | decides which of its background processes may finish |
+//! | [`partial_files`] | judges its rerun by the files that a killed attempt has left |
 //! | [`warm`] | changes its reservation, if it runs one task after the other |
 //!
 //! [`eta`], `workload` and `telemetry` report progress, and [`signals`] receives the signals that the supervisor forwards.
@@ -37,8 +38,8 @@ use tripod_memory::{MemoryManager, Reservation};
 use tripod_metrics::MetricsCollector;
 use tripod_os::capacity::Memory;
 use tripod_os::process::cgroup::CommandGroups;
-use tripod_os::process::oom::KillCounter;
 use tripod_os::process::reaper::Reaper;
+use tripod_os::process::{delegation, oom};
 use tripod_scheduler::adaptive::Forecast;
 use tripod_scheduler::{
     Drain, KindLimits, SubmitError, Task, TaskError, TaskScheduler, TaskStatus,
@@ -69,6 +70,7 @@ mod leftovers;
 mod limits;
 pub mod monitor;
 mod need;
+pub mod partial_files;
 pub mod runtime;
 mod sharing;
 pub mod signals;
@@ -222,13 +224,13 @@ impl Runner {
             warn(problem.to_owned());
         }
         let has_moved = groups.as_ref().is_some_and(CommandGroups::is_in_own_scope);
-        monitor.watch(
-            if has_moved { Memory::find() } else { sharing.memory() },
-            sharing.budget_bytes(),
-        );
+        let seen_memory = if has_moved { Memory::find() } else { sharing.memory() };
+        let is_limited_unit = groups.is_none() && seen_memory.group() != 0;
+        let dies_whole =
+            oom::kills_whole_group() || (is_limited_unit && delegation::unit_ends_at_a_kill());
+        monitor.watch(seen_memory, sharing.budget_bytes(), dies_whole);
         let environment = RunnerContext {
             groups,
-            kernel_kills: Mutex::new(KillCounter::open()),
             reaper: Reaper::start()?,
             monitor,
             slots: Slots::default(),
@@ -313,7 +315,7 @@ impl Runner {
         let number = spec.number;
         let label = spec.label.clone();
         let request = need.request(&spec);
-        let grace = STOP_GRACE + spec.cancel_grace.unwrap_or_default();
+        let grace = STOP_GRACE + spec.grace();
         let attempt = Attempt {
             environment: Arc::clone(&self.environment),
             ticket: Ticket::new(&self.environment.monitor, number),
@@ -373,13 +375,16 @@ impl Runner {
     }
 
     /// Learns from a command that has ended here or elsewhere. Returns whether forecasts may have changed much.
-    pub fn learn<O>(&mut self, need: &Need, finished: &Finished<O>) -> bool {
+    pub fn learn<O>(&mut self, need: &mut Need, finished: &Finished<O>) -> bool {
+        if let Some(files) = &finished.partial_files {
+            need.partial_files.clone_from(files);
+        }
         self.telemetry.record(finished, need.expected.as_ref());
         // The peak of a local command was already recorded, before the next command could start.
         if let Some(peak) = finished.peak(need.features).filter(|_| finished.remote.is_some()) {
             self.monitor().with_peaks(|peaks| peaks.add(peak));
         }
-        matches!(finished.outcome, Outcome::Exited(_))
+        finished.is_typical()
             && self.learning.add(Measurement {
                 kind: Arc::clone(&need.kind),
                 size_bytes: need.size_bytes,
@@ -496,7 +501,6 @@ impl Runner {
         let is_due = !self.submitted.is_empty() && now >= self.sample_due;
         if is_due {
             self.sample_due = now + SAMPLE_EVERY;
-            self.environment.kernel_kills().update(now);
             self.environment.groups.iter().for_each(CommandGroups::renew_limits);
             self.is_pressed =
                 self.environment.sharing.take_turn(self.monitor(), self.limits.cap == Cap::Strict);
@@ -534,7 +538,15 @@ impl Runner {
             let budget = Size(monitor.totals().budget_bytes);
             format!("pausing is not enough, so the command for `{}` goes on beyond the memory budget of {budget}", self.label(number))
         });
-        [Vec::from_iter(excess), sharing.take_messages(), leftovers.take()].concat()
+        let doubts = monitor.take_doubted().into_iter().map(|label| {
+            format!("the kernel has killed an unknown process for memory, probably of another program; check the result for `{label}`")
+        });
+        excess
+            .into_iter()
+            .chain(doubts)
+            .chain(sharing.take_messages())
+            .chain(leftovers.take())
+            .collect()
     }
 
     /// The message that belongs after the output of a command that has just ended, if there is one.

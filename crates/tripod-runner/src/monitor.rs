@@ -33,11 +33,15 @@ pub(crate) use ticket::Ticket;
 
 mod command;
 mod commands;
+mod files;
 mod handle;
+mod kernel_kills;
+mod locks;
 mod orphans;
 mod queue;
 mod starting;
 mod surroundings;
+mod termination;
 mod ticket;
 mod warm;
 
@@ -169,9 +173,11 @@ impl MemoryMonitor {
     }
 
     /// Tells the monitor where to measure the memory that is available to the commands, and how large the machine's
-    /// budget is.
-    pub(crate) fn watch(&self, memory: Memory, machine_budget_bytes: u64) {
+    /// budget is. With `dies_whole`, a kill by the kernel would end this process too.
+    pub(crate) fn watch(&self, memory: Memory, machine_budget_bytes: u64, dies_whole: bool) {
         let commands = &mut self.lock().commands;
+        commands.kernel_kills.open_counter();
+        commands.surroundings.dies_whole = dies_whole;
         commands.surroundings.memory = Some(memory);
         commands.surroundings.floor_bytes = tuning::floor_bytes(machine_budget_bytes);
         commands.totals.budget_bytes = commands.surroundings.budget_bytes();
@@ -207,6 +213,9 @@ impl MemoryMonitor {
     pub(crate) fn add(self: &Arc<Self>, command: NewCommand) -> MonitorHandle {
         let now = Instant::now();
         let mut shared = self.lock();
+        if shared.sample_due.is_none() {
+            shared.commands.kernel_kills.skip_past_kills(now);
+        }
         let number = command.entry.number;
         let id = shared.commands.add(command, now);
         // The new command leaves the other commands less room, so sample them sooner too.
@@ -255,6 +264,12 @@ impl MemoryMonitor {
     /// Takes the name of a leftover process that was killed since the last call, and whose command is unknown.
     pub(crate) fn take_killed_stray(&self) -> Option<String> {
         self.lock().commands.orphans.killed_stray.take()
+    }
+
+    /// Takes the labels of the commands that have succeeded, although the kernel has killed an unknown process while they
+    /// ran.
+    pub(crate) fn take_doubted(&self) -> Vec<String> {
+        std::mem::take(&mut self.lock().commands.kernel_kills.doubted)
     }
 
     /// The running commands, the oldest first.
@@ -348,9 +363,11 @@ impl MemoryMonitor {
         self.lock().commands.first_beyond_budget
     }
 
-    /// How long a command has run, without pauses.
+    /// How long a command has run, without pauses and without the time under Ctrl-Z.
     pub(crate) fn ran(&self, number: u64) -> Duration {
-        self.lock().commands.numbered(number).map(|it| it.ran(Instant::now())).unwrap_or_default()
+        let commands = &mut self.lock().commands;
+        let now = commands.suspended.unwrap_or_else(Instant::now);
+        commands.numbered(number).map(|it| it.ran(now)).unwrap_or_default()
     }
 
     /// Pauses or resumes all commands, for Ctrl-Z and `fg`.

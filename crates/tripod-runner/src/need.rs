@@ -12,6 +12,7 @@ use tripod_machine::tuning;
 use tripod_scheduler::adaptive::Forecast;
 
 use super::command::{Finished, Spec};
+use super::partial_files::PartialFiles;
 
 /// The estimates of a command's memory and duration. They are kept across attempts.
 #[derive(Debug, Default, Clone)]
@@ -38,12 +39,16 @@ pub struct Need {
     /// Whether the command is a service, which runs beside the commands that use it and does not count as one of the
     /// jobs.
     pub is_service: bool,
+    /// Whether the command must never run a second time.
+    pub runs_once: bool,
+    /// The files that killed attempts have left.
+    pub partial_files: PartialFiles,
     /// Whether the command starts without asking the ledger for memory.
     skips_ledger: bool,
 }
 
 /// The estimates for a command, as a client sends them to a worker.
-#[derive(Debug, Default, Clone, Copy, Serialize, Deserialize)]
+#[derive(Debug, Default, Clone, Serialize, Deserialize)]
 pub struct Demand {
     /// The expected memory. Older clients and workers lack `prior` and `features`, and use only this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -53,6 +58,10 @@ pub struct Demand {
     prior: Option<Prior>,
     #[serde(default)]
     features: Features,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    runs_once: bool,
+    #[serde(default, skip_serializing_if = "PartialFiles::is_empty")]
+    partial_files: PartialFiles,
 }
 
 impl Need {
@@ -77,6 +86,8 @@ impl Need {
         let of_earlier_client = demand.known_bytes.map(|_| Prior::Given(reservation_bytes));
         Self {
             features: demand.features,
+            runs_once: demand.runs_once,
+            partial_files: demand.partial_files,
             prior: demand.prior.or(of_earlier_client).unwrap_or_default(),
             told_duration: demand.duration_us.map(Duration::from_micros),
             ..Self::default()
@@ -98,6 +109,8 @@ impl Need {
             known_bytes: self.prior.known().map(|known| self.asked_bytes(known.expected_bytes)),
             duration_us: self.duration().map(|it| it.as_micros().try_into().unwrap_or(u64::MAX)),
             prior: Some(self.prior),
+            runs_once: self.runs_once,
+            partial_files: self.partial_files.clone(),
             features: self.features,
         }
     }
@@ -118,12 +131,15 @@ impl Need {
     }
 
     /// Records that the command was killed for memory, so that its next attempt gets more. Returns false if another attempt
-    /// is useless, because the command cannot get more than it had.
+    /// is not allowed, would give a wrong result, or is useless because the command cannot get more than it had.
     pub fn recover<O>(&mut self, finished: &Finished<O>, budget_bytes: u64) -> bool {
+        if self.runs_once || finished.obstacle.is_some() {
+            return false;
+        }
         self.killed_at_bytes = finished.memory_peak_bytes.unwrap_or(0);
         self.was_killed_by_system = finished.was_killed_by_system;
-        let never_fits =
-            finished.killed_for == Some(Bound::Budget) && self.killed_at_bytes >= budget_bytes;
+        let never_fits = matches!(finished.killed_for, Some(Bound::Budget | Bound::Container))
+            && self.killed_at_bytes >= budget_bytes;
         let has_run_alone = self.memory_stops > 0
             && self.prior.known().is_some_and(|it| it.expected_bytes >= budget_bytes);
         let runs_again = finished.was_evicted() || !(never_fits || has_run_alone);
@@ -150,6 +166,7 @@ impl Need {
             // Two kinds of command are never paused: the user types into one that has the terminal, and other commands
             // depend on a service.
             may_pause: spec.terminal.is_none() && !self.is_service,
+            runs_once: self.runs_once,
             is_service: self.is_service,
         }
     }

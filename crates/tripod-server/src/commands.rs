@@ -85,6 +85,7 @@ pub struct CommandTask {
     /// Whether the command handles a notice, a task that a queue adds to report dead or late tasks. Such a command does
     /// not wait for a job slot.
     is_notice: bool,
+    runs_once: bool,
 }
 
 impl CommandTask {
@@ -99,7 +100,7 @@ impl CommandTask {
         let attempt = TaskAttempt::latest(task);
         let timeout = timeout_ms.map(Duration::from_millis);
         let command = Self::new(attempt, command, Arc::clone(&task.kind), task.priority, timeout)?;
-        Some(Self { is_notice, ..command })
+        Some(Self { is_notice, runs_once: command_queue::runs_once(task), ..command })
     }
 
     /// Creates a command to run; `None` if the command is empty or has invalid base64. Time in which the command waits
@@ -141,7 +142,7 @@ impl CommandTask {
             timeout,
             starter: None,
         };
-        Some(Self { attempt, spec, memory_bytes, kind, is_notice: false })
+        Some(Self { attempt, spec, memory_bytes, kind, is_notice: false, runs_once: false })
     }
 }
 
@@ -165,7 +166,7 @@ pub enum Ending {
     /// The command exited with a code other than 0, or by a signal that the server did not send.
     Failed,
     TimedOut,
-    /// The command needed more memory than the whole budget.
+    /// The command was killed for memory, and a rerun is useless, not allowed or not to be trusted.
     OutOfMemory,
     /// The command was terminated, or kept from starting, by [`CommandThread::cancel`].
     Cancelled,

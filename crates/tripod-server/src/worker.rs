@@ -2,7 +2,7 @@
 //! [`CommandThread`](crate::commands::CommandThread), and records their results.
 //!
 //! A command that is running when the server ends, even by a crash, runs again after the next start and loses
-//! no attempt.
+//! no attempt. If it must not run twice, it fails instead.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -23,6 +23,7 @@ use tripod_os::process::{SIGNAL_PATIENCE, is_stop_request};
 use tripod_text::units::whole_ms;
 
 use crate::access::lease_owner;
+use crate::commands::command_queue::runs_once;
 use crate::commands::{CommandEnd, CommandTask, Ending, TaskAttempt};
 use crate::server::Server;
 use orphans::{RENEW_EVERY, STOP_AFTER};
@@ -133,9 +134,20 @@ async fn reclaim_queues(server: &Server) -> Result<(), QueueError> {
     for name in queues(server) {
         let is_own = name == server.command_queue();
         let claims = leases_in(queue, &name, |lease| is_own || *lease.worker == *worker)?;
-        queue.release(&claims).await?;
+        release_interrupted(queue, claims).await?;
     }
     Ok(())
+}
+
+/// Returns commands that may have started to their queue. Those that must not run twice fail instead.
+async fn release_interrupted(queue: &DurableQueue, claims: Vec<Claim>) -> Result<(), QueueError> {
+    let is_final = |claim: &Claim| queue.task(claim.task).is_some_and(|task| runs_once(&task));
+    let (failed, released): (Vec<_>, Vec<_>) = claims.into_iter().partition(is_final);
+    for claim in failed {
+        let error = "its server stopped after it had taken the command, which must not run twice";
+        queue.fail(claim, error, AfterFailure::Never).await?;
+    }
+    queue.release(&released).await.map(drop)
 }
 
 async fn create_queues(server: &Server) -> Result<(), QueueError> {
@@ -326,7 +338,8 @@ async fn record_end(server: &Server, claim: Claim, end: &CommandEnd) -> Result<(
             }
             queue.complete(claim, result.to_string()).await.map(drop)
         }
-        (Ending::Interrupted | Ending::NotStarted, _) => queue.release(&[claim]).await.map(drop),
+        (Ending::Interrupted, _) => release_interrupted(queue, vec![claim]).await,
+        (Ending::NotStarted, _) => queue.release(&[claim]).await.map(drop),
         (Ending::Cancelled, _) => queue.fail(claim, "", AfterFailure::Never).await.map(drop),
         _ => queue.fail(claim, reason, AfterFailure::Backoff).await.map(drop),
     }

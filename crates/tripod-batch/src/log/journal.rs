@@ -484,6 +484,8 @@ impl OpenLog {
             memory_reserved_bytes: finished.memory_reserved_bytes,
             paused_ms: finished.paused.map(|paused| whole_ms(paused.time)),
             paused_for: finished.paused.map(|paused| paused.bound),
+            partial_files: finished.partial_files.clone(),
+            has_obstacle: finished.obstacle.is_some(),
             stdout: None,
             stderr: None,
             files: FileStamps::default(),

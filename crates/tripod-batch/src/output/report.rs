@@ -113,6 +113,7 @@ impl CommandReport {
     pub(crate) fn failure_line(&self) -> String {
         let attempts = match self.attempts {
             1 => String::new(),
+            _ if self.finished.obstacle.is_some() => String::new(),
             attempts => format!(", {attempts} attempts"),
         };
         let command = label(&self.command, COMMAND_WIDTH_MAX);
@@ -125,7 +126,11 @@ impl CommandReport {
         let allowed = if self.is_failure_allowed { ", allowed" } else { "" };
         let place =
             self.finished.remote.as_ref().map(|it| format!(" on {}", it.name)).unwrap_or_default();
-        let saved = if self.is_saved { ", earlier; --resume-failed runs it again" } else { "" };
+        let saved = match (self.is_saved, &self.finished.obstacle) {
+            (true, _) => ", earlier; --resume-failed runs it again",
+            (false, Some(_)) => ", then use --resume",
+            (false, None) => "",
+        };
         let end = if self.is_unfinished() { "did not finish" } else { "failed" };
         format!("{name} {end}{place} ({reason}{attempts}{allowed}{saved}): {command}")
     }
@@ -233,16 +238,19 @@ fn for_each_base64(
 /// Why a command has not succeeded, followed by the option that would help, if there is one.
 pub fn reason_with_hint(finished: &Finished, budget_bytes: u64) -> String {
     let hint = match &finished.outcome {
+        _ if finished.obstacle.is_some() => "",
         Outcome::OutOfMemory if finished.remote.is_some() => "; it needs a larger worker",
-        Outcome::OutOfMemory if finished.was_killed_by_system || finished.was_evicted() => "",
-        Outcome::OutOfMemory => "; raise --mem",
+        _ if finished.lacks_budget() => "; raise --mem",
+        _ if finished.has_failed_after_pause() => {
+            "; a --task-mem that no command exceeds avoids pauses"
+        }
         Outcome::Error(CommandError::NulByte) => "; separate arguments by NUL with -0",
         Outcome::Error(CommandError::WantedTerminal) => {
             "; --tty lets one command at a time do that, and options such as `ssh -o BatchMode=yes` or `sudo -n` prevent it"
         }
         _ => "",
     };
-    finished.reason(budget_bytes) + hint
+    finished.reason(budget_bytes) + hint + &finished.left_files_remark()
 }
 
 #[cfg(test)]
@@ -273,6 +281,8 @@ mod tests {
             memory_peak_bytes: Some(4096),
             memory_reserved_bytes: 8192,
             killed_for: None,
+            partial_files: None,
+            obstacle: None,
             paused: None,
             has_cut_work: false,
             was_killed_by_system: false,

@@ -56,6 +56,9 @@ impl Job {
         let mut need = Need::new(kind, arguments, argument.size_bytes, options.memory_bytes);
         need.memory_stops = history.memory_stops;
         need.is_service = flags.service;
+        need.runs_once = options.runs_once;
+        need.partial_files =
+            argument.composed.as_ref().map_or(history.partial_files, |it| it.partial_files());
         Self {
             number,
             entry: history.entry,
@@ -88,6 +91,6 @@ impl Job {
     /// Whether retries are left after a failure.
     pub(crate) fn has_retries(&self) -> bool {
         let failed_attempts = self.attempts - self.need.memory_stops;
-        failed_attempts <= self.options.retries
+        failed_attempts <= self.options.retries && !self.options.runs_once
     }
 }

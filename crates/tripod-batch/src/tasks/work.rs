@@ -26,6 +26,8 @@ pub struct CommandOptions {
     pub timeout: Option<Duration>,
     /// How often to retry after a failure.
     pub retries: u32,
+    /// Whether the command must never run a second time, neither after a kill nor as a retry.
+    pub runs_once: bool,
     /// The initial reservation, if the user has specified it.
     pub memory_bytes: Option<u64>,
     pub uses: Uses,

@@ -75,6 +75,10 @@ pub(crate) struct AddArgs {
     #[arg(long = "mem", visible_alias = "memory", value_name = "SIZE", value_parser = parse_size, help_heading = COMMANDS)]
     memory: Option<u64>,
 
+    /// Never start the command twice: it fails if it is killed for memory, or if the server stops while it runs
+    #[arg(long, conflicts_with_all = ["attempts", "json_payload"], help_heading = COMMANDS)]
+    no_rerun: bool,
+
     /// Store standard error separately from standard output
     #[arg(long, help_heading = COMMANDS)]
     split_output: bool,
@@ -268,6 +272,8 @@ async fn submit(client: &Client, mut task: NewTask) -> Result<AddedTasks, Client
 fn new_task(args: &AddArgs, address: &Address) -> Result<NewTask, AddError> {
     let payload = args.json_payload.as_deref().map(payload).transpose()?;
     let command = if payload.is_none() { Some(command(args, address)?) } else { None };
+    let no_rerun =
+        args.no_rerun.then(|| (tripod_api::NO_RERUN_LABEL.to_owned(), "true".to_owned()));
     Ok(NewTask {
         queue: if command.is_some() {
             args.on.as_deref().map_or_else(|| COMMAND_QUEUE.to_owned(), command_queue_of)
@@ -285,7 +291,7 @@ fn new_task(args: &AddArgs, address: &Address) -> Result<NewTask, AddError> {
         key: args.key.clone(),
         unique: args.unique.clone().map(|key| Unique { key, window_ms: 0 }),
         after: args.after.clone(),
-        labels: args.labels.iter().cloned().collect(),
+        labels: args.labels.iter().cloned().chain(no_rerun).collect(),
         ..NewTask::default()
     })
 }

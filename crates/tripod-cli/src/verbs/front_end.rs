@@ -40,6 +40,7 @@ pub(crate) const OWN: &[OptionSpec] = &[
     Own("use", Value("NAME=N"), "Give each command N units of a resource, such as gpu=1"),
     Own("priority", Value("LEVEL"), "Priority of the commands among all those of Tripod"),
     Own("no-learn", Nothing, "Do not use or update the estimates learned from earlier runs"),
+    Own("no-rerun", Nothing, "Never start a command twice, even if it is killed for memory"),
     Own("summary", Nothing, "Print a summary at the end"),
     Own("log", Value("DIR"), "Write a run log to DIR, for `tripod why` and `tripod report`"),
     Own("logs", Value("WHERE"), "Write a run log to .tripod/runs (here) or below ~ (home)"),
@@ -48,7 +49,7 @@ pub(crate) const OWN: &[OptionSpec] = &[
 ];
 
 /// The settings that apply to a front end.
-const SETTINGS: [&str; 4] = ["mem", "task-mem", "priority", "no-learn"];
+const SETTINGS: [&str; 5] = ["mem", "task-mem", "priority", "no-learn", "no-rerun"];
 
 /// Only this many of a command's first arguments name it in messages. For a command with more arguments, the size of its
 /// input is not measured.

@@ -106,11 +106,18 @@ impl Launch {
 
     /// The default options for each command.
     pub(super) fn command_options(&self) -> Result<CommandOptions, Failure> {
-        let BatchArgs { priority, timeout, retries, task_mem, .. } = self.args;
+        let BatchArgs { priority, timeout, retries, no_rerun, task_mem, .. } = self.args;
         // Each worker has resources of its own.
         let requests = if self.fleet.is_some() { &[] } else { &self.args.uses[..] };
         let uses = self.ledger.uses(requests).map_err(Failure::usage)?;
-        Ok(CommandOptions { priority, timeout, retries, memory_bytes: task_mem, uses })
+        Ok(CommandOptions {
+            priority,
+            timeout,
+            retries,
+            runs_once: no_rerun,
+            memory_bytes: task_mem,
+            uses,
+        })
     }
 
     /// Parses the placeholders in the output options, and in the working `directory` of the commands.

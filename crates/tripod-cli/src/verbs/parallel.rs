@@ -42,6 +42,7 @@ mod logins;
 mod notation;
 mod options;
 mod outputs;
+mod partial_notes;
 mod perl;
 mod placeholder;
 mod profile;
@@ -96,7 +97,7 @@ fn run(words: Vec<OsString>) -> Result<ExitCode, Failure> {
     let fleet = logins::request(&given, &mut args)?;
     let mut launch = Launch::new(args, fleet)?;
     if let Some(fleet) = &mut launch.fleet {
-        fleet.worker_file = result_tables::worker_file(&given);
+        fleet.worker_file = result_tables::beside_joblog(&given, "workers");
     }
     let time = |name| given.read(name, "a time such as 2.5 or 1m30s", notation::duration);
     launch.args.timeout = time("timeout")?.filter(|timeout| !timeout.is_zero());

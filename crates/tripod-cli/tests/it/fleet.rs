@@ -57,7 +57,7 @@ const CHAOS: &str = r#"
 
 /// Runs a script of bash within `engine`, and compares its output. An engine needs root, so without that nothing runs.
 #[track_caller]
-fn check(engine: Option<&str>, script: &str, expected: &str) {
+pub(crate) fn check(engine: Option<&str>, script: &str, expected: &str) {
     if engine.is_some() && !can_be_another_user() {
         return;
     }

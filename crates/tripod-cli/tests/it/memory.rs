@@ -4,6 +4,7 @@ use std::process::{Command, Output};
 
 use crate::harness::{Bench, hog, quiet_machine, records, run_on, stderr, within_deadline};
 
+mod contract;
 mod kernel_kills;
 mod pauses;
 

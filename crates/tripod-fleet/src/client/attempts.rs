@@ -109,7 +109,12 @@ impl<O: Output> Client<O> {
         let is_given = matches!(need.prior, Prior::Given(_));
         self.rules.submit(
             number,
-            ExpectedUse { bytes, is_given, duration: need.expected.map(|it| it.duration) },
+            ExpectedUse {
+                bytes,
+                is_given,
+                duration: need.expected.map(|it| it.duration),
+                runs_once: need.runs_once,
+            },
         );
     }
 
@@ -262,13 +267,24 @@ impl<O: Output> Client<O> {
     }
 
     pub(super) fn on_ended(&mut self, worker: WorkerId, ended: Ended) {
-        let Ended { ticket, end, peak_bytes, reserved_bytes, times_us, paused } = ended;
+        let Ended {
+            ticket,
+            end,
+            peak_bytes,
+            reserved_bytes,
+            times_us,
+            paused,
+            partial_files,
+            obstacle,
+        } = ended;
         let Some(RemoteAttempt { finished, .. }) = self.attempt(worker, ticket) else { return };
         [finished.wall_time, finished.user_time, finished.system_time] =
             times_us.map(|time| Duration::from_micros(time.min(FIGURE_MAX)));
         finished.memory_peak_bytes = peak_bytes.map(|bytes| bytes.min(FIGURE_MAX));
         finished.memory_reserved_bytes = reserved_bytes.min(FIGURE_MAX);
         finished.paused = paused.map(|it| Paused { time: it.time.min(finished.wall_time), ..it });
+        finished.partial_files = partial_files;
+        finished.obstacle = obstacle.map(|text| in_one_line(text.lines()));
         let ending;
         (finished.outcome, ending) = match end {
             End::Code(code @ (126 | 127)) => {
@@ -369,6 +385,7 @@ impl<O: Output> Client<O> {
             Fate::Displaced if finished.outcome == Outcome::OutOfMemory => Outcome::OutOfMemory,
             Fate::Displaced => displaced("its worker went away".to_owned()),
             Fate::LostWorkers(count) => given(format!("{count} workers went away while it ran")),
+            Fate::MayHaveRun => given("its worker went away, and it must not run twice".to_owned()),
             Fate::TooLong => {
                 given("it takes longer than a worker lasts; raise --worker-time".to_owned())
             }

@@ -118,6 +118,9 @@ impl Rules {
                 self.conclude(number, Fate::Counts);
             }
             _ if self.is_closed || ending == Ending::Neutral => self.conclude(number, Fate::Counts),
+            Ending::Failure | Ending::NotFound if placed.command.expected_use.runs_once => {
+                self.conclude(number, Fate::Counts);
+            }
             Ending::Shortage if running() > 0 => {
                 let jobs = running();
                 self.change(id, |worker| worker.offer.jobs = worker.offer.jobs.min(jobs));

@@ -250,7 +250,10 @@ pub(super) fn ended(finished: &Finished<Forwarder>) -> Ended {
         Outcome::TimedOut => End::TimedOut,
         Outcome::OutOfMemory => {
             let evicted_at_bytes = finished.memory_peak_bytes.filter(|_| finished.was_evicted());
-            End::OutOfMemory { by_system: finished.was_killed_by_system, evicted_at_bytes }
+            // A kill that forestalls the kernel's has the same consequences for the client.
+            let by_system = finished.was_killed_by_system
+                || finished.killed_for == Some(tripod_machine::rules::bank::Bound::Container);
+            End::OutOfMemory { by_system, evicted_at_bytes }
         }
         Outcome::Killed => End::Killed,
         Outcome::Starved(error) => End::Starved(brief(error)),
@@ -268,6 +271,8 @@ pub(super) fn ended(finished: &Finished<Forwarder>) -> Ended {
         peak_bytes: finished.memory_peak_bytes,
         reserved_bytes: finished.memory_reserved_bytes,
         paused: finished.paused,
+        partial_files: finished.partial_files.clone(),
+        obstacle: finished.obstacle.as_ref().map(brief),
         times_us: times.map(|time| time.as_micros().try_into().unwrap_or(u64::MAX)),
     }
 }

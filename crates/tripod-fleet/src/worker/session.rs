@@ -309,6 +309,8 @@ impl Session {
                         reserved_bytes: 0,
                         times_us: [0; 3],
                         paused: None,
+                        partial_files: None,
+                        obstacle: None,
                     };
                     self.outbox.send(&FromWorker::Ended(ended));
                 }
@@ -444,6 +446,9 @@ impl Session {
                 )
             }
         };
+        if let Some(directory) = workspace.directory.as_ref().filter(|_| self.place.is_private()) {
+            finished.forget_files_below(directory);
+        }
         let mut ended = attempt::ended(&finished);
         let outcome = &finished.outcome;
         // Hold the result back for a moment. If a signal reaches the worker meanwhile, the worker is being terminated

@@ -54,6 +54,8 @@ pub(crate) struct Peers {
     seconds: f64,
     /// The largest amount by which any of the commands has exceeded its expected size.
     excess_bytes_max: u64,
+    /// Whether one of the commands reads its input piece by piece.
+    read_in_pieces: bool,
 }
 
 impl Estimate {
@@ -85,6 +87,7 @@ impl Peers {
         let seconds = history.last.ran.as_secs_f64();
         self.excess_byte_seconds += excess(known.heading_bytes(history)) as f64 * seconds;
         self.seconds += seconds;
+        self.read_in_pieces |= history.last.reads_in_pieces;
         self.excess_bytes_max = self.excess_bytes_max.max(excess(history.peak_bytes));
         if prior == Prior::Unknown {
             self.watched = self.watched.max(history.last.ran);
@@ -97,9 +100,20 @@ impl Peers {
 
     /// The guessed memory need of a command of unknown size. The guess shrinks the longer such commands have run,
     /// because by then they show their real sizes.
-    fn guess_bytes(&self, budget_bytes: u64) -> u64 {
+    fn guess_bytes(&self, budget_bytes: u64, load_bytes: u64) -> u64 {
         let half_lives = self.watched.div_duration_f64(tuning::GUESS_HALF_LIFE);
-        (tuning::first_guess_bytes(budget_bytes) as f64 / half_lives.exp2()) as u64
+        let first_bytes =
+            tuning::first_guess_bytes(budget_bytes).max(load_bytes * tuning::SURPRISE_FACTOR);
+        (first_bytes as f64 / half_lives.exp2()) as u64
+    }
+
+    /// How much a command of unknown size may yet take in one step, by loading its input with a single `read`. No pause
+    /// can stop that step, so the command is treated as if it had taken it already.
+    fn load_bytes(&self, input_bytes: u64, history: &UsageHistory, budget_bytes: u64) -> u64 {
+        let could_fit = input_bytes / 2 < budget_bytes;
+        let is_ahead = input_bytes > history.peak_bytes.max(tuning::NEGLIGIBLE_BYTES);
+        let is_ruled_out = self.read_in_pieces || self.watched > tuning::IDLE_AFTER;
+        if could_fit && is_ahead && !is_ruled_out { input_bytes } else { 0 }
     }
 }
 
@@ -133,7 +147,13 @@ impl Prior {
     }
 
     /// The estimate for a command with this `history`, at most the budget of its run.
-    pub(crate) fn estimate(self, history: &UsageHistory, peers: &Peers, space: Space) -> Estimate {
+    pub(crate) fn estimate(
+        self,
+        input_bytes: u64,
+        history: &UsageHistory,
+        peers: &Peers,
+        space: Space,
+    ) -> Estimate {
         let Space { budget_bytes, tightest_bytes, is_strict } = space;
         let known = self.known().unwrap_or_default();
         let known_bytes = known.expected_bytes.min(budget_bytes);
@@ -141,7 +161,7 @@ impl Prior {
         let has_settled = history.has_settled();
 
         // Measured sizes count in full.
-        let measured_bytes = known_bytes.max(history.peak_bytes);
+        let mut measured_bytes = known_bytes.max(history.peak_bytes);
         let record_bytes =
             known.claim_bytes.max(known_bytes + peers.excess_bytes_max).min(budget_bytes);
 
@@ -152,7 +172,11 @@ impl Prior {
         }
         let mut possible_bytes = known.extrapolate(history.peak_bytes);
         match self {
-            Self::Unknown => likely_bytes = likely_bytes.max(peers.guess_bytes(tightest_bytes)),
+            Self::Unknown => {
+                let load_bytes = peers.load_bytes(input_bytes, history, tightest_bytes);
+                measured_bytes = measured_bytes.max(load_bytes);
+                likely_bytes = likely_bytes.max(peers.guess_bytes(tightest_bytes, load_bytes));
+            }
             Self::Similar(_) if !has_settled => {
                 possible_bytes =
                     possible_bytes.max(tuning::with_room_for_a_record(record_bytes, known_bytes));
@@ -160,7 +184,7 @@ impl Prior {
             _ => {}
         }
         let guess_bytes_max =
-            tuning::guessed_claim_bytes_max(tightest_bytes, is_strict, has_settled);
+            tuning::guessed_claim_bytes_max(tightest_bytes, is_strict, history.has_reached_size());
         let expected_bytes =
             likely_bytes.min(guess_bytes_max).max(measured_bytes).min(budget_bytes);
         let claim_bytes = possible_bytes.min(guess_bytes_max).max(record_bytes).max(expected_bytes);

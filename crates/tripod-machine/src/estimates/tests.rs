@@ -70,12 +70,14 @@ fn only_new_peaks_of_kinds_that_matter_are_stored() {
 #[test]
 fn a_claim_rises_eight_times_as_fast_as_a_surprise_up_to_a_part_of_the_budget() {
     let space = Space { budget_bytes: 1000 * MIB, is_strict: true, tightest_bytes: 1000 * MIB };
-    let estimate =
-        |sizes| Prior::Given(100 * MIB).estimate(&history(sizes, true), &Peers::default(), space);
+    let estimate = |sizes| {
+        Prior::Given(100 * MIB).estimate(0, &history(sizes, true), &Peers::default(), space)
+    };
     assert_eq!(estimate(&[90]), mib(100, 100));
     assert_eq!(estimate(&[110]), mib(180, 180));
     assert_eq!(estimate(&[300]), mib(750, 750));
-    assert_eq!(estimate(&[300, 300]), mib(300, 500), "it has settled");
+    assert_eq!(estimate(&[300, 300]), mib(300, 750), "it may be between two steps");
+    assert_eq!(estimate(&[300; 12]), mib(300, 500), "it has reached its size");
     assert_eq!(estimate(&[900]), mib(900, 900));
 }
 
@@ -88,4 +90,19 @@ fn a_sleeping_command_becomes_idle_and_then_lasting_but_a_starved_one_works() {
     assert_eq!(after(false, None), [Working, Idle, Lasting, Lasting]);
     assert_eq!(after(true, None), [Working, Working, Working, Idle]);
     assert_eq!(after(false, Some(Duration::from_secs(100))), [Working, Working, Working, Lasting]);
+}
+
+#[test]
+fn an_unknown_command_may_load_its_input_until_one_of_its_kind_reads_in_pieces() {
+    let space = Space { budget_bytes: 1000 * MIB, is_strict: false, tightest_bytes: 1000 * MIB };
+    let expected_mib = |input_mib: u64, reads_in_pieces| {
+        let mut peer = history(&[10; 5], true);
+        peer.last.reads_in_pieces = reads_in_pieces;
+        let mut peers = Peers::default();
+        peers.add(Prior::Unknown, &peer);
+        let waiting = UsageHistory::default();
+        Prior::Unknown.estimate(input_mib * MIB, &waiting, &peers, space).expected_bytes / MIB
+    };
+    assert_eq!([expected_mib(400, false), expected_mib(400, true)], [400, 10]);
+    assert_eq!(expected_mib(5000, false), 10, "no command can load that");
 }

@@ -33,6 +33,8 @@ pub struct Observation {
     pub is_busy: bool,
     /// Whether the command waits for a file lock, which a paused command may hold.
     pub waits_for_lock: bool,
+    /// Whether the command has been seen to read its input file piece by piece.
+    pub reads_in_pieces: bool,
 }
 
 impl Observation {
@@ -89,6 +91,11 @@ impl UsageHistory {
     /// Whether the command seems to have reached its peak.
     pub(crate) fn has_settled(&self) -> bool {
         self.last.ran > tuning::settled_at(self.grew_until)
+    }
+
+    /// Whether the command has not grown for so long that it is hardly just between two steps of its growth.
+    pub(crate) fn has_reached_size(&self) -> bool {
+        self.has_settled() && self.last.ran > self.grew_until + tuning::IDLE_AFTER
     }
 
     /// Classifies the command as working, idle or lasting. `usual` is the normal duration of commands of its kind.

@@ -25,6 +25,8 @@ pub struct Request {
     pub usual_duration: Option<Duration>,
     pub priority: Priority,
     pub may_pause: bool,
+    /// Whether the command must not run a second time, so that a kill makes it fail.
+    pub runs_once: bool,
     pub is_service: bool,
 }
 
@@ -47,6 +49,8 @@ pub struct Account {
     pub stage: Stage,
     /// The command's memory estimate, as of the last decision.
     pub estimate: Estimate,
+    /// Whether the command holds a lock on a file that others want.
+    pub holds_wanted_lock: bool,
     arrival: u64,
     started: Option<Duration>,
     history: UsageHistory,
@@ -116,7 +120,7 @@ impl Account {
     }
 
     fn command(&self) -> Command {
-        let Request { prior, priority, may_pause, is_service, .. } = self.request;
+        let Request { prior, priority, may_pause, runs_once, is_service, .. } = self.request;
         Command {
             scope: Scope::Run,
             priority,
@@ -132,7 +136,9 @@ impl Account {
                 _ => Activity::Lasting,
             },
             may_pause,
-            may_rerun: !is_service,
+            may_rerun: !is_service && !runs_once,
+            has_guessed_claim: prior.known().is_none_or(|it| it.claim_bytes < self.used_bytes()),
+            holds_wanted_lock: self.holds_wanted_lock,
             is_service,
         }
     }
@@ -201,7 +207,8 @@ impl Accounts {
             kinds.entry(request.features.kind).or_default().add(request.prior, history);
         }
         for Account { request, history, estimate, .. } in self.by_number.values_mut() {
-            *estimate = request.prior.estimate(history, &kinds[&request.features.kind], space);
+            let Features { kind, input_bytes, .. } = request.features;
+            *estimate = request.prior.estimate(input_bytes, history, &kinds[&kind], space);
         }
     }
 }

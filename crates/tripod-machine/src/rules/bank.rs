@@ -16,6 +16,7 @@ use crate::tuning;
 
 #[cfg(test)]
 mod model;
+mod order;
 #[cfg(test)]
 mod simulator;
 mod starts;
@@ -33,6 +34,10 @@ pub struct Command {
     pub estimate: Estimate,
     /// Whether the command has a fixed size (`Prior::Given`), and has not exceeded that size.
     pub keeps_given_size: bool,
+    /// Whether the command is larger than all that was known of it, so that its claim is a guess.
+    pub has_guessed_claim: bool,
+    /// Whether the command holds a lock on a file that others want. They may fail if the command is paused.
+    pub holds_wanted_lock: bool,
     /// Whether the command asks for more memory: it has just grown, or is paused.
     pub is_growing: bool,
     pub activity: Activity,
@@ -77,6 +82,8 @@ pub enum Bound {
     Others,
     /// The memory that other programs leave.
     Machine,
+    /// The memory of a container in which the kernel kills all processes at once. This pool has only a limit.
+    Container,
 }
 
 /// All that the rule needs to know.
@@ -123,13 +130,33 @@ pub struct Decision {
 /// it starts.
 pub fn decide(situation: &Situation<'_>) -> Decision {
     let Situation { pools, running, .. } = *situation;
+    let order = order::of_ends(pools, running);
+    let ordered = Vec::from_iter(order.iter().map(|index| running[*index]));
+    let mut placed = Vec::from_iter(order.iter().zip(verdicts_in_order(pools, &ordered)));
+    placed.sort_by_key(|(index, _)| **index);
+    let mut verdicts = Vec::from_iter(placed.into_iter().map(|(_, verdict)| verdict));
+
+    let victim = |pool: &Pool| Some((pool.victim(running, &verdicts)?, pool.bound));
+    if let Some((index, bound)) = pools.iter().find_map(victim) {
+        verdicts[index] = Verdict::Kill(bound);
+    }
+    Decision { waiting: situation.starts(&verdicts), running: verdicts }
+}
+
+/// Decides which commands are paused, if they are meant to end in the order of `running`.
+fn verdicts_in_order(pools: &[Pool], running: &[Command]) -> Vec<Verdict> {
+    // A pause of a lock's holder may make others fail, so it is risked only instead of a kill.
+    let is_kill_near = pools.iter().any(|pool| {
+        pool.used_bytes(running) + tuning::cushion_bytes(pool.budget_bytes) > pool.limit_bytes
+    });
+    let may_pause = |it: &Command| it.may_pause && (!it.holds_wanted_lock || is_kill_near);
     let rooms: Vec<Vec<u64>> = pools.iter().map(|pool| pool.rooms(running)).collect();
     let full_pools = |index: usize| {
         pools.iter().zip(&rooms).filter(move |(_, rooms)| rooms[index] == 0).map(|(pool, _)| pool)
     };
     let judge = |(index, command): (usize, &Command)| match full_pools(index).next() {
         _ if command.scope > Scope::Run && command.may_pause => Verdict::Pause(Bound::Others),
-        Some(pool) if command.is_growing && command.may_pause => Verdict::Pause(pool.bound),
+        Some(pool) if command.is_growing && may_pause(command) => Verdict::Pause(pool.bound),
         Some(pool) if command.is_growing => Verdict::Overrun(pool.bound),
         _ => Verdict::Run { room_bytes: rooms.iter().map(|it| it[index]).fold(u64::MAX, u64::min) },
     };
@@ -142,11 +169,7 @@ pub fn decide(situation: &Situation<'_>) -> Decision {
             verdicts[index] = Verdict::Overrun(bound);
         }
     }
-    let victim = |pool: &Pool| Some((pool.victim(running, &verdicts)?, pool.bound));
-    if let Some((index, bound)) = pools.iter().find_map(victim) {
-        verdicts[index] = Verdict::Kill(bound);
-    }
-    Decision { waiting: situation.starts(&verdicts), running: verdicts }
+    verdicts
 }
 
 impl Bound {
@@ -155,7 +178,7 @@ impl Bound {
         match self {
             Self::Budget => "memory",
             Self::Others => "other callers",
-            Self::Machine => "system memory",
+            Self::Machine | Self::Container => "system memory",
         }
     }
 
@@ -165,6 +188,9 @@ impl Bound {
             Self::Budget => "other commands need the memory budget",
             Self::Others => "other callers of Tripod need the machine's budget",
             Self::Machine => "system memory is low",
+            Self::Container => {
+                "the container is full, and a kill by the kernel would end all of it"
+            }
         }
     }
 }
@@ -240,7 +266,11 @@ impl Pool {
         // is reached.
         let is_at_limit =
             used_bytes + tuning::cushion_bytes(self.budget_bytes) / 2 > self.limit_bytes;
-        if !is_at_limit || members().any(|(_, command)| command.activity == Activity::Ending) {
+        let ending = members().filter(|(_, command)| command.activity == Activity::Ending);
+        let ending_bytes: u64 = ending.map(|(_, command)| command.used_bytes).sum();
+        // In a container that dies whole, there is no time to wait for an earlier victim or for another caller.
+        let is_urgent = self.bound == Bound::Container;
+        if !is_at_limit || (ending_bytes > 0 && !is_urgent) {
             return None;
         }
         let never_fits = members().find(|(_, command)| command.used_bytes > self.limit_bytes);
@@ -252,9 +282,12 @@ impl Pool {
         });
         let oldest = members().find(|(_, it)| it.activity != Activity::Lasting).map(|(at, _)| at);
         let oldest = oldest.or(members().next().map(|(index, _)| index));
-        let is_promised = |it: &Command| self.bound != Bound::Machine && it.keeps_given_size;
+        let is_promised = |it: &Command| self.bound < Bound::Machine && it.keeps_given_size;
+        let candidates = members().filter(|(_, it)| {
+            it.activity != Activity::Ending && (it.scope == Scope::Run || !is_urgent)
+        });
         // Among otherwise equal candidates, kill the largest. It frees the most memory, so fewer commands are killed.
-        let (index, victim) = members().min_by_key(|(index, it)| {
+        let (index, victim) = candidates.min_by_key(|(index, it)| {
             let is_oldest = Some(*index) == oldest;
             (
                 !it.may_rerun,
@@ -271,6 +304,7 @@ impl Pool {
                 .or((grows_on && members().count() > 1).then_some(index)),
             Bound::Others => (grows_on && makes_way).then_some(index),
             Bound::Machine => (makes_way && used_bytes > self.limit_bytes).then_some(index),
+            Bound::Container => (used_bytes - ending_bytes > self.limit_bytes).then_some(index),
         }
     }
 }

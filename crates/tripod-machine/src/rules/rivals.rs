@@ -48,6 +48,8 @@ impl LedgerView {
             used_bytes: entry.used_bytes,
             estimate,
             keeps_given_size: false,
+            has_guessed_claim: false,
+            holds_wanted_lock: false,
             is_growing: entry.is_growing,
             activity: match entry.state {
                 _ if !self.is_ending(entry) => Activity::Lasting,

@@ -248,6 +248,16 @@ impl Caller {
     }
 }
 
+/// Whether systemd ends the whole unit of this process when the kernel kills one of the unit's processes. This runs
+/// `systemctl`, so no other thread may reap children meanwhile.
+pub fn unit_ends_at_a_kill() -> bool {
+    let own = CgroupPath::own().into_iter().find(|path| path.version == Version::V2);
+    let place = own.filter(|_| systemd::is_running()).map(|it| Caller::of(&it.below, own_user()));
+    let Some(Caller::Unit(unit)) = place else { return false };
+    let shown = systemd::show(unit.manager, &unit.name, &["OOMPolicy"]).unwrap_or_default();
+    shown.iter().any(|setting| UNIT_ENDING_POLICIES.contains(&&**setting))
+}
+
 impl Unit {
     /// Whether Tripod may create groups in the unit: the unit is delegated, and they do it no harm. `caller` is the
     /// path of the caller's group, below the `mount`.

@@ -1,11 +1,12 @@
-//! The kernel's OOM killer: which process it chooses, and whether it has killed one.
+//! The kernel's OOM killer: which process it chooses, whether it has killed one, and whether a kill ends all others too.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use super::cgroup::read_number;
 use super::reaper::ExitStatus;
 use super::table;
-use crate::cgroup::{CgroupPath, Version, stat};
+use crate::cgroup::{Cgroup, CgroupPath, RUN_PREFIX, Version, stat};
 use crate::kernel_file;
 use crate::signal::SIGKILL;
 
@@ -60,6 +61,17 @@ pub(super) fn spare(pids: Vec<i32>) {
     }
 }
 
+/// Whether the kernel kills this process together with any other process of its control group, as in a container of
+/// Kubernetes.
+pub fn kills_whole_group() -> bool {
+    let is_set = |group: Cgroup| read_number(&group.directory, "memory.oom.group") == Some(1);
+    // The group of a command of an outer run is left out: that run starts the command again.
+    let is_command = |group: &Cgroup| group.directory.to_string_lossy().contains(RUN_PREFIX);
+    let paths = CgroupPath::own();
+    let unified = paths.iter().filter(|path| path.version == Version::V2);
+    unified.flat_map(CgroupPath::levels).filter(|group| !is_command(group)).any(is_set)
+}
+
 /// Counts the OOM kills among the processes of this control group, for commands that have no group of their own.
 #[derive(Debug)]
 pub struct KillCounter {
@@ -70,10 +82,12 @@ pub struct KillCounter {
 
 impl KillCounter {
     pub fn open() -> Self {
-        let of_group = CgroupPath::own().into_iter().map(|path| {
+        let paths = CgroupPath::own();
+        // A group without the memory controller has no counter, and its kills count in the nearest group above it.
+        let of_group = paths.iter().flat_map(CgroupPath::levels).map(|group| {
             let name =
-                if path.version == Version::V1 { "memory.oom_control" } else { "memory.events" };
-            path.mount.join(path.below).join(name)
+                if group.version == Version::V1 { "memory.oom_control" } else { "memory.events" };
+            group.directory.join(name)
         });
         let found =
             of_group.chain(["/proc/vmstat".into()]).find_map(|file| Some((read(&file)?, file)));
@@ -81,12 +95,13 @@ impl KillCounter {
         Self { file, kills, last_kill: None }
     }
 
-    /// Reads the count. Call it about once a second, so that an old kill is not mistaken for the cause of a later
-    /// death.
-    pub fn update(&mut self, now: Instant) {
+    /// Reads the count, and returns it. Call it about once a second, so that an old kill is not mistaken for the cause
+    /// of a later death.
+    pub fn update(&mut self, now: Instant) -> u64 {
         if let Some(kills) = read(&self.file).filter(|kills| *kills > self.kills) {
             (self.kills, self.last_kill) = (kills, Some(now));
         }
+        self.kills
     }
 
     /// Whether a command that has just ended with `status` was killed by the kernel. A shell reports the signal as a code.

@@ -75,6 +75,8 @@ pub struct Processes {
     pub(super) file_bytes_max: u64,
     /// The processes, the root first.
     pub pids: Vec<i32>,
+    /// The ID and the memory of each process that has not begun to free its memory.
+    pub(super) sizes: Vec<(i32, u64)>,
     /// Whether any of the processes is stopped by a signal.
     pub has_stopped: bool,
     /// Whether any of the processes runs, or waits for a processor or a disk.
@@ -133,6 +135,7 @@ impl Processes {
             self.has_busy |= stat.is_busy;
             self.processor_time += stat.processor_time;
             self.pids.push(pid);
+            self.sizes.extend((usage.needed_bytes > 0).then_some((pid, usage.needed_bytes)));
             append_children(pid, stat.threads, &mut unvisited)?;
         }
         Ok(())

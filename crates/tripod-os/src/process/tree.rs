@@ -172,14 +172,22 @@ impl Tree {
         let grown_bytes = used_bytes.saturating_sub(self.used_bytes);
         self.record(used_bytes, confirmed_bytes);
         let since = now.saturating_duration_since(std::mem::replace(&mut self.measured, now));
-        // A command that is paused, or not found yet, shows nothing of its growth.
-        if used_bytes > 0 && !self.run_state.is_paused() {
+        // A command that is not found yet shows nothing of its growth.
+        if used_bytes > 0 && self.can_grow() {
             self.growth_rate.observe(grown_bytes, since);
+        }
+        if used_bytes > 0 && !self.run_state.is_paused() {
             let Processes { has_busy, pids, .. } = &self.processes;
             let is_busy = || *has_busy || pids.iter().copied().any(busy::has_busy_thread);
             self.demand.observe(since, self.processor_time(), is_busy);
         }
         Ok(())
+    }
+
+    /// A pause takes effect only when a system call returns. So a process that loads a file with one `read` goes on
+    /// growing until it has the whole file.
+    fn can_grow(&self) -> bool {
+        !self.run_state.is_killed() && (!self.run_state.is_paused() || self.processes.has_busy)
     }
 
     fn record(&mut self, used_bytes: u64, confirmed_bytes: u64) {
@@ -257,6 +265,10 @@ impl Tree {
         (self.growth_rate, self.measured) = (GrowthRate::FRESH, now);
     }
 
+    pub fn has_group(&self) -> bool {
+        self.group.is_some()
+    }
+
     /// Whether the kernel or systemd-oomd has killed a process of the command for memory; `None` without a control
     /// group.
     pub fn was_killed_for_memory(&self) -> Option<bool> {
@@ -289,6 +301,11 @@ impl Tree {
     /// The processes as of the last measurement.
     pub fn pids(&self) -> &[i32] {
         &self.processes.pids
+    }
+
+    /// The ID and the memory of each living process, as of the last measurement.
+    pub fn sizes(&self) -> &[(i32, u64)] {
+        &self.processes.sizes
     }
 
     /// Whether the last measurement has found a process that runs, or waits for a processor or a disk.
@@ -332,7 +349,7 @@ impl Tree {
 
     /// How soon after the last measurement the command may reach its limit; `None` if it does not grow.
     pub fn time_to_limit(&self) -> Option<Duration> {
-        if self.run_state.is_paused() || self.run_state.is_killed() {
+        if !self.can_grow() {
             return None;
         }
         self.growth_rate.time_to_grow(self.limit_bytes.saturating_sub(self.used_bytes))

@@ -11,13 +11,15 @@ use tripod_text::units::{Elapsed, Size};
 
 use crate::CommandError;
 use crate::monitor::Paused;
+use crate::partial_files::{End, Evidence, PartialFiles};
 
 /// How a command ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
     Exited(ExitStatus),
     TimedOut,
-    /// The rule for memory or the system has killed the command for lack of memory.
+    /// The rule for memory or the system has killed a process of the command for lack of memory. Or an earlier attempt
+    /// was killed, and has left an [obstacle](Finished::obstacle).
     OutOfMemory,
     /// The command was cancelled while it ran, alone or together with its run.
     Killed,
@@ -96,6 +98,11 @@ pub struct Finished<O> {
     pub was_killed_by_system: bool,
     /// The memory limit for which the rule has killed the command, if it has.
     pub killed_for: Option<Bound>,
+    /// The incomplete files of this attempt and earlier ones; `None` if this attempt changes nothing about them.
+    pub partial_files: Option<PartialFiles>,
+    /// Set if the command cannot succeed until the user has dealt with one of these files. It names the file and the
+    /// remedy.
+    pub obstacle: Option<String>,
     pub paused: Option<Paused>,
     pub remote: Option<Remote>,
 }
@@ -122,8 +129,35 @@ impl<O> Finished<O> {
             has_cut_work: false,
             was_killed_by_system: false,
             killed_for: None,
+            partial_files: None,
+            obstacle: None,
             paused: None,
             remote: None,
+        }
+    }
+
+    /// Adds the partial files to this result, and turns a success that cannot be trusted into a failure.
+    pub(super) async fn judge_by_files(&mut self, earlier: PartialFiles, evidence: Evidence) {
+        let is_success = self.outcome.is_success();
+        let end = match self.outcome {
+            Outcome::OutOfMemory => End::Killed,
+            Outcome::Exited(_) if !earlier.is_empty() => {
+                End::Exited { is_success, peak_bytes: self.memory_peak_bytes.unwrap_or(0) }
+            }
+            _ => return,
+        };
+        let (files, obstacle) = earlier.review(end, evidence).await;
+        if is_success && obstacle.is_some() {
+            self.outcome = Outcome::OutOfMemory;
+        }
+        (self.partial_files, self.obstacle) = (Some(files), obstacle);
+    }
+
+    /// Forgets the partial files in a `directory` that no later attempt will see.
+    pub fn forget_files_below(&mut self, directory: &std::path::Path) {
+        let is_killed = self.was_killed_by_system || self.killed_for.is_some();
+        if let Some(files) = self.partial_files.as_mut().filter(|_| is_killed) {
+            self.obstacle = files.forget_below(directory);
         }
     }
 
@@ -137,18 +171,59 @@ impl<O> Finished<O> {
         matches!(self.killed_for, Some(Bound::Others | Bound::Machine))
     }
 
-    /// The command's peak memory, for later estimates; `None` unless the command has ended by itself.
+    /// Whether estimates can learn from this attempt: it has ended by itself, and no partial file has cut it short.
+    pub(crate) fn is_typical(&self) -> bool {
+        matches!(self.outcome, Outcome::Exited(_)) && self.obstacle.is_none()
+    }
+
+    /// The command's peak memory, for later estimates; `None` unless the attempt [is typical](Self::is_typical).
     pub(crate) fn peak(&self, features: Features) -> Option<Peak> {
         // A failed command may get further and use more next time, so its peak is not tied to its arguments.
         let arguments = if self.outcome.is_success() { features.arguments } else { 0 };
         let bytes = self.memory_peak_bytes.unwrap_or(0).max(crate::RESERVATION_BYTES_MIN);
-        matches!(self.outcome, Outcome::Exited(_))
-            .then_some(Peak { features: Features { arguments, ..features }, bytes })
+        self.is_typical().then_some(Peak { features: Features { arguments, ..features }, bytes })
     }
 
     /// A phrase that says why the command did not succeed. `budget_bytes` is the run's budget; for a remote command, the
     /// budget of its worker is used instead.
     pub fn reason(&self, budget_bytes: u64) -> String {
+        let cause = self.cause(budget_bytes);
+        match (&self.outcome, &self.obstacle, self.paused) {
+            (Outcome::OutOfMemory, Some(obstacle), _) => obstacle.clone(),
+            (_, Some(obstacle), _) => format!("{cause}; {obstacle}"),
+            (_, None, Some(paused)) if self.has_failed_after_pause() => {
+                format!(
+                    "{cause} after a pause of {} for {}",
+                    Elapsed(paused.time),
+                    paused.bound.subject()
+                )
+            }
+            _ => cause,
+        }
+    }
+
+    /// Whether a pause may be why the command has failed: its own time limits and connections may have expired.
+    pub fn has_failed_after_pause(&self) -> bool {
+        self.paused.is_some() && self.is_typical() && !self.outcome.is_success()
+    }
+
+    /// Whether a larger budget would have prevented the command's kill.
+    pub fn lacks_budget(&self) -> bool {
+        self.outcome == Outcome::OutOfMemory
+            && self.obstacle.is_none()
+            && !self.was_killed_by_system
+            && self.killed_for.is_none_or(|bound| bound == Bound::Budget)
+    }
+
+    /// A remark to follow the reason of a final kill, which names the files that the command has left; often empty.
+    pub fn left_files_remark(&self) -> String {
+        let is_plain_kill = self.outcome == Outcome::OutOfMemory && self.obstacle.is_none();
+        let names =
+            self.partial_files.as_ref().filter(|_| is_plain_kill).and_then(PartialFiles::names);
+        names.map(|names| format!("; {names} may be incomplete")).unwrap_or_default()
+    }
+
+    fn cause(&self, budget_bytes: u64) -> String {
         let budget_bytes = self.remote.as_ref().map_or(budget_bytes, |remote| remote.budget_bytes);
         let peak = Size(self.memory_peak_bytes.unwrap_or(0));
         match &self.outcome {
@@ -158,7 +233,7 @@ impl<O> Finished<O> {
             Outcome::OutOfMemory if self.was_killed_by_system => {
                 format!("killed by the system for lack of memory at {peak}")
             }
-            Outcome::OutOfMemory if self.was_evicted() || peak.0 < budget_bytes => {
+            Outcome::OutOfMemory if !self.lacks_budget() || peak.0 < budget_bytes => {
                 let bound = self.killed_for.unwrap_or(Bound::Budget);
                 format!("killed for memory at {peak}, because {}", bound.reason())
             }

@@ -7,13 +7,17 @@ use std::time::{Duration, Instant};
 use tripod_machine::estimates::Observation;
 use tripod_machine::rules::bank::{Bound, Verdict};
 use tripod_machine::rules::{Entry, State};
-use tripod_machine::tuning::{CLEAN_UP_BYTES, CLEAN_UP_TIME};
+use tripod_machine::tuning::CLEAN_UP_TIME;
 use tripod_os::clock;
 use tripod_os::process::table;
 use tripod_os::process::tree::Tree;
 use tripod_os::signal::Signal;
 
+use super::files::FileNotes;
+use super::kernel_kills::Loss;
+use super::termination::Termination;
 use super::{NewCommand, Paused};
+use crate::partial_files::Evidence;
 
 #[derive(Debug)]
 pub(super) struct MonitoredCommand {
@@ -33,8 +37,11 @@ pub(super) struct MonitoredCommand {
     /// Whether the command may get SIGTERM before a kill. A warm process would mistake that signal for a request to
     /// finish its task.
     may_clean_up: bool,
-    /// Set once the command has got SIGTERM. SIGKILL follows at this time, or when the command grows beyond this size.
-    pub(super) cleans_up_until: Option<(Instant, u64)>,
+    termination: Option<Termination>,
+    /// The limit for which the rule has killed the command; `None` if the command ended by itself just before.
+    pub(super) killed_for: Option<Bound>,
+    pub(super) loss: Loss,
+    pub(super) files: FileNotes,
     phase: Phase,
     /// When the command's process, or its current task, began.
     began: Instant,
@@ -76,7 +83,10 @@ impl MonitoredCommand {
             due: started,
             waits_for_lock: false,
             may_clean_up: true,
-            cleans_up_until: None,
+            termination: None,
+            killed_for: None,
+            loss: Loss::None,
+            files: FileNotes::default(),
             phase: Phase::Starting,
             began: started,
             paused: None,
@@ -151,6 +161,7 @@ impl MonitoredCommand {
             processor_time: self.tree.processor_time(),
             is_busy: self.tree.has_busy_process(),
             waits_for_lock: self.waits_for_lock,
+            reads_in_pieces: self.files.reads_in_pieces,
         }
     }
 
@@ -162,6 +173,56 @@ impl MonitoredCommand {
         self.began = now;
         self.may_clean_up = false;
         self.paused = None;
+    }
+
+    /// Leaves the time from `since` to `now`, in which the user had suspended the run, out of the command's times.
+    pub(super) fn skip_suspension(&mut self, since: Instant, now: Instant) {
+        for moment in [&mut self.began].into_iter().chain(&mut self.paused_since) {
+            *moment += now.saturating_duration_since(since.max(*moment));
+        }
+    }
+
+    /// Begins to terminate the command, unless that has begun already.
+    pub(super) fn terminate(&mut self, signals: &[(Signal, Duration)], now: Instant) {
+        self.termination.get_or_insert_with(|| Termination::new(signals, now));
+        self.advance_termination(now);
+    }
+
+    /// See [`Termination::advance`]; `None` if the command is not being terminated.
+    pub(super) fn advance_termination(&mut self, now: Instant) -> Option<Duration> {
+        Some(self.termination.as_mut()?.advance(&mut self.tree, now))
+    }
+
+    pub(super) fn is_being_terminated(&self) -> bool {
+        self.termination.is_some()
+    }
+
+    /// If the command is being terminated, kills it now.
+    pub(super) fn cut_termination_short(&mut self, now: Instant) {
+        self.termination.iter_mut().for_each(|termination| termination.cut_short(now));
+        self.advance_termination(now);
+    }
+
+    pub(super) fn take_evidence(&mut self) -> Evidence {
+        std::mem::take(&mut self.files).into_evidence(self.killed_for.is_some())
+    }
+
+    /// Stops the command, notes its files, and terminates it.
+    fn kill_for_memory(&mut self, bound: Bound, now: Instant) {
+        self.tree.pause(now);
+        // A command that has just finished by itself must not run again.
+        let has_work = match self.phase {
+            Phase::Running(pid) if table::is_alive(pid) => true,
+            _ => self.tree.pids().iter().copied().any(table::is_alive),
+        };
+        if has_work && self.loss != Loss::Certain {
+            self.killed_for = Some(bound);
+        }
+        self.files.take(&self.tree, now);
+        let signals = self.may_clean_up.then_some((Signal::TERM, CLEAN_UP_TIME));
+        let termination =
+            self.termination.get_or_insert_with(|| Termination::new(signals.as_slice(), now));
+        termination.hurry(self.tree.used_bytes(), now);
     }
 
     /// Carries out a verdict, or repeats its signal. A kill is final.
@@ -177,41 +238,22 @@ impl MonitoredCommand {
                     ?verdict
                 );
             }
-            // Only a paused command gets SIGTERM first. A running command may have finished by itself just now.
-            if matches!(verdict, Verdict::Kill(_))
-                && self.paused_for().is_some()
-                && self.may_clean_up
-                && self.tree.used_bytes() > 0
-            {
-                // Any process that escapes this signal gets SIGKILL later.
-                let _ = self.tree.signal(Signal::TERM);
-                self.cleans_up_until =
-                    Some((now + CLEAN_UP_TIME, self.tree.used_bytes() + CLEAN_UP_BYTES));
+            if let Verdict::Kill(bound) = verdict {
+                self.kill_for_memory(bound, now);
             }
             self.paused = self.paused(now);
             self.verdict = verdict;
             self.paused_since = self.paused_for().map(|_| now);
         }
-        self.entry.state = match self.verdict {
-            Verdict::Kill(_) => {
-                match self.cleans_up_until {
-                    Some((end, bytes)) if now < end && self.tree.used_bytes() <= bytes => {
-                        self.tree.resume(now)
-                    }
-                    _ => self.tree.kill(),
-                }
-                State::Evicted
-            }
-            Verdict::Pause(_) => {
-                self.tree.pause(now);
-                self.tree.swap_out(now);
-                State::Paused
-            }
-            Verdict::Run { .. } | Verdict::Overrun(_) => {
-                self.tree.resume(now);
-                State::Running
-            }
-        };
+        self.entry.state = self.verdict.state();
+        if self.is_being_terminated() {
+            self.advance_termination(now);
+        } else if self.entry.state == State::Paused {
+            self.tree.pause(now);
+            self.tree.swap_out(now);
+        } else {
+            self.tree.resume(now);
+        }
     }
 }
 

@@ -15,6 +15,8 @@ use tripod_os::process::tree::SharedPageCounter;
 use tripod_os::signal::{self, SIGCONT};
 
 use super::command::{MonitoredCommand, Phase, unknown_children};
+use super::kernel_kills::{KernelKills, Loss};
+use super::locks::Locks;
 use super::orphans::Orphans;
 use super::queue::Queue;
 use super::surroundings::Surroundings;
@@ -48,8 +50,10 @@ pub(super) struct Commands {
     pub(super) totals: Totals,
     pub(super) orphans: Orphans,
     shared_pages: SharedPageCounter,
-    /// Whether the user has suspended the run.
-    is_suspended: bool,
+    pub(super) kernel_kills: KernelKills,
+    locks: Locks,
+    /// Since when the user has suspended the run.
+    pub(super) suspended: Option<Instant>,
 }
 
 impl Commands {
@@ -64,7 +68,9 @@ impl Commands {
             totals: Totals::default(),
             orphans: Orphans::default(),
             shared_pages: SharedPageCounter::default(),
-            is_suspended: false,
+            kernel_kills: KernelKills::default(),
+            locks: Locks::default(),
+            suspended: None,
         }
     }
 
@@ -74,6 +80,9 @@ impl Commands {
         let mut command = MonitoredCommand::new(self.started, command, now);
         let account = &mut self.accounts[command.entry.number];
         account.start(command.entry.started);
+        if account.request.prior.known().is_none() {
+            command.files.input_bytes = account.request.features.input_bytes;
+        }
         // Until its first verdict, the command may use its own reservation and all unreserved memory.
         let room_bytes = account.reserved_bytes() + self.unreserved_bytes();
         command.verdict = Verdict::Run { room_bytes };
@@ -133,7 +142,10 @@ impl Commands {
 
     /// Pauses or resumes all commands, for Ctrl-Z and `fg`.
     pub(super) fn set_suspended(&mut self, is_suspended: bool, now: Instant) {
-        if std::mem::replace(&mut self.is_suspended, is_suspended) && !is_suspended {
+        if is_suspended {
+            self.suspended.get_or_insert(now);
+        } else if let Some(since) = self.suspended.take() {
+            self.all.iter_mut().for_each(|command| command.skip_suspension(since, now));
             // Ctrl-Z also reaches a child that has not left this process group yet. It then stops in its new group,
             // before its start returns, and `fg` misses it.
             let is_of_command = |pid: &i32| self.all.iter().any(|it| it.tree.pids().contains(pid));
@@ -231,17 +243,39 @@ impl Commands {
         };
         let are_measured: Vec<bool> = self.all.iter_mut().map(measure).collect();
         self.shared_pages.count_one(self.all.iter_mut().map(|command| &mut command.tree));
-        for (command, _) in self.all.iter().zip(&are_measured).filter(|(_, is)| **is) {
-            self.accounts[command.entry.number].observe(command.observation(now));
-        }
         self.measure_machine();
+        self.end_commands_with_losses(now);
+        let is_tight = self.all.iter().any(|it| !matches!(it.verdict, Verdict::Run { .. }));
+        for (command, _) in self.all.iter_mut().zip(&are_measured).filter(|(_, is)| **is) {
+            let observation = command.observation(self.suspended.unwrap_or(now));
+            if !command.is_being_terminated() {
+                command.files.take_if_due(&command.tree, observation.ran, is_tight, now);
+            }
+            self.accounts[command.entry.number].observe(observation);
+        }
+        for (command, is_holder) in self.all.iter().zip(self.locks.find_holders(&self.all)) {
+            self.accounts[command.entry.number].holds_wanted_lock = is_holder;
+        }
         (are_measured, is_complete)
+    }
+
+    /// Terminates the commands of which the kernel has killed a process. What is left of them would give a wrong result,
+    /// or wait for ever. A service stays, since servers replace their processes.
+    fn end_commands_with_losses(&mut self, now: Instant) {
+        self.kernel_kills.examine(&mut self.all, now);
+        for command in self.all.iter_mut().filter(|command| command.loss == Loss::Certain) {
+            let account = &mut self.accounts[command.entry.number];
+            if !account.request.is_service {
+                account.stage = Stage::Ending;
+                command.apply(Verdict::Kill(Bound::Machine), now);
+            }
+        }
     }
 
     /// Measures the commands, and carries out the verdicts. Returns false if another sample has to follow at once.
     fn enforce(&mut self, now: Instant) -> bool {
         let (are_measured, is_complete) = self.measure(now);
-        if self.is_suspended {
+        if self.suspended.is_some() {
             return true;
         }
         let verdicts = self.decide(now);
@@ -276,6 +310,9 @@ impl Commands {
             }
             if is_measured || verdict != command.verdict {
                 command.apply(verdict, now);
+            }
+            if self.surroundings.is_critical {
+                command.cut_termination_short(now);
             }
         }
         // Shared pages are recounted for only one command per sample, so that the commands that still run are measured

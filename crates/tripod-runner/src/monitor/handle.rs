@@ -1,15 +1,17 @@
 //! The handle through which the task of a started command informs and queries the monitor.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tripod_machine::rules::State;
 use tripod_machine::rules::accounts::Stage;
-use tripod_machine::rules::bank::{Bound, Verdict};
+use tripod_machine::rules::bank::Bound;
+use tripod_os::process::reaper::Exit;
 use tripod_os::signal::Signal;
 
 use super::command::MonitoredCommand;
 use super::{MemoryMonitor, Paused};
+use crate::partial_files::Evidence;
 
 /// Registers a command with the monitor until dropped.
 #[derive(Debug)]
@@ -64,16 +66,18 @@ impl MonitorHandle {
         self.with(kill)
     }
 
-    /// Stops pausing the command, so that it can obey a request to end.
-    pub(crate) fn forbid_pauses(&self) {
+    /// Begins to terminate the command: with each of `signals` in turn, and then with SIGKILL.
+    pub(crate) fn terminate(&self, signals: &[(Signal, Duration)]) {
+        self.with(|command| command.terminate(signals, Instant::now()));
         let account = &mut self.monitor.lock().commands.accounts[self.number];
         account.request.may_pause = false;
         account.grant();
     }
 
-    /// Sends `signal` to all processes of the command.
-    pub(crate) fn signal(&self, signal: Signal) {
-        self.with(|command| drop(command.tree.signal(signal)));
+    /// Sends the signal that is due. Returns the time since the first SIGKILL, which is zero before it; `None` if the
+    /// command is not being terminated.
+    pub(crate) fn advance_termination(&self) -> Option<Duration> {
+        self.with(|command| command.advance_termination(Instant::now()))
     }
 
     /// Whether the rule lets the command run, or has paused or killed it.
@@ -83,14 +87,12 @@ impl MonitorHandle {
 
     /// The memory limit for which the rule has killed the command, if it has.
     pub(crate) fn killed_for(&self) -> Option<Bound> {
-        self.with(
-            |command| if let Verdict::Kill(bound) = command.verdict { Some(bound) } else { None },
-        )
+        self.with(|command| command.killed_for)
     }
 
-    /// Whether the rule's kill began with SIGTERM. The command can then end with any exit status.
-    pub(crate) fn was_terminated(&self) -> bool {
-        self.with(|command| command.cleans_up_until.is_some())
+    /// Takes what the monitor has seen of the command's files.
+    pub(crate) fn take_evidence(&self) -> Evidence {
+        self.with(MonitoredCommand::take_evidence)
     }
 
     pub(crate) fn paused(&self) -> Option<Paused> {
@@ -107,9 +109,22 @@ impl MonitorHandle {
         self.with(|command| command.tree.peak_bytes(largest_process_bytes))
     }
 
-    /// Whether the system has killed a process of the command for memory; `None` without a control group.
-    pub(crate) fn was_killed_for_memory(&self) -> Option<bool> {
-        self.with(|command| command.tree.was_killed_for_memory())
+    /// Whether the kernel has killed a process that the monitor has yet to look for. If so, the monitor is woken.
+    pub(crate) fn has_unexamined_kills(&self) -> bool {
+        let now = Instant::now();
+        let mut shared = self.monitor.lock();
+        let has_some = shared.commands.kernel_kills.unexamined(now) > 0;
+        if has_some {
+            self.monitor.schedule_sample_by(&mut shared, now);
+        }
+        has_some
+    }
+
+    /// Whether the system has killed a process of the ended command for memory.
+    pub(crate) fn has_lost_process(&self, exit: Exit, label: &str) -> bool {
+        let commands = &mut self.monitor.lock().commands;
+        let command = commands.all.iter().find(|command| command.id == self.id);
+        command.is_some_and(|command| commands.kernel_kills.has_hit(command, exit, label))
     }
 
     /// Whether the kernel has held the command at the run's budget.

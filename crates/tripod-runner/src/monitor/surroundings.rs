@@ -32,6 +32,10 @@ pub(super) struct Surroundings {
     pub(super) is_short: bool,
     /// The free swap space, which the kernel can use to make room instead of killing a process.
     swap_bytes: u64,
+    /// Whether a kill by the kernel would end this process and all commands.
+    pub(super) dies_whole: bool,
+    /// Whether such a kill is so near that no command can be given time to clean up.
+    pub(super) is_critical: bool,
 }
 
 impl Surroundings {
@@ -45,6 +49,8 @@ impl Surroundings {
             capacity_bytes: None,
             is_short: false,
             swap_bytes: 0,
+            dies_whole: false,
+            is_critical: false,
         }
     }
 
@@ -56,11 +62,13 @@ impl Surroundings {
         let rivals = self.others.rivals.iter().map(|rival| rival.command);
         let rival_bytes: u64 =
             rivals.filter(|it| it.scope == Scope::Group).map(|it| it.used_bytes).sum();
-        self.capacity_bytes = Some(available_bytes + own_bytes + rival_bytes);
+        let capacity_bytes = available_bytes + own_bytes + rival_bytes;
+        self.capacity_bytes = Some(capacity_bytes);
         self.is_short = available_bytes < self.floor_bytes;
-        // A control group may be barred from the machine's swap.
-        let may_swap = self.is_short && memory.group() == 0;
-        self.swap_bytes = if may_swap { capacity::free_swap_bytes() } else { 0 };
+        self.swap_bytes = if self.is_short { memory.free_swap_bytes() } else { 0 };
+        self.is_critical = self.dies_whole
+            && available_bytes + self.swap_bytes
+                < tuning::container_margin_bytes(capacity_bytes) / 2;
     }
 
     pub(super) fn budget_bytes(&self) -> u64 {
@@ -80,17 +88,23 @@ impl Surroundings {
             budget_bytes: self.budget_bytes(),
             limit_bytes: self.limits.strict_bytes().unwrap_or(u64::MAX),
         };
-        let machine = self.capacity_bytes.map(|bytes| {
-            let limit_bytes =
-                (bytes + self.swap_bytes).saturating_sub(tuning::exhausted_bytes(self.floor_bytes));
-            Pool {
-                bound: Bound::Machine,
-                scope: Scope::Group,
-                budget_bytes: bytes.saturating_sub(self.floor_bytes),
-                // Killing commands that together use less than the floor would not help the machine.
-                limit_bytes: limit_bytes.max(self.floor_bytes),
-            }
+        // Killing commands that together use less than the floor would not help the machine.
+        let limit = |bytes: u64, margin_bytes| {
+            (bytes + self.swap_bytes).saturating_sub(margin_bytes).max(self.floor_bytes)
+        };
+        let container = self.capacity_bytes.filter(|_| self.dies_whole).map(|bytes| Pool {
+            bound: Bound::Container,
+            scope: Scope::Group,
+            budget_bytes: u64::MAX,
+            limit_bytes: limit(bytes, tuning::container_margin_bytes(bytes)),
         });
-        [own].into_iter().chain(self.others.pools.iter().copied()).chain(machine).collect()
+        let machine = self.capacity_bytes.map(|bytes| Pool {
+            bound: Bound::Machine,
+            scope: Scope::Group,
+            budget_bytes: bytes.saturating_sub(self.floor_bytes),
+            limit_bytes: limit(bytes, tuning::exhausted_bytes(self.floor_bytes)),
+        });
+        let shared = self.others.pools.iter().copied();
+        [own].into_iter().chain(container).chain(shared).chain(machine).collect()
     }
 }

@@ -11,7 +11,9 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tripod::queue::TaskInfo;
-use tripod_api::{COMMAND_QUEUE, Command, NewTask, Problem, Task, Word, is_command_queue};
+use tripod_api::{
+    COMMAND_QUEUE, Command, NO_RERUN_LABEL, NewTask, Problem, Task, Word, is_command_queue,
+};
 
 use crate::access::Caller;
 use crate::problems::{forbidden, invalid};
@@ -34,6 +36,11 @@ pub(crate) struct StoredCommand {
 pub(crate) fn stored_command(task: &TaskInfo) -> Option<StoredCommand> {
     let is_command = is_command_queue(&task.queue);
     is_command.then(|| serde_json::from_slice(&task.payload).ok()).flatten()
+}
+
+/// Whether the server must not start the command of `task` a second time by itself.
+pub(crate) fn runs_once(task: &TaskInfo) -> bool {
+    task.labels.iter().any(|(name, value)| (&**name, &**value) == (NO_RERUN_LABEL, "true"))
 }
 
 /// The searchable text of a command, without its variables: its command line, then its words without quotes.
@@ -93,7 +100,12 @@ pub(crate) fn accept(caller: &Caller, mut task: NewTask) -> Result<NewTask, Prob
     task.payload = tripod_api::to_raw(&stored).map_err(invalid)?;
 
     task.kind.get_or_insert(name);
-    task.attempts.get_or_insert(1);
+    let has_retries = *task.attempts.get_or_insert(1) > 1;
+    if has_retries && task.labels.get(NO_RERUN_LABEL).is_some_and(|value| value == "true") {
+        return Err(invalid(format!(
+            "a command with the label `{NO_RERUN_LABEL}` has one attempt"
+        )));
+    }
     Ok(task)
 }
 

@@ -17,6 +17,7 @@ use tripod_os::process::reaper::ExitStatus;
 use tripod_os::process::table;
 use tripod_runner::command::{Finished, Outcome};
 use tripod_runner::eta::RemainingWork;
+use tripod_runner::partial_files;
 use tripod_runner::{Need, NoResult, RESERVATION_BYTES_MIN, Runner, Setup};
 
 use super::output_log::{self, OutputLog};
@@ -210,6 +211,11 @@ impl Driver {
         );
         // A command for a notice runs as a service: it takes no job slot and is never paused.
         need.is_service = command.is_notice;
+        need.runs_once = command.runs_once;
+        need.partial_files = partial_files::load(&output_log::partial_list(
+            &self.settings.folder,
+            command.attempt.id,
+        ));
         self.last_number += 1;
         let number = self.last_number;
         command.spec.number = number;
@@ -306,6 +312,10 @@ impl Driver {
             }
         };
         let decision = self.runner.ended(number, &mut pending.need, &finished);
+        if let Some(files) = &finished.partial_files {
+            let id = pending.command.attempt.id;
+            partial_files::save(&output_log::partial_list(&self.settings.folder, id), files);
+        }
         if matches!(finished.outcome, Outcome::Exited(_)) {
             self.runner.allow_one_more();
         }
@@ -363,11 +373,23 @@ impl PendingCommand {
             Ending::Succeeded => String::new(),
             Ending::Cancelled => "cancelled".to_owned(),
             Ending::Interrupted => "stopped with the server".to_owned(),
-            Ending::OutOfMemory => finished.reason(budget_bytes) + "; raise --mem",
-            _ => finished.reason(budget_bytes),
+            _ => finished.reason(budget_bytes) + hint(&finished) + &finished.left_files_remark(),
         };
         let memory_stops = self.need.memory_stops;
         CommandEnd { ending, reason, memory_stops, last_run: Some(finished) }
+    }
+}
+
+/// What the user can do about a failed command, to follow its reason.
+fn hint(finished: &Finished<OutputLog>) -> &'static str {
+    if finished.obstacle.is_some() {
+        ", then use `tripod retry`"
+    } else if finished.lacks_budget() {
+        "; raise --mem"
+    } else if finished.has_failed_after_pause() {
+        "; to avoid pauses, add commands with a --mem that they do not exceed"
+    } else {
+        ""
     }
 }
 

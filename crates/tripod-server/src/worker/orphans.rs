@@ -11,7 +11,7 @@ use tripod::queue::cluster::Cluster;
 use tripod::queue::{QueueError, QueueInfo, Table};
 use tripod_api::{command_queue_of, is_command_queue};
 
-use super::{LEASE, leases_in};
+use super::{LEASE, leases_in, release_interrupted};
 use crate::members::own_status;
 use crate::server::Server;
 
@@ -49,7 +49,7 @@ async fn renew_or_release(server: &Server, cluster: &Cluster) -> Result<(), Queu
         if members.iter().any(|status| *command_queue_of(&status.member.name) == **name) {
             queue.heartbeat(&claims, LEASE).await?;
         } else {
-            queue.release(&claims).await?;
+            release_interrupted(queue, claims).await?;
         }
     }
     Ok(())

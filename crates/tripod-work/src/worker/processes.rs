@@ -381,7 +381,7 @@ impl Worker {
             tracing::error!("a process has crashed:\n{}", process.last_words.trim_end());
         }
         let reason = match &result {
-            Ok(finished) if finished.outcome == Outcome::OutOfMemory => {
+            Ok(finished) if finished.lacks_budget() => {
                 finished.reason(budget_bytes) + "; raise --mem"
             }
             Ok(finished) => finished.reason(budget_bytes),

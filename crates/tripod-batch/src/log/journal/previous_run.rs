@@ -21,6 +21,7 @@ use tripod_os::private;
 use tripod_os::process::reaper::ExitStatus;
 use tripod_runner::CommandError;
 use tripod_runner::command::{Outcome, Paused, Remote};
+use tripod_runner::partial_files::PartialFiles;
 
 use super::choice::OtherStarts;
 use super::variables::{self, Variables};
@@ -65,6 +66,7 @@ pub struct JobHistory {
     /// The position of the final result in the log.
     pub(crate) ended_at: u64,
     pub files: FileStamps,
+    pub(crate) partial_files: PartialFiles,
 }
 
 /// How far a run has got.
@@ -149,6 +151,8 @@ pub(super) struct PastEvents {
     /// The commands of the run, sorted by their numbers.
     commands: Vec<PastCommand>,
     variables_hashes: HashMap<u64, String>,
+    /// The files that killed attempts have left. They are remembered even if a command's result is forgotten.
+    partial_files: HashMap<u64, PartialFiles>,
     /// The ended commands whose output is gone.
     pub(super) lost: Vec<u64>,
     pub(super) workers: EarlierWorkers,
@@ -321,6 +325,7 @@ impl PastEvents {
 
     fn add_ended(&mut self, folder: &Path, offset: u64, ended: &Ended<'_>) -> io::Result<()> {
         self.forget_result(ended.number);
+        self.partial_files.extend(ended.partial_files.clone().map(|files| (ended.number, files)));
         let is_its_own = |period: &&Period| ended.resumed_ms.is_none_or(|ms| ms == period.at_ms);
         let Some(period) = self.periods.last().filter(is_its_own) else { return Ok(()) };
         let Ok(index) = self.find(ended.number) else { return Ok(()) };
@@ -333,7 +338,9 @@ impl PastEvents {
         record.ended_at = NonZeroU64::new(offset).filter(|_| ended.is_final);
         let has_succeeded = ended.outcome == "succeeded";
         record.state = if has_succeeded { PastState::Succeeded } else { PastState::Unsuccessful };
-        if ended.is_final && outputs != Outputs::Known([None, None]) {
+        if ended.has_obstacle {
+            record.forget_result();
+        } else if ended.is_final && outputs != Outputs::Known([None, None]) {
             for section in outputs.sections(folder, ended.number).iter().flatten() {
                 record.is_output_lost |= !section.is_whole().map_err(in_file("output"))?;
             }
@@ -400,6 +407,7 @@ impl PreviousRun {
             finished,
             ended_at: ended_at.map_or(0, NonZeroU64::get),
             files: files.unwrap_or_default(),
+            partial_files: self.past.partial_files.remove(&number).unwrap_or_default(),
         }))
     }
 

@@ -31,6 +31,7 @@ const FIELDS: &[&str] = &[
     "use",
     "timeout",
     "retries",
+    "no_rerun",
     "directory",
     "env",
     "matrix",
@@ -213,6 +214,7 @@ impl FileTask {
                 let count = text(&filled()?)?;
                 self.options.retries = count.parse().map_err(|_| FieldError::NotNumber(count))?;
             }
+            "no_rerun" => self.options.runs_once = switch(&filled()?)?,
             "directory" => self.directory = Some(text(&filled()?)?),
             "inputs" => self.inputs = Some(FileSet::parse(texts(&filled()?)?)?),
             "outputs" => self.outputs = FileSet::parse(texts(&filled()?)?)?,

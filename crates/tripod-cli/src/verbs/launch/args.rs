@@ -76,6 +76,10 @@ pub(crate) struct BatchArgs {
     #[arg(long, value_name = "N", default_value_t = 0, help_heading = HEADING)]
     pub(crate) retries: u32,
 
+    /// Never start a command twice: it fails if it is killed for memory, and is not retried
+    #[arg(long, help_heading = HEADING, hide_short_help = true)]
+    pub(crate) no_rerun: bool,
+
     /// Priority of the commands
     #[arg(
         long,
@@ -218,6 +222,7 @@ impl BatchArgs {
             uses: _,
             timeout: _,
             retries: _,
+            no_rerun: _,
             priority: _,
             dry_run: _,
             fail_fast: _,

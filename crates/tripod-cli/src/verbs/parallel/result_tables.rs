@@ -85,13 +85,12 @@ impl JoblogRow<'_> {
     }
 }
 
-/// The file beside the job log in which a run on other machines records its workers; `None` if the job log is not a
-/// regular file.
-pub(super) fn worker_file(given: &GivenOptions) -> Option<std::path::PathBuf> {
+/// The path of the job log with one more `extension`; `None` if the job log is not a regular file.
+pub(super) fn beside_joblog(given: &GivenOptions, extension: &str) -> Option<std::path::PathBuf> {
     let path = given.value("joblog")?;
     let path = std::path::Path::new(OsStr::from_bytes(path.strip_prefix(b"+").unwrap_or(path)));
     let is_plain = fs::symlink_metadata(path).map_or(path != "-", |found| found.is_file());
-    is_plain.then(|| path.with_added_extension("workers"))
+    is_plain.then(|| path.with_added_extension(extension))
 }
 
 impl PastJoblog {

@@ -185,12 +185,14 @@ impl ComposedCommand for XargsCommand {
         console: &ConsoleWriter,
     ) -> io::Result<()> {
         let is_interrupt = finished.outcome.is_interrupt();
-        if self.fatal_code(&finished.outcome).is_some() && !is_interrupt {
+        let is_fatal = self.fatal_code(&finished.outcome).is_some();
+        if (is_fatal || finished.obstacle.is_some()) && !is_interrupt {
             let name = self.words[0].display();
             let reason = reason_with_hint(finished, budget_bytes);
             let note = match finished.outcome {
                 Outcome::Error(_) | Outcome::Starved(_) => format!("tripod: {reason}"),
-                _ => format!("tripod: {name}: {reason}; no more commands start"),
+                _ if is_fatal => format!("tripod: {name}: {reason}; no more commands start"),
+                _ => format!("tripod: {name}: {reason}"),
             };
             console.write_printable(&one_line(note));
         }

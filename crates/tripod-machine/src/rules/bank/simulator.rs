@@ -160,7 +160,7 @@ impl Simulation {
             confirmed_bytes: bytes,
             processor_time: ran,
             is_busy: true,
-            waits_for_lock: false,
+            ..Observation::default()
         });
         if process.seconds >= process.program.seconds {
             self.accounts.peaks.add(Peak { features: process.features, bytes });

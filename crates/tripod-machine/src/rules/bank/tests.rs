@@ -138,3 +138,29 @@ fn a_command_does_not_wait_for_a_service() {
     let service = Command { is_service: true, activity: Activity::Lasting, ..steady(10, 900, 900) };
     assert_eq!(starts(&[service], &[steady(0, 500, 500); 2]), [true, false]);
 }
+
+#[test]
+fn the_holder_of_a_wanted_lock_goes_first_and_is_paused_only_instead_of_a_kill() {
+    let holder = |used| Command { holds_wanted_lock: true, ..growing(used, 600, 600) };
+    assert_eq!(verdicts(cap(1000), &[growing(450, 800, 800), holder(300)]), [PAUSE, RUN]);
+    let full = [steady(400, 400, 400), holder(600)];
+    assert_eq!(verdicts(Pool { limit_bytes: 1200, ..cap(1000) }, &full), [RUN, OVERRUN]);
+    assert_eq!(verdicts(cap(1000), &full), [RUN, PAUSE]);
+}
+
+#[test]
+fn a_larger_command_goes_first_if_the_oldest_cannot_reach_its_guess() {
+    let unknown = |used| Command { has_guessed_claim: true, ..growing(used, 750, 750) };
+    assert_eq!(verdicts(cap(1000), &[unknown(200), unknown(260)]), [RUN, PAUSE]);
+    assert_eq!(verdicts(cap(1000), &[unknown(250), unknown(500)]), [PAUSE, RUN]);
+}
+
+#[test]
+fn a_container_that_dies_whole_spares_no_command_and_waits_for_none() {
+    let container = Pool { bound: Bound::Container, budget_bytes: u64::MAX, ..cap(1000) };
+    let kill = Kill(Bound::Container);
+    assert_eq!([1000, 1001].map(|used| verdicts(container, &[outgrown(used)])), [[RUN], [kill]]);
+    let ending = Command { activity: Activity::Ending, ..steady(50, 50, 50) };
+    assert_eq!(verdicts(container, &[outgrown(990), ending]), [RUN, RUN]);
+    assert_eq!(verdicts(container, &[outgrown(1001), ending]), [kill, RUN]);
+}

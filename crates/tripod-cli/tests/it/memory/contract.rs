@@ -1,0 +1,203 @@
+//! The contract of `docs/guide/memory.md`: no kill, rerun or pause gives a wrong result in silence.
+//!
+//! A program plays the kernel's part here: it raises the count in a /proc/vmstat of its own, and sends SIGKILL.
+//! `cargo xtask verify real-programs` has real kills.
+
+use std::process::Command;
+
+use crate::harness::lacks_linux;
+
+/// `./job CODE` runs Python code that can call these functions. `work` is killed the first time.
+const SETUP: &str = r#"
+cat > job <<'END'
+#!/usr/bin/env python3
+import fcntl, os, signal, sqlite3, subprocess, sys, time
+held = []
+def until(condition):
+    while not condition():
+        time.sleep(0.005)
+def seen():
+    # Tripod raises the score of each process that it finds.
+    with open('/proc/self/oom_score_adj', 'w') as score:
+        score.write('999')
+    with subprocess.Popen('cat', stdin=subprocess.PIPE) as child:
+        until(lambda: open(f'/proc/{child.pid}/oom_score_adj').read() == '1000\n')
+def grow(mib):
+    for _ in range(mib):
+        held.append(b'x' * (1 << 20))
+        time.sleep(0.001)
+def count_a_kill():
+    os.write(os.open(os.environ['TOP'] + '/vmstat', os.O_RDWR), b'oom_kill 1\n')
+def work():
+    print('first', flush=True)
+    grow(50); seen(); seen()
+    if open('/proc/vmstat').read() == 'oom_kill 0\n':
+        count_a_kill(); os.kill(os.getpid(), signal.SIGKILL)
+    print('second')
+def meet(own, other):
+    open(own, 'w').close(); until(lambda: os.path.exists(other))
+exec(sys.argv[1])
+END
+sed -i "1c#!$(python3 -c 'import sys; print(sys.executable)')" job; chmod +x job; export TOP=$PWD
+anew() { echo 'oom_kill 0' > vmstat; rm -rf out .tripod; }; anew
+cat > alone <<'END'
+mount -t tmpfs none /sys/fs/cgroup && mount --bind vmstat /proc/vmstat && eval "$MOUNTED" && exec tripod "$@"
+END
+ALONE='unshare --map-root-user --mount sh alone'
+# Prints the exit code and the result.
+t() { timeout 100 $ALONE "$@" > /dev/null 2> err; echo $? $(cat out 2> /dev/null); cat err >&2; }
+said() { grep -q -- "$1" err || echo "not said: $1"; }
+WORK="$PWD/job 'work()'"
+"#;
+
+#[track_caller]
+fn check(script: &str, expected: &str) {
+    let probe = ["--map-root-user", "--mount", "mount", "--bind", "/dev/null", "/proc/vmstat"];
+    if lacks_linux() || !Command::new("unshare").args(probe).status().is_ok_and(|it| it.success()) {
+        return eprintln!("skipped: no mount namespace");
+    }
+    crate::fleet::check(None, &format!("{SETUP}\n{script}"), expected);
+}
+
+#[test]
+fn a_pipeline_that_has_lost_a_program_runs_again_and_is_named_at_the_end() {
+    let script = r#"
+        for verb in 'map -q' parallel 'map -q --on exec:env'; do
+            anew; t $verb "$WORK | cat > {}" ::: out; said '1 command ran again'; said 'was writing .*/out'
+        done
+        anew; echo out | t xargs sh -c "$WORK | cat > \$0"; said '1 command ran again'"#;
+    check(script, &"0 first second\n".repeat(4));
+}
+
+#[test]
+fn a_command_that_waits_for_its_lost_process_is_ended() {
+    check(r#"t map "$WORK > {} || sleep 1000" ::: out"#, "0 first second\n");
+}
+
+#[test]
+fn the_kill_of_another_program_costs_no_rerun() {
+    let script = r#"t map "./job 'seen(); count_a_kill(); seen(); seen(); print(1)' >> {}" ::: out
+        said 'killed an unknown process'"#;
+    check(script, "0 1\n");
+}
+
+#[test]
+fn a_rerun_that_skips_its_work_fails_until_the_file_is_removed() {
+    let script = r#"
+        for verb in 'map --retries 1' 'parallel --joblog log' 'map --on exec:env'; do
+            run() { t $verb "$@" "[ -e {} ] || $WORK > {}" ::: out; }
+            anew; run; said "left $PWD/out incomplete"; run --resume; rm out; run --resume
+        done; ls log*"#;
+    check(script, &("1 first\n1 first\n0 first second\n".repeat(3) + "log\n"));
+}
+
+#[test]
+fn a_program_that_refuses_its_partial_file_is_resumed_too() {
+    let script = r#"run() { t map "$@" "set -C; $WORK > {}" ::: out; }
+        run; said "left $PWD/out incomplete"; rm out; run --resume"#;
+    check(script, "1 first\n0 first second\n");
+}
+
+#[test]
+fn appended_output_is_never_doubled() {
+    let script = r#"run() { t map "$@" "$WORK >> {}" ::: out; }
+        run; said "appended to $PWD/out"; run --resume-failed; rm out; run --resume"#;
+    check(script, "1 first\n1 first\n0 first second\n");
+}
+
+#[test]
+fn harmless_reruns_succeed() {
+    let script = r#"
+        t map "$WORK >> {} 2>&1" ::: out
+        anew; t map "new=\$(mktemp -p .); $WORK > \$new && mv \$new {}" ::: out
+        anew; t map "./job 'sys.stdout = sys.stderr; work(); os.write(1, b\"all\")' >> {}" ::: out
+        anew; t map --on exec:env --env TOP --return {} "$WORK >> {}" ::: out"#;
+    check(script, "0 first first second\n0 first second\n0 all\n0 first second\n");
+}
+
+#[test]
+fn no_rerun_forbids_a_second_start() {
+    let script = r#"
+        for verb in 'map --retries 2' parallel 'map --on exec:env'; do
+            anew; t $verb --no-rerun "$WORK > {}" ::: out; said 'out may be incomplete'
+        done
+        printf '[task.a]\nno_rerun = true\ncommand = "%s > out"\n' "$WORK" > tasks.toml; anew; t run tasks.toml
+        anew; t map --no-rerun --on exec:env --on exec:env 'echo once >> {}; kill -9 $PPID; sleep 1000' ::: out
+        said 'must not run twice'"#;
+    check(script, &("1 first\n".repeat(4) + "1 once\n"));
+}
+
+#[test]
+fn a_server_judges_retries_and_remembers_across_a_restart() {
+    let script = r#"
+        export TRIPOD_URL=unix:$PWD/socket
+        serve() { start $ALONE serve data --listen 127.0.0.1:0 --socket $PWD/socket 2>> log; await 'tripod ls &> /dev/null'; }
+        serve; t add --wait -- "[ -e out ] || $WORK > out"; said "left $PWD/out incomplete"
+        tripod add --no-rerun -- 'echo >> starts; sleep 1000' > /dev/null; await '[ -s starts ]'
+        kill -9 $(pgrep -P $client); wait $client; serve
+        tripod retry 1 >&2; t wait 1; rm out; tripod retry 1 >&2; t wait 1
+        rm out; t wait 2; said 'must not run twice'; wc -l < starts; kill $client; wait"#;
+    check(script, "1 first\n1 first\n0 first second\n1\n1\n");
+}
+
+#[test]
+fn the_holder_of_a_wanted_lock_is_not_left_paused() {
+    // The older task has the room, and gives up on the lock before it would count as idle.
+    let script = r#"
+        both() {
+            printf '[task.%s]\nmemory = "%s"\ncommand = ["./job", "%s"]\n' older 170M "$1" younger 20M "$2" > tasks.toml
+            rm -f a b; t run -j 2 --mem 200M tasks.toml
+        }
+        open="db = sqlite3.connect('db', timeout=8, isolation_level=None)"
+        ./job "$open; db.execute('create table t (a)')"
+        both "$open; meet('a', 'b'); db.execute('insert into t values (1)')" \
+            "$open; db.execute('begin immediate'); meet('b', 'a'); grow(90); seen()"
+        both "$open; meet('a', 'b'); db.execute('insert into t values (1)')" \
+            "$open; db.execute('begin'); db.execute('select * from t'); meet('b', 'a'); grow(90); seen()"
+        both "meet('a', 'b'); signal.alarm(8); until(lambda: time.sleep(0.3) or not os.system('flock -n lock true'))" \
+            "lock = open('lock', 'w'); fcntl.flock(lock, fcntl.LOCK_EX); meet('b', 'a'); grow(90); seen()""#;
+    check(script, "0\n0\n0\n");
+}
+
+#[test]
+fn a_failure_after_a_pause_says_so() {
+    let script = r#"
+        printf '[task.%s]\nmemory = "%s"\ncommand = "%s"\n' > tasks.toml \
+            older 170M 'until tripod why younger | grep -q paused; do :; done' younger 20M "./job 'grow(90); seen(); exit(3)'"
+        t run -q -j 2 --mem 200M tasks.toml; said 'exit code 3 after a pause of .*--task-mem'"#;
+    check(script, "1\n");
+}
+
+#[test]
+fn time_under_ctrl_z_does_not_count_against_the_timeout() {
+    let script = r#"
+        mkfifo go; start tripod map -q --timeout 3s ': > began; read line < go; ./job "seen()"; echo {}' ::: done
+        await '[ -e began ]'; kill -TSTP $client; later=$((SECONDS + 5)); await '((SECONDS >= later))'
+        exec 9<> go; echo >&9; kill -CONT $client; wait $client"#;
+    check(script, "done\n");
+}
+
+#[test]
+fn in_a_container_that_dies_whole_the_large_command_fails_alone() {
+    // The large command writes the container's use itself.
+    let script = r#"
+        export GROUP=$(awk '/ - cgroup2 / { print $5; exit }' /proc/self/mountinfo)
+        [[ $GROUP == /sys/fs/cgroup* ]] || { echo 1 small; echo 0 large small; exit; }
+        export MOUNTED='mkdir -p $GROUP; echo 200000000 > $GROUP/memory.max; echo 0 > $GROUP/memory.swap.max
+            echo 0 | tee $GROUP/memory.swap.current > $GROUP/memory.current; echo $WHOLE > $GROUP/memory.oom.group'
+        large="./job 'grow(170); seen(); os.system(\"echo 191000000 > $GROUP/memory.current\"); seen(); seen(); print(\"large\")' > out"
+        WHOLE=1 t map -j 1 ::: "$large" 'echo small >> out'; said 'the container is full'
+        WHOLE=0 t map -j 1 ::: "$large" 'echo small >> out'"#;
+    check(script, "1 small\n0 large small\n");
+}
+
+#[test]
+fn a_command_can_clean_up_whatever_ends_it() {
+    let script = r#"
+        job="./job 'signal.signal(signal.SIGTERM, lambda *_: (os.write(1, b\"clean\"), os._exit(0)))
+open(\"began\", \"w\"); [(grow(1), time.sleep(0.01)) for _ in range(int(sys.argv[2]))]; signal.pause()'"
+        t map --mem 40M "$job {} > out" ::: 60
+        rm began; t map -j 2 --halt now,fail=1 ::: "$job 0 > out" 'until [ -e began ]; do sleep 0.01; done; false'
+        rm began; start tripod map "$job {} > out" ::: 0; await '[ -e began ]'; kill $client; wait $client; echo $? $(< out)"#;
+    check(script, "1 clean\n1 clean\n143 clean\n");
+}

@@ -1,0 +1,41 @@
+//! The part of the rule that says in which order the running commands are meant to end.
+//!
+//! It is the order of seniority, with two exceptions among the run's commands of one priority:
+//!
+//! - The holder of a lock that others want goes first, since they cannot end before it lets go.
+//! - If the oldest command cannot reach its guessed claim, a larger command that lacks less goes first. Otherwise both
+//!   would become large, and neither could end without a kill.
+
+use super::{Activity, Command, Pool, Scope};
+use crate::tuning;
+
+/// The positions in `running`, in the order in which the commands get room.
+pub(super) fn of_ends(pools: &[Pool], running: &[Command]) -> Vec<usize> {
+    let mut order = Vec::from_iter(0..running.len());
+    // Only the run's own commands change places, so all callers still agree whose turn it is.
+    let places = Vec::from_iter((0..running.len()).filter(|at| running[*at].scope == Scope::Run));
+    for places in places.chunk_by(|one, next| running[*one].priority == running[*next].priority) {
+        let leader = better_leader(pools, running, places);
+        let mut sorted = places.to_vec();
+        sorted.sort_by_key(|at| (!running[*at].holds_wanted_lock, Some(*at) != leader));
+        places.iter().zip(sorted).for_each(|(place, at)| order[*place] = at);
+    }
+    order
+}
+
+/// The command among `places` that has a better chance to end than the oldest, if there is one.
+fn better_leader(pools: &[Pool], running: &[Command], places: &[usize]) -> Option<usize> {
+    let lacking = |it: &Command| it.estimate.claim_bytes.saturating_sub(it.used_bytes);
+    let mut working =
+        places.iter().copied().filter(|at| running[*at].activity == Activity::Working);
+    let oldest = &running[working.next()?];
+    let is_blocked = pools.iter().any(|pool| {
+        // Pauses come a little late, so younger commands often take slightly more than their room.
+        let bytes_max = pool.budget_bytes.saturating_add(tuning::cushion_bytes(pool.budget_bytes));
+        pool.used_bytes(running) + lacking(oldest) > bytes_max
+    });
+    let is_ahead =
+        |it: &Command| it.used_bytes > oldest.used_bytes && lacking(it) < lacking(oldest);
+    let largest = working.max_by_key(|at| running[*at].used_bytes)?;
+    (oldest.has_guessed_claim && is_blocked && is_ahead(&running[largest])).then_some(largest)
+}

@@ -1,0 +1,179 @@
+//! Finds out which commands have lost a process to the kernel's OOM killer.
+//!
+//! A command's own control group counts its kills. Without one, a counter only says that the kernel has killed some
+//! process nearby. The kernel chooses the largest, so each of the largest processes has a [`Witness`], which is asked
+//! when the counter rises. Where doubt remains, the command counts as killed: that costs a rerun, but never a result.
+//!
+//! The witnesses hold descriptors of the monitor's thread, so only that thread may call [`KernelKills::examine`].
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use tripod_machine::tuning::NEGLIGIBLE_BYTES;
+use tripod_os::process::fate::{Fate, Witness};
+use tripod_os::process::oom::KillCounter;
+use tripod_os::process::reaper::{Exit, ExitStatus};
+
+use super::command::{MonitoredCommand, Phase};
+
+/// Whether the kernel has killed a process of a command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Loss {
+    None,
+    /// The kernel has killed a process while the command ran, but none that the monitor had seen.
+    Possible,
+    Certain,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct KernelKills {
+    /// `None` until it is settled in which control group the commands run.
+    counter: Option<KillCounter>,
+    /// The count up to which the victims have been looked for.
+    examined: u64,
+    /// Whether the last examination has found too few victims. It may have come between the count and the signal.
+    looks_again: bool,
+    watched: BTreeMap<i32, Watched>,
+    /// The labels of commands that have succeeded with a [`Loss::Possible`].
+    pub(super) doubted: Vec<String>,
+}
+
+#[derive(Debug)]
+struct Watched {
+    witness: Witness,
+    command_id: u64,
+    bytes: u64,
+}
+
+impl KernelKills {
+    pub(super) fn open_counter(&mut self) {
+        self.counter = Some(KillCounter::open());
+    }
+
+    /// Forgets the kills from a time in which no command ran.
+    pub(super) fn skip_past_kills(&mut self, now: Instant) {
+        self.examined += self.unexamined(now);
+    }
+
+    /// How many processes the kernel has killed since the last examination.
+    pub(super) fn unexamined(&mut self, now: Instant) -> u64 {
+        self.counter.as_mut().map_or(0, |counter| counter.update(now) - self.examined)
+    }
+
+    /// Sets the `loss` of the commands. Call it after they are measured: the kernel counts a kill before it sends the
+    /// signal, so a process that is missing by then was either counted or not killed.
+    pub(super) fn examine(&mut self, commands: &mut [MonitoredCommand], now: Instant) {
+        let largest = largest_processes(commands);
+        for &(pid, bytes, command_id) in &largest {
+            let new = || Watched { witness: Witness::of(pid), command_id, bytes };
+            self.watched.entry(pid).or_insert_with(new).bytes = bytes;
+        }
+        let kills = self.unexamined(now);
+        if kills > 0 {
+            let found = self.blame(kills, commands);
+            self.looks_again = found < kills && !self.looks_again;
+            self.examined += if self.looks_again { found } else { kills };
+            if found < kills && !self.looks_again {
+                commands.iter_mut().for_each(|it| it.loss = it.loss.max(Loss::Possible));
+            }
+        }
+        self.watched.retain(|pid, _| largest.iter().any(|(kept, ..)| kept == pid));
+    }
+
+    /// Marks the commands of the victims, and returns the number of victims.
+    fn blame(&self, kills: u64, commands: &mut [MonitoredCommand]) -> u64 {
+        let suspect = |watched: &Watched| {
+            let command = commands.iter().find(|command| command.id == watched.command_id);
+            match watched.witness.fate() {
+                // This SIGKILL may be the monitor's own, or belong to an earlier count.
+                Fate::Killed if command.is_none_or(MonitoredCommand::is_being_terminated) => {
+                    (Fate::Unknown, watched.bytes)
+                }
+                fate => (fate, watched.bytes),
+            }
+        };
+        let suspects = Vec::from_iter(self.watched.values().map(suspect));
+        let are_victims = victims(kills, &suspects);
+        tracing::debug!(kills, ?suspects, ?are_victims, "the kernel has killed");
+        let victims = self.watched.iter().zip(&are_victims).filter(|(_, is)| **is);
+        let victims = Vec::from_iter(victims.map(|((pid, watched), _)| (*pid, watched)));
+        for command in commands.iter_mut().filter(|command| !command.tree.has_group()) {
+            let has_lost = victims.iter().any(|(pid, watched)| {
+                // The exit status of the first process will show for certain whether it was killed.
+                let is_first =
+                    [Phase::Running(*pid), Phase::Finishing(*pid)].contains(&command.phase());
+                watched.command_id == command.id
+                    && (!is_first || watched.witness.fate() == Fate::Killed)
+            });
+            if has_lost {
+                command.loss = Loss::Certain;
+            }
+        }
+        victims.len() as u64
+    }
+
+    /// Whether the kernel has killed a process of `command`, which has ended with `exit`.
+    pub(super) fn has_hit(&mut self, command: &MonitoredCommand, exit: Exit, label: &str) -> bool {
+        if let Some(has_hit) = command.tree.was_killed_for_memory() {
+            return has_hit;
+        }
+        // A process can grow and die between two samples. Then only the kernel's figure for the peak shows it.
+        let peak_bytes = command.tree.peak_bytes(exit.process_peak_bytes.unwrap_or(0));
+        let has_unseen_peak = peak_bytes > command.tree.peak_bytes(0) + NEGLIGIBLE_BYTES;
+        let has_hit = command.loss == Loss::Certain
+            || (command.loss == Loss::Possible && has_unseen_peak)
+            || self.counter.as_mut().is_some_and(|it| it.explains(exit.status, Instant::now()));
+        if !has_hit && command.loss == Loss::Possible && exit.status == ExitStatus::Code(0) {
+            self.doubted.push(label.to_owned());
+        }
+        has_hit
+    }
+}
+
+/// The ID, the size and the command of as many of the largest processes as can have a witness.
+fn largest_processes(commands: &[MonitoredCommand]) -> Vec<(i32, u64, u64)> {
+    let mut all = Vec::new();
+    for command in commands {
+        all.extend(command.tree.sizes().iter().map(|&(pid, bytes)| (pid, bytes, command.id)));
+    }
+    all.sort_by_key(|(_, bytes, _)| Reverse(*bytes));
+    all.truncate(Witness::count_max());
+    all
+}
+
+/// Says for each suspect, given by its fate and its last known size, whether it counts as a victim of the `kills`.
+fn victims(kills: u64, suspects: &[(Fate, u64)]) -> Vec<bool> {
+    let others = || suspects.iter().filter(|(fate, _)| *fate != Fate::Killed);
+    let missing = (kills as usize).saturating_sub(suspects.len() - others().count());
+    let mut sizes = Vec::from_iter(others().map(|(_, bytes)| *bytes));
+    sizes.sort_by_key(|bytes| Reverse(*bytes));
+    // The kernel has taken the largest processes, but a process may have doubled since it was measured.
+    let bytes_min = sizes.iter().take(missing).next_back().map_or(u64::MAX, |bytes| bytes / 2);
+    let is_victim = |&(fate, bytes): &(Fate, u64)| match fate {
+        Fate::Killed => true,
+        Fate::Unknown => bytes >= bytes_min,
+        Fate::Spared => false,
+    };
+    suspects.iter().map(is_victim).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Fate::{Killed, Spared, Unknown};
+    use super::victims;
+
+    #[test]
+    fn a_known_victim_clears_all_other_processes() {
+        assert_eq!(victims(1, &[(Unknown, 900), (Killed, 10), (Spared, 5)]), [false, true, false]);
+        assert_eq!(victims(2, &[(Unknown, 900), (Killed, 10), (Spared, 5)]), [true, true, false]);
+    }
+
+    #[test]
+    fn on_older_kernels_each_vanished_process_that_may_have_been_the_largest_is_a_victim() {
+        let suspects = [(Unknown, 100), (Unknown, 60), (Unknown, 20), (Unknown, 1)];
+        assert_eq!(victims(1, &suspects), [true, true, false, false]);
+        assert_eq!(victims(3, &suspects), [true, true, true, false]);
+        assert_eq!(victims(1, &[(Spared, 100), (Unknown, 1)]), [false, false]);
+    }
+}

@@ -1,0 +1,76 @@
+//! Finds the commands that hold a lock which others want.
+//!
+//! A program that waits for a lock often polls and soon gives up, as SQLite does, and the kernel lists no such waiter.
+//! So a lock counts as wanted if another command has the file open, or if any process opens or reads the file while the
+//! holder is paused.
+//!
+//! The watch holds a descriptor of the monitor's thread, so only that thread may use this module.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use tripod_os::open_watch::OpenWatch;
+use tripod_os::process::open_files::{self, Lock, OpenFile};
+use tripod_os::process::own_id;
+
+use super::command::MonitoredCommand;
+
+#[derive(Debug, Default)]
+pub(super) struct Locks {
+    watch: OpenWatch,
+    /// The locked files that some process has used while their holder was paused.
+    tried: BTreeSet<PathBuf>,
+    /// The files of this process, once a command has held a lock. A Tripod within a command keeps its part of the
+    /// ledger locked, and nobody waits for that.
+    own: Option<BTreeSet<PathBuf>>,
+}
+
+/// How the commands use one file.
+#[derive(Default)]
+struct Users {
+    ids: BTreeSet<u64>,
+    strongest: Option<Lock>,
+}
+
+impl Locks {
+    /// Says for each command whether it holds a wanted lock.
+    pub(super) fn find_holders(&mut self, commands: &[MonitoredCommand]) -> Vec<bool> {
+        let mut locked = BTreeMap::<&Path, Users>::new();
+        let mut of_paused = BTreeSet::new();
+        for command in commands {
+            let is_still = command.paused_for().is_some() && command.is_steady();
+            for file in command.files.open().filter(|it| is_exclusive(it) && !self.is_own(&it.path))
+            {
+                locked.entry(&file.path).or_default();
+                of_paused.extend(is_still.then(|| file.path.clone()));
+            }
+        }
+        // After its pause, the holder itself may have used the file.
+        let used = self.watch.renew(of_paused.clone());
+        self.tried.extend(used.into_iter().filter(|path| of_paused.contains(path)));
+        self.tried.retain(|path| locked.contains_key(&**path));
+        for command in commands {
+            for file in command.files.open() {
+                if let Some(users) = locked.get_mut(&*file.path) {
+                    users.ids.insert(command.id);
+                    users.strongest = users.strongest.max(file.lock);
+                }
+            }
+        }
+        let is_wanted = |file: &OpenFile| match file.lock.zip(locked.get(&*file.path)) {
+            None => false,
+            Some((Lock::Shared, users)) => users.strongest == Some(Lock::AwaitsReaders),
+            Some((_, users)) => users.ids.len() > 1 || self.tried.contains(&file.path),
+        };
+        commands.iter().map(|command| command.files.open().any(is_wanted)).collect()
+    }
+
+    fn is_own(&mut self, path: &Path) -> bool {
+        let read = || open_files::of(own_id()).into_iter().map(|file| file.path).collect();
+        self.own.get_or_insert_with(read).contains(path)
+    }
+}
+
+fn is_exclusive(file: &OpenFile) -> bool {
+    file.lock >= Some(Lock::Exclusive)
+}
