@@ -115,6 +115,10 @@ pub(crate) fn settled_at(grew_until: Duration) -> Duration {
     grew_until + grew_until / 4 + Duration::from_millis(100)
 }
 
+/// A command that has slept for this long has reached its size. One that computes may be between two steps of its
+/// growth, and gets `IDLE_AFTER`.
+pub(crate) const RESTED_AFTER: Duration = Duration::from_secs(1);
+
 /// A command counts as working if it wants a processor for at least `1 / WORKING_PARTS` of the time. A loop that polls
 /// and sleeps wants less.
 pub(crate) const WORKING_PARTS: u32 = 5;

@@ -21,8 +21,11 @@ use tripod_os::private;
 use tripod_os::process::{open_files, own_id};
 use tripod_text::printable::one_line;
 
+pub(crate) use writer::Writer;
+
 #[cfg(test)]
 mod tests;
+mod writer;
 
 /// How many files are remembered of one command, and how many of them a message names.
 const FILES_MAX: usize = 16;
@@ -36,8 +39,8 @@ pub(crate) struct Evidence {
     /// The size of the attempt at its end, and the files that it was writing then.
     pub(crate) used_bytes: u64,
     pub(crate) written: BTreeMap<PathBuf, Written>,
-    /// The programs that have had an output file open at any time.
-    pub(crate) writers: BTreeSet<String>,
+    /// The files that the attempt has filled at any time.
+    pub(crate) outputs: BTreeSet<(PathBuf, Writer)>,
     /// Whether the rest of the attempt could go on for a moment after a kill, as it can after the kernel's.
     pub(crate) may_have_gone_on: bool,
 }
@@ -45,7 +48,7 @@ pub(crate) struct Evidence {
 #[derive(Debug)]
 pub(crate) enum Written {
     /// `writer` is the program that had the file open only to fill it, if there was one.
-    InPlace { writer: Option<String> },
+    InPlace { writer: Option<Writer> },
     /// The file was standard output, opened with `>>`. While it has the `clean_len`, the attempt has written nothing.
     Appended { clean_len: Option<u64> },
 }
@@ -80,10 +83,12 @@ enum State {
     Written {
         len: u64,
         changed: (i64, i64),
-        writer: Option<String>,
+        writer: Option<Writer>,
     },
     /// The file was gone. The rest of the attempt may have renamed it, as in `sort | uniq > new && mv new out`.
-    Vanished,
+    Vanished {
+        writer: Option<Writer>,
+    },
 }
 
 /// How an attempt has ended.
@@ -116,9 +121,9 @@ impl PartialFiles {
         self.0.is_empty()
     }
 
-    /// The names of the files that the kill has left in place, for a message.
+    /// The names of the files, for a message.
     pub fn names(&self) -> Option<String> {
-        names(self.0.iter().filter(|file| file.state != State::Vanished))
+        names(self.0.iter())
     }
 
     /// Forgets the files in a `directory` that no later attempt will see. Returns why the command still cannot run again.
@@ -146,20 +151,14 @@ impl PartialFiles {
             let obstacle = files.doubling();
             return (files, obstacle);
         };
-        let skipped =
-            || files.0.iter().filter(|file| file.was_skipped(peak_bytes, &evidence.writers));
-        let obstacle = match (names(skipped().filter(|it| it.state != State::Vanished)), is_success) {
-            (Some(names), true) => Some(format!(
-                "a kill for memory left {names} incomplete, and the rerun skipped the work; remove the incomplete output"
-            )),
-            (Some(names), false) => Some(format!(
-                "a kill for memory left {names} incomplete, which may be the cause; remove the incomplete output"
-            )),
-            (None, true) => names(skipped()).map(|names| format!(
-                "it lost a process for memory while it wrote {names}, and the rerun skipped the work; remove the output that was made of that"
-            )),
-            (None, false) => None,
-        };
+        let skipped = files.0.iter().filter(|file| file.was_skipped(peak_bytes, &evidence.outputs));
+        let effect =
+            if is_success { "and the rerun skipped the work" } else { "which may be the cause" };
+        let obstacle = names(skipped).map(|names| {
+            format!(
+                "a kill for memory left {names} incomplete, {effect}; remove the incomplete output"
+            )
+        });
         (if is_success && obstacle.is_none() { Self::default() } else { files }, obstacle)
     }
 
@@ -210,24 +209,37 @@ impl PartialFile {
                 .path()
                 .metadata()
                 .is_ok_and(|now| (now.len(), changed_at(&now)) == (len, changed)),
-            State::Vanished => true,
+            State::Vanished { .. } => true,
         }
     }
 
     /// Whether an attempt that has left this file unchanged has skipped the work on it. An unchanged file alone means
     /// nothing, since `mktemp` leaves one too. But an attempt that does the work grows as large as the killed one, and
-    /// the same program writes some file.
-    fn was_skipped(&self, peak_bytes: u64, writers: &BTreeSet<String>) -> bool {
-        peak_bytes < self.killed_at_bytes / 2
-            || matches!(&self.state, State::Written { writer: Some(it), .. } if !writers.contains(it))
+    /// one of its `outputs` takes the place of this file.
+    fn was_skipped(&self, peak_bytes: u64, outputs: &BTreeSet<(PathBuf, Writer)>) -> bool {
+        let (State::Written { writer, .. } | State::Vanished { writer }) = &self.state else {
+            return false;
+        };
+        let is_redone = |writer: &Writer| {
+            outputs.iter().any(|(path, later)| later.redoes(path, writer, &self.path()))
+        };
+        peak_bytes < self.killed_at_bytes / 2 || !writer.as_ref().is_none_or(is_redone)
+    }
+
+    fn name(&self) -> String {
+        let is_gone = matches!(self.state, State::Vanished { .. });
+        one_line(self.path()) + if is_gone { " (since renamed or removed)" } else { "" }
     }
 }
 
 impl State {
     fn of(path: &Path, written: Written, may_have_gone_on: bool) -> Option<Self> {
         let Ok(file) = path.metadata() else {
-            let was_output = !matches!(written, Written::InPlace { writer: None });
-            return (was_output && may_have_gone_on).then_some(Self::Vanished);
+            let writer = match written {
+                Written::InPlace { writer } => Some(writer?).filter(|it| it.is_told_name),
+                Written::Appended { .. } => None,
+            };
+            return may_have_gone_on.then_some(Self::Vanished { writer });
         };
         let (len, changed) = file.is_file().then(|| (file.len(), changed_at(&file)))?;
         Some(match written {
@@ -253,7 +265,7 @@ fn hash_before(path: &Path, end: u64) -> Option<u32> {
 }
 
 fn names<'a>(mut files: impl Iterator<Item = &'a PartialFile>) -> Option<String> {
-    let names = Vec::from_iter(files.by_ref().take(NAMED_MAX).map(|file| one_line(file.path())));
+    let names = Vec::from_iter(files.by_ref().take(NAMED_MAX).map(PartialFile::name));
     let others = if files.next().is_some() { " and others" } else { "" };
     (!names.is_empty()).then(|| names.join(", ") + others)
 }

@@ -60,7 +60,7 @@ impl Interventions {
                 more => format!("\n  and {more} more"),
             };
             remarks.push(format!(
-                "tripod: {count} ran again after a kill for memory, and may have done something twice (--no-rerun forbids reruns):{}{more}",
+                "tripod: {count} ran again after a kill for memory, and may have done a step twice or not at all (--no-rerun forbids reruns):{}{more}",
                 self.reruns.concat()
             ));
         }

@@ -49,7 +49,7 @@ pub(crate) const OWN: &[OptionSpec] = &[
 ];
 
 /// The settings that apply to a front end.
-const SETTINGS: [&str; 5] = ["mem", "task-mem", "priority", "no-learn", "no-rerun"];
+const SETTINGS: [&str; 4] = ["mem", "task-mem", "priority", "no-learn"];
 
 /// Only this many of a command's first arguments name it in messages. For a command with more arguments, the size of its
 /// input is not measured.

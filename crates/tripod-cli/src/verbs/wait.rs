@@ -56,9 +56,19 @@ pub(super) async fn wait(client: &Client, ids: &[u64], is_json: bool) -> VerbRes
         if task.state != TaskState::Succeeded {
             exit_code = ExitCode::FAILURE;
             say(describe_end(&task));
+        } else if was_rerun(&task) {
+            say(format_args!(
+                "task {id} ran again after a kill for memory, and may have done a step twice or not at all"
+            ));
         }
     }
     Ok(exit_code)
+}
+
+fn was_rerun(task: &tripod_api::Task) -> bool {
+    let end = task.end.as_ref().filter(|_| tripod_api::is_command_queue(&task.queue));
+    let result = end.and_then(|end| serde_json::from_str(end.result.as_ref()?.get()).ok());
+    result.is_some_and(|result: serde_json::Value| result["memory_stops"].as_u64() > Some(0))
 }
 
 /// Says what a blocked task waits for. A script in which all goes well stays silent.

@@ -154,7 +154,7 @@ fn commands_that_exceed_their_memory_are_rerun_with_more() {
         // All hold 55 MiB before any takes more, so that pauses cannot help.
         let script = format!(
             "echo begun; cd '{}'; dd if=/dev/zero bs=55M count=1 iflag=fullblock status=none | \
-             {{ head -c 1 >> {id}; until [ -s 1 -a -s 2 -a -s 3 -a -s 4 ]; do sleep 0.01; done; {} 120 0.2; }}",
+             {{ head -c 1 1<> {id}; until [ -s 1 -a -s 2 -a -s 3 -a -s 4 ]; do sleep 0.01; done; {} 120 0.2; }}",
             folder.path().display(),
             hog().display()
         );

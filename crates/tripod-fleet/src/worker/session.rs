@@ -394,7 +394,7 @@ impl Session {
             number: ticket,
             shown_number: Some(command.number),
             attempt: command.attempt,
-            label: String::new(),
+            label: format!("#{}", command.number),
             program: command
                 .niceness
                 .into_iter()

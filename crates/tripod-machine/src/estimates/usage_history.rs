@@ -95,7 +95,8 @@ impl UsageHistory {
 
     /// Whether the command has not grown for so long that it is hardly just between two steps of its growth.
     pub(crate) fn has_reached_size(&self) -> bool {
-        self.has_settled() && self.last.ran > self.grew_until + tuning::IDLE_AFTER
+        let has_long_settled = self.last.ran > self.grew_until + tuning::IDLE_AFTER;
+        self.has_settled() && (has_long_settled || self.rested >= tuning::RESTED_AFTER)
     }
 
     /// Classifies the command as working, idle or lasting. `usual` is the normal duration of commands of its kind.

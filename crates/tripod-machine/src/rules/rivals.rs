@@ -33,10 +33,14 @@ impl LedgerView {
     }
 
     pub(super) fn as_rival(&self, entry: &Entry) -> Command {
-        // Add no margin for a run's command, since the run keeps room for its own claims. Add none for a sleeping
-        // command either.
+        // Add no margin for a sleeping command. Add none for a run's command either, unless it grows to an unknown size.
         let sleeps = !entry.is_growing && self.readings.now > entry.active + tuning::IDLE_AFTER;
-        let estimate = if entry.has_cap || sleeps {
+        let estimate = if entry.has_cap && entry.is_guess && entry.is_growing {
+            let held_bytes = entry.held_bytes();
+            let claim_bytes_max = tuning::guessed_claim_bytes_max(entry.budget_bytes, true, false);
+            let claim_bytes = Estimate::default().extrapolate(held_bytes).min(claim_bytes_max);
+            Estimate { expected_bytes: held_bytes, claim_bytes: claim_bytes.max(held_bytes) }
+        } else if entry.has_cap || sleeps {
             Estimate::exactly(entry.held_bytes())
         } else {
             estimate_of(entry, self.readings.now)

@@ -58,6 +58,11 @@ pub fn of(pid: i32) -> Vec<OpenFile> {
     links.take(DESCRIPTORS_MAX).filter_map(read).collect()
 }
 
+/// What a descriptor of `pid` refers to: a path, or a name such as `pipe:[4711]`.
+pub fn target(pid: i32, descriptor: i32) -> Option<PathBuf> {
+    fs::read_link(format!("/proc/{pid}/fd/{descriptor}")).ok()
+}
+
 fn is_of_user(path: &Path) -> bool {
     let is_of_kernel = ["/dev", "/proc", "/sys"].iter().any(|top| path.starts_with(top));
     let text = path.as_os_str().as_encoded_bytes();

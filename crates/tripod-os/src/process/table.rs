@@ -284,6 +284,12 @@ pub fn name(pid: i32) -> Option<String> {
     Some(kernel_file::read(format!("/proc/{pid}/comm")).ok()?.trim_end().to_owned())
 }
 
+/// The words of the command line of `pid`; none outside Linux.
+pub fn words(pid: i32) -> Vec<String> {
+    let line = kernel_file::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+    line.split_terminator('\0').map(str::to_owned).collect()
+}
+
 /// Whether there is a process `pid` that has not ended.
 pub fn is_alive(pid: i32) -> bool {
     current_stat(pid).is_some_and(|stat| !stat.is_zombie)

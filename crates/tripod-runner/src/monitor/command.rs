@@ -212,7 +212,7 @@ impl MonitoredCommand {
         self.tree.pause(now);
         // A command that has just finished by itself must not run again.
         let has_work = match self.phase {
-            Phase::Running(pid) if table::is_alive(pid) => true,
+            Phase::Running(pid) if table::is_alive(pid) || !table::is_own_namespace() => true,
             _ => self.tree.pids().iter().copied().any(table::is_alive),
         };
         if has_work && self.loss != Loss::Certain {

@@ -14,14 +14,15 @@ use tripod_os::process::table;
 use tripod_os::process::tree::Tree;
 
 use super::commands::SAMPLE_INTERVAL_MAX;
-use crate::partial_files::{Evidence, Written};
+use crate::partial_files::{Evidence, Writer, Written};
 
 /// The longest time between two notes while all commands have room.
 const NOTE_EVERY: Duration = Duration::from_secs(1);
 /// How many of a command's largest processes are looked at.
 const PROCESSES_MAX: usize = 32;
-/// How many appended files, and how many programs, are remembered of one attempt.
-const REMEMBERED_MAX: usize = 64;
+/// How many appended files, and how many other outputs, are remembered of one attempt.
+const REMEMBERED_MAX: usize = 1024;
+const STDIN: i32 = 0;
 const STDOUT: i32 = 1;
 const STDERR: i32 = 2;
 
@@ -35,8 +36,7 @@ pub(super) struct FileNotes {
     earlier: Note,
     /// The files to which standard output was appended at any time.
     appends: BTreeMap<PathBuf, Append>,
-    /// The programs that have had an output file open.
-    writers: BTreeSet<String>,
+    outputs: BTreeSet<(PathBuf, Writer)>,
 }
 
 #[derive(Debug, Default)]
@@ -49,8 +49,12 @@ struct Note {
 #[derive(Debug)]
 struct Held {
     pid: i32,
-    program: String,
     file: OpenFile,
+    /// Set if the file is open only to be filled. A database, a log or a lock file may well stay as it is.
+    writer: Option<Writer>,
+    /// Whether standard output goes to the file, and whether standard error does: directly, or through `tee`.
+    gets_output: bool,
+    gets_errors: bool,
 }
 
 #[derive(Debug)]
@@ -88,25 +92,23 @@ impl FileNotes {
         // Read the lengths before the positions, so that a write between the two cannot go unnoticed.
         let clean = self.appends.iter().filter(|(_, it)| it.clean_len.is_some() && !it.is_log);
         let lens = BTreeMap::from_iter(clean.map(|(path, _)| (path.clone(), len_of(path))));
-        let files = processes.into_iter().take(PROCESSES_MAX).flat_map(|(pid, _)| held_by(pid));
+        let pids = Vec::from_iter(processes.iter().take(PROCESSES_MAX).map(|(pid, _)| *pid));
+        let files = pids.iter().flat_map(|pid| held_by(*pid, &pids));
         let note = Note { used_bytes: tree.used_bytes(), files: files.collect() };
         self.earlier = std::mem::replace(&mut self.latest, note);
         self.taken = Some(now);
         self.note_appends(&lens);
-        if self.writers.len() < REMEMBERED_MAX {
-            let outputs = self.latest.files.iter().filter(|held| is_output(&held.file));
-            self.writers.extend(outputs.map(|held| held.program.clone()));
+        if self.outputs.len() < REMEMBERED_MAX {
+            let output = |held: &Held| Some((held.file.path.clone(), held.writer.clone()?));
+            self.outputs.extend(self.latest.files.iter().filter_map(output));
         }
         self.reads_in_pieces = self.reads_in_pieces || self.is_amid_input(tree.has_busy_process());
     }
 
     fn note_appends(&mut self, lens: &BTreeMap<PathBuf, Option<u64>>) {
         let files = &self.latest.files;
-        let appending = || {
-            files
-                .iter()
-                .filter(|it| it.file.descriptor == STDOUT && it.file.access == Access::Append)
-        };
+        let appending =
+            || files.iter().filter(|it| it.gets_output && it.file.access == Access::Append);
         for Held { pid, file, .. } in appending() {
             if self.appends.len() < REMEMBERED_MAX && !self.appends.contains_key(&file.path) {
                 let append = Append { pid: *pid, clean_len: len_of(&file.path), is_log: false };
@@ -114,8 +116,7 @@ impl FileNotes {
             }
         }
         for (path, append) in &mut self.appends {
-            append.is_log |=
-                files.iter().any(|it| it.file.descriptor == STDERR && it.file.path == *path);
+            append.is_log |= files.iter().any(|it| it.gets_errors && it.file.path == *path);
             let holders = || appending().filter(|held| held.file.path == *path);
             let Some(largest) = holders().next() else { continue };
             let len = lens.get(path).copied().unwrap_or(append.clean_len);
@@ -146,14 +147,17 @@ impl FileNotes {
     /// The evidence on an ended command. If the rule has killed it, the last note `is_exact`, because the command was
     /// stopped for that note. After a kill by the kernel, the last note may already lack the victim.
     pub(super) fn into_evidence(self, is_exact: bool) -> Evidence {
-        let notes = (!is_exact).then_some(self.earlier).into_iter().chain([self.latest]);
+        let mut notes = vec![self.latest];
+        notes.extend((!is_exact).then_some(self.earlier));
+        notes.sort_by_key(|note| Reverse(note.used_bytes));
         let mut evidence =
-            Evidence { writers: self.writers, may_have_gone_on: !is_exact, ..Evidence::default() };
+            Evidence { outputs: self.outputs, may_have_gone_on: !is_exact, ..Evidence::default() };
         for note in notes {
             evidence.used_bytes = evidence.used_bytes.max(note.used_bytes);
-            for Held { program, file, .. } in note.files {
-                if file.access != Access::Read && file.descriptor != STDERR {
-                    let writer = is_output(&file).then_some(program);
+            for Held { file, writer, .. } in note.files {
+                let is_mere_lock =
+                    file.access == Access::Write && file.lock.is_some() && file.position == 0;
+                if file.access != Access::Read && file.descriptor != STDERR && !is_mere_lock {
                     evidence.written.entry(file.path).or_insert(Written::InPlace { writer });
                 }
             }
@@ -165,15 +169,31 @@ impl FileNotes {
     }
 }
 
-fn held_by(pid: i32) -> impl Iterator<Item = Held> {
+/// The files of `pid`, which is one of `all` processes of its command.
+fn held_by(pid: i32, all: &[i32]) -> Vec<Held> {
     let files = open_files::of(pid);
-    let program = files.first().and_then(|_| table::name(pid)).unwrap_or_default();
-    files.into_iter().map(move |file| Held { pid, program: program.clone(), file })
-}
-
-/// Whether the file is open only to be filled. A database, a log or a lock file may well stay as it is.
-fn is_output(file: &OpenFile) -> bool {
-    file.access == Access::Write && file.descriptor != STDERR && file.lock.is_none()
+    let writes = files.iter().any(|file| matches!(file.access, Access::Write | Access::Append));
+    let words = if writes { table::words(pid) } else { Vec::new() };
+    let input = files.iter().find(|file| file.descriptor == STDIN).map(|file| file.path.clone());
+    let is_tee = words.first().is_some_and(|program| Path::new(program).ends_with("tee"));
+    let copies_errors = is_tee
+        && open_files::target(pid, STDIN).is_some_and(|pipe| {
+            all.iter().any(|other| open_files::target(*other, STDERR).as_ref() == Some(&pipe))
+        });
+    let held = |file: OpenFile| {
+        let gets_output = file.descriptor == STDOUT || is_tee;
+        let is_filled =
+            file.access == Access::Write && file.descriptor != STDERR && file.lock.is_none();
+        Held {
+            pid,
+            writer: is_filled
+                .then(|| Writer::new(&words, input.as_deref(), &file.path, gets_output)),
+            gets_output,
+            gets_errors: file.descriptor == STDERR || copies_errors,
+            file,
+        }
+    };
+    files.into_iter().map(held).collect()
 }
 
 fn len_of(path: &Path) -> Option<u64> {

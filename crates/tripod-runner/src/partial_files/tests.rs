@@ -14,8 +14,13 @@ fn killed(written: Written) -> (tempfile::TempPath, PartialFiles, Option<String>
     (path, files, obstacle)
 }
 
+fn writer_of(program: &str) -> Writer {
+    Writer::new(&[program.to_owned()], None, "/other".as_ref(), true)
+}
+
 fn is_trusted(files: &PartialFiles, peak_bytes: u64, writer: &str) -> bool {
-    let evidence = Evidence { writers: [writer.to_owned()].into(), ..Evidence::default() };
+    let evidence =
+        Evidence { outputs: [("/other".into(), writer_of(writer))].into(), ..Evidence::default() };
     let (left, obstacle) =
         files.clone().after(End::Exited { is_success: true, peak_bytes }, evidence);
     assert_eq!(
@@ -28,7 +33,7 @@ fn is_trusted(files: &PartialFiles, peak_bytes: u64, writer: &str) -> bool {
 
 #[test]
 fn a_rerun_is_trusted_if_it_changes_the_file_or_does_the_same_work_elsewhere() {
-    let (path, files, obstacle) = killed(Written::InPlace { writer: Some("sort".into()) });
+    let (path, files, obstacle) = killed(Written::InPlace { writer: Some(writer_of("sort")) });
     assert_eq!(obstacle, None);
     assert!(!is_trusted(&files, 10, "sort"), "it has stayed small");
     assert!(!is_trusted(&files, 500, "xz"), "only a later step has run");
@@ -62,8 +67,8 @@ fn appended_rows_are_an_obstacle_until_they_are_removed() {
 fn the_stored_form_is_read_and_written_as_documented() {
     let text = concat!(
         r#"[{"path":"/a","killed_at_bytes":1,"state":"appended","len":2,"tail_hash":3},"#,
-        r#"{"path":[47,255],"killed_at_bytes":1,"state":"written","len":0,"changed":[4,5],"writer":"xz"},"#,
-        r#"{"path":"/c","killed_at_bytes":1,"state":"vanished"}]"#
+        r#"{"path":[47,255],"killed_at_bytes":1,"state":"written","len":0,"changed":[4,5],"writer":null},"#,
+        r#"{"path":"/c","killed_at_bytes":1,"state":"vanished","writer":{"program":6,"call":7,"is_told_name":true}}]"#
     );
     let files: PartialFiles = serde_json::from_str(text).unwrap();
     assert_eq!(serde_json::to_string(&files).unwrap(), text);

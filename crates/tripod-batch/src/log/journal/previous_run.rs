@@ -436,6 +436,10 @@ impl PreviousRun {
             user_time: Duration::from_millis(ended.user_ms),
             system_time: Duration::from_millis(ended.system_ms),
             memory_peak_bytes: ended.memory_peak_bytes,
+            was_killed_by_system: ended
+                .reason
+                .as_ref()
+                .is_some_and(|it| it.starts_with("killed by the system")),
             memory_reserved_bytes: ended.memory_reserved_bytes,
             paused: ended
                 .paused_ms

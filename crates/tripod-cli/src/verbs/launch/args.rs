@@ -77,7 +77,7 @@ pub(crate) struct BatchArgs {
     pub(crate) retries: u32,
 
     /// Never start a command twice: it fails if it is killed for memory, and is not retried
-    #[arg(long, help_heading = HEADING, hide_short_help = true)]
+    #[arg(long, hide_short_help = true)]
     pub(crate) no_rerun: bool,
 
     /// Priority of the commands

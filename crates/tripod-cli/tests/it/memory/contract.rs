@@ -106,6 +106,19 @@ fn appended_output_is_never_doubled() {
 }
 
 #[test]
+fn tee_appends_standard_output_too() {
+    let script =
+        r#"t map "$WORK | tee -a {}" ::: out; anew; t map "$WORK 2>&1 | tee -a {}" ::: out"#;
+    check(script, "1 first\n0 first first second\n");
+}
+
+#[test]
+fn other_work_of_the_same_program_does_not_hide_a_skipped_file() {
+    let script = r#"t map "for name in {} other; do [ -e \$name ] || $WORK \$name > \$name || exit; done" ::: out"#;
+    check(script, "1 first\n");
+}
+
+#[test]
 fn harmless_reruns_succeed() {
     let script = r#"
         t map "$WORK >> {} 2>&1" ::: out
@@ -136,8 +149,9 @@ fn a_server_judges_retries_and_remembers_across_a_restart() {
         tripod add --no-rerun -- 'echo >> starts; sleep 1000' > /dev/null; await '[ -s starts ]'
         kill -9 $(pgrep -P $client); wait $client; serve
         tripod retry 1 >&2; t wait 1; rm out; tripod retry 1 >&2; t wait 1
-        rm out; t wait 2; said 'must not run twice'; wc -l < starts; kill $client; wait"#;
-    check(script, "1 first\n1 first\n0 first second\n1\n1\n");
+        rm out; t wait 2; said 'must not run twice'; wc -l < starts; kill $client; wait
+        anew; serve; t add --wait -- "$WORK > out"; said 'task 3 ran again'; kill $client; wait"#;
+    check(script, "1 first\n1 first\n0 first second\n1\n1\n0 first second\n");
 }
 
 #[test]

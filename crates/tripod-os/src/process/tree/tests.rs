@@ -38,6 +38,10 @@ fn a_resumed_command_is_expected_to_grow_however_long_it_was_paused() {
     let fresh = tree.time_to_limit();
     assert!(fresh.is_some());
     tree.pause(now);
+    while tree.has_busy_process() {
+        assert!(tree.time_to_limit().is_some(), "it can grow until it has stopped");
+        tree.measure(now).unwrap();
+    }
     assert_eq!(tree.time_to_limit(), None);
     let later = now + Duration::from_secs(60);
     tree.resume(later);
