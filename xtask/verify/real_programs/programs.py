@@ -31,7 +31,7 @@ PROGRAMS = [
             "[ -e {}.out ] || jq '.[].price' {} | cksum > {}.out"),
     # These refuse an output that exists.
     Program("xz", "xz-utils", "xz --version", inputs.repeated_bytes, 11_000_000,
-            "xz --lzma2=preset=1,dict=128M -T1 --keep --suffix=.out {}"),
+            "xz --lzma2=preset=1,dict=128M -T1 --no-warn --keep --suffix=.out {}"),
     Program("ffmpeg", "ffmpeg", "ffmpeg -version", inputs.video, 60,
             "ffmpeg -nostdin -v error -i {} -vf scale=1920:1080,reverse,scale=160:90 -threads 1 -bitexact -f avi {}.out"),
     # These skip the work if the output exists.

@@ -288,6 +288,10 @@ impl Commands {
         for (command, is_measured) in self.all.iter_mut().zip(are_measured) {
             let number = command.entry.number;
             let verdict = match verdicts[&number] {
+                // Records name a pause for the container as one for the machine.
+                Verdict::Kill(Bound::Container) if is_kill_doubted => {
+                    Verdict::Pause(Bound::Machine)
+                }
                 Verdict::Kill(bound) | Verdict::Overrun(bound) if is_kill_doubted => {
                     Verdict::Pause(bound)
                 }

@@ -164,3 +164,24 @@ fn a_container_that_dies_whole_spares_no_command_and_waits_for_none() {
     assert_eq!(verdicts(container, &[outgrown(990), ending]), [RUN, RUN]);
     assert_eq!(verdicts(container, &[outgrown(1001), ending]), [kill, RUN]);
 }
+
+#[test]
+fn whatever_changes_the_order_some_command_goes_on() {
+    for seed in 0..5000 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let mut running = [(); 4].map(|()| Command {
+            has_guessed_claim: random.bool(),
+            holds_wanted_lock: random.u8(..4) == 0,
+            priority: if random.u8(..4) == 0 { Priority::High } else { Priority::Normal },
+            ..growing(random.u64(1..500), random.u64(1..500), random.u64(500..1000))
+        });
+        running.sort_by_key(|it| Reverse(it.priority));
+        assert_ne!(verdicts(cap(1000), &running), [PAUSE; 4], "seed {seed}");
+    }
+}
+
+#[test]
+fn going_first_does_not_make_the_oldest_the_victim() {
+    let oldest = Command { has_guessed_claim: true, ..growing(300, 750, 750) };
+    assert_eq!(verdicts(cap(1000), &[oldest, outgrown(700)]), [PAUSE, KILL]);
+}
