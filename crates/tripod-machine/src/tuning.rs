@@ -182,9 +182,10 @@ pub fn exhausted_bytes(floor_bytes: u64) -> u64 {
 }
 
 /// How much of a container of `capacity_bytes` stays free if a kill by the kernel would end the whole container. A
-/// command can take about 4 MiB in each millisecond by which a measurement is late.
-pub fn container_margin_bytes(capacity_bytes: u64) -> u64 {
-    (capacity_bytes / 20).clamp(12 * MIB, 64 * MIB)
+/// command can take about 4 MiB in each millisecond by which a measurement is late. If the commands have just grown by
+/// `stride_bytes` between two measurements, there is room for two more such steps, in up to a sixth of the container.
+pub fn container_margin_bytes(capacity_bytes: u64, stride_bytes: u64) -> u64 {
+    (capacity_bytes / 20).clamp(12 * MIB, 64 * MIB).max((2 * stride_bytes).min(capacity_bytes / 6))
 }
 
 /// With less available memory than this, a command of `share` that still grows is killed. The kernel's ceiling leaves

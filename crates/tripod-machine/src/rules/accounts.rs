@@ -53,6 +53,9 @@ pub struct Account {
     pub holds_wanted_lock: bool,
     arrival: u64,
     started: Option<Duration>,
+    /// Whether the command has started without an estimate. What is learned later must not undo the order that was
+    /// chosen for such commands, or two of them would become large.
+    began_unknown: bool,
     history: UsageHistory,
 }
 
@@ -71,6 +74,8 @@ pub struct RunLimits<'a> {
     pub rivals: &'a [Rival],
     pub jobs: usize,
     pub is_stalled: bool,
+    /// How much the commands may take before a pause reaches them.
+    pub unseen_bytes: u64,
 }
 
 /// A decision of the rule, with each command identified by its number.
@@ -94,6 +99,7 @@ impl Account {
     pub fn start(&mut self, now: Duration) {
         self.stage = Stage::Running;
         self.started = Some(now);
+        self.began_unknown = self.request.prior == Prior::Unknown;
         self.history = UsageHistory::default();
     }
 
@@ -137,7 +143,8 @@ impl Account {
             },
             may_pause,
             may_rerun: !is_service && !runs_once,
-            has_guessed_claim: prior.known().is_none_or(|it| it.claim_bytes < self.used_bytes()),
+            has_guessed_claim: self.began_unknown
+                || prior.known().is_none_or(|it| it.claim_bytes < self.used_bytes()),
             holds_wanted_lock: self.holds_wanted_lock,
             is_service,
         }
@@ -167,8 +174,8 @@ impl Accounts {
     /// Updates the memory estimates, and decides which commands start, run, are paused or are killed. The commands that
     /// may start are marked as admitted.
     pub fn decide(&mut self, bounds: &RunLimits<'_>) -> Orders {
-        let RunLimits { pools, rivals, jobs, is_stalled } = *bounds;
-        self.estimate(pools);
+        let RunLimits { pools, rivals, jobs, is_stalled, unseen_bytes } = *bounds;
+        self.estimate(pools, unseen_bytes);
         let mut running = Vec::from_iter(rivals.iter().map(|it| (None, it.started, it.command)));
         let mut waiting = Vec::new();
         for (number, account) in &self.by_number {
@@ -191,7 +198,7 @@ impl Accounts {
         }
     }
 
-    fn estimate(&mut self, pools: &[Pool]) {
+    fn estimate(&mut self, pools: &[Pool], unseen_bytes: u64) {
         let space = Space {
             budget_bytes: pools[0].budget_bytes,
             is_strict: pools[0].limit_bytes < u64::MAX,
@@ -209,6 +216,12 @@ impl Accounts {
         for Account { request, history, estimate, .. } in self.by_number.values_mut() {
             let Features { kind, input_bytes, .. } = request.features;
             *estimate = request.prior.estimate(input_bytes, history, &kinds[&kind], space);
+            // If pauses come late, younger commands have to be paused sooner to leave the same room.
+            let is_guess = request.prior == Prior::Unknown && !history.has_reached_size();
+            if is_guess && history.peak_bytes > 0 {
+                let claim_bytes = (estimate.claim_bytes + unseen_bytes).min(space.tightest_bytes);
+                estimate.claim_bytes = estimate.claim_bytes.max(claim_bytes);
+            }
         }
     }
 }

@@ -34,7 +34,7 @@ pub struct Command {
     pub estimate: Estimate,
     /// Whether the command has a fixed size (`Prior::Given`), and has not exceeded that size.
     pub keeps_given_size: bool,
-    /// Whether the command is larger than all that was known of it, so that its claim is a guess.
+    /// Whether the command has grown on a guess: it began without an estimate, or has exceeded its known claim.
     pub has_guessed_claim: bool,
     /// Whether the command holds a lock on a file that others want. They may fail if the command is paused.
     pub holds_wanted_lock: bool,

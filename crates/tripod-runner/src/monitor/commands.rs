@@ -52,6 +52,8 @@ pub(super) struct Commands {
     shared_pages: SharedPageCounter,
     pub(super) kernel_kills: KernelKills,
     locks: Locks,
+    /// How long the latest samples have taken, on average. A pause comes at least that late.
+    sample_time: Duration,
     /// Since when the user has suspended the run.
     pub(super) suspended: Option<Instant>,
 }
@@ -70,6 +72,7 @@ impl Commands {
             shared_pages: SharedPageCounter::default(),
             kernel_kills: KernelKills::default(),
             locks: Locks::default(),
+            sample_time: Duration::ZERO,
             suspended: None,
         }
     }
@@ -131,6 +134,7 @@ impl Commands {
             rivals: &others.rivals,
             jobs: limits.jobs.get(),
             is_stalled: others.is_stalled,
+            unseen_bytes: self.sample_time.as_millis() as u64 * BURST_BYTES_PER_MS,
         });
         self.queue.update(&orders.starts, now);
         orders.verdicts
@@ -170,6 +174,8 @@ impl Commands {
             self.find_orphans(now);
         }
         let is_settled = self.enforce(now);
+        self.note_files(now);
+        self.sample_time = (self.sample_time * 3 + now.elapsed()) / 4;
         let mut unattributed = Processes::default();
         for pid in self.orphans.unattributed() {
             // Only displayed, so a process that cannot be read is skipped.
@@ -245,18 +251,31 @@ impl Commands {
         self.shared_pages.count_one(self.all.iter_mut().map(|command| &mut command.tree));
         self.measure_machine();
         self.end_commands_with_losses(now);
-        let is_tight = self.all.iter().any(|it| !matches!(it.verdict, Verdict::Run { .. }));
-        for (command, _) in self.all.iter_mut().zip(&are_measured).filter(|(_, is)| **is) {
+        for (command, _) in self.all.iter().zip(&are_measured).filter(|(_, is)| **is) {
             let observation = command.observation(self.suspended.unwrap_or(now));
-            if !command.is_being_terminated() {
-                command.files.take_if_due(&command.tree, observation.ran, is_tight, now);
-            }
             self.accounts[command.entry.number].observe(observation);
+        }
+        (are_measured, is_complete)
+    }
+
+    /// Notes the files and locks of the commands whose notes are oldest. The others have to wait if they would delay the
+    /// next sample.
+    fn note_files(&mut self, now: Instant) {
+        let is_tight = self.all.iter().any(|it| !matches!(it.verdict, Verdict::Run { .. }));
+        let mut due = Vec::from_iter(self.all.iter_mut().filter(|it| {
+            !it.is_being_terminated() && it.files.is_due(&it.tree, it.ran(now), is_tight, now)
+        }));
+        due.sort_by_key(|command| command.files.taken);
+        let began = Instant::now();
+        for command in due {
+            command.files.take(&command.tree, now);
+            if began.elapsed() > SAMPLE_INTERVAL_MIN {
+                break;
+            }
         }
         for (command, is_holder) in self.all.iter().zip(self.locks.find_holders(&self.all)) {
             self.accounts[command.entry.number].holds_wanted_lock = is_holder;
         }
-        (are_measured, is_complete)
     }
 
     /// Terminates the commands of which the kernel has killed a process. What is left of them would give a wrong result,

@@ -31,7 +31,8 @@ pub(super) struct FileNotes {
     /// The size of the command's input, if the estimates need to know how the command reads it; otherwise 0.
     pub(super) input_bytes: u64,
     pub(super) reads_in_pieces: bool,
-    taken: Option<Instant>,
+    /// When the last note was taken.
+    pub(super) taken: Option<Instant>,
     latest: Note,
     earlier: Note,
     /// The files to which standard output was appended at any time.
@@ -73,13 +74,11 @@ impl FileNotes {
         self.latest.files.iter().map(|held| &held.file)
     }
 
-    /// Takes a note if the command has grown by an eighth, or if the last note is old.
-    pub(super) fn take_if_due(&mut self, tree: &Tree, ran: Duration, is_tight: bool, now: Instant) {
+    /// Whether the command has grown by an eighth since the last note, or that note is old.
+    pub(super) fn is_due(&self, tree: &Tree, ran: Duration, is_tight: bool, now: Instant) -> bool {
         let interval = (ran / 4).min(if is_tight { SAMPLE_INTERVAL_MAX / 2 } else { NOTE_EVERY });
         let has_grown = tree.used_bytes() > self.latest.used_bytes / 8 * 9;
-        if has_grown || self.taken.is_none_or(|taken| now >= taken + interval) {
-            self.take(tree, now);
-        }
+        has_grown || self.taken.is_none_or(|taken| now >= taken + interval)
     }
 
     pub(super) fn take(&mut self, tree: &Tree, now: Instant) {

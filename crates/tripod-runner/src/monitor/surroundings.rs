@@ -36,6 +36,9 @@ pub(super) struct Surroundings {
     pub(super) dies_whole: bool,
     /// Whether such a kill is so near that no command can be given time to clean up.
     pub(super) is_critical: bool,
+    /// The memory of the run's commands, and how much it has lately grown from one measurement to the next.
+    own_bytes: u64,
+    stride_bytes: u64,
 }
 
 impl Surroundings {
@@ -51,6 +54,8 @@ impl Surroundings {
             swap_bytes: 0,
             dies_whole: false,
             is_critical: false,
+            own_bytes: 0,
+            stride_bytes: 0,
         }
     }
 
@@ -64,11 +69,14 @@ impl Surroundings {
             rivals.filter(|it| it.scope == Scope::Group).map(|it| it.used_bytes).sum();
         let capacity_bytes = available_bytes + own_bytes + rival_bytes;
         self.capacity_bytes = Some(capacity_bytes);
+        let grown_bytes =
+            own_bytes.saturating_sub(std::mem::replace(&mut self.own_bytes, own_bytes));
+        self.stride_bytes = grown_bytes.max(self.stride_bytes / 2);
         self.is_short = available_bytes < self.floor_bytes;
         self.swap_bytes = if self.is_short { memory.free_swap_bytes() } else { 0 };
         self.is_critical = self.dies_whole
             && available_bytes + self.swap_bytes
-                < tuning::container_margin_bytes(capacity_bytes) / 2;
+                < tuning::container_margin_bytes(capacity_bytes, self.stride_bytes) / 2;
     }
 
     pub(super) fn budget_bytes(&self) -> u64 {
@@ -96,7 +104,7 @@ impl Surroundings {
             bound: Bound::Container,
             scope: Scope::Group,
             budget_bytes: u64::MAX,
-            limit_bytes: limit(bytes, tuning::container_margin_bytes(bytes)),
+            limit_bytes: limit(bytes, tuning::container_margin_bytes(bytes, self.stride_bytes)),
         });
         let machine = self.capacity_bytes.map(|bytes| Pool {
             bound: Bound::Machine,

@@ -66,6 +66,7 @@ impl Run {
             arrival: process.arrival,
             used_bytes: process.used,
             estimate: Estimate { expected_bytes, claim_bytes },
+            has_guessed_claim: known.claim_bytes < process.used,
             is_growing: process.asks,
             activity: if self.is_blocked(process) { Activity::Lasting } else { Activity::Working },
             may_pause: true,

@@ -95,6 +95,7 @@ impl Simulation {
             rivals: &[],
             jobs: self.jobs,
             is_stalled: false,
+            unseen_bytes: 0,
         });
         let mut rooms_mib = Vec::new();
         for (number, _) in orders.starts.into_iter().filter(|(_, start)| start.is_ok()) {

@@ -185,3 +185,23 @@ fn going_first_does_not_make_the_oldest_the_victim() {
     let oldest = Command { has_guessed_claim: true, ..growing(300, 750, 750) };
     assert_eq!(verdicts(cap(1000), &[oldest, outgrown(700)]), [PAUSE, KILL]);
 }
+
+#[test]
+fn the_larger_command_stays_first_when_the_size_of_both_is_learned() {
+    use crate::estimates::{Features, Observation, Peak};
+    use crate::rules::accounts::{Accounts, Request, RunLimits};
+    use std::time::Duration;
+
+    let mut accounts = Accounts::default();
+    for (number, mib) in [(1, 260), (2, 500)] {
+        accounts
+            .add(number, Request { may_pause: true, follows_peaks: true, ..Request::default() });
+        accounts[number].start(Duration::ZERO);
+        accounts[number].observe(Observation::of_size(Duration::from_secs(1), mib << 20));
+    }
+    accounts.peaks.add(Peak { features: Features::default(), bytes: 740 << 20 });
+    let pools = &[cap(1000 << 20)];
+    let limits = RunLimits { pools, rivals: &[], jobs: 2, is_stalled: false, unseen_bytes: 0 };
+    let verdicts = accounts.decide(&limits).verdicts;
+    assert_eq!([1, 2].map(|number| verdicts[&number] == PAUSE), [true, false]);
+}
