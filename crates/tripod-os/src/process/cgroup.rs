@@ -312,7 +312,12 @@ impl CommandGroup {
         for (index, file) in ["memory.high", "memory.max"].into_iter().enumerate() {
             let old = self.limits_bytes[index];
             let new = charged_bytes.saturating_add(room_bytes[index]);
-            if old.abs_diff(new) > (room_bytes[index] / 16).min(old / 16) {
+            // A command may slow itself down by a lower value of its own. The kernel rounds each value to pages.
+            let is_lowered = || {
+                let is_lower = |bytes: u64| bytes + rustix::param::page_size() as u64 <= old;
+                file == "memory.high" && read_number(&self.directory, file).is_some_and(is_lower)
+            };
+            if old.abs_diff(new) > (room_bytes[index] / 16).min(old / 16) && !is_lowered() {
                 self.limits_bytes[index] = new;
                 let of_caller = self.run.subtree.limit_bytes.filter(|_| file == "memory.max");
                 let new = new.min(of_caller.unwrap_or(u64::MAX));
