@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use tripod_machine::tuning::{CLEAN_UP_BYTES, CLEAN_UP_TIME};
 use tripod_os::process::tree::Tree;
-use tripod_os::signal::Signal;
+use tripod_os::signal::{self, SIGCONT, Signal};
 
 #[derive(Debug)]
 pub(super) struct Termination {
@@ -48,8 +48,13 @@ impl Termination {
                 return now - self.due;
             };
             tree.pause(now);
+            // After an error, the processes of the last measurement are used.
+            let _ = tree.measure(now);
             // A process that escapes this signal gets SIGKILL later.
             let _ = tree.signal(signal);
+            tree.resume(now);
+            // The signal may have ended the shell already, and its programs can no longer be found below it.
+            tree.pids().iter().for_each(|pid| signal::send(*pid, SIGCONT));
             self.due = now + time;
         }
         tree.resume(now);

@@ -27,7 +27,7 @@ def grow(mib):
         held.append(b'x' * (1 << 20))
         time.sleep(0.001)
 def count_a_kill():
-    os.write(os.open(os.environ['TOP'] + '/vmstat', os.O_RDWR), b'oom_kill 1\n')
+    os.write(os.open('/proc/vmstat', os.O_RDWR), b'oom_kill 1\n')
 def work():
     print('first', flush=True)
     grow(50); seen(); seen()
@@ -38,7 +38,7 @@ def meet(own, other):
     open(own, 'w').close(); until(lambda: os.path.exists(other))
 exec(sys.argv[1])
 END
-sed -i "1c#!$(python3 -c 'import sys; print(sys.executable)')" job; chmod +x job; export TOP=$PWD
+sed -i "1c#!$(python3 -c 'import sys; print(sys.executable)')" job; chmod +x job
 anew() { echo 'oom_kill 0' > vmstat; rm -rf out .tripod; }; anew
 cat > alone <<'END'
 mount -t tmpfs none /sys/fs/cgroup && mount --bind vmstat /proc/vmstat && eval "$MOUNTED" && exec tripod "$@"
@@ -124,7 +124,7 @@ fn harmless_reruns_succeed() {
         t map "$WORK >> {} 2>&1" ::: out
         anew; t map "new=\$(mktemp -p .); $WORK > \$new && mv \$new {}" ::: out
         anew; t map "./job 'sys.stdout = sys.stderr; work(); os.write(1, b\"all\")' >> {}" ::: out
-        anew; t map --on exec:env --env TOP --return {} "$WORK >> {}" ::: out"#;
+        anew; t map --on exec:env --return {} "$WORK >> {}" ::: out"#;
     check(script, "0 first first second\n0 first second\n0 all\n0 first second\n");
 }
 
