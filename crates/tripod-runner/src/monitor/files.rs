@@ -94,6 +94,11 @@ impl FileNotes {
         let pids = Vec::from_iter(processes.iter().take(PROCESSES_MAX).map(|(pid, _)| *pid));
         let files = pids.iter().flat_map(|pid| held_by(*pid, &pids));
         let note = Note { used_bytes: tree.used_bytes(), files: files.collect() };
+        // A dying process shows no command line, and then no files. The note from its lifetime is the better one.
+        let has_files = note.files.iter().chain(&self.latest.files).any(|it| it.pid == pids[0]);
+        if has_files && table::words(pids[0]).is_empty() {
+            return;
+        }
         self.earlier = std::mem::replace(&mut self.latest, note);
         self.taken = Some(now);
         self.note_appends(&lens);
