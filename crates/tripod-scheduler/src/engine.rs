@@ -41,6 +41,7 @@ pub(crate) mod patrol;
 pub(crate) mod retry_budget;
 pub(crate) mod run_queue;
 pub(crate) mod shared;
+pub(crate) mod spans;
 pub(crate) mod telemetry;
 pub(crate) mod termination;
 pub(crate) mod times;

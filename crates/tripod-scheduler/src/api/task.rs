@@ -16,6 +16,7 @@ use crate::api::retry::Retry;
 use crate::api::status::TaskEnd;
 use crate::engine::callback::Callback;
 use crate::engine::cell::NewTask;
+use crate::engine::current;
 use crate::engine::shared::{IfFull, Shared};
 use crate::engine::times::Times;
 use crate::queue::{ColdFields, Executor, Family, Rate, Refusal, TaskId, nanos};
@@ -672,7 +673,8 @@ impl<T> Task<T> {
     #[inline]
     fn prepare(&mut self, shared: &Arc<Shared>) -> Result<(), SubmitError> {
         if tracing::span_enabled!(tracing::Level::INFO, "task") {
-            self.new_task.extra_mut().trace();
+            let submitter = current::task();
+            self.new_task.extra_mut().trace(submitter.as_ref().and_then(|task| task.extra()));
         }
         if self.new_task.extra().is_some() { self.prepare_extra(shared) } else { Ok(()) }
     }

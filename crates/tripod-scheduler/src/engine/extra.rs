@@ -12,6 +12,7 @@ use crate::api::status::Progress;
 use crate::engine::callback::Callback;
 use crate::engine::kind::Kind;
 use crate::engine::panics::catch;
+use crate::engine::spans::Spans;
 use crate::engine::times::Times;
 use crate::queue::{ColdFields, TaskId};
 use crate::sync::{AtomicBool, AtomicU32, AtomicU64, Mutex, Ordering, lock};
@@ -35,10 +36,8 @@ pub(crate) struct Extra {
     pub(crate) holdings: Holdings,
     /// Whether the task only holds permits and memory for a future that is polled elsewhere.
     pub(crate) is_placeholder: bool,
-    /// The span in which the task was submitted, if tracing is on.
-    parent_span: Option<tracing::Span>,
-    /// The span of the current attempt.
-    span: Mutex<Option<tracing::Span>>,
+    /// The task's spans, if tracing is on.
+    spans: Option<Box<Spans>>,
     /// Whether the task has been polled. Only then does it get its grace period when it is told to stop.
     has_begun: AtomicBool,
     /// The token that is cancelled when the task is told to stop. It is created on first use.
@@ -62,8 +61,7 @@ impl Default for Extra {
             times: Times::default(),
             holdings: Holdings::default(),
             is_placeholder: false,
-            parent_span: None,
-            span: Mutex::new(None),
+            spans: None,
             has_begun: AtomicBool::new(false),
             stop: OnceLock::new(),
             progress: Mutex::default(),
@@ -86,9 +84,9 @@ impl Extra {
         self.profile.as_ref()?.input_bytes()
     }
 
-    /// Remembers the current span as the parent of the task's spans.
-    pub(crate) fn trace(&mut self) {
-        self.parent_span = Some(tracing::Span::current());
+    /// Chooses the parent of the task's spans. `submitter` belongs to the task that this thread polls.
+    pub(crate) fn trace(&mut self, submitter: Option<&Self>) {
+        self.spans = Some(Box::new(Spans::new(submitter.and_then(|extra| extra.spans.as_deref()))));
     }
 
     /// Called before each poll. Records that the task has been polled, and enters the attempt's span if there is one.
@@ -96,8 +94,7 @@ impl Extra {
         if !self.has_begun.load(Ordering::Relaxed) {
             self.has_begun.store(true, Ordering::Relaxed);
         }
-        self.parent_span.as_ref()?;
-        lock(&self.span).clone().map(tracing::Span::entered)
+        self.spans.as_ref()?.enter()
     }
 
     /// Returns a token that is cancelled when the task is told to stop.
@@ -124,10 +121,9 @@ impl Extra {
     /// Counts one more attempt, and creates its span.
     pub(crate) fn begin_attempt(&self, id: TaskId, priority: Priority) {
         let attempt = self.attempt.fetch_add(1, Ordering::Relaxed) + 1;
-        if let Some(parent) = &self.parent_span {
+        if let Some(spans) = &self.spans {
             let kind = self.kind.as_ref().map(|kind| kind.name());
-            let span = tracing::info_span!(parent: parent, "task", %id, kind, %priority, attempt);
-            *lock(&self.span) = Some(span);
+            spans.begin_attempt(id, kind, priority, attempt);
         }
     }
 

@@ -7,6 +7,7 @@ mod admission;
 mod awaiting;
 mod blocking;
 mod callbacks;
+mod chains;
 mod dependencies;
 mod events;
 #[cfg(feature = "tower")]
