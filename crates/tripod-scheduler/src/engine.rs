@@ -21,6 +21,7 @@ pub(crate) mod callback;
 pub(crate) mod capacity_waiters;
 pub(crate) mod cell;
 pub(crate) mod clock;
+pub(crate) mod clock_hold;
 pub(crate) mod completion_ring;
 #[cfg(feature = "rayon")]
 pub(crate) mod compute_pool;

@@ -113,6 +113,10 @@ impl<T> Task<T> {
     /// Only [`shutdown`](crate::TaskScheduler::shutdown) waits for it. Unlike with `spawn_blocking`, the end of the
     /// runtime does not.
     ///
+    /// In a test, tokio's paused clock does not advance by itself while blocking or compute tasks run. Since a task may
+    /// be waiting for that clock, it advances again once no such task has begun or ended for 3 seconds of real time, or
+    /// after 12 seconds in all. Each time that happens, both times are halved.
+    ///
     /// # Examples
     /// ```
     /// # use tripod_scheduler::{Task, TaskScheduler};

@@ -66,6 +66,11 @@ impl BlockingPool {
         self.start_thread();
     }
 
+    /// Whether a task that the queue has started waits for its thread.
+    pub(crate) fn has_started(&self) -> bool {
+        !self.threads.lock().unwrap_or_else(PoisonError::into_inner).started.is_empty()
+    }
+
     pub(crate) fn take_started(&self) -> Option<Token> {
         self.threads.lock().unwrap_or_else(PoisonError::into_inner).started.pop()
     }

@@ -105,7 +105,13 @@ impl Clock {
     }
 }
 
-#[cfg(not(any(loom, miri)))]
+/// Like [`is_tokio_paused`], but takes only a few readings if tokio's clock shows the real time.
+pub(crate) fn has_tokio_stopped() -> bool {
+    let before = Instant::now();
+    let shown = tokio::time::Instant::now().into_std();
+    !(before..=Instant::now()).contains(&shown) && is_tokio_paused()
+}
+
 /// Whether tokio's clock is paused: it then returns the same time twice.
 fn is_tokio_paused() -> bool {
     let real = Instant::now();

@@ -12,7 +12,7 @@ type Job = Box<dyn FnOnce() + Send>;
 pub(crate) struct Jobs(OnceLock<Box<dyn Fn() -> Option<Job> + Send + Sync>>);
 
 impl Jobs {
-    /// Sets what each job does. Called once, when the scheduler is built.
+    /// Sets what each job does. Only the first call has an effect.
     pub(crate) fn set<S: Send + Sync + 'static>(&self, scheduler: &Arc<S>, work: fn(&S)) {
         let scheduler = Arc::downgrade(scheduler);
         let _ = self.0.set(Box::new(move || {

@@ -37,6 +37,7 @@ use crate::engine::callback::{Callback, CallbackThreads};
 use crate::engine::capacity_waiters::CapacityWaiters;
 use crate::engine::cell::{Ended, Finalized, TaskPtr, TaskRef, Token};
 use crate::engine::clock::Clock;
+use crate::engine::clock_hold::ClockHold;
 use crate::engine::completion_ring::CompletionRing;
 use crate::engine::driver_pool::DriverPool;
 use crate::engine::events::Events;
@@ -74,6 +75,13 @@ pub(crate) struct SchedulerState {
 }
 
 impl SchedulerState {
+    /// Whether a blocking or compute task could start now.
+    #[inline]
+    fn has_work_for_pools(&self) -> bool {
+        self.queue.startable(Executor::Blocking) != 0
+            || self.queue.startable(Executor::Compute) != 0
+    }
+
     /// When the alarm has to go off next.
     fn next_tick_ns(&self) -> u64 {
         self.queue.next_tick_ns().unwrap_or(NEVER).min(self.review_ns)
@@ -104,6 +112,7 @@ pub(crate) struct Shared {
     pub(crate) drivers: DriverPool,
     pub(crate) blocking_pool: BlockingPool,
     pub(crate) clock: Clock,
+    clock_hold: ClockHold,
     pub(crate) telemetry: Telemetry,
     pub(crate) admission: Admission,
     pub(crate) watchdog: Watchdog,
@@ -211,6 +220,7 @@ impl Shared {
             drivers: DriverPool::new(parts.drivers, parts.runtime.clone()),
             blocking_pool: parts.blocking_pool,
             clock: Clock::new(),
+            clock_hold: ClockHold::default(),
             telemetry: parts.telemetry,
             admission: parts.admission,
             watchdog: parts.watchdog,
@@ -335,8 +345,7 @@ impl Shared {
             self.apply_effects(state, now, deferred);
             deferred.wakes |= self.publish(state);
         }
-        deferred.wakes_pools |= state.queue.startable(Executor::Blocking) != 0
-            || state.queue.startable(Executor::Compute) != 0;
+        deferred.wakes_pools |= state.has_work_for_pools();
         let next = state.next_tick_ns();
         if next < state.alarm_ns {
             state.alarm_ns = next;
@@ -523,7 +532,10 @@ impl Shared {
             if let Some(token) = self.begin(&start) {
                 match executor {
                     Executor::Driver => self.wake(token),
-                    _ => self.blocking_pool.run(token),
+                    _ => {
+                        self.blocking_pool.run(token);
+                        self.clock_hold.begin(&self.runtime);
+                    }
                 }
             }
         }
@@ -551,6 +563,7 @@ impl Shared {
             self.admission.review_soon();
         }
         if std::mem::take(&mut deferred.wakes_pools) {
+            self.clock_hold.begin(&self.runtime);
             self.blocking_pool.wake();
             #[cfg(feature = "rayon")]
             self.compute_pool.wake();

@@ -21,6 +21,7 @@ mod memory_waits;
 mod observability;
 mod order;
 mod panics;
+mod paused_clock;
 mod polls;
 mod replay;
 mod retries;

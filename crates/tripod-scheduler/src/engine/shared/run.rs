@@ -5,11 +5,13 @@ use std::panic::Location;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::runtime::RuntimeFlavor;
 use tripod_model::Priority;
 
 use super::Shared;
 use crate::api::stats::LongPoll;
 use crate::engine::cell::{PollOutcome, TaskPtr, TaskRef, Token};
+use crate::engine::clock::has_tokio_stopped;
 use crate::engine::kind::Kind;
 use crate::engine::termination::Tally;
 use crate::queue::drain::Drain;
@@ -88,11 +90,31 @@ impl Shared {
     pub(crate) fn run_blocking_tasks(&self) {
         let _runtime = self.runtime.enter();
         while self.blocking_pool.wait() {
-            while let Some(token) = self.blocking_pool.take_started() {
-                self.call(token);
-            }
+            while self.run_started() {}
             while self.run_at(Executor::Blocking) {}
         }
+    }
+
+    /// Runs one blocking task that the queue has already started; false if there is none.
+    fn run_started(&self) -> bool {
+        let _work = self.clock_hold.work();
+        let Some(token) = self.blocking_pool.take_started() else { return false };
+        self.call(token);
+        true
+    }
+
+    /// If tokio's clock is paused, lets blocking and compute tasks hold it from now on. A test can pause the clock at any
+    /// time, but only in a runtime with one thread.
+    pub(super) fn notice_paused_clock(self: &Arc<Self>) {
+        if self.runtime.runtime_flavor() == RuntimeFlavor::CurrentThread && has_tokio_stopped() {
+            self.clock_hold.jobs.set(self, Self::hold_clock);
+            self.clock_hold.enable();
+        }
+    }
+
+    fn hold_clock(&self) {
+        self.clock_hold
+            .hold(|| self.blocking_pool.has_started() || self.state().has_work_for_pools());
     }
 
     /// Runs compute tasks on this thread, until none can start.
@@ -104,6 +126,7 @@ impl Shared {
 
     /// Runs one task on a thread of a pool; false if none can start.
     fn run_at(&self, executor: Executor) -> bool {
+        let _work = self.clock_hold.work();
         let mut starts = Vec::new();
         self.change(|state, now| {
             let super::SchedulerState { queue, effects, .. } = state;
@@ -259,6 +282,7 @@ impl Shared {
     /// Cancels all tasks because the runtime ends, and drops the futures of the async ones. A task that is being polled
     /// is dropped after that poll.
     fn end_with_runtime(&self) {
+        self.clock_hold.end();
         if self.termination.is_over() {
             return;
         }

@@ -140,6 +140,9 @@ impl Shared {
     ) -> Result<HandleRef<T>, (Refusal, NewTask<T>)> {
         let is_plain = cold.is_none() && executor == Executor::Driver && self.learner.is_none();
         let priority = new_task.priority();
+        if executor != Executor::Driver {
+            self.notice_paused_clock();
+        }
         // SAFETY: the task is accepted or refused below.
         unsafe { new_task.offer(self) };
         let mut state = self.state_with_submissions();
