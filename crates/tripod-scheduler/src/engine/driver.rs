@@ -183,8 +183,11 @@ impl Driver {
                 if self.shared.work(Ordering::SeqCst) != 0 {
                     continue;
                 }
-                // Call a stand-in, because the poll may take a long time and the other driver may have left more tasks.
-                return self.steal().inspect(|_| self.shared.drivers.call_stand_in());
+                // Call for help, because the poll may take a long time and the other driver may have left more tasks.
+                return self.steal().inspect(|_| {
+                    self.shared.drivers.call_stand_in();
+                    self.shared.wake_for_work();
+                });
             }
             let row = self.turns.pick(own | shared);
             if own & (1 << row) == 0 {

@@ -15,6 +15,8 @@ mod memory;
 mod query;
 mod run;
 mod submit;
+#[cfg(all(test, not(loom)))]
+mod tests;
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -495,7 +497,7 @@ impl Shared {
             self.report_end(finalized.task(), outcome, || finalized.error());
             drop(finalized);
         }
-        if deferred.wakes {
+        if std::mem::take(&mut deferred.wakes) {
             self.drivers.wake_one();
         }
         if deferred.has_rare_actions() {
