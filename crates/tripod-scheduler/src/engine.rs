@@ -39,6 +39,7 @@ pub(crate) mod kind;
 pub(crate) mod model;
 pub(crate) mod panics;
 pub(crate) mod patrol;
+pub(crate) mod permit_watch;
 pub(crate) mod retry_budget;
 pub(crate) mod run_queue;
 pub(crate) mod shared;

@@ -187,10 +187,13 @@ struct ExecutorQueue {
     emergencies: u32,
     /// How many started tasks have lent their permit, and so do not count in `running`.
     lent: u32,
+    /// How often a task has started while an ordinary permit was free; may wrap.
+    taken: u32,
 }
 
 impl ExecutorQueue {
     fn enter(&mut self, priority: Priority) {
+        self.taken = self.taken.wrapping_add(u32::from(self.has_permit()));
         self.running += 1;
         self.urgent += u32::from(priority >= self.urgent_from);
         self.emergencies += u32::from(priority == Priority::Emergency);
@@ -273,6 +276,7 @@ impl<P: Copy> Queue<P> {
             urgent: 0,
             emergencies: 0,
             lent: 0,
+            taken: 0,
         };
         let mut executors = rules.permits.map(executor_queue);
         if rules.is_urgent_unlimited {

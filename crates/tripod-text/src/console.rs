@@ -39,6 +39,11 @@ pub fn start_log(format: LogFormat, level: LevelFilter) {
     if !filter.to_string().contains("openraft") {
         filter = filter.add_directive("openraft=off".parse().expect("it is a directive"));
     }
+    // Commands often wait long for a job slot, and the scheduler's advice is for users of the library.
+    if !filter.to_string().contains("tripod_scheduler::concurrency") {
+        let directive = "tripod_scheduler::concurrency=off";
+        filter = filter.add_directive(directive.parse().expect("it is a directive"));
+    }
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(|| outbox::Stderr)

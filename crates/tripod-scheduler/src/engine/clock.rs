@@ -70,6 +70,12 @@ impl Clock {
         }
     }
 
+    /// Whether the time comes from tokio's clock, because that was found paused.
+    #[inline]
+    pub(crate) fn follows_tokio(&self) -> bool {
+        matches!(self.source, TimeSource::Tokio) || self.is_paused.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn instant(&self, ns: u64) -> Instant {
         self.epoch.checked_add(Duration::from_nanos(ns)).unwrap_or(self.epoch)
     }

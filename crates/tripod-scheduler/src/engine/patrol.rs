@@ -1,7 +1,8 @@
 //! The watchdog's thread, which does the work that a blocked worker cannot do.
 //!
 //! The thread makes the [watchdog](super::watchdog) check for long polls, and reports them. It also measures the heap of
-//! blocking tasks, and updates the metric series of single tasks. It sleeps while nothing is polled.
+//! blocking tasks, and updates the metric series of single tasks. It warns if the line for permits stands still.
+//! It sleeps while nothing is polled.
 
 use std::collections::HashMap;
 use std::panic::Location;
@@ -52,8 +53,14 @@ fn watch(shared: &Weak<Shared>) {
             let _runtime = shared.runtime.enter();
             rounds.tick(&shared)
         };
+        let looks = sleeps || rounds.ticks.is_multiple_of(IDLE_TICKS);
+        let next_look = if looks { shared.patrol_permits() } else { None };
         drop(shared);
-        if sleeps { std::thread::park() } else { std::thread::sleep(TICK) }
+        match (sleeps, next_look) {
+            (true, Some(time)) => std::thread::park_timeout(time),
+            (true, None) => std::thread::park(),
+            (false, _) => std::thread::sleep(TICK),
+        }
     }
 }
 

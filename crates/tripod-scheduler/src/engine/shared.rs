@@ -12,6 +12,7 @@ mod drive;
 mod gauges;
 mod kinds;
 mod memory;
+mod permits;
 mod query;
 mod run;
 mod submit;
@@ -45,6 +46,7 @@ use crate::engine::driver_pool::DriverPool;
 use crate::engine::events::Events;
 use crate::engine::inbox::{Inbox, Submission};
 use crate::engine::kind::Kind;
+use crate::engine::permit_watch::PermitWatch;
 use crate::engine::telemetry::Telemetry;
 use crate::engine::termination::{Tally, Termination};
 use crate::engine::user_values::UserValues;
@@ -74,6 +76,9 @@ pub(crate) struct SchedulerState {
     pub(crate) gives_back: bool,
     /// When the memory requester has to run again.
     pub(crate) review_ns: u64,
+    permit_watch: PermitWatch,
+    /// When the alarm has to go off for the `permit_watch`; never on a real clock.
+    permit_alarm_ns: u64,
 }
 
 impl SchedulerState {
@@ -86,7 +91,7 @@ impl SchedulerState {
 
     /// When the alarm has to go off next.
     fn next_tick_ns(&self) -> u64 {
-        self.queue.next_tick_ns().unwrap_or(NEVER).min(self.review_ns)
+        self.queue.next_tick_ns().unwrap_or(NEVER).min(self.review_ns).min(self.permit_alarm_ns)
     }
 }
 
@@ -210,6 +215,8 @@ impl Shared {
             alarm_ns: NEVER,
             gives_back: false,
             review_ns: NEVER,
+            permit_watch: PermitWatch::default(),
+            permit_alarm_ns: NEVER,
         };
         Self {
             state: CachePadded(Mutex::new(state)),
@@ -348,6 +355,7 @@ impl Shared {
             deferred.wakes |= self.publish(state);
         }
         deferred.wakes_pools |= state.has_work_for_pools();
+        self.watch_permits(state, now);
         let next = state.next_tick_ns();
         if next < state.alarm_ns {
             state.alarm_ns = next;

@@ -59,6 +59,11 @@ impl Loans {
         self.awaiters.is_empty() && self.borrowers.is_empty() && self.families.is_empty()
     }
 
+    /// Whether a task has lent the permit of its executor, or has given it up.
+    pub(super) fn has_lent_permit(&self, id: TaskId) -> bool {
+        self.borrowers.contains_key(&(id, Permit::Executor))
+    }
+
     pub(super) fn is_awaited(&self, id: TaskId) -> bool {
         self.awaiters.contains_key(&id)
     }

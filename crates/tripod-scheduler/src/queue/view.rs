@@ -249,6 +249,30 @@ impl<P: Copy> Queue<P> {
         self.stopping as usize
     }
 
+    /// Returns how many async tasks may run.
+    pub(crate) fn concurrency(&self) -> u32 {
+        self.executors[Executor::Driver as usize].permits
+    }
+
+    /// If async tasks wait for a permit, returns a number that changes whenever their line moves.
+    #[inline]
+    pub(crate) fn permit_line(&self) -> Option<u32> {
+        let drivers = &self.executors[Executor::Driver as usize];
+        (!drivers.has_permit() && drivers.ready.occupied() != 0).then_some(drivers.taken)
+    }
+
+    /// Returns the async tasks that run, and have not lent their permit.
+    pub(crate) fn permit_holders(&self) -> impl Iterator<Item = TaskId> {
+        let running = (0..self.slots.len()).filter(|&slot| {
+            self.slots.get(slot).is_some_and(|entry| {
+                entry.payload.is_some()
+                    && !entry.state.is_waiting()
+                    && entry.executor == Executor::Driver
+            })
+        });
+        running.map(|slot| self.slots.id(slot)).filter(|&id| !self.loans.has_lent_permit(id))
+    }
+
     /// Returns the share of an executor's permits that are in use, from 0 to 1.
     pub(crate) fn saturation(&self, executor: Executor) -> f64 {
         let executor_queue = &self.executors[executor as usize];

@@ -22,6 +22,7 @@ mod observability;
 mod order;
 mod panics;
 mod paused_clock;
+mod permit_waits;
 mod polls;
 mod replay;
 mod retries;

@@ -170,6 +170,9 @@ impl Shared {
 
     /// Fires the timers that are due.
     pub(crate) fn tick(&self) {
+        if self.clock.follows_tokio() {
+            self.report_permits();
+        }
         let is_review_due = self.change(|state, now| {
             state.alarm_ns = NEVER;
             let super::SchedulerState { queue, effects, review_ns, .. } = state;
