@@ -3,7 +3,7 @@
 //! Reservations wait in one *line*, and the buffers of each budget in another. Within a line, the order is priority,
 //! then arrival. A request may pass earlier requests of another line if it leaves them room. That is the case if they
 //! would still fit once their own line has released its memory. If a request keeps waiting under this rule, the [turns]
-//! alternately tighten and relax the order.
+//! alternately tighten and relax the order. Within a line, only a small buffer can [pass](passing) others.
 //!
 //! A request that does not fit holds back others only within the budget that is too full for it. So a full child does not stop
 //! its siblings.
@@ -14,10 +14,12 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::ledger::{Ledger, NodeId, ROOT};
+use passing::Passing;
 use turns::{PassingRule, Turns};
 
 #[cfg(test)]
 mod model;
+pub(crate) mod passing;
 #[cfg(test)]
 mod tests;
 pub(crate) mod turns;
@@ -52,6 +54,8 @@ pub(crate) struct Supply<'a> {
     pub(crate) idle_bytes: u64,
     /// Whether a size class has a free slot.
     pub(crate) has_slot: &'a dyn Fn(usize) -> bool,
+    /// The most bytes that buffers of a size class and of all smaller classes hold.
+    pub(crate) held_up_to: &'a dyn Fn(usize) -> u64,
 }
 
 /// Which of the waiting requests get memory next.
@@ -80,6 +84,7 @@ pub(crate) struct Queue<W> {
     /// they fit.
     urged: BTreeSet<Ticket>,
     arrivals: u64,
+    polls: u64,
     turns: Turns,
 }
 
@@ -91,6 +96,7 @@ pub(crate) struct Waiter<W> {
     /// a budget.
     seen_ns: Option<u64>,
     first_since_ns: Option<u64>,
+    passing: Passing,
 }
 
 impl Request {
@@ -167,7 +173,7 @@ impl Plan {
 impl<W> Default for Queue<W> {
     fn default() -> Self {
         let (waiters, lists, heads, urged, turns) = Default::default();
-        Self { waiters, lists, heads, urged, arrivals: 0, turns }
+        Self { waiters, lists, heads, urged, arrivals: 0, polls: 0, turns }
     }
 }
 
@@ -272,7 +278,16 @@ impl<W> Queue<W> {
     pub(crate) fn push(&mut self, request: Request, priority: u8, data: W) -> Ticket {
         let ticket = Ticket { priority: Reverse(priority), arrival: self.arrivals };
         self.arrivals += 1;
-        self.waiters.insert(ticket, Waiter { request, data, seen_ns: None, first_since_ns: None });
+        self.waiters.insert(
+            ticket,
+            Waiter {
+                request,
+                data,
+                seen_ns: None,
+                first_since_ns: None,
+                passing: Passing::default(),
+            },
+        );
         self.set_listed(ticket, true);
         ticket
     }
@@ -310,7 +325,10 @@ impl<W> Queue<W> {
         if self.turns.unpolled.remove(&ticket).is_some() {
             self.set_listed(ticket, true);
         }
-        self.waiters.get_mut(&ticket).map(|waiter| &mut waiter.data)
+        let waiter = self.waiters.get_mut(&ticket)?;
+        self.polls += 1;
+        waiter.passing.polled_at = self.polls;
+        Some(&mut waiter.data)
     }
 
     pub(crate) fn request(&self, ticket: Ticket) -> Option<Request> {

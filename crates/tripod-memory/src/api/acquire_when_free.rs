@@ -17,7 +17,8 @@ use crate::engine::waiters::Failure;
 /// says when they pass other requests. A request needs no new memory if its size class has a free slot.
 ///
 /// The future takes its memory only when it is polled. If it is woken and not polled within a second, later requests pass
-/// it until its next poll.
+/// it until its next poll. A smaller buffer of the same priority passes such futures at once, if it leaves room for
+/// them. So the body of a loop over a buffered stream does not wait behind the requests of that stream.
 ///
 /// # Cancel-safety
 /// The future can be dropped at any time; the next request then has its turn.

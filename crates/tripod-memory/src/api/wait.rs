@@ -40,7 +40,12 @@ impl Wait {
         let Some(ticket) = ticket else { return Poll::Ready(Ok(())) };
         self.stage = Stage::Queued(request, ticket);
         match engine.poll_ticket(ticket, waker) {
-            Progress::Waiting => Poll::Pending,
+            Progress::Waiting => {
+                if request.is_buffer() {
+                    engine.probe_line(ticket);
+                }
+                Poll::Pending
+            }
             Progress::Next => Poll::Ready(Ok(())),
             Progress::Failed(failure) => {
                 self.stage = Stage::Done;

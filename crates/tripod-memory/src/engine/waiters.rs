@@ -12,6 +12,7 @@ use super::record::Waits;
 use super::{Engine, Size, State};
 use crate::accounting::classes::NO_CLASS;
 use crate::accounting::ledger::{Charge, NodeId, ROOT, Refusal};
+use crate::accounting::queue::passing::Step;
 use crate::accounting::queue::{Plan, Queue, Request, Supply, Ticket};
 use crate::sync::{AtomicBool, Ordering};
 
@@ -148,6 +149,26 @@ impl Engine {
         Progress::Waiting
     }
 
+    /// Lets a buffer request that keeps waiting try to [pass](crate::accounting::queue::passing) within its line. Its
+    /// future is woken for each further step.
+    pub(crate) fn probe_line(&self, ticket: Ticket) {
+        let mut state = self.lock();
+        // While a line waits at a full child, threads keep their caches, which may be all that is in the way.
+        let reclaims = !state.waiting.is_root_short
+            && state.with_queue(|queue, supply| queue.is_short_only_at_root(ticket, supply));
+        if reclaims {
+            state = self.hold_caches(state);
+            self.empty_depots(&mut state);
+            state.holds -= 1;
+        }
+        match state.with_queue(|queue, supply| queue.probe(ticket, supply)) {
+            Step::Wait if !reclaims => return,
+            Step::Wake(tickets) => tickets.into_iter().for_each(|ticket| state.wake_buffer(ticket)),
+            Step::Wait | Step::Pass => {}
+        }
+        self.finish(state);
+    }
+
     /// Ends a waiting request's attempt to acquire its buffer, and lets the queue serve the next requests. If `is_done`
     /// is false, the request keeps its place in the queue.
     pub(crate) fn end_taking(&self, ticket: Ticket, is_done: bool) {
@@ -184,10 +205,16 @@ impl State {
                 && self.arenas[class].sums().free_slots > 0
                 && self.ledger.excess(ROOT) == 0
         };
+        let held_up_to = |class: usize| {
+            let Some(arenas) = self.arenas.get(..=class) else { return u64::MAX };
+            let sums = arenas.iter().map(|arena| arena.sums());
+            sums.map(|sums| sums.committed_bytes.saturating_sub(sums.reclaimable_bytes)).sum()
+        };
         let supply = Supply {
             ledger: &self.ledger,
             idle_bytes: self.reclaimable_bytes(),
             has_slot: &has_slot,
+            held_up_to: &held_up_to,
         };
         decide(&mut self.waiting.queue, supply)
     }

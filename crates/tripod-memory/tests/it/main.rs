@@ -31,6 +31,7 @@ mod object_pool;
 mod overdrafts;
 mod own_process;
 mod page_sizes;
+mod passing;
 mod pitfalls;
 mod portable;
 mod pressure;

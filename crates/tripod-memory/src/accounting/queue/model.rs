@@ -2,6 +2,7 @@
 
 use proptest::prelude::*;
 
+use super::passing::Step;
 use super::turns::TURN_NS;
 use super::*;
 use crate::accounting::ledger::Charge;
@@ -19,6 +20,10 @@ pub(super) struct World {
     pub(super) queue: Queue<()>,
     pub(super) plan: Plan,
     ticks: u64,
+    /// Whether a future that probes is polled again before those that it has woken, as can happen with several threads.
+    is_hasty: bool,
+    /// For each request, the bytes that have passed it within its line.
+    passed_bytes: BTreeMap<Ticket, u64>,
 }
 
 pub(super) fn request(node: NodeId, is_buffer: bool, bytes: u64) -> Request {
@@ -26,7 +31,7 @@ pub(super) fn request(node: NodeId, is_buffer: bool, bytes: u64) -> Request {
 }
 
 pub(super) fn supply(ledger: &Ledger) -> Supply<'_> {
-    Supply { ledger, idle_bytes: 0, has_slot: &|_| false }
+    Supply { ledger, idle_bytes: 0, has_slot: &|_| false, held_up_to: &|_| u64::MAX }
 }
 
 impl World {
@@ -35,7 +40,14 @@ impl World {
         for (node, parent) in [(A, ROOT), (AA, A), (B, ROOT)] {
             assert_eq!(ledger.add_node(parent, LIMITS[node]), node);
         }
-        Self { ledger, queue: Queue::default(), plan: Plan::default(), ticks: 0 }
+        Self {
+            ledger,
+            queue: Queue::default(),
+            plan: Plan::default(),
+            ticks: 0,
+            is_hasty: false,
+            passed_bytes: BTreeMap::new(),
+        }
     }
 
     pub(super) fn ask(&mut self, request: Request, priority: u8) -> Ticket {
@@ -49,11 +61,26 @@ impl World {
     pub(super) fn poll(&mut self, ticket: Ticket) -> bool {
         self.queue.note_polled(ticket);
         self.settle();
+        if !self.plan.called.contains(&ticket) {
+            self.probe(ticket);
+        }
         if self.plan.called.contains(&ticket) {
             self.serve(ticket);
             self.settle();
         }
         self.queue.request(ticket).is_none()
+    }
+
+    fn probe(&mut self, ticket: Ticket) {
+        while let Step::Wake(tickets) = self.queue.probe(ticket, supply(&self.ledger)) {
+            for woken in tickets {
+                self.queue.note_woken(woken);
+                if woken == ticket || !self.is_hasty {
+                    self.queue.note_polled(woken);
+                }
+            }
+        }
+        self.settle();
     }
 
     pub(super) fn release(&mut self, Request { node, bytes, class, .. }: Request) {
@@ -85,12 +112,14 @@ impl World {
     fn serve(&mut self, ticket: Ticket) {
         let Request { node, bytes, class, .. } =
             self.queue.serve(ticket, &self.ledger).unwrap().request;
-        let mut earlier =
+        let earlier =
             self.queue.requests().filter(|(it, _)| *it < ticket && !self.queue.is_set_aside(*it));
-        assert!(
-            !earlier.any(|(_, it)| (it.node, it.class) == (node, class)),
-            "it has passed its own line"
-        );
+        for (passed, request) in earlier.filter(|(_, it)| (it.node, it.class) == (node, class)) {
+            assert!(self.is_hasty && request.is_buffer(), "it has passed its own line");
+            let passed_bytes = self.passed_bytes.entry(passed).or_default();
+            *passed_bytes += bytes;
+            assert!(*passed_bytes + request.bytes <= LIMITS[node], "it leaves no room");
+        }
         let taken = match class {
             None => self.ledger.take(Charge::Reserved, node, bytes),
             Some(_) => self.ledger.commit(bytes).and(self.ledger.take(
@@ -168,6 +197,13 @@ proptest! {
     #[test]
     fn every_request_that_fits_is_served(clients in prop::collection::vec(plain_client(), 2..12), cache in any::<Option<bool>>()) {
         let mut world = World::new();
+        cache.map(|is_buffer| world.ask(request(ROOT, is_buffer, 40), 0));
+        prop_assert!(all_go_on(world, clients), "a client starves");
+    }
+
+    #[test]
+    fn buffers_that_pass_in_their_line_starve_nobody(clients in prop::collection::vec(plain_client(), 2..12), cache in any::<Option<bool>>()) {
+        let mut world = World { is_hasty: true, ..World::new() };
         cache.map(|is_buffer| world.ask(request(ROOT, is_buffer, 40), 0));
         prop_assert!(all_go_on(world, clients), "a client starves");
     }

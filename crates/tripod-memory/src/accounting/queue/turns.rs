@@ -122,6 +122,11 @@ impl Turns {
         self.of_budget.get(&node).map_or(PassingRule::Usual, Turn::order)
     }
 
+    /// Whether the first request at a budget has waited long enough for the lines to take turns.
+    pub(super) fn have_begun(&self, node: NodeId) -> bool {
+        self.of_budget.get(&node).is_some_and(|turn| turn.age_ns >= TURN_NS)
+    }
+
     pub(super) fn note_served(&mut self, node: NodeId, ticket: Ticket) {
         let is_first = |turn: &&mut Turn| turn.first.is_some_and(|(first, _)| first == ticket);
         self.of_budget.get_mut(&node).filter(is_first).into_iter().for_each(Turn::restart);
