@@ -3,6 +3,7 @@
 pub(crate) mod acquire_when_free;
 #[cfg(feature = "allocator-api2")]
 pub(crate) mod allocator;
+mod block_on;
 pub(crate) mod budget;
 pub(crate) mod buffer;
 pub(crate) mod counting;

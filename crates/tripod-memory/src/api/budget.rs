@@ -300,6 +300,41 @@ impl Budget {
         Reserve::new(self.clone(), bytes)
     }
 
+    /// Reserves `bytes`, and blocks the thread until they are free. It needs no async runtime.
+    ///
+    /// The request waits in the same line as those of [`reserve`](Self::reserve). For a priority, use [`Reserve::wait`].
+    ///
+    /// # Deadlocks
+    /// Do not call this in async code: the task that holds the memory may need the blocked thread.
+    ///
+    /// In a rayon job, do not start parallel work (`par_iter`, `join`, `scope`, or a library that uses them) while you hold
+    /// a reservation. A thread that waits for such work runs other jobs meanwhile. If one of them blocks here, it may wait
+    /// for memory that its own thread holds. Instead, reserve on a thread outside the pool, and move the reservation into
+    /// the job. A [`stall_timeout`](crate::MemoryManagerBuilder::stall_timeout) turns such a deadlock into an error.
+    ///
+    /// # Errors
+    /// The same as for [`Reserve`](Reserve#output).
+    ///
+    /// # Examples
+    /// ```
+    /// # use tripod_memory::MemoryManager;
+    /// let memory = MemoryManager::builder().budget_bytes(1000).build()?;
+    /// let images = memory.budget("images").create()?;
+    /// std::thread::scope(|scope| {
+    ///     for bytes in [600, 700, 200] {
+    ///         // A thread starts only when there is room for its work.
+    ///         let reservation = images.reserve_blocking(bytes)?;
+    ///         scope.spawn(move || vec![0_u8; reservation.bytes() as usize].len());
+    ///     }
+    ///     Ok::<(), tripod_memory::ReserveError>(())
+    /// })?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[cfg_attr(debug_assertions, track_caller)]
+    pub fn reserve_blocking(&self, bytes: u64) -> Result<Reservation, ReserveError> {
+        self.reserve(bytes).wait()
+    }
+
     /// Reserves `bytes` if [`reserve`](Self::reserve) would not have to wait.
     ///
     /// It fails while an earlier request waits for room in a budget that this one needs too, even if there is enough

@@ -222,6 +222,26 @@ impl MemoryManager {
         self.root.reserve(bytes)
     }
 
+    /// Reserves `bytes` of the root budget, and blocks the thread until they are free. [`Budget::reserve_blocking`] says
+    /// how to avoid deadlocks with rayon and async code.
+    ///
+    /// # Errors
+    /// The same as for [`Reserve`](Reserve#output).
+    ///
+    /// # Examples
+    /// ```
+    /// # use tripod_memory::MemoryManager;
+    /// let memory = MemoryManager::builder().budget_bytes(1000).build()?;
+    /// let first = memory.reserve_blocking(800)?;
+    /// std::thread::spawn(move || drop(first));
+    /// assert_eq!(memory.reserve_blocking(600)?.bytes(), 600);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[cfg_attr(debug_assertions, track_caller)]
+    pub fn reserve_blocking(&self, bytes: u64) -> Result<Reservation, ReserveError> {
+        self.reserve(bytes).wait()
+    }
+
     /// Reserves `bytes` of the root budget if [`reserve`](Self::reserve) would not have to wait.
     ///
     /// # Errors

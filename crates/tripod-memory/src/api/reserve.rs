@@ -7,6 +7,7 @@ use std::task::{Context, Poll, ready};
 
 use crate::accounting::classes::NO_CLASS;
 use crate::accounting::queue::Request;
+use crate::api::block_on::block_on;
 use crate::api::budget::Budget;
 use crate::api::buffer::{AcquireError, Buffer};
 use crate::api::wait::{Stage, Wait};
@@ -107,6 +108,27 @@ impl Reserve {
     pub fn priority(mut self, priority: u8) -> Self {
         self.wait.priority = priority;
         self
+    }
+
+    /// Blocks the thread until the bytes are reserved. This is [`Budget::reserve_blocking`] for a request with a
+    /// [priority](Self::priority), and needs the same care.
+    ///
+    /// # Errors
+    /// The same as [for the future](Self#output).
+    ///
+    /// # Panics
+    /// If the future has already completed.
+    ///
+    /// # Examples
+    /// ```
+    /// # use tripod_memory::MemoryManager;
+    /// let memory = MemoryManager::builder().budget_bytes(1000).build()?;
+    /// let urgent = memory.reserve(600).priority(9).wait()?;
+    /// assert_eq!(urgent.bytes(), 600);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn wait(self) -> Result<Reservation, ReserveError> {
+        block_on(self)
     }
 }
 

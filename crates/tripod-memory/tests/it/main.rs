@@ -11,6 +11,7 @@
 mod acquire;
 #[cfg(feature = "allocator-api2")]
 mod allocator;
+mod blocking;
 mod budgets;
 mod bytes;
 mod classes;
