@@ -141,7 +141,7 @@ pub fn service(budget_mib: u32) -> Result<Router> {
 mod tests {
     #[test]
     fn the_guide_shows_this_cache() {
-        let guide = include_str!("../../../docs/guide/waiting.md");
+        let guide = include_str!("../../../docs/reference/heap.md");
         let example = guide.split("```").find_map(|block| block.strip_prefix("rust\n")).unwrap();
         assert!(include_str!("shop.rs").contains(example));
     }

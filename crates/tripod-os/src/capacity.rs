@@ -93,16 +93,12 @@ impl Memory {
 
     /// The free swap space that this process may use, within the limits of its control groups (version 2).
     pub fn free_swap_bytes(&self) -> u64 {
-        let left = |group: &Cgroup| {
-            let limit_bytes = group.read_bytes("memory.swap.max")?;
-            Some(limit_bytes.saturating_sub(group.read_bytes("memory.swap.current")?))
-        };
         // In version 1, several settings can bar a group from swap, so none is counted on.
         let is_barred = self.groups.iter().any(|group| group.version == Version::V1);
         if is_barred {
             0
         } else {
-            self.groups.iter().filter_map(left).fold(free_swap_bytes(), u64::min)
+            self.groups.iter().filter_map(Cgroup::free_swap_bytes).fold(free_swap_bytes(), u64::min)
         }
     }
 
@@ -153,11 +149,6 @@ impl Machine {
         } else {
             kernel_file::kibibytes(&kernel_file::read("/proc/meminfo").ok()?, "MemTotal:")?
         };
-        let zfs = kernel_file::read("/proc/spl/kstat/zfs/arcstats").unwrap_or_default();
-        let of_zfs = |key| {
-            let row = zfs.lines().find_map(|row| row.strip_prefix(key));
-            row.and_then(|row| row.rsplit(' ').next()?.parse::<u64>().ok()).unwrap_or(0)
-        };
         let free_swap_bytes = if cfg!(target_os = "macos") {
             // macOS adds swap until the disk is full. Assume that swap can grow to the size of the memory.
             total_bytes.saturating_sub(memory_by_sysinfo()?.used_swap())
@@ -167,7 +158,7 @@ impl Machine {
         Some(Self {
             total_bytes,
             free_swap_bytes,
-            hidden_cache_bytes: of_zfs("size ").saturating_sub(of_zfs("c_min ")),
+            hidden_cache_bytes: crate::headroom::zfs_cache_bytes(Path::new("/")),
         })
     }
 

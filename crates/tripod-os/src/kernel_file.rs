@@ -26,7 +26,6 @@ pub(crate) fn read(path: impl AsRef<Path>) -> io::Result<String> {
 }
 
 /// The bytes of a line such as `Pss:   123 kB`, whose start is `key`.
-#[cfg(feature = "program")]
 pub(crate) fn kibibytes(text: &str, key: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(key))?;
     Some(line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()? * 1024)

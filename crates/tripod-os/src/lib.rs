@@ -33,6 +33,7 @@ pub mod portable;
 pub mod cgroup;
 pub mod disk;
 pub mod fast_clock;
+pub mod headroom;
 pub mod host;
 mod kernel_file;
 #[cfg(feature = "memory")]

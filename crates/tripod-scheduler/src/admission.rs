@@ -12,6 +12,7 @@ mod holdings;
 mod report;
 mod requester;
 mod task_heap;
+mod timeout;
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -20,7 +21,7 @@ use tripod_memory::Budget;
 use tripod_memory::heap::uncounted;
 use tripod_memory::watch::QueueOf;
 
-use crate::api::error::SubmitError;
+use crate::api::error::{SubmitError, TaskError};
 use crate::heap::{Attempt, Awaits, Heap, Sort, TaskFacts};
 use crate::queue::{Cause, NEVER, Start, TaskId};
 use deadlocks::Waits;
@@ -125,9 +126,19 @@ impl Admission {
         else {
             return poll(cx);
         };
-        // Never pause a task that has to stop, because it frees its memory only by continuing.
-        let pause_at = || (!task.is_stopping()).then(|| engine.now_ns());
-        let Some(result) = heap.poll(&attempt, pause_at, cx, poll) else { return Poll::Pending };
+        let resumed = |cx: &mut Context<'_>| {
+            timeout::resume(engine, task);
+            poll(cx)
+        };
+        let Some(result) = heap.poll(&attempt, task.is_stopping(), engine.now_ns(), cx, resumed)
+        else {
+            if heap.is_at_ceiling() {
+                timeout::resume(engine, task);
+            } else if attempt.is_paused() {
+                timeout::suspend(engine, task, cx);
+            }
+            return Poll::Pending;
+        };
         measure(engine, heap, task, &attempt, result.is_pending());
         result
     }
@@ -178,7 +189,10 @@ impl Admission {
                 review.started.iter().for_each(|it| queue.got_heap(now, it.task.id));
             });
         }
-        review.resumed.iter().for_each(|attempt| engine.resume(attempt));
+        review.woken.iter().for_each(|attempt| engine.resume(attempt));
+        if let Some((attempt, needed_bytes)) = review.hopeless {
+            fail_at_ceiling(engine, &attempt, needed_bytes);
+        }
         review.next_ns.unwrap_or(NEVER)
     }
 
@@ -210,6 +224,9 @@ fn open_attempt<P>(
         },
         is_given: given_bytes > 0,
         size_bytes: task.input_bytes(),
+        has_effects: of_task.has_effects,
+        is_of_batch: task.holdings().is_some_and(Holdings::is_of_batch),
+        has_deadline: task.has_deadline() || (of_task.is_timed_in_pauses && task.has_timeout()),
     };
     let attempt = heap.open(identity, start.priority, class.flatten(), of_task.route.as_deref());
     of_task.begin(Arc::clone(&attempt));
@@ -233,6 +250,22 @@ fn return_for_heap(engine: &impl Engine, heap: &Heap, attempt: &Attempt) -> bool
     })
 }
 
+/// Ends a waiting task whose need the container or the machine cannot hold.
+fn fail_at_ceiling(engine: &impl Engine, attempt: &Attempt, needed_bytes: u64) {
+    let id = attempt.task.id;
+    tracing::error!(task = %id, needed_bytes, "a task fails, because the container or the machine cannot hold its heap");
+    if !attempt.is_paused() {
+        return engine.change_queue(|queue, now, effects| {
+            queue.refuse_memory(now, id, Cause::Stalled(needed_bytes), effects)
+        });
+    }
+    let task = engine.task(id);
+    let of_task = task.as_ref().and_then(|task| task.holdings()?.heap.as_ref());
+    if of_task.is_some_and(|of_task| of_task.fail(TaskError::Stalled { needed_bytes })) {
+        engine.stop(id);
+    }
+}
+
 /// Records how much a task has allocated, and stops the task if it exceeds its own heap limit.
 fn measure<E: Engine>(
     engine: &E,
@@ -242,7 +275,7 @@ fn measure<E: Engine>(
     goes_on: bool,
 ) {
     let Some(holdings) = task.holdings() else { return };
-    heap.measure(attempt, holdings.reserved_bytes(), goes_on);
+    heap.measure(attempt, holdings.reserved_bytes(), goes_on, engine.now_ns());
     if goes_on
         && !task.is_stopping()
         && holdings.heap.as_ref().is_some_and(|it| it.exceeds_limit(attempt))

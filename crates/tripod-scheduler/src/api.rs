@@ -3,6 +3,7 @@
 //! [`error`], [`stats`], [`status`] and [`why`] are plain values, which the [`engine`](crate::engine) returns. The
 //! other modules call the engine.
 
+pub(crate) mod batch;
 pub(crate) mod builder;
 pub(crate) mod cancel_on_drop;
 pub(crate) mod context;

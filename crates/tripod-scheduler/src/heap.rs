@@ -11,9 +11,14 @@ mod attempt;
 mod class;
 mod explain;
 mod forecast;
+mod growth;
+mod host;
+#[cfg(feature = "tower")]
+mod overload;
 mod probe;
 #[cfg(feature = "tower")]
 mod requests;
+mod review;
 mod rule;
 
 use std::cmp::Reverse;
@@ -27,7 +32,8 @@ use std::task::{Context, Poll};
 use tokio::sync::Notify;
 use tripod_memory::Budget;
 use tripod_memory::heap::{
-    GroupRoom, HeapLoad, HeapTotal, note_async_thread, outside_bytes, uncounted,
+    GroupRoom, HeapLoad, HeapTotal, consumed_by_thread_bytes, note_async_thread, outside_bytes,
+    uncounted,
 };
 use tripod_model::Priority;
 
@@ -35,13 +41,22 @@ pub(crate) use attempt::{Attempt, Sort, TaskFacts};
 use attempt::{AttemptState, Status};
 pub(crate) use class::Class;
 pub(crate) use forecast::Ending;
-pub(crate) use rule::{Awaits, STALL_NS};
+pub(crate) use rule::{Awaits, SETTLE_NS, STALL_NS};
 use rule::{Gate, Grant, Situation};
 
-/// The shortest interval between two reviews of the waiting tasks. Reviews are periodic, because nothing announces that
-/// memory was freed outside of a task. The interval is an eighth of the time for which the waiters' line has not moved, but
-/// at least this long.
-const REVIEW_NS: u64 = 10_000_000;
+/// The user's choices about the heap.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HeapOptions {
+    pub(crate) is_strict: bool,
+    pub(crate) has_brake: bool,
+    pub(crate) avoids_huge_pages: bool,
+}
+
+impl Default for HeapOptions {
+    fn default() -> Self {
+        Self { is_strict: false, has_brake: true, avoids_huge_pages: true }
+    }
+}
 
 /// The heap of all tasks of a scheduler.
 #[derive(Debug)]
@@ -63,16 +78,11 @@ pub(crate) struct Heap {
     blocking: AtomicUsize,
     /// When a warning was last logged, about a standstill or about threads that wait in the allocator.
     logged_ns: AtomicU64,
-    /// Whether any HTTP request has run as a task, which shows that the program is a service.
-    is_service: AtomicBool,
-}
-
-/// The tasks that a review has started or resumed, and the time of the next review.
-#[derive(Debug, Default)]
-pub(crate) struct Review {
-    pub(crate) started: Vec<Arc<Attempt>>,
-    pub(crate) resumed: Vec<Arc<Attempt>>,
-    pub(crate) next_ns: Option<u64>,
+    loan_warnings: Mutex<explain::Repeats>,
+    /// Whether only the ceiling keeps a standstill from ending.
+    is_at_ceiling: AtomicBool,
+    options: HeapOptions,
+    measures: host::Measures,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -81,7 +91,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Heap {
     /// Creates the heap accounting; `None` if the global allocator does not count allocations.
-    pub(crate) fn new(budget: Option<&Budget>) -> Option<Self> {
+    pub(crate) fn new(budget: Option<&Budget>, options: HeapOptions) -> Option<Self> {
         let total: Arc<HeapTotal> = tripod_memory::heap::is_counted().then(Arc::default)?;
         Some(Self {
             budget: budget
@@ -95,7 +105,10 @@ impl Heap {
             lacks_room: AtomicBool::new(false),
             blocking: AtomicUsize::new(0),
             logged_ns: AtomicU64::new(0),
-            is_service: AtomicBool::new(false),
+            loan_warnings: Mutex::default(),
+            is_at_ceiling: AtomicBool::new(false),
+            options,
+            measures: host::Measures::default(),
         })
     }
 
@@ -112,10 +125,8 @@ impl Heap {
         route: Option<&str>,
     ) -> Arc<Attempt> {
         self.initial_bytes.fetch_min(outside_bytes(), Relaxed);
-        match task.sort {
-            Sort::Blocking => _ = self.blocking.fetch_add(1, SeqCst),
-            Sort::Request => self.is_service.store(true, Relaxed),
-            Sort::Async => {}
+        if task.sort == Sort::Blocking {
+            self.blocking.fetch_add(1, SeqCst);
         }
         let class = match (kind, route) {
             (Some(kind), Some(route)) => kind.route(route),
@@ -140,6 +151,7 @@ impl Heap {
         attempt.set_given(&mut state, given_bytes);
         if self.is_limited() && !attempt.is_tiny(&state) {
             drop(state);
+            self.take_measures(attempt.task.sort, now_ns);
             return self.ask(attempt, Some(given_bytes), now_ns);
         }
         state.status = Status::Running;
@@ -148,11 +160,12 @@ impl Heap {
     }
 
     /// Polls a future as a part of `attempt`, or returns `None` if the attempt is paused. After a poll, the caller must
-    /// call [`measure`](Self::measure). `pause_at` returns the current time, or `None` if the task must not be paused.
+    /// call [`measure`](Self::measure). A task that `is_stopping` is not paused, because it frees its memory only by continuing.
     pub(crate) fn poll<R>(
         &self,
         attempt: &Arc<Attempt>,
-        pause_at: impl FnOnce() -> Option<u64>,
+        is_stopping: bool,
+        now_ns: u64,
         cx: &Context<'_>,
         poll: impl FnOnce(&mut Context<'_>) -> Poll<R>,
     ) -> Option<Poll<R>> {
@@ -162,9 +175,7 @@ impl Heap {
         attempt.probe.forward_to(cx.waker());
         let mut state = attempt.state();
         let asks = state.status == Status::Running && self.is_limited() && attempt.must_ask(&state);
-        if (asks || state.status == Status::Paused)
-            && let Some(now_ns) = pause_at()
-        {
+        if (asks || state.is_paused()) && !is_stopping {
             drop(state);
             // Ask only if the task itself was woken. Its caller may be polling it for the sake of another future, and asking
             // then could make two tasks wake each other for ever.
@@ -177,19 +188,35 @@ impl Heap {
             state.status = Status::Polled;
         }
         (state.exchange.waits_for_sender, state.exchange.waits_for_reader) = (false, false);
+        state.began_ns.get_or_insert(now_ns);
         drop(state);
-        Some(attempt.probe.poll(|cx| attempt.account.count(|| poll(cx))))
+        let before_bytes = consumed_by_thread_bytes();
+        let result = attempt.probe.poll(|cx| attempt.account.count(|| poll(cx)));
+        let consumed_bytes = consumed_by_thread_bytes() - before_bytes;
+        if consumed_bytes > 0 {
+            attempt.state().growth.note_consumed(consumed_bytes);
+        }
+        Some(result)
     }
 
     /// Records how much an attempt has allocated. `given_bytes` is the current size of its reservation in the budget, which
     /// the task may have changed.
-    pub(crate) fn measure(&self, attempt: &Arc<Attempt>, given_bytes: u64, is_pending: bool) {
+    pub(crate) fn measure(
+        &self,
+        attempt: &Arc<Attempt>,
+        given_bytes: u64,
+        is_pending: bool,
+        now_ns: u64,
+    ) {
         let mut state = attempt.state();
         if matches!(state.status, Status::Polled | Status::Running) {
             state.status = Status::Running;
             attempt.set_given(&mut state, given_bytes);
-            attempt.measure(&mut state, is_pending);
-            self.report(attempt, state, None);
+            attempt.measure(&mut state, is_pending, now_ns);
+            // After its last poll, a task stays in the gate until it is closed, so that its end counts as progress.
+            if is_pending || attempt.task.sort == Sort::Request {
+                self.report(attempt, state, None);
+            }
         }
     }
 
@@ -204,71 +231,32 @@ impl Heap {
         attempt.set_given(&mut state, 0);
         let is_known =
             state.reported.is_some() || matches!(status, Status::Unstarted | Status::Paused);
+        let run_ns = state.age_ns(now_ns);
         drop(state);
         if attempt.task.sort == Sort::Blocking {
             self.blocking.fetch_sub(1, SeqCst);
         }
         if is_known {
             let mut gate = self.gate();
+            if is_complete {
+                let (has_stood_still, is_doubtful) =
+                    gate.take_standstill(attempt.seniority, attempt);
+                let run_time = &mut attempt.class.forecasts().run_time;
+                if has_stood_still {
+                    run_time.forget();
+                }
+                run_time.learn(run_ns, is_doubtful);
+            }
             gate.note_done(attempt.seniority, now_ns);
             gate.remove(attempt.seniority, attempt);
             self.unlock(gate);
         }
     }
 
-    /// Checks which of the tasks that wait for room for their heap may start or continue now, and grants them their
-    /// memory.
-    pub(crate) fn review(&self, awaits: impl FnOnce() -> Awaits, now_ns: u64) -> Review {
-        let mut review = Review::default();
-        let Some((load, _)) = &self.budget else { return review };
-        let Some((lacking_bytes, since_ns)) = self.first_wait(now_ns) else {
-            load.set_wanted(0);
-            return review;
-        };
-        // If the control group is full, the room that is left in the budget cannot be used, so it is added to the wanted
-        // bytes.
-        let useless = self.lacks_room().then(|| load.now());
-        let useless_bytes =
-            useless.map_or(0, |it| it.limit_bytes.saturating_sub(it.used_bytes + it.outside_bytes));
-        load.set_wanted(useless_bytes.saturating_add(lacking_bytes.max(1)));
-        if now_ns >= since_ns + STALL_NS {
-            self.log_standstill(since_ns, now_ns);
-            self.release_forecasts_of_tasks();
-        }
-        let awaits = awaits();
-        let mut gate = self.gate();
-        while let Some(grant) = self.decide(now_ns, |at| gate.next(at, &awaits)) {
-            let list =
-                if grant.task.has_started() { &mut review.resumed } else { &mut review.started };
-            self.carry_out(&mut gate, &grant);
-            list.push(grant.task);
-        }
-        let still_ns = if review.started.is_empty() && review.resumed.is_empty() {
-            now_ns.saturating_sub(since_ns)
-        } else {
-            0
-        };
-        review.next_ns = Some(now_ns + (still_ns / 8).max(REVIEW_NS));
-        review
-    }
-
     /// How many bytes the first waiting task lacks, and since when its line has not moved; `None` if no task waits.
     fn first_wait(&self, now_ns: u64) -> Option<(u64, u64)> {
         let gate = self.gate();
         gate.has_waiters().then(|| self.decide(now_ns, |at| gate.first_wait(at))).flatten()
-    }
-
-    /// Releases the memory that async tasks have reserved by forecast but not allocated. This happens at a standstill,
-    /// before any task may exceed the budget, because a long-lived task could otherwise hold the forecast of one outlier for
-    /// ever. It is safe, because each task asks again before its next poll.
-    fn release_forecasts_of_tasks(&self) {
-        for attempt in self.holders().iter().filter(|it| it.task.sort == Sort::Async) {
-            let mut state = attempt.state();
-            if state.status == Status::Running {
-                attempt.release_own(&mut state);
-                self.report(attempt, state, None);
-            }
-        }
     }
 
     fn ask(&self, attempt: &Arc<Attempt>, given_bytes: Option<u64>, now_ns: u64) -> bool {
@@ -278,16 +266,27 @@ impl Heap {
             // The task of a request can end on another thread, so the attempt may have ended meanwhile.
             Status::Ended => return true,
             Status::Unstarted => {}
-            _ => state.status = Status::Paused,
+            _ => (state.status, state.paused_ns) = (Status::Paused, now_ns),
         }
         drop(state);
         let Some(grant) =
             self.decide(now_ns, |at| gate.ask(attempt.seniority, attempt, given_bytes, at))
         else {
+            // A task that only waits for trials keeps its permits. Otherwise the whole queue would move into this line, and
+            // lose the order of its tenants and forecasts.
+            let keeps_permits = given_bytes.is_some()
+                && attempt.task.sort == Sort::Async
+                && !attempt.task.is_of_batch
+                && gate.had_room(attempt.seniority);
+            attempt.state().keeps_permits = keeps_permits;
             self.unlock(gate);
-            return false;
+            return keeps_permits;
         };
-        self.carry_out(&mut gate, &grant);
+        self.carry_out(&mut gate, &grant, now_ns);
+        drop(gate);
+        if grant.is_beyond {
+            self.log_loan(attempt, now_ns);
+        }
         true
     }
 
@@ -299,10 +298,11 @@ impl Heap {
         let (load, room) = self.budget.as_ref()?;
         let mut load = load.now();
         let promised_bytes = self.total.unallocated_bytes();
-        load.limit_bytes = lock(room).limit_bytes(now_ns, load.limit_bytes);
+        load.limit_bytes = load.limit_bytes.min(lock(room).limit_bytes(now_ns).unwrap_or(u64::MAX));
         let allocated_bytes = load.used_bytes.saturating_sub(promised_bytes) + load.outside_bytes;
-        if self.is_service.load(Relaxed) {
-            lock(room).set_brake(allocated_bytes - load.outside_bytes);
+        if self.measures.has_brake.load(Relaxed) {
+            let heap_bytes = self.total.bytes() + load.outside_bytes;
+            lock(room).set_brake(load.limit_bytes, allocated_bytes.saturating_sub(heap_bytes));
         }
         let fits_group = |bytes, margin| {
             let fits = lock(room).fits(now_ns, bytes, allocated_bytes, margin);
@@ -314,6 +314,8 @@ impl Heap {
             load,
             initial_bytes: self.initial_bytes.load(Relaxed),
             promised_bytes,
+            consumed_bytes: self.total.consumed_bytes(),
+            is_strict: self.options.is_strict,
             fits_group: &fits_group,
         })
     }
@@ -321,13 +323,14 @@ impl Heap {
     fn carry_out(
         &self,
         gate: &mut Gate<Arc<Attempt>>,
-        Grant { task, claim, is_beyond }: &Grant<Arc<Attempt>>,
+        Grant { task, claim, is_loan, .. }: &Grant<Arc<Attempt>>,
+        now_ns: u64,
     ) {
         let mut state = task.state();
         if state.status == Status::Ended {
             return;
         }
-        task.take(&mut state, *claim, *is_beyond);
+        task.take(&mut state, *claim, *is_loan, now_ns);
         let hold = task.hold(&state).unwrap_or_default();
         state.reported = Some(hold);
         gate.update(task.seniority, task, hold);
@@ -395,6 +398,11 @@ impl Heap {
         (self.limit_bytes() == 0)
             .then(|| attempt.need(&attempt.state()).bytes())
             .filter(|bytes| *bytes > 0)
+    }
+
+    /// Whether tasks are at a standstill that no loan can end.
+    pub(crate) fn is_at_ceiling(&self) -> bool {
+        self.is_at_ceiling.load(Relaxed)
     }
 
     pub(crate) fn lacks_room(&self) -> bool {

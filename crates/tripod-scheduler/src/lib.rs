@@ -68,6 +68,7 @@ mod queue;
 mod sync;
 
 // These modules sort the public items by topic, and contain only documentation and re-exports.
+pub mod batches;
 pub mod inspection;
 pub mod limits_and_order;
 pub mod recurring;
@@ -88,6 +89,7 @@ pub use queue::drain::Drain;
 pub use tripod_model::Priority;
 
 // Every item of a topic can also be imported from the root. A glob keeps the items off the first page.
+pub use batches::*;
 pub use inspection::*;
 pub use limits_and_order::*;
 pub use recurring::*;

@@ -419,6 +419,11 @@ impl<P: Copy> Queue<P> {
         }
     }
 
+    /// Whether the user has left the limit on async tasks to the scheduler.
+    pub(crate) fn has_default_concurrency(&self) -> bool {
+        self.executors[Executor::Driver as usize].urgent_from < Priority::Emergency
+    }
+
     /// Returns a time before which no queued task of the executor is overdue.
     #[inline]
     pub(crate) fn overdue_ns(&self, executor: Executor) -> u64 {

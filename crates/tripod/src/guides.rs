@@ -8,5 +8,8 @@ mod library {}
 #[doc = include_str!("../../../docs/reference/library.md")]
 mod reference {}
 
+#[doc = include_str!("../../../docs/guide/batch.md")]
+mod batch {}
+
 #[doc = include_str!("../../../README.md")]
 mod readme {}

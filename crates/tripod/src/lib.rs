@@ -80,7 +80,7 @@ pub use tripod_scheduler as scheduler;
 pub use error::{Error, NotDurable};
 pub use memory::MemoryManager;
 pub use metrics::MetricsCollector;
-pub use scheduler::{Drain, Priority, Task, TaskHandle, TaskScheduler};
+pub use scheduler::{BatchExt, Drain, Priority, Task, TaskHandle, TaskScheduler};
 pub use shutdown::Shutdown;
 
 // These can be imported from the root too, but only their own crates document them, which keeps the first page short.
@@ -113,6 +113,22 @@ impl TripodBuilder {
     /// Sets how many bytes buffers and tasks may hold in total; default: unlimited.
     pub fn memory_budget_bytes(mut self, bytes: u64) -> Self {
         self.memory_budget_bytes = Some(bytes);
+        self
+    }
+
+    /// Sets the budget to [80 % of the container's memory](memory::SystemMemory::budget_bytes), or of the machine's available
+    /// memory if that is less.
+    ///
+    /// Only Linux reports these figures. On other systems, a budget that you have set before stays. Without one, the log
+    /// warns that the budget is unlimited.
+    pub fn memory_budget_from_container(mut self) -> Self {
+        self.memory_budget_bytes =
+            memory::SystemMemory::new().budget_bytes().or(self.memory_budget_bytes);
+        if self.memory_budget_bytes.is_none() {
+            tracing::warn!(
+                "the system reports no memory limit, so the budget is unlimited; set `memory_budget_bytes`"
+            );
+        }
         self
     }
 

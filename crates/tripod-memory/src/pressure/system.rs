@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use tripod_os::cgroup::{self, CgroupPath, Psi};
+use tripod_os::headroom::MachineMemory;
 
 use super::Readings;
 
@@ -99,6 +100,36 @@ impl SystemMemory {
             Some(group.limits().lowest_bytes()?.saturating_sub(group.kernel_bytes()))
         };
         self.locate()?.levels().filter_map(usable).min()
+    }
+
+    /// The most memory that the container and the machine can hold for this process, including the swap that is still free.
+    /// The process has `own_bytes` resident.
+    pub(crate) fn capacity_bytes(&mut self, own_bytes: u64) -> Option<u64> {
+        let machine = MachineMemory::read(&self.root);
+        let of_machine = machine.map(|it| it.total_bytes.min(own_bytes + it.available_bytes));
+        let memory_bytes = self.usable_limit_bytes().into_iter().chain(of_machine).min()?;
+        let groups = self.found.iter().flat_map(|found| found.path.levels());
+        let swap_bytes = groups
+            .filter_map(|group| group.free_swap_bytes())
+            .fold(machine.map_or(0, |it| it.free_swap_bytes), u64::min);
+        Some(memory_bytes.saturating_add(swap_bytes))
+    }
+
+    /// Returns a budget that suits this process: 80 % of its container's memory limit, or of the machine's available memory
+    /// if that is less. The rest is for the allocator, the kernel and wrong forecasts. Returns `None` outside Linux.
+    ///
+    /// # Examples
+    /// ```
+    /// # use tripod_memory::{MemoryManager, SystemMemory};
+    /// let bytes = SystemMemory::new().budget_bytes().unwrap_or(1 << 30);
+    /// let memory = MemoryManager::builder().budget_bytes(bytes).build()?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn budget_bytes(&mut self) -> Option<u64> {
+        let own_bytes = self.own_bytes().unwrap_or(0);
+        let of_machine = MachineMemory::read(&self.root).map(|it| own_bytes + it.available_bytes);
+        let bytes = self.usable_limit_bytes().into_iter().chain(of_machine).min()?;
+        Some(bytes / 5 * 4)
     }
 
     /// The current location of the process's group.

@@ -67,4 +67,10 @@ pub(crate) trait Applicant {
     fn kind_and_class(&self) -> Option<(&Arc<str>, Option<&Arc<Class>>)>;
 
     fn input_bytes(&self) -> Option<u64>;
+
+    /// Whether the task has a timeout for each attempt.
+    fn has_timeout(&self) -> bool;
+
+    /// Whether the task has to end by a fixed time.
+    fn has_deadline(&self) -> bool;
 }

@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use tokio::sync::oneshot;
 use tripod_memory::Reservation;
 
 use super::task_heap::TaskHeap;
 use crate::heap::Attempt;
+use crate::queue::TaskId;
 use crate::sync::{Mutex, lock};
 
 #[derive(Debug)]
@@ -13,15 +15,29 @@ pub(crate) struct Holdings {
     /// The task's heap accounting; `None` if its heap is not counted.
     pub(crate) heap: Option<Box<TaskHeap>>,
     reservation: Mutex<Option<Arc<Reservation>>>,
+    /// If the task is an item of a batch: the way to tell the batch of the task's start, until that is done.
+    batch: Option<Box<Mutex<Option<oneshot::Sender<TaskId>>>>>,
 }
 
 impl Default for Holdings {
     fn default() -> Self {
-        Self { heap: None, reservation: Mutex::new(None) }
+        Self { heap: None, reservation: Mutex::new(None), batch: None }
     }
 }
 
 impl Holdings {
+    pub(crate) fn set_batch(&mut self, start: oneshot::Sender<TaskId>) {
+        self.batch = Some(Box::new(Mutex::new(Some(start))));
+    }
+
+    pub(super) fn is_of_batch(&self) -> bool {
+        self.batch.is_some()
+    }
+
+    pub(crate) fn take_batch(&self) -> Option<oneshot::Sender<TaskId>> {
+        lock(self.batch.as_ref()?).take()
+    }
+
     pub(super) fn set_reservation(&self, reservation: Reservation) {
         *lock(&self.reservation) = Some(Arc::new(reservation));
     }

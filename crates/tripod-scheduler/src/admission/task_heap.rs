@@ -4,6 +4,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use super::timeout::Timeout;
 use crate::api::error::TaskError;
 use crate::heap::Attempt;
 
@@ -12,10 +13,14 @@ pub(crate) struct TaskHeap {
     pub(crate) limit_bytes: Option<u64>,
     /// The route, if the task serves an HTTP request.
     pub(crate) route: Option<String>,
+    /// Whether the request has a method that may change something.
+    pub(crate) has_effects: bool,
+    pub(crate) is_timed_in_pauses: bool,
     pub(crate) is_blocking: bool,
+    pub(super) timeout: Mutex<Timeout>,
     attempt: Mutex<Option<Arc<Attempt>>>,
-    /// The size of the task's heap when it was cancelled for exceeding its limit.
-    exceeded_bytes: OnceLock<u64>,
+    /// Why the task was cancelled, if that was for its heap.
+    error: OnceLock<Box<TaskError>>,
     peak_bytes: AtomicU64,
 }
 
@@ -30,6 +35,7 @@ impl TaskHeap {
     }
 
     pub(super) fn begin(&self, attempt: Arc<Attempt>) {
+        *self.timeout.lock().unwrap_or_else(PoisonError::into_inner) = Timeout::default();
         *self.lock() = Some(attempt);
     }
 
@@ -41,18 +47,19 @@ impl TaskHeap {
 
     /// Whether the attempt exceeds the task's heap limit. Returns true only the first time.
     pub(super) fn exceeds_limit(&self, attempt: &Attempt) -> bool {
-        let bytes = self
-            .limit_bytes
-            .and_then(|limit| Some(attempt.usage().bytes).filter(|bytes| *bytes > limit));
-        bytes.is_some_and(|bytes| self.exceeded_bytes.set(bytes).is_ok())
+        let Some(limit_bytes) = self.limit_bytes else { return false };
+        let used_bytes = attempt.usage().bytes;
+        used_bytes > limit_bytes && self.fail(TaskError::HeapLimit { used_bytes, limit_bytes })
     }
 
-    /// The error of a task that was cancelled for exceeding its heap limit.
+    /// Sets the error with which a cancellation ends the task. Returns true only the first time.
+    pub(super) fn fail(&self, error: TaskError) -> bool {
+        self.error.set(Box::new(error)).is_ok()
+    }
+
+    /// The error of a task that was cancelled for its heap.
     pub(crate) fn error(&self) -> Option<TaskError> {
-        Some(TaskError::HeapLimit {
-            used_bytes: *self.exceeded_bytes.get()?,
-            limit_bytes: self.limit_bytes?,
-        })
+        self.error.get().map(|error| TaskError::clone(error))
     }
 
     /// How many bytes the running attempt has on the heap.

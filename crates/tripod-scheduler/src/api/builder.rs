@@ -25,7 +25,7 @@ use crate::engine::telemetry::Telemetry;
 use crate::engine::user_values::UserValues;
 use crate::engine::watchdog::Watchdog;
 use crate::engine::{panics, patrol};
-use crate::heap::Heap;
+use crate::heap::{Heap, HeapOptions};
 use crate::queue::discipline::Discipline;
 use crate::queue::nanos;
 use crate::queue::policy::{Policy, Turns};
@@ -152,6 +152,8 @@ pub enum Overflow {
 /// | [`history`](Self::history) | 10 000 tasks, 1 h |
 /// | [`memory`](Self::memory) | none |
 /// | [`count_heap`](Self::count_heap) | if the allocator counts |
+/// | [`strict_heap`](Self::strict_heap) | no |
+/// | [`allocator_brake`](Self::allocator_brake), [`avoid_huge_pages`](Self::avoid_huge_pages) | yes |
 /// | [`report_blocking_after`](Self::report_blocking_after) | 100 ms |
 /// | [`metrics`](Self::metrics) | a collector of its own |
 /// | [`runtime`](Self::runtime) | the one that `build` is called in |
@@ -185,6 +187,7 @@ pub struct TaskSchedulerBuilder {
     history: Option<(u32, Duration)>,
     memory: Option<TaskMemory>,
     ignores_heap: bool,
+    heap: HeapOptions,
     report_blocking_after: Option<Duration>,
     metrics: Option<MetricsCollector>,
     runtime: Option<Handle>,
@@ -347,11 +350,12 @@ impl TaskSchedulerBuilder {
     /// counts as at least 32 bytes. With a [budget](Self::memory), the heap of the whole process counts against the budget:
     ///
     /// - A task without [`memory_bytes`](crate::Task::memory_bytes) starts when the recent peak of its
-    ///   [kind](crate::Task::kind) fits, adjusted to the [size of its input](crate::Task::profile) if it has one. While the
+    ///   [kind](crate::Task::kind) fits, adjusted to the [size of its input](crate::Task::input_bytes) if it has one. While the
     ///   kind is unknown, the task reserves 128 times its input size, up to half of the budget.
     /// - A task that needs more is paused at its next `await` until the extra memory fits. No allocation, buffer or
     ///   reservation fails or waits because the heap fills the budget.
-    /// - Tasks may wait for each other in ways that the scheduler cannot see, so each of these waits is limited in time.
+    /// - Tasks may wait for each other in ways that the scheduler cannot see. So when waiting does not help, one task at a
+    ///   time may grow beyond the budget, unless the heap is [strict](Self::strict_heap).
     ///
     /// `docs/guide/waiting.md` has the whole rule.
     ///
@@ -380,6 +384,40 @@ impl TaskSchedulerBuilder {
     /// ```
     pub fn count_heap(mut self, counts: bool) -> Self {
         self.ignores_heap = !counts;
+        self
+    }
+
+    /// Sets whether the [counted heap](Self::count_heap) gets nothing beyond the budget; default: false.
+    ///
+    /// The scheduler cannot tell tasks that wait for a slow database from tasks that wait for each other. By default it
+    /// lends memory after a while, so that every program ends. A strict scheduler waits and warns instead. So a program that
+    /// really needs more than its budget then waits for ever, unless its tasks have a timeout.
+    ///
+    /// # Examples
+    /// ```
+    /// let strict = tripod_scheduler::TaskScheduler::builder().strict_heap(true);
+    /// # drop(strict);
+    /// ```
+    pub fn strict_heap(mut self, is_strict: bool) -> Self {
+        self.heap.is_strict = is_strict;
+        self
+    }
+
+    /// Sets whether threads outside the runtime may wait in the allocator; default: true.
+    ///
+    /// They wait only in an HTTP service whose [counted heap](Self::count_heap) exceeds the budget and nears the limit of its
+    /// container. Turn this off if such threads allocate while they hold locks that your handlers need.
+    pub fn allocator_brake(mut self, is_on: bool) -> Self {
+        self.heap.has_brake = is_on;
+        self
+    }
+
+    /// Sets whether the scheduler may turn transparent huge pages off for the process and its children; default: true.
+    ///
+    /// It does so if the [heap is counted](Self::count_heap) against a budget of more than half of the container's limit,
+    /// because huge pages can make the heap half as large again.
+    pub fn avoid_huge_pages(mut self, avoids: bool) -> Self {
+        self.heap.avoids_huge_pages = avoids;
         self
     }
 
@@ -534,7 +572,7 @@ impl TaskSchedulerBuilder {
         let max_wait = self.max_wait.unwrap_or(MAX_WAIT);
         let emergencies = rules.emergency_slots as usize;
         let memory = self.memory.clone().map(|memory| memory.0);
-        let heap = if self.ignores_heap { None } else { Heap::new(memory.as_ref()) };
+        let heap = if self.ignores_heap { None } else { Heap::new(memory.as_ref(), self.heap) };
         let report_after = self.report_blocking_after.unwrap_or(REPORT_BLOCKING_AFTER);
         // Without this, the clock could not follow the runtime's clock; see `Clock::new`.
         let _runtime = runtime.enter();

@@ -81,7 +81,8 @@ pub enum SubmitError {
         /// The memory limit for these bodies, in bytes.
         limit_bytes: u64,
     },
-    /// The queue in which a request waits has stopped moving. Only the layer for HTTP reports this.
+    /// The queue in which a request waits has stopped moving, or its clients leave before their turn.
+    /// Only the layer for HTTP reports this.
     #[error("the service is overloaded: {cause}")]
     Overloaded {
         /// A readable description of the resource that the request lacks.
@@ -157,7 +158,8 @@ pub enum TaskError {
         /// The new limit of the scheduler's memory budget.
         budget_bytes: u64,
     },
-    /// The queue for memory has not moved for the manager's `stall_timeout`.
+    /// The queue for memory has not moved for the manager's `stall_timeout`, or the task has waited in vain for more heap
+    /// than the container or the machine can hold.
     #[error("the task needs {needed_bytes} bytes, and the wait for them has stalled")]
     Stalled {
         /// How many bytes the task needs.

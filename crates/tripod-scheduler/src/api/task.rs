@@ -260,7 +260,8 @@ impl<T> Task<T> {
     /// Limits how long an attempt may run, counted from its start; default: no limit.
     ///
     /// A task that runs longer is stopped like a cancelled one, with the same [grace](Self::cancel_grace), and ends
-    /// as [`TimedOut`](crate::TaskError::TimedOut). Time in the queue does not count. The limit is checked when the
+    /// as [`TimedOut`](crate::TaskError::TimedOut). Time in the queue does not count, and neither does a pause for
+    /// [heap](crate::TaskSchedulerBuilder::count_heap), unless the scheduler cannot end it. The limit is checked when the
     /// future awaits: a future that blocks its thread is not interrupted, and one that ends at its first poll never
     /// times out. With a timeout of zero only such a future succeeds.
     ///
@@ -471,6 +472,22 @@ impl<T> Task<T> {
         self
     }
 
+    /// Sets the size of the task's input, such as the length of its file; default: none. This is a part of the task's
+    /// [profile](Self::profile).
+    ///
+    /// If the [heap is counted](crate::TaskSchedulerBuilder::count_heap), the forecast grows with this size. For example, if
+    /// a file of 1 MiB has needed 10 MiB, a task for a file of 3 MiB starts when 30 MiB are free.
+    ///
+    /// # Examples
+    /// ```
+    /// let task = tripod_scheduler::Task::new(async {}).kind("parse").input_bytes(3 << 20);
+    /// # drop(task);
+    /// ```
+    pub fn input_bytes(mut self, bytes: u64) -> Self {
+        let profile = self.new_task.extra_mut().profile.take().unwrap_or_default();
+        self.profile(profile.size_bytes(bytes))
+    }
+
     /// Sets how many turns of its [tenant](Self::tenant) the task costs; default: 1, and 0 counts as 1.
     ///
     /// # Examples
@@ -604,8 +621,22 @@ impl<T> Task<T> {
 
     /// Marks the task as an HTTP request, whose heap need is learned separately for this route.
     #[cfg(feature = "tower")]
-    pub(crate) fn on_route(mut self, route: String) -> Self {
-        self.new_task.extra_mut().holdings.heap.get_or_insert_default().route = Some(route);
+    pub(crate) fn on_route(mut self, route: String, has_effects: bool) -> Self {
+        let heap = self.new_task.extra_mut().holdings.heap.get_or_insert_default();
+        (heap.route, heap.has_effects) = (Some(route), has_effects);
+        self
+    }
+
+    /// Lets the task's timeout run during pauses, because a client waits for the task. The heap must be counted.
+    #[cfg(feature = "tower")]
+    pub(crate) fn timed_in_pauses(mut self) -> Self {
+        self.new_task.extra_mut().holdings.heap.get_or_insert_default().is_timed_in_pauses = true;
+        self
+    }
+
+    /// Marks the task as an item of a batch. `start` gets its ID when it has its memory and starts.
+    pub(crate) fn of_batch(mut self, start: tokio::sync::oneshot::Sender<TaskId>) -> Self {
+        self.new_task.extra_mut().holdings.set_batch(start);
         self
     }
 

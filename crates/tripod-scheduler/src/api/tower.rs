@@ -97,7 +97,7 @@ impl<R> SchedulerLayer<R> {
         self
     }
 
-    /// Sets how long a request may run, as [`Task::timeout`] does; default: no limit.
+    /// Sets how long a request may run; default: no limit. Unlike with [`Task::timeout`], pauses for memory count.
     ///
     /// # Examples
     /// ```
@@ -169,7 +169,10 @@ impl<R> SchedulerLayer<R> {
         self.options.iter().fold(task, |task, set| set(request, task))
     }
 
-    fn submit<T>(&self, task: Task<T>) -> Result<TaskHandle<T>, SubmitError> {
+    fn submit<T>(&self, mut task: Task<T>) -> Result<TaskHandle<T>, SubmitError> {
+        if self.scheduler.shared().admission.heap.is_some() {
+            task = task.timed_in_pauses();
+        }
         task.submitted_at(self.location).submit_to(self.scheduler.shared())
     }
 

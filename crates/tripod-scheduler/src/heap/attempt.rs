@@ -5,12 +5,14 @@ use std::panic::Location;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use tripod_memory::heap::{HeapAccount, HeapUsage, STEP_BYTES};
+use tripod_model::Priority;
 
 use super::class::{BODY_BYTES_MIN, Class};
-use super::forecast::{Ending, Need, Sample};
+use super::forecast::{Ending, Need, Sample, with_tolerance};
+use super::growth::Growth;
 use super::lock;
 use super::probe::Probe;
-use super::rule::{Claim, Claimant, Hold, LITTLE_PARTS, Seniority};
+use super::rule::{Activity, Claim, Claimant, Hold, LITTLE_PARTS, SMALL_PARTS, Seniority};
 use crate::queue::TaskId;
 
 /// Until a similar task has ended, a task is expected to need this many times the size of its input. A tree of parsed
@@ -28,6 +30,12 @@ pub(crate) struct TaskFacts {
     pub(crate) is_given: bool,
     /// The size of the task's input, if that is known beforehand.
     pub(crate) size_bytes: Option<u64>,
+    /// Whether the task is a request whose handler may change something, and so is not refused once it has begun.
+    pub(crate) has_effects: bool,
+    /// Whether the task comes from a stream of similar tasks, which count as a kind.
+    pub(crate) is_of_batch: bool,
+    /// Whether the task has a time limit that a wait for trials would use up.
+    pub(crate) has_deadline: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +52,7 @@ pub(crate) struct Attempt {
     pub(crate) seniority: Seniority,
     pub(super) account: HeapAccount,
     pub(super) probe: Arc<Probe>,
-    class: Arc<Class>,
+    pub(super) class: Arc<Class>,
     /// The limit of the budget when the attempt was opened.
     limit_bytes: u64,
     state: Mutex<AttemptState>,
@@ -78,19 +86,27 @@ pub(super) struct AttemptState {
     is_trial: bool,
     /// Whether any poll was pending for a reason other than waiting for the request's body.
     has_awaited: bool,
-    /// The attempt's heap after the last poll. `high_bytes` is the highest such value, and `taught_bytes` is the peak
-    /// that was last reported to the attempt's class.
+    /// Whether the attempt waits for the trials of its class with its permits, so that the scheduler counts it as started.
+    pub(super) keeps_permits: bool,
+    /// When the attempt was first polled. Each pause moves this time on by its length.
+    pub(super) began_ns: Option<u64>,
+    pub(super) paused_ns: u64,
+    /// When the attempt last grew or was let through.
+    moved_ns: u64,
+    pub(super) growth: Growth,
+    /// Whether the attempt is a request that has grown beyond the usual need of its route.
+    is_outlier: bool,
+    /// Whether the attempt has outgrown its forecast while other code frees its memory. Its heap then shows the speed of that
+    /// code, and not a need.
+    is_producer: bool,
+    /// The attempt's heap after the last poll, and the peak that was last reported to the attempt's class.
     used_bytes: u64,
-    high_bytes: u64,
     taught_bytes: u64,
     /// Whether the last poll has grown the heap to a new high beyond the reservation. Returning to an earlier size does
     /// not count, because such a task may be a consumer that frees the memory of others.
     has_outgrown: bool,
     /// The size up to which the attempt may grow without asking the gate again, if that is less than its reservation.
     checked_bytes: Option<u64>,
-    /// Whether the attempt was allowed to continue beyond the budget, so that it is not paused again. This is never set
-    /// for a request that can still be refused, which asks each time.
-    is_beyond: bool,
     /// The holdings that were last reported to the gate; `None` if the gate does not track the attempt.
     pub(super) reported: Option<Hold>,
     pub(super) exchange: Exchange,
@@ -113,6 +129,17 @@ fn in_steps(bytes: u64) -> u64 {
     bytes / STEP_BYTES * STEP_BYTES
 }
 
+impl AttemptState {
+    pub(super) fn is_paused(&self) -> bool {
+        self.status == Status::Paused || (self.status == Status::Unstarted && self.keeps_permits)
+    }
+
+    /// How long the attempt has run, without its pauses.
+    pub(super) fn age_ns(&self, now_ns: u64) -> u64 {
+        self.began_ns.map_or(0, |began_ns| now_ns.saturating_sub(began_ns))
+    }
+}
+
 impl Attempt {
     pub(super) fn new(
         task: TaskFacts,
@@ -121,7 +148,7 @@ impl Attempt {
         limit_bytes: u64,
     ) -> Arc<Self> {
         let account = HeapAccount::open(&class.total);
-        let probe = Arc::default();
+        let probe = Probe::new(task.sort != Sort::Request);
         let state = Mutex::default();
         Arc::new(Self { task, seniority, account, probe, class, limit_bytes, state })
     }
@@ -139,7 +166,7 @@ impl Attempt {
     }
 
     pub(crate) fn is_paused(&self) -> bool {
-        self.state().status == Status::Paused
+        self.state().is_paused()
     }
 
     /// Wakes the task after a pause. This calls its waker, which is user code.
@@ -150,7 +177,15 @@ impl Attempt {
     /// Whether this is an async task without a kind. Such tasks may differ widely, so their forecast only decides when
     /// they start, and does not stay reserved.
     fn is_async_without_kind(&self) -> bool {
-        self.task.kind.is_none() && self.task.sort == Sort::Async
+        self.task.kind.is_none() && self.task.sort == Sort::Async && !self.task.is_of_batch
+    }
+
+    /// Whether the attempt runs as a trial while its class is unknown. The size of an async task's input gives a guess
+    /// instead.
+    fn needs_trial(&self) -> bool {
+        let is_urgent = self.task.has_deadline || self.seniority.0.0 == Priority::Emergency;
+        self.task.sort != Sort::Async
+            || !(self.is_async_without_kind() || self.task.size_bytes.is_some() || is_urgent)
     }
 
     fn size_bytes(&self, state: &AttemptState) -> u64 {
@@ -160,18 +195,30 @@ impl Attempt {
 
     /// The memory that the attempt is expected to need from now until its end.
     pub(super) fn need(&self, state: &AttemptState) -> Need {
-        if self.task.is_given || (self.is_async_without_kind() && state.status != Status::Unstarted)
+        if self.task.is_given
+            || state.is_producer
+            || (self.is_async_without_kind() && state.status != Status::Unstarted)
         {
             return Need { is_known: true, ..Need::default() };
         }
         let forecasts = self.class.forecasts();
         let size_bytes = self.size_bytes(state);
-        let sending = Need { is_known: true, ..forecasts.sending.need(size_bytes) };
+        let sending = match forecasts.sending.need(size_bytes) {
+            need if need.is_known => need,
+            need => Need { is_known: true, leap_bytes: need.own_bytes, ..need },
+        };
         let work =
             if state.exchange.is_sending { sending } else { forecasts.work.need(size_bytes) };
         drop(forecasts);
         let own_bytes = match work.is_known {
             _ if self.is_async_without_kind() => work.usual_bytes,
+            // Until a request proves to be an outlier, it needs room only for the poll that would prove it.
+            true if self.may_become_outlier(state) => {
+                let until_proof = |need: Need| {
+                    need.own_bytes.min(with_tolerance(need.usual_bytes).max(need.leap_bytes))
+                };
+                until_proof(work).max(until_proof(sending))
+            }
             true => work.own_bytes.max(sending.own_bytes),
             false => work.own_bytes.max(self.guess_bytes(state)),
         };
@@ -184,6 +231,18 @@ impl Attempt {
         let [own_bytes, outside_bytes] = [own_bytes, work.outside_bytes.max(sending.outside_bytes)]
             .map(|bytes| in_steps(bytes).min(self.limit_bytes.max(1)));
         Need { own_bytes, outside_bytes, usual_bytes, ..work }
+    }
+
+    fn may_become_outlier(&self, state: &AttemptState) -> bool {
+        self.task.sort == Sort::Request && !state.is_outlier
+    }
+
+    /// How much more an attempt that has outgrown its reservation may need: up to the usual peak of its class, and beyond
+    /// that, half of the budget.
+    fn unforeseen_bytes(&self, state: &AttemptState) -> u64 {
+        let need = self.class.forecasts().work.need(self.size_bytes(state));
+        let left_bytes = (need.usual_bytes + STEP_BYTES / 2).checked_sub(state.used_bytes);
+        left_bytes.filter(|_| !state.is_producer).map_or(self.limit_bytes / 2, in_steps)
     }
 
     /// The expected size of the response body: the memory that the handler allocates and the response keeps. Memory
@@ -218,13 +277,12 @@ impl Attempt {
 
     /// Whether the attempt has to ask the gate before its next poll.
     pub(super) fn must_ask(&self, state: &AttemptState) -> bool {
-        if state.is_beyond || state.exchange.is_whole || self.task.sort == Sort::Blocking {
+        if state.exchange.is_whole || self.task.sort == Sort::Blocking {
             return false;
         }
         let need = self.need(state);
         let held_bytes = state.reserved.own_bytes.max(state.used_bytes);
-        // A forecast fluctuates a little, which is no reason to wait. So allow a quarter more than the attempt holds.
-        let lacks = need.own_bytes > held_bytes + held_bytes / 4;
+        let lacks = need.own_bytes > with_tolerance(held_bytes);
         let is_new_trial = self.task.sort == Sort::Request
             && !need.is_known
             && !state.is_trial
@@ -236,17 +294,30 @@ impl Attempt {
     }
 
     /// Reserves the memory that the gate has granted, and marks the attempt as started or resumed.
-    pub(super) fn take(&self, state: &mut AttemptState, claim: Claim, is_beyond: bool) {
+    pub(super) fn take(&self, state: &mut AttemptState, claim: Claim, is_loan: bool, now_ns: u64) {
         let is_start = state.status == Status::Unstarted;
+        state.began_ns =
+            state.began_ns.map(|began_ns| began_ns + now_ns.saturating_sub(state.paused_ns));
+        if is_start || is_loan || now_ns > state.paused_ns {
+            state.moved_ns = now_ns;
+        }
         state.status = if is_start { Status::Running } else { Status::Resumed };
         state.reserved.outside_bytes = state.reserved.outside_bytes.max(claim.need.outside_bytes);
         self.reserve(state, claim.need.own_bytes.max(state.kept_bytes));
-        if (is_start && !self.is_async_without_kind()) || claim.may_refuse {
+        if (is_start && !self.is_async_without_kind())
+            || (claim.is_request && !state.exchange.is_sending)
+        {
             state.kept_bytes = state.reserved.own_bytes;
         }
         state.body_bytes = claim.body_bytes;
-        state.checked_bytes = (is_beyond && claim.may_refuse).then_some(claim.need.usual_bytes);
-        (state.is_trial, state.is_beyond) = (claim.is_trial, is_beyond && !claim.may_refuse);
+        state.checked_bytes = is_loan.then_some(claim.need.usual_bytes.min(claim.need.own_bytes));
+        // Reserve the next step for one poll, or many tasks would be resumed for the same room.
+        let next_bytes = self.usage().bytes + claim.step_bytes;
+        if claim.step_bytes > 0 && next_bytes > state.reserved.own_bytes {
+            self.reserve(state, in_steps(next_bytes));
+            state.checked_bytes = Some(0);
+        }
+        state.is_trial = claim.is_trial;
         (state.exchange.waits_for_sender, state.exchange.waits_for_reader) = (false, false);
     }
 
@@ -259,7 +330,7 @@ impl Attempt {
     /// Lowers the attempt's reservation to `own_bytes`. The attempt asks the gate again before a poll that needs more.
     pub(super) fn release_to(&self, state: &mut AttemptState, own_bytes: u64) {
         state.kept_bytes = state.kept_bytes.min(own_bytes);
-        (state.reserved.outside_bytes, state.is_trial, state.is_beyond) = (0, false, false);
+        (state.reserved.outside_bytes, state.is_trial) = (0, false);
         self.reserve(state, state.kept_bytes);
     }
 
@@ -278,7 +349,8 @@ impl Attempt {
 
     /// Measures the attempt's heap. Reports a new peak to its class at once, so that similar tasks need not wait for
     /// this attempt to end to learn of it.
-    pub(super) fn measure(&self, state: &mut AttemptState, is_pending: bool) {
+    pub(super) fn measure(&self, state: &mut AttemptState, is_pending: bool, now_ns: u64) {
+        let is_first_poll = !state.has_awaited;
         if is_pending
             && !state.has_awaited
             && !state.exchange.waits_for_sender
@@ -290,27 +362,50 @@ impl Attempt {
             }
         }
         let usage = self.usage();
-        let has_grown = usage.bytes >= state.high_bytes + STEP_BYTES;
+        let has_grown = state.growth.measure(usage, state.age_ns(now_ns));
         state.used_bytes = usage.bytes;
         state.has_outgrown = has_grown
             && usage.bytes
                 >= state.checked_bytes.unwrap_or(state.reserved.own_bytes).max(state.given_bytes)
                     + STEP_BYTES;
         if has_grown {
-            state.high_bytes = usage.bytes;
+            state.moved_ns = now_ns;
         }
         if usage.stage_peak_bytes >= state.taught_bytes + STEP_BYTES {
             state.taught_bytes = usage.stage_peak_bytes;
             self.teach(state, None);
+            self.teach_start(state, usage.stage_peak_bytes, is_first_poll);
         }
+        state.is_producer |= state.has_outgrown
+            && self.task.sort == Sort::Async
+            && state.growth.passed_on_bytes > self.limit_bytes / SMALL_PARTS;
         // If the forecast has risen since the attempt started, the higher amount stays reserved only if the task really
         // grows.
-        if has_grown && !self.is_async_without_kind() {
+        if state.is_producer {
+            state.kept_bytes = 0;
+        } else if has_grown && !self.is_async_without_kind() {
             state.kept_bytes = state.reserved.own_bytes;
         }
         self.reserve(state, state.kept_bytes);
         if state.exchange.waits_for_sender || self.hold(state).is_none() {
             self.release_to(state, 0);
+        }
+    }
+
+    /// Reports to the class how a new peak has begun: in the first poll, or in a leap beyond the usual need.
+    fn teach_start(&self, state: &mut AttemptState, peak_bytes: u64, is_first_poll: bool) {
+        let size_bytes = self.size_bytes(state);
+        let mut forecasts = self.class.forecasts();
+        if is_first_poll {
+            forecasts.first_poll_bytes = forecasts.first_poll_bytes.max(peak_bytes);
+        }
+        let forecast =
+            if state.exchange.is_sending { &mut forecasts.sending } else { &mut forecasts.work };
+        let usual_bytes = forecast.need(size_bytes).usual_bytes;
+        if self.may_become_outlier(state) && peak_bytes >= with_tolerance(usual_bytes) + STEP_BYTES
+        {
+            state.is_outlier = peak_bytes > self.limit_bytes / SMALL_PARTS;
+            forecast.note_leap(size_bytes, peak_bytes);
         }
     }
 
@@ -339,8 +434,8 @@ impl Attempt {
     pub(super) fn begin_sending(&self, state: &mut AttemptState, ending: Ending) {
         self.teach(state, Some(ending));
         self.account.begin_stage();
-        (state.exchange.is_sending, state.taught_bytes, state.high_bytes) =
-            (true, 0, state.used_bytes);
+        (state.exchange.is_sending, state.taught_bytes, state.is_outlier) = (true, 0, false);
+        state.growth.begin_stage(state.used_bytes);
         (state.has_outgrown, state.checked_bytes) = (false, None);
         self.release_to(state, self.need(state).own_bytes);
     }
@@ -373,13 +468,35 @@ impl Claimant for Arc<Attempt> {
     fn claim(&self) -> Claim {
         let state = self.state();
         let need = self.need(&state);
+        let is_request = self.task.sort == Sort::Request;
+        let is_committed =
+            state.exchange.is_sending || (self.task.has_effects && state.began_ns.is_some());
+        let unforeseen_bytes = if state.has_outgrown { self.unforeseen_bytes(&state) } else { 0 };
+        let first_poll_bytes = self.class.forecasts().first_poll_bytes;
         Claim {
             need,
             size_bytes: self.size_bytes(&state),
             body_bytes: self.body_bytes(&state),
-            class_bytes: self.class.total.bytes(),
-            may_refuse: self.task.sort == Sort::Request && !state.exchange.is_sending,
-            is_trial: !need.is_known && self.task.sort != Sort::Async,
+            class_bytes: in_steps(self.class.total.bytes()),
+            step_bytes: state.growth.step_bytes.min(unforeseen_bytes),
+            unforeseen_bytes,
+            is_request,
+            is_outlier: state.is_outlier && need.is_known,
+            is_producer: state.is_producer,
+            is_consumer: state.growth.consumed_bytes > self.limit_bytes / SMALL_PARTS,
+            counts_as_paused: state.keeps_permits && first_poll_bytes <= need.own_bytes / 2,
+            may_refuse: is_request && !is_committed,
+            is_trial: !need.is_known && self.needs_trial(),
+        }
+    }
+
+    fn activity(&self) -> Activity {
+        let state = self.state();
+        let run_ns = self.class.forecasts().run_time.expected_ns();
+        Activity {
+            moved_ns: state.moved_ns,
+            gap_ns: state.growth.gap_ns,
+            ends_ns: state.began_ns.map_or(0, |began_ns| began_ns + run_ns),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use tripod_memory::heap::HeapTotal;
 
-use super::forecast::Forecast;
+use super::forecast::{Forecast, RunTime};
 use super::lock;
 
 /// A kind has at most this many routes. Further routes share the forecast of the kind.
@@ -20,6 +20,8 @@ pub(crate) struct Class {
     pub(crate) total: Arc<HeapTotal>,
     forecasts: Mutex<Forecasts>,
     routes: Mutex<Routes>,
+    #[cfg(feature = "tower")]
+    pub(super) overload: Mutex<super::overload::Overload>,
 }
 
 #[derive(Debug, Default)]
@@ -28,6 +30,9 @@ pub(super) struct Forecasts {
     pub(super) work: Forecast,
     /// The forecast for a request while its response body is sent.
     pub(super) sending: Forecast,
+    pub(super) run_time: RunTime,
+    /// The highest heap that a task has had in its first poll.
+    pub(super) first_poll_bytes: u64,
 }
 
 /// The class of each route, with the number of requests that the route has had.
@@ -40,6 +45,8 @@ impl Class {
             total: whole.part(),
             forecasts: Mutex::default(),
             routes: Mutex::default(),
+            #[cfg(feature = "tower")]
+            overload: Mutex::default(),
         })
     }
 
@@ -48,7 +55,7 @@ impl Class {
     }
 
     /// Finds or creates the class of a route of this kind.
-    pub(super) fn route(self: &Arc<Self>, name: &str) -> Arc<Self> {
+    pub(crate) fn route(self: &Arc<Self>, name: &str) -> Arc<Self> {
         let mut routes = lock(&self.routes);
         if let Some((route, requests)) = routes.get_mut(name) {
             *requests += 1;

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::rule::LITTLE_PARTS;
-use super::{Heap, STALL_NS};
+use super::{Attempt, Heap, STALL_NS, lock};
 
 /// A report names at most this many of the tasks that hold memory.
 const NAMED_TASKS: usize = 5;
@@ -13,7 +13,50 @@ pub(super) fn mib(bytes: u64) -> f64 {
     (bytes as f64 / f64::from(1 << 20) * 10.0).round() / 10.0
 }
 
+/// Names a task by its kind, or else by the place where it was submitted.
+fn name(attempt: &Attempt) -> String {
+    let task = &attempt.task;
+    let origin = task.kind.as_deref().map_or_else(|| task.location.to_string(), str::to_owned);
+    format!("task {} ({origin})", task.id)
+}
+
+/// Lets a warning repeat at ever longer intervals while its cause keeps coming back.
+#[derive(Debug, Default)]
+pub(super) struct Repeats {
+    due_ns: u64,
+    interval_ns: u64,
+}
+
+impl Repeats {
+    fn is_due(&mut self, now_ns: u64) -> bool {
+        let Some(late_ns) = now_ns.checked_sub(self.due_ns) else { return false };
+        self.interval_ns = if late_ns < self.interval_ns { 2 * self.interval_ns } else { STALL_NS };
+        self.due_ns = now_ns + self.interval_ns;
+        true
+    }
+}
+
 impl Heap {
+    pub(super) fn log_loan(&self, borrower: &Attempt, now_ns: u64) {
+        if !self.options.is_strict && lock(&self.loan_warnings).is_due(now_ns) {
+            tracing::warn!(
+                "{} may grow beyond the budget, because waiting is not expected to make room; {}; raise the budget, or \
+                 forbid this with `strict_heap`",
+                name(borrower),
+                self.describe_load()
+            );
+        }
+    }
+
+    pub(super) fn log_ceiling(&self, now_ns: u64) {
+        let cause = match self.options.is_strict {
+            true => "strict mode grants nothing beyond the budget",
+            false => "the container or the machine cannot hold more",
+        };
+        let report = self.standstill(now_ns).unwrap_or_else(|| self.describe_load());
+        tracing::warn!("tasks wait until memory is freed, because {cause}; {report}");
+    }
+
     /// Describes how full the budget is. The text names no task, so it is safe to show to clients.
     pub(super) fn describe_load(&self) -> String {
         let load = self.budget.as_ref().map(|(load, _)| load.now()).unwrap_or_default();
@@ -59,10 +102,7 @@ impl Heap {
         }));
         held.sort_by_key(|(_, bytes)| Reverse(*bytes));
         for (attempt, bytes) in held.into_iter().take(NAMED_TASKS) {
-            let task = &attempt.task;
-            let name =
-                task.kind.as_deref().map_or_else(|| task.location.to_string(), str::to_owned);
-            parts.push(format!("task {} ({name}) holds {} MiB", task.id, mib(bytes)));
+            parts.push(format!("{} holds {} MiB", name(&attempt), mib(bytes)));
         }
         Some(parts.join("; "))
     }

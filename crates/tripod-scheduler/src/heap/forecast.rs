@@ -11,7 +11,7 @@ const FADES_BY: f64 = 1.0 / 16.0;
 /// A task gets a forecast from tasks with smaller inputs only if its own input is at most this many doublings larger.
 const DOUBLINGS_MAX: u32 = 2;
 /// A value counts as *usual* if at least `USUAL_RANK` of the last `RECENT` tasks have reached it.
-const RECENT: usize = 8;
+pub(super) const RECENT: usize = 8;
 const USUAL_RANK: usize = 3;
 
 /// The memory that a task is expected to need.
@@ -21,6 +21,8 @@ pub(crate) struct Need {
     pub(crate) own_bytes: u64,
     /// The usual peak of the task's own heap, which ignores outliers.
     pub(crate) usual_bytes: u64,
+    /// The heap that outliers have after the poll in which they pass the usual peak. The highest outlier is ignored.
+    pub(crate) leap_bytes: u64,
     /// The heap of the work that the task passes to other threads or tokio tasks, and awaits.
     pub(crate) outside_bytes: u64,
     /// The part of `outside_bytes` that only outliers need.
@@ -62,6 +64,8 @@ pub(crate) struct Forecast(BTreeMap<Option<u32>, MagnitudeForecast>);
 struct MagnitudeForecast {
     peak: f64,
     outside_peak: f64,
+    /// The two highest leaps, with the highest first.
+    leaps: [f64; 2],
     own: Recent,
     /// Other work in the process can distort `outside` and `spawns`, so only their usual values count.
     outside: Recent,
@@ -75,6 +79,40 @@ struct MagnitudeForecast {
 struct Recent {
     values: Option<[f64; RECENT]>,
     usual: f64,
+}
+
+/// How long the tasks of a class run, without their pauses.
+#[derive(Debug, Default)]
+pub(super) struct RunTime {
+    /// The longest recent run.
+    longest_ns: Option<f64>,
+    /// The shortest run of a task for which others have waited in vain. Such a task may itself have waited for their loan, so
+    /// its run counts only while no other is known.
+    doubtful_ns: Option<u64>,
+}
+
+impl RunTime {
+    pub(super) fn expected_ns(&self) -> u64 {
+        self.longest_ns.map(|ns| ns as u64).or(self.doubtful_ns).unwrap_or(0)
+    }
+
+    pub(super) fn learn(&mut self, run_ns: u64, is_doubtful: bool) {
+        if is_doubtful {
+            self.doubtful_ns = Some(self.doubtful_ns.map_or(run_ns, |ns| ns.min(run_ns)));
+        } else {
+            self.longest_ns = Some(faded(self.longest_ns.unwrap_or(0.0), run_ns as f64));
+        }
+    }
+
+    /// Forgets the longest run, because waiting for that long has not helped.
+    pub(super) fn forget(&mut self) {
+        self.longest_ns = None;
+    }
+}
+
+/// A forecast fluctuates a little, so only a heap above this size counts as larger than `bytes`.
+pub(super) fn with_tolerance(bytes: u64) -> u64 {
+    bytes.saturating_add(bytes / 4)
 }
 
 fn faded(peak: f64, new: f64) -> f64 {
@@ -102,14 +140,15 @@ impl Forecast {
     /// The need of a task whose input has `size_bytes`. Pass 0 for a task without an input size.
     pub(crate) fn need(&self, size_bytes: u64) -> Need {
         let scaled = |factor: f64| (factor * size_bytes.max(1) as f64) as u64;
-        let bound_bytes =
-            self.0.get(&size_bytes.checked_ilog2()).map_or(0, |entry| scaled(entry.peak));
+        let exact = self.0.get(&size_bytes.checked_ilog2());
+        let bound_bytes = exact.map_or(0, |entry| scaled(entry.peak));
         let Some(similar) = self.similar(size_bytes.checked_ilog2()) else {
             return Need { own_bytes: bound_bytes, ..Need::default() };
         };
         Need {
             own_bytes: scaled(similar.peak).max(bound_bytes),
             usual_bytes: scaled(similar.own.usual),
+            leap_bytes: scaled(similar.leaps[1].max(exact.map_or(0.0, |entry| entry.leaps[1]))),
             outside_bytes: scaled(similar.outside.usual.max(similar.outside_peak)),
             rare_outside_bytes: scaled(similar.outside_peak)
                 .saturating_sub(scaled(similar.outside.usual)),
@@ -133,6 +172,13 @@ impl Forecast {
         entry.peak = entry.peak.max(own_bytes as f64 / size_bytes.max(1) as f64);
     }
 
+    /// Notes that a task has passed the usual peak, and has reached `own_bytes` in that poll.
+    pub(crate) fn note_leap(&mut self, size_bytes: u64, own_bytes: u64) {
+        let leaps = &mut self.0.entry(size_bytes.checked_ilog2()).or_default().leaps;
+        let leap = own_bytes as f64 / size_bytes.max(1) as f64;
+        *leaps = [leaps[0].max(leap), leaps[0].min(leap).max(leaps[1])];
+    }
+
     /// Notes that a task awaits something. If no earlier task of this size has done so, the need counts as unknown again.
     pub(crate) fn note_await(&mut self, size_bytes: u64) {
         if let Some(entry) = self.0.get_mut(&size_bytes.checked_ilog2()) {
@@ -146,6 +192,7 @@ impl Forecast {
         let per_byte = |bytes: u64| bytes as f64 / size_bytes.max(1) as f64;
         let own = per_byte(sample.own_bytes);
         entry.peak = faded(entry.peak, own);
+        entry.leaps = entry.leaps.map(|leap| faded(leap, own.min(leap)));
         entry.own.add(own);
         if let Some(bytes) = sample.outside_bytes {
             entry.outside.add(per_byte(bytes));

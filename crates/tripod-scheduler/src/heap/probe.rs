@@ -1,7 +1,7 @@
 //! Measures the work that a task passes to `spawn_blocking`, `tokio::spawn` or a thread, and awaits.
 //!
 //! Such work is not tagged with the task. But when the work is done, the same thread frees its memory and wakes the task. So
-//! the task's waker checks how much its thread has just freed.
+//! the task's waker checks how much its thread has just freed, and how much it has kept as the result.
 
 use std::cell::Cell;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 
-use tripod_memory::heap::{allocated_outside_bytes, take_freed_outside_bytes};
+use tripod_memory::heap::{allocated_outside_bytes, take_outside_changes};
 
 use super::lock;
 
@@ -31,9 +31,16 @@ pub(super) struct Probe {
     sure_bytes: AtomicU64,
     /// Whether the last poll was pending, and nothing has woken the task since that poll began.
     is_asleep: AtomicBool,
+    /// Whether memory that the waking thread has kept counts as a result. For a request it does not, because that memory is
+    /// mostly the buffers of connections.
+    counts_results: bool,
 }
 
 impl Probe {
+    pub(super) fn new(counts_results: bool) -> Arc<Self> {
+        Arc::new(Self { counts_results, ..Self::default() })
+    }
+
     /// Passes wake-ups on to `waker` from now on.
     pub(super) fn forward_to(&self, waker: &Waker) {
         match &*lock(&self.waker) {
@@ -54,9 +61,9 @@ impl Probe {
     ) -> Poll<R> {
         self.is_asleep.store(true, SeqCst);
         POLLS_TASKS.set(true);
-        take_freed_outside_bytes();
+        take_outside_changes();
         let result = poll(&mut Context::from_waker(&Waker::from(Arc::clone(self))));
-        self.note_freed();
+        self.note(take_outside_changes().0);
         if result.is_ready() {
             self.is_asleep.store(false, SeqCst);
         }
@@ -73,8 +80,8 @@ impl Probe {
         bytes.min(allocated_outside_bytes().wrapping_sub(self.began_at_bytes.load(Relaxed)))
     }
 
-    fn note_freed(&self) {
-        let bytes = self.newer_part(take_freed_outside_bytes());
+    fn note(&self, bytes: u64) {
+        let bytes = self.newer_part(bytes);
         self.peak_bytes.fetch_max(bytes, Relaxed);
         if !POLLS_TASKS.get() {
             self.sure_bytes.fetch_max(bytes, Relaxed);
@@ -97,7 +104,8 @@ impl Probe {
 
 impl Wake for Probe {
     fn wake(self: Arc<Self>) {
-        self.note_freed();
+        let (freed_bytes, kept_bytes) = take_outside_changes();
+        self.note(freed_bytes + if self.counts_results { kept_bytes } else { 0 });
         self.is_asleep.store(false, SeqCst);
         self.wake_task();
     }

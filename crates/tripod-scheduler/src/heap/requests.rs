@@ -1,19 +1,24 @@
 //! The calls through which the HTTP layer informs the heap accounting about a request and its client.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, MutexGuard};
 
 use tripod_memory::heap::{STEP_BYTES, waiting_threads};
 
 use super::class::BODY_BYTES_MIN;
 use super::explain::mib;
-use super::{Attempt, Class, Ending, Heap, STALL_NS};
+use super::overload::Overload;
+use super::{Attempt, Class, Ending, Heap, STALL_NS, lock};
 
 impl Class {
     /// Whether a request of this route needs almost no memory and time, as a health check does.
-    pub(crate) fn is_trivial(self: &Arc<Self>, route: &str, body_bytes: u64) -> bool {
-        let need = self.route(route).forecasts().work.need(body_bytes.max(BODY_BYTES_MIN));
+    pub(crate) fn is_trivial(&self, body_bytes: u64) -> bool {
+        let need = self.forecasts().work.need(body_bytes.max(BODY_BYTES_MIN));
         need.is_known && need.is_instant && !need.spawns && need.bytes() < STEP_BYTES
+    }
+
+    pub(crate) fn overload(&self) -> MutexGuard<'_, Overload> {
+        lock(&self.overload)
     }
 }
 
@@ -63,7 +68,7 @@ impl Heap {
     }
 
     /// Logs a warning if threads wait in the allocator, which cannot log by itself. Logs at most once per `STALL_NS`.
-    fn log_waiting_threads(&self, now_ns: u64) {
+    pub(crate) fn log_waiting_threads(&self, now_ns: u64) {
         let logged_ns = self.logged_ns.load(Relaxed);
         if waiting_threads() > 0 && (logged_ns == 0 || now_ns >= logged_ns + STALL_NS) {
             self.logged_ns.store(now_ns, Relaxed);

@@ -4,8 +4,8 @@
 //! their class and input size. The most senior task of all lines goes next. The first task of another line may overtake it,
 //! if enough room remains for the senior task.
 //!
-//! Waiting frees no memory by itself, and the holders may be waiting for a task in a line, on a channel or a lock. So [every
-//! wait ends](beyond): in the end a task continues beyond the budget, and a request is refused.
+//! Waiting frees no memory by itself, and the holders may be waiting for a task in a line, on a channel or a lock. So in the
+//! end one task may grow beyond the budget, on a [loan], and a request is refused.
 //!
 //! This is a plain state machine without clock, lock or waker.
 
@@ -16,30 +16,35 @@ use tripod_memory::heap::{Load, Margin};
 use tripod_model::Priority;
 
 use super::forecast::Need;
-pub(crate) use beyond::{Awaits, STALL_NS};
+use consumer::Consumer;
+use lead::Lead;
+pub(crate) use loan::{Activity, Awaits, SETTLE_NS, STALL_NS};
 
-mod beyond;
+mod consumer;
+mod lead;
+mod loan;
 mod members;
 #[cfg(test)]
 mod model;
 
 /// Up to `1 / SMALL_PARTS` of the budget counts as *small*. For example, a task with a small need may skip the queue,
 /// and a small change of the heap counts as no change.
-const SMALL_PARTS: u64 = 64;
+pub(super) const SMALL_PARTS: u64 = 64;
 /// Up to `1 / LITTLE_PARTS` of the budget counts as *little*. For example, tasks with small needs skip the queue only
 /// while their class holds no more than this.
 pub(super) const LITTLE_PARTS: u64 = 16;
-/// Small requests, and a request that runs alone, may exceed the budget by `1 / HEADROOM_PARTS` of it.
+/// A request that can still be refused may exceed the budget by `1 / HEADROOM_PARTS` of it.
 const HEADROOM_PARTS: u64 = 5;
-/// An unknown class runs one task at a time, as a *trial*, if a pause would not stop its work. The number of trials that may
-/// run at once doubles each time this interval passes, since the tasks may be long polls that need nothing.
-const TRIAL_NS: u64 = 500_000_000;
+/// An unknown class runs one task at a time, as a *trial*, since a pause would not stop the work that it spawns. The number of
+/// trials that may run at once doubles each time this interval passes, since the tasks may be long polls that need nothing.
+const TRIAL_NS: u64 = SETTLE_NS / 2;
 
 /// The order of tasks: by priority, then by arrival. The lowest value is the most senior.
 pub(crate) type Seniority = (Reverse<Priority>, u64);
 
-/// Identifies a line of waiting tasks by their class and the binary logarithm of their input size.
-type LineId = (usize, Option<u32>);
+/// Identifies a line of waiting tasks by their class and the binary logarithm of their input size, and by whether they are
+/// outliers.
+type LineId = (usize, Option<u32>, bool);
 
 /// A task, as the rule sees it at the moment.
 #[derive(Clone, Copy, Debug, Default)]
@@ -50,6 +55,19 @@ pub(crate) struct Claim {
     pub(crate) body_bytes: u64,
     /// The heap of the task's class, including memory that ended tasks have left behind.
     pub(crate) class_bytes: u64,
+    /// How much the task's next poll adds, if the task has outgrown its forecast and goes on as before.
+    pub(crate) step_bytes: u64,
+    /// How much more the task may need until its end, if it has outgrown its forecast.
+    pub(crate) unforeseen_bytes: u64,
+    pub(crate) is_request: bool,
+    /// Whether the task is a request that has grown beyond the usual need of its route.
+    pub(crate) is_outlier: bool,
+    /// Whether other code frees the task's memory.
+    pub(crate) is_producer: bool,
+    /// Whether the task frees the memory of other tasks.
+    pub(crate) is_consumer: bool,
+    /// Whether the task would have started and would now be paused, if it had not waited for the trials of its class.
+    pub(crate) counts_as_paused: bool,
     /// Whether the task is a request that can still be refused with a 503.
     pub(crate) may_refuse: bool,
     /// Whether the task runs as a [trial](TRIAL_NS): the need of its class is unknown, so only a few such tasks may run
@@ -60,6 +78,7 @@ pub(crate) struct Claim {
 pub(crate) trait Claimant: Clone {
     fn class(&self) -> usize;
     fn claim(&self) -> Claim;
+    fn activity(&self) -> Activity;
 }
 
 /// The memory that a started task holds.
@@ -84,6 +103,9 @@ pub(crate) struct Situation<'a> {
     pub(crate) initial_bytes: u64,
     /// The memory that tasks have reserved and not yet allocated.
     pub(crate) promised_bytes: u64,
+    /// How much of the tasks' memory other code has freed so far.
+    pub(crate) consumed_bytes: u64,
+    pub(crate) is_strict: bool,
     /// Whether the control group of the process has room for the given number of additional resident bytes.
     pub(crate) fits_group: &'a dyn Fn(u64, Margin) -> bool,
 }
@@ -94,6 +116,8 @@ pub(crate) struct Situation<'a> {
 pub(crate) struct Grant<T> {
     pub(crate) task: T,
     pub(crate) claim: Claim,
+    pub(crate) is_loan: bool,
+    /// Whether the grant takes the heap beyond the budget.
     pub(crate) is_beyond: bool,
 }
 
@@ -101,6 +125,10 @@ pub(crate) struct Grant<T> {
 struct Holder<T> {
     task: T,
     hold: Hold,
+    has_borrowed: bool,
+    borrowed_ns: u64,
+    /// How often a waiter has waited in vain for this task, and has then borrowed.
+    vain_waits: u32,
 }
 
 #[derive(Debug)]
@@ -110,6 +138,10 @@ struct Waiter<T> {
     since_ns: u64,
     /// The memory that the task has already reserved in the budget for its start.
     given_bytes: u64,
+    /// The number of the last task that arrived before this wait began.
+    last_arrival: u64,
+    /// Whether the task fitted when it arrived, and began to wait only for the trials of its class.
+    had_room: bool,
 }
 
 #[derive(Debug, Default)]
@@ -118,6 +150,9 @@ struct Line {
     /// When the line last moved. It moves when its first task, or any task that arrived earlier, starts or finishes its
     /// work.
     moved_ns: u64,
+    /// The smallest heap since a task last left the line, and when the heap fell to that size.
+    low_bytes: Option<u64>,
+    fallen_ns: u64,
 }
 
 /// The sums over the members of a class.
@@ -131,6 +166,9 @@ struct ClassSums {
     /// When the first of the running trials began, and the size of the heap outside of tasks then. A trial is a task
     /// that runs while the need of its class is still unknown.
     trials_began: (u64, u64),
+    lead: Option<Lead>,
+    /// Whether a wait for one of the members was in vain, and no member has ended since.
+    has_stood_still: bool,
 }
 
 /// The tasks that hold memory or wait for it. A paused task does both.
@@ -141,24 +179,20 @@ pub(crate) struct Gate<T> {
     lines: BTreeMap<LineId, Line>,
     /// The waiters that have already started, and so are paused.
     paused: BTreeSet<Seniority>,
-    /// The holders that were allowed to continue beyond the budget.
-    beyond: BTreeSet<Seniority>,
+    borrower: Option<Seniority>,
+    consumer: Consumer,
     classes: BTreeMap<usize, ClassSums>,
-    /// Two totals: the bytes that waiting tasks have already reserved in the budget (`given_bytes`), and the bytes that
-    /// started tasks hold for their work on other threads (`outside_bytes`).
+    /// The bytes that waiting tasks have already reserved in the budget.
     given_bytes: u64,
+    /// The sums of the fields of all [`Hold`]s.
+    own_bytes: u64,
     outside_bytes: u64,
     /// The heap outside of tasks that no forecast explains.
     foreign_bytes: u64,
-    /// The task that was last allowed to continue beyond the budget; `None` if any task has found room within the budget
-    /// since.
-    last_beyond: Option<Seniority>,
+    last_arrival: u64,
     /// The latest request that started as the first of an unknown class, although the budget was full.
     last_scout: Option<Seniority>,
-    /// The size of the heap when a task was last paused.
-    paused_at_bytes: u64,
-    /// The size of the heap when it last changed by more than a small need. `changed_ns` is the time of that change.
-    seen_bytes: u64,
+    /// When a task last began or ended a wait.
     changed_ns: u64,
 }
 
@@ -179,21 +213,21 @@ impl Hold {
 
 impl<T> Default for Gate<T> {
     fn default() -> Self {
-        let (holders, waiters, lines, paused, beyond, classes) = Default::default();
+        let (holders, waiters, lines, paused, consumer, classes) = Default::default();
         Self {
             holders,
             waiters,
             lines,
             paused,
-            beyond,
+            borrower: None,
+            consumer,
             classes,
             given_bytes: 0,
+            own_bytes: 0,
             outside_bytes: 0,
             foreign_bytes: 0,
-            last_beyond: None,
+            last_arrival: 0,
             last_scout: None,
-            paused_at_bytes: 0,
-            seen_bytes: 0,
             changed_ns: 0,
         }
     }
@@ -213,17 +247,36 @@ impl<T: Claimant> Gate<T> {
         self.note_load(at);
         self.enqueue(key, task, given_bytes, at);
         let candidate = self.candidate(key, at);
-        let is_head = self.lines[&self.waiters[&key].line].keys.first() == Some(&key);
-        let goes = self.is_eligible(&candidate, at)
-            && (self.skips_the_line(&candidate, at)
-                || (is_head && self.has_turn(&candidate, &self.heads(at), at)));
-        goes.then(|| self.grant(candidate, false, at))
+        self.note_lead(&candidate, at);
+        let line = &self.lines[&self.waiters[&key].line].keys;
+        let is_head = line.first() == Some(&key);
+        let line_bytes = candidate.lacking_bytes.saturating_mul(line.len() as u64);
+        if self.is_eligible(&candidate, at) {
+            if self.skips_the_line(&candidate, at)
+                || (is_head && self.has_turn(&candidate, &self.heads(at), at))
+            {
+                return Some(self.grant(candidate, false, at));
+            }
+            let awaits = Awaits::default();
+            if self.borrower == Some(key) && self.obstacle(&candidate, &awaits, at).is_none() {
+                self.lend(&candidate, &awaits, at);
+                return Some(self.grant(candidate, true, at));
+            }
+        }
+        let had_room = candidate.claim.is_trial && self.fits(&candidate, line_bytes, at);
+        self.waiters.entry(key).and_modify(|waiter| waiter.had_room = had_room);
+        None
     }
 
     /// Returns a grant for a waiter that may start or continue now.
     pub(crate) fn next(&mut self, at: &Situation<'_>, awaits: &Awaits) -> Option<Grant<T>> {
         self.note_load(at);
         let heads = self.heads(at);
+        self.accept_lasting_heap(&heads, at);
+        // A loan is repaid once the heap is within the budget again.
+        if heads.first().is_some_and(|first| self.borrower.is_some() && self.fits(first, 0, at)) {
+            self.borrower = None;
+        }
         let in_turn =
             heads.iter().find(|it| self.skips_the_line(it, at) || self.has_turn(it, &heads, at));
         // An awaited task goes first, because the task that awaits it cannot free its memory until then.
@@ -232,10 +285,8 @@ impl<T: Claimant> Gate<T> {
         if let Some(candidate) = awaited.or(in_turn.copied()) {
             return Some(self.grant(candidate, false, at));
         }
-        let candidate = self.next_beyond(&heads, awaits, at)?;
-        if !candidate.claim.may_refuse && !awaits.awaited.contains(&candidate.key) {
-            self.last_beyond = Some(candidate.key);
-        }
+        let candidate = self.next_borrower(&heads, awaits, at)?;
+        self.lend(&candidate, awaits, at);
         Some(self.grant(candidate, true, at))
     }
 
@@ -277,6 +328,7 @@ impl<T: Claimant> Gate<T> {
             && it.lacking_bytes > 0;
         !(has_too_many_clients
             || adds_to_waiting_threads
+            || self.yields_to_leader(it, at)
             || (is_new_trial && it.class.trials >= 1 << doublings))
     }
 
@@ -296,22 +348,28 @@ impl<T: Claimant> Gate<T> {
     /// Whether a task may proceed without queueing. Tasks with small needs may, and so may the first request or emergency of
     /// an unknown class.
     fn skips_the_line(&self, it: &Candidate, at: &Situation<'_>) -> bool {
-        let (Claim { need, class_bytes, may_refuse, .. }, limit_bytes) =
-            (it.claim, at.load.limit_bytes);
+        let Claim { need, class_bytes, may_refuse, .. } = it.claim;
         if it.lacking_bytes == 0 && self.fits(it, 0, at) {
             return true;
         }
-        let is_small = it.lacking_bytes <= limit_bytes / SMALL_PARTS
-            && class_bytes.max(it.class.held_bytes) + it.lacking_bytes
-                <= limit_bytes / LITTLE_PARTS
+        // The borrower does not hold back the small tasks of its class.
+        let borrower =
+            self.borrower.filter(|key| *key != it.key).and_then(|key| self.holders.get(&key));
+        let is_same_class =
+            |holder: &&Holder<T>| holder.task.class() == self.waiters[&it.key].line.0;
+        let lent_bytes = borrower.filter(is_same_class).map_or(0, |holder| holder.hold.bytes());
+        let class_bytes = class_bytes.max(it.class.held_bytes) - lent_bytes;
+        let is_small = it.lacking_bytes <= at.small_bytes()
+            && class_bytes + it.lacking_bytes <= at.little_bytes()
             && self.waiters[&it.key].given_bytes == 0
             && !need.spawns;
         let has_headroom = || {
-            self.used_bytes(it, at) + it.lacking_bytes <= ceiling_bytes(at)
+            self.used_bytes(it, at) + it.lacking_bytes <= at.headroom_bytes()
                 && self.fits_group(it.lacking_bytes, Margin::Usual, at)
         };
         if !is_small || need.is_known || self.is_trial(it.key) {
-            return is_small && has_headroom();
+            let needs_nothing = need.is_known && it.lacking_bytes == 0;
+            return is_small && (needs_nothing || has_headroom());
         }
         // A request of an unknown class may be the first health check, so let it run. Beyond the headroom, only one such
         // request runs at a time.
@@ -333,7 +391,7 @@ impl<T: Claimant> Gate<T> {
             let ending_bytes = self
                 .at_work()
                 .take_while(|(key, _)| *key < first.key)
-                .map(|(_, bytes)| bytes)
+                .map(|(_, holder)| holder.hold.bytes())
                 .sum();
             first.lacking_bytes.saturating_sub(ending_bytes)
         });
@@ -343,69 +401,106 @@ impl<T: Claimant> Gate<T> {
     /// Whether the candidate could proceed alone, after all working tasks have ended. If a request could not, it is refused
     /// rather than put the process at risk.
     fn could_run_alone(&self, it: &Candidate, at: &Situation<'_>) -> bool {
-        let working_bytes: u64 = self.at_work().map(|(_, bytes)| bytes).sum();
+        let working_bytes: u64 = self.at_work().map(|(_, holder)| holder.hold.bytes()).sum();
         let beside_bytes = self.used_bytes(it, at).saturating_sub(working_bytes);
-        // A paused request is exempt from the ceiling, because it frees its memory only by continuing.
+        // A paused request is exempt from the headroom, because it frees its memory only by continuing.
         let has_headroom =
-            self.paused.contains(&it.key) || beside_bytes + it.usual_bytes() <= ceiling_bytes(at);
+            self.paused.contains(&it.key) || beside_bytes + it.usual_bytes() <= at.headroom_bytes();
         let coming_bytes = (it.usual_bytes() + self.promised_bytes(at)).checked_sub(working_bytes);
         !it.claim.may_refuse
             || (has_headroom
                 && coming_bytes.is_none_or(|bytes| (at.fits_group)(bytes, it.margin_beyond())))
     }
 
-    /// The holders that will free their memory by themselves, because they are neither paused nor waiting for a client. Each
-    /// comes with the bytes that it holds.
-    fn at_work(&self) -> impl Iterator<Item = (Seniority, u64)> {
+    /// The holders that will free their memory by themselves, because they are neither paused nor waiting for a client.
+    fn at_work(&self) -> impl Iterator<Item = (Seniority, &Holder<T>)> {
         let working = self
             .holders
             .iter()
             .filter(|(key, it)| !it.hold.is_with_client && !self.paused.contains(key));
-        working.map(|(key, it)| (*key, it.hold.bytes()))
+        working.map(|(key, it)| (*key, it))
     }
 
     fn fits(&self, it: &Candidate, bytes: u64, at: &Situation<'_>) -> bool {
-        self.used_bytes(it, at) + bytes <= at.load.limit_bytes
+        let bytes = if at.is_strict { bytes.max(it.claim.step_bytes) } else { bytes };
+        self.used_bytes(it, at).saturating_add(bytes) <= at.load.limit_bytes
             && self.fits_group(bytes, Margin::Usual, at)
+            && (self.discount_bytes(it, at) == 0 || at.fits_ceiling(bytes))
     }
 
     fn fits_group(&self, bytes: u64, margin: Margin, at: &Situation<'_>) -> bool {
         (at.fits_group)(bytes + self.promised_bytes(at), margin)
     }
 
-    /// The memory that is reserved and not yet allocated, including reservations for work outside of tasks.
+    /// The memory that started tasks have reserved and not yet allocated, including reservations for work outside of tasks.
     fn promised_bytes(&self, at: &Situation<'_>) -> u64 {
-        at.promised_bytes
+        at.promised_bytes.saturating_sub(self.given_bytes)
             + (self.foreign_bytes + self.outside_bytes).saturating_sub(at.load.outside_bytes)
     }
 
-    /// The memory that counts against the budget for this candidate. For a task that cannot be refused, heap outside of
-    /// tasks that no forecast explains counts as at most three quarters of the budget.
+    /// The memory that counts against the budget for this candidate.
     fn used_bytes(&self, it: &Candidate, at: &Situation<'_>) -> u64 {
-        let Load { limit_bytes, used_bytes, spare_bytes, .. } = at.load;
-        let foreign_bytes_max =
-            if it.claim.may_refuse { u64::MAX } else { limit_bytes - limit_bytes / 4 };
-        let foreign_bytes = self.foreign_bytes.saturating_sub(spare_bytes).min(foreign_bytes_max);
-        used_bytes.saturating_sub(self.given_bytes) + self.outside_bytes + foreign_bytes
+        self.heap_bytes(at) - self.discount_bytes(it, at)
+    }
+
+    fn heap_bytes(&self, at: &Situation<'_>) -> u64 {
+        let foreign_bytes = self.foreign_bytes.saturating_sub(at.load.spare_bytes);
+        at.load.used_bytes.saturating_sub(self.given_bytes) + self.outside_bytes + foreign_bytes
+    }
+
+    /// The part of the lasting heap outside of tasks that does not count for a task, so that tasks keep a share of the budget.
+    fn discount_bytes(&self, it: &Candidate, at: &Situation<'_>) -> u64 {
+        if it.claim.is_request || at.is_strict {
+            return 0;
+        }
+        self.consumer.lasting_bytes().min(self.foreign_bytes).saturating_sub(at.lasting_bytes_max())
     }
 
     fn note_load(&mut self, at: &Situation<'_>) {
-        if at.load.used_bytes.abs_diff(self.seen_bytes) > at.load.limit_bytes / SMALL_PARTS {
-            self.seen_bytes = at.load.used_bytes;
-            self.changed_ns = at.now_ns;
-        }
         // Work outside of tasks is reserved before it allocates. Its heap must not count again when it appears.
         let bytes = at.load.outside_bytes;
         self.foreign_bytes =
             self.foreign_bytes.clamp(bytes.saturating_sub(self.outside_bytes), bytes);
+        self.consumer.watch(self.foreign_bytes, at);
+        self.note_low(self.heap_bytes(at), at.now_ns);
     }
 }
 
-/// The most memory that requests may fill: the budget plus the headroom. The heap that existed before the first request is
-/// added, so that it cannot shut out all requests.
-fn ceiling_bytes(at: &Situation<'_>) -> u64 {
-    let initial_bytes = at.initial_bytes.saturating_sub(at.load.spare_bytes);
-    at.load.limit_bytes.saturating_add(at.load.limit_bytes / HEADROOM_PARTS + initial_bytes)
+impl Situation<'_> {
+    fn small_bytes(&self) -> u64 {
+        self.load.limit_bytes / SMALL_PARTS
+    }
+
+    fn little_bytes(&self) -> u64 {
+        self.load.limit_bytes / LITTLE_PARTS
+    }
+
+    /// The lasting heap outside of tasks takes at most three quarters of the budget from tasks.
+    fn lasting_bytes_max(&self) -> u64 {
+        (self.load.limit_bytes - self.load.limit_bytes / 4).saturating_add(self.load.spare_bytes)
+    }
+
+    /// The most memory that requests may fill. The heap that existed before the first request is added, so that it cannot
+    /// shut out all requests.
+    fn headroom_bytes(&self) -> u64 {
+        let Load { limit_bytes, spare_bytes, .. } = self.load;
+        if self.is_strict {
+            return limit_bytes;
+        }
+        limit_bytes.saturating_add(
+            limit_bytes / HEADROOM_PARTS + self.initial_bytes.saturating_sub(spare_bytes),
+        )
+    }
+
+    fn allocated_bytes(&self) -> u64 {
+        let Load { used_bytes, outside_bytes, spare_bytes, .. } = self.load;
+        used_bytes.saturating_sub(self.promised_bytes) + outside_bytes.saturating_sub(spare_bytes)
+    }
+
+    fn fits_ceiling(&self, bytes: u64) -> bool {
+        (!self.is_strict || self.allocated_bytes() + bytes <= self.load.limit_bytes)
+            && (self.fits_group)(bytes, Margin::Narrow)
+    }
 }
 
 impl Candidate {

@@ -405,7 +405,7 @@ impl<P: Copy> Queue<P> {
         cause: Cause,
         effects: &mut Vec<Effect<P>>,
     ) {
-        if let Some(slot) = self.find_held(id, Hold::Memory) {
+        if let Some(slot) = self.find_held(id, Hold::Memory).or(self.find_held(id, Hold::Heap)) {
             self.end_waiting(now, slot, Event::Expired, Some(cause), effects);
             self.stop_children(now, id, effects);
         }

@@ -421,11 +421,12 @@ impl<P: Copy> Queue<P> {
         (self.loans.awaited.keys().copied().collect(), awaited.copied().collect())
     }
 
-    /// Frees the executor's permit of a running task, so that a queued task can start. The running task continues
+    /// Frees the executor's permit of a running async task, so that a queued task can start. The running task continues
     /// without that permit for the rest of its attempt.
-    #[cfg(feature = "tower")]
     pub(crate) fn free_permit(&mut self, id: TaskId) {
-        let runs = self.slots.find(id).is_some_and(|slot| self.slots[slot].state == State::Running);
+        let entry = self.slots.find(id).map(|slot| &self.slots[slot]);
+        let runs =
+            entry.is_some_and(|it| it.state == State::Running && it.executor == Executor::Driver);
         if runs && !self.loans.borrowers.contains_key(&(id, Permit::Executor)) {
             self.loans.borrowers.insert((id, Permit::Executor), TaskId::NONE);
             self.give(id, Permit::Executor);

@@ -266,6 +266,15 @@ impl<P: Copy> Queue<P> {
         }
     }
 
+    /// Stops the timeout of a running task, and returns the time that it has left. Its total timeout goes on.
+    pub(crate) fn suspend_timeout(&mut self, now: u64, id: TaskId) -> Option<u64> {
+        let slot = self.slots.find(id).filter(|slot| self.slots[*slot].state == State::Running)?;
+        let due_ns =
+            self.wheel.due_ns(self.slots[slot].timer).filter(|ns| *ns < self.end_ns(slot))?;
+        self.limit_run(id, NEVER);
+        Some(due_ns.saturating_sub(now))
+    }
+
     /// Queues a delayed task before it is due. Like a throttled task, it keeps its time of arrival.
     pub(crate) fn end_delay(&mut self, now: u64, id: TaskId) {
         if let Some(slot) = self.slots.find(id).filter(|it| self.slots[*it].state == State::Delayed)

@@ -94,6 +94,11 @@ impl Wheel {
         Timer(index)
     }
 
+    /// When a timer fires; `None` for [`Timer::NONE`].
+    pub(crate) fn due_ns(&self, timer: Timer) -> Option<u64> {
+        (timer != Timer::NONE).then(|| self.nodes[timer.0 as usize].due_ns)
+    }
+
     /// Removes a timer before it fires. [`Timer::NONE`] is allowed.
     ///
     /// The caller must forget a timer that has fired, because another timer may have its index.

@@ -6,6 +6,11 @@
 #[path = "../it/support.rs"]
 mod support;
 
+mod batches;
+mod loans;
+mod random;
+#[cfg(feature = "tower")]
+mod refusals;
 #[cfg(feature = "tower")]
 mod routes;
 #[cfg(feature = "tower")]
@@ -24,7 +29,8 @@ use tripod_memory::{CountingAllocator, MemoryManager, SystemMemory};
 use tripod_metrics::MetricsCollector;
 use tripod_scheduler::adaptive::TaskProfile;
 use tripod_scheduler::{
-    Drain, Priority, Retry, SubmitError, Task, TaskError, TaskScheduler, TaskStatus, WaitReason,
+    Drain, Priority, Retry, SubmitError, Task, TaskError, TaskScheduler, TaskSchedulerBuilder,
+    TaskStatus, WaitReason,
 };
 
 use support::{Gate, Log, on_threads, scheduler_with_memory, settle, soon};
@@ -34,6 +40,7 @@ static ALLOCATOR: CountingAllocator = CountingAllocator::new();
 
 const MIB: u64 = 1 << 20;
 const MS: Duration = Duration::from_millis(1);
+const SECOND: Duration = Duration::from_secs(1);
 const WAITS: TaskStatus = TaskStatus::WaitingFor(WaitReason::Memory);
 
 /// Memory that is counted, but never touched.
@@ -56,6 +63,15 @@ fn within(budget_mib: u64) -> (TaskScheduler, MemoryManager) {
     (scheduler_with_memory(1000, &memory), memory)
 }
 
+fn builder(memory: &MemoryManager) -> TaskSchedulerBuilder {
+    TaskScheduler::builder().concurrency(support::tasks(1000)).memory(memory)
+}
+
+fn strictly_within(budget_mib: u64) -> TaskScheduler {
+    run_alone();
+    builder(&support::memory(budget_mib * MIB)).strict_heap(true).build().unwrap()
+}
+
 fn heap_mib(scheduler: &TaskScheduler) -> u64 {
     scheduler.stats().heap.unwrap().bytes / MIB
 }
@@ -73,18 +89,34 @@ fn holding(mib: u64, gate: &Gate) -> Task<()> {
 #[derive(Clone, Default)]
 struct Peak(Arc<(AtomicUsize, AtomicUsize)>);
 
+/// Memory that counts towards a [`Peak`] until it is dropped.
+struct Rows(Vec<u8>, Peak);
+
+impl Drop for Rows {
+    fn drop(&mut self) {
+        self.1.0.0.fetch_sub(self.0.capacity() >> 20, Ordering::SeqCst);
+    }
+}
+
 impl Peak {
+    fn rows(&self, mib: u64) -> Rows {
+        let held = self.0.0.fetch_add(mib as usize, Ordering::SeqCst) + mib as usize;
+        self.0.1.fetch_max(held, Ordering::SeqCst);
+        Rows(rows(mib), self.clone())
+    }
+
+    /// The peak since the last call, in MiB.
+    fn take(&self) -> u64 {
+        self.0.1.swap(0, Ordering::SeqCst) as u64
+    }
+
     fn task(&self, mib: u64) -> Task<()> {
         Task::new(self.clone().hold(mib))
     }
 
     async fn hold(self, mib: u64) {
-        let peak = self.0;
-        let _rows = rows(mib);
-        let held = peak.0.fetch_add(mib as usize, Ordering::SeqCst) + mib as usize;
-        peak.1.fetch_max(held, Ordering::SeqCst);
+        let _rows = self.rows(mib);
         sleep(100 * MS).await;
-        peak.0.fetch_sub(mib as usize, Ordering::SeqCst);
     }
 
     async fn of(&self, scheduler: &TaskScheduler, tasks: impl Iterator<Item = Task<()>>) -> usize {
@@ -174,7 +206,7 @@ async fn results_that_fill_the_budget_let_the_other_tasks_run_one_by_one() {
         let tasks = (0..40)
             .map(|_| scheduler.submit(Task::new(async { rows(2) }).memory_bytes(bytes)).unwrap());
         let results = soon(join_all(tasks)).await;
-        assert!((1000..1300).contains(&begun.elapsed().as_millis()), "{:?}", begun.elapsed());
+        assert!((6000..6800).contains(&begun.elapsed().as_millis()), "{:?}", begun.elapsed());
         assert_eq!((results.len(), heap_mib(&scheduler)), (40, 80));
     }
 }
@@ -546,23 +578,30 @@ async fn a_given_need_does_not_wait_for_ever_behind_learned_reservations() {
     tokio::time::timeout(Duration::from_secs(60), given).await.unwrap().unwrap();
 }
 
-/// The files of a process in a control group of 160 MiB, of which tasks may fill 140.
+/// The files of a process in a control group.
 struct Container(tempfile::TempDir);
 
 impl Container {
+    /// A group of 160 MiB, of which tasks may fill 140.
     fn new() -> (Self, TaskScheduler) {
+        let (container, builder) = Self::of(160, 1000);
+        container.set_resident_mib(0);
+        (container, builder.build().unwrap())
+    }
+
+    /// The files do not say what is resident, so the counted heap stands for that.
+    fn of(limit_mib: u64, budget_mib: u64) -> (Self, TaskSchedulerBuilder) {
         run_alone();
         let container = Self(tempfile::tempdir().unwrap());
         container.write("proc/self/cgroup", "0::/\n");
         container.write("proc/self/mountinfo", "1 0 0:1 / /sys/fs/cgroup rw - cgroup2 none rw\n");
-        container.write("sys/fs/cgroup/memory.max", &(160 * MIB).to_string());
+        container.write("sys/fs/cgroup/memory.max", &(limit_mib * MIB).to_string());
         container.write("sys/fs/cgroup/memory.current", "0");
-        container.set_resident_mib(0);
         let memory = MemoryManager::builder()
-            .budget_bytes(1000 * MIB)
+            .budget_bytes(budget_mib * MIB)
             .background_collection(false)
             .system_memory(SystemMemory::at(container.0.path()));
-        (container, scheduler_with_memory(1000, &memory.build().unwrap()))
+        (container, builder(&memory.build().unwrap()))
     }
 
     fn write(&self, file: &str, text: &str) {

@@ -15,8 +15,6 @@ use tripod_scheduler::SchedulerLayer;
 
 use super::*;
 
-const SECOND: Duration = Duration::from_secs(1);
-
 struct Service {
     router: Router,
     scheduler: TaskScheduler,
@@ -257,6 +255,23 @@ async fn a_thread_waits_in_the_allocator_while_the_control_group_of_a_service_is
     job.join().unwrap();
 }
 
+#[tokio::test]
+async fn no_thread_waits_in_the_allocator_within_the_budget_or_without_the_brake() {
+    for (has_brake, job_mib) in [(false, 70), (true, 55)] {
+        let (_container, builder) = Container::of(160, 160);
+        let scheduler = builder.allocator_brake(has_brake).build().unwrap();
+        let router =
+            Router::new().route("/", any("ok")).layer(SchedulerLayer::new(&scheduler).http());
+        router.oneshot(Request::new(Body::empty())).await.unwrap();
+        let _held = black_box(vec![1_u8; 100 << 20]);
+        let job = std::thread::spawn(move || drop(rows(job_mib)));
+        while !job.is_finished() {
+            assert_eq!(tripod_memory::heap::waiting_threads(), 0, "a thread waits");
+            std::thread::yield_now();
+        }
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_thread_that_has_built_the_layer_never_waits_in_the_allocator() {
     let (_container, scheduler) = Container::new();
@@ -312,8 +327,12 @@ async fn a_refusal_says_that_a_cache_has_the_memory() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_line_for_permits_that_stands_still_refuses_but_lets_health_checks_by() {
-    let service = Service::of(Router::new().route("/never", any(std::future::pending::<()>))).await;
+async fn with_a_stall_timeout_a_line_for_permits_refuses_but_lets_health_checks_by() {
+    let (scheduler, memory) = within(256);
+    let routes =
+        Router::new().route("/never", any(std::future::pending::<()>)).route("/health", any("ok"));
+    let router = routes.layer(SchedulerLayer::new(&scheduler).http().stall_timeout(5 * SECOND));
+    let service = Service { router, scheduler, memory };
     service.scheduler.set_concurrency(1.try_into().unwrap());
     assert!(service.answers("/health", Duration::ZERO).await);
     let [_first, second] = [(); 2].map(|()| service.send("/never", Body::empty()));

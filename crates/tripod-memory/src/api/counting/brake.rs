@@ -3,7 +3,7 @@
 //! A task that outgrows its forecast is paused at its next `await`. A job in `spawn_blocking` has no `await`. Its
 //! forecast can also be wrong or gone: the route is new, this job is larger than all before, or the client has left.
 //! The only place to stop such a job is the allocator, after the job has got a block and before it touches the pages.
-//! The [`rule`] decides how long it waits.
+//! The [`rule`] decides how long it waits. No thread waits while the heap is within the budget.
 //!
 //! This runs within the global allocator, so it allocates nothing. The atomics here synchronise no other memory, so all
 //! accesses are Relaxed.
@@ -25,8 +25,11 @@ const RETRY_EVERY: Duration = Duration::from_millis(10);
 
 /// The *mark*: how many bytes the process may have resident. It is 0 while the brake is off.
 static MARK_BYTES: AtomicU64 = AtomicU64::new(0);
-/// The bytes of the tasks' heap and of buffers.
-static OF_TASKS_BYTES: AtomicU64 = AtomicU64::new(0);
+static BUDGET_BYTES: AtomicU64 = AtomicU64::new(0);
+/// The bytes of buffers and reservations.
+static BUFFER_BYTES: AtomicU64 = AtomicU64::new(0);
+/// The heap of all tasks of the process.
+static OF_TASKS_BYTES: AtomicI64 = AtomicI64::new(0);
 /// The resident bytes minus the counted bytes. It is negative if allocated blocks stay untouched.
 static ERROR_BYTES: AtomicI64 = AtomicI64::new(0);
 /// The number of waiting threads. `WAITING_BYTES` is the size of their new blocks, which are counted but not touched
@@ -53,13 +56,24 @@ pub fn waiting_threads() -> usize {
     WAITING_THREADS.load(Relaxed)
 }
 
-pub(super) fn set(mark_bytes: u64, of_tasks_bytes: u64) {
+pub(super) fn set(mark_bytes: u64, budget_bytes: u64, buffer_bytes: u64) {
+    BUDGET_BYTES.store(budget_bytes, Relaxed);
+    BUFFER_BYTES.store(buffer_bytes, Relaxed);
     MARK_BYTES.store(mark_bytes, Relaxed);
-    OF_TASKS_BYTES.store(of_tasks_bytes, Relaxed);
+}
+
+pub(super) fn note_change_of_task(bytes: i64) {
+    OF_TASKS_BYTES.fetch_add(bytes, Relaxed);
 }
 
 fn counted_bytes() -> u64 {
-    (outside::bytes() + OF_TASKS_BYTES.load(Relaxed)).saturating_sub(WAITING_BYTES.load(Relaxed))
+    (outside::bytes() + BUFFER_BYTES.load(Relaxed))
+        .saturating_add_signed(OF_TASKS_BYTES.load(Relaxed))
+        .saturating_sub(WAITING_BYTES.load(Relaxed))
+}
+
+fn fits_budget(bytes: u64) -> bool {
+    counted_bytes() + bytes <= BUDGET_BYTES.load(Relaxed)
 }
 
 fn expected_bytes() -> u64 {
@@ -117,7 +131,7 @@ fn room() -> Headroom {
 
 /// Blocks until this thread may touch the `bytes` that it has just allocated outside of tasks.
 pub(super) fn wait_for_room(bytes: u64) {
-    if !HAS_JOB.get() || expected_bytes() <= room().common_bytes() {
+    if !HAS_JOB.get() || fits_budget(0) || expected_bytes() <= room().common_bytes() {
         return;
     }
     let began = Instant::now();
@@ -140,8 +154,9 @@ fn try_to_pass(bytes: u64, began: Instant) -> bool {
     let job = Job { thread: own_thread(), held_bytes: JOB_BYTES.get().saturating_sub(bytes) };
     // Waiting can never make room for a block that is larger than the mark. So assume that its owner will not touch all
     // of it.
-    let passes =
-        bytes > room.mark_bytes || brake.lets_pass(job, expected_bytes() + bytes, room, now);
+    let passes = bytes > room.mark_bytes
+        || fits_budget(bytes)
+        || brake.lets_pass(job, expected_bytes() + bytes, room, now);
     if passes {
         WAITING_BYTES.fetch_sub(bytes, Relaxed);
     }

@@ -9,13 +9,16 @@
 mod load;
 mod room;
 
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::cell::Cell;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+pub use tripod_os::memory::avoid_huge_pages;
 
 pub use self::load::{HeapLoad, Load, outside_bytes};
 pub use self::room::{GroupRoom, Margin};
 pub use super::brake::{note_async_thread, waiting_threads};
-pub use super::outside::{allocated_outside_bytes, take_freed_outside_bytes};
+pub use super::outside::{allocated_outside_bytes, take_outside_changes};
 use super::table::ChunkedArray;
 use super::tally::not_negative;
 use super::{STATIC, UNCOUNTED, thread};
@@ -26,6 +29,10 @@ pub const STEP_BYTES: u64 = 64 << 10;
 
 static ACCOUNTS: ChunkedArray<Slot> = ChunkedArray::new();
 static FREE: Mutex<FreeList> = Mutex::new(FreeList { first: UNCOUNTED, used: 0 });
+
+thread_local! {
+    static CONSUMED_BYTES: Cell<u64> = const { Cell::new(0) };
+}
 
 #[derive(Default)]
 #[repr(align(64))]
@@ -43,6 +50,7 @@ struct Account {
     expected_bytes: i64,
     /// The peak since [`HeapAccount::begin_stage`].
     stage_peak_bytes: i64,
+    consumed_bytes: u64,
     /// Whether the [`HeapAccount`] for this entry still exists.
     is_open: bool,
     /// The total to which the account's bytes are added; `None` while the slot is free.
@@ -82,12 +90,35 @@ pub(super) fn add(tag: u32, bytes: i64, high_bytes: i64) {
     if tag == UNCOUNTED {
         return super::outside::add(bytes);
     }
+    super::brake::note_change_of_task(bytes);
     change(tag, |account| {
         account.stage_peak_bytes =
             account.stage_peak_bytes.max(account.bytes + high_bytes.max(bytes));
         account.peak_bytes = account.peak_bytes.max(account.stage_peak_bytes);
         account.bytes += bytes;
     });
+}
+
+/// Subtracts memory that was freed by other code than the account's own task. Such memory is *consumed*.
+pub(super) fn consume(tag: u32, bytes: i64) {
+    if tag == UNCOUNTED {
+        return super::outside::add(-bytes);
+    }
+    super::brake::note_change_of_task(-bytes);
+    CONSUMED_BYTES.set(CONSUMED_BYTES.get() + not_negative(bytes));
+    change(tag, |account| {
+        account.bytes -= bytes;
+        account.consumed_bytes += not_negative(bytes);
+        if let Some(total) = &account.total {
+            total.common.consumed_bytes.fetch_add(not_negative(bytes), Ordering::Relaxed);
+        }
+    });
+}
+
+/// How much memory of other tasks this thread has freed so far.
+pub fn consumed_by_thread_bytes() -> u64 {
+    thread::flush();
+    CONSUMED_BYTES.get()
 }
 
 impl Account {
@@ -127,6 +158,8 @@ pub struct HeapUsage {
     pub peak_bytes: u64,
     /// The most bytes that were allocated at once since [`HeapAccount::begin_stage`].
     pub stage_peak_bytes: u64,
+    /// How many of the account's bytes other code has freed so far.
+    pub consumed_bytes: u64,
 }
 
 impl HeapAccount {
@@ -186,6 +219,7 @@ impl HeapAccount {
             bytes: not_negative(account.bytes),
             peak_bytes: not_negative(account.peak_bytes),
             stage_peak_bytes: not_negative(account.stage_peak_bytes),
+            consumed_bytes: account.consumed_bytes,
         }
     }
 }
@@ -217,6 +251,7 @@ struct CommonSums {
     unallocated_bytes: AtomicI64,
     /// Bytes that are expected, but not covered by a reservation.
     expected_bytes: AtomicI64,
+    consumed_bytes: AtomicU64,
 }
 
 impl HeapTotal {
@@ -247,8 +282,13 @@ impl HeapTotal {
         not_negative(self.common.excess_bytes.load(Ordering::Relaxed)) / STEP_BYTES * STEP_BYTES
     }
 
+    /// How many bytes of the scheduler's accounts were freed so far by other code than the task that allocated them.
+    pub fn consumed_bytes(&self) -> u64 {
+        self.common.consumed_bytes.load(Ordering::Relaxed)
+    }
+
     fn replace(&self, old: [i64; 4], new: [i64; 4]) {
-        let CommonSums { excess_bytes, unallocated_bytes, expected_bytes } = &*self.common;
+        let CommonSums { excess_bytes, unallocated_bytes, expected_bytes, .. } = &*self.common;
         let totals = std::iter::successors(Some(self), |total| total.whole.as_deref())
             .map(|total| (0, &total.bytes));
         for (figure, sum) in

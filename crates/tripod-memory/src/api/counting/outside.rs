@@ -15,6 +15,8 @@ static ALLOCATED_BYTES: AtomicU64 = AtomicU64::new(0);
 thread_local! {
     /// How many bytes this thread's share of the heap is below its last high, and the largest such drop so far.
     static FALL: Cell<(u64, u64)> = const { Cell::new((0, 0)) };
+    /// How many bytes this thread's share of the heap is above its lowest point.
+    static RISE: Cell<u64> = const { Cell::new(0) };
 }
 
 pub(super) fn add(bytes: i64) {
@@ -23,6 +25,7 @@ pub(super) fn add(bytes: i64) {
     if not_negative(bytes) >= STEP_BYTES {
         ALLOCATED_BYTES.fetch_add(not_negative(bytes), Relaxed);
     }
+    RISE.set(RISE.get().saturating_add_signed(bytes));
     let (fall, deepest) = FALL.get();
     let fall = fall.saturating_add_signed(-bytes);
     FALL.set((fall, deepest.max(fall)));
@@ -38,7 +41,8 @@ pub fn allocated_outside_bytes() -> u64 {
     ALLOCATED_BYTES.load(Relaxed)
 }
 
-/// The largest drop that this thread has caused in the heap outside of accounts, since the last call.
-pub fn take_freed_outside_bytes() -> u64 {
-    FALL.take().1
+/// What this thread has done to the heap outside of accounts since the last call: the largest drop that it has caused, and
+/// the bytes that it has allocated and not freed.
+pub fn take_outside_changes() -> (u64, u64) {
+    (FALL.take().1, RISE.take())
 }

@@ -256,7 +256,10 @@ fn the_memory_of_a_task_counts_until_any_thread_frees_it() {
         drop(Piece::new(layout(5000, 8)));
         Vec::from_iter((0..3).map(|_| Piece::new(layout(100, 1))))
     });
-    assert_eq!(account.usage(), HeapUsage { bytes: 300, peak_bytes: 5000, stage_peak_bytes: 5000 });
+    assert_eq!(
+        account.usage(),
+        HeapUsage { bytes: 300, peak_bytes: 5000, stage_peak_bytes: 5000, consumed_bytes: 0 }
+    );
     drop(account);
     // Its slot must not go to another task meanwhile.
     let other_total = std::sync::Arc::default();

@@ -260,7 +260,7 @@ impl Sums {
     fn flush_other(&self) {
         // Closing an account can free memory, which begins another sum.
         while self.other_tag.get() != NO_TAG {
-            heap::add(self.other_tag.replace(NO_TAG), -self.other_freed_bytes.take(), 0);
+            heap::consume(self.other_tag.replace(NO_TAG), self.other_freed_bytes.take());
         }
     }
 }

@@ -17,10 +17,8 @@ use super::failure;
 use super::patience::StallWatch;
 use super::read_ahead::{Allowance, ReadAhead, Source};
 use super::request_body::CountedBody;
-use super::{SchedulerLayer, route};
-use crate::heap::STALL_NS;
-
 use super::response::{Running, ScheduledBody, failed};
+use super::{SchedulerLayer, route};
 use crate::adaptive::TaskProfile;
 #[cfg(doc)]
 use crate::api::error::{SubmitError, TaskError};
@@ -102,8 +100,10 @@ impl<B> HttpSchedulerLayer<B> {
     }
 
     /// Sets after how long a request gets the status 503, with [`SubmitError::Overloaded`], if the queue in which it waits
-    /// for memory or a permit does not move. Default: 5 seconds if the heap is counted against a budget, and otherwise
-    /// never. Raise it if requests should wait for handlers that take longer.
+    /// for memory or a permit does not move. By default, a request waits for a permit without limit, and for memory for 5
+    /// seconds if the heap is counted against a budget. Raise it if requests should wait for handlers that take longer.
+    ///
+    /// A handler that has begun is refused only if its method is safe, such as `GET`.
     ///
     /// # Examples
     /// ```
@@ -187,16 +187,11 @@ where
         task = layer.with_options(&request, task);
         let is_grpc = failure::is_grpc(request.headers());
         let is_counted = layer.scheduler.shared().admission.heap.is_some();
+        let has_effects = is_grpc || !request.method().is_safe();
         if is_counted {
-            task = task.on_route(route::of(&request, is_grpc));
+            task = task.on_route(route::of(&request, is_grpc), has_effects);
         }
-        let by_default = layer
-            .scheduler
-            .shared()
-            .admission
-            .limits_heap()
-            .then_some(Duration::from_nanos(STALL_NS));
-        let stall_timeout = self.layer.stall_timeout.or(by_default);
+        let stall_timeout = self.layer.stall_timeout;
         let mut allowance = self.layer.allowance.clone();
         if task.own_priority() > Priority::Normal {
             allowance.limit_bytes = allowance.limit_bytes.saturating_mul(2);
@@ -221,16 +216,20 @@ where
             };
             let started = tokio::select! {
                 biased;
-                started = started => started,
-                error = poll_fn(|cx| ahead.poll(cx)) => return Ok(failed(error, is_grpc)),
-                error = poll_fn(|cx| patience.poll(cx)) => return Ok(failed(error, is_grpc)),
+                started = started => started.map_err(|error| failed(error, is_grpc)),
+                error = poll_fn(|cx| ahead.poll(cx)) => Err(failed(error, is_grpc)),
+                error = poll_fn(|cx| patience.poll(cx)) => Err(failed(error, is_grpc)),
             };
-            match started {
+            let response = match started {
                 Ok(placeholder) => {
-                    Running::new(placeholder, ahead, is_grpc).respond(serve, patience).await
+                    Running::new(placeholder, ahead, is_grpc, has_effects)
+                        .respond(serve, &mut patience)
+                        .await
                 }
-                Err(error) => Ok(failed(error, is_grpc)),
-            }
+                Err(refusal) => Ok(refusal),
+            };
+            patience.end();
+            response
         })
     }
 }

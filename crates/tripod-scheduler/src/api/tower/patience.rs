@@ -1,6 +1,8 @@
-//! Refuses a request whose queue has stopped moving. Also keeps requests from waiting needlessly for permits.
+//! Refuses a request whose line has stopped moving, or is longer than its clients will wait. Also keeps requests from
+//! waiting needlessly for permits.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -10,91 +12,161 @@ use tripod_model::Priority;
 use crate::api::error::SubmitError;
 use crate::engine::cell::TaskRef;
 use crate::engine::panics::catch;
-use crate::queue::{Executor, Line};
+use crate::heap::{Class, SETTLE_NS, STALL_NS};
+use crate::queue::{Executor, Line, nanos};
 
-/// How often a request without a response is checked. The first check comes sooner, to find out when a standstill
-/// began.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-const FIRST_LOOK: Duration = Duration::from_millis(100);
+/// When a request without a response is first checked, to find out when a standstill began. Later checks come each
+/// [`SETTLE_NS`].
+const FIRST_LOOK_NS: u64 = SETTLE_NS / 10;
 
+/// Watches a request until it has a response. If the watch is dropped before [`end`](Self::end), the client has left.
 pub(super) struct StallWatch {
     task: TaskRef,
-    timeout: Duration,
+    /// The `stall_timeout` that the user has set.
+    timeout_ns: Option<u64>,
     /// The timer for the next check; `None` if the request is never refused.
     next_look: Option<Pin<Box<Sleep>>>,
-    began: Instant,
-    /// The queue that the request waited in at the last check and the number of times that queue had moved, with the
+    arrival_ns: u64,
+    /// The line that the request waited in at the last check and the number of times that line had moved, with the
     /// time since which both are unchanged.
     seen: Option<((Line, u64), Instant)>,
+    /// The request's route, once the request was seen waiting for memory.
+    crowded_route: Option<Arc<Class>>,
+    has_started: bool,
+    may_refuse: bool,
 }
 
 impl StallWatch {
     pub(super) fn new(task: TaskRef, timeout: Option<Duration>) -> Self {
         raise_if_trivial(&task);
+        let is_watched = timeout.is_some() || task.shared().admission.limits_heap();
         // tokio panics here if the runtime was built without timers.
-        let next_look = timeout.and_then(|_| catch(|| Box::pin(sleep(FIRST_LOOK))).ok());
+        let first_look = || catch(|| Box::pin(sleep(Duration::from_nanos(FIRST_LOOK_NS)))).ok();
         Self {
-            task,
-            timeout: timeout.unwrap_or_default(),
-            next_look,
-            began: Instant::now(),
+            timeout_ns: timeout.map(nanos),
+            next_look: is_watched.then(first_look).flatten(),
+            arrival_ns: task.shared().clock.now_ns(),
             seen: None,
+            crowded_route: None,
+            has_started: false,
+            may_refuse: true,
+            task,
         }
+    }
+
+    /// Notes that the handler has run, and whether it may still be dropped.
+    pub(super) fn note_start(&mut self, may_refuse: bool) {
+        (self.has_started, self.may_refuse) = (true, may_refuse);
+    }
+
+    /// Notes that the client gets a response.
+    pub(super) fn end(&mut self) {
+        if let Some(route) = self.crowded_route.take() {
+            route.overload().note_stayer(self.age_ns());
+        }
+    }
+
+    fn age_ns(&self) -> u64 {
+        self.task.shared().clock.now_ns().saturating_sub(self.arrival_ns)
     }
 
     /// Returns `Ready` with the error when the request has to be refused.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<SubmitError> {
         while let Some(next_look) = &mut self.next_look {
             ready!(next_look.as_mut().poll(cx));
-            let now = Instant::now();
-            next_look.as_mut().reset(now + self.timeout.clamp(FIRST_LOOK, LOOK_EVERY));
-            if let Some(cause) = self.look(now) {
+            let looked = self.look();
+            let after_ns =
+                looked.as_ref().map_or(SETTLE_NS, |ns| (*ns).clamp(FIRST_LOOK_NS, SETTLE_NS));
+            if let Some(next_look) = &mut self.next_look {
+                next_look.as_mut().reset(Instant::now() + Duration::from_nanos(after_ns));
+            }
+            if let (Err(cause), true) = (looked, self.may_refuse) {
                 return Poll::Ready(SubmitError::Overloaded { cause });
             }
         }
         Poll::Pending
     }
 
-    fn look(&mut self, now: Instant) -> Option<String> {
-        let shared = self.task.shared();
-        let id = self.task.id();
+    /// Returns the time within which to look again, or the cause of a refusal.
+    fn look(&mut self) -> Result<u64, String> {
+        let now = Instant::now();
         raise_if_trivial(&self.task);
-        let counted = shared
-            .admission
-            .heap
-            .as_ref()
-            .zip(self.task.extra().and_then(|extra| extra.holdings.attempt()));
-        let of_heap = counted.as_ref().and_then(|(heap, attempt)| heap.moves_for(attempt));
-        if now - self.began >= LOOK_EVERY
-            && counted.as_ref().is_some_and(|(_, it)| it.waits_for_sender() || it.is_paused())
-        {
-            shared.free_permit(id);
-        }
-        let state =
-            of_heap.map(|moves| (Line::Heap, moves)).or_else(|| shared.state().queue.line_of(id));
+        let state = self.line();
         self.seen =
             self.seen.filter(|(seen, _)| Some(*seen) == state).or(state.map(|state| (state, now)));
-        let ((line, _), _) = self.seen.filter(|(_, since)| now - *since >= self.timeout)?;
-        match line {
-            Line::Heap => counted.map(|(heap, attempt)| heap.shortage(&attempt)),
-            Line::Memory => {
-                Some("the memory that the request reserves is held by others".to_owned())
+        let lacks_memory = state.is_some_and(|(line, _)| line != Line::Permits);
+        let timeout_ns = self.timeout_ns.unwrap_or(if lacks_memory { STALL_NS } else { u64::MAX });
+        let left_ns = self.time_left_ns(lacks_memory).unwrap_or(u64::MAX);
+        match self.seen {
+            Some(((line, _), since)) if nanos(now - since) >= timeout_ns => Err(self.cause(line)),
+            Some(((line, _), _)) if left_ns == 0 => {
+                Err(format!("clients leave before their turn comes; {}", self.cause(line)))
             }
-            Line::Permits => Some("the limit of concurrent requests is reached".to_owned()),
+            _ => Ok(timeout_ns.min(left_ns)),
         }
     }
+
+    /// The line in which the request waits, and how often it has moved. A request that has waited for its client or in a
+    /// pause gives up its permit here.
+    fn line(&self) -> Option<(Line, u64)> {
+        let shared = self.task.shared();
+        let attempt = self.task.extra().and_then(|extra| extra.holdings.attempt());
+        if let (Some(heap), Some(attempt)) = (&shared.admission.heap, attempt) {
+            heap.log_waiting_threads(shared.clock.now_ns());
+            if self.age_ns() >= SETTLE_NS && (attempt.waits_for_sender() || attempt.is_paused()) {
+                shared.free_permit(self.task.id());
+            }
+            if let Some(moves) = heap.moves_for(&attempt) {
+                return Some((Line::Heap, moves));
+            }
+        }
+        shared.state().queue.line_of(self.task.id())
+    }
+
+    /// How much longer the request may wait to start, if its route is overloaded.
+    fn time_left_ns(&mut self, lacks_memory: bool) -> Option<u64> {
+        if lacks_memory && self.crowded_route.is_none() {
+            self.crowded_route = route_of(&self.task);
+        }
+        let age_ns = self.age_ns();
+        let mut overload = self.crowded_route.as_ref()?.overload();
+        overload.note_stayer(age_ns);
+        if !lacks_memory || self.has_started {
+            return None;
+        }
+        overload.time_left_ns(age_ns, self.arrival_ns + age_ns)
+    }
+
+    fn cause(&self, line: Line) -> String {
+        let attempt = self.task.extra().and_then(|extra| extra.holdings.attempt());
+        match (line, &self.task.shared().admission.heap, attempt) {
+            (Line::Permits, ..) => "the limit of concurrent requests is reached".to_owned(),
+            (Line::Heap, Some(heap), Some(attempt)) => heap.shortage(&attempt),
+            _ => "the memory that the request reserves is held by others".to_owned(),
+        }
+    }
+}
+
+impl Drop for StallWatch {
+    fn drop(&mut self) {
+        if let Some(route) = &self.crowded_route {
+            route.overload().note_leaver(self.arrival_ns, self.task.shared().clock.now_ns());
+        }
+    }
+}
+
+/// The class of a request's route; `None` if the heap is not counted.
+fn route_of(task: &TaskRef) -> Option<Arc<Class>> {
+    let extra = task.extra()?;
+    let kind = extra.kind.as_ref()?.heap.as_ref()?;
+    Some(kind.route(extra.holdings.heap.as_ref()?.route.as_ref()?))
 }
 
 /// While permits are scarce, raises a request that is known to be very short to `Emergency`, so that it can use an
 /// emergency slot.
 fn raise_if_trivial(task: &TaskRef) {
     let shared = task.shared();
-    let is_trivial = || {
-        let extra = task.extra()?;
-        let class = extra.kind.as_ref()?.heap.as_ref()?;
-        let route = extra.holdings.heap.as_ref()?.route.as_ref()?;
-        Some(class.is_trivial(route, extra.input_bytes()?))
-    };
+    let is_trivial = || Some(route_of(task)?.is_trivial(task.extra()?.input_bytes()?));
     if shared.is_scarce()
         && shared.admission.limits_heap()
         && task.priority() >= Priority::Normal

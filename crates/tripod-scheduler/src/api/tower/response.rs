@@ -34,20 +34,37 @@ pub(super) struct Running {
     /// Why the request was cancelled, if the layer cancelled it.
     refusal: Option<SubmitError>,
     is_grpc: bool,
+    /// Whether the handler may change something, so that it must not be dropped half way.
+    has_effects: bool,
+    /// Whether the handler has been polled.
+    has_begun: bool,
     /// Whether the body of the response has been polled.
     is_sending: bool,
 }
 
 impl Running {
-    pub(super) fn new(placeholder: Placeholder, ahead: ReadAhead, is_grpc: bool) -> Self {
-        Self { placeholder, ahead, refusal: None, is_grpc, is_sending: false }
+    pub(super) fn new(
+        placeholder: Placeholder,
+        ahead: ReadAhead,
+        is_grpc: bool,
+        has_effects: bool,
+    ) -> Self {
+        Self {
+            placeholder,
+            ahead,
+            refusal: None,
+            is_grpc,
+            has_effects,
+            has_begun: false,
+            is_sending: false,
+        }
     }
 
     /// Runs the handler.
     pub(super) async fn respond<R, E>(
         mut self,
         serve: impl Future<Output = Result<Response<R>, E>>,
-        mut patience: StallWatch,
+        patience: &mut StallWatch,
     ) -> Result<Response<ScheduledBody<R>>, E> {
         let runtime = self.placeholder.task().shared().runtime.metrics();
         let began_ns = self.placeholder.task().shared().clock.now_ns();
@@ -59,6 +76,9 @@ impl Running {
                 let polled = self.poll(cx, |cx| serve.as_mut().poll(cx));
                 ending.is_instant &= polled.is_ready();
                 ending.has_spawned = runtime.num_alive_tasks() > tasks;
+                if self.has_begun {
+                    patience.note_start(!self.has_effects);
+                }
                 if polled.is_pending() && self.refusal.is_none() {
                     self.refuse(ready!(patience.poll(cx)));
                 }
@@ -100,8 +120,13 @@ impl Running {
             is_paused = false;
             poll(cx)
         });
+        self.has_begun |= !is_paused;
         if is_paused && polled.is_pending() && self.refusal.is_none() {
-            self.refuse(ready!(self.ahead.poll(cx)));
+            let error = ready!(self.ahead.poll(cx));
+            // If the handler must not be dropped, the rest of its body stays in the connection.
+            if !(self.has_effects && self.has_begun) {
+                self.refuse(error);
+            }
         }
         polled
     }

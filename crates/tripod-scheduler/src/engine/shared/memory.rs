@@ -13,7 +13,7 @@ use crate::engine::cell::{TaskPtr, TaskRef};
 use crate::engine::current;
 use crate::engine::panics::catch;
 use crate::heap::{Attempt, Class};
-use crate::queue::{Effect, Executor, Queue, TaskId};
+use crate::queue::{Effect, Executor, NEVER, Queue, TaskId};
 
 impl Shared {
     /// Polls a future as a part of `task`, unless the task is paused.
@@ -138,6 +138,15 @@ impl Applicant for TaskRef {
 
     fn input_bytes(&self) -> Option<u64> {
         self.extra()?.input_bytes()
+    }
+
+    fn has_timeout(&self) -> bool {
+        self.timeout_ns() != NEVER
+    }
+
+    fn has_deadline(&self) -> bool {
+        self.extra()
+            .is_some_and(|it| it.times.total_timeout.is_some() || it.times.deadline.is_some())
     }
 }
 

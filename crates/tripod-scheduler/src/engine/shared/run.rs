@@ -13,6 +13,7 @@ use crate::api::stats::LongPoll;
 use crate::engine::cell::{PollOutcome, TaskPtr, TaskRef, Token};
 use crate::engine::clock::has_tokio_stopped;
 use crate::engine::kind::Kind;
+use crate::engine::panics::catch;
 use crate::engine::termination::Tally;
 use crate::queue::drain::Drain;
 use crate::queue::lifecycle::Outcome;
@@ -39,6 +40,11 @@ impl Shared {
             }
             if let Some(kind) = &extra.kind {
                 kind.note_start(self.clock.now_ns(), extra.attempt(), start.waited_ns);
+            }
+            if let Some(batch) = extra.holdings.take_batch()
+                && let Err(panic) = catch(|| batch.send(start.id))
+            {
+                panic.log("the waker of a batch");
             }
         }
         self.notify_listeners(start.id);

@@ -1,5 +1,7 @@
 //! The bookkeeping of the gate: which tasks wait, how much each task holds, and the totals of these amounts.
 
+use tripod_memory::heap::STEP_BYTES;
+
 use super::{Candidate, Claimant, Gate, Grant, Hold, Holder, Seniority, Situation, Waiter};
 
 impl<T: Claimant> Gate<T> {
@@ -12,12 +14,21 @@ impl<T: Claimant> Gate<T> {
     ) {
         if given_bytes.is_none() {
             self.paused.insert(key);
-            self.paused_at_bytes = at.load.used_bytes;
         }
-        let line = (task.class(), task.claim().size_bytes.checked_ilog2());
+        let claim = task.claim();
+        let line = (task.class(), claim.size_bytes.checked_ilog2(), claim.is_outlier);
         let given_bytes = given_bytes.unwrap_or(0);
-        self.waiters
-            .insert(key, Waiter { task: task.clone(), line, since_ns: at.now_ns, given_bytes });
+        self.last_arrival = self.last_arrival.max(key.1);
+        self.changed_ns = at.now_ns;
+        let waiter = Waiter {
+            task: task.clone(),
+            line,
+            since_ns: at.now_ns,
+            given_bytes,
+            last_arrival: self.last_arrival,
+            had_room: false,
+        };
+        self.waiters.insert(key, waiter);
         self.lines.entry(line).or_default().keys.insert(key);
         self.classes.entry(line.0).or_default().members += 1;
         self.given_bytes += given_bytes;
@@ -38,23 +49,19 @@ impl<T: Claimant> Gate<T> {
         Some(waiter.task)
     }
 
-    pub(super) fn grant(&mut self, it: Candidate, is_beyond: bool, at: &Situation<'_>) -> Grant<T> {
-        let task = self.waiters[&it.key].task.clone();
-        let is_start = !self.paused.contains(&it.key);
-        if is_beyond && !it.claim.may_refuse {
-            // Mark all lines as moved, so that the next task has to wait its full time before it also goes beyond the
-            // budget.
-            self.note_move(0, at.now_ns);
-        } else if is_start {
+    pub(super) fn grant(&mut self, it: Candidate, is_loan: bool, at: &Situation<'_>) -> Grant<T> {
+        self.note_lead(&it, at);
+        let Waiter { task, line, .. } = &self.waiters[&it.key];
+        let task = task.clone();
+        self.lines.entry(*line).and_modify(|line| line.low_bytes = None);
+        self.changed_ns = at.now_ns;
+        if !self.paused.contains(&it.key) {
             self.note_move(it.key.1, at.now_ns);
         }
-        if is_beyond {
-            self.beyond.insert(it.key);
-        }
+
         let has_room = self.used_bytes(&it, at) + it.lacking_bytes <= at.load.limit_bytes;
-        if has_room && !is_beyond {
-            self.last_beyond = None;
-        }
+        let is_beyond = (is_loan || self.discount_bytes(&it, at) > 0)
+            && self.heap_bytes(at) + it.lacking_bytes > at.load.limit_bytes;
         if !has_room && it.claim.is_trial && it.class.trials == 0 {
             self.last_scout = Some(it.key);
         }
@@ -65,20 +72,26 @@ impl<T: Claimant> Gate<T> {
         }
         self.join(it.key, &task);
         self.dequeue(it.key);
-        Grant { task, claim: it.claim, is_beyond }
+        Grant { task, claim: it.claim, is_loan, is_beyond }
     }
 
-    fn join(&mut self, key: Seniority, task: &T) {
+    pub(super) fn join(&mut self, key: Seniority, task: &T) -> &mut Holder<T> {
+        self.last_arrival = self.last_arrival.max(key.1);
         self.holders.entry(key).or_insert_with(|| {
             self.classes.entry(task.class()).or_default().members += 1;
-            Holder { task: task.clone(), hold: Hold::default() }
-        });
+            Holder {
+                task: task.clone(),
+                hold: Hold::default(),
+                has_borrowed: false,
+                borrowed_ns: 0,
+                vain_waits: 0,
+            }
+        })
     }
 
     /// Records how much memory a started task holds now.
     pub(crate) fn update(&mut self, key: Seniority, task: &T, hold: Hold) {
-        self.join(key, task);
-        let Some(holder) = self.holders.get_mut(&key) else { return };
+        let holder = self.join(key, task);
         let before = std::mem::replace(&mut holder.hold, hold);
         let with_client = |hold: Hold| if hold.is_with_client { hold.bytes() } else { 0 };
         let class = self.classes.entry(task.class()).or_default();
@@ -88,9 +101,30 @@ impl<T: Claimant> Gate<T> {
         class.bodies_bytes = class.bodies_bytes - before.body_bytes + hold.body_bytes;
         class.trials = class.trials - u64::from(before.is_trial) + u64::from(hold.is_trial);
         self.outside_bytes = self.outside_bytes - before.outside_bytes + hold.outside_bytes;
-        if hold.is_with_client {
-            self.beyond.remove(&key);
+        self.own_bytes = self.own_bytes - before.own_bytes + hold.own_bytes;
+        self.borrower.take_if(|borrower| *borrower == key && hold.is_with_client);
+    }
+
+    /// Notes in each line whether the heap has fallen to a new low.
+    pub(super) fn note_low(&mut self, heap_bytes: u64, now_ns: u64) {
+        let mut waited_ns = 0;
+        for line in self.lines.values_mut() {
+            match line.low_bytes {
+                Some(low_bytes) if heap_bytes + STEP_BYTES > low_bytes => continue,
+                Some(_) => waited_ns = waited_ns.max(now_ns.saturating_sub(line.fallen_ns)),
+                None => {}
+            }
+            (line.low_bytes, line.fallen_ns) = (Some(heap_bytes), now_ns);
         }
+        self.consumer.note_success(waited_ns);
+    }
+
+    /// Called when a task ends. Returns whether a wait for a task of its class has been in vain since the last such call, and
+    /// whether a wait for this task has.
+    pub(crate) fn take_standstill(&mut self, key: Seniority, task: &T) -> (bool, bool) {
+        let class = self.classes.get_mut(&task.class());
+        let of_class = class.is_some_and(|class| std::mem::take(&mut class.has_stood_still));
+        (of_class, self.holders.get(&key).is_some_and(|holder| holder.vain_waits > 0))
     }
 
     /// Called when a task has done its work. This counts as progress for the lines that wait behind the task, and so
@@ -106,7 +140,8 @@ impl<T: Claimant> Gate<T> {
         self.dequeue(key);
         self.update(key, task, Hold::default());
         self.holders.remove(&key);
-        self.beyond.remove(&key);
+        self.borrower.take_if(|borrower| *borrower == key);
+        self.classes.entry(task.class()).or_default().lead.take_if(|lead| lead.key == key);
         self.leave_class(task.class());
     }
 
@@ -119,7 +154,7 @@ impl<T: Claimant> Gate<T> {
     }
 
     /// Restarts the stall timer of each line whose first task arrived with the number `arrival` or later.
-    fn note_move(&mut self, arrival: u64, now_ns: u64) {
+    pub(super) fn note_move(&mut self, arrival: u64, now_ns: u64) {
         let behind = self
             .lines
             .values_mut()
@@ -143,6 +178,19 @@ impl<T: Claimant> Gate<T> {
     pub(super) fn still_since_ns(&self, key: Seniority) -> u64 {
         let waiter = &self.waiters[&key];
         waiter.since_ns.max(self.lines[&waiter.line].moved_ns)
+    }
+
+    pub(crate) fn changed_ns(&self) -> u64 {
+        self.changed_ns
+    }
+
+    /// Whether a waiter fitted when it arrived, and waits only for the trials of its class.
+    pub(crate) fn had_room(&self, key: Seniority) -> bool {
+        self.waiters.get(&key).is_some_and(|waiter| waiter.had_room)
+    }
+
+    pub(crate) fn waiters(&self) -> impl Iterator<Item = &T> {
+        self.waiters.values().map(|waiter| &waiter.task)
     }
 
     pub(crate) fn has_waiters(&self) -> bool {

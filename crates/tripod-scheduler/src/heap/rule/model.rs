@@ -30,7 +30,6 @@ struct Task {
     steps: u64,
     reserved_bytes: u64,
     is_waiting: bool,
-    is_beyond: bool,
     has_ended: bool,
     /// When this task's line last moved (`None` if it does not wait), and when the model first saw that value.
     seen: (Option<u64>, u64),
@@ -45,7 +44,11 @@ impl Claimant for Task {
         let Program { bytes, is_known, is_request, .. } = self.program;
         let own_bytes = if is_known { (2 * bytes).min(LIMIT) } else { 0 };
         let need = Need { own_bytes, usual_bytes: own_bytes, is_known, ..Need::default() };
-        Claim { need, may_refuse: is_request, ..Claim::default() }
+        Claim { need, is_request, may_refuse: is_request, ..Claim::default() }
+    }
+
+    fn activity(&self) -> Activity {
+        Activity::default()
     }
 }
 
@@ -83,6 +86,8 @@ impl World {
             load,
             initial_bytes: 0,
             promised_bytes: 0,
+            consumed_bytes: 0,
+            is_strict: false,
             fits_group: &|_, _| true,
         }
     }
@@ -95,7 +100,6 @@ impl World {
             steps: 0,
             reserved_bytes: 0,
             is_waiting: false,
-            is_beyond: false,
             has_ended: false,
             seen: (None, 0),
         });
@@ -116,8 +120,7 @@ impl World {
 
     fn carry_out(&mut self, grant: &Grant<Task>) {
         let task = &mut self.tasks[grant.task.number];
-        (task.is_waiting, task.is_beyond, task.reserved_bytes) =
-            (false, grant.is_beyond, grant.claim.need.own_bytes);
+        (task.is_waiting, task.reserved_bytes) = (false, grant.claim.need.own_bytes);
         self.gate.update(task.key(), task, task.hold());
     }
 
@@ -164,7 +167,7 @@ impl World {
         let task = &mut self.tasks[number];
         task.steps += 1;
         self.gate.update(task.key(), task, task.hold());
-        if task.hold().own_bytes > task.reserved_bytes && !task.is_beyond {
+        if task.hold().own_bytes > task.reserved_bytes {
             self.ask(number, None);
         }
     }

@@ -1,4 +1,4 @@
-//! How much more heap the control group of the process has room for.
+//! How much more heap the control group of the process and the machine have room for.
 //!
 //! A budget counts requested bytes, but the kernel kills for resident ones. Free pages that the allocator keeps count
 //! as room, since they are [returned in time](crate::api::counting::pages). Memory that stays resident beside the heap
@@ -13,19 +13,19 @@ const ROUNDING_PARTS: u64 = 4;
 /// Overhead up to the limit on resident memory divided by this number is assumed to be gaps in the allocator's pages,
 /// which the rounding can fill.
 const GAP_PARTS: u64 = 16;
-/// How often the control group's limit is read. `RESIDENT_EVERY_NS` is the same for the resident bytes.
+/// How often the control group's limit is read, and the overhead is measured while it matters. Near the limit, the overhead
+/// is measured ten times as often. Each such measurement needs a trim, which causes page faults afterwards.
 const LIMIT_EVERY_NS: u64 = 1_000_000_000;
+/// How often the resident bytes are read.
 const RESIDENT_EVERY_NS: u64 = 10_000_000;
-/// How often the overhead is measured while it matters. Near the limit it is measured ten times as often. Each
-/// measurement needs a trim, which causes page faults afterwards.
-const OVERHEAD_EVERY_NS: u64 = 1_000_000_000;
 
 /// The part of the limit that is kept free for the kernel, the program's code, and tasks that outgrow their forecast.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Margin {
     /// Keep an eighth of the control group's limit free, in addition to an allowance for the allocator's rounding.
     Usual,
-    /// Keep a sixteenth of the control group's limit free. This is for one request whose need is known.
+    /// Keep free a sixteenth of all that the control group and the machine can hold, swap included. This is the *ceiling* for
+    /// the one task that grows beyond the budget.
     Narrow,
 }
 
@@ -42,6 +42,9 @@ pub struct GroupRoom {
     overhead_bytes: u64,
     trimmed_ns: Option<u64>,
     has_brake: bool,
+    /// The most that the control group and the machine can hold.
+    capacity_bytes: Option<u64>,
+    capacity_due_ns: u64,
 }
 
 impl GroupRoom {
@@ -57,43 +60,57 @@ impl GroupRoom {
             overhead_bytes: 0,
             trimmed_ns: None,
             has_brake: false,
+            capacity_bytes: None,
+            capacity_due_ns: 0,
         }
     }
 
-    /// The limit of the budget or of the control group, whichever is lower.
-    pub fn limit_bytes(&mut self, now_ns: u64, budget_bytes: u64) -> u64 {
+    /// The limit of the control group, if it has one.
+    pub fn limit_bytes(&mut self, now_ns: u64) -> Option<u64> {
         if now_ns >= self.limit_due_ns {
             self.limit_bytes = self.system.usable_limit_bytes();
             self.limit_due_ns = now_ns + LIMIT_EVERY_NS;
-            pages::set_mark(self.mark_bytes(Margin::Usual).unwrap_or(0));
-            // Huge pages can make the heap half as large again. Avoid them early, because once the group is full it is
-            // too late to get rid of them.
-            if self.limit_bytes.is_some_and(|limit| budget_bytes > limit / 2) {
-                tripod_os::memory::avoid_huge_pages();
-            }
+            pages::set_mark(self.mark_bytes().unwrap_or(0));
         }
-        budget_bytes.min(self.limit_bytes.unwrap_or(u64::MAX))
+        self.limit_bytes
     }
 
-    /// Turns on the brake: threads outside the runtime wait in the allocator when they would fill the control group.
-    /// `bytes` is the memory that tasks and buffers hold.
-    pub fn set_brake(&mut self, bytes: u64) {
+    /// Turns on the brake: threads outside the runtime wait in the allocator when they would exceed the budget and fill the
+    /// control group. `buffer_bytes` is the memory in the budget that is not heap.
+    pub fn set_brake(&mut self, budget_bytes: u64, buffer_bytes: u64) {
         self.has_brake = true;
-        brake::set(self.mark_bytes(Margin::Usual).unwrap_or(0), bytes);
+        brake::set(self.mark_bytes().unwrap_or(0), budget_bytes, buffer_bytes);
     }
 
-    fn mark_bytes(&self, margin: Margin) -> Option<u64> {
-        let parts = match margin {
-            Margin::Usual => 8,
-            Margin::Narrow => 16,
-        };
-        self.limit_bytes.map(|limit| limit - limit / parts)
+    fn mark_bytes(&self) -> Option<u64> {
+        self.limit_bytes.map(|limit| limit - limit / 8)
     }
 
-    /// Whether `bytes` more can be resident, while `allocated_bytes` are in use. True without a limit.
+    /// Whether `bytes` more can be resident, while `allocated_bytes` are in use. True if no limit is known.
     pub fn fits(&mut self, now_ns: u64, bytes: u64, allocated_bytes: u64, margin: Margin) -> bool {
-        let Some(mark_bytes) = self.mark_bytes(margin) else { return true };
-        let rounding_bytes = if margin == Margin::Usual { bytes / ROUNDING_PARTS } else { 0 };
+        match margin {
+            Margin::Usual => self.fits_mark(now_ns, bytes, allocated_bytes),
+            Margin::Narrow => self.fits_ceiling(now_ns, bytes, allocated_bytes),
+        }
+    }
+
+    /// A task can fail at the ceiling, so the kernel's figure counts here. Capacity that a program never touches is no
+    /// reason to fail.
+    fn fits_ceiling(&mut self, now_ns: u64, bytes: u64, allocated_bytes: u64) -> bool {
+        let resident_bytes = |room: &Self| room.system.own_bytes().unwrap_or(allocated_bytes);
+        if now_ns >= self.capacity_due_ns {
+            self.capacity_bytes = self.system.capacity_bytes(resident_bytes(self));
+            self.capacity_due_ns = now_ns + RESIDENT_EVERY_NS;
+        }
+        let Some(capacity_bytes) = self.capacity_bytes else { return true };
+        let ceiling_bytes = capacity_bytes - capacity_bytes / 16;
+        let fits = |room: &Self| resident_bytes(room).saturating_add(bytes) <= ceiling_bytes;
+        fits(self) || (self.trim(now_ns, LIMIT_EVERY_NS / 10, allocated_bytes) && fits(self))
+    }
+
+    fn fits_mark(&mut self, now_ns: u64, bytes: u64, allocated_bytes: u64) -> bool {
+        let Some(mark_bytes) = self.mark_bytes() else { return true };
+        let rounding_bytes = bytes / ROUNDING_PARTS;
         let needed_bytes = allocated_bytes.saturating_add(bytes).saturating_add(rounding_bytes);
         let Some(free_bytes) = mark_bytes.checked_sub(needed_bytes) else { return false };
         let left_bytes = free_bytes + rounding_bytes.min(mark_bytes / GAP_PARTS);
@@ -101,15 +118,22 @@ impl GroupRoom {
             self.measure(now_ns, allocated_bytes);
         }
         let is_beyond_mark = allocated_bytes + self.beside_bytes > mark_bytes;
-        let every_ns = if is_beyond_mark { OVERHEAD_EVERY_NS / 10 } else { OVERHEAD_EVERY_NS };
-        if self.beside_bytes > left_bytes
-            && self.trimmed_ns.is_none_or(|then_ns| now_ns >= then_ns + every_ns)
-        {
+        let every_ns = if is_beyond_mark { LIMIT_EVERY_NS / 10 } else { LIMIT_EVERY_NS };
+        if self.beside_bytes > left_bytes {
+            self.trim(now_ns, every_ns, allocated_bytes);
+        }
+        self.overhead_bytes.min(self.beside_bytes) <= left_bytes
+    }
+
+    /// Makes the allocator return its free pages, and measures what remains; false if that was done within `every_ns`.
+    fn trim(&mut self, now_ns: u64, every_ns: u64, allocated_bytes: u64) -> bool {
+        let is_due = self.trimmed_ns.is_none_or(|then_ns| now_ns >= then_ns + every_ns);
+        if is_due {
             pages::trim();
             self.measure(now_ns, allocated_bytes);
             (self.overhead_bytes, self.trimmed_ns) = (self.beside_bytes, Some(now_ns));
         }
-        self.overhead_bytes.min(self.beside_bytes) <= left_bytes
+        is_due
     }
 
     fn measure(&mut self, now_ns: u64, allocated_bytes: u64) {
@@ -121,7 +145,7 @@ impl GroupRoom {
 impl Drop for GroupRoom {
     fn drop(&mut self) {
         if self.has_brake {
-            brake::set(0, 0);
+            brake::set(0, 0, 0);
         }
     }
 }

@@ -1,0 +1,52 @@
+//! How the heap of one attempt has grown from poll to poll: in which steps, and at what pace.
+
+use tripod_memory::heap::{HeapUsage, STEP_BYTES};
+
+#[derive(Debug, Default)]
+pub(super) struct Growth {
+    /// The highest heap after any poll, less the memory that other code has freed since.
+    high_bytes: u64,
+    /// The last value of [`HeapUsage::consumed_bytes`].
+    pub(super) passed_on_bytes: u64,
+    /// How much memory of other tasks the attempt has freed, in all and since its last step.
+    pub(super) consumed_bytes: u64,
+    credit_bytes: u64,
+    /// How much the last step has added to the heap of the process. It is 0 after the first step, since one allocation does
+    /// not foretell another.
+    pub(super) step_bytes: u64,
+    /// The time of the last step. Like `gap_ns`, it leaves out pauses.
+    stepped_ns: Option<u64>,
+    /// The longest time between two steps.
+    pub(super) gap_ns: u64,
+}
+
+impl Growth {
+    pub(super) fn note_consumed(&mut self, bytes: u64) {
+        self.consumed_bytes += bytes;
+        self.credit_bytes += bytes;
+    }
+
+    /// Returns whether the heap has reached a new high, which is a *step*. The attempt has run for `age_ns`.
+    pub(super) fn measure(&mut self, usage: HeapUsage, age_ns: u64) -> bool {
+        self.high_bytes =
+            self.high_bytes.saturating_sub(usage.consumed_bytes - self.passed_on_bytes);
+        self.passed_on_bytes = usage.consumed_bytes;
+        let grown_bytes = usage.bytes.saturating_sub(self.high_bytes);
+        if grown_bytes < STEP_BYTES {
+            return false;
+        }
+        self.high_bytes = usage.bytes;
+        let credit_bytes = std::mem::take(&mut self.credit_bytes);
+        if let Some(before_ns) = self.stepped_ns.replace(age_ns) {
+            self.step_bytes = grown_bytes.saturating_sub(credit_bytes);
+            self.gap_ns = self.gap_ns.max(age_ns.saturating_sub(before_ns));
+        }
+        true
+    }
+
+    /// Counts any growth beyond `bytes` as a step.
+    #[cfg(feature = "tower")]
+    pub(super) fn begin_stage(&mut self, bytes: u64) {
+        self.high_bytes = bytes;
+    }
+}

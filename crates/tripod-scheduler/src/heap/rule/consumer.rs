@@ -1,0 +1,111 @@
+//! How long tasks wait for a *consumer*: code that frees memory which it has not allocated, such as the last stage of a
+//! pipeline.
+//!
+//! A slow consumer looks like code that collects all results. So the waiters have a limited patience. When a wait was in
+//! vain, they borrow without waiting until the consumer frees something, and the next wait is [shorter](shortened). Waits
+//! that succeed earn patience back. So all vain waits together take 8 seconds, and a sixth of the successful waits.
+
+use super::loan::{SETTLE_NS, STALL_NS, START_NS, shortened};
+use super::{Candidate, Claimant, Gate, Situation};
+
+#[derive(Debug)]
+pub(super) struct Consumer {
+    patience_ns: u64,
+    /// [`Situation::consumed_bytes`] when the last wait ended in vain; `None` once the consumer has freed more.
+    given_up_at_bytes: Option<u64>,
+    /// Whether the tasks' own heap has had room since the last wait that was in vain.
+    has_had_room: bool,
+    /// The heap outside of tasks that nothing is expected to free.
+    lasting_bytes: u64,
+}
+
+impl Default for Consumer {
+    fn default() -> Self {
+        Self {
+            patience_ns: STALL_NS + SETTLE_NS,
+            given_up_at_bytes: None,
+            has_had_room: true,
+            lasting_bytes: 0,
+        }
+    }
+}
+
+impl Consumer {
+    pub(super) fn lasting_bytes(&self) -> u64 {
+        self.lasting_bytes
+    }
+
+    /// Looks for signs of the consumer. `foreign_bytes` is the heap outside of tasks that no forecast explains.
+    pub(super) fn watch(&mut self, foreign_bytes: u64, at: &Situation<'_>) {
+        let fallen_bytes = self.lasting_bytes.saturating_sub(foreign_bytes);
+        self.given_up_at_bytes
+            .take_if(|bytes| at.consumed_bytes + fallen_bytes > *bytes + at.small_bytes());
+        self.lasting_bytes = match self.given_up_at_bytes {
+            Some(_) => self.lasting_bytes.max(foreign_bytes),
+            None => at.initial_bytes,
+        };
+        self.has_had_room |= at.load.used_bytes <= at.load.limit_bytes / 2;
+    }
+
+    /// Notes that memory was freed after a wait of this length.
+    pub(super) fn note_success(&mut self, waited_ns: u64) {
+        self.patience_ns = (self.patience_ns + waited_ns / 8).min(START_NS);
+    }
+
+    pub(super) fn give_up(&mut self, foreign_bytes: u64, at: &Situation<'_>) {
+        if self.given_up_at_bytes.is_none() {
+            self.given_up_at_bytes = Some(at.consumed_bytes);
+            self.patience_ns = shortened(self.patience_ns, 1);
+        }
+        self.has_had_room = false;
+        self.lasting_bytes = foreign_bytes;
+    }
+}
+
+impl<T: Claimant> Gate<T> {
+    /// The memory in the budget that no started task holds, such as results, rows in a channel, and buffers.
+    pub(super) fn left_bytes(&self, at: &Situation<'_>) -> u64 {
+        at.load.used_bytes.saturating_sub(self.given_bytes + self.own_bytes)
+    }
+
+    /// Whether a consumer could make room for a waiter. A request does not wait for one, and neither does a consumer itself,
+    /// or the first task of a class, which may be the consumer. Nor does a paused task that is not expected to grow.
+    pub(super) fn may_have_consumer(&self, it: &Candidate, at: &Situation<'_>) -> bool {
+        let foreign_bytes = self.foreign_bytes.saturating_sub(at.initial_bytes);
+        let has_producer =
+            || self.paused.first().is_some_and(|key| self.waiters[key].task.claim().is_producer);
+        let is_first = !it.claim.need.is_known
+            && it.lacking_bytes + it.claim.class_bytes == 0
+            && it.class.trials == 0;
+        !it.claim.is_request
+            && !is_first
+            && !(self.paused.contains(&it.key) && it.lacking_bytes + it.claim.step_bytes == 0)
+            && !it.claim.is_consumer
+            && (it.claim.is_producer
+                || (!self.paused.contains(&it.key) && has_producer())
+                || self.left_bytes(at) + foreign_bytes > at.little_bytes())
+    }
+
+    pub(super) fn waits_for_consumer(&self, it: &Candidate, at: &Situation<'_>) -> bool {
+        let Consumer { patience_ns, given_up_at_bytes, has_had_room, .. } = self.consumer;
+        // When results have filled the budget anew, a short wait lets a consumer earn patience back.
+        let is_new_backlog = has_had_room
+            && !self.paused.contains(&it.key)
+            && self.left_bytes(at) > at.load.limit_bytes / 2;
+        let wait_ns = if is_new_backlog { patience_ns.max(SETTLE_NS) } else { patience_ns };
+        let fallen_ns = self.lines[&self.waiters[&it.key].line].fallen_ns;
+        given_up_at_bytes.is_none()
+            && self.may_have_consumer(it, at)
+            && at.now_ns < self.still_since_ns(it.key).max(fallen_ns) + wait_ns
+    }
+
+    /// Counts the heap outside of tasks as lasting, if a task has waited in vain for a consumer to free it.
+    pub(super) fn accept_lasting_heap(&mut self, heads: &[Candidate], at: &Situation<'_>) {
+        let has_waited = |it: &Candidate| !it.claim.is_request && !self.waits_for_consumer(it, at);
+        if self.foreign_bytes > self.consumer.lasting_bytes.max(at.lasting_bytes_max())
+            && heads.iter().any(has_waited)
+        {
+            self.consumer.give_up(self.foreign_bytes, at);
+        }
+    }
+}

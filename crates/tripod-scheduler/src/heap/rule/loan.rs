@@ -1,0 +1,326 @@
+//! The *loan*: the right of one task, the *borrower*, to grow beyond the budget.
+//!
+//! A waiter gets the loan when nothing else is expected to free memory: neither the tasks at work, nor a
+//! [consumer](super::consumer). A task at a barrier looks like a task in a slow query. So evidence of work only delays the
+//! loan, and each wait that was in vain [shortens](shortened) the next wait for the same task.
+//!
+//! No loan passes the *ceiling*, which is what the container and the machine can hold. In strict mode, the ceiling is the
+//! budget.
+
+use std::collections::BTreeSet;
+
+use tripod_memory::heap::Margin;
+
+use super::{Candidate, Claimant, Gate, Holder, Seniority, Situation};
+
+/// A line of waiting tasks that has not moved for this long is at a *standstill*. Most queries take less time, and most
+/// clients wait longer.
+pub(crate) const STALL_NS: u64 = 5_000_000_000;
+/// The shortest time that counts as a rest.
+pub(crate) const SETTLE_NS: u64 = 1_000_000_000;
+/// A task that has not started holds nothing that others need, so it waits longer than a paused task.
+pub(super) const START_NS: u64 = 4 * STALL_NS;
+/// Tasks that wait for each other can borrow at least one budget in this time. No wait at the ceiling is longer.
+const LONGEST_NS: u64 = 3600 * SETTLE_NS;
+
+/// The tasks that are known to await other tasks, and the tasks that they await.
+#[derive(Debug, Default)]
+pub(crate) struct Awaits {
+    pub(crate) awaiting: BTreeSet<Seniority>,
+    pub(crate) awaited: BTreeSet<Seniority>,
+    /// The tasks that wait for a buffer or a reservation, whose memory a paused task may hold.
+    pub(crate) in_queue: BTreeSet<Seniority>,
+}
+
+/// The evidence that a started task is at work.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Activity {
+    /// When the task last grew or was let through.
+    pub(crate) moved_ns: u64,
+    /// The longest time between two steps of the task's growth.
+    pub(crate) gap_ns: u64,
+    /// When the task ends, if it takes as long as the longest recent task of its class.
+    pub(crate) ends_ns: u64,
+}
+
+/// Why a waiter does not get the loan now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    TasksAtWork,
+    Consumer,
+    Ceiling,
+}
+
+/// How long a waiter waits for the tasks at work.
+#[derive(Clone, Copy)]
+struct Patience {
+    /// The wait for a task that shows no sign of work.
+    wait_ns: u64,
+    /// How many quarters of the budget were lent and have not come back. Each shortens the wait of a paused task, because
+    /// the program then really needs more than its budget.
+    lost_quarters: u32,
+}
+
+/// Cuts a wait to a quarter for each earlier wait that was in vain. All these waits together then take only a third longer
+/// than the first.
+pub(super) fn shortened(wait_ns: u64, vain_waits: u32) -> u64 {
+    wait_ns.unbounded_shr(vain_waits.saturating_mul(2))
+}
+
+impl<T: Claimant> Gate<T> {
+    pub(super) fn first_awaited(&self, awaits: &Awaits, at: &Situation<'_>) -> Option<Candidate> {
+        let key = awaits.awaited.iter().find(|key| self.waiters.contains_key(key))?;
+        Some(self.candidate(*key, at)).filter(|it| self.is_eligible(it, at))
+    }
+
+    /// The waiter that gets the loan now. Paused tasks come before tasks that have not started, because they hold memory.
+    pub(super) fn next_borrower(
+        &self,
+        heads: &[Candidate],
+        awaits: &Awaits,
+        at: &Situation<'_>,
+    ) -> Option<Candidate> {
+        let may_borrow = |it: &Candidate| self.obstacle(it, awaits, at).is_none();
+        if let Some(awaited) = self.first_awaited(awaits, at).filter(may_borrow) {
+            return Some(awaited);
+        }
+        for it in self.eligible_paused(at) {
+            match self.obstacle(&it, awaits, at) {
+                None => return Some(it),
+                Some(Obstacle::TasksAtWork) if !it.claim.may_refuse => break,
+                Some(_) => {}
+            }
+        }
+        heads.iter().copied().find(may_borrow)
+    }
+
+    /// The paused tasks that the limits of their class let proceed: the borrower, the leaders, and then all by seniority. If
+    /// one is held back, so are those behind it in its line.
+    fn eligible_paused(&self, at: &Situation<'_>) -> impl Iterator<Item = Candidate> {
+        let leaders = self.classes.values().filter_map(|class| Some(class.lead?.key));
+        let first =
+            self.borrower.into_iter().chain(leaders).filter(|key| self.paused.contains(key));
+        let eligible =
+            move |key| Some(self.candidate(key, at)).filter(|it| self.is_eligible(it, at));
+        let mut held_lines = BTreeSet::new();
+        first.filter_map(eligible).chain(self.paused.iter().filter_map(move |key| {
+            let line = self.waiters[key].line;
+            let candidate = if held_lines.contains(&line) { None } else { eligible(*key) };
+            if candidate.is_none() {
+                held_lines.insert(line);
+            }
+            candidate
+        }))
+    }
+
+    pub(super) fn obstacle(
+        &self,
+        it: &Candidate,
+        awaits: &Awaits,
+        at: &Situation<'_>,
+    ) -> Option<Obstacle> {
+        if self.waits_for_work(it, awaits, at) {
+            Some(Obstacle::TasksAtWork)
+        } else if self.waits_for_consumer(it, at) {
+            Some(Obstacle::Consumer)
+        } else if !self.fits_ceiling(it, at) {
+            Some(Obstacle::Ceiling)
+        } else {
+            None
+        }
+    }
+
+    /// Whether the borrower, or tasks that together hold more than a little, are still expected to free memory.
+    fn waits_for_work(&self, it: &Candidate, awaits: &Awaits, at: &Situation<'_>) -> bool {
+        if self.borrower == Some(it.key) && !it.claim.may_refuse {
+            return false;
+        }
+        let waits_for_all = !self.is_modest_request(it, at);
+        let patience = self.patience(it, at);
+        let mut held_bytes = 0;
+        self.could_help(it, awaits)
+            .filter(|(key, holder)| at.now_ns < self.due_ns(it, patience, *key, holder))
+            .any(|(key, holder)| {
+                held_bytes += holder.hold.bytes();
+                self.borrower == Some(key) || (waits_for_all && held_bytes > at.little_bytes())
+            })
+    }
+
+    /// Whether a request probably needs little more, and fits into the headroom. It may have finished growing, or wait only
+    /// because outliers have raised its forecast.
+    fn is_modest_request(&self, it: &Candidate, at: &Situation<'_>) -> bool {
+        let has_grown_up = it.lacking_bytes == 0 && self.paused.contains(&it.key);
+        let has_waited = at.now_ns >= self.waiters[&it.key].since_ns + SETTLE_NS;
+        it.claim.is_request
+            && (has_grown_up || (it.claim.need.is_known && (has_waited || it.lacking_bytes == 0)))
+            && it.usual_bytes() <= at.small_bytes()
+            && self.used_bytes(it, at) <= at.headroom_bytes()
+            && self.fits_group(it.lacking_bytes, Margin::Narrow, at)
+    }
+
+    /// The holders at work, without those that are known to wait for the candidate.
+    fn could_help(
+        &self,
+        it: &Candidate,
+        awaits: &Awaits,
+    ) -> impl Iterator<Item = (Seniority, &Holder<T>)> {
+        let is_awaited = awaits.awaited.contains(&it.key);
+        let may_block_queue = is_awaited || !self.paused.is_empty();
+        self.at_work().filter(move |(key, _)| {
+            let awaits_task = is_awaited && awaits.awaiting.contains(key);
+            let awaits_buffer = may_block_queue && awaits.in_queue.contains(key);
+            !awaits_task && !awaits_buffer
+        })
+    }
+
+    fn patience(&self, it: &Candidate, at: &Situation<'_>) -> Patience {
+        if !self.paused.contains(&it.key) && !it.claim.counts_as_paused {
+            return Patience { wait_ns: self.wait_to_start_ns(at), lost_quarters: 0 };
+        }
+        let idle =
+            self.at_work().filter(|(key, it)| it.vain_waits > 0 && self.borrower != Some(*key));
+        let idle_bytes = self.left_bytes(at) + idle.map(|(_, it)| it.hold.bytes()).sum::<u64>();
+        let borrower = self.borrower.and_then(|key| self.holders.get(&key));
+        let beside_bytes =
+            self.used_bytes(it, at).saturating_sub(borrower.map_or(0, |it| it.hold.bytes()));
+        let lost_bytes = beside_bytes.saturating_sub(at.load.limit_bytes).min(idle_bytes);
+        Patience {
+            wait_ns: if it.lacking_bytes == 0 { SETTLE_NS } else { STALL_NS },
+            lost_quarters: (lost_bytes / (at.load.limit_bytes / 4).max(1))
+                .try_into()
+                .unwrap_or(u32::MAX),
+        }
+    }
+
+    /// Each running task that stays beyond the budget makes this wait four times as long.
+    fn wait_to_start_ns(&self, at: &Situation<'_>) -> u64 {
+        let mut held_bytes = 0;
+        let mut wait_ns = START_NS;
+        for (_, holder) in self.at_work() {
+            held_bytes += holder.hold.bytes();
+            if held_bytes > at.load.limit_bytes && holder.has_borrowed {
+                let budgets = holder.hold.bytes() as f64 / at.load.limit_bytes as f64;
+                wait_ns = ((budgets * LONGEST_NS as f64) as u64)
+                    .clamp(wait_ns, wait_ns.saturating_mul(4));
+            }
+        }
+        wait_ns
+    }
+
+    /// When a waiter stops waiting for a holder. A request that can be refused never does.
+    fn due_ns(
+        &self,
+        it: &Candidate,
+        patience: Patience,
+        key: Seniority,
+        holder: &Holder<T>,
+    ) -> u64 {
+        if it.claim.may_refuse {
+            return u64::MAX;
+        }
+        let wait_ns =
+            shortened(patience.wait_ns, holder.vain_waits.saturating_add(patience.lost_quarters));
+        let due_ns = self.still_since_ns(it.key).max(holder.borrowed_ns).saturating_add(wait_ns);
+        // The work of later arrivals does not count, because they may never stop coming.
+        if key.1 > self.waiters[&it.key].last_arrival && self.borrower != Some(key) {
+            return due_ns;
+        }
+        due_ns.max(self.busy_until_ns(holder, patience.lost_quarters) + wait_ns.min(STALL_NS))
+    }
+
+    /// When a holder is expected to grow again or to end, whichever is later.
+    fn busy_until_ns(&self, holder: &Holder<T>, lost_quarters: u32) -> u64 {
+        let Activity { moved_ns, gap_ns, ends_ns } = holder.task.activity();
+        if holder.vain_waits > 0 || self.classes[&holder.task.class()].has_stood_still {
+            return moved_ns;
+        }
+        moved_ns + shortened(gap_ns.max(ends_ns.saturating_sub(moved_ns)), lost_quarters)
+    }
+
+    /// The holders that show no sign of work.
+    pub(crate) fn idle_holders(&self, now_ns: u64) -> impl Iterator<Item = &T> {
+        let idle =
+            self.holders.values().filter(move |it| self.busy_until_ns(it, 0) + SETTLE_NS <= now_ns);
+        idle.map(|holder| &holder.task)
+    }
+
+    fn fits_ceiling(&self, it: &Candidate, at: &Situation<'_>) -> bool {
+        let bytes = it.usual_bytes().max(it.claim.step_bytes);
+        if it.claim.may_refuse {
+            let fits_if_unknown = || (at.fits_group)(bytes, Margin::Usual);
+            return (self.is_modest_request(it, at) || self.could_run_alone(it, at))
+                && (it.claim.need.is_known || fits_if_unknown())
+                && at.fits_ceiling(bytes);
+        }
+        // A paused task that is not expected to grow can free its memory only by continuing.
+        let only_frees = bytes == 0 && self.paused.contains(&it.key);
+        // With an empty heap, no wait can help, and only a try can show whether the forecast is right.
+        let lasting_bytes = if at.is_strict { 0 } else { at.initial_bytes };
+        let is_empty = at.allocated_bytes().saturating_sub(lasting_bytes) <= at.little_bytes();
+        only_frees || (is_empty && self.borrower.is_none()) || at.fits_ceiling(bytes)
+    }
+
+    /// Makes a waiter the borrower, and notes for whom it has waited in vain.
+    pub(super) fn lend(&mut self, it: &Candidate, awaits: &Awaits, at: &Situation<'_>) {
+        if self.may_have_consumer(it, at) {
+            self.consumer.give_up(self.foreign_bytes, at);
+        }
+        if self.borrower == Some(it.key) {
+            return;
+        }
+        let patience = self.patience(it, at);
+        let has_stopped =
+            |it: Activity| patience.lost_quarters == 0 || at.now_ns > it.moved_ns + it.gap_ns;
+        let overdue = self.could_help(it, awaits).filter(|(key, holder)| {
+            at.now_ns >= self.due_ns(it, patience, *key, holder)
+                && has_stopped(holder.task.activity())
+        });
+        for key in Vec::from_iter(overdue.map(|(key, _)| key)) {
+            if let Some(holder) = self.holders.get_mut(&key) {
+                holder.vain_waits = holder.vain_waits.saturating_add(1);
+                self.classes.entry(holder.task.class()).or_default().has_stood_still = true;
+            }
+        }
+        self.borrower = Some(it.key);
+        let holder = self.join(it.key, &self.waiters[&it.key].task.clone());
+        (holder.has_borrowed, holder.borrowed_ns) = (true, at.now_ns);
+    }
+
+    /// The first waiter that cannot be refused, if its line is at a standstill that only the ceiling keeps from ending.
+    fn first_at_ceiling(&self, awaits: &Awaits, at: &Situation<'_>) -> Option<Candidate> {
+        let mut all = self.eligible_paused(at).chain(self.heads(at));
+        all.find(|it| !it.claim.may_refuse)
+            .filter(|it| at.now_ns >= self.still_since_ns(it.key) + STALL_NS)
+            .filter(|it| self.obstacle(it, awaits, at) == Some(Obstacle::Ceiling))
+    }
+
+    pub(crate) fn is_at_ceiling(&self, awaits: &Awaits, at: &Situation<'_>) -> bool {
+        self.first_at_ceiling(awaits, at).is_some()
+    }
+
+    /// Chooses the task that has to fail, so that a wait at the ceiling ends. Without a budget, the kernel would have killed
+    /// the whole process. Returns the task, and the bytes that it needs.
+    pub(crate) fn take_hopeless(
+        &mut self,
+        awaits: &Awaits,
+        at: &Situation<'_>,
+    ) -> Option<(T, u64)> {
+        let first = self.first_at_ceiling(awaits, at).filter(|_| !at.is_strict)?;
+        let working_bytes: u64 =
+            self.could_help(&first, awaits).map(|(_, it)| it.hold.bytes()).sum();
+        let may_get_room = working_bytes > at.little_bytes() || self.may_have_consumer(&first, at);
+        let wait_ns = if may_get_room { LONGEST_NS } else { START_NS };
+        if at.now_ns < self.still_since_ns(first.key) + wait_ns {
+            return None;
+        }
+        let youngest_first = self.paused.iter().rev().chain(self.waiters.keys().rev());
+        let it =
+            youngest_first.map(|key| self.candidate(*key, at)).find(|it| !it.claim.is_request)?;
+        let held_bytes = self.holders.get(&it.key).map_or(0, |holder| holder.hold.bytes());
+        if held_bytes > 0 {
+            self.note_move(0, at.now_ns);
+        }
+        let needed_bytes = held_bytes + it.lacking_bytes.max(it.claim.step_bytes);
+        Some((self.waiters[&it.key].task.clone(), needed_bytes))
+    }
+}

@@ -1,0 +1,99 @@
+//! Streams of work under `buffer_within`.
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use tripod_scheduler::{BatchError, BatchExt};
+
+use super::*;
+
+/// A scheduler with 256 MiB, and otherwise the defaults.
+fn plain() -> TaskScheduler {
+    run_alone();
+    TaskScheduler::builder().memory(support::memory(256 * MIB)).build().unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_fills_the_budget_and_takes_one_item_ahead() {
+    let (scheduler, peak, taken) = (plain(), Peak::default(), AtomicUsize::new(0));
+    let source = stream::iter(0..100).inspect(|_| _ = taken.fetch_add(1, Ordering::SeqCst));
+    let mut results = source.map(|_| peak.clone().hold(30)).buffer_within(&scheduler);
+    for ended in 1..=100 {
+        assert_eq!(soon(results.next()).await, Some(Ok(())));
+        assert!(scheduler.stats().queued <= 1 && taken.load(Ordering::SeqCst) <= ended + 16);
+    }
+    assert_eq!((results.next().await, peak.take()), (None, 240));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_that_is_slow_holds_the_source_back() {
+    let (scheduler, peak) = (plain(), Peak::default());
+    let load = |peak: Peak| async move { (peak.rows(30), sleep(10 * MS).await) };
+    let mut results = stream::repeat(peak.clone()).take(50).map(load).buffer_within(&scheduler);
+    while let Some(_rows) = soon(results.try_next()).await.unwrap() {
+        sleep(60 * SECOND).await;
+    }
+    assert!(peak.take() <= 300);
+}
+
+#[tokio::test(start_paused = true)]
+async fn items_of_mixed_sizes_keep_the_budget() {
+    let (scheduler, peak, began) = (plain(), Peak::default(), Instant::now());
+    let sizes = stream::iter([1, 2, 200, 5, 1, 40, 1, 1, 90, 3]).cycle().take(200);
+    let tasks = sizes.map(|mib| peak.task(mib).input_bytes(mib * MIB / 10));
+    assert_eq!(
+        soon(tasks.buffer_within(&scheduler).try_collect::<Vec<()>>()).await.unwrap().len(),
+        200
+    );
+    assert!(peak.take() <= 256 && began.elapsed() < 5 * SECOND, "{:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn small_items_run_up_to_the_concurrency_that_is_set() {
+    for (concurrency, most) in [(None, 128), (Some(3), 3), (Some(200), 200)] {
+        let (scheduler, peak) = (plain(), Peak::default());
+        concurrency.inspect(|tasks| scheduler.set_concurrency(support::tasks(*tasks)));
+        soon(stream::iter(0..300).map(|_| peak.task(1)).buffer_within(&scheduler).count()).await;
+        assert_eq!(peak.take(), most);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_item_that_is_refused_or_expires_does_not_end_the_batch() {
+    let scheduler = plain();
+    let task = |mib| Task::new(sleep(SECOND)).memory_bytes(mib * MIB);
+    let tasks = [task(300), task(200), task(200).expires_in(MS), task(1)];
+    let ends: Vec<_> = soon(stream::iter(tasks).buffer_within(&scheduler).collect()).await;
+    assert!(
+        matches!(
+            ends[..],
+            [Err(BatchError::Submit(_)), Err(BatchError::Task(TaskError::Expired)), Ok(()), Ok(())]
+        ),
+        "{ends:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn dropping_a_batch_cancels_its_items() {
+    let (scheduler, gate) = (plain(), Gate::new());
+    let batch = stream::repeat_with(|| holding(30, &gate)).buffer_within(&scheduler);
+    assert!(tokio::time::timeout(4 * SECOND, batch.count()).await.is_err());
+    settle().await;
+    assert_eq!(
+        (scheduler.stats().running, scheduler.stats().queued, heap_mib(&scheduler)),
+        (0, 0, 0)
+    );
+}
+
+#[test]
+fn a_batch_of_blocking_and_async_items_ends_within_a_task() {
+    on_threads(2, async {
+        let scheduler = plain();
+        scheduler.set_concurrency(support::tasks(1));
+        let item = |n: u64| match n % 2 {
+            0 => Task::blocking(move |_| (drop(rows(n)), n).1),
+            _ => Task::new(async move { (rows(n), tokio::task::yield_now().await, n).2 }),
+        };
+        let batch = stream::iter(0..200).map(item).buffer_within(&scheduler);
+        let sum = Task::new(batch.try_fold(0, |sum, n| std::future::ready(Ok(sum + n))));
+        assert_eq!(scheduler.submit(sum).unwrap().await, Ok(Ok(19_900)));
+    });
+}
