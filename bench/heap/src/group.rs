@@ -1,4 +1,4 @@
-//! Starts servers in a control group.
+//! Starts servers and batch jobs in a control group.
 //!
 //! It needs root. With version 2 of control groups, `TRIPOD_GROUP` must name a group that can have children with the memory
 //! controller.
@@ -55,17 +55,24 @@ impl Group {
         Ok((limit_mib * BUDGET_PERCENT / 100.0) as u32)
     }
 
+    /// Starts this program in the group. It must wait for the end of its standard input before it allocates.
+    pub fn spawn(&self, is_counted: bool, arguments: &[&str]) -> Result<Child> {
+        let mut command = allocator::command(self.inner, is_counted)?;
+        let mut process =
+            command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        if let Err(error) = fs::write(self.path.join("cgroup.procs"), process.id().to_string()) {
+            process.kill()?;
+            return Err(error.into());
+        }
+        drop(process.stdin.take());
+        Ok(process)
+    }
+
     /// The arguments are those of [`serve`](crate::server::serve).
     pub fn start(&self, limit: &str, number: u32) -> Result<Server> {
-        let mut command = allocator::command(self.inner, limit.starts_with("tripod"))?;
-        command
-            .args(["serve", limit, &number.to_string()])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped());
-        let mut server =
-            Server { process: command.spawn()?, address: (Ipv4Addr::LOCALHOST, 0).into() };
-        fs::write(self.path.join("cgroup.procs"), server.process.id().to_string())?;
-        drop(server.process.stdin.take());
+        let process =
+            self.spawn(limit.starts_with("tripod"), &["serve", limit, &number.to_string()])?;
+        let mut server = Server { process, address: (Ipv4Addr::LOCALHOST, 0).into() };
         let mut port = String::new();
         BufReader::new(server.process.stdout.take().ok_or("no output")?).read_line(&mut port)?;
         server.address.set_port(port.trim().parse()?);

@@ -1,8 +1,11 @@
 //! `tripod-bench-heap cost` measures `CountingAllocator` beside the allocators that it wraps, and `service` a web service
-//! with more load than memory. `soak` loads one with many kinds of routes for ten minutes.
+//! with more load than memory. `soak` loads one with many kinds of routes for ten minutes. `batch` converts JSON
+//! files of mixed sizes.
 //! Each competitor runs in a process of its own, and they take turns.
 
 mod allocator;
+mod batch;
+mod convert;
 mod cost;
 mod crowd;
 mod group;
@@ -39,10 +42,13 @@ fn main() -> Result<()> {
         }
         ["soak", name] => soak::run(inner(name)?, Duration::from_secs(600)),
         ["soak", name, seconds] => soak::run(inner(name)?, Duration::from_secs(seconds.parse()?)),
+        ["batch", name] => batch::compare(inner(name)?, ROUNDS),
+        ["batch", name, rounds] => batch::compare(inner(name)?, rounds.parse::<NonZeroU32>()?.get()),
+        ["convert", directory, limit, number] => convert::run(directory.as_ref(), limit, number.parse()?),
         ["work", work] => cost::work(work),
         ["serve", limit, number] => server::serve(limit, number.parse()?),
-        _ => Err("usage: tripod-bench-heap cost | service [ALLOCATOR] [ROUNDS] | soak ALLOCATOR [SECONDS]; \
-                  ALLOCATOR is malloc, mimalloc or jemalloc"
+        _ => Err("usage: tripod-bench-heap cost | service [ALLOCATOR] [ROUNDS] | soak ALLOCATOR [SECONDS] | \
+                  batch ALLOCATOR [ROUNDS]; ALLOCATOR is malloc, mimalloc or jemalloc"
             .into()),
     }
 }

@@ -23,7 +23,7 @@ struct Lab {
 }
 
 /// The requests per second and the peak in MiB; `None` if the kernel has killed the server.
-type Outcome = Option<(f64, f64)>;
+pub type Outcome = Option<(f64, f64)>;
 
 pub fn compare(inner: usize, rounds: u32) -> Result<()> {
     Lab {
@@ -43,11 +43,10 @@ fn upload(bytes: usize) -> (Vec<u8>, String) {
 }
 
 /// Compares the rounds that both have survived, which favours a rival that is sometimes killed.
-fn target(name: &str, tripod: &[Outcome], rival: &[Outcome]) -> Option<Target> {
+pub fn target(name: &str, tripod: &[Outcome], rival: &[Outcome]) -> Option<Target> {
     let both = tripod.iter().zip(rival).filter_map(|(own, other)| own.zip(*other));
     let ratios = Vec::from_iter(both.map(|(own, other)| own.0 / other.0));
-    (!ratios.is_empty())
-        .then(|| Target::at_least(format!("requests/s, tripod / {name}"), Series::new(ratios), 1.0))
+    (!ratios.is_empty()).then(|| Target::at_least(name.to_owned(), Series::new(ratios), 1.0))
 }
 
 impl Lab {
@@ -63,8 +62,9 @@ impl Lab {
             ("tripod-32-workers", budget_mib),
         ];
         let measure = |index: usize| self.run(competitors[index].0, competitors[index].1);
-        let judge =
-            |taken: &[Vec<Outcome>]| Vec::from_iter(target(competitors[0].0, &taken[1], &taken[0]));
+        let judge = |taken: &[Vec<Outcome>]| {
+            Vec::from_iter(target("requests/s, tripod / weighted", &taken[1], &taken[0]))
+        };
         let (taken, targets) = until_decided(competitors.len(), rounds, measure, judge)?;
         for target in targets {
             println!("{}", target.cells().join("  "));
@@ -153,7 +153,7 @@ fn ask(address: &str, request: &[u8]) -> Result<String> {
 }
 
 /// Searches from `guess`, in steps of about a quarter. Returns 1 if no limit survives.
-fn largest_surviving(guess: u32, survives: impl Fn(u32) -> Result<bool>) -> Result<u32> {
+pub fn largest_surviving(guess: u32, survives: impl Fn(u32) -> Result<bool>) -> Result<u32> {
     let step = |number: u32| (number / 4).max(1);
     let mut number = guess;
     while survives(number + step(number))? {
