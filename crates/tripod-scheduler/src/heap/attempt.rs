@@ -298,7 +298,7 @@ impl Attempt {
         let is_start = state.status == Status::Unstarted;
         state.began_ns =
             state.began_ns.map(|began_ns| began_ns + now_ns.saturating_sub(state.paused_ns));
-        if is_start || is_loan || now_ns > state.paused_ns {
+        if is_start || now_ns > state.paused_ns {
             state.moved_ns = now_ns;
         }
         state.status = if is_start { Status::Running } else { Status::Resumed };
@@ -368,7 +368,7 @@ impl Attempt {
             && usage.bytes
                 >= state.checked_bytes.unwrap_or(state.reserved.own_bytes).max(state.given_bytes)
                     + STEP_BYTES;
-        if has_grown {
+        if has_grown && state.growth.is_headway {
             state.moved_ns = now_ns;
         }
         if usage.stage_peak_bytes >= state.taught_bytes + STEP_BYTES {

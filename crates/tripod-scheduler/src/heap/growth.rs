@@ -2,9 +2,13 @@
 
 use tripod_memory::heap::{HeapUsage, STEP_BYTES};
 
+use super::rule::LITTLE_PARTS;
+
 #[derive(Debug, Default)]
 pub(super) struct Growth {
-    /// The highest heap after any poll, less the memory that other code has freed since.
+    /// The highest heap after any poll.
+    top_bytes: u64,
+    /// That size, less the memory that other code has freed since.
     high_bytes: u64,
     /// The last value of [`HeapUsage::consumed_bytes`].
     pub(super) passed_on_bytes: u64,
@@ -16,7 +20,10 @@ pub(super) struct Growth {
     pub(super) step_bytes: u64,
     /// The time of the last step. Like `gap_ns`, it leaves out pauses.
     stepped_ns: Option<u64>,
-    /// The longest time between two steps.
+    /// Whether the last step has brought the task nearer to its full size. Refilling a channel does not, and neither does a
+    /// trickle that is far slower than the task's growth so far.
+    pub(super) is_headway: bool,
+    /// The longest time before a step that was headway.
     pub(super) gap_ns: u64,
 }
 
@@ -37,9 +44,15 @@ impl Growth {
         }
         self.high_bytes = usage.bytes;
         let credit_bytes = std::mem::take(&mut self.credit_bytes);
-        if let Some(before_ns) = self.stepped_ns.replace(age_ns) {
-            self.step_bytes = grown_bytes.saturating_sub(credit_bytes);
-            self.gap_ns = self.gap_ns.max(age_ns.saturating_sub(before_ns));
+        let before_ns = self.stepped_ns.replace(age_ns);
+        self.step_bytes = before_ns.map_or(0, |_| grown_bytes.saturating_sub(credit_bytes));
+        let gap_ns = before_ns.map_or(0, |before_ns| age_ns.saturating_sub(before_ns));
+        let at_mean_pace_bytes = (usage.bytes as f64 * gap_ns as f64 / age_ns.max(1) as f64) as u64;
+        self.is_headway =
+            usage.bytes >= self.top_bytes + (at_mean_pace_bytes / LITTLE_PARTS).max(STEP_BYTES);
+        self.top_bytes = self.top_bytes.max(usage.bytes);
+        if self.is_headway {
+            self.gap_ns = self.gap_ns.max(gap_ns);
         }
         true
     }

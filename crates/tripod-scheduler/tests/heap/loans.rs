@@ -41,7 +41,7 @@ async fn pipeline(scheduler: &TaskScheduler, producer: Producer, slow_write: Dur
                     }
                     _ => peak.rows(30),
                 };
-                sleep(50 * MS).await;
+                sleep(if tasks == 1 { SECOND } else { 50 * MS }).await;
                 sender.send(rows).await.unwrap();
             }
         });
@@ -50,7 +50,7 @@ async fn pipeline(scheduler: &TaskScheduler, producer: Producer, slow_write: Dur
     let mut first_peak = 0;
     for write in 0..120 {
         let _rows = soon(receiver.recv()).await.unwrap();
-        sleep(if write == 5 { slow_write } else { 200 * MS }).await;
+        sleep(if write == 5 { slow_write } else { 3 * SECOND }).await;
         if write == 80 {
             first_peak = peak.take();
         }
@@ -205,6 +205,29 @@ async fn a_barrier_beyond_the_budget_ends_soon_and_the_log_says_why() {
     assert!(began.elapsed() < 20 * SECOND, "{:?}", began.elapsed());
     let loans = warnings.try_iter().filter(|it| it.contains("(meet) may grow beyond the budget"));
     assert!((1..=3).contains(&loans.count()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_holder_that_keeps_allocating_does_not_hold_up_the_task_that_it_waits_for() {
+    // The holder's rows are freed by other code, or are a trickle, or are all that it has.
+    for (first_mib, is_consumed, seconds) in [(150, true, 30), (150, false, 30), (0, false, 1100)] {
+        let ((scheduler, _memory), (sender, mut receiver)) =
+            (within(256), mpsc::unbounded_channel());
+        let holder = Task::new(async move {
+            let _rows = rows(first_mib);
+            while sender.send(Vec::<u8>::with_capacity(100 << 10)).is_ok() {
+                sleep(SECOND).await;
+            }
+        });
+        let _holder = scheduler.submit(holder).unwrap().cancel_on_drop();
+        sleep(if first_mib == 0 { 200 * SECOND } else { MS }).await;
+        let waiter = scheduler.submit(Task::new(async {}).memory_bytes(250 * MIB)).unwrap();
+        tokio::select! {
+            end = timeout(seconds * SECOND, waiter) => assert_eq!(end, Ok(Ok(())), "{first_mib}, {is_consumed}"),
+            () = async { while receiver.recv().await.is_some() {} }, if is_consumed => unreachable!(),
+        }
+        scheduler.shutdown(Drain::Now).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,14 +3,18 @@
 //!
 //! A slow consumer looks like code that collects all results. So the waiters have a limited patience. When a wait was in
 //! vain, they borrow without waiting until the consumer frees something, and the next wait is [shorter](shortened). Waits
-//! that succeed earn patience back. So all vain waits together take 8 seconds, and a sixth of the successful waits.
+//! that succeed earn patience back. So vain waits cost 8 seconds once, and after that about as much as the successful waits
+//! before them.
 
 use super::loan::{SETTLE_NS, STALL_NS, START_NS, shortened};
 use super::{Candidate, Claimant, Gate, Situation};
+use crate::heap::forecast::with_tolerance;
 
 #[derive(Debug)]
 pub(super) struct Consumer {
     patience_ns: u64,
+    /// The longest successful wait since the last vain one. One slow moment does not cut the patience below this pace.
+    pace_ns: u64,
     /// [`Situation::consumed_bytes`] when the last wait ended in vain; `None` once the consumer has freed more.
     given_up_at_bytes: Option<u64>,
     /// Whether the tasks' own heap has had room since the last wait that was in vain.
@@ -23,6 +27,7 @@ impl Default for Consumer {
     fn default() -> Self {
         Self {
             patience_ns: STALL_NS + SETTLE_NS,
+            pace_ns: 0,
             given_up_at_bytes: None,
             has_had_room: true,
             lasting_bytes: 0,
@@ -50,12 +55,14 @@ impl Consumer {
     /// Notes that memory was freed after a wait of this length.
     pub(super) fn note_success(&mut self, waited_ns: u64) {
         self.patience_ns = (self.patience_ns + waited_ns / 8).min(START_NS);
+        self.pace_ns = self.pace_ns.max(waited_ns);
     }
 
     pub(super) fn give_up(&mut self, foreign_bytes: u64, at: &Situation<'_>) {
         if self.given_up_at_bytes.is_none() {
             self.given_up_at_bytes = Some(at.consumed_bytes);
-            self.patience_ns = shortened(self.patience_ns, 1);
+            let pace_ns = with_tolerance(std::mem::take(&mut self.pace_ns));
+            self.patience_ns = pace_ns.clamp(shortened(self.patience_ns, 1), self.patience_ns);
         }
         self.has_had_room = false;
         self.lasting_bytes = foreign_bytes;

@@ -225,7 +225,11 @@ impl<T: Claimant> Gate<T> {
         if key.1 > self.waiters[&it.key].last_arrival && self.borrower != Some(key) {
             return due_ns;
         }
-        due_ns.max(self.busy_until_ns(holder, patience.lost_quarters) + wait_ns.min(STALL_NS))
+        // A task may also grow for ever, so that evidence has an end.
+        let growth_ends_ns = due_ns.saturating_add(shortened(LONGEST_NS / 4, holder.vain_waits));
+        let latest_ns = growth_ends_ns.max(holder.task.activity().ends_ns);
+        let busy_until_ns = self.busy_until_ns(holder, patience.lost_quarters).min(latest_ns);
+        due_ns.max(busy_until_ns + wait_ns.min(STALL_NS))
     }
 
     /// When a holder is expected to grow again or to end, whichever is later.
