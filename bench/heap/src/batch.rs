@@ -47,12 +47,16 @@ pub fn compare(inner: usize, rounds: u32) -> Result<()> {
 impl Lab {
     fn compare(&self, rounds: u32) -> Result<()> {
         let (_, wanted_mib) =
-            self.run("fixed", u32::MAX)?.ok_or("the job does not fit into the machine")?;
+            self.run("all", u32::MAX)?.ok_or("the job does not fit into the machine")?;
         let budget_mib = self.group.limit_for(wanted_mib)?;
         let is_safe = |n| {
             (0..SAFE_RUNS).try_fold(true, |so_far, _| Ok(so_far && self.run("fixed", n)?.is_some()))
         };
-        let competitors = [("fixed", largest_surviving(8, is_safe)?), ("tripod", budget_mib)];
+        let competitors = [
+            ("fixed", largest_surviving(8, is_safe)?),
+            ("tripod", budget_mib),
+            ("tripod-threads", budget_mib),
+        ];
         let measure = |index: usize| self.run(competitors[index].0, competitors[index].1);
         let judge = |taken: &[Vec<Outcome>]| {
             Vec::from_iter(target("files/s, tripod / buffer_unordered", &taken[1], &taken[0]))
@@ -74,7 +78,7 @@ impl Lab {
             }
         }
         println!("budget {budget_mib} MiB, highest heap {} MiB", self.heap_mib.get());
-        if taken[1].contains(&None)
+        if taken[1..].concat().contains(&None)
             || self.heap_mib.get() > HEAP_IN_BUDGETS_MAX * f64::from(budget_mib)
         {
             return Err("with Tripod, the job was killed or has exceeded its budget".into());
@@ -85,9 +89,10 @@ impl Lab {
     fn run(&self, limit: &str, number: u32) -> Result<Outcome> {
         let directory = self.directory.path().to_string_lossy();
         let begun = Instant::now();
-        let job = self
-            .group
-            .spawn(limit == "tripod", &["convert", &directory, limit, &number.to_string()])?;
+        let job = self.group.spawn(
+            limit.starts_with("tripod"),
+            &["convert", &directory, limit, &number.to_string()],
+        )?;
         let output = job.wait_with_output()?;
         let rate = FILES.iter().map(|(_, count)| *count as f64).sum::<f64>()
             / begun.elapsed().as_secs_f64();

@@ -76,9 +76,9 @@ pub(crate) struct Heap {
     lacks_room: AtomicBool,
     /// How many open attempts belong to blocking tasks.
     blocking: AtomicUsize,
-    /// When a warning was last logged, about a standstill or about threads that wait in the allocator.
+    /// When a standstill was last logged.
     logged_ns: AtomicU64,
-    loan_warnings: Mutex<explain::Repeats>,
+    warnings: explain::Warnings,
     /// Whether only the ceiling keeps a standstill from ending.
     is_at_ceiling: AtomicBool,
     options: HeapOptions,
@@ -105,7 +105,7 @@ impl Heap {
             lacks_room: AtomicBool::new(false),
             blocking: AtomicUsize::new(0),
             logged_ns: AtomicU64::new(0),
-            loan_warnings: Mutex::default(),
+            warnings: explain::Warnings::default(),
             is_at_ceiling: AtomicBool::new(false),
             options,
             measures: host::Measures::default(),
@@ -151,7 +151,7 @@ impl Heap {
         attempt.set_given(&mut state, given_bytes);
         if self.is_limited() && !attempt.is_tiny(&state) {
             drop(state);
-            self.take_measures(attempt.task.sort, now_ns);
+            self.take_measures(&attempt.task, now_ns);
             return self.ask(attempt, Some(given_bytes), now_ns);
         }
         state.status = Status::Running;
@@ -208,6 +208,7 @@ impl Heap {
         is_pending: bool,
         now_ns: u64,
     ) {
+        self.log_excess(now_ns);
         let mut state = attempt.state();
         if matches!(state.status, Status::Polled | Status::Running) {
             state.status = Status::Running;
@@ -226,6 +227,9 @@ impl Heap {
         let status = std::mem::replace(&mut state.status, Status::Ended);
         if status != Status::Unstarted {
             attempt.teach(&state, is_complete.then(Ending::default));
+        }
+        if is_complete {
+            attempt.teach_end(&state);
         }
         attempt.release_to(&mut state, 0);
         attempt.set_given(&mut state, 0);

@@ -155,6 +155,8 @@ impl<S: Stream<Item: IntoTask>> Stream for BufferWithin<S> {
     type Item = ResultOf<S>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        // This is often the thread of `main`, which frees the results, and so must never wait in the allocator.
+        tripod_memory::heap::note_async_thread();
         loop {
             // Take an item first, so that the work goes on while the caller handles a result.
             let has_room = self.poll_room(cx).is_ready();

@@ -405,7 +405,8 @@ impl TaskSchedulerBuilder {
 
     /// Sets whether threads outside the runtime may wait in the allocator; default: true.
     ///
-    /// They wait only in an HTTP service whose [counted heap](Self::count_heap) exceeds the budget and nears the limit of its
+    /// They wait only in an HTTP service or a [batch](crate::BatchExt)
+    /// whose [counted heap](Self::count_heap) exceeds the budget and nears the limit of its
     /// container. Turn this off if such threads allocate while they hold locks that your handlers need.
     pub fn allocator_brake(mut self, is_on: bool) -> Self {
         self.heap.has_brake = is_on;

@@ -31,6 +31,8 @@ pub(super) struct Forecasts {
     /// The forecast for a request while its response body is sent.
     pub(super) sending: Forecast,
     pub(super) run_time: RunTime,
+    /// How many tasks have done their work.
+    pub(super) ended: u64,
     /// The highest heap that a task has had in its first poll.
     pub(super) first_poll_bytes: u64,
 }

@@ -1,8 +1,12 @@
 //! Explains why a task or request waits for heap: in a 503, in the log, and in `why`.
 
 use std::cmp::Reverse;
+use std::sync::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
 
+use tripod_memory::heap::{outside_bytes, waiting_threads};
+
+use super::forecast::with_tolerance;
 use super::rule::LITTLE_PARTS;
 use super::{Attempt, Heap, STALL_NS, lock};
 
@@ -20,6 +24,14 @@ fn name(attempt: &Attempt) -> String {
     format!("task {} ({origin})", task.id)
 }
 
+#[derive(Debug, Default)]
+pub(super) struct Warnings {
+    loans: Mutex<Repeats>,
+    excess: Mutex<Repeats>,
+    #[cfg(feature = "tower")]
+    pub(super) refusals: Mutex<Repeats>,
+}
+
 /// Lets a warning repeat at ever longer intervals while its cause keeps coming back.
 #[derive(Debug, Default)]
 pub(super) struct Repeats {
@@ -28,7 +40,7 @@ pub(super) struct Repeats {
 }
 
 impl Repeats {
-    fn is_due(&mut self, now_ns: u64) -> bool {
+    pub(super) fn is_due(&mut self, now_ns: u64) -> bool {
         let Some(late_ns) = now_ns.checked_sub(self.due_ns) else { return false };
         self.interval_ns = if late_ns < self.interval_ns { 2 * self.interval_ns } else { STALL_NS };
         self.due_ns = now_ns + self.interval_ns;
@@ -38,13 +50,28 @@ impl Repeats {
 
 impl Heap {
     pub(super) fn log_loan(&self, borrower: &Attempt, now_ns: u64) {
-        if !self.options.is_strict && lock(&self.loan_warnings).is_due(now_ns) {
+        if !self.options.is_strict && lock(&self.warnings.loans).is_due(now_ns) {
             tracing::warn!(
                 "{} may grow beyond the budget, because waiting is not expected to make room; {}; raise the budget, or \
                  forbid this with `strict_heap`",
                 name(borrower),
                 self.describe_load()
             );
+        }
+    }
+
+    /// Warns if the heap is far beyond the budget for whatever reason, or if threads wait in the allocator, which cannot log.
+    pub(crate) fn log_excess(&self, now_ns: u64) {
+        let Some((load, _)) = &self.budget else { return };
+        let is_excess = |spare_bytes| {
+            let bytes = self.total.bytes() + outside_bytes().saturating_sub(spare_bytes);
+            bytes > with_tolerance(load.limit_bytes()) || waiting_threads() > 0
+        };
+        if is_excess(0)
+            && lock(&self.warnings.excess).is_due(now_ns)
+            && is_excess(load.now().spare_bytes)
+        {
+            tracing::warn!("the heap exceeds the budget; {}", self.describe_load());
         }
     }
 

@@ -79,6 +79,8 @@ struct MagnitudeForecast {
 struct Recent {
     values: Option<[f64; RECENT]>,
     usual: f64,
+    /// Whether the next value replaces all values.
+    is_provisional: bool,
 }
 
 /// How long the tasks of a class run, without their pauses.
@@ -121,6 +123,9 @@ fn faded(peak: f64, new: f64) -> f64 {
 
 impl Recent {
     fn add(&mut self, value: f64) {
+        if std::mem::take(&mut self.is_provisional) {
+            self.values = None;
+        }
         let values = self.values.get_or_insert([value; RECENT]);
         values.rotate_right(1);
         values[0] = value;
@@ -177,6 +182,14 @@ impl Forecast {
         let leaps = &mut self.0.entry(size_bytes.checked_ilog2()).or_default().leaps;
         let leap = own_bytes as f64 / size_bytes.max(1) as f64;
         *leaps = [leaps[0].max(leap), leaps[0].min(leap).max(leaps[1])];
+    }
+
+    /// Assumes until the next task has ended that `bytes` of the usual peak were needed only once.
+    pub(crate) fn discount(&mut self, size_bytes: u64, bytes: u64) {
+        if let Some(entry) = self.0.get_mut(&size_bytes.checked_ilog2()) {
+            entry.own.usual = (entry.own.usual - bytes as f64 / size_bytes.max(1) as f64).max(0.0);
+            entry.own.is_provisional = true;
+        }
     }
 
     /// Notes that a task awaits something. If no earlier task of this size has done so, the need counts as unknown again.

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use tripod_memory::heap::avoid_huge_pages;
 
 use super::explain::mib;
-use super::{Heap, Sort, lock};
+use super::{Heap, Sort, TaskFacts, lock};
 
 /// The measures that are in force.
 #[derive(Debug, Default)]
@@ -17,8 +17,8 @@ pub(super) struct Measures {
 }
 
 impl Heap {
-    /// Takes the measures that the container calls for, before a task of this sort asks for memory.
-    pub(super) fn take_measures(&self, sort: Sort, now_ns: u64) {
+    /// Takes the measures that the container calls for, before a task asks for memory.
+    pub(super) fn take_measures(&self, task: &TaskFacts, now_ns: u64) {
         let Some((load, room)) = &self.budget else { return };
         let Some(container_bytes) = lock(room).limit_bytes(now_ns) else { return };
         // Huge pages can make the heap half as large again. Once the container is full, it is too late to get rid of them.
@@ -34,7 +34,7 @@ impl Heap {
             );
         }
         if self.options.has_brake
-            && sort == Sort::Request
+            && (task.sort == Sort::Request || task.is_of_batch)
             && !self.measures.has_brake.swap(true, Relaxed)
         {
             tracing::info!(

@@ -1,14 +1,13 @@
 //! The calls through which the HTTP layer informs the heap accounting about a request and its client.
 
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, MutexGuard};
 
-use tripod_memory::heap::{STEP_BYTES, waiting_threads};
+use tripod_memory::heap::STEP_BYTES;
 
 use super::class::BODY_BYTES_MIN;
 use super::explain::mib;
 use super::overload::Overload;
-use super::{Attempt, Class, Ending, Heap, STALL_NS, lock};
+use super::{Attempt, Class, Ending, Heap, lock};
 
 impl Class {
     /// Whether a request of this route needs almost no memory and time, as a health check does.
@@ -45,7 +44,7 @@ impl Attempt {
     /// itself was allocated by other threads.
     pub(crate) fn note_length(&self, bytes: u64) {
         let exchange = &mut self.state().exchange;
-        exchange.is_whole = true;
+        exchange.whole_bytes = Some(bytes);
         exchange.body_outside_bytes =
             self.probe.newer_part(bytes.saturating_sub(self.usage().bytes));
     }
@@ -61,18 +60,14 @@ impl Heap {
     /// Called when the handler has returned a response. Ends the handler's stage of the attempt, and releases all
     /// reserved memory except the amount that sending the body is expected to need.
     pub(crate) fn note_response(&self, attempt: &Arc<Attempt>, ending: Ending, now_ns: u64) {
-        self.log_waiting_threads(now_ns);
         let mut state = attempt.state();
         attempt.begin_sending(&mut state, ending);
         self.report(attempt, state, Some(now_ns));
     }
 
-    /// Logs a warning if threads wait in the allocator, which cannot log by itself. Logs at most once per `STALL_NS`.
-    pub(crate) fn log_waiting_threads(&self, now_ns: u64) {
-        let logged_ns = self.logged_ns.load(Relaxed);
-        if waiting_threads() > 0 && (logged_ns == 0 || now_ns >= logged_ns + STALL_NS) {
-            self.logged_ns.store(now_ns, Relaxed);
-            tracing::warn!("{}", self.describe_load());
+    pub(crate) fn log_refusal(&self, cause: &str, now_ns: u64) {
+        if lock(&self.warnings.refusals).is_due(now_ns) {
+            tracing::warn!("requests get the status 503: {cause}");
         }
     }
 

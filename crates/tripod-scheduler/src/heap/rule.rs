@@ -12,15 +12,17 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use tripod_memory::heap::{Load, Margin};
+use tripod_memory::heap::Margin;
 use tripod_model::Priority;
 
-use super::forecast::Need;
 use consumer::Consumer;
+pub(crate) use facts::{Activity, Claim, Claimant, Hold, Situation};
 use lead::Lead;
-pub(crate) use loan::{Activity, Awaits, SETTLE_NS, STALL_NS};
+pub(crate) use loan::{Awaits, SETTLE_NS, STALL_NS};
 
+mod ceiling;
 mod consumer;
+mod facts;
 mod lead;
 mod loan;
 mod members;
@@ -33,8 +35,6 @@ pub(super) const SMALL_PARTS: u64 = 64;
 /// Up to `1 / LITTLE_PARTS` of the budget counts as *little*. For example, tasks with small needs skip the queue only
 /// while their class holds no more than this.
 pub(super) const LITTLE_PARTS: u64 = 16;
-/// A request that can still be refused may exceed the budget by `1 / HEADROOM_PARTS` of it.
-const HEADROOM_PARTS: u64 = 5;
 /// An unknown class runs one task at a time, as a *trial*, since a pause would not stop the work that it spawns. The number of
 /// trials that may run at once doubles each time this interval passes, since the tasks may be long polls that need nothing.
 const TRIAL_NS: u64 = SETTLE_NS / 2;
@@ -45,70 +45,6 @@ pub(crate) type Seniority = (Reverse<Priority>, u64);
 /// Identifies a line of waiting tasks by their class and the binary logarithm of their input size, and by whether they are
 /// outliers.
 type LineId = (usize, Option<u32>, bool);
-
-/// A task, as the rule sees it at the moment.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Claim {
-    pub(crate) need: Need,
-    pub(crate) size_bytes: u64,
-    /// The memory that the body of the task's response is expected to hold.
-    pub(crate) body_bytes: u64,
-    /// The heap of the task's class, including memory that ended tasks have left behind.
-    pub(crate) class_bytes: u64,
-    /// How much the task's next poll adds, if the task has outgrown its forecast and goes on as before.
-    pub(crate) step_bytes: u64,
-    /// How much more the task may need until its end, if it has outgrown its forecast.
-    pub(crate) unforeseen_bytes: u64,
-    pub(crate) is_request: bool,
-    /// Whether the task is a request that has grown beyond the usual need of its route.
-    pub(crate) is_outlier: bool,
-    /// Whether other code frees the task's memory.
-    pub(crate) is_producer: bool,
-    /// Whether the task frees the memory of other tasks.
-    pub(crate) is_consumer: bool,
-    /// Whether the task would have started and would now be paused, if it had not waited for the trials of its class.
-    pub(crate) counts_as_paused: bool,
-    /// Whether the task is a request that can still be refused with a 503.
-    pub(crate) may_refuse: bool,
-    /// Whether the task runs as a [trial](TRIAL_NS): the need of its class is unknown, so only a few such tasks may run
-    /// at once.
-    pub(crate) is_trial: bool,
-}
-
-pub(crate) trait Claimant: Clone {
-    fn class(&self) -> usize;
-    fn claim(&self) -> Claim;
-    fn activity(&self) -> Activity;
-}
-
-/// The memory that a started task holds.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Hold {
-    /// The task's heap or its reservation, whichever is more.
-    pub(crate) own_bytes: u64,
-    pub(crate) outside_bytes: u64,
-    /// The part of `own_bytes` and `outside_bytes` that is, or will be, the body of the task's response.
-    pub(crate) body_bytes: u64,
-    pub(crate) is_trial: bool,
-    /// Whether the task waits for its client to send or to read, which may take any time.
-    pub(crate) is_with_client: bool,
-}
-
-/// The time and the state of memory at the moment of a decision.
-pub(crate) struct Situation<'a> {
-    pub(crate) now_ns: u64,
-    pub(crate) load: Load,
-    /// The lowest value that the heap outside of tasks has had. It consists of data that stays, for example data that `main`
-    /// has loaded.
-    pub(crate) initial_bytes: u64,
-    /// The memory that tasks have reserved and not yet allocated.
-    pub(crate) promised_bytes: u64,
-    /// How much of the tasks' memory other code has freed so far.
-    pub(crate) consumed_bytes: u64,
-    pub(crate) is_strict: bool,
-    /// Whether the control group of the process has room for the given number of additional resident bytes.
-    pub(crate) fits_group: &'a dyn Fn(u64, Margin) -> bool,
-}
 
 /// The permission for a task to start or continue. The caller reserves the task's need, and then [reports](Gate::update) how
 /// much the task holds.
@@ -205,12 +141,6 @@ struct Candidate {
     class: ClassSums,
 }
 
-impl Hold {
-    pub(super) fn bytes(self) -> u64 {
-        self.own_bytes + self.outside_bytes
-    }
-}
-
 impl<T> Default for Gate<T> {
     fn default() -> Self {
         let (holders, waiters, lines, paused, consumer, classes) = Default::default();
@@ -305,7 +235,8 @@ impl<T: Claimant> Gate<T> {
         let class = self.classes[&waiter.line.0];
         if claim.is_trial {
             let grown_bytes = at.load.outside_bytes.saturating_sub(class.trials_began.1);
-            claim.need.outside_bytes = grown_bytes.checked_div(class.trials).unwrap_or(0);
+            claim.need.outside_bytes =
+                claim.need.outside_bytes.max(grown_bytes.checked_div(class.trials).unwrap_or(0));
         }
         let hold = self.holders.get(&key).map(|it| it.hold).unwrap_or_default();
         let lacking_bytes = claim.need.own_bytes.saturating_sub(hold.own_bytes)
@@ -463,43 +394,6 @@ impl<T: Claimant> Gate<T> {
             self.foreign_bytes.clamp(bytes.saturating_sub(self.outside_bytes), bytes);
         self.consumer.watch(self.foreign_bytes, at);
         self.note_low(self.heap_bytes(at), at.now_ns);
-    }
-}
-
-impl Situation<'_> {
-    fn small_bytes(&self) -> u64 {
-        self.load.limit_bytes / SMALL_PARTS
-    }
-
-    fn little_bytes(&self) -> u64 {
-        self.load.limit_bytes / LITTLE_PARTS
-    }
-
-    /// The lasting heap outside of tasks takes at most three quarters of the budget from tasks.
-    fn lasting_bytes_max(&self) -> u64 {
-        (self.load.limit_bytes - self.load.limit_bytes / 4).saturating_add(self.load.spare_bytes)
-    }
-
-    /// The most memory that requests may fill. The heap that existed before the first request is added, so that it cannot
-    /// shut out all requests.
-    fn headroom_bytes(&self) -> u64 {
-        let Load { limit_bytes, spare_bytes, .. } = self.load;
-        if self.is_strict {
-            return limit_bytes;
-        }
-        limit_bytes.saturating_add(
-            limit_bytes / HEADROOM_PARTS + self.initial_bytes.saturating_sub(spare_bytes),
-        )
-    }
-
-    fn allocated_bytes(&self) -> u64 {
-        let Load { used_bytes, outside_bytes, spare_bytes, .. } = self.load;
-        used_bytes.saturating_sub(self.promised_bytes) + outside_bytes.saturating_sub(spare_bytes)
-    }
-
-    fn fits_ceiling(&self, bytes: u64) -> bool {
-        (!self.is_strict || self.allocated_bytes() + bytes <= self.load.limit_bytes)
-            && (self.fits_group)(bytes, Margin::Narrow)
     }
 }
 

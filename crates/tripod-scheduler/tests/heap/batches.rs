@@ -83,6 +83,51 @@ async fn dropping_a_batch_cancels_its_items() {
     );
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_first_item_that_fails_early_does_not_let_all_others_start() {
+    let (scheduler, peak) = (plain(), Peak::default());
+    let sizes = stream::iter([0]).chain(stream::iter([40; 50]));
+    let item = |mib| {
+        let work = peak.clone().hold(mib);
+        async { (sleep(MS).await, tokio::spawn(work).await) }
+    };
+    soon(sizes.map(item).buffer_within(&scheduler).count()).await;
+    assert_eq!(peak.take(), 240);
+}
+
+#[tokio::test]
+#[cfg(target_os = "linux")]
+async fn a_blocking_item_waits_in_the_allocator_while_the_container_is_full() {
+    let (_container, scheduler) = Container::new();
+    let ((started, has_started), (grow, may_grow)) =
+        (oneshot::channel(), std::sync::mpsc::channel());
+    let item = Task::blocking(move |_| drop((started.send(()), may_grow.recv(), rows(70))));
+    let batch = tokio::spawn(stream::iter([item]).buffer_within(&scheduler).count());
+    has_started.await.unwrap();
+    let held = black_box(vec![1_u8; 100 << 20]);
+    grow.send(()).unwrap();
+    while tripod_memory::heap::waiting_threads() == 0 {
+        assert!(!batch.is_finished(), "the thread has not waited");
+        tokio::task::yield_now().await;
+    }
+    drop(held);
+    assert_eq!(batch.await.unwrap(), 1);
+}
+
+#[tokio::test]
+#[cfg(target_os = "linux")]
+async fn in_a_container_a_large_block_takes_its_pages_back() {
+    let (_container, scheduler) = Container::new();
+    scheduler.submit(Task::new(async {})).unwrap().await.unwrap();
+    // From now on, glibc serves smaller blocks from the thread's arena.
+    drop(rows(30));
+    let block = black_box(vec![1_u8; 20 << 20]);
+    let resident_bytes = || tripod_os::memory::own_resident_bytes().unwrap();
+    let before_bytes = resident_bytes();
+    drop(block);
+    assert!(resident_bytes() + 15 * MIB < before_bytes, "the pages have stayed");
+}
+
 #[test]
 fn a_batch_of_blocking_and_async_items_ends_within_a_task() {
     on_threads(2, async {

@@ -231,6 +231,25 @@ async fn a_holder_that_keeps_allocating_does_not_hold_up_the_task_that_it_waits_
 }
 
 #[tokio::test(start_paused = true)]
+async fn work_that_escapes_the_budget_is_logged() {
+    let ((scheduler, _memory), (warn, warnings)) = (within(256), std::sync::mpsc::channel());
+    let _logging = tracing::subscriber::set_default(support::Warnings(warn));
+    let task = Task::new(async { tokio::spawn(async { rows(400) }).await });
+    scheduler.submit(task).unwrap().await.unwrap().unwrap();
+    assert!(warnings.try_iter().any(|it| it.contains("the heap exceeds the budget")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_table_that_the_first_task_loads_does_not_stop_a_strict_kind() {
+    let (scheduler, table) = (strictly_within(256), Arc::new(std::sync::OnceLock::new()));
+    let tasks = std::iter::repeat_n(table, 50).map(|table| {
+        Task::new(async move { drop((table.get_or_init(|| rows(150)), rows(5), sleep(MS).await)) })
+            .kind("join")
+    });
+    Peak::default().of(&scheduler, tasks).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_strict_standstill_is_reported_and_a_timeout_ends_it() {
     let (scheduler, (warn, warnings)) = (strictly_within(256), std::sync::mpsc::channel());
     let _logging = tracing::subscriber::set_default(support::Warnings(warn));

@@ -105,6 +105,16 @@ async fn large_requests_do_not_stall_the_small_ones_of_their_route() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_model_that_the_first_request_loads_does_not_close_its_route() {
+    let model = Arc::new(std::sync::OnceLock::new());
+    let predict = async move || drop((model.get_or_init(|| rows(200)), rows(10), sleep(MS).await));
+    let service =
+        Router::new().route("/", any(predict)).layer(SchedulerLayer::new(&within(256).0).http());
+    let answers = traffic(&service, "GET /", 2 * SECOND, &[PATIENT; 20]).await;
+    assert_eq!((answers.count(200), answers.longest(200)), (20, MS));
+}
+
+#[tokio::test(start_paused = true)]
 async fn lasting_overload_gets_prompt_refusals_until_it_ends() {
     let service = service(&within(256).0);
     let answers = traffic(&service, "GET /hold/30/1000", 62 * MS, &[10 * SECOND; 1920]).await;

@@ -16,7 +16,7 @@ const TAG_BYTES: usize = size_of::<u32>();
 /// [`AllocationAccount`](crate::AllocationAccount). It wraps another allocator, by default [`System`].
 ///
 /// Each allocation costs 4 more bytes and a few instructions. Within an `AllocationAccount` it also costs two atomic
-/// additions. No allocation fails or waits because of a budget. There is one case of waiting: a service is beyond its budget
+/// additions. No allocation fails or waits because of a budget. There is one case of waiting: a service or a batch is beyond its budget
 /// and at the limit of its control group, where the kernel would kill it. A thread outside the runtime may then wait for
 /// other threads to free memory, unless the scheduler's `allocator_brake` is off.
 ///

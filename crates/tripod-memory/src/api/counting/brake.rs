@@ -1,4 +1,4 @@
-//! Holds back the threads of a service just before the kernel would kill it.
+//! Holds back the threads of a service or a batch just before the kernel would kill it.
 //!
 //! A task that outgrows its forecast is paused at its next `await`. A job in `spawn_blocking` has no `await`. Its
 //! forecast can also be wrong or gone: the route is new, this job is larger than all before, or the client has left.
@@ -64,6 +64,7 @@ pub(super) fn set(mark_bytes: u64, budget_bytes: u64, buffer_bytes: u64) {
 
 pub(super) fn note_change_of_task(bytes: i64) {
     OF_TASKS_BYTES.fetch_add(bytes, Relaxed);
+    note_change(bytes);
 }
 
 fn counted_bytes() -> u64 {
@@ -95,7 +96,7 @@ pub(super) fn note_resident(bytes: u64, is_trimmed: bool) {
     }
 }
 
-/// Called after this thread's heap outside of tasks has changed by `bytes`. A thread with a large heap counts as
+/// Called after this thread's heap has changed by `bytes`. A thread with a large heap counts as
 /// running a *job*, and may be made to wait; this begins or ends that job. The change is already in the process's sum.
 pub(super) fn note_change(bytes: i64) {
     JOB_BYTES.set(JOB_BYTES.get().saturating_add_signed(bytes));
@@ -129,7 +130,7 @@ fn room() -> Headroom {
     Headroom { mark_bytes: MARK_BYTES.load(Relaxed), jobs: JOBS.load(Relaxed) }
 }
 
-/// Blocks until this thread may touch the `bytes` that it has just allocated outside of tasks.
+/// Blocks until this thread may touch the `bytes` that it has just allocated.
 pub(super) fn wait_for_room(bytes: u64) {
     if !HAS_JOB.get() || fits_budget(0) || expected_bytes() <= room().common_bytes() {
         return;

@@ -8,6 +8,9 @@
 //! are empty: 32 threads keep some 80 MiB. So after a trim, freeing becomes *eager* until the process has shrunk. The pages of a
 //! large block then go back with the block, and each thread returns its empty pages after a poll.
 //!
+//! A trim is not enough for very large blocks either. glibc keeps up to 64 MiB at the end of each thread's arena, where no trim
+//! reaches them. So a block that is large for the container always takes its pages back with it.
+//!
 //! This runs within the global allocator, so it allocates nothing.
 
 use std::cell::Cell;
@@ -58,7 +61,9 @@ pub(super) fn trim() {
 /// Whether the pages of a block go back to the system when the block is freed.
 #[inline]
 pub(super) fn is_discarded_on_free(size: usize) -> bool {
-    size >= LARGE_BLOCK_BYTES && IS_EAGER.load(Relaxed)
+    let is_large_for_container =
+        || (1..=size as u64).contains(&(MARK_BYTES.load(Relaxed) / CHECKS_PER_MARK));
+    size >= LARGE_BLOCK_BYTES && (IS_EAGER.load(Relaxed) || is_large_for_container())
 }
 
 pub(super) fn note_turnover(bytes: u64) {

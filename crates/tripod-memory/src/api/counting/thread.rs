@@ -230,9 +230,7 @@ impl Sums {
             pages::note_turnover(bytes.unsigned_abs());
         }
         if bytes >= BATCH_BYTES {
-            if self.task_tag.get() == UNCOUNTED {
-                super::brake::wait_for_room(bytes.unsigned_abs());
-            }
+            super::brake::wait_for_room(bytes.unsigned_abs());
             pages::note_growth(bytes.unsigned_abs());
         }
     }

@@ -81,6 +81,10 @@ impl StallWatch {
                 next_look.as_mut().reset(Instant::now() + Duration::from_nanos(after_ns));
             }
             if let (Err(cause), true) = (looked, self.may_refuse) {
+                let shared = self.task.shared();
+                if let Some(heap) = &shared.admission.heap {
+                    heap.log_refusal(&cause, shared.clock.now_ns());
+                }
                 return Poll::Ready(SubmitError::Overloaded { cause });
             }
         }
@@ -112,7 +116,7 @@ impl StallWatch {
         let shared = self.task.shared();
         let attempt = self.task.extra().and_then(|extra| extra.holdings.attempt());
         if let (Some(heap), Some(attempt)) = (&shared.admission.heap, attempt) {
-            heap.log_waiting_threads(shared.clock.now_ns());
+            heap.log_excess(shared.clock.now_ns());
             if self.age_ns() >= SETTLE_NS && (attempt.waits_for_sender() || attempt.is_paused()) {
                 shared.free_permit(self.task.id());
             }

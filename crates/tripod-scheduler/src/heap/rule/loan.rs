@@ -3,15 +3,12 @@
 //! A waiter gets the loan when nothing else is expected to free memory: neither the tasks at work, nor a
 //! [consumer](super::consumer). A task at a barrier looks like a task in a slow query. So evidence of work only delays the
 //! loan, and each wait that was in vain [shortens](shortened) the next wait for the same task.
-//!
-//! No loan passes the *ceiling*, which is what the container and the machine can hold. In strict mode, the ceiling is the
-//! budget.
 
 use std::collections::BTreeSet;
 
 use tripod_memory::heap::Margin;
 
-use super::{Candidate, Claimant, Gate, Holder, Seniority, Situation};
+use super::{Activity, Candidate, Claimant, Gate, Holder, Seniority, Situation};
 
 /// A line of waiting tasks that has not moved for this long is at a *standstill*. Most queries take less time, and most
 /// clients wait longer.
@@ -21,7 +18,7 @@ pub(crate) const SETTLE_NS: u64 = 1_000_000_000;
 /// A task that has not started holds nothing that others need, so it waits longer than a paused task.
 pub(super) const START_NS: u64 = 4 * STALL_NS;
 /// Tasks that wait for each other can borrow at least one budget in this time. No wait at the ceiling is longer.
-const LONGEST_NS: u64 = 3600 * SETTLE_NS;
+pub(super) const LONGEST_NS: u64 = 3600 * SETTLE_NS;
 
 /// The tasks that are known to await other tasks, and the tasks that they await.
 #[derive(Debug, Default)]
@@ -30,17 +27,6 @@ pub(crate) struct Awaits {
     pub(crate) awaited: BTreeSet<Seniority>,
     /// The tasks that wait for a buffer or a reservation, whose memory a paused task may hold.
     pub(crate) in_queue: BTreeSet<Seniority>,
-}
-
-/// The evidence that a started task is at work.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Activity {
-    /// When the task last grew or was let through.
-    pub(crate) moved_ns: u64,
-    /// The longest time between two steps of the task's growth.
-    pub(crate) gap_ns: u64,
-    /// When the task ends, if it takes as long as the longest recent task of its class.
-    pub(crate) ends_ns: u64,
 }
 
 /// Why a waiter does not get the loan now.
@@ -96,7 +82,7 @@ impl<T: Claimant> Gate<T> {
 
     /// The paused tasks that the limits of their class let proceed: the borrower, the leaders, and then all by seniority. If
     /// one is held back, so are those behind it in its line.
-    fn eligible_paused(&self, at: &Situation<'_>) -> impl Iterator<Item = Candidate> {
+    pub(super) fn eligible_paused(&self, at: &Situation<'_>) -> impl Iterator<Item = Candidate> {
         let leaders = self.classes.values().filter_map(|class| Some(class.lead?.key));
         let first =
             self.borrower.into_iter().chain(leaders).filter(|key| self.paused.contains(key));
@@ -148,7 +134,7 @@ impl<T: Claimant> Gate<T> {
 
     /// Whether a request probably needs little more, and fits into the headroom. It may have finished growing, or wait only
     /// because outliers have raised its forecast.
-    fn is_modest_request(&self, it: &Candidate, at: &Situation<'_>) -> bool {
+    pub(super) fn is_modest_request(&self, it: &Candidate, at: &Situation<'_>) -> bool {
         let has_grown_up = it.lacking_bytes == 0 && self.paused.contains(&it.key);
         let has_waited = at.now_ns >= self.waiters[&it.key].since_ns + SETTLE_NS;
         it.claim.is_request
@@ -159,7 +145,7 @@ impl<T: Claimant> Gate<T> {
     }
 
     /// The holders at work, without those that are known to wait for the candidate.
-    fn could_help(
+    pub(super) fn could_help(
         &self,
         it: &Candidate,
         awaits: &Awaits,
@@ -248,22 +234,6 @@ impl<T: Claimant> Gate<T> {
         idle.map(|holder| &holder.task)
     }
 
-    fn fits_ceiling(&self, it: &Candidate, at: &Situation<'_>) -> bool {
-        let bytes = it.usual_bytes().max(it.claim.step_bytes);
-        if it.claim.may_refuse {
-            let fits_if_unknown = || (at.fits_group)(bytes, Margin::Usual);
-            return (self.is_modest_request(it, at) || self.could_run_alone(it, at))
-                && (it.claim.need.is_known || fits_if_unknown())
-                && at.fits_ceiling(bytes);
-        }
-        // A paused task that is not expected to grow can free its memory only by continuing.
-        let only_frees = bytes == 0 && self.paused.contains(&it.key);
-        // With an empty heap, no wait can help, and only a try can show whether the forecast is right.
-        let lasting_bytes = if at.is_strict { 0 } else { at.initial_bytes };
-        let is_empty = at.allocated_bytes().saturating_sub(lasting_bytes) <= at.little_bytes();
-        only_frees || (is_empty && self.borrower.is_none()) || at.fits_ceiling(bytes)
-    }
-
     /// Makes a waiter the borrower, and notes for whom it has waited in vain.
     pub(super) fn lend(&mut self, it: &Candidate, awaits: &Awaits, at: &Situation<'_>) {
         if self.may_have_consumer(it, at) {
@@ -288,43 +258,5 @@ impl<T: Claimant> Gate<T> {
         self.borrower = Some(it.key);
         let holder = self.join(it.key, &self.waiters[&it.key].task.clone());
         (holder.has_borrowed, holder.borrowed_ns) = (true, at.now_ns);
-    }
-
-    /// The first waiter that cannot be refused, if its line is at a standstill that only the ceiling keeps from ending.
-    fn first_at_ceiling(&self, awaits: &Awaits, at: &Situation<'_>) -> Option<Candidate> {
-        let mut all = self.eligible_paused(at).chain(self.heads(at));
-        all.find(|it| !it.claim.may_refuse)
-            .filter(|it| at.now_ns >= self.still_since_ns(it.key) + STALL_NS)
-            .filter(|it| self.obstacle(it, awaits, at) == Some(Obstacle::Ceiling))
-    }
-
-    pub(crate) fn is_at_ceiling(&self, awaits: &Awaits, at: &Situation<'_>) -> bool {
-        self.first_at_ceiling(awaits, at).is_some()
-    }
-
-    /// Chooses the task that has to fail, so that a wait at the ceiling ends. Without a budget, the kernel would have killed
-    /// the whole process. Returns the task, and the bytes that it needs.
-    pub(crate) fn take_hopeless(
-        &mut self,
-        awaits: &Awaits,
-        at: &Situation<'_>,
-    ) -> Option<(T, u64)> {
-        let first = self.first_at_ceiling(awaits, at).filter(|_| !at.is_strict)?;
-        let working_bytes: u64 =
-            self.could_help(&first, awaits).map(|(_, it)| it.hold.bytes()).sum();
-        let may_get_room = working_bytes > at.little_bytes() || self.may_have_consumer(&first, at);
-        let wait_ns = if may_get_room { LONGEST_NS } else { START_NS };
-        if at.now_ns < self.still_since_ns(first.key) + wait_ns {
-            return None;
-        }
-        let youngest_first = self.paused.iter().rev().chain(self.waiters.keys().rev());
-        let it =
-            youngest_first.map(|key| self.candidate(*key, at)).find(|it| !it.claim.is_request)?;
-        let held_bytes = self.holders.get(&it.key).map_or(0, |holder| holder.hold.bytes());
-        if held_bytes > 0 {
-            self.note_move(0, at.now_ns);
-        }
-        let needed_bytes = held_bytes + it.lacking_bytes.max(it.claim.step_bytes);
-        Some((self.waiters[&it.key].task.clone(), needed_bytes))
     }
 }

@@ -1,6 +1,9 @@
 //! Runs small programs against the gate, in every combination.
 
+use tripod_memory::heap::Load;
+
 use super::*;
+use crate::heap::forecast::Need;
 
 const LIMIT: u64 = 160;
 const TICK_NS: u64 = 500_000_000;

@@ -1,0 +1,153 @@
+//! How much heap an attempt is expected to need, and what the attempt teaches its class in return.
+
+use tripod_memory::heap::STEP_BYTES;
+
+use super::{Attempt, AttemptState, Sort, Status, in_steps};
+use crate::heap::class::Forecasts;
+use crate::heap::forecast::{Ending, Need, Sample, with_tolerance};
+use crate::heap::rule::SMALL_PARTS;
+
+/// Until a similar task has ended, a task is expected to need this many times the size of its input. A tree of parsed
+/// JSON takes up to ninety times the size of its text, and a task cannot be paused while it parses.
+const GUESS_FACTOR: u64 = 128;
+
+impl Attempt {
+    /// The memory that the attempt is expected to need from now until its end.
+    pub(in crate::heap) fn need(&self, state: &AttemptState) -> Need {
+        if self.task.is_given
+            || state.is_producer
+            || (self.is_async_without_kind() && state.status != Status::Unstarted)
+        {
+            return Need { is_known: true, ..Need::default() };
+        }
+        let forecasts = self.class.forecasts();
+        let size_bytes = self.size_bytes(state);
+        let sending = match forecasts.sending.need(size_bytes) {
+            need if need.is_known => need,
+            need => Need { is_known: true, leap_bytes: need.own_bytes, ..need },
+        };
+        let mut work =
+            if state.exchange.is_sending { sending } else { forecasts.work.need(size_bytes) };
+        let has_usual = work.is_known;
+        work.is_known &= !self.is_of_new_batch(&forecasts);
+        drop(forecasts);
+        let own_bytes = match work.is_known {
+            _ if self.is_async_without_kind() => work.usual_bytes,
+            // Until a request proves to be an outlier, it needs room only for the poll that would prove it.
+            true if self.may_become_outlier(state) => {
+                let until_proof = |need: Need| {
+                    need.own_bytes.min(with_tolerance(need.usual_bytes).max(need.leap_bytes))
+                };
+                until_proof(work).max(until_proof(sending))
+            }
+            true => work.own_bytes.max(sending.own_bytes),
+            false => work.own_bytes.max(self.guess_bytes(state)),
+        };
+        // The peak of a single unfinished task may be an outlier, so it counts only up to half of the budget.
+        let usual_bytes = if has_usual {
+            work.usual_bytes.max(sending.usual_bytes)
+        } else {
+            work.own_bytes.min(self.limit_bytes / 2)
+        };
+        let [own_bytes, outside_bytes] = [own_bytes, work.outside_bytes.max(sending.outside_bytes)]
+            .map(|bytes| in_steps(bytes).min(self.limit_bytes.max(1)));
+        Need { own_bytes, outside_bytes, usual_bytes, ..work }
+    }
+
+    /// A batch is new until two items have ended, because the first to end is often one that has failed early.
+    fn is_of_new_batch(&self, forecasts: &Forecasts) -> bool {
+        self.task.is_of_batch && forecasts.ended < 2
+    }
+
+    fn may_become_outlier(&self, state: &AttemptState) -> bool {
+        self.task.sort == Sort::Request && !state.is_outlier
+    }
+
+    /// How much more an attempt that has outgrown its reservation may need: up to the usual peak of its class, and beyond
+    /// that, half of the budget.
+    pub(super) fn unforeseen_bytes(&self, state: &AttemptState) -> u64 {
+        let need = self.class.forecasts().work.need(self.size_bytes(state));
+        let left_bytes = (need.usual_bytes + STEP_BYTES / 2).checked_sub(state.used_bytes);
+        left_bytes.filter(|_| !state.is_producer).map_or(self.limit_bytes / 2, in_steps)
+    }
+
+    /// The expected size of the response body: the memory that the handler allocates and the response keeps. Memory
+    /// that a stream allocates later does not count, because it belongs to work that ends by itself.
+    pub(super) fn body_bytes(&self, state: &AttemptState) -> u64 {
+        let forecasts = self.class.forecasts();
+        let size_bytes = self.size_bytes(state);
+        forecasts.work.need(size_bytes).bytes().min(forecasts.sending.need(size_bytes).bytes())
+    }
+
+    /// Guesses the need from the size of the input. A request may claim any length, or process its body as it arrives.
+    /// So for a request only the input that it actually holds counts.
+    fn guess_bytes(&self, state: &AttemptState) -> u64 {
+        let input_bytes = match self.task.sort {
+            Sort::Request => state.exchange.received_bytes.min(self.usage().bytes),
+            Sort::Async | Sort::Blocking => self.size_bytes(state),
+        };
+        // Cap the guess at just over half of the budget. Two large guesses then do not fit together, but one fits
+        // beside tasks that never end.
+        input_bytes.saturating_mul(GUESS_FACTOR).min(self.limit_bytes / 2 + STEP_BYTES)
+    }
+
+    /// Reports to the class how a new peak has begun: in the first poll, or in a leap beyond the usual need.
+    pub(super) fn teach_start(
+        &self,
+        state: &mut AttemptState,
+        peak_bytes: u64,
+        is_first_poll: bool,
+    ) {
+        let size_bytes = self.size_bytes(state);
+        let mut forecasts = self.class.forecasts();
+        if is_first_poll {
+            forecasts.first_poll_bytes = forecasts.first_poll_bytes.max(peak_bytes);
+        }
+        let forecast =
+            if state.exchange.is_sending { &mut forecasts.sending } else { &mut forecasts.work };
+        let usual_bytes = forecast.need(size_bytes).usual_bytes;
+        if self.may_become_outlier(state) && peak_bytes >= with_tolerance(usual_bytes) + STEP_BYTES
+        {
+            state.is_outlier = peak_bytes > self.limit_bytes / SMALL_PARTS;
+            forecast.note_leap(size_bytes, peak_bytes);
+        }
+    }
+
+    /// Reports the peak of the current stage to the attempt's class. A request has two stages, its handler and the
+    /// sending of its response; other tasks have one. Without an `ending`, the peak is only a lower bound.
+    pub(in crate::heap) fn teach(&self, state: &AttemptState, ending: Option<Ending>) {
+        let own_bytes = self.usage().stage_peak_bytes;
+        let size_bytes = self.size_bytes(state);
+        let mut forecasts = self.class.forecasts();
+        // The first items of a batch run nearly alone, so their probes measure only their own work.
+        let sure_bytes =
+            if self.is_of_new_batch(&forecasts) { u64::MAX } else { self.probe.sure_bytes() };
+        // While sending, ignore the probe. A stream is woken so often that its probe would measure the work of other
+        // tasks.
+        let (forecast, outside_bytes) = match state.exchange.is_sending {
+            true => (&mut forecasts.sending, Some(state.exchange.body_outside_bytes)),
+            false => (&mut forecasts.work, state.has_awaited.then(|| self.probe.peak_bytes())),
+        };
+        let sure_outside_bytes = sure_bytes.min(outside_bytes.unwrap_or(0));
+        match ending {
+            Some(ending) => forecast
+                .learn(size_bytes, Sample { own_bytes, outside_bytes, sure_outside_bytes, ending }),
+            None => forecast.raise(size_bytes, own_bytes),
+        }
+    }
+
+    /// Counts the attempt as ended. If the first task of a class leaves much memory behind, it may have loaded a model for
+    /// all. Its peak would never fit beside that model, so no later task could correct the forecast.
+    pub(in crate::heap) fn teach_end(&self, state: &AttemptState) {
+        let left_bytes = self.usage().bytes.saturating_sub(state.exchange.whole_bytes.unwrap_or(0));
+        let mut forecasts = self.class.forecasts();
+        forecasts.ended += 1;
+        if forecasts.ended == 1
+            && left_bytes > self.limit_bytes / 4
+            && !self.is_async_without_kind()
+        {
+            forecasts.work.discount(self.size_bytes(state), left_bytes);
+            forecasts.sending.discount(self.size_bytes(state), left_bytes);
+        }
+    }
+}

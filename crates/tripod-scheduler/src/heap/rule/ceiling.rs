@@ -1,0 +1,62 @@
+//! The *ceiling*, which no loan passes: what the container and the machine can hold, or in strict mode the budget.
+
+use tripod_memory::heap::Margin;
+
+use super::loan::{Awaits, LONGEST_NS, Obstacle, STALL_NS, START_NS};
+use super::{Candidate, Claimant, Gate, Situation};
+
+impl<T: Claimant> Gate<T> {
+    pub(super) fn fits_ceiling(&self, it: &Candidate, at: &Situation<'_>) -> bool {
+        let bytes = it.usual_bytes().max(it.claim.step_bytes);
+        if it.claim.may_refuse {
+            let fits_if_unknown = || (at.fits_group)(bytes, Margin::Usual);
+            return (self.is_modest_request(it, at) || self.could_run_alone(it, at))
+                && (it.claim.need.is_known || fits_if_unknown())
+                && at.fits_ceiling(bytes);
+        }
+        // A paused task that is not expected to grow can free its memory only by continuing.
+        let only_frees = bytes == 0 && self.paused.contains(&it.key);
+        // With an empty heap, no wait can help, and only a try can show whether the forecast is right.
+        let lasting_bytes = if at.is_strict { 0 } else { at.initial_bytes };
+        let is_empty = at.allocated_bytes().saturating_sub(lasting_bytes) <= at.little_bytes();
+        only_frees || (is_empty && self.borrower.is_none()) || at.fits_ceiling(bytes)
+    }
+
+    /// The first waiter that cannot be refused, if its line is at a standstill that only the ceiling keeps from ending.
+    fn first_at_ceiling(&self, awaits: &Awaits, at: &Situation<'_>) -> Option<Candidate> {
+        let mut all = self.eligible_paused(at).chain(self.heads(at));
+        all.find(|it| !it.claim.may_refuse)
+            .filter(|it| at.now_ns >= self.still_since_ns(it.key) + STALL_NS)
+            .filter(|it| self.obstacle(it, awaits, at) == Some(Obstacle::Ceiling))
+    }
+
+    pub(crate) fn is_at_ceiling(&self, awaits: &Awaits, at: &Situation<'_>) -> bool {
+        self.first_at_ceiling(awaits, at).is_some()
+    }
+
+    /// Chooses the task that has to fail, so that a wait at the ceiling ends. Without a budget, the kernel would have killed
+    /// the whole process. Returns the task, and the bytes that it needs.
+    pub(crate) fn take_hopeless(
+        &mut self,
+        awaits: &Awaits,
+        at: &Situation<'_>,
+    ) -> Option<(T, u64)> {
+        let first = self.first_at_ceiling(awaits, at).filter(|_| !at.is_strict)?;
+        let working_bytes: u64 =
+            self.could_help(&first, awaits).map(|(_, it)| it.hold.bytes()).sum();
+        let may_get_room = working_bytes > at.little_bytes() || self.may_have_consumer(&first, at);
+        let wait_ns = if may_get_room { LONGEST_NS } else { START_NS };
+        if at.now_ns < self.still_since_ns(first.key) + wait_ns {
+            return None;
+        }
+        let youngest_first = self.paused.iter().rev().chain(self.waiters.keys().rev());
+        let it =
+            youngest_first.map(|key| self.candidate(*key, at)).find(|it| !it.claim.is_request)?;
+        let held_bytes = self.holders.get(&it.key).map_or(0, |holder| holder.hold.bytes());
+        if held_bytes > 0 {
+            self.note_move(0, at.now_ns);
+        }
+        let needed_bytes = held_bytes + it.lacking_bytes.max(it.claim.step_bytes);
+        Some((self.waiters[&it.key].task.clone(), needed_bytes))
+    }
+}

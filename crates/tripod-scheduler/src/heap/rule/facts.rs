@@ -1,0 +1,127 @@
+//! What the rule is told about a task, and about the memory of the process.
+
+use tripod_memory::heap::{Load, Margin};
+
+use super::{LITTLE_PARTS, SMALL_PARTS};
+use crate::heap::forecast::Need;
+
+/// A request that can still be refused may exceed the budget by `1 / HEADROOM_PARTS` of it.
+const HEADROOM_PARTS: u64 = 5;
+
+/// A task, as the rule sees it at the moment.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Claim {
+    pub(crate) need: Need,
+    pub(crate) size_bytes: u64,
+    /// The memory that the body of the task's response is expected to hold.
+    pub(crate) body_bytes: u64,
+    /// The heap of the task's class, including memory that ended tasks have left behind.
+    pub(crate) class_bytes: u64,
+    /// How much the task's next poll adds, if the task has outgrown its forecast and goes on as before.
+    pub(crate) step_bytes: u64,
+    /// How much more the task may need until its end, if it has outgrown its forecast.
+    pub(crate) unforeseen_bytes: u64,
+    pub(crate) is_request: bool,
+    /// Whether the task is a request that has grown beyond the usual need of its route.
+    pub(crate) is_outlier: bool,
+    /// Whether other code frees the task's memory.
+    pub(crate) is_producer: bool,
+    /// Whether the task frees the memory of other tasks.
+    pub(crate) is_consumer: bool,
+    /// Whether the task would have started and would now be paused, if it had not waited for the trials of its class.
+    pub(crate) counts_as_paused: bool,
+    /// Whether the task is a request that can still be refused with a 503.
+    pub(crate) may_refuse: bool,
+    /// Whether the task runs as a [trial](super::TRIAL_NS): the need of its class is unknown, so only a few such tasks may run
+    /// at once.
+    pub(crate) is_trial: bool,
+}
+
+pub(crate) trait Claimant: Clone {
+    fn class(&self) -> usize;
+    fn claim(&self) -> Claim;
+    fn activity(&self) -> Activity;
+}
+
+/// The evidence that a started task is at work.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Activity {
+    /// When the task last grew or was let through.
+    pub(crate) moved_ns: u64,
+    /// The longest time between two steps of the task's growth.
+    pub(crate) gap_ns: u64,
+    /// When the task ends, if it takes as long as the longest recent task of its class.
+    pub(crate) ends_ns: u64,
+}
+
+/// The memory that a started task holds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Hold {
+    /// The task's heap or its reservation, whichever is more.
+    pub(crate) own_bytes: u64,
+    pub(crate) outside_bytes: u64,
+    /// The part of `own_bytes` and `outside_bytes` that is, or will be, the body of the task's response.
+    pub(crate) body_bytes: u64,
+    pub(crate) is_trial: bool,
+    /// Whether the task waits for its client to send or to read, which may take any time.
+    pub(crate) is_with_client: bool,
+}
+
+impl Hold {
+    pub(in crate::heap) fn bytes(self) -> u64 {
+        self.own_bytes + self.outside_bytes
+    }
+}
+
+/// The time and the state of memory at the moment of a decision.
+pub(crate) struct Situation<'a> {
+    pub(crate) now_ns: u64,
+    pub(crate) load: Load,
+    /// The lowest value that the heap outside of tasks has had. It consists of data that stays, for example data that `main`
+    /// has loaded.
+    pub(crate) initial_bytes: u64,
+    /// The memory that tasks have reserved and not yet allocated.
+    pub(crate) promised_bytes: u64,
+    /// How much of the tasks' memory other code has freed so far.
+    pub(crate) consumed_bytes: u64,
+    pub(crate) is_strict: bool,
+    /// Whether the control group of the process has room for the given number of additional resident bytes.
+    pub(crate) fits_group: &'a dyn Fn(u64, Margin) -> bool,
+}
+
+impl Situation<'_> {
+    pub(super) fn small_bytes(&self) -> u64 {
+        self.load.limit_bytes / SMALL_PARTS
+    }
+
+    pub(super) fn little_bytes(&self) -> u64 {
+        self.load.limit_bytes / LITTLE_PARTS
+    }
+
+    /// The lasting heap outside of tasks takes at most three quarters of the budget from tasks.
+    pub(super) fn lasting_bytes_max(&self) -> u64 {
+        (self.load.limit_bytes - self.load.limit_bytes / 4).saturating_add(self.load.spare_bytes)
+    }
+
+    /// The most memory that requests may fill. The heap that existed before the first request is added, so that it cannot
+    /// shut out all requests.
+    pub(super) fn headroom_bytes(&self) -> u64 {
+        let Load { limit_bytes, spare_bytes, .. } = self.load;
+        if self.is_strict {
+            return limit_bytes;
+        }
+        limit_bytes.saturating_add(
+            limit_bytes / HEADROOM_PARTS + self.initial_bytes.saturating_sub(spare_bytes),
+        )
+    }
+
+    pub(super) fn allocated_bytes(&self) -> u64 {
+        let Load { used_bytes, outside_bytes, spare_bytes, .. } = self.load;
+        used_bytes.saturating_sub(self.promised_bytes) + outside_bytes.saturating_sub(spare_bytes)
+    }
+
+    pub(super) fn fits_ceiling(&self, bytes: u64) -> bool {
+        (!self.is_strict || self.allocated_bytes() + bytes <= self.load.limit_bytes)
+            && (self.fits_group)(bytes, Margin::Narrow)
+    }
+}
