@@ -294,6 +294,11 @@ impl Attempt {
             && usage.bytes
                 >= state.checked_bytes.unwrap_or(state.reserved.own_bytes).max(state.given_bytes)
                     + STEP_BYTES;
+        // A task without a kind outgrows its reservation with every step. Once it has its usual size, a pause would only keep
+        // its memory in use for longer.
+        if state.has_outgrown && self.is_async_without_kind() {
+            state.has_outgrown = self.unforeseen_bytes(state) > 0;
+        }
         if has_grown && state.growth.is_headway {
             state.moved_ns = now_ns;
         }

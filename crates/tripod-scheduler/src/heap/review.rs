@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::attempt::Status;
+use super::forecast::with_tolerance;
 use super::{Attempt, Awaits, Heap, SETTLE_NS, STALL_NS, Sort};
 
 /// The shortest interval between two reviews. Reviews are periodic, because nothing announces that memory was freed outside
@@ -91,9 +92,16 @@ impl Heap {
         let idle = Vec::from_iter(self.gate().idle_holders(now_ns).cloned());
         for attempt in idle.iter().filter(|it| it.task.sort == Sort::Async) {
             let mut state = attempt.state();
-            if state.status == Status::Running {
-                attempt.release_own(&mut state);
-                self.report(attempt, state, None);
+            if state.status != Status::Running {
+                continue;
+            }
+            let held_bytes = |state: &_| attempt.hold(state).map_or(0, |hold| hold.own_bytes);
+            let before_bytes = held_bytes(&state);
+            attempt.release_own(&mut state);
+            let was_half_done = before_bytes > with_tolerance(held_bytes(&state));
+            self.report(attempt, state, None);
+            if was_half_done {
+                self.gate().note_false_activity(attempt.seniority);
             }
         }
     }

@@ -65,6 +65,8 @@ struct Holder<T> {
     borrowed_ns: u64,
     /// How often a waiter has waited in vain for this task, and has then borrowed.
     vain_waits: u32,
+    /// Whether the task has once stayed silent for longer than expected.
+    has_stood_still: bool,
 }
 
 #[derive(Debug)]

@@ -221,7 +221,7 @@ impl<T: Claimant> Gate<T> {
     /// When a holder is expected to grow again or to end, whichever is later.
     fn busy_until_ns(&self, holder: &Holder<T>, lost_quarters: u32) -> u64 {
         let Activity { moved_ns, gap_ns, ends_ns } = holder.task.activity();
-        if holder.vain_waits > 0 || self.classes[&holder.task.class()].has_stood_still {
+        if holder.has_stood_still || self.classes[&holder.task.class()].has_stood_still {
             return moved_ns;
         }
         moved_ns + shortened(gap_ns.max(ends_ns.saturating_sub(moved_ns)), lost_quarters)
@@ -229,9 +229,19 @@ impl<T: Claimant> Gate<T> {
 
     /// The holders that show no sign of work.
     pub(crate) fn idle_holders(&self, now_ns: u64) -> impl Iterator<Item = &T> {
-        let idle =
-            self.holders.values().filter(move |it| self.busy_until_ns(it, 0) + SETTLE_NS <= now_ns);
+        let idle = self
+            .holders
+            .values()
+            .filter(move |it| it.has_stood_still || self.busy_until_ns(it, 0) + STALL_NS <= now_ns);
         idle.map(|holder| &holder.task)
+    }
+
+    /// Notes that a holder has not moved when it was expected to. Its [`Activity`] predicts nothing from now on.
+    pub(crate) fn note_false_activity(&mut self, key: Seniority) {
+        if let Some(holder) = self.holders.get_mut(&key) {
+            holder.has_stood_still = true;
+            self.classes.entry(holder.task.class()).or_default().has_stood_still = true;
+        }
     }
 
     /// Makes a waiter the borrower, and notes for whom it has waited in vain.
@@ -250,10 +260,10 @@ impl<T: Claimant> Gate<T> {
                 && has_stopped(holder.task.activity())
         });
         for key in Vec::from_iter(overdue.map(|(key, _)| key)) {
-            if let Some(holder) = self.holders.get_mut(&key) {
-                holder.vain_waits = holder.vain_waits.saturating_add(1);
-                self.classes.entry(holder.task.class()).or_default().has_stood_still = true;
-            }
+            self.note_false_activity(key);
+            self.holders
+                .entry(key)
+                .and_modify(|it| it.vain_waits = it.vain_waits.saturating_add(1));
         }
         self.borrower = Some(it.key);
         let holder = self.join(it.key, &self.waiters[&it.key].task.clone());

@@ -85,6 +85,7 @@ impl<T: Claimant> Gate<T> {
                 has_borrowed: false,
                 borrowed_ns: 0,
                 vain_waits: 0,
+                has_stood_still: false,
             }
         })
     }
@@ -124,7 +125,7 @@ impl<T: Claimant> Gate<T> {
     pub(crate) fn take_standstill(&mut self, key: Seniority, task: &T) -> (bool, bool) {
         let class = self.classes.get_mut(&task.class());
         let of_class = class.is_some_and(|class| std::mem::take(&mut class.has_stood_still));
-        (of_class, self.holders.get(&key).is_some_and(|holder| holder.vain_waits > 0))
+        (of_class, self.holders.get(&key).is_some_and(|holder| holder.has_stood_still))
     }
 
     /// Called when a task has done its work. This counts as progress for the lines that wait behind the task, and so
