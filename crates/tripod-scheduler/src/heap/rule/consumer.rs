@@ -84,10 +84,10 @@ impl<T: Claimant> Gate<T> {
         let is_first = !it.claim.need.is_known
             && it.lacking_bytes + it.claim.class_bytes == 0
             && it.class.trials == 0;
-        !it.claim.is_request
-            && !is_first
-            && !(self.paused.contains(&it.key) && it.lacking_bytes + it.claim.step_bytes == 0)
-            && !it.claim.is_consumer
+        let only_frees =
+            self.paused.contains(&it.key) && it.lacking_bytes + it.claim.step_bytes == 0;
+        let is_exempt = it.claim.is_request || it.claim.is_consumer || is_first || only_frees;
+        !is_exempt
             && (it.claim.is_producer
                 || (!self.paused.contains(&it.key) && has_producer())
                 || self.left_bytes(at) + foreign_bytes > at.little_bytes())
