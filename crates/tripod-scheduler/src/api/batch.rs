@@ -1,9 +1,9 @@
-//! The stream adaptor that takes the next piece of work from its source when the last one has started.
+//! The stream adaptor that takes the next piece of work from its source when there is room for it.
 
 use std::fmt;
 use std::panic::Location;
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, Stream, StreamExt};
@@ -62,6 +62,7 @@ pub trait BatchExt: Stream<Item: IntoTask> + Sized {
     /// Runs as many items at once as the scheduler's memory budget allows, and yields their results as they end.
     ///
     /// - The next item is taken from the source only when the last one has started, and only while the results are read.
+    ///   While one item with an input size waits, later items may pass it, until a second item has to wait.
     /// - If the heap is [counted](crate::TaskSchedulerBuilder::count_heap), the items share one forecast, as if they had a
     ///   [kind](Task::kind). If their sizes differ, give each its [`input_bytes`](Task::input_bytes).
     /// - A [concurrency](crate::TaskSchedulerBuilder::concurrency) that you have set applies. Otherwise up to 128 async
@@ -88,7 +89,7 @@ pub trait BatchExt: Stream<Item: IntoTask> + Sized {
             source: Some(Box::pin(self)),
             scheduler: scheduler.clone(),
             location: Location::caller(),
-            starting: None,
+            starting: Vec::new(),
             tasks: FuturesUnordered::new(),
         }
     }
@@ -98,6 +99,14 @@ impl<S: Stream<Item: IntoTask>> BatchExt for S {}
 
 type ResultOf<S> = Result<<<S as Stream>::Item as IntoTask>::Output, BatchError>;
 
+/// An item that has not started.
+struct Starting {
+    /// Resolves when the task starts, and fails if the task ends without a start.
+    started: oneshot::Receiver<TaskId>,
+    /// Whether the item has an input size, so that there may be room for a smaller item while it waits.
+    has_size: bool,
+}
+
 /// The stream of [`BatchExt::buffer_within`].
 #[must_use = "a stream does nothing unless it is polled"]
 pub struct BufferWithin<S: Stream<Item: IntoTask>> {
@@ -105,36 +114,32 @@ pub struct BufferWithin<S: Stream<Item: IntoTask>> {
     source: Option<Pin<Box<S>>>,
     scheduler: TaskScheduler,
     location: &'static Location<'static>,
-    /// Resolves when the latest task starts, and fails if that task ends without a start.
-    starting: Option<oneshot::Receiver<TaskId>>,
+    starting: Vec<Starting>,
     tasks: FuturesUnordered<BoxFuture<'static, ResultOf<S>>>,
 }
 
 impl<S: Stream<Item: IntoTask>> BufferWithin<S> {
-    /// Returns `Ready` once the next item may be taken from the source.
-    fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    /// Whether the next item may be taken from the source. If not, `cx` is woken when a task starts.
+    fn has_room(&mut self, cx: &mut Context<'_>) -> bool {
         let shared = self.scheduler.shared();
         let is_bounded_by_heap =
             shared.admission.limits_heap() && shared.state().queue.has_default_concurrency();
-        if let Some(starting) = &mut self.starting {
-            let started = ready!(Pin::new(starting).poll(cx));
-            self.starting = None;
-            if let (Ok(id), true) = (started, is_bounded_by_heap) {
-                shared.change(|state, _| state.queue.free_permit(id));
+        self.starting.retain_mut(|item| {
+            let started = Pin::new(&mut item.started).poll(cx);
+            if let (Poll::Ready(Ok(id)), true) = (&started, is_bounded_by_heap) {
+                shared.change(|state, _| state.queue.free_permit(*id));
             }
-        }
-        if is_bounded_by_heap && self.tasks.len() >= RUNNING_MAX {
-            Poll::Pending
-        } else {
-            Poll::Ready(())
-        }
+            started.is_pending()
+        });
+        let is_full = is_bounded_by_heap && self.tasks.len() >= RUNNING_MAX;
+        !is_full && matches!(self.starting[..], [] | [Starting { has_size: true, .. }])
     }
 
     fn add(&mut self, item: S::Item) {
-        let (start, starting) = oneshot::channel();
+        let (start, started) = oneshot::channel();
         let task = item.into_task().submitted_at(self.location).of_batch(start);
         let scheduler = self.scheduler.clone();
-        self.starting = Some(starting);
+        self.starting.push(Starting { started, has_size: task.has_input_size() });
         // Submit at once if possible, because `tasks` may yield many results before it polls this future.
         let submitted =
             task.try_submit_to(scheduler.shared(), IfFull::Refuse).map(TaskHandle::cancel_on_drop);
@@ -159,7 +164,7 @@ impl<S: Stream<Item: IntoTask>> Stream for BufferWithin<S> {
         tripod_memory::heap::note_async_thread();
         loop {
             // Take an item first, so that the work goes on while the caller handles a result.
-            let has_room = self.poll_room(cx).is_ready();
+            let has_room = self.has_room(cx);
             let next =
                 self.source.as_mut().filter(|_| has_room).map(|source| source.poll_next_unpin(cx));
             let has_taken = matches!(next, Some(Poll::Ready(Some(_))));

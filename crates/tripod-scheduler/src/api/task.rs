@@ -634,6 +634,10 @@ impl<T> Task<T> {
         self
     }
 
+    pub(crate) fn has_input_size(&self) -> bool {
+        self.new_task.extra().is_some_and(|extra| extra.input_bytes().is_some())
+    }
+
     /// Marks the task as an item of a batch. `start` gets its ID when it has its memory and starts.
     pub(crate) fn of_batch(mut self, start: tokio::sync::oneshot::Sender<TaskId>) -> Self {
         self.new_task.extra_mut().holdings.set_batch(start);

@@ -47,6 +47,17 @@ async fn items_of_mixed_sizes_keep_the_budget() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn small_items_pass_a_large_one_that_waits() {
+    let scheduler = plain();
+    let item = |mib: u64| {
+        Task::new(async move { (rows(mib), sleep(mib as u32 * MS).await, mib).2 })
+            .input_bytes(mib * MIB)
+    };
+    let batch = stream::iter([150, 150, 150, 150, 1, 1]).map(item).buffer_within(&scheduler);
+    assert_eq!(soon(batch.try_collect::<Vec<_>>()).await.unwrap(), [150, 150, 1, 1, 150, 150]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn small_items_run_up_to_the_concurrency_that_is_set() {
     for (concurrency, most) in [(None, 128), (Some(3), 3), (Some(200), 200)] {
         let (scheduler, peak) = (plain(), Peak::default());
