@@ -112,6 +112,35 @@ async fn a_task_that_the_container_cannot_hold_fails_and_the_others_go_on() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_task_that_fits_the_container_does_not_fail_for_a_step_that_it_never_takes() {
+    for kind in [Some("load"), None] {
+        for steps in [&[135, 135][..], &[1, 280], &[70; 4]] {
+            let ((_container, builder), began) = (Container::of(320, 256), Instant::now());
+            let task = Task::new(async move {
+                let mut parts = Vec::new();
+                for mib in steps {
+                    parts.push((rows(*mib), sleep(MS).await));
+                }
+            });
+            let scheduler = builder.build().unwrap();
+            let end =
+                soon(scheduler.submit(kind.into_iter().fold(task, Task::kind)).unwrap()).await;
+            assert_eq!(end, Ok(()), "{kind:?}, {steps:?}");
+            assert!(began.elapsed() < 10 * SECOND, "{:?}", began.elapsed());
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_budget_from_a_container_is_four_fifths_of_the_lower_limit() {
+    let (container, _) = Container::of(500, 1);
+    let budget_bytes = || SystemMemory::at(container.0.path()).budget_bytes();
+    assert_eq!(budget_bytes(), Some(400 * MIB));
+    container.write("proc/meminfo", "MemTotal: 9000000 kB\nMemAvailable: 102400 kB\n");
+    assert_eq!(budget_bytes(), Some(80 * MIB));
+}
+
+#[tokio::test(start_paused = true)]
 async fn results_that_the_container_cannot_hold_end_with_errors() {
     let ((_container, builder), peak) = (Container::of(320, 256), Peak::default());
     let scheduler = builder.build().unwrap();

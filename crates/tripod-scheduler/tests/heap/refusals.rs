@@ -77,6 +77,20 @@ async fn a_handler_that_may_have_written_is_never_dropped() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_handler_at_the_ceiling_fails_no_task_that_holds_nothing() {
+    let (_container, builder) = Container::of(320, 256);
+    let scheduler = builder.build().unwrap();
+    let service = service(&scheduler);
+    let task = async {
+        sleep(40 * SECOND).await;
+        scheduler.submit(Task::new(async {}).memory_bytes(50 * MIB)).unwrap().await
+    };
+    let clients = [120 * SECOND];
+    let (_, end) = tokio::join!(traffic(&service, "POST /fetch/1000", MS, &clients), task);
+    assert_eq!(end, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_timeout_of_a_request_includes_its_pauses() {
     let layer = SchedulerLayer::new(&within(256).0).timeout(11 * SECOND).http();
     let service = routes(&Peak::default()).layer(layer);

@@ -19,7 +19,19 @@ impl<T: Claimant> Gate<T> {
         // With an empty heap, no wait can help, and only a try can show whether the forecast is right.
         let lasting_bytes = if at.is_strict { 0 } else { at.initial_bytes };
         let is_empty = at.allocated_bytes().saturating_sub(lasting_bytes) <= at.little_bytes();
-        only_frees || (is_empty && self.borrower.is_none()) || at.fits_ceiling(bytes)
+        only_frees
+            || (is_empty && self.borrower.is_none())
+            || at.fits_ceiling(self.likely_bytes(it, at))
+    }
+
+    /// How much a waiter would add. That a task repeats its last step is only a guess, which may delay the task but must not
+    /// fail it. So at a standstill, a large step counts only where waiting is known or chosen to be the remedy.
+    fn likely_bytes(&self, it: &Candidate, at: &Situation<'_>) -> u64 {
+        let counts_step = at.is_strict
+            || it.claim.is_producer
+            || at.now_ns < self.still_since_ns(it.key) + STALL_NS;
+        let step_bytes_max = if counts_step { u64::MAX } else { at.small_bytes() };
+        it.usual_bytes().max(it.claim.step_bytes.min(step_bytes_max))
     }
 
     /// The first waiter that cannot be refused, if its line is at a standstill that only the ceiling keeps from ending.
@@ -34,8 +46,8 @@ impl<T: Claimant> Gate<T> {
         self.first_at_ceiling(awaits, at).is_some()
     }
 
-    /// Chooses the task that has to fail, so that a wait at the ceiling ends. Without a budget, the kernel would have killed
-    /// the whole process. Returns the task, and the bytes that it needs.
+    /// Chooses the task that has to fail, so that a wait at the ceiling ends.
+    /// Returns the task, and the bytes that it needs.
     pub(crate) fn take_hopeless(
         &mut self,
         awaits: &Awaits,
@@ -49,7 +61,9 @@ impl<T: Claimant> Gate<T> {
         if at.now_ns < self.still_since_ns(first.key) + wait_ns {
             return None;
         }
-        let youngest_first = self.paused.iter().rev().chain(self.waiters.keys().rev());
+        // Failing a task that has not started would free nothing for a paused one.
+        let unstarted = self.waiters.keys().rev().filter(|_| self.paused.is_empty());
+        let youngest_first = self.paused.iter().rev().chain(unstarted);
         let it =
             youngest_first.map(|key| self.candidate(*key, at)).find(|it| !it.claim.is_request)?;
         let held_bytes = self.holders.get(&it.key).map_or(0, |holder| holder.hold.bytes());
