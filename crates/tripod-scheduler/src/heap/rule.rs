@@ -118,6 +118,8 @@ pub(crate) struct Gate<T> {
     /// The waiters that have already started, and so are paused.
     paused: BTreeSet<Seniority>,
     borrower: Option<Seniority>,
+    /// The class whose wait at the ceiling was in vain, until one of its tasks fits below the ceiling again.
+    class_past_ceiling: Option<usize>,
     consumer: Consumer,
     classes: BTreeMap<usize, ClassSums>,
     /// The bytes that waiting tasks have already reserved in the budget.
@@ -152,6 +154,7 @@ impl<T> Default for Gate<T> {
             lines,
             paused,
             borrower: None,
+            class_past_ceiling: None,
             consumer,
             classes,
             given_bytes: 0,

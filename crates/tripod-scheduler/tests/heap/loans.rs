@@ -108,13 +108,13 @@ async fn a_task_that_the_container_cannot_hold_fails_and_the_others_go_on() {
         |mib| scheduler.submit(Task::new(peak.clone().fetch(mib, MS)).kind("fetch")).unwrap();
     let ends = soon(join_all([1000, 50].map(submit))).await;
     assert!(matches!(ends[..], [Err(TaskError::Stalled { .. }), Ok(())]), "{ends:?}");
-    assert!(peak.take() <= 300 && began.elapsed() < 30 * SECOND, "{:?}", began.elapsed());
+    assert!(peak.take() <= 315 && began.elapsed() < 30 * SECOND, "{:?}", began.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_task_that_fits_the_container_does_not_fail_for_a_step_that_it_never_takes() {
     for kind in [Some("load"), None] {
-        for steps in [&[135, 135][..], &[1, 280], &[70; 4]] {
+        for steps in [&[135, 135][..], &[1, 280], &[70; 4], &[1; 310]] {
             let ((_container, builder), began) = (Container::of(320, 256), Instant::now());
             let task = Task::new(async move {
                 let mut parts = Vec::new();
@@ -132,6 +132,18 @@ async fn a_task_that_fits_the_container_does_not_fail_for_a_step_that_it_never_t
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_forecast_that_is_too_high_beside_lasting_memory_costs_only_one_wait() {
+    let ((_container, builder), peak) = (Container::of(320, 256), Peak::default());
+    let scheduler = builder.build().unwrap();
+    peak.of(&scheduler, (0..8).map(|_| peak.task(200).kind("file"))).await;
+    let (_table, began) = (rows(150), Instant::now());
+    for _ in 0..10 {
+        assert_eq!(soon(scheduler.submit(peak.task(5).kind("file")).unwrap()).await, Ok(()));
+    }
+    assert!(began.elapsed() < 10 * SECOND, "{:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_budget_from_a_container_is_four_fifths_of_the_lower_limit() {
     let (container, _) = Container::of(500, 1);
     let budget_bytes = || SystemMemory::at(container.0.path()).budget_bytes();
@@ -144,10 +156,10 @@ async fn the_budget_from_a_container_is_four_fifths_of_the_lower_limit() {
 async fn results_that_the_container_cannot_hold_end_with_errors() {
     let ((_container, builder), peak) = (Container::of(320, 256), Peak::default());
     let scheduler = builder.build().unwrap();
-    let submit = |peak: Peak| scheduler.submit(Task::new(async move { peak.rows(40) })).unwrap();
-    let ends = soon(join_all(std::iter::repeat_n(peak, 20).map(submit))).await;
-    assert!(ends[..7].iter().all(Result::is_ok));
-    assert!(ends[7..].iter().all(|end| matches!(end, Err(TaskError::Stalled { .. }))));
+    let submit = |peak: Peak| scheduler.submit(Task::new(async move { peak.rows(4) })).unwrap();
+    let ends = soon(join_all(std::iter::repeat_n(peak, 100).map(submit))).await;
+    assert!(ends[..77].iter().all(Result::is_ok));
+    assert!(ends[79..].iter().all(|end| matches!(end, Err(TaskError::Stalled { .. }))));
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,6 +7,7 @@
 mod support;
 
 mod batches;
+mod host;
 mod loans;
 mod random;
 #[cfg(feature = "tower")]

@@ -77,6 +77,13 @@ async fn a_handler_that_may_have_written_is_never_dropped() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_handler_that_barely_fits_the_container_finishes() {
+    let (_container, builder) = Container::of(320, 256);
+    let service = service(&builder.build().unwrap());
+    assert_eq!(traffic(&service, "POST /fetch/310", MS, &[41 * SECOND]).await.count(200), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_handler_at_the_ceiling_fails_no_task_that_holds_nothing() {
     let (_container, builder) = Container::of(320, 256);
     let scheduler = builder.build().unwrap();

@@ -1,11 +1,47 @@
-//! The *ceiling*, which no loan passes: what the container and the machine can hold, or in strict mode the budget.
+//! The *ceiling*, at which loans wait: what the container and the machine can hold, or in strict mode the budget.
+//!
+//! Forecasts and margins are estimates, so they only delay a task. When the wait was in vain, the task gets a *last try*.
+//! It fails only if the memory is really full.
 
 use tripod_memory::heap::Margin;
 
-use super::loan::{Awaits, LONGEST_NS, Obstacle, STALL_NS, START_NS};
+use super::loan::{Awaits, LONGEST_NS, Obstacle, STALL_NS};
 use super::{Candidate, Claimant, Gate, Situation};
 
 impl<T: Claimant> Gate<T> {
+    pub(super) fn may_try(&self, it: &Candidate, awaits: &Awaits, at: &Situation<'_>) -> bool {
+        let is_next = self.paused.is_empty() || self.paused.contains(&it.key);
+        let is_past = self.class_past_ceiling == Some(self.waiters[&it.key].line.0);
+        is_next
+            && !it.claim.may_refuse
+            && (is_past || self.has_waited_in_vain(it, awaits, at))
+            && (at.fits_group)(self.likely_bytes(it, at).min(at.small_bytes()), Margin::Least)
+    }
+
+    /// Whether a wait at the ceiling is over. It is long if tasks are at work, or if the waiter would add to a backlog of
+    /// its own class.
+    fn has_waited_in_vain(&self, it: &Candidate, awaits: &Awaits, at: &Situation<'_>) -> bool {
+        let working_bytes: u64 = self.could_help(it, awaits).map(|(_, it)| it.hold.bytes()).sum();
+        let left_bytes = it.claim.class_bytes.saturating_sub(it.class.held_bytes);
+        let has_backlog = it.claim.is_producer
+            || it.claim.need.outside_bytes > 0
+            || left_bytes > at.little_bytes();
+        let may_get_room =
+            working_bytes > at.little_bytes() || (has_backlog && self.may_have_consumer(it, at));
+        let wait_ns = if may_get_room { LONGEST_NS } else { STALL_NS };
+        !at.is_strict && at.now_ns >= self.still_since_ns(it.key) + wait_ns
+    }
+
+    /// Notes whether a grant is a last try, so that the next steps of the class need not wait again.
+    pub(super) fn note_ceiling(&mut self, it: &Candidate, is_loan: bool, at: &Situation<'_>) {
+        let class = self.waiters[&it.key].line.0;
+        if is_loan && !self.fits_ceiling(it, at) {
+            self.class_past_ceiling = Some(class);
+        } else if it.lacking_bytes + it.claim.step_bytes > 0 {
+            self.class_past_ceiling.take_if(|past| *past == class);
+        }
+    }
+
     pub(super) fn fits_ceiling(&self, it: &Candidate, at: &Situation<'_>) -> bool {
         let bytes = it.usual_bytes().max(it.claim.step_bytes);
         if it.claim.may_refuse {
@@ -53,14 +89,7 @@ impl<T: Claimant> Gate<T> {
         awaits: &Awaits,
         at: &Situation<'_>,
     ) -> Option<(T, u64)> {
-        let first = self.first_at_ceiling(awaits, at).filter(|_| !at.is_strict)?;
-        let working_bytes: u64 =
-            self.could_help(&first, awaits).map(|(_, it)| it.hold.bytes()).sum();
-        let may_get_room = working_bytes > at.little_bytes() || self.may_have_consumer(&first, at);
-        let wait_ns = if may_get_room { LONGEST_NS } else { START_NS };
-        if at.now_ns < self.still_since_ns(first.key) + wait_ns {
-            return None;
-        }
+        self.first_at_ceiling(awaits, at).filter(|it| self.has_waited_in_vain(it, awaits, at))?;
         // Failing a task that has not started would free nothing for a paused one.
         let unstarted = self.waiters.keys().rev().filter(|_| self.paused.is_empty());
         let youngest_first = self.paused.iter().rev().chain(unstarted);

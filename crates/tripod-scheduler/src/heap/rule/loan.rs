@@ -109,7 +109,7 @@ impl<T: Claimant> Gate<T> {
             Some(Obstacle::TasksAtWork)
         } else if self.waits_for_consumer(it, at) {
             Some(Obstacle::Consumer)
-        } else if !self.fits_ceiling(it, at) {
+        } else if !self.fits_ceiling(it, at) && !self.may_try(it, awaits, at) {
             Some(Obstacle::Ceiling)
         } else {
             None

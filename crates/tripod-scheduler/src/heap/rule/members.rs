@@ -51,6 +51,7 @@ impl<T: Claimant> Gate<T> {
 
     pub(super) fn grant(&mut self, it: Candidate, is_loan: bool, at: &Situation<'_>) -> Grant<T> {
         self.note_lead(&it, at);
+        self.note_ceiling(&it, is_loan, at);
         let Waiter { task, line, .. } = &self.waiters[&it.key];
         let task = task.clone();
         self.lines.entry(*line).and_modify(|line| line.low_bytes = None);

@@ -27,6 +27,8 @@ pub enum Margin {
     /// Keep free a sixteenth of all that the control group and the machine can hold, swap included. This is the *ceiling* for
     /// the one task that grows beyond the budget.
     Narrow,
+    /// Keep free only a sixty-fourth, for the kernel and the program's code. This is for a task that would otherwise fail.
+    Least,
 }
 
 /// The room between the memory that the process needs resident and the limit of its control group.
@@ -90,20 +92,21 @@ impl GroupRoom {
     pub fn fits(&mut self, now_ns: u64, bytes: u64, allocated_bytes: u64, margin: Margin) -> bool {
         match margin {
             Margin::Usual => self.fits_mark(now_ns, bytes, allocated_bytes),
-            Margin::Narrow => self.fits_ceiling(now_ns, bytes, allocated_bytes),
+            Margin::Narrow => self.fits_ceiling(now_ns, bytes, allocated_bytes, 16),
+            Margin::Least => self.fits_ceiling(now_ns, bytes, allocated_bytes, 64),
         }
     }
 
     /// A task can fail at the ceiling, so the kernel's figure counts here. Capacity that a program never touches is no
-    /// reason to fail.
-    fn fits_ceiling(&mut self, now_ns: u64, bytes: u64, allocated_bytes: u64) -> bool {
+    /// reason to fail. One of the capacity's `parts` stays free.
+    fn fits_ceiling(&mut self, now_ns: u64, bytes: u64, allocated_bytes: u64, parts: u64) -> bool {
         let resident_bytes = |room: &Self| room.system.own_bytes().unwrap_or(allocated_bytes);
         if now_ns >= self.capacity_due_ns {
             self.capacity_bytes = self.system.capacity_bytes(resident_bytes(self));
             self.capacity_due_ns = now_ns + RESIDENT_EVERY_NS;
         }
         let Some(capacity_bytes) = self.capacity_bytes else { return true };
-        let ceiling_bytes = capacity_bytes - capacity_bytes / 16;
+        let ceiling_bytes = capacity_bytes - capacity_bytes / parts;
         let fits = |room: &Self| resident_bytes(room).saturating_add(bytes) <= ceiling_bytes;
         fits(self) || (self.trim(now_ns, LIMIT_EVERY_NS / 10, allocated_bytes) && fits(self))
     }
