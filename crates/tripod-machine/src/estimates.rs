@@ -27,12 +27,13 @@ pub use usage_history::{Activity, Observation, UsageHistory};
 
 mod need;
 mod peaks;
-mod peaks_file;
+pub mod peaks_file;
 #[cfg(test)]
 mod tests;
 mod usage_history;
 
 const NAME: &str = "learned";
+const PEAKS_NAME: &str = "learned-peaks";
 /// The maximum number of measurements that one run adds to the file of estimates. Later ones are not saved, since they
 /// would hardly improve the estimates.
 const MEASUREMENTS_MAX: usize = 10_000;
@@ -146,7 +147,9 @@ impl Learning {
     /// Reads the peaks of earlier runs.
     pub fn stored_peaks(&self) -> Peaks {
         let folder = self.file.as_ref().and_then(|file| file.parent());
-        Peaks::of(folder.map(peaks_file::read).unwrap_or_default())
+        Peaks::of(
+            folder.map(|folder| peaks_file::read(&folder.join(PEAKS_NAME))).unwrap_or_default(),
+        )
     }
 
     /// Takes the results that other runs should learn from, together with these `peaks`.
@@ -209,7 +212,7 @@ impl UnsavedEstimates {
         let lock = options.write(true).create(true).truncate(false).mode(FILE_MODE).open(lock)?;
         tripod_os::files::lock_if_possible(&lock)?;
         if !self.peaks.is_empty() {
-            peaks_file::extend(folder, &self.peaks)?;
+            peaks_file::update(&folder.join(PEAKS_NAME), |peaks| peaks.extend(&self.peaks))?;
         }
         let (learner, _) = Learner::open(&file)?;
         self.measurements.iter().for_each(|measurement| measurement.teach(&learner));

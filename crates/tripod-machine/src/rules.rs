@@ -2,8 +2,8 @@
 //!
 //! **[`bank`] is the rule for memory.** It keeps the commands of a run or a server within three bounds: their own budget,
 //! the budget that all callers share, and the memory that other programs leave. [`accounts`] supplies the run's commands
-//! with their estimates, [`single`] supplies the one command of `tripod share`, and [`rivals`] supplies the commands of
-//! other callers.
+//! with their estimates, [`single`] supplies the one command of `tripod share`, [`jobs`] the jobs within that command,
+//! and [`rivals`] the commands of other callers.
 //!
 //! The other modules work on the [entries](Entry) of the ledger, and on [readings](Readings) of the machine. [`queue`]
 //! lets callers take turns at the budgets that they share ([`pool`]), and at resources.
@@ -20,6 +20,7 @@ pub mod accounts;
 pub mod bank;
 mod entry;
 mod forecast;
+pub mod jobs;
 #[cfg(test)]
 mod model;
 mod pool;

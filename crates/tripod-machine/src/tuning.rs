@@ -102,6 +102,30 @@ pub(crate) const EXTRAPOLATION_MAX: f64 = 2.0;
 /// may run. A command of `share` may take this much even if the budget has no room.
 pub const NEGLIGIBLE_BYTES: u64 = 16 * MIB;
 
+// The jobs of a build
+
+/// The claim of a job, from the `claim_bytes` that earlier jobs suggest. A job cannot run again, and the small files of a
+/// project say little about its large ones. So a job may be `factor` times as large, up to half of the machine's memory,
+/// which is 5/9 of the budget.
+pub(crate) fn job_claim_bytes(claim_bytes: u64, factor: u64, budget_bytes: u64) -> u64 {
+    claim_bytes.saturating_mul(factor).min(budget_bytes / 9 * 5).max(claim_bytes)
+}
+
+/// How many times as much a program may need for a new job as for all earlier ones. A C++ compiler takes 8 MiB for a file
+/// without headers, and 500 MiB for one with many templates. The small file ends first.
+pub(crate) const JOB_SPREAD_FACTOR: u64 = 64;
+
+/// The part of its expected size that has to be free for a job to begin. Compilers reach their peaks late, and by then
+/// an older job has often ended.
+pub(crate) fn job_start_bytes(expected_bytes: u64) -> u64 {
+    expected_bytes / 3 * 2
+}
+
+/// While a build is known to need less than this, no guess pauses its jobs.
+pub(crate) fn small_build_bytes(budget_bytes: u64) -> u64 {
+    budget_bytes / 8
+}
+
 // What a running command does
 
 /// The size above which a command of `bytes` counts as having grown. A smaller increase is noise from its allocator.

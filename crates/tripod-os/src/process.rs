@@ -29,6 +29,7 @@ pub mod inherited;
 pub mod job_terminal;
 pub mod launch;
 pub mod leaks;
+pub mod locks;
 #[cfg(target_os = "macos")]
 mod macos;
 pub mod oom;

@@ -36,7 +36,6 @@ mod commands;
 mod files;
 mod handle;
 mod kernel_kills;
-mod locks;
 mod orphans;
 mod queue;
 mod starting;

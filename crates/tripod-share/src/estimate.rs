@@ -18,9 +18,11 @@ use identity::CommandIdentity;
 use runs::{Outcome, Run, RunFile};
 
 mod identity;
+mod job_peaks;
 mod runs;
 
 pub(super) use identity::is_query;
+pub(super) use job_peaks::JobPeaks;
 
 /// A run below both this duration and this size is not saved if the command's own earlier runs were trivial too. It is
 /// not worth a write to the disk.
@@ -37,6 +39,9 @@ pub(super) struct Usage {
     /// How long the command ran, without its pauses.
     pub(super) ran: Duration,
     pub(super) peak_bytes: u64,
+    /// As in [`Run`].
+    pub(super) base_bytes: u64,
+    pub(super) overflows: bool,
     /// The processor time of the run; zero if it was not measured.
     pub(super) processor_time: Duration,
 }
@@ -44,6 +49,8 @@ pub(super) struct Usage {
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 struct Expectation {
     peak_bytes: Option<u64>,
+    /// The peak outside of the jobs that can wait.
+    base_bytes: u64,
     duration: Option<Duration>,
     /// The total processor time and the total duration of the runs whose processor time was measured.
     work: (Duration, Duration),
@@ -62,6 +69,8 @@ pub(super) struct Estimate {
     /// A run that an earlier version of Tripod has stored in its own format. It is copied to `file` with the next run.
     inherited: Option<Run>,
     expected: Expectation,
+    /// Whether the last run of the same command has shown that its jobs do not fit together.
+    pub(super) overflows: bool,
 }
 
 impl Estimate {
@@ -73,12 +82,24 @@ impl Estimate {
         let inherited =
             file.as_ref().filter(|_| !is_replaced).and_then(|_| inherited_run(words, identity));
         runs.extend(inherited);
-        Self { expected: Expectation::of(&identity, &runs), identity, file, inherited }
+        let overflows =
+            runs.iter().rfind(|run| run.identity == identity).is_some_and(|run| run.overflows);
+        Self { expected: Expectation::of(&identity, &runs), overflows, identity, file, inherited }
     }
 
     /// The memory to reserve, including a margin; `None` if no similar command has run.
     pub(super) fn memory_bytes(&self, may_be_killed: bool) -> Option<u64> {
         Some(estimates::with_margin(self.expected.peak_bytes?, may_be_killed))
+    }
+
+    /// The memory with which a build can start, because its jobs can wait for theirs; `None` for other commands.
+    pub(super) fn base_bytes(&self) -> Option<u64> {
+        let bytes = self.expected.base_bytes;
+        (bytes < self.expected.peak_bytes?).then(|| estimates::with_margin(bytes, false))
+    }
+
+    pub(super) fn job_peaks(&self) -> JobPeaks {
+        JobPeaks::new(self.file.clone(), self.identity.project)
     }
 
     pub(super) fn need(&self) -> Need {
@@ -97,7 +118,7 @@ impl Estimate {
     /// Saves the time and memory of a run for later estimates, unless both this run and the earlier ones were trivial.
     /// `was_signalled` says that the command was asked to end, so that the run does not count as complete.
     pub(super) fn learn(&self, status: ExitStatus, was_signalled: bool, used: Usage) {
-        let Usage { ran, peak_bytes, processor_time } = used;
+        let Usage { ran, peak_bytes, base_bytes, overflows, processor_time } = used;
         // `timeout` and shells report the end of their program by these codes.
         let is_complete = !was_signalled
             && matches!(status, ExitStatus::Code(code) if !matches!(code, 124 | 129..=192));
@@ -106,7 +127,14 @@ impl Estimate {
             && peak_bytes.max(expected_bytes.unwrap_or(0)) < TRIVIAL.1;
         let Some(file) = self.file.as_ref().filter(|_| !(is_own && is_trivial)) else { return };
         let outcome = if is_complete { Outcome::Complete } else { Outcome::Killed };
-        let run = Run { ran, peak_bytes, processor_time, ..new_run(self.identity, outcome) };
+        let run = Run {
+            ran,
+            peak_bytes,
+            base_bytes,
+            overflows,
+            processor_time,
+            ..new_run(self.identity, outcome)
+        };
         if let Err(error) = file.update(|runs| runs.extend(self.inherited.into_iter().chain([run])))
         {
             tracing::warn!(%error, "cannot save the estimates");
@@ -148,6 +176,9 @@ impl Expectation {
                 // reserving the whole machine.
                 let is_outdated =
                     run.outcome == Outcome::Killed && likeness > 1 && !complete.is_empty();
+                if !is_outdated {
+                    expected.base_bytes = expected.base_bytes.max(run.base_bytes);
+                }
                 // Zero stands for a peak that was not measured.
                 if run.peak_bytes > expected.peak_bytes.unwrap_or(0) && !is_outdated {
                     expected.peak_bytes = Some(run.peak_bytes);
@@ -176,7 +207,7 @@ impl Expectation {
 }
 
 /// Forgets the runs in this repository or directory that have the program and verb of `words`, or all its runs if
-/// `words` is empty. Returns how many runs were removed.
+/// `words` is empty. The peaks of its jobs go in either case. Returns how many runs were removed.
 pub(super) fn forget(words: &[OsString]) -> io::Result<usize> {
     let mark = new_run(CommandIdentity::of(words), Outcome::Forgotten);
     let Some(file) = RunFile::of(&mark.identity) else { return Ok(0) };
@@ -188,6 +219,7 @@ pub(super) fn forget(words: &[OsString]) -> io::Result<usize> {
             .count();
         runs.push(mark);
     })?;
+    JobPeaks::new(Some(file), mark.identity.project).forget()?;
     Ok(count)
 }
 
@@ -206,6 +238,8 @@ fn new_run(identity: CommandIdentity, outcome: Outcome) -> Run {
         ended,
         ran: Duration::ZERO,
         peak_bytes: 0,
+        base_bytes: 0,
+        overflows: false,
         processor_time: Duration::ZERO,
     }
 }
@@ -221,7 +255,12 @@ fn inherited_run(words: &[OsString], identity: CommandIdentity) -> Option<Run> {
     let file = runs::folder()?.join(format!("{:02}", crc32c::crc32c(kind.as_bytes()) % 64));
     let forecast = Learning::of_file(Some(file), say).forecast(&kind.into(), None)?;
     let peak_bytes = forecast.memory_peak_bytes.unwrap_or(0);
-    Some(Run { ran: forecast.duration, peak_bytes, ..new_run(identity, Outcome::Complete) })
+    Some(Run {
+        ran: forecast.duration,
+        peak_bytes,
+        base_bytes: peak_bytes,
+        ..new_run(identity, Outcome::Complete)
+    })
 }
 
 #[cfg(test)]
@@ -238,6 +277,8 @@ mod tests {
             ran: Duration::from_secs(1),
             processor_time: Duration::from_secs(2),
             peak_bytes,
+            base_bytes: peak_bytes,
+            overflows: false,
         }
     }
 

@@ -50,6 +50,8 @@ pub(super) struct Jobserver {
     issued: u16,
     /// How many tokens the command may have.
     allowed: u16,
+    /// How many tokens the command's own `-j` allows.
+    tokens_max: u16,
     /// How many of the issued tokens are extra tokens for [sleeping jobs](sleepers). `extra_allowed` is the same part
     /// of the allowed tokens.
     extra_issued: u16,
@@ -123,6 +125,7 @@ impl Jobserver {
             _inherited: inherited,
             issued: 0,
             allowed: 0,
+            tokens_max: u16::try_from(client.jobs.get() - 1).unwrap_or(u16::MAX),
             extra_issued: 0,
             extra_allowed: 0,
             sleepers: Sleepers::default(),
@@ -132,8 +135,7 @@ impl Jobserver {
             next_rest: REST_MIN,
         };
         let entry = member.entry_mut(COMMAND)?;
-        entry.tokens_max = u16::try_from(client.jobs.get() - 1).unwrap_or(u16::MAX);
-        jobserver.report(entry);
+        jobserver.report(entry, false);
         if let Ok(ledger) = member.turn() {
             jobserver.follow(&ledger, member.entry(COMMAND)?);
         }
@@ -141,8 +143,10 @@ impl Jobserver {
     }
 
     /// Records in `entry` how many tokens the command has, and whether it wants more. Call it before a turn in the
-    /// ledger.
-    pub(super) fn report(&mut self, entry: &mut Entry) {
+    /// ledger. While a job is paused, the command keeps only the tokens that are in use.
+    pub(super) fn report(&mut self, entry: &mut Entry, has_paused_job: bool) {
+        entry.tokens_max =
+            if has_paused_job { self.issued - self.unused() } else { self.tokens_max };
         let granted = self.issued - self.extra_issued;
         let unused = self.unused().min(granted);
         if unused < granted {

@@ -29,6 +29,7 @@ use tripod_text::units::{DurationError, parse_duration, parse_jobs, whole_ms};
 
 use ended::Ended;
 use estimate::{Estimate, Usage};
+use jobs::NestedCall;
 use notice::Notices;
 use shims::{Repeats, Surroundings};
 use wait::{Need, NotAdmitted, WaitAllowance};
@@ -38,6 +39,7 @@ mod ended;
 mod estimate;
 mod forget;
 mod group_signals;
+mod jobs;
 mod jobserver;
 mod list;
 mod notice;
@@ -62,6 +64,8 @@ const EXIT_NOT_FOUND: u8 = 127;
 const COMMAND: u64 = 0;
 
 const AFTER_HELP: &str = "\
+A parallel build that does not fit into memory is slowed: its jobs take turns.
+
 The command keeps the terminal, standard input, signals and its exit code. It starts when the machine has room for what \
 it needed before in this repository or directory; an unknown one starts at once. One that outgrows the budget is \
 paused for older ones, and one that would take the last memory of the machine is killed. Builds of make and cargo share the processors through a jobserver.
@@ -80,6 +84,7 @@ Exit codes: that of the command; 75 after --max-wait, 2 bad usage, 125 a failure
 run, 127 it was not found, 137 it was killed for memory.
 
 Examples:
+  tripod share -- make -j 64
   tripod share -- cargo test
   tripod share --mem 6G -j 4 -- make
   tripod share --max-mem 4G -- npx jest
@@ -139,7 +144,7 @@ struct CommandArgs {
     #[arg(long, value_name = "LEVEL", default_value = "normal", value_parser = priority_parser())]
     priority: Priority,
 
-    /// Never pause the command, as for a server or a test with time limits
+    /// Never pause the command or its jobs, as for a server or a test with time limits
     #[arg(long)]
     no_pause: bool,
 
@@ -182,6 +187,8 @@ struct Invocation {
     /// The size given with `--mem`. `limit_bytes` is the size given with `--max-mem`.
     given_bytes: Option<u64>,
     limit_bytes: Option<u64>,
+    /// Whether jobs within the command may be paused. `--max-wait` does not end that, since the command makes progress.
+    may_slow: bool,
     /// The number of jobs that the caller has asked for.
     jobs: Option<NonZeroUsize>,
     estimate: Estimate,
@@ -287,9 +294,19 @@ pub fn run(args: ShareArgs) -> ExitCode {
         Some(Verb::Install(args)) => shims::install(args),
         Some(Verb::Uninstall(args)) => shims::uninstall(args),
         Some(Verb::Forget(args)) => forget::main(args),
+        None if args.command.shim && !shims::spare::follow_installation() => {
+            run_unshared(args.command)
+        }
         None => settings().and_then(|settings| share(args.command, settings)),
     };
     done.unwrap_or_else(Failure::report)
+}
+
+/// Runs the tool of a shim that has outlived Tripod.
+fn run_unshared(mut args: CommandArgs) -> Result<ExitCode, Failure> {
+    let repeats = Repeats::of(&args.words, true);
+    let surroundings = find_program(&mut args, &repeats)?;
+    Ok(replace_with(args.words, &surroundings, None, &repeats))
 }
 
 fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Failure> {
@@ -297,7 +314,12 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
     let uses = settings.uses(&[&args.uses[..], &args.locks].concat()).map_err(Failure::usage)?;
     let label = Label::here(&args.words);
     let repeats = Repeats::of(&args.words, args.shim);
-    let surroundings = find_program(&mut args, &repeats)?;
+    let mut surroundings = find_program(&mut args, &repeats)?;
+    surroundings.nested = (settings.is_enabled && !settings.accounts).then(|| NestedCall {
+        pid: std::process::id(),
+        may_pause: !args.no_pause,
+        given_bytes: args.mem,
+    });
     if args.shim && runner::starts_application(&args.words) {
         return Ok(replace_with(args.words, &Surroundings::default(), args.jobs, &repeats));
     }
@@ -307,9 +329,11 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
     if may_run_unwatched && !settings.accounts && !has_events {
         return Ok(replace_with(args.words, &surroundings, args.jobs, &repeats));
     }
+    let may_slow = settings.accounts && !args.no_pause;
     let mut member = Member::new(settings, label.clone());
     let estimate = Estimate::of(&args.words, !args.no_learn);
-    let (entry, need) = request(&args, &estimate, uses);
+    let (mut entry, need) = request(&args, &estimate, uses);
+    let base_bytes = estimate.base_bytes().filter(|_| may_slow && args.mem.is_none());
     let mut notices = Notices::new(args.json, args.quiet);
     let mut patience = WaitAllowance::new(args.max_wait);
     let admitted = if need == Need::Learned && !args.json && watch::ends_before_first_turn(&entry) {
@@ -320,8 +344,14 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
         Ok(())
     } else {
         member.add(entry);
-        wait::until_admitted(&mut member, need, &mut notices, &mut patience)
+        wait::until_admitted(&mut member, need, base_bytes, &mut notices, &mut patience)
     };
+    if let Some((bytes, own)) = base_bytes.zip(member.entry(COMMAND))
+        && own.need_bytes <= bytes
+    {
+        entry.need_bytes = entry.need_bytes.min(bytes);
+    }
+    notices.is_build = base_bytes.is_some();
     let waited_ms = whole_ms(ledger::now().saturating_sub(entry.arrived));
     let ended = Ended { label, waited_ms, ..Ended::default() };
     Ok(match admitted {
@@ -332,6 +362,7 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
                 entry,
                 given_bytes: args.mem,
                 limit_bytes: args.max_mem,
+                may_slow,
                 jobs: args.jobs,
                 estimate,
                 notices,
@@ -400,7 +431,7 @@ fn replace_with(
 ) -> ExitCode {
     let mut variables = jobserver::limits::of_jobs(&mut words, jobs);
     variables.push(repeats.variable());
-    variables.extend(surroundings.variable());
+    variables.extend(surroundings.variables());
     let call = Call { words: &words, name: surroundings.name.as_deref(), variables };
     ExitCode::from(cannot_start(&words, &launch::replace(call)))
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::{Value, json};
-use tripod_machine::ledger::label::Label;
+use tripod_machine::ledger::label::{Label, PausedJob};
 use tripod_machine::ledger::reason::Reason;
 use tripod_machine::ledger::{Settings, Viewer};
 use tripod_machine::rules::{Entry, LedgerView, State};
@@ -52,7 +52,7 @@ impl Listing {
     /// If it cannot be read.
     pub fn read(settings: Settings) -> Result<Self, Failure> {
         let (totals, rows) = read(settings)?;
-        Ok(Self { totals: totals.to_string(), rows: rows.iter().map(Row::cells).collect() })
+        Ok(Self { totals: totals.to_string(), rows: rows.iter().flat_map(Row::lines).collect() })
     }
 }
 
@@ -60,6 +60,7 @@ impl Listing {
 struct Row {
     entry: Entry,
     label: Option<Label>,
+    paused_jobs: Vec<PausedJob>,
     state: &'static str,
     /// How long it has run, or waited.
     elapsed: Duration,
@@ -120,6 +121,7 @@ fn rows(viewer: &Viewer, ledger: &LedgerView, absent: &[Entry]) -> Vec<Row> {
     let row = |entry: &Entry, state, reason| Row {
         entry: *entry,
         label: viewer.label(entry),
+        paused_jobs: viewer.paused_jobs(entry),
         state,
         elapsed: now.saturating_sub(if entry.is_holder() { entry.started } else { entry.arrived }),
         ends_in: entry.end().and_then(|end| end.checked_sub(now)).filter(|_| state == "running"),
@@ -139,13 +141,25 @@ fn rows(viewer: &Viewer, ledger: &LedgerView, absent: &[Entry]) -> Vec<Row> {
 }
 
 fn print_table(out: &mut dyn Write, totals: &BudgetTotals, rows: &[Row]) -> io::Result<()> {
-    Table::new(Listing::HEAD).write(out, rows.iter().map(|row| row.cells().map(Cell::from)))?;
+    Table::new(Listing::HEAD)
+        .write(out, rows.iter().flat_map(Row::lines).map(|line| line.map(Cell::from)))?;
     writeln!(out, "{totals}")
 }
 
 impl Row {
     fn reserved_bytes(&self) -> u64 {
         if self.entry.is_nested { 0 } else { self.entry.held_bytes() }
+    }
+
+    /// The cells of the command, and then those of each paused job.
+    fn lines(&self) -> Vec<[String; 7]> {
+        let of_job = |job: &PausedJob| {
+            let [used, expected] =
+                [job.used_bytes, job.expected_bytes].map(|it| Size(it).to_string());
+            let name = format!("  job: {}", job.name);
+            [job.pid.to_string(), "paused".into(), "-".into(), used, expected, "-".into(), name]
+        };
+        [self.cells()].into_iter().chain(self.paused_jobs.iter().map(of_job)).collect()
     }
 
     fn cells(&self) -> [String; 7] {
@@ -195,6 +209,7 @@ impl Row {
             "used_bytes": entry.used_bytes, "reserved_bytes": self.reserved_bytes(),
             "jobs": if entry.is_holder() { entry.jobs() } else { 0 }, "uses": uses,
             "ends_in_ms": self.ends_in.map(whole_ms), "waits": self.reason.as_ref().map(reason_fields),
+            "paused_jobs": self.paused_jobs,
         })
     }
 }

@@ -12,7 +12,9 @@ use tripod_machine::ledger::reason::{Reason, describe_yield};
 use tripod_machine::rules::{Entry, LedgerView};
 use tripod_os::process::reaper::ExitStatus;
 use tripod_text::console::say;
-use tripod_text::units::{Elapsed, Size, whole_ms};
+use tripod_text::units::{Elapsed, Size, plural, whole_ms};
+
+use crate::jobs::{JobSize, Summary};
 
 /// The version of the records.
 pub(super) const VERSION: u32 = 1;
@@ -33,6 +35,8 @@ pub(super) struct Notices {
     /// Whether the terminal shows an unfinished line about the wait.
     has_line: bool,
     has_exceeded_budget: bool,
+    /// Whether the command's jobs take turns if need be, so that its total size is no cause for a message.
+    pub(super) is_build: bool,
 }
 
 impl Notices {
@@ -48,6 +52,7 @@ impl Notices {
             has_told: false,
             has_line: false,
             has_exceeded_budget: false,
+            is_build: false,
         }
     }
 
@@ -105,7 +110,7 @@ impl Notices {
         self.has_exceeded_budget = exceeds_budget;
         let need = Size(entry.need_bytes);
         let budget = Size(entry.budget_bytes);
-        let text = exceeds_budget
+        let text = (exceeds_budget && !self.is_build)
             .then(|| format!("needs {need}, more than the budget of {budget}, so it runs alone"));
         let waited_ms = whole_ms(self.since.elapsed());
         self.tell(
@@ -162,7 +167,7 @@ impl Notices {
         self.tell(
             "over_budget",
             json!({ "used_bytes": used_bytes, "budget_bytes": budget_bytes }),
-            Some(text),
+            (!self.is_build).then_some(text),
         );
     }
 
@@ -199,6 +204,34 @@ impl Notices {
             text,
         );
         (self.since, self.has_told) = (Instant::now(), false);
+    }
+
+    /// Says that Tripod or the system has killed one job, while the whole command had `used_bytes`.
+    pub(super) fn killed_job(&mut self, job: &JobSize, used_bytes: u64, is_by_system: bool) {
+        let text = format!(
+            "{}killed the job `{}` for lack of memory: it needs more than {}, and the rest of the build held {} (the next build gives this job more room, if there is any)",
+            if is_by_system { "the system has " } else { "" },
+            job.name,
+            Size(job.peak_bytes),
+            Size(used_bytes.saturating_sub(job.peak_bytes))
+        );
+        self.warn("out_of_memory", json!({ "used_bytes": used_bytes, "job": job }), text);
+    }
+
+    /// Says that jobs have had to take turns, if they have.
+    pub(super) fn slowed(&mut self, summary: &Summary) {
+        let Summary { budget_bytes: Some(bytes), paused_jobs, largest, .. } = summary else {
+            return;
+        };
+        let text = format!(
+            "slowed the build to fit into {}, by pausing {}; the largest were {}",
+            Size(*bytes),
+            plural(*paused_jobs, "job"),
+            Vec::from_iter(largest.iter().map(JobSize::to_string)).join(", ")
+        );
+        let fields =
+            json!({ "budget_bytes": bytes, "paused_jobs": paused_jobs, "largest": largest });
+        self.tell("slowed", fields, Some(text));
     }
 
     pub(super) fn unmeasured(&mut self, problem: &str) {

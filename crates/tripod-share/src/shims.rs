@@ -1,7 +1,7 @@
 //! `tripod share install` and `uninstall`: shims, which are scripts that have the name of a tool and run it under `share`.
 //!
 //! A shim holds no path of its tool. It looks the tool up in `PATH` at each call, so it follows upgrades and version
-//! managers. Its interpreter is `tripod-share` itself where that is possible, because a shell drops variables such as
+//! managers. Its interpreter is a [spare] of `tripod-share` where that is possible, because a shell drops variables such as
 //! `npm_config_@scope:registry` and exported functions.
 
 use std::env;
@@ -20,7 +20,10 @@ use tripod_text::console::say;
 use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::units::DurationError;
 
+use crate::jobs::NestedCall;
+
 pub(super) mod inspect;
+pub(super) mod spare;
 
 /// The tools that get a shim unless others are named. Python gets none: scripts and services store the path of their
 /// interpreter, and under another `PATH` the stored path of a shim would silently lead to another Python.
@@ -130,9 +133,13 @@ pub(super) fn install(args: &InstallArgs) -> VerbResult {
     }
     fs::create_dir_all(&directory).map_err(failed_at(&directory))?;
     let own = env::current_exe().and_then(fs::canonicalize).map_err(failed_at(&directory))?;
+    let small = Some(own.with_file_name("tripod-share")).filter(|path| path.is_file());
+    let installed = lasting_path(small.as_ref().unwrap_or(&own));
+    let spare = spare::write(&directory, &installed).map_err(failed_at(&directory))?;
     for tool in &tools {
         let path = directory.join(tool);
-        let script = script(&own, tool, args.max_wait.as_deref());
+        let script =
+            script(&spare, small.as_ref().map(|_| &*installed), tool, args.max_wait.as_deref());
         write_script(&path, &script).map_err(failed_at(&path))?;
     }
     say(format_args!("shims in {}: {}", directory.display(), list(&tools)));
@@ -164,6 +171,9 @@ pub(super) fn uninstall(args: &UninstallArgs) -> VerbResult {
     for path in tools.iter().map(|tool| directory.join(tool)) {
         fs::remove_file(&path).map_err(failed_at(&path))?;
     }
+    if !programs_in(&directory).any(|path| is_shim(&path)) {
+        spare::remove(&directory).map_err(failed_at(&directory))?;
+    }
     say(format_args!("removed from {}: {}", directory.display(), list(&tools)));
     if !tools.is_empty() {
         say("an open shell may remember the removed paths; `hash -r` makes it forget them");
@@ -187,12 +197,13 @@ pub(super) fn find_tool(tool: &OsStr, repeats: &Repeats) -> Option<PathBuf> {
     Some(chosen)
 }
 
-/// The `argv[0]` and the `PATH` with which a command is started.
+/// The `argv[0]` and the variables with which a command is started.
 #[derive(Debug, Default, Clone)]
 pub(super) struct Surroundings {
     /// The command's `argv[0]`, if that differs from its path.
     pub(super) name: Option<OsString>,
     path: Option<OsString>,
+    pub(super) nested: Option<NestedCall>,
 }
 
 impl Surroundings {
@@ -205,18 +216,23 @@ impl Surroundings {
         let finds_itself = path
             .as_ref()
             .is_some_and(|path| find_in(path, name).next().as_deref() == Some(program));
-        Self { name: finds_itself.then(|| name.to_owned()), path }
+        Self { name: finds_itself.then(|| name.to_owned()), path, nested: None }
     }
 
     /// The surroundings of a program that was not called through a shim. Only CMake gets a `PATH` without shims: it
     /// stores the path of make or ninja in the build directory, which would break when the shims are removed.
     pub(super) fn of_program(program: &OsStr) -> Self {
         let is_cmake = Path::new(program).file_name().is_some_and(|name| name == "cmake");
-        Self { name: None, path: is_cmake.then(|| path_without_shims(|_| true)).flatten() }
+        Self {
+            name: None,
+            path: is_cmake.then(|| path_without_shims(|_| true)).flatten(),
+            nested: None,
+        }
     }
 
-    pub(super) fn variable(&self) -> Option<(OsString, OsString)> {
-        Some(("PATH".into(), self.path.clone()?))
+    pub(super) fn variables(&self) -> impl Iterator<Item = (OsString, OsString)> {
+        let path = self.path.clone().map(|path| ("PATH".into(), path));
+        path.into_iter().chain(self.nested.map(NestedCall::variable))
     }
 }
 
@@ -347,23 +363,19 @@ fn is_unchanged_shim(path: &Path) -> io::Result<bool> {
         && lines == if head.starts_with(b"#!/bin/sh\n") { 2 } else { 1 })
 }
 
-/// The text of the shim for `tool`. It calls `tripod-share` if that is beside the program `own`.
-fn script(own: &Path, tool: &str, max_wait: Option<&str>) -> Vec<u8> {
-    let (own, small) = (lasting_path(own), lasting_path(&own.with_file_name("tripod-share")));
+/// The text of the shim for `tool`. `small` is the installed `tripod-share`; without one, the `spare` is a copy of `tripod`.
+fn script(spare: &Path, small: Option<&Path>, tool: &str, max_wait: Option<&str>) -> Vec<u8> {
     let max_wait = max_wait.map(|time| format!("={}", time.replace(' ', ""))).unwrap_or_default();
-    let path = small.as_os_str().as_bytes();
-    let first_line = [b"#!", path, format!(" {SCRIPT_OPTION}{max_wait}").as_bytes()].concat();
-    if small.is_file()
-        && first_line.len() <= FIRST_LINE_BYTES_MAX
-        && !path.iter().any(u8::is_ascii_whitespace)
-    {
-        return [&first_line, format!("\n{MARK}\n").as_bytes()].concat();
+    // Keeping all variables matters more than outliving Tripod, so a shell is the last choice.
+    for interpreter in small.into_iter().flat_map(|small| [spare, small]) {
+        let path = interpreter.as_os_str().as_bytes();
+        let first_line = [b"#!", path, format!(" {SCRIPT_OPTION}{max_wait}").as_bytes()].concat();
+        if first_line.len() <= FIRST_LINE_BYTES_MAX && !path.iter().any(u8::is_ascii_whitespace) {
+            return [&first_line, format!("\n{MARK}\n").as_bytes()].concat();
+        }
     }
-    let program = if small.is_file() {
-        quoted(small.as_ref())
-    } else {
-        [&quoted(own.as_ref())[..], b" share"].concat()
-    };
+    let verb = if small.is_some() { "" } else { " share" };
+    let program = [&quoted(spare.as_ref()), verb.as_bytes()].concat();
     let option = quoted(format!("{SCRIPT_OPTION}{max_wait}").as_ref());
     let head = format!("#!/bin/sh\n{MARK}\nexec ");
     [head.as_bytes(), &program, b" ", &option, b" ", &quoted(tool.as_ref()), b" \"$@\"\n"].concat()

@@ -13,9 +13,12 @@ use tripod_os::process::job_terminal::JobTerminal;
 use tripod_os::process::oom::{self, KillCounter};
 use tripod_os::process::pause_guard::PauseGuard;
 use tripod_os::process::reaper::{self, ExitStatus};
-use tripod_os::process::table;
 use tripod_os::process::tree::{SharedPageCounter, Tree};
+use tripod_os::process::{table, thread_priority};
+use tripod_os::signal::SIGKILL;
 
+use super::group_signals::SIGNAL_GRACE;
+use super::jobs::{JobSize, Jobs};
 use super::jobserver::Jobserver;
 
 #[derive(Debug)]
@@ -23,6 +26,11 @@ pub(super) struct StartedCommand {
     pub(super) pid: i32,
     pub(super) tree: Tree,
     pub(super) account: Single,
+    pub(super) jobs: Jobs,
+    /// Whether Tripod has killed the command or one of its jobs, because the machine had no more memory.
+    pub(super) was_runaway: bool,
+    /// Whether the kernel has killed one of the jobs.
+    pub(super) has_lost_job: bool,
     /// Whether the last turn has found the command to be a runaway, which is about to take the machine's last memory.
     pub(super) seemed_runaway: bool,
     pub(super) daemons: Daemons,
@@ -34,6 +42,7 @@ pub(super) struct StartedCommand {
     /// Since when the ledger has paused the command.
     paused: Option<Instant>,
     guard: Option<PauseGuard>,
+    policy: Option<thread_priority::Policy>,
     /// Since when the user has suspended the command, as by Ctrl-Z.
     pub(super) suspended: Option<Instant>,
     /// How long the command was paused by the ledger or suspended by the user, in total.
@@ -50,6 +59,7 @@ impl StartedCommand {
     pub(super) fn new(
         pid: i32,
         account: Single,
+        jobs: Jobs,
         group: Option<CommandGroup>,
         jobserver: Option<Jobserver>,
     ) -> Self {
@@ -58,6 +68,9 @@ impl StartedCommand {
             pid,
             tree: Tree::of_all_children(pid, group, now),
             account,
+            jobs,
+            was_runaway: false,
+            has_lost_job: false,
             seemed_runaway: false,
             daemons: Daemons::default(),
             joint_peak_bytes: 0,
@@ -66,6 +79,7 @@ impl StartedCommand {
             started: now,
             paused: None,
             guard: None,
+            policy: None,
             suspended: None,
             stopped_for: Duration::ZERO,
             signalled: None,
@@ -81,7 +95,7 @@ impl StartedCommand {
     pub(super) fn measure(&mut self) -> io::Result<u64> {
         self.tree.measure(Instant::now())?;
         self.shared_pages.count_one([&mut self.tree].into_iter());
-        self.kernel_kills.get_or_insert_with(KillCounter::open).update(Instant::now());
+        self.kernel_kills.get_or_insert_with(KillCounter::open);
         if self.tree.has_stopped_process() {
             self.lend_terminal();
         }
@@ -90,6 +104,58 @@ impl StartedCommand {
         self.joint_peak_bytes = self.joint_peak_bytes.max(used_bytes);
         self.account.observe(Observation::of_size(self.ran(), used_bytes));
         Ok(used_bytes)
+    }
+
+    /// Passes the last measurement on to the jobs.
+    pub(super) fn observe_jobs(&mut self, used_bytes: u64) {
+        self.jobs.observe(
+            &self.tree,
+            Observation::of_size(self.ran(), used_bytes),
+            self.is_ending(),
+        );
+    }
+
+    /// The job that the kernel has just killed for memory.
+    pub(super) fn lost_job(&mut self) -> Option<JobSize> {
+        let has_killed =
+            self.kernel_kills.as_mut()?.explains(ExitStatus::Signal(SIGKILL), Instant::now());
+        let job = has_killed.then(|| self.jobs.victim_of_kernel())??;
+        self.has_lost_job = true;
+        Some(job)
+    }
+
+    /// Whether the command was asked to end, and still has time to do so.
+    pub(super) fn is_ending(&self) -> bool {
+        self.signalled.is_some_and(|time| time.elapsed() < SIGNAL_GRACE)
+    }
+
+    /// Stops the jobs that the rule has paused, and continues the others.
+    pub(super) fn hold_jobs(&mut self) {
+        if self.jobs.has_paused() {
+            self.raise_own_priority();
+            self.guard_processes();
+        }
+        self.jobs.carry_out(&mut self.tree);
+        if let Some(guard) = self.guard.as_mut().filter(|_| !self.jobs.has_paused()) {
+            guard.cover(&[]);
+        }
+    }
+
+    /// Dozens of new jobs compete with this process for a processor, just when they have to be paused.
+    pub(super) fn raise_own_priority(&mut self) {
+        self.policy.get_or_insert_with(thread_priority::raise);
+    }
+
+    fn guard_processes(&mut self) {
+        self.guard = self.guard.take().or_else(|| PauseGuard::start(&self.tree).ok());
+        if let Some(guard) = &mut self.guard {
+            guard.cover(self.tree.pids());
+        }
+    }
+
+    /// Whether Tripod has stopped the command's first process.
+    pub(super) fn is_first_held(&self) -> bool {
+        self.is_paused() || self.tree.is_held(self.pid)
     }
 
     /// The peak memory of the ended command.
@@ -131,6 +197,8 @@ impl StartedCommand {
 
     /// Kills the command without its daemons, and waits until it has ended.
     pub(super) fn kill(mut self) {
+        self.jobs.end_tools(&mut self.tree);
+        self.jobs.finish(false);
         // Give up after about five seconds, since a process in an uninterruptible sleep cannot be killed.
         for _ in 0..5000 {
             self.tree.kill();
@@ -144,6 +212,7 @@ impl StartedCommand {
     /// Kills the command for good, and its daemons too if they have most of its memory.
     pub(super) fn kill_for_memory(&mut self) {
         let used_bytes = self.tree.confirmed_bytes();
+        self.jobs.end_tools(&mut self.tree);
         // Pause first: the search for all processes takes time, and the command must not grow meanwhile.
         self.tree.pause(Instant::now());
         self.paused = None;
@@ -165,11 +234,7 @@ impl StartedCommand {
         let now = Instant::now();
         let begins = self.paused.is_none();
         self.paused.get_or_insert(now);
-        if !self.guard.as_ref().is_some_and(|guard| guard.covers(&self.tree))
-            && let Ok(guard) = PauseGuard::start(&self.tree)
-        {
-            self.guard = Some(guard);
-        }
+        self.guard_processes();
         self.tree.pause(now);
         self.tree.swap_out(now);
         begins
@@ -179,7 +244,7 @@ impl StartedCommand {
     pub(super) fn resume(&mut self) -> Option<Duration> {
         if self.suspended.is_none() {
             self.tree.resume(Instant::now());
-            self.guard = None;
+            self.guard.take_if(|_| self.jobs.summary.budget_bytes.is_none());
         }
         let paused = self.paused.take()?.elapsed();
         self.stopped_for += paused;
@@ -202,11 +267,14 @@ impl StartedCommand {
     pub(super) fn end_suspension(&mut self) {
         if let Some(since) = self.suspended.take().filter(|_| !self.is_paused()) {
             self.stopped_for += since.elapsed();
+            self.tree.hold_again();
         }
     }
 
     /// Continues the processes that outlive the command, and returns how long it has run without its pauses.
     pub(super) fn finish(&mut self) -> Duration {
+        self.jobs.release();
+        self.jobs.carry_out(&mut self.tree);
         self.resume();
         self.tree.resume(Instant::now());
         self.guard = None;

@@ -39,14 +39,15 @@ impl Need {
             Self::Learned | Self::CutShort => entry.need_bytes <= ledger.allowance_bytes(entry),
             Self::Guessed => true,
         };
-        let waits_for_memory = || {
-            ledger.queue().any(|(other, claim)| {
-                other.id() == entry.id()
-                    && !matches!(claim, Ok(_) | Err(WaitCause::Processors | WaitCause::Resource(_)))
-            })
-        };
-        is_optional && entry.need_bytes > 0 && waits_for_memory()
+        is_optional && entry.need_bytes > 0 && waits_for_memory(ledger, entry)
     }
+}
+
+fn waits_for_memory(ledger: &LedgerView, entry: &Entry) -> bool {
+    ledger.queue().any(|(other, claim)| {
+        other.id() == entry.id()
+            && !matches!(claim, Ok(_) | Err(WaitCause::Processors | WaitCause::Resource(_)))
+    })
 }
 
 /// Tracks how much of `--max-wait` is left.
@@ -76,13 +77,15 @@ impl WaitAllowance {
     }
 }
 
-/// Blocks until the ledger lets the command of `member` start. Signals have their default effect meanwhile.
+/// Blocks until the ledger lets the command of `member` start. Signals have their default effect meanwhile. A build
+/// that would have to wait asks only for its `base_bytes`.
 ///
 /// # Errors
 /// [`NotAdmitted`]; the member has then left the ledger.
 pub(super) fn until_admitted(
     member: &mut Member,
     need: Need,
+    base_bytes: Option<u64>,
     notices: &mut Notices,
     patience: &mut WaitAllowance,
 ) -> Result<(), NotAdmitted> {
@@ -96,6 +99,13 @@ pub(super) fn until_admitted(
         };
         let waits = !member.entry(COMMAND).is_some_and(Entry::is_holder);
         let Some(left) = patience.count(waits, Instant::now()) else { return Ok(()) };
+        if let Some((entry, bytes)) = member.entry_mut(COMMAND).zip(base_bytes)
+            && bytes < entry.need_bytes
+            && waits_for_memory(&ledger, entry)
+        {
+            entry.need_bytes = bytes;
+            continue;
+        }
         if let Some(entry) =
             member.entry_mut(COMMAND).filter(|it| need.should_drop_reservation(&ledger, it))
         {

@@ -24,10 +24,12 @@ use tripod_os::signal::{
 use super::channel::{Channel, Message};
 use super::estimate::Usage;
 use super::group_signals::GroupSignals;
+use super::jobs::{self, Jobs};
 use super::started::StartedCommand;
 use super::{COMMAND, Invocation, cannot_start, jobserver};
 use turn::TURN_EVERY_MIN;
 
+mod slowing;
 mod turn;
 
 /// The signals that ask a command to end.
@@ -52,6 +54,8 @@ struct Watcher {
     groups: Option<CommandGroups>,
     /// When the memory limits of the control groups were last adjusted.
     renewed: Instant,
+    /// When the list of paused jobs was last written.
+    shown: Instant,
     /// The size of the command when it was last killed to run again.
     killed_bytes: u64,
 }
@@ -75,9 +79,6 @@ pub(super) fn run(
     // Name this process after the command. `pkill` then matches it only together with the command, like a signal to the
     // whole group.
     tripod_os::exec::set_own_title(c"(budget)", &invocation.words);
-    if let Some(least) = processors::niceness(invocation.entry.priority) {
-        tripod_os::exec::raise_niceness(least);
-    }
     let groups = (invocation.limit_bytes.is_some() || cgroups::is_worthwhile(&invocation.entry))
         .then(|| cgroups::create(&mut member, invocation.limit_bytes))
         .flatten();
@@ -97,6 +98,7 @@ pub(super) fn run(
         is_proxy_stopped: false,
         turn_due: Instant::now(),
         renewed: Instant::now(),
+        shown: Instant::now(),
         killed_bytes: 0,
     };
     let status = watcher.start().unwrap_or_else(|| watcher.watch());
@@ -112,7 +114,7 @@ impl Watcher {
             jobserver::share_processors(&mut self.member, &mut words, self.invocation.jobs);
         let entry = *self.entry();
         variables.extend(self.member.variables(COMMAND));
-        variables.extend(self.invocation.surroundings.variable());
+        variables.extend(self.invocation.surroundings.variables());
         // Signals that came before the start have not reached the command.
         self.receive_signals();
         self.group_signals = GroupSignals::default();
@@ -121,7 +123,8 @@ impl Watcher {
         let group = self.groups.as_ref().and_then(|groups| groups.take(dies_whole).ok());
         let call =
             Call { words: &words, name: self.invocation.surroundings.name.as_deref(), variables };
-        let pid = match self.signals.spawn(call, group.as_ref()) {
+        let niceness = processors::niceness(entry.priority);
+        let pid = match self.signals.spawn(call, group.as_ref(), niceness) {
             Ok(pid) => pid,
             Err(error) => return Some(ExitStatus::Code(cannot_start(&words, &error))),
         };
@@ -130,6 +133,7 @@ impl Watcher {
         self.started = Some(StartedCommand::new(
             pid,
             Single::new(&entry, self.killed_bytes),
+            Jobs::new(self.invocation.estimate.job_peaks(), self.invocation.estimate.overflows),
             group,
             jobserver,
         ));
@@ -137,7 +141,11 @@ impl Watcher {
             supervisor::detach_stdio();
             inherited::release_descriptors();
         }
-        self.turn_due = Instant::now() + TURN_EVERY_MIN;
+        let may_burst =
+            self.invocation.may_slow && entry.budget_bytes > 0 && jobs::is_build_tool(&words[0]);
+        let time =
+            if may_burst { slowing::time_for_burst(entry.budget_bytes) } else { Duration::MAX };
+        self.turn_due = Instant::now() + time.min(TURN_EVERY_MIN);
         None
     }
 
@@ -214,7 +222,7 @@ impl Watcher {
         }
         match signal {
             // A paused command cannot react by itself.
-            SIGTSTP if started.is_paused() => self.suspend(signal),
+            SIGTSTP if started.is_first_held() => self.suspend(signal),
             SIGCONT => started.end_suspension(),
             _ if ENDING.contains(&signal) => started.signalled = Some(Instant::now()),
             _ => return None,
@@ -252,7 +260,7 @@ impl Watcher {
                 continue;
             };
             match event {
-                ChildEvent::Stopped { signal: SIGSTOP } if started.is_paused() => {}
+                ChildEvent::Stopped { signal: SIGSTOP } if started.is_first_held() => {}
                 ChildEvent::Stopped { signal } => {
                     // If the command was stopped before, it has run since, as after `bg`. The kernel has then replaced
                     // the report of that continuation with the report of this stop.
@@ -269,8 +277,12 @@ impl Watcher {
         None
     }
 
-    fn finish(mut self, status: ExitStatus) {
+    fn finish(mut self, mut status: ExitStatus) {
         if let Some(mut started) = self.started.take() {
+            if started.was_runaway && started.signalled.is_none() {
+                // A build has not succeeded without its killed job, whatever the build tool says.
+                status = ExitStatus::Signal(SIGKILL);
+            }
             let peak_bytes = started.peak_bytes();
             let ran = started.finish();
             let entry = *self.entry();
@@ -279,10 +291,19 @@ impl Watcher {
             }
             self.member.remove(COMMAND);
             let processor_time = started.tree.processor_time();
-            let used = Usage { ran, peak_bytes, processor_time };
+            started
+                .jobs
+                .finish(started.signalled.is_none() && matches!(status, ExitStatus::Code(_)));
+            let summary = &started.jobs.summary;
+            let base_bytes = summary.base_bytes().map_or(peak_bytes, |bytes| bytes.min(peak_bytes));
+            let overflows = ((started.was_runaway || started.has_lost_job)
+                && summary.was_crowded(peak_bytes))
+                || (self.invocation.estimate.overflows && summary.has_paused_late);
+            let used = Usage { ran, peak_bytes, base_bytes, overflows, processor_time };
+            self.invocation.notices.slowed(summary);
             if matches!(status, ExitStatus::Code(1..))
                 && started.signalled.is_none()
-                && self.invocation.ended.paused_ms > 0
+                && (self.invocation.ended.paused_ms > 0 || summary.may_have_harmed)
             {
                 self.invocation.notices.failed_after_pause();
             }

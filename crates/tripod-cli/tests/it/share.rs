@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use crate::harness::{Bench, records, run_on, stderr, stdout, within_deadline};
 
+mod builds;
 mod counting;
 mod daemons;
 mod estimates;

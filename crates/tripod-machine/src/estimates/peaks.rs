@@ -64,7 +64,7 @@ pub fn hash(bytes: &[u8]) -> u64 {
 }
 
 impl Peaks {
-    pub(super) fn of(stored: Vec<Peak>) -> Self {
+    pub fn of(stored: Vec<Peak>) -> Self {
         Self { all: stored.into(), ..Self::default() }
     }
 

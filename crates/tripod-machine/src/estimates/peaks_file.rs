@@ -1,4 +1,4 @@
-//! The file `learned-peaks`, version 1.
+//! The file `learned-peaks`, version 1. `tripod share` keeps the peaks of jobs in files of the same format.
 //!
 //! The file holds the magic `TRIPODP1`, a record for each command with the oldest first, and a CRC-32C of both. A
 //! record is four `u64`: the hashes of the kind and of the arguments, the size of the input, and the peak in bytes.
@@ -15,18 +15,21 @@ use tripod_os::replace::{Durability, PRIVATE, replace_file};
 use super::{Features, Peak};
 use crate::tuning::REMEMBERED_PEAKS;
 
-const NAME: &str = "learned-peaks";
 const MAGIC: &[u8; 8] = b"TRIPODP1";
 
-pub(super) fn read(folder: &Path) -> Vec<Peak> {
-    fs::read(folder.join(NAME)).ok().and_then(|bytes| decode(&bytes)).unwrap_or_default()
+pub fn read(path: &Path) -> Vec<Peak> {
+    fs::read(path).ok().and_then(|bytes| decode(&bytes)).unwrap_or_default()
 }
 
-/// Adds the `new` peaks, and drops the oldest. The caller holds the lock of the estimates.
-pub(super) fn extend(folder: &Path, new: &[Peak]) -> io::Result<()> {
-    let all = [&read(folder), new].concat();
+/// Changes the peaks, and drops the oldest. The caller holds the lock of the estimates.
+///
+/// # Errors
+/// If the file cannot be written.
+pub fn update(path: &Path, change: impl FnOnce(&mut Vec<Peak>)) -> io::Result<()> {
+    let mut all = read(path);
+    change(&mut all);
     let bytes = encode(&all[all.len().saturating_sub(REMEMBERED_PEAKS)..]);
-    replace_file(&folder.join(NAME), PRIVATE, Durability::Unsynced, |file| file.write_all(&bytes))
+    replace_file(path, PRIVATE, Durability::Unsynced, |file| file.write_all(&bytes))
 }
 
 fn encode(peaks: &[Peak]) -> Vec<u8> {
@@ -79,7 +82,8 @@ mod tests {
     fn the_oldest_peaks_make_way() {
         let folder = tempfile::tempdir().unwrap();
         let all: Vec<Peak> = (0..=REMEMBERED_PEAKS as u64).map(peak).collect();
-        all.chunks(10_000).for_each(|new| extend(folder.path(), new).unwrap());
-        assert_eq!(read(folder.path()), all[1..]);
+        let path = folder.path().join("peaks");
+        all.chunks(10_000).for_each(|new| update(&path, |peaks| peaks.extend(new)).unwrap());
+        assert_eq!(read(&path), all[1..]);
     }
 }

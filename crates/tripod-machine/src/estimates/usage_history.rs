@@ -88,6 +88,11 @@ impl UsageHistory {
         }
     }
 
+    /// Whether the command has grown in the last second, or in the later three quarters of its life.
+    pub(crate) fn has_grown_lately(&self) -> bool {
+        self.last.ran < 4 * self.grew_until + tuning::RESTED_AFTER
+    }
+
     /// Whether the command seems to have reached its peak.
     pub(crate) fn has_settled(&self) -> bool {
         self.last.ran > tuning::settled_at(self.grew_until)

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tripod_os::process;
 
 use super::doorbell::Doorbell;
-use super::label::Label;
+use super::label::{self, Label, PausedJob};
 use super::own_entry::OwnEntry;
 use super::store::{MemberFile, Store};
 use super::{Settings, Viewer, nesting, now};
@@ -106,6 +106,13 @@ impl Member {
     pub fn observe(&mut self, number: u64, used_bytes: u64, processor_time: Option<Duration>) {
         if let Some(own) = self.own.get_mut(&number) {
             own.observe(now(), used_bytes, processor_time);
+        }
+    }
+
+    /// Shows the member's user which jobs are paused. The list only informs, so a failure to write it is ignored.
+    pub fn show_paused_jobs(&self, jobs: &[PausedJob]) {
+        for store in self.viewer.stores() {
+            let _ = label::write(store, self.id, MemberFile::PausedJobs, &jobs);
         }
     }
 
@@ -224,7 +231,7 @@ impl Member {
             }
             if is_new {
                 // Without the label, other members show only the numbers of the entry.
-                let _ = self.label.write(store, self.id);
+                let _ = label::write(store, self.id, MemberFile::Label, &self.label);
             }
             return Ok(());
         }
@@ -244,7 +251,7 @@ impl Member {
         let creates = self.entries().any(matters);
         self.viewer.open_mirror(creates);
         if let Some(mirror) = &self.viewer.mirror {
-            let _ = self.label.write(&mirror.store, self.id);
+            let _ = label::write(&mirror.store, self.id, MemberFile::Label, &self.label);
             self.doorbell = None;
         }
     }

@@ -42,6 +42,7 @@ const TRY_AFTER: Duration = Duration::from_micros(200);
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum MemberFile {
     Label,
+    PausedJobs,
     Doorbell,
     Presence,
     Jobserver,
@@ -219,9 +220,13 @@ impl Store {
     }
 
     pub(super) fn remove_files(&self, member: u64) {
-        for kind in
-            [MemberFile::Label, MemberFile::Doorbell, MemberFile::Presence, MemberFile::Jobserver]
-        {
+        for kind in [
+            MemberFile::Label,
+            MemberFile::PausedJobs,
+            MemberFile::Doorbell,
+            MemberFile::Presence,
+            MemberFile::Jobserver,
+        ] {
             let _ = fs::remove_file(self.path(member, kind));
         }
         let _ = fs::remove_dir_all(self.path(member, MemberFile::Nested));
@@ -275,6 +280,7 @@ impl Store {
 pub(super) fn name(member: u64, kind: MemberFile) -> String {
     let extension = match kind {
         MemberFile::Label => "json",
+        MemberFile::PausedJobs => "paused",
         MemberFile::Doorbell => "bell",
         MemberFile::Presence => "here",
         MemberFile::Jobserver => "jobs",

@@ -11,9 +11,9 @@ use std::sync::LazyLock;
 use tripod_os::capacity::{self, Memory};
 
 use super::doorbell::RemoteDoorbell;
-use super::label::Label;
+use super::label::{self, Label, PausedJob};
 use super::mirror::Mirror;
-use super::store::Store;
+use super::store::{MemberFile, Store};
 use super::{Settings, now};
 use crate::rules::{Entry, LedgerView, MACHINE, Readings};
 
@@ -84,7 +84,13 @@ impl Viewer {
 
     /// The command and directory of the member of `entry`; `None` if the member belongs to another user.
     pub fn label(&self, entry: &Entry) -> Option<Label> {
-        self.stores().find_map(|store| Label::read(store, entry.member))
+        self.stores().find_map(|store| label::read(store, entry.member, MemberFile::Label))
+    }
+
+    /// The paused jobs within the command of `entry`; none if the member belongs to another user.
+    pub fn paused_jobs(&self, entry: &Entry) -> Vec<PausedJob> {
+        let read = |store| label::read(store, entry.member, MemberFile::PausedJobs);
+        self.stores().find_map(read).unwrap_or_default()
     }
 
     /// The budget of this control group: the largest budget that any of its members has found, but at most the machine's

@@ -97,10 +97,15 @@ pub struct Accounts {
 impl Account {
     /// Begins a command, or the next task of a process of `tripod work`.
     pub fn start(&mut self, now: Duration) {
+        self.continue_from(now);
+        self.history = UsageHistory::default();
+    }
+
+    /// Begins a command that has been measured while it waited.
+    pub(super) fn continue_from(&mut self, now: Duration) {
         self.stage = Stage::Running;
         self.started = Some(now);
         self.began_unknown = self.request.prior == Prior::Unknown;
-        self.history = UsageHistory::default();
     }
 
     pub fn observe(&mut self, observation: Observation) {
@@ -125,6 +130,15 @@ impl Account {
         }
     }
 
+    /// A command that computes without growing may be spinning until another command starts.
+    pub(super) fn computes_and_grows(&self) -> bool {
+        self.history.last.is_busy && self.history.has_grown_lately()
+    }
+
+    pub(super) fn activity(&self) -> Activity {
+        self.history.activity(self.request.usual_duration)
+    }
+
     fn command(&self) -> Command {
         let Request { prior, priority, may_pause, runs_once, is_service, .. } = self.request;
         Command {
@@ -137,7 +151,7 @@ impl Account {
                 && self.stage != Stage::Resting,
             is_growing: self.history.is_growing() && self.stage != Stage::Ending,
             activity: match self.stage {
-                Stage::Running if !is_service => self.history.activity(self.request.usual_duration),
+                Stage::Running if !is_service => self.activity(),
                 Stage::Ending => Activity::Ending,
                 _ => Activity::Lasting,
             },

@@ -16,7 +16,7 @@ use crate::tuning;
 
 #[cfg(test)]
 mod model;
-mod order;
+pub(super) mod order;
 #[cfg(test)]
 mod simulator;
 mod starts;

@@ -52,7 +52,7 @@ impl LedgerView {
             used_bytes: entry.used_bytes,
             estimate,
             keeps_given_size: false,
-            has_guessed_claim: false,
+            has_guessed_claim: !entry.has_cap && entry.used_bytes > entry.share_bytes(),
             holds_wanted_lock: false,
             is_growing: entry.is_growing,
             activity: match entry.state {

@@ -5,9 +5,13 @@
 //! little](LedgerView::allowance_bytes) without room. And without `--rerun` it cannot run again, so the rule kills it
 //! only if it is about to take the last memory of the machine.
 
+use std::cell::OnceCell;
+use std::ops::RangeInclusive;
+
 use tripod_os::capacity::{self, Machine};
 
 use super::bank::{self, Bound, Command, Pool, Scope, Situation, Verdict};
+use super::jobs::JobRoom;
 use super::{Entry, LedgerView, MACHINE, State};
 use crate::estimates::{Activity, Observation, UsageHistory};
 use crate::tuning;
@@ -25,6 +29,9 @@ pub struct Single {
     history: UsageHistory,
     /// The command's size when it last had room and did not grow, or less if it has shrunk since.
     settled_bytes: u64,
+    processors: OnceCell<usize>,
+    /// How much more the command's oldest job has needed in its last run.
+    pub job_lacks_bytes: u64,
 }
 
 impl Single {
@@ -58,7 +65,14 @@ impl Single {
             may_rerun: own.may_rerun && self.may_be_killed() && own.used_bytes > allowance_bytes,
             ..ledger.as_rival(own)
         };
-        let verdict = ledger.verdict(own, command, &self.pools(ledger, own));
+        let verdict = if command.is_growing
+            && own.may_pause
+            && ledger.others_block(own, self.job_lacks_bytes)
+        {
+            Verdict::Pause(Bound::Machine)
+        } else {
+            ledger.verdict(own, command, &self.pools(ledger, own))
+        };
         if !matches!(verdict, Verdict::Pause(_)) {
             self.history.grant();
         }
@@ -67,6 +81,44 @@ impl Single {
             self.settled_bytes = own.used_bytes;
         }
         Verdict::Run { room_bytes: room_bytes.max(allowed_bytes) }
+    }
+
+    /// The memory that other commands and programs leave to the command of `own`. The oldest command may exceed a default
+    /// budget, so a lone build keeps to the budget only if `is_budget_given`.
+    pub fn room(
+        &self,
+        ledger: &LedgerView,
+        own: &Entry,
+        is_budget_given: bool,
+        free_swap_bytes: u64,
+    ) -> JobRoom {
+        let others = |group| ledger.holders_in(group).filter(|it| it.id() != own.id());
+        let taken_bytes = |other: &Entry| match other.state {
+            _ if !ledger.is_ending(other) => other.used_bytes,
+            _ if other.seniority() < own.seniority() => ledger.as_rival(other).estimate.claim_bytes,
+            State::Paused => other.used_bytes,
+            _ => other.held_bytes(),
+        };
+        let of_budgets = own.pools().filter_map(|pool| {
+            let taken: u64 =
+                others(pool.group).filter(|it| ledger.is_ending(it)).map(taken_bytes).sum();
+            (is_budget_given || taken > 0)
+                .then(|| pool.budget_bytes.saturating_sub(taken).max(self.reserved_bytes))
+        });
+        let taken: u64 = others(ledger.readings.group).map(taken_bytes).sum();
+        let of_machine = ledger.capacity_bytes().saturating_sub(ledger.floor_bytes() + taken);
+        let left_bytes = ledger.readings.available_bytes.saturating_add(free_swap_bytes);
+        JobRoom {
+            // The sums of the rule must not overflow if the machine cannot be measured.
+            budget_bytes: of_budgets
+                .fold(of_machine, u64::min)
+                .clamp(ledger.allowance_bytes(own), u64::MAX >> 16),
+            processors: *self.processors.get_or_init(|| capacity::processors().get()),
+            used_bytes: own.used_bytes,
+            spare_bytes: left_bytes.saturating_sub(ledger.least_available_bytes()),
+            is_kill_near: left_bytes < ledger.floor_bytes()
+                && own.used_bytes > least_use_for_kill_bytes(own),
+        }
     }
 
     fn pools(&self, ledger: &LedgerView, own: &Entry) -> Vec<Pool> {
@@ -118,7 +170,12 @@ impl LedgerView {
         let has_outgrown = |it: &&Entry| {
             it.is_growing && it.used_bytes > it.share_bytes().max(tuning::NEGLIGIBLE_BYTES)
         };
-        let largest = self.holders_in(group).filter(has_outgrown).max_by_key(|it| it.used_bytes);
+        // Among commands that each fit, the one that has refused a pause pays for that refusal.
+        let guilt = |it: &&Entry| {
+            let refuses_pause = !it.may_pause && !it.has_cap && it.used_bytes > self.floor_bytes();
+            (it.used_bytes > it.budget_bytes, refuses_pause, it.used_bytes)
+        };
+        let largest = self.holders_in(group).filter(has_outgrown).max_by_key(guilt);
         left_bytes < self.least_available_bytes()
             && self.used_bytes(group) > least_use_for_kill_bytes(own)
             && !self.holders_in(group).any(makes_way)
@@ -142,12 +199,51 @@ impl LedgerView {
         };
         let mut others = Vec::from_iter(self.holders_in(MACHINE).filter(|it| it.id() != own.id()));
         others.sort_by_key(|other| other.seniority());
-        let position = others.partition_point(|other| other.seniority() < own.seniority());
-        let mut running = Vec::from_iter(others.into_iter().map(rival));
+        let mut position = others.partition_point(|other| other.seniority() < own.seniority());
+        let mut running = Vec::from_iter(others.iter().copied().map(rival));
         running.insert(position, command);
+        others.insert(position, own);
+        if let Some(places) = self.overtaking(own, &others, &running) {
+            running[places.clone()].rotate_right(1);
+            others[places].rotate_right(1);
+            position = others.iter().take_while(|it| it.id() != own.id()).count();
+        }
         let situation =
             Situation { pools, running: &running, waiting: &[], jobs: 1, is_stalled: false };
         bank::decide(&situation).running[position]
+    }
+
+    /// The positions from an older command to the largest command, if the largest has to go first so that neither is killed.
+    ///
+    /// Callers need not agree on this. No command waits for a paused overtaker, so two never wait for each other.
+    fn overtaking(
+        &self,
+        own: &Entry,
+        entries: &[&Entry],
+        running: &[Command],
+    ) -> Option<RangeInclusive<usize>> {
+        let machine = [self.machine_pool(own)?];
+        let mut working = (0..running.len()).filter(|at| {
+            running[*at].activity == Activity::Working && running[*at].scope <= Scope::Group
+        });
+        let largest = working.clone().max_by_key(|at| running[*at].used_bytes)?;
+        let entry = entries[largest];
+        let may_lead = !entry.has_cap
+            && !entry.may_rerun
+            && (entry.id() == own.id() || entry.state == State::Running);
+        let passed = working.find(|at| {
+            bank::order::should_pass(&running[largest], &running[*at], &machine, running)
+        })?;
+        (may_lead && passed < largest).then_some(passed..=largest)
+    }
+
+    /// Whether the machine lacks `bytes` that it will have once other running commands have ended.
+    fn others_block(&self, own: &Entry, bytes: u64) -> bool {
+        let others = self
+            .holders_in(self.readings.group)
+            .filter(|it| it.state == State::Running && self.pipeline(it) != self.pipeline(own));
+        let lacking_bytes = bytes.saturating_sub(self.readings.available_bytes);
+        lacking_bytes > 0 && lacking_bytes <= others.map(|it| it.used_bytes).sum()
     }
 
     fn machine_pool(&self, own: &Entry) -> Option<Pool> {

@@ -127,7 +127,7 @@ fn family(root: i32) -> Processes {
 }
 
 /// The inodes of the sockets that `pids` have open, from `first_descriptor` on.
-fn sockets_of(pids: &[i32], first_descriptor: u32) -> BTreeSet<u32> {
+pub fn sockets_of(pids: &[i32], first_descriptor: u32) -> BTreeSet<u32> {
     let inode = |link: fs::DirEntry| {
         link.file_name()
             .to_str()?

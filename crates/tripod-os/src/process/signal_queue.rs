@@ -85,11 +85,17 @@ impl SignalQueue {
         not(target_os = "linux"),
         allow(unused_variables, reason = "there are no control groups")
     )]
-    pub fn spawn(&self, call: Call<'_>, group: Option<&CommandGroup>) -> io::Result<i32> {
+    pub fn spawn(
+        &self,
+        call: Call<'_>,
+        group: Option<&CommandGroup>,
+        least_niceness: Option<i32>,
+    ) -> io::Result<i32> {
         on_linux! {
             let entrance = group.map(CommandGroup::entrance).transpose()?;
-            return launch::or_as_script(call, |call| launch::linux::spawn(call, self.original, entrance.as_ref()))
+            return launch::or_as_script(call, |call| launch::linux::spawn(call, self.original, entrance.as_ref(), least_niceness))
         }
+        least_niceness.into_iter().for_each(crate::exec::raise_niceness);
         launch::spawn(call, self.original, self.ignored.clone())
     }
 }

@@ -3,7 +3,7 @@
 //! A process that has ended uses no memory. But if a process cannot be read for lack of descriptors
 //! or memory, that is an error, because commands are killed based on these measurements.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::ffi::OsStr;
 use std::fs;
 use std::io;
@@ -33,11 +33,13 @@ pub use kill::{Mark, kill_all_but_daemons, kill_all_descendants, kill_marked};
 pub(super) use kill::{kill_known_descendants, spare_present_children, started_descendants};
 
 /// How long a process may take to obey SIGSTOP before its children get the signal anyway.
-const STOPPED_WITHIN: Duration = Duration::from_millis(100);
+pub(super) const STOPPED_WITHIN: Duration = Duration::from_millis(100);
 
 /// The state of one process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Stat {
+    /// A hash of the name of its program.
+    name_hash: u64,
     parent: i32,
     is_zombie: bool,
     /// Whether its first thread has begun to exit.
@@ -63,6 +65,69 @@ struct Usage {
     file_bytes: u64,
 }
 
+/// One process, as a measurement has found it.
+#[derive(Debug, Clone)]
+pub struct Process {
+    pub pid: i32,
+    pub children: Vec<i32>,
+    stat: Stat,
+    usage: Usage,
+}
+
+impl Process {
+    fn read(pid: i32) -> io::Result<Option<Self>> {
+        let Some(stat) = read_stat(pid)? else { return Ok(None) };
+        let (usage, mut children) = (read_usage(pid, stat)?, Vec::new());
+        append_children(pid, stat.threads, &mut children)?;
+        Ok(Some(Self { pid, children, stat, usage }))
+    }
+
+    pub fn parent(&self) -> i32 {
+        self.stat.parent
+    }
+
+    /// The memory that the process needs. For a [fork](Self::is_fork), that includes the pages of its parent.
+    pub fn used_bytes(&self) -> u64 {
+        self.usage.needed_bytes
+    }
+
+    pub fn processor_time(&self) -> Duration {
+        self.stat.processor_time
+    }
+
+    /// A value that changes when the process executes its first program, or one with another name.
+    pub fn program_mark(&self) -> u64 {
+        self.stat.name_hash ^ u64::from(self.stat.is_fork)
+    }
+
+    pub fn is_fork(&self) -> bool {
+        self.stat.is_fork
+    }
+
+    pub fn is_stopped(&self) -> bool {
+        self.stat.is_stopped
+    }
+
+    pub fn is_busy(&self) -> bool {
+        self.stat.is_busy
+    }
+
+    /// Whether any thread is busy now. That takes a system call for each thread.
+    pub fn has_busy_thread(&self) -> bool {
+        let Stat { is_busy, is_stopped, threads, .. } = self.stat;
+        is_busy || (threads > 1 && !is_stopped && super::busy::has_busy_thread(self.pid))
+    }
+
+    pub fn is_zombie(&self) -> bool {
+        self.stat.is_zombie
+    }
+}
+
+fn hash_of_name(name: &[u8]) -> u64 {
+    use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(name)
+}
+
 /// Some processes at one moment, and their memory.
 #[derive(Debug, Default, Clone)]
 pub struct Processes {
@@ -81,6 +146,10 @@ pub struct Processes {
     pub has_stopped: bool,
     /// Whether any of the processes runs, or waits for a processor or a disk.
     pub has_busy: bool,
+    /// The processes in the order of `pids`.
+    pub(super) all: Vec<Process>,
+    /// Processes that cannot have changed since an earlier measurement. They are added without being read again.
+    pub(super) unchanged: BTreeMap<i32, Process>,
     processor_time: Duration,
 }
 
@@ -125,8 +194,11 @@ impl Processes {
     pub(super) fn add_tree(&mut self, root: i32) -> io::Result<()> {
         let mut unvisited = vec![root];
         while let Some(pid) = unvisited.pop() {
-            let Some(stat) = read_stat(pid)? else { continue };
-            let usage = read_usage(pid, stat)?;
+            let process = match self.unchanged.remove(&pid) {
+                None => Process::read(pid)?,
+                known => known,
+            };
+            let Some(process @ Process { stat, usage, .. }) = process else { continue };
             self.used_bytes += usage.needed_bytes;
             self.maybe_shared_bytes +=
                 if stat.is_fork { usage.needed_bytes } else { usage.shared_memory_bytes };
@@ -136,7 +208,8 @@ impl Processes {
             self.processor_time += stat.processor_time;
             self.pids.push(pid);
             self.sizes.extend((usage.needed_bytes > 0).then_some((pid, usage.needed_bytes)));
-            append_children(pid, stat.threads, &mut unvisited)?;
+            unvisited.extend(&process.children);
+            self.all.push(process);
         }
         Ok(())
     }
@@ -145,7 +218,9 @@ impl Processes {
     /// it.
     pub(super) fn wait_for_lock(&self) -> bool {
         let all_sleep = !self.has_busy && !self.has_stopped;
-        all_sleep && !is_portable() && self.pids.iter().any(|pid| procfs::waits_for_lock(*pid))
+        all_sleep
+            && !is_portable()
+            && self.pids.iter().any(|pid| procfs::sleep_of(*pid) == Some(procfs::Sleep::Lock))
     }
 
     /// The processor time of the processes, including those that they have reaped.
@@ -284,10 +359,29 @@ pub fn name(pid: i32) -> Option<String> {
     Some(kernel_file::read(format!("/proc/{pid}/comm")).ok()?.trim_end().to_owned())
 }
 
-/// The words of the command line of `pid`; none outside Linux.
+/// The words of the command line of `pid`.
 pub fn words(pid: i32) -> Vec<String> {
+    if is_portable() {
+        let words = snapshot::detail(pid, |process| Some(process.cmd().to_vec()));
+        return words.iter().flatten().map(|word| word.to_string_lossy().into_owned()).collect();
+    }
     let line = kernel_file::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     line.split_terminator('\0').map(str::to_owned).collect()
+}
+
+/// The size of the file that `pid` would open by `path`; `None` outside Linux, unless the path is absolute.
+pub fn file_bytes(pid: i32, path: &str) -> Option<u64> {
+    Some(PathBuf::from(format!("/proc/{pid}/cwd")).join(path).metadata().ok()?.len())
+}
+
+/// Whether `pid` waits for its children in a way that also reports their stops. Always false outside Linux.
+pub fn waits_for_stops(pid: i32) -> bool {
+    procfs::sleep_of(pid) == Some(procfs::Sleep::StopOfChild)
+}
+
+/// Whether `pid` sleeps in a write, as to a full pipe. Always false outside Linux.
+pub fn waits_to_write(pid: i32) -> bool {
+    procfs::sleep_of(pid) == Some(procfs::Sleep::Write)
 }
 
 /// Whether there is a process `pid` that has not ended.
@@ -369,7 +463,7 @@ pub fn signal_child_tree(child: i32, signal: Signal) -> io::Result<()> {
     read
 }
 
-fn wait_while_parent_runs(pid: i32, deadline: Instant) {
+pub(super) fn wait_while_parent_runs(pid: i32, deadline: Instant) {
     let Some(parent) = current_stat(pid).map(|stat| stat.parent) else { return };
     while current_stat(parent).is_some_and(|parent| parent.is_busy) && Instant::now() < deadline {
         std::thread::sleep(Duration::from_micros(100));

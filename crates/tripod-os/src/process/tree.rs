@@ -8,7 +8,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use super::cgroup::CommandGroup;
-use super::table::{self, Processes};
+use super::table::{self, Process, Processes};
 use super::{busy, groups, oom};
 use crate::signal::{self, SIGKILL, Signal};
 use demand::Demand;
@@ -17,6 +17,7 @@ use run_state::RunState;
 
 mod demand;
 mod growth;
+mod held;
 mod run_state;
 
 /// How long a count of shared pages stays valid while the processes run.
@@ -60,6 +61,7 @@ pub struct Tree {
     /// When the tree's last pause began.
     paused: Instant,
     run_state: RunState,
+    held: held::Held,
 }
 
 /// The children of this process that belong to a tree, with everything below them.
@@ -109,6 +111,7 @@ impl Tree {
             demand: Demand::default(),
             measured: now,
             run_state: RunState::Running,
+            held: held::Held::default(),
         }
     }
 
@@ -145,7 +148,7 @@ impl Tree {
             return Ok(());
         }
         self.update_processes()?;
-        self.run_state.observe(self.processes.has_stopped);
+        self.run_state.observe(self.has_stopped_process());
         let (used_bytes, confirmed_bytes) = match &self.group {
             Some(group) => {
                 self.escaped = group.outside(self.pids());
@@ -318,9 +321,21 @@ impl Tree {
         !self.run_state.is_paused() && self.processes.wait_for_lock()
     }
 
-    /// Whether the last measurement has found a process that a signal has stopped.
+    /// Whether the last measurement has found a process that a signal has stopped, other than by
+    /// [`hold`](Self::hold).
     pub fn has_stopped_process(&self) -> bool {
-        self.processes.has_stopped
+        self.processes.all.iter().any(|it| it.is_stopped() && !self.is_held(it.pid))
+    }
+
+    /// The processes of the last measurement, each after its parent, without the [spared daemons](Self::of_all_children).
+    pub fn processes(&self) -> impl Iterator<Item = &Process> {
+        let (own, mut spared) = (super::own_id(), Vec::new());
+        self.processes.all.iter().filter(move |it| {
+            let is_spared = spared.contains(&it.parent())
+                || (it.parent() == own && self.roots.is_daemon(it.pid));
+            spared.extend(is_spared.then_some(it.pid));
+            !is_spared && !it.is_zombie()
+        })
     }
 
     /// Sets how much memory the command may use. The owner enforces the limit by measuring again within the [time to
@@ -484,6 +499,9 @@ impl Tree {
         }
         let has_reached_all = self.signal(signal).is_ok();
         self.run_state.sent(has_reached_all);
+        if signal == Signal::CONT {
+            self.hold_again();
+        }
     }
 
     fn update_processes(&mut self) -> io::Result<()> {
@@ -503,8 +521,9 @@ impl Tree {
         Ok(())
     }
 
-    fn read_processes(&self) -> io::Result<Processes> {
+    fn read_processes(&mut self) -> io::Result<Processes> {
         let mut processes = Processes::default();
+        processes.unchanged = self.unchanged_processes();
         for root in self.roots.all()? {
             processes.add_child_tree(root)?;
         }

@@ -10,13 +10,13 @@ use tripod_machine::estimates::Peaks;
 use tripod_machine::rules::State;
 use tripod_machine::rules::accounts::{Accounts, RunLimits, Stage};
 use tripod_machine::rules::bank::{Bound, Verdict};
+use tripod_os::process::locks::{CommandFiles, Locks};
 use tripod_os::process::table::Processes;
 use tripod_os::process::tree::SharedPageCounter;
 use tripod_os::signal::{self, SIGCONT};
 
 use super::command::{MonitoredCommand, Phase, unknown_children};
 use super::kernel_kills::{KernelKills, Loss};
-use super::locks::Locks;
 use super::orphans::Orphans;
 use super::queue::Queue;
 use super::surroundings::Surroundings;
@@ -273,7 +273,11 @@ impl Commands {
                 break;
             }
         }
-        for (command, is_holder) in self.all.iter().zip(self.locks.find_holders(&self.all)) {
+        let files = Vec::from_iter(self.all.iter().map(|command| CommandFiles {
+            open: command.files.open().collect(),
+            is_still: command.paused_for().is_some() && command.is_steady(),
+        }));
+        for (command, is_holder) in self.all.iter().zip(self.locks.find_holders(&files)) {
             self.accounts[command.entry.number].holds_wanted_lock = is_holder;
         }
     }

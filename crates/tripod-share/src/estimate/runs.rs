@@ -10,6 +10,9 @@
 //! | 5 | 0 for a complete run, 1 for a killed one, 2 for a mark of `forget` |
 //! | 6 to 9 | the end since 1970, the duration, the peak in bytes, and the processor time; times are in milliseconds |
 //!
+//! A record with a 3 in field 5 is a note on the run before it, which older releases skip. Field 8 is the peak outside of
+//! the jobs that can wait, and field 9 is 1 if the jobs did not fit together.
+//!
 //! The files named only `NN` have an older format, without single runs. They are used for a command that has neither a
 //! run nor a mark in the `.runs` file.
 
@@ -28,6 +31,7 @@ use super::identity::CommandIdentity;
 const MAGIC: &[u8; 8] = b"TRIPODR1";
 const FILES: u64 = 64;
 const FIELDS: usize = 9;
+const NOTE: u64 = 3;
 /// How many runs are kept of one command in one directory. `RUNS_MAX` limits the runs in a whole file.
 const RUNS_OF_COMMAND_MAX: usize = 32;
 const RUNS_MAX: usize = 1024;
@@ -50,6 +54,10 @@ pub(super) struct Run {
     pub(super) ended: Duration,
     pub(super) ran: Duration,
     pub(super) peak_bytes: u64,
+    /// The peak outside of the jobs that can wait.
+    pub(super) base_bytes: u64,
+    /// Whether the run was killed for memory, or would have been without pauses of its jobs.
+    pub(super) overflows: bool,
     /// The processor time of the run; zero if it was not measured.
     pub(super) processor_time: Duration,
 }
@@ -67,7 +75,7 @@ pub(super) fn folder() -> Option<PathBuf> {
     Some(user_dirs::data()?.join("learned-share"))
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct RunFile(PathBuf);
 
 impl RunFile {
@@ -80,14 +88,24 @@ impl RunFile {
         fs::read(&self.0).ok().and_then(|bytes| decode(&bytes)).unwrap_or_default()
     }
 
-    /// Changes the runs, and drops the oldest if there are too many. A lock file keeps concurrent callers apart.
-    pub(super) fn update(&self, change: impl FnOnce(&mut Vec<Run>)) -> io::Result<()> {
+    pub(super) fn peaks_path(&self) -> PathBuf {
+        self.0.with_extension("peaks")
+    }
+
+    /// Keeps other callers from changing the runs and the peaks, until the returned file is dropped.
+    pub(super) fn lock(&self) -> io::Result<File> {
         private::create_folders(self.0.parent().unwrap_or(&self.0))?;
         let lock = private::open_own(
             &self.0.with_extension("lock"),
             File::options().write(true).create(true).truncate(true),
         )?;
         tripod_os::files::lock_if_possible(&lock)?;
+        Ok(lock)
+    }
+
+    /// Changes the runs, and drops the oldest if there are too many.
+    pub(super) fn update(&self, change: impl FnOnce(&mut Vec<Run>)) -> io::Result<()> {
+        let _lock = self.lock()?;
         let mut runs = self.read();
         change(&mut runs);
         let mut counts = HashMap::new();
@@ -120,6 +138,11 @@ fn encode(runs: &[Run]) -> Vec<u8> {
             whole_ms(run.processor_time),
         ];
         bytes.extend(fields.into_iter().flat_map(u64::to_le_bytes));
+        if run.base_bytes != run.peak_bytes || run.overflows {
+            let note: [u64; FIELDS] =
+                [0, 0, 0, 0, NOTE, 0, 0, run.base_bytes, run.overflows.into()];
+            bytes.extend(note.into_iter().flat_map(u64::to_le_bytes));
+        }
     }
     bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
     bytes
@@ -139,10 +162,21 @@ fn decode(bytes: &[u8]) -> Option<Vec<Run>> {
             ended: Duration::from_millis(ended_ms),
             ran: Duration::from_millis(ran_ms),
             peak_bytes,
+            base_bytes: peak_bytes,
+            overflows: false,
             processor_time: Duration::from_millis(processor_ms),
         })
     };
-    Some(records.as_chunks().0.as_chunks().0.iter().filter_map(run).collect())
+    let mut runs: Vec<Run> = Vec::new();
+    for fields in records.as_chunks().0.as_chunks::<FIELDS>().0 {
+        match (fields.map(u64::from_le_bytes), runs.last_mut()) {
+            ([.., NOTE, _, _, base_bytes, overflows], Some(last)) => {
+                (last.base_bytes, last.overflows) = (base_bytes, overflows == 1);
+            }
+            _ => runs.extend(run(fields)),
+        }
+    }
+    Some(runs)
 }
 
 #[cfg(test)]
@@ -155,6 +189,8 @@ mod tests {
         ended: Duration::from_millis(6),
         ran: Duration::from_millis(7),
         peak_bytes: 8,
+        base_bytes: 8,
+        overflows: false,
         processor_time: Duration::from_millis(9),
     };
 
@@ -166,6 +202,15 @@ mod tests {
         assert_eq!((encode(&[RUN]), decode(&bytes)), (bytes.clone(), Some(vec![RUN])));
         bytes[70] ^= 1;
         assert!((0..=bytes.len()).all(|len| decode(&bytes[..len]).is_none()));
+    }
+
+    #[test]
+    fn a_note_follows_its_run_as_a_record_that_older_releases_skip() {
+        let runs = [Run { base_bytes: 5, overflows: true, ..RUN }, RUN];
+        let bytes = encode(&runs);
+        assert_eq!(bytes[..80], encode(&[RUN])[..80]);
+        assert_eq!(bytes[80..152], [0_u64, 0, 0, 0, 3, 0, 0, 5, 1].map(u64::to_le_bytes).concat());
+        assert_eq!(decode(&bytes).unwrap(), runs);
     }
 
     #[test]

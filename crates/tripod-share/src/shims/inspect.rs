@@ -86,7 +86,8 @@ fn called_program(script: &[u8]) -> Option<PathBuf> {
         b"/bin/sh" => first_word(lines.find_map(|line| line.strip_prefix(b"exec "))?),
         interpreter => interpreter.split(|byte| *byte == b' ').next()?.to_vec(),
     };
-    Some(OsStr::from_bytes(&word).into())
+    let program = PathBuf::from(OsStr::from_bytes(&word));
+    Some(super::spare::original_of(&program).unwrap_or(program))
 }
 
 /// The first word of a line of shell, without the quotes that [`quoted`](super::quoted) adds.

@@ -13,14 +13,13 @@ use tripod_os::signal::{self, SIGKILL};
 use tripod_text::units::whole_ms;
 
 use super::Watcher;
-use crate::group_signals::SIGNAL_GRACE;
 use crate::started::StartedCommand;
 use crate::{COMMAND, EXIT_WAIT_TIMED_OUT, Invocation};
 
 /// The time between two turns: shorter for a command that grows while the budget has little room.
 pub(super) const TURN_EVERY_MIN: Duration = Duration::from_millis(10);
 const TURN_EVERY_MAX: Duration = Duration::from_millis(100);
-const TURN_WHILE_SHORT: Duration = Duration::from_millis(1);
+pub(super) const TURN_WHILE_SHORT: Duration = Duration::from_millis(1);
 /// How often the memory limits of the control groups are adjusted to the memory use of the machine's other programs.
 const RENEW_EVERY: Duration = Duration::from_millis(500);
 /// This many processes of the machine are expected to grow into the free budget at once. So the command is measured again
@@ -49,26 +48,33 @@ impl Watcher {
                 return self
                     .end_runaway(&ledger)
                     .or_else(|| self.apply_decisions(&ledger))
-                    .or_else(|| self.enforce_max_wait(&ledger));
+                    .or_else(|| self.enforce_max_wait(Some(&ledger)));
             }
             Err(error) => tracing::warn!(%error, "cannot use the ledger"),
         }
         // Without the ledger nothing is known about other commands, so there is no reason to keep this command paused.
         self.resume();
-        None
+        // Its jobs still have to fit, as if it were alone.
+        let alone = LedgerView::new(vec![*self.entry()], self.member.viewer().readings());
+        self.slow_jobs(&alone);
+        self.enforce_max_wait(None)
     }
 
     /// Measures the command, and updates its ledger entry: its memory, whether it may be paused or killed, and its
     /// jobserver tokens.
     fn report(&mut self) {
         let Some(started) = &mut self.started else { return };
-        if let Ok(used_bytes) = started.measure() {
+        let measured = started.measure();
+        if let Some(job) = started.lost_job() {
+            self.invocation.notices.killed_job(&job, started.peak_bytes(), true);
+        }
+        if let Ok(used_bytes) = measured {
+            started.observe_jobs(used_bytes);
             self.member.observe(COMMAND, used_bytes, Some(started.tree.wanted_time()));
         }
         let entry = self.member.entry_mut(COMMAND).expect("the command has an entry until it ends");
-        let is_ending = started.signalled.is_some_and(|time| time.elapsed() < SIGNAL_GRACE);
         entry.may_pause =
-            self.invocation.entry.may_pause && !is_ending && !started.is_interactive();
+            self.invocation.entry.may_pause && !started.is_ending() && !started.is_interactive();
         entry.may_rerun = self.invocation.entry.may_rerun
             && started.signalled.is_none()
             && started.account.may_be_killed();
@@ -78,7 +84,7 @@ impl Watcher {
             entry.active = ledger::now();
         }
         if let Some(jobserver) = &mut started.jobserver {
-            jobserver.report(entry);
+            jobserver.report(entry, started.jobs.has_paused());
         }
     }
 
@@ -108,6 +114,7 @@ impl Watcher {
             let shortest = if ledger.is_short() { TURN_WHILE_SHORT } else { TURN_EVERY_MIN };
             self.turn_due = Instant::now() + time.clamp(shortest, TURN_EVERY_MAX);
         }
+        self.invocation.notices.is_build = started.jobs.summary.budget_bytes.is_some();
         self.invocation.notices.check_budget(&entry, entry.used_bytes);
         let own = self.member.entry_mut(COMMAND).expect("the command has an entry until it ends");
         if own.need_bytes == 0 && own.used_bytes > ledger.allowance_bytes(own) {
@@ -127,6 +134,7 @@ impl Watcher {
             State::Paused => {}
             _ => self.resume(),
         }
+        self.slow_jobs(ledger);
         None
     }
 
@@ -140,16 +148,22 @@ impl Watcher {
         Some(ExitStatus::Signal(SIGKILL))
     }
 
-    /// Kills the command if it is about to take the last memory of the machine.
+    /// Kills the command if it is about to take the last memory of the machine. Of a build, it kills the largest job.
     fn end_runaway(&mut self, ledger: &LedgerView) -> Option<ExitStatus> {
         let entry = *self.entry();
         let started = self.started.as_mut()?;
         let is_runaway = ledger.is_short()
+            && !started.jobs.is_ending_job()
             && self.invocation.given_bytes.is_none_or(|bytes| entry.used_bytes > bytes)
             && Machine::read().is_some_and(|machine| ledger.is_runaway(&entry, machine));
         // Kill only if two turns in a row agree. A turn reads the machine's memory before the ledger, and the real
         // runaway may have ended in between.
         let is_confirmed = std::mem::replace(&mut started.seemed_runaway, is_runaway) && is_runaway;
+        started.was_runaway |= is_confirmed;
+        if is_confirmed && let Some(job) = started.jobs.end_largest(entry.used_bytes) {
+            self.invocation.notices.killed_job(&job, entry.used_bytes, false);
+            return None;
+        }
         is_confirmed.then(|| {
             if entry.used_bytes / 2 > started.tree.confirmed_bytes() {
                 started.daemons.kill_largest();
@@ -164,7 +178,7 @@ impl Watcher {
 
     /// Counts pauses, and the time spent waiting to run again, against `--max-wait`. When that is used up, a waiting
     /// command gives up. A paused command is resumed and not paused again, because ending it would lose its work.
-    fn enforce_max_wait(&mut self, ledger: &LedgerView) -> Option<ExitStatus> {
+    fn enforce_max_wait(&mut self, ledger: Option<&LedgerView>) -> Option<ExitStatus> {
         let is_paused =
             |started: &StartedCommand| started.is_paused() && started.suspended.is_none();
         let Invocation { patience, notices, entry, .. } = &mut self.invocation;
@@ -175,7 +189,7 @@ impl Watcher {
             (entry.may_pause, self.turn_due) = (false, Instant::now());
             return None;
         }
-        let reason = Reason::of_member(ledger, self.member.id());
+        let reason = ledger.and_then(|ledger| Reason::of_member(ledger, self.member.id()));
         notices.gave_up(self.member.viewer(), reason.as_ref(), patience.waited());
         Some(ExitStatus::Code(EXIT_WAIT_TIMED_OUT))
     }
@@ -197,6 +211,9 @@ impl Watcher {
     pub(super) fn reruns_after(&mut self, status: ExitStatus) -> bool {
         let entry = *self.entry();
         let Some(started) = &mut self.started else { return false };
+        if let Some(job) = started.lost_job() {
+            self.invocation.notices.killed_job(&job, started.peak_bytes(), true);
+        }
         if !started.was_killed_by_system(status) {
             return false;
         }

@@ -50,6 +50,24 @@ fn a_shim_finds_its_tool_when_it_runs_and_survives_being_written_twice() {
 }
 
 #[test]
+fn a_shim_follows_an_upgrade_of_tripod_and_outlives_its_removal() {
+    assert_shell_session!(with_tools, @r#"
+    $ mkdir bin && cp "$TRIPOD-share" bin
+    $ bin/tripod-share install --shims plain tool 2> /dev/null
+    $ plain/tool a
+    new a shared
+    $ rm bin/tripod-share
+    $ plain/tool a
+    new a
+    $ program bin/tripod-share 'echo upgraded'
+    $ plain/tool a
+    upgraded
+    $ share uninstall --shims plain 2> /dev/null
+    $ rmdir plain
+    "#);
+}
+
+#[test]
 fn a_shim_passes_over_a_program_that_leads_back_to_it() {
     assert_shell_session!(with_tools, @r#"
     $ share install tool 2> /dev/null

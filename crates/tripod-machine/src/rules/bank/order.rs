@@ -25,17 +25,26 @@ pub(super) fn of_ends(pools: &[Pool], running: &[Command]) -> Vec<usize> {
 
 /// The command among `places` that has a better chance to end than the oldest, if there is one.
 fn better_leader(pools: &[Pool], running: &[Command], places: &[usize]) -> Option<usize> {
-    let lacking = |it: &Command| it.estimate.claim_bytes.saturating_sub(it.used_bytes);
     let mut working =
         places.iter().copied().filter(|at| running[*at].activity == Activity::Working);
     let oldest = &running[working.next()?];
+    let largest = working.max_by_key(|at| running[*at].used_bytes)?;
+    should_pass(&running[largest], oldest, pools, running).then_some(largest)
+}
+
+/// Whether a `younger` command should go first, because the `oldest` can no longer reach its guessed claim.
+pub(in crate::rules) fn should_pass(
+    younger: &Command,
+    oldest: &Command,
+    pools: &[Pool],
+    running: &[Command],
+) -> bool {
+    let lacking = |it: &Command| it.estimate.claim_bytes.saturating_sub(it.used_bytes);
     let is_blocked = pools.iter().any(|pool| {
         // Pauses come a little late, so younger commands often take slightly more than their room.
         let bytes_max = pool.budget_bytes.saturating_add(tuning::cushion_bytes(pool.budget_bytes));
         pool.used_bytes(running) + lacking(oldest) > bytes_max
     });
-    let is_ahead =
-        |it: &Command| it.used_bytes > oldest.used_bytes && lacking(it) < lacking(oldest);
-    let largest = working.max_by_key(|at| running[*at].used_bytes)?;
-    (oldest.has_guessed_claim && is_blocked && is_ahead(&running[largest])).then_some(largest)
+    let is_ahead = younger.used_bytes > oldest.used_bytes && lacking(younger) < lacking(oldest);
+    oldest.has_guessed_claim && is_blocked && is_ahead
 }

@@ -94,3 +94,25 @@ fn eight_unknown_commands_of_up_to_half_the_machine_leave_it_a_tenth() {
         }
     }
 }
+
+#[test]
+fn an_older_command_that_grows_late_lets_a_large_one_finish_but_never_waits_for_a_paused_one() {
+    let states = |state| {
+        let entries = [unknown(runs(1, 0, 450)), Entry { state, ..unknown(runs(2, 0, 1150)) }];
+        let ledger = LedgerView::new(entries.to_vec(), available(400));
+        entries.map(|own| {
+            let mut single = Single::default();
+            single.observe(Observation::of_size(Duration::ZERO, own.used_bytes));
+            single.decide(&ledger, &own).state()
+        })
+    };
+    assert_eq!(states(State::Running), [State::Paused, State::Running]);
+    assert_eq!(states(State::Paused), [State::Running; 2]);
+}
+
+#[test]
+fn a_command_that_refuses_its_pause_is_ended_before_a_larger_one_that_fits() {
+    let entries = [runs(1, 0, 1200), Entry { may_pause: false, ..runs(2, 0, 700) }];
+    let ledger = LedgerView::new(entries.to_vec(), available(100));
+    assert_eq!(entries.map(|it| ledger.is_runaway(&it, Machine::default())), [false, true]);
+}

@@ -38,12 +38,18 @@ struct ExecRequest<'a> {
 }
 
 /// Starts a program that dies with this process, with the signal `mask`. The caller has blocked all signals.
-pub(crate) fn spawn(call: Call<'_>, mask: SignalSet, group: Option<&File>) -> io::Result<i32> {
+pub(crate) fn spawn(
+    call: Call<'_>,
+    mask: SignalSet,
+    group: Option<&File>,
+    least_niceness: Option<i32>,
+) -> io::Result<i32> {
     let parent = crate::process::own_id();
     let prepare = || {
         let _ = set_parent_process_death_signal(Some(Signal::KILL));
         // If entering the control group fails, the command is measured like a process that has left its group.
         let _ = group.map(cgroup::enter);
+        least_niceness.into_iter().for_each(crate::exec::raise_niceness);
         inherited::restore();
         mask.set_as_mask();
         // The parent may have died before the death signal was set.

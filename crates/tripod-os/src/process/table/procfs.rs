@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use super::{Stat, Usage, is_own_namespace};
+use super::{Stat, Usage, hash_of_name, is_own_namespace};
 use crate::kernel_file;
 use crate::process::is_shortage;
 
@@ -32,18 +32,37 @@ pub(super) fn have_same_memory(_: i32, _: i32) -> bool {
     false
 }
 
-/// Whether the first thread of `pid` sleeps in a call that takes a file lock (proc_pid_syscall(5)).
+/// What a sleeping thread waits for.
+#[derive(PartialEq, Eq)]
+pub(super) enum Sleep {
+    Lock,
+    StopOfChild,
+    Write,
+}
+
+/// What the first thread of `pid` waits for (proc_pid_syscall(5)).
 #[cfg(target_os = "linux")]
-pub(super) fn waits_for_lock(pid: i32) -> bool {
-    let call = kernel_file::read(format!("/proc/{pid}/syscall")).unwrap_or_default();
-    // A process that sleeps in `fcntl` waits for a lock, since no other use of that call sleeps.
-    let number = call.split(' ').next().and_then(|number| number.parse().ok());
-    matches!(number, Some(libc::SYS_flock | libc::SYS_fcntl))
+pub(super) fn sleep_of(pid: i32) -> Option<Sleep> {
+    let call = kernel_file::read(format!("/proc/{pid}/syscall")).ok()?;
+    let mut words = call.split(' ');
+    let number = words.next()?.parse().ok()?;
+    let mut by_options = |position| {
+        let options = u64::from_str_radix(words.nth(position)?.strip_prefix("0x")?, 16).ok()?;
+        (options & libc::WUNTRACED as u64 != 0).then_some(Sleep::StopOfChild)
+    };
+    match number {
+        // A process that sleeps in `fcntl` waits for a lock, since no other use of that call sleeps.
+        libc::SYS_flock | libc::SYS_fcntl => Some(Sleep::Lock),
+        libc::SYS_write | libc::SYS_writev => Some(Sleep::Write),
+        libc::SYS_wait4 => by_options(2),
+        libc::SYS_waitid => by_options(3),
+        _ => None,
+    }
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(super) fn waits_for_lock(_: i32) -> bool {
-    false
+pub(super) fn sleep_of(_: i32) -> Option<Sleep> {
+    None
 }
 
 pub(super) fn append_children(pid: i32, threads: u64, children: &mut Vec<i32>) -> io::Result<()> {
@@ -129,6 +148,7 @@ fn parse_stat(line: &[u8]) -> Option<Stat> {
     let is_stopped = state == "T";
     let is_busy = matches!(state, "R" | "D");
     Some(Stat {
+        name_hash: hash_of_name(line.rsplitn(2, |byte| *byte == b')').last()?),
         parent,
         is_zombie,
         is_exiting: flags & PF_EXITING != 0,
@@ -245,6 +265,7 @@ mod tests {
         assert_eq!(
             stat,
             Stat {
+                name_hash: hash_of_name(b"42 (a) b ) R (x"),
                 parent: 7,
                 is_zombie,
                 is_exiting: false,

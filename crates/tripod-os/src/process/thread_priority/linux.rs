@@ -22,7 +22,7 @@ fn set_real_time() -> io::Result<()> {
     // SAFETY: the struct consists of integers. musl's has more fields than glibc's.
     let mut parameters: libc::sched_param = unsafe { std::mem::zeroed() };
     parameters.sched_priority = 1;
-    // This thread starts no children; if it ever does, they get an ordinary priority.
+    // The children of this thread get an ordinary priority.
     let policy = libc::SCHED_RR | libc::SCHED_RESET_ON_FORK;
     // musl's function for this call always fails.
     // SAFETY: 0 means the calling thread, and the pointer is valid for reading during the call.

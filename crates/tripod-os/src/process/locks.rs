@@ -4,19 +4,25 @@
 //! So a lock counts as wanted if another command has the file open, or if any process opens or reads the file while the
 //! holder is paused.
 //!
-//! The watch holds a descriptor of the monitor's thread, so only that thread may use this module.
+//! The watch holds a descriptor. If a thread has a descriptor table of its own, its [`Locks`] must stay on that thread.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use tripod_os::open_watch::OpenWatch;
-use tripod_os::process::open_files::{self, Lock, OpenFile};
-use tripod_os::process::own_id;
+use super::open_files::{self, Lock, OpenFile};
+use super::own_id;
+use crate::open_watch::OpenWatch;
 
-use super::command::MonitoredCommand;
+/// The open files of one command.
+#[derive(Debug)]
+pub struct CommandFiles<'a> {
+    pub open: Vec<&'a OpenFile>,
+    /// Whether the command is paused, so that it cannot have used the files itself.
+    pub is_still: bool,
+}
 
 #[derive(Debug, Default)]
-pub(super) struct Locks {
+pub struct Locks {
     watch: OpenWatch,
     /// The locked files that some process has used while their holder was paused.
     tried: BTreeSet<PathBuf>,
@@ -28,31 +34,30 @@ pub(super) struct Locks {
 /// How the commands use one file.
 #[derive(Default)]
 struct Users {
-    ids: BTreeSet<u64>,
+    positions: BTreeSet<usize>,
     strongest: Option<Lock>,
 }
 
 impl Locks {
     /// Says for each command whether it holds a wanted lock.
-    pub(super) fn find_holders(&mut self, commands: &[MonitoredCommand]) -> Vec<bool> {
+    pub fn find_holders(&mut self, commands: &[CommandFiles<'_>]) -> Vec<bool> {
         let mut locked = BTreeMap::<&Path, Users>::new();
         let mut of_paused = BTreeSet::new();
         for command in commands {
-            let is_still = command.paused_for().is_some() && command.is_steady();
-            for file in command.files.open().filter(|it| is_exclusive(it) && !self.is_own(&it.path))
+            for file in command.open.iter().filter(|it| is_exclusive(it) && !self.is_own(&it.path))
             {
                 locked.entry(&file.path).or_default();
-                of_paused.extend(is_still.then(|| file.path.clone()));
+                of_paused.extend(command.is_still.then(|| file.path.clone()));
             }
         }
         // After its pause, the holder itself may have used the file.
         let used = self.watch.renew(of_paused.clone());
         self.tried.extend(used.into_iter().filter(|path| of_paused.contains(path)));
         self.tried.retain(|path| locked.contains_key(&**path));
-        for command in commands {
-            for file in command.files.open() {
+        for (position, command) in commands.iter().enumerate() {
+            for file in &command.open {
                 if let Some(users) = locked.get_mut(&*file.path) {
-                    users.ids.insert(command.id);
+                    users.positions.insert(position);
                     users.strongest = users.strongest.max(file.lock);
                 }
             }
@@ -60,9 +65,9 @@ impl Locks {
         let is_wanted = |file: &OpenFile| match file.lock.zip(locked.get(&*file.path)) {
             None => false,
             Some((Lock::Shared, users)) => users.strongest == Some(Lock::AwaitsReaders),
-            Some((_, users)) => users.ids.len() > 1 || self.tried.contains(&file.path),
+            Some((_, users)) => users.positions.len() > 1 || self.tried.contains(&file.path),
         };
-        commands.iter().map(|command| command.files.open().any(is_wanted)).collect()
+        commands.iter().map(|command| command.open.iter().copied().any(is_wanted)).collect()
     }
 
     fn is_own(&mut self, path: &Path) -> bool {

@@ -1,0 +1,268 @@
+//! Applies [the rule](super::bank) to the *jobs* within one command of `tripod share`, such as the compilers of a build.
+//!
+//! The jobs are treated like the commands of a run, with two differences. The build tool starts them, so a job that has to
+//! wait is paused as soon as it appears. And a job cannot run again, so it claims more, and this module never kills one.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::accounts::{Accounts, Request, RunLimits, Stage};
+use super::bank::{Bound, Pool, Scope, Verdict};
+use crate::estimates::{Activity, Estimate, Features, Observation, Peak, Peaks, Prior};
+use crate::tuning;
+
+#[cfg(test)]
+mod simulator;
+#[cfg(test)]
+mod tests;
+
+/// While this many jobs wait to begin, their build tools are stopped too, because each waiting job holds a little memory.
+/// A few waiting jobs let a small job pass a large one.
+pub const WAITING_JOBS_MAX: usize = 4;
+
+/// When a job may be paused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Pausing {
+    /// Whenever the rule says so, because a pause does no harm.
+    Early,
+    /// Only instead of a kill, because a timeout may expire.
+    Late,
+    Never,
+}
+
+/// The memory of the whole command.
+#[derive(Debug, Clone, Copy)]
+pub struct JobRoom {
+    pub budget_bytes: u64,
+    pub used_bytes: u64,
+    /// How much more the command can take before a kill.
+    pub spare_bytes: u64,
+    pub is_kill_near: bool,
+    pub processors: usize,
+}
+
+/// What the rule knows of a job.
+#[derive(Debug)]
+pub struct JobAccount {
+    pub pausing: Pausing,
+    pub is_paused: bool,
+    pub holds_wanted_lock: bool,
+    pub used_bytes: u64,
+    pub peak_bytes: u64,
+    pub expected_bytes: u64,
+    features: Features,
+    /// The size that the user has given, or else what earlier jobs suggest.
+    prior: Prior,
+    ran: Duration,
+}
+
+/// The jobs of one command, each with a number that the caller chooses.
+#[derive(Debug, Default)]
+pub struct JobAccounts {
+    accounts: Accounts,
+    jobs: BTreeMap<u64, JobAccount>,
+    /// Counts the starts, to order the jobs by age.
+    starts: u64,
+}
+
+impl JobAccounts {
+    pub fn peaks(&mut self) -> &mut Peaks {
+        &mut self.accounts.peaks
+    }
+
+    pub fn add(
+        &mut self,
+        number: u64,
+        features: Features,
+        pausing: Pausing,
+        given_bytes: Option<u64>,
+    ) {
+        self.accounts.add(number, Request { features, runs_once: true, ..Request::default() });
+        let job = JobAccount {
+            pausing,
+            is_paused: false,
+            holds_wanted_lock: false,
+            used_bytes: 0,
+            peak_bytes: 0,
+            expected_bytes: 0,
+            features,
+            prior: given_bytes.map_or(Prior::Unknown, Prior::Given),
+            ran: Duration::ZERO,
+        };
+        self.jobs.insert(number, job);
+    }
+
+    /// Records a measurement, which came `elapsed` after the last one.
+    pub fn observe(&mut self, number: u64, elapsed: Duration, observation: Observation) {
+        let job = &mut self[number];
+        job.used_bytes = observation.used_bytes;
+        job.peak_bytes = job.peak_bytes.max(job.used_bytes);
+        if !job.is_paused {
+            job.ran += elapsed;
+        }
+        let ran = job.ran;
+        self.accounts[number].observe(Observation { ran, ..observation });
+    }
+
+    /// Removes a job. Later jobs learn from it if its need is known.
+    pub fn remove(&mut self, number: u64, need_bytes: Option<u64>) {
+        self.accounts.remove(number);
+        if let Some((job, bytes)) = self.jobs.remove(&number).zip(need_bytes) {
+            self.accounts.peaks.add(Peak { features: job.features, bytes });
+        }
+    }
+
+    /// Whether a job was paused as soon as it appeared, and has not run since.
+    pub fn is_waiting(&self, number: u64) -> bool {
+        self[number].is_paused && self.accounts[number].stage == Stage::Waiting
+    }
+
+    /// Whether a running job has hardly worked for a while.
+    pub fn is_idle(&self, number: u64) -> bool {
+        !self[number].is_paused && self.accounts[number].activity() != Activity::Working
+    }
+
+    /// The least memory that lets a running job end, if the same jobs have run before; otherwise 0.
+    pub fn lacking_bytes(&self) -> u64 {
+        let lacking = |job: &JobAccount| match (job.prior, job.pausing) {
+            (Prior::Repeated(known), Pausing::Early) => {
+                known.expected_bytes.saturating_sub(job.peak_bytes)
+            }
+            _ => 0,
+        };
+        self.jobs.values().filter(|job| !job.is_paused).map(lacking).min().unwrap_or(0)
+    }
+
+    /// Decides which jobs are paused.
+    pub fn decide(&mut self, room: JobRoom) {
+        let small_bytes = tuning::small_build_bytes(room.budget_bytes);
+        for (number, job) in &self.jobs {
+            let may_wait = job.pausing == Pausing::Early
+                && !job.holds_wanted_lock
+                && job.used_bytes <= small_bytes;
+            if !may_wait && self.accounts[*number].stage == Stage::Waiting {
+                self.accounts[*number].stage = Stage::Admitted;
+            }
+        }
+        self.start_admitted();
+        let started_bytes: u64 = self.accounts.holders().map(|it| it.used_bytes()).sum();
+        let other_bytes = room.used_bytes.saturating_sub(started_bytes);
+        let pool = Pool {
+            bound: Bound::Machine,
+            scope: Scope::Run,
+            budget_bytes: room.budget_bytes.saturating_sub(other_bytes),
+            limit_bytes: started_bytes.saturating_add(room.spare_bytes),
+        };
+        self.renew_requests(room);
+        let limits = RunLimits {
+            pools: &[pool],
+            rivals: &[],
+            jobs: self.jobs_max(room),
+            is_stalled: false,
+            unseen_bytes: 0,
+        };
+        let verdicts = self.accounts.decide(&limits).verdicts;
+        self.start_admitted();
+
+        let known_bytes: u64 = self.jobs.values().map(JobAccount::known_bytes).sum();
+        let is_small = room.used_bytes.max(known_bytes) < small_bytes;
+        for (number, job) in &mut self.jobs {
+            let account = &mut self.accounts[*number];
+            let verdict = verdicts.get(number);
+            let has_no_room =
+                account.stage == Stage::Waiting || matches!(verdict, Some(Verdict::Pause(_)));
+            job.is_paused = has_no_room && (job.is_paused || !is_small);
+            job.expected_bytes = account.reserved_bytes().max(job.known_bytes());
+            if !job.is_paused {
+                account.grant();
+            }
+        }
+    }
+
+    /// How many jobs may have begun. Where memory is scarce, a job without a processor would only take memory from the others.
+    fn jobs_max(&self, room: JobRoom) -> usize {
+        let all = || self.jobs.iter().map(|(number, job)| (job, &self.accounts[*number]));
+        let guess_bytes = tuning::first_guess_bytes(room.budget_bytes);
+        let wanted = all().map(|(job, _)| match job.prior {
+            Prior::Unknown => guess_bytes,
+            Prior::Similar(known) => known.claim_bytes.max(guess_bytes),
+            Prior::Repeated(_) | Prior::Given(_) => job.known_bytes(),
+        });
+        if wanted.sum::<u64>() < room.budget_bytes / 2 {
+            return usize::MAX;
+        }
+        let begun = all().filter(|(_, it)| it.stage != Stage::Waiting && !it.request.is_service);
+        room.processors + begun.filter(|(_, it)| !it.computes_and_grows()).count()
+    }
+
+    fn start_admitted(&mut self) {
+        for number in self.jobs.keys() {
+            let account = &mut self.accounts[*number];
+            if account.stage == Stage::Admitted {
+                self.starts += 1;
+                account.continue_from(Duration::from_nanos(self.starts));
+            }
+        }
+    }
+
+    fn renew_requests(&mut self, room: JobRoom) {
+        for job in self.jobs.values_mut().filter(|job| !matches!(job.prior, Prior::Given(_))) {
+            job.prior = self.accounts.peaks.prior(job.features).unwrap_or_default();
+        }
+        let largest_bytes =
+            self.jobs.values().map(|job| job.known_bytes().max(job.peak_bytes)).max();
+        let holds_another = largest_bytes < Some(room.spare_bytes);
+        for (number, job) in &self.jobs {
+            let account = &mut self.accounts[*number];
+            let is_waiting = account.stage == Stage::Waiting;
+            account.holds_wanted_lock = job.holds_wanted_lock;
+            account.request.prior = job.cautious_prior(is_waiting, room.budget_bytes);
+            account.request.may_pause = match job.pausing {
+                Pausing::Early => true,
+                Pausing::Late => room.is_kill_near,
+                Pausing::Never => false,
+            };
+            // An idle job may be waiting for a paused one. So others keep waiting for it only to avoid a kill.
+            account.request.is_service = match account.activity() {
+                Activity::Idle => holds_another || job.pausing != Pausing::Early,
+                activity => activity == Activity::Lasting,
+            };
+        }
+    }
+}
+
+impl JobAccount {
+    fn known_bytes(&self) -> u64 {
+        self.prior.known().map_or(0, |known| known.expected_bytes)
+    }
+
+    fn cautious_prior(&self, is_waiting: bool, budget_bytes: u64) -> Prior {
+        let (known, factor) = match self.prior {
+            // The same job grows when a header file does.
+            Prior::Repeated(known) => (known, tuning::RERUN_FACTOR),
+            Prior::Similar(known) => (known, tuning::JOB_SPREAD_FACTOR),
+            other => return other,
+        };
+        if is_waiting {
+            return Prior::Repeated(Estimate::exactly(tuning::job_start_bytes(
+                known.expected_bytes,
+            )));
+        }
+        let claim_bytes = tuning::job_claim_bytes(known.claim_bytes, factor, budget_bytes);
+        Prior::Repeated(Estimate { claim_bytes, ..known })
+    }
+}
+
+impl std::ops::Index<u64> for JobAccounts {
+    type Output = JobAccount;
+
+    fn index(&self, number: u64) -> &JobAccount {
+        &self.jobs[&number]
+    }
+}
+
+impl std::ops::IndexMut<u64> for JobAccounts {
+    fn index_mut(&mut self, number: u64) -> &mut JobAccount {
+        self.jobs.get_mut(&number).expect("a job has an account until it has ended")
+    }
+}

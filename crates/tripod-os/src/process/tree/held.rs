@@ -1,0 +1,76 @@
+//! Keeps some processes of a command stopped while the others run.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use super::Tree;
+use crate::process::table::{self, Process};
+use crate::signal::{self, SIGCONT, SIGSTOP};
+
+/// How often held processes are measured. Only a signal from outside can change them.
+const READ_EVERY: Duration = Duration::from_millis(250);
+
+/// A larger process may have work of its own beside its held child.
+const WAITER_BYTES_MAX: u64 = 1 << 20;
+
+#[derive(Debug, Default)]
+pub(super) struct Held {
+    pids: BTreeSet<i32>,
+    witnesses: BTreeSet<i32>,
+    /// When the held processes were last measured; `None` if they may have changed since.
+    read: Option<Instant>,
+}
+
+impl Tree {
+    /// Stops exactly these processes, and continues those that an earlier call has stopped. Repeat the call after each
+    /// measurement.
+    ///
+    /// `witnesses` are parents that would notice the stop of a child, as a shell with job control does. They stop before
+    /// their children, and continue after them.
+    pub fn hold(&mut self, pids: &BTreeSet<i32>, witnesses: BTreeSet<i32>) {
+        let earlier = std::mem::replace(&mut self.held.pids, pids | &witnesses);
+        self.held.witnesses = witnesses;
+        self.stop(|process| !process.is_stopped());
+        let released = self.pids().iter().rev().filter(|pid| !self.is_held(**pid));
+        released.filter(|pid| earlier.contains(pid)).for_each(|pid| signal::send(*pid, SIGCONT));
+    }
+
+    pub fn is_held(&self, pid: i32) -> bool {
+        self.held.pids.contains(&pid)
+    }
+
+    /// Stops the held processes again, after the whole command was continued.
+    pub fn hold_again(&mut self) {
+        self.held.read = None;
+        self.stop(|_| true);
+    }
+
+    fn stop(&self, may_run: impl Fn(&Process) -> bool) {
+        let deadline = Instant::now() + table::STOPPED_WITHIN;
+        for process in self.processes.all.iter().filter(|it| self.is_held(it.pid) && may_run(it)) {
+            if self.held.witnesses.contains(&process.parent()) {
+                table::wait_while_parent_runs(process.pid, deadline);
+            }
+            signal::send(process.pid, SIGSTOP);
+        }
+    }
+
+    /// The processes that need not be measured now: the held ones, and shells and the like that only wait for one of them.
+    pub(super) fn unchanged_processes(&mut self) -> BTreeMap<i32, Process> {
+        let mut unchanged = BTreeMap::new();
+        if self.held.read.is_none_or(|read| read.elapsed() >= READ_EVERY) {
+            self.held.read = Some(Instant::now());
+            return unchanged;
+        }
+        for process in self.processes.all.iter().rev() {
+            let only_waits = !process.is_busy()
+                && !process.is_stopped()
+                && process.used_bytes() < WAITER_BYTES_MAX
+                && matches!(process.children[..], [child] if unchanged.contains_key(&child));
+            if only_waits || (process.is_stopped() && self.is_held(process.pid)) {
+                unchanged.insert(process.pid, process.clone());
+            }
+        }
+        unchanged
+    }
+}

@@ -1,0 +1,239 @@
+//! What the command line of a process says about its part in a build.
+
+use std::ffi::OsString;
+
+use tripod_machine::estimates::hash;
+
+use crate::runner::name_of;
+
+const BUILD_TOOLS: &[&str] = &[
+    "b2",
+    "bmake",
+    "cargo",
+    "gmake",
+    "gnumake",
+    "go",
+    "make",
+    "ninja",
+    "ninja-build",
+    "samu",
+    "xargs",
+];
+/// With one of these arguments, a build tool also runs programs that may have timeouts.
+const RUNNING_VERBS: &[&str] = &["bench", "check", "nextest", "r", "run", "t", "test", "tests"];
+const BUILD_SCRIPTS: &[&str] = &["pip", "scons", "setup.py", "waf"];
+const COMPILERS: &[&str] = &[
+    "as",
+    "c++",
+    "cc",
+    "cc1obj",
+    "cc1objplus",
+    "cc1plus",
+    "cicc",
+    "clang",
+    "clang++",
+    "clippy-driver",
+    "compile",
+    "cudafe++",
+    "cython",
+    "f951",
+    "flang",
+    "g++",
+    "gcc",
+    "gfortran",
+    "ghc",
+    "gnat",
+    "ld",
+    "ld.bfd",
+    "ld.gold",
+    "ld.lld",
+    "ld.mold",
+    "link",
+    "lld",
+    "lto",
+    "mold",
+    "nvcc",
+    "ptxas",
+    "rustc",
+    "swift-frontend",
+];
+const SHELLS: &[&str] = &["ash", "bash", "csh", "dash", "fish", "ksh", "mksh", "sh", "tcsh", "zsh"];
+const INTERPRETERS: &[&str] = &["node", "perl", "php", "pypy", "python", "Python", "ruby"];
+/// Parts of the names of tests and their runners.
+const TESTS: &[&str] = &[
+    "ctest", "jest", "mocha", "nextest", "prove", "pytest", "rspec", "test", "tests", "unittest",
+    "vitest",
+];
+const SOURCE_ENDINGS: &[&str] =
+    &["c", "c++", "cc", "cpp", "cu", "cxx", "f", "f90", "go", "m", "mm", "pyx", "rs"];
+const TITLE_WIDTH_MAX: usize = 48;
+
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    /// Starts jobs, and waits for them without a time limit.
+    BuildTool {
+        runs_tests: bool,
+    },
+    /// Builds too, but also downloads or computes. So the program is not stopped to keep it from starting jobs.
+    BuildScript,
+    Compiler,
+    Shell,
+    /// Runs another program, and needs little memory itself.
+    Wrapper,
+    /// A wrapper that stops itself when its child stops.
+    Relay,
+    Timeout,
+    Test,
+    /// A run of Tripod, which pauses its commands itself.
+    Tripod,
+    #[default]
+    Other,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Program {
+    /// The name of the program, or of the script that it interprets.
+    pub(super) name: String,
+    pub(super) role: Role,
+    arguments: Vec<String>,
+}
+
+impl Program {
+    pub(super) fn of(words: &[String]) -> Self {
+        let Some(first) = words.first() else { return Self::default() };
+        let is_interpreter = INTERPRETERS.contains(&without_version(name_of(first)));
+        let mut before_code =
+            words.iter().skip(1).take_while(|word| !["-c", "-e"].contains(&word.as_str()));
+        let script = before_code.position(|word| !word.starts_with('-')).filter(|_| is_interpreter);
+        let at = script.map_or(0, |at| at + 1);
+        // The name of a login shell begins with a dash.
+        let name = name_of(&words[at]).trim_start_matches('-').to_owned();
+        let arguments = words[at + 1..].to_vec();
+        Self { role: role_of(&name, &arguments), name, arguments }
+    }
+
+    /// A short name for the user, such as `cc1plus parser.cpp`.
+    pub(super) fn title(&self) -> String {
+        let subject = self.value_of("--crate-name").or(self.source()).or(self.value_of("-o"));
+        let rest = match subject.filter(|_| self.role == Role::Compiler) {
+            Some(subject) => name_of(subject).to_owned(),
+            None => self.arguments.join(" "),
+        };
+        let title = format!("{} {rest}", self.name);
+        tripod_text::printable::label(title.trim_end(), TITLE_WIDTH_MAX)
+    }
+
+    /// A hash by which the next build recognises this job. The paths that a compiler gets are often temporary, so the
+    /// name and the size of its source file stand for them.
+    pub(super) fn fingerprint(&self, file_bytes: impl FnOnce(&str) -> Option<u64>) -> u64 {
+        if self.role != Role::Compiler {
+            return hash(self.arguments.join("\0").as_bytes());
+        }
+        let options = self.arguments.iter().filter(|word| !word.contains('/')).map(String::as_str);
+        let source_bytes = self.source().and_then(file_bytes).unwrap_or(0);
+        hash(format!("{} {source_bytes} {}", self.title(), String::from_iter(options)).as_bytes())
+    }
+
+    fn source(&self) -> Option<&str> {
+        let is_source = |word: &str| {
+            let ending = word.rsplit_once('.').map(|(_, ending)| ending.to_ascii_lowercase());
+            !word.starts_with('-') && ending.is_some_and(|it| SOURCE_ENDINGS.contains(&it.as_str()))
+        };
+        self.arguments.iter().map(String::as_str).find(|word| is_source(word))
+    }
+
+    fn value_of(&self, option: &str) -> Option<&str> {
+        self.arguments.iter().skip_while(|word| *word != option).nth(1).map(String::as_str)
+    }
+}
+
+fn role_of(name: &str, arguments: &[String]) -> Role {
+    let plain = without_version(name);
+    let is_among = |names: &[&str]| names.contains(&name) || names.contains(&plain);
+    // The name of a cross compiler begins with its target.
+    let is_compiler =
+        is_among(COMPILERS) || plain.rsplit('-').next().is_some_and(|it| COMPILERS.contains(&it));
+    match name {
+        "tripod" if arguments.first().is_none_or(|verb| verb != "share") => Role::Tripod,
+        "tripod" | "tripod-share" | "ccache" | "cmake" | "sccache" => Role::Wrapper,
+        "(budget)" | "doas" | "runuser" | "script" | "su" | "sudo" => Role::Relay,
+        "timeout" | "gtimeout" => Role::Timeout,
+        _ if is_among(BUILD_TOOLS) => Role::BuildTool {
+            runs_tests: arguments.iter().any(|word| RUNNING_VERBS.contains(&word.as_str())),
+        },
+        _ if is_among(BUILD_SCRIPTS) || name.starts_with("build-script-") => Role::BuildScript,
+        _ if is_among(SHELLS) => Role::Shell,
+        _ if name.split(|c: char| !c.is_alphabetic()).any(|part| TESTS.contains(&part)) => {
+            Role::Test
+        }
+        _ if is_compiler => Role::Compiler,
+        _ => Role::Other,
+    }
+}
+
+fn without_version(name: &str) -> &str {
+    name.trim_end_matches(|c: char| c.is_ascii_digit() || ".-".contains(c))
+}
+
+/// The options of a `tripod share` within another, which the outer one carries out. They travel in a variable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct NestedCall {
+    pub(crate) pid: u32,
+    pub(crate) may_pause: bool,
+    pub(crate) given_bytes: Option<u64>,
+}
+
+impl NestedCall {
+    pub(super) const VARIABLE: &str = "TRIPOD_SHARE_NESTED";
+
+    pub(crate) fn variable(self) -> (OsString, OsString) {
+        let bytes = self.given_bytes.map(|bytes| bytes.to_string()).unwrap_or_default();
+        (Self::VARIABLE.into(), format!("{}:{}:{bytes}", self.pid, self.may_pause).into())
+    }
+
+    pub(super) fn parse(value: &str) -> Option<Self> {
+        let mut parts = value.split(':');
+        Some(Self {
+            pid: parts.next()?.parse().ok()?,
+            may_pause: parts.next()?.parse().ok()?,
+            given_bytes: parts.next()?.parse().ok(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn program(line: &str) -> Program {
+        Program::of(&Vec::from_iter(line.split(' ').map(str::to_owned)))
+    }
+
+    #[test]
+    fn a_command_line_tells_the_role_and_a_title() {
+        for (line, role, title) in [
+            ("/usr/lib/gcc/cc1 -quiet src/a.c -o /tmp/x.s", Role::Compiler, "cc1 a.c"),
+            ("arm-none-eabi-ld -o out/app a.o", Role::Compiler, "arm-none-eabi-ld app"),
+            ("clang++-17 -c test.cpp", Role::Compiler, "clang++-17 test.cpp"),
+            ("rustc --crate-name syn src/lib.rs", Role::Compiler, "rustc syn"),
+            ("python3.11 -m pytest -n2", Role::Test, "pytest -n2"),
+            ("python3 -c test", Role::Other, "python3 -c test"),
+            ("python3 /bin/pip3 install .", Role::BuildScript, "pip3 install ."),
+            ("./latest", Role::Other, "latest"),
+            ("make check", Role::BuildTool { runs_tests: true }, "make check"),
+            ("-bash", Role::Shell, "bash"),
+        ] {
+            assert_eq!((program(line).role, &*program(line).title()), (role, title));
+        }
+    }
+
+    #[test]
+    fn a_compiler_is_recognised_in_another_directory_but_not_with_other_work() {
+        let of = |line, bytes| program(line).fingerprint(|_| Some(bytes));
+        let first = of("cc1 -O2 /one/a.c -o /tmp/x.s", 9);
+        assert_eq!(first, of("cc1 -O2 /two/a.c -o /tmp/y.s", 9));
+        assert_ne!(first, of("cc1 -O3 /one/a.c -o /tmp/x.s", 9));
+        assert_ne!(first, of("cc1 -O2 /one/b.c -o /tmp/x.s", 9));
+        assert_ne!(first, of("cc1 -O2 /one/a.c -o /tmp/x.s", 99));
+    }
+}
