@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 use std::{env, fs, io};
 
-use rustix::process::{Resource, getpriority_process, getrlimit, setpriority_process};
+use rustix::process::{Resource, getpriority_process, getrlimit};
 
 use crate::process::table::snapshot;
 
@@ -44,11 +44,6 @@ pub fn is_binary(start: [u8; 4]) -> bool {
 /// The niceness of this process, which the programs that it starts inherit.
 pub fn niceness() -> i32 {
     getpriority_process(None).unwrap_or(0)
-}
-
-/// Raises the niceness of this thread to `least`, unless it is higher or the system refuses.
-pub fn raise_niceness(least: i32) {
-    let _ = setpriority_process(None, niceness().max(least));
 }
 
 /// Sets the name and the arguments by which `ps` shows this process and `pkill` finds it. The title is cut to the

@@ -13,7 +13,6 @@ use tripod_os::process::reaper::ExitStatus;
 use tripod_text::console::say;
 use tripod_text::units::unix_ms;
 
-use crate::wait::Need;
 use identity::CommandIdentity;
 use runs::{Outcome, Run, RunFile};
 
@@ -32,6 +31,18 @@ const TRIVIAL: (Duration, u64) = (Duration::from_millis(500), 64 << 20);
 const RECENT_RUNS: usize = 8;
 /// A run no longer counts if it ended this long before the latest complete run.
 const FADES_AFTER: Duration = Duration::from_hours(30 * 24);
+
+/// Where the size that a command asks for comes from.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Need {
+    Given,
+    Learned,
+    /// The size was learned from a run that a signal has ended.
+    CutShort,
+    /// The size comes from a command with other arguments, or is 0.
+    #[default]
+    Guessed,
+}
 
 /// The time and memory that a run has used.
 #[derive(Debug, Clone, Copy)]

@@ -8,9 +8,9 @@ use tripod_machine::ledger::label::PausedJob;
 use tripod_machine::rules::jobs::{JobAccounts, JobRoom, Pausing, WAITING_JOBS_MAX};
 use tripod_machine::tuning;
 use tripod_os::process::locks::{CommandFiles, Locks};
-use tripod_os::process::open_files;
 use tripod_os::process::table::{self, Process};
 use tripod_os::process::tree::Tree;
+use tripod_os::process::{busy, open_files};
 
 use crate::estimate::JobPeaks;
 use family::Family;
@@ -100,7 +100,7 @@ impl Jobs {
         }
         let elapsed = whole.ran.saturating_sub(std::mem::replace(&mut self.ran, whole.ran));
         let mut early_bytes = 0;
-        let is_busy = if self.has_paused() { Process::has_busy_thread } else { Process::is_busy };
+        let is_busy = if self.has_paused() { busy::is_at_work } else { Process::is_busy };
         for (head, number) in heads.into_iter().zip(numbers) {
             self.open(head, number);
             let members = self.family.members(head);

@@ -28,11 +28,11 @@ use tripod_text::printable;
 use tripod_text::units::{DurationError, parse_duration, parse_jobs, whole_ms};
 
 use ended::Ended;
-use estimate::{Estimate, Usage};
+use estimate::{Estimate, Need, Usage};
 use jobs::NestedCall;
 use notice::Notices;
 use shims::{Repeats, Surroundings};
-use wait::{Need, NotAdmitted, WaitAllowance};
+use wait::{NotAdmitted, WaitAllowance};
 
 mod channel;
 mod ended;

@@ -7,6 +7,7 @@ use tripod_machine::ledger::{self, Member};
 use tripod_machine::rules::{Entry, LedgerView, WaitCause};
 
 use super::COMMAND;
+use super::estimate::Need;
 use super::notice::Notices;
 
 /// Why the command was not admitted. The reason has already been printed.
@@ -14,18 +15,6 @@ use super::notice::Notices;
 pub(super) enum NotAdmitted {
     GaveUp,
     LedgerUnusable,
-}
-
-/// Where the size that a command asks for comes from.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Need {
-    Given,
-    Learned,
-    /// The size was learned from a run that a signal has ended.
-    CutShort,
-    /// The size comes from a command with other arguments, or is 0.
-    #[default]
-    Guessed,
 }
 
 impl Need {

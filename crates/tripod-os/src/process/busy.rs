@@ -24,6 +24,12 @@ pub fn descendant_threads() -> usize {
     count
 }
 
+/// Whether any thread of a measured process is busy. That takes a system call for each thread.
+pub fn is_at_work(process: &super::table::Process) -> bool {
+    process.is_busy()
+        || (process.has_several_threads() && !process.is_stopped() && has_busy_thread(process.pid))
+}
+
 /// Whether a thread of `pid` runs, or waits for a processor or a disk. The first thread of Go or the JVM mostly sleeps.
 pub(super) fn has_busy_thread(pid: i32) -> bool {
     let threads = || fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();

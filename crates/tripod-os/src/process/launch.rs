@@ -138,6 +138,12 @@ fn command(Call { words, name, variables }: Call<'_>) -> Command {
     command
 }
 
+/// Raises the niceness of this thread to `least`, unless it is higher or the system refuses. It only makes system calls.
+pub(super) fn raise_niceness(least: i32) {
+    let niceness = rustix::process::getpriority_process(None).unwrap_or(0);
+    let _ = rustix::process::setpriority_process(None, niceness.max(least));
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -95,7 +95,7 @@ impl SignalQueue {
             let entrance = group.map(CommandGroup::entrance).transpose()?;
             return launch::or_as_script(call, |call| launch::linux::spawn(call, self.original, entrance.as_ref(), least_niceness))
         }
-        least_niceness.into_iter().for_each(crate::exec::raise_niceness);
+        least_niceness.into_iter().for_each(launch::raise_niceness);
         launch::spawn(call, self.original, self.ignored.clone())
     }
 }

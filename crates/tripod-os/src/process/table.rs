@@ -112,10 +112,8 @@ impl Process {
         self.stat.is_busy
     }
 
-    /// Whether any thread is busy now. That takes a system call for each thread.
-    pub fn has_busy_thread(&self) -> bool {
-        let Stat { is_busy, is_stopped, threads, .. } = self.stat;
-        is_busy || (threads > 1 && !is_stopped && super::busy::has_busy_thread(self.pid))
+    pub(super) fn has_several_threads(&self) -> bool {
+        self.stat.threads > 1
     }
 
     pub fn is_zombie(&self) -> bool {

@@ -49,7 +49,7 @@ pub(crate) fn spawn(
         let _ = set_parent_process_death_signal(Some(Signal::KILL));
         // If entering the control group fails, the command is measured like a process that has left its group.
         let _ = group.map(cgroup::enter);
-        least_niceness.into_iter().for_each(crate::exec::raise_niceness);
+        least_niceness.into_iter().for_each(super::raise_niceness);
         inherited::restore();
         mask.set_as_mask();
         // The parent may have died before the death signal was set.
