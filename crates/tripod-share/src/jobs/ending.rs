@@ -8,7 +8,7 @@ use tripod_os::process::fate::{Fate, Witness};
 use tripod_os::process::open_files::{self, Access};
 use tripod_os::process::table;
 use tripod_os::process::tree::Tree;
-use tripod_os::signal::{self, SIGKILL, SIGTERM};
+use tripod_os::signal::{self, SIGCONT, SIGKILL, SIGTERM};
 
 use super::family::Relative;
 use super::{JobSize, Jobs};
@@ -106,6 +106,11 @@ impl Jobs {
         self.release();
         self.carry_out(tree);
         tree.resume(Instant::now());
+        // A walk through the tree can miss a tool whose killed parent is just handing it over to this process.
+        self.family
+            .all()
+            .filter(|it| it.is_tool())
+            .for_each(|it| signal::send(it.process.pid, SIGCONT));
         let deadline = Instant::now() + CLEAN_UP_TIME;
         while self.family.all().any(|it| table::is_alive(it.process.pid))
             && Instant::now() < deadline
