@@ -311,3 +311,13 @@ async fn a_pause_does_not_use_up_a_timeout_but_work_does() {
         assert!(ends.iter().all(|end| end.is_ok() == is_enough), "{ends:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_may_be_longer_than_the_whole_timeout() {
+    let ((scheduler, _memory), peak) = (within(256), Peak::default());
+    let _older = scheduler.submit(Task::new(peak.clone().fetch(400, 100 * MS))).unwrap();
+    sleep(24 * SECOND).await;
+    let (task, began) = (Task::new(peak.fetch(40, 100 * MS)).timeout(5 * SECOND), Instant::now());
+    assert_eq!(soon(scheduler.submit(task).unwrap()).await, Ok(()));
+    assert!(began.elapsed() > 10 * SECOND, "{:?}", began.elapsed());
+}
