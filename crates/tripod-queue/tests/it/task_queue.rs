@@ -162,9 +162,14 @@ async fn no_lower_priority_starts_between_two_tasks_of_another_queue() {
             if position == 0 {
                 let mut changes = attempt.queue().changes();
                 attempt.enqueue(NewTask::json("low", &())?).await?;
-                // It is added, and goes back.
-                for _ in 0..2 {
-                    while changes.recv().await?.state != TaskState::Queued {}
+                // It is leased, and goes back. Changes of the queue "high" may still arrive too.
+                for state in [TaskState::Running, TaskState::Queued] {
+                    loop {
+                        let change = changes.recv().await?;
+                        if (&*change.queue, change.state) == ("low", state) {
+                            break;
+                        }
+                    }
                 }
             }
             Ok(position)
