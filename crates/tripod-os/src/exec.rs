@@ -26,6 +26,25 @@ pub fn arguments_bytes_max() -> usize {
     usize::try_from(stack_bytes / 4).unwrap_or(usize::MAX).clamp(128 << 10, 6 << 20)
 }
 
+/// How much of the `#!` line of a script the system reads. Linux has read 255 bytes since version 5.1.
+pub fn interpreter_line_bytes_max() -> usize {
+    let release = crate::kernel_file::read("/proc/sys/kernel/osrelease").unwrap_or_default();
+    let numbers =
+        release.split(|c: char| !c.is_ascii_digit()).map_while(|it| it.parse::<u32>().ok());
+    if numbers.take(2).ge([5, 1]) { 255 } else { 127 }
+}
+
+/// Sets or removes the `PATH` of this process. The call must be made while the process has a single thread.
+#[allow(unsafe_code, reason = "other threads could read the environment meanwhile")]
+pub fn set_own_path(path: Option<&OsStr>) {
+    match path {
+        // SAFETY: there is no other thread (the caller's promise).
+        Some(path) => unsafe { env::set_var("PATH", path) },
+        // SAFETY: as above.
+        None => unsafe { env::remove_var("PATH") },
+    }
+}
+
 /// Whether a program could not start because it is neither a binary nor a script with a `#!` line.
 pub fn is_unknown_format(error: &io::Error) -> bool {
     error.raw_os_error() == Some(libc::ENOEXEC)

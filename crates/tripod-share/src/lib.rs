@@ -294,19 +294,9 @@ pub fn run(args: ShareArgs) -> ExitCode {
         Some(Verb::Install(args)) => shims::install(args),
         Some(Verb::Uninstall(args)) => shims::uninstall(args),
         Some(Verb::Forget(args)) => forget::main(args),
-        None if args.command.shim && !shims::spare::follow_installation() => {
-            run_unshared(args.command)
-        }
         None => settings().and_then(|settings| share(args.command, settings)),
     };
     done.unwrap_or_else(Failure::report)
-}
-
-/// Runs the tool of a shim that has outlived Tripod.
-fn run_unshared(mut args: CommandArgs) -> Result<ExitCode, Failure> {
-    let repeats = Repeats::of(&args.words, true);
-    let surroundings = find_program(&mut args, &repeats)?;
-    Ok(replace_with(args.words, &surroundings, None, &repeats))
 }
 
 fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Failure> {

@@ -1,15 +1,13 @@
 //! `tripod share install` and `uninstall`: shims, which are scripts that have the name of a tool and run it under `share`.
 //!
 //! A shim holds no path of its tool. It looks the tool up in `PATH` at each call, so it follows upgrades and version
-//! managers. Its interpreter is a [spare] of `tripod-share` where that is possible, because a shell drops variables such as
-//! `npm_config_@scope:registry` and exported functions.
+//! managers. [`script`] has its text.
 
 use std::env;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, Read, Write};
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -21,9 +19,12 @@ use tripod_text::failure::{Failure, VerbResult};
 use tripod_text::units::DurationError;
 
 use crate::jobs::NestedCall;
+pub(crate) use script::expand_script_call;
+use script::{Caller, MARK, quoted};
 
 pub(super) mod inspect;
-pub(super) mod spare;
+mod script;
+mod stand_in;
 
 /// The tools that get a shim unless others are named. Python gets none: scripts and services store the path of their
 /// interpreter, and under another `PATH` the stored path of a shim would silently lead to another Python.
@@ -31,12 +32,6 @@ const TOOLS: [&str; 17] = [
     "bun", "bunx", "cargo", "cmake", "ctest", "go", "gradle", "make", "mvn", "ninja", "npm", "npx",
     "pnpm", "pytest", "tox", "uv", "yarn",
 ];
-/// The second line of every shim.
-const MARK: &str = "# Written by `tripod share install`.";
-/// The argument in the first line of a shim, which `=TIME` of `--max-wait` may follow.
-const SCRIPT_OPTION: &str = "--shim-script";
-/// Linux before 5.1 truncates the `#!` line of a script at this length.
-const FIRST_LINE_BYTES_MAX: usize = 127;
 /// The beginnings of the shims that users wrote by hand, following the guide of earlier versions.
 const EARLIER_HEADS: [&str; 2] = [
     "#!/bin/sh\nexec tripod share --max-wait 10m -- \"",
@@ -135,12 +130,12 @@ pub(super) fn install(args: &InstallArgs) -> VerbResult {
     let own = env::current_exe().and_then(fs::canonicalize).map_err(failed_at(&directory))?;
     let small = Some(own.with_file_name("tripod-share")).filter(|path| path.is_file());
     let installed = lasting_path(small.as_ref().unwrap_or(&own));
-    let spare = spare::write(&directory, &installed).map_err(failed_at(&directory))?;
+    let name = installed.file_name().unwrap_or_default();
+    let stand_in = stand_in::write(&directory, name).map_err(failed_at(&directory))?;
+    let caller = Caller::new(installed, small.is_some(), stand_in, args.max_wait.as_deref());
     for tool in &tools {
         let path = directory.join(tool);
-        let script =
-            script(&spare, small.as_ref().map(|_| &*installed), tool, args.max_wait.as_deref());
-        write_script(&path, &script).map_err(failed_at(&path))?;
+        write_script(&path, &caller.script(tool)).map_err(failed_at(&path))?;
     }
     say(format_args!("shims in {}: {}", directory.display(), list(&tools)));
     if tools.iter().any(|tool| in_path(tool.as_ref()).next().is_none_or(|first| !is_shim(&first))) {
@@ -172,7 +167,7 @@ pub(super) fn uninstall(args: &UninstallArgs) -> VerbResult {
         fs::remove_file(&path).map_err(failed_at(&path))?;
     }
     if !programs_in(&directory).any(|path| is_shim(&path)) {
-        spare::remove(&directory).map_err(failed_at(&directory))?;
+        stand_in::remove(&directory);
     }
     say(format_args!("removed from {}: {}", directory.display(), list(&tools)));
     if !tools.is_empty() {
@@ -254,18 +249,6 @@ pub(super) fn are_tools(words: &[OsString]) -> bool {
         word.to_str().is_some_and(|name| parse_tool(name).is_ok()) && in_path(word).next().is_some()
     };
     !words.is_empty() && words.iter().all(is_tool)
-}
-
-/// If the kernel has started this program as the interpreter of a shim, rewrites `arguments` as
-/// `--shim [--max-wait=TIME] -- TOOL ...`.
-pub(super) fn expand_script_call(arguments: &mut Vec<OsString>) {
-    let [option, script, ..] = &arguments[..] else { return };
-    let Some(rest) = option.to_str().and_then(|option| option.strip_prefix(SCRIPT_OPTION)) else {
-        return;
-    };
-    let max_wait = (!rest.is_empty()).then(|| format!("--max-wait{rest}").into());
-    let tool = Path::new(script).file_name().unwrap_or_default().to_owned();
-    arguments.splice(..2, ["--shim".into()].into_iter().chain(max_wait).chain(["--".into(), tool]));
 }
 
 /// The executable files with this name, in the order of `PATH`.
@@ -363,24 +346,6 @@ fn is_unchanged_shim(path: &Path) -> io::Result<bool> {
         && lines == if head.starts_with(b"#!/bin/sh\n") { 2 } else { 1 })
 }
 
-/// The text of the shim for `tool`. `small` is the installed `tripod-share`; without one, the `spare` is a copy of `tripod`.
-fn script(spare: &Path, small: Option<&Path>, tool: &str, max_wait: Option<&str>) -> Vec<u8> {
-    let max_wait = max_wait.map(|time| format!("={}", time.replace(' ', ""))).unwrap_or_default();
-    // Keeping all variables matters more than outliving Tripod, so a shell is the last choice.
-    for interpreter in small.into_iter().flat_map(|small| [spare, small]) {
-        let path = interpreter.as_os_str().as_bytes();
-        let first_line = [b"#!", path, format!(" {SCRIPT_OPTION}{max_wait}").as_bytes()].concat();
-        if first_line.len() <= FIRST_LINE_BYTES_MAX && !path.iter().any(u8::is_ascii_whitespace) {
-            return [&first_line, format!("\n{MARK}\n").as_bytes()].concat();
-        }
-    }
-    let verb = if small.is_some() { "" } else { " share" };
-    let program = [&quoted(spare.as_ref()), verb.as_bytes()].concat();
-    let option = quoted(format!("{SCRIPT_OPTION}{max_wait}").as_ref());
-    let head = format!("#!/bin/sh\n{MARK}\nexec ");
-    [head.as_bytes(), &program, b" ", &option, b" ", &quoted(tool.as_ref()), b" \"$@\"\n"].concat()
-}
-
 /// The link in `PATH` that leads to `program`, or else `program` itself. Homebrew and Nix keep each version in a
 /// directory of its own, and only the link survives an upgrade.
 fn lasting_path(program: &Path) -> PathBuf {
@@ -401,11 +366,6 @@ fn write_script(path: &Path, script: &[u8]) -> io::Result<()> {
 /// `path` in quotes, for a line that the user may paste into a shell.
 pub fn shell_word(path: &Path) -> String {
     String::from_utf8_lossy(&quoted(path.as_ref())).into_owned()
-}
-
-fn quoted(word: &OsStr) -> Vec<u8> {
-    let parts: Vec<&[u8]> = word.as_bytes().split(|byte| *byte == b'\'').collect();
-    [b"'", &parts.join(&b"'\\''"[..])[..], b"'"].concat()
 }
 
 fn list(tools: &[impl std::borrow::Borrow<str>]) -> String {

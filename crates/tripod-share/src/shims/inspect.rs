@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::env;
 use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use super::script::called_program;
 use super::{ShimsDirectory, TOOLS, head_of, in_path, is_program, is_shim, programs_in};
 
 /// A shim in the default directory or in `PATH`.
@@ -77,31 +77,4 @@ fn state_of(shim: &Path, tool: &OsStr) -> ShimState {
         Some(0) => ShimState::Active,
         Some(_) => ShimState::HiddenBy(found[0].parent().unwrap_or(&found[0]).to_owned()),
     }
-}
-
-/// The interpreter of a shim, or the program in its `exec` line.
-fn called_program(script: &[u8]) -> Option<PathBuf> {
-    let mut lines = script.split(|byte| *byte == b'\n');
-    let word = match lines.next()?.strip_prefix(b"#!")? {
-        b"/bin/sh" => first_word(lines.find_map(|line| line.strip_prefix(b"exec "))?),
-        interpreter => interpreter.split(|byte| *byte == b' ').next()?.to_vec(),
-    };
-    let program = PathBuf::from(OsStr::from_bytes(&word));
-    Some(super::spare::original_of(&program).unwrap_or(program))
-}
-
-/// The first word of a line of shell, without the quotes that [`quoted`](super::quoted) adds.
-fn first_word(line: &[u8]) -> Vec<u8> {
-    let mut word = Vec::new();
-    let mut is_quoted = false;
-    let mut bytes = line.iter().copied();
-    while let Some(byte) = bytes.next() {
-        match byte {
-            b'\'' => is_quoted = !is_quoted,
-            b'\\' if !is_quoted => word.extend(bytes.next()),
-            b' ' if !is_quoted => break,
-            _ => word.push(byte),
-        }
-    }
-    word
 }

@@ -53,17 +53,44 @@ fn a_shim_finds_its_tool_when_it_runs_and_survives_being_written_twice() {
 fn a_shim_follows_an_upgrade_of_tripod_and_outlives_its_removal() {
     assert_shell_session!(with_tools, @r#"
     $ mkdir bin && cp "$TRIPOD-share" bin
-    $ bin/tripod-share install --shims plain tool 2> /dev/null
-    $ plain/tool a
-    new a shared
-    $ rm bin/tripod-share
-    $ plain/tool a
-    new a
-    $ program bin/tripod-share 'echo upgraded'
-    $ plain/tool a
+    $ bin/tripod-share install tool 2> /dev/null
+    $ tool 'a  b'
+    new a  b shared
+    $ rm -r bin
+    $ tool 'a  b'
+    new a  b
+    $ mkdir bin && program bin/tripod-share 'echo upgraded'
+    $ tool
     upgraded
-    $ share uninstall --shims plain 2> /dev/null
-    $ rmdir plain
+    $ share uninstall 2> /dev/null
+    $ rmdir "$shims"
+
+    # The same with a shim for the shell, which `tripod` writes if it has no `tripod-share`.
+    $ rm bin/tripod-share && cp "$TRIPOD" bin
+    $ bin/tripod share install --max-wait 1m tool 2> /dev/null
+    $ tool 'a  b'
+    new a  b shared
+    $ rm -r bin
+    $ tool 'a  b'
+    new a  b
+    "#);
+}
+
+#[test]
+fn shims_can_be_moved_and_give_their_tool_the_same_path_without_tripod() {
+    assert_shell_session!(with_tools, @r#"
+    $ mkdir bin && cp "$TRIPOD-share" bin
+    $ program new/tool 'echo "$PATH" ${TRIPOD_SHARED:+shared}'
+    # Tripod's own folder is searched for Tripod alone.
+    $ program bin/tool 'echo wrong'
+    $ bin/tripod-share install --shims first tool 2> /dev/null
+    $ mv first moved
+    $ PATH=moved:new::/bin moved/tool
+    new::/bin shared
+
+    $ mv moved first && rm bin/tripod-share
+    $ PATH=first:new::/bin first/tool
+    new::/bin
     "#);
 }
 
