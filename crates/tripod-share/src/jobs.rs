@@ -24,8 +24,6 @@ mod summary;
 
 /// A build tool that has just started a program may start more within this time.
 const NEW_FOR: Duration = Duration::from_millis(15);
-/// A command that has started no program for this long is no longer watched for the start of a build.
-const SCRIPT_STEP: Duration = Duration::from_secs(5);
 /// How often the locks and sockets of jobs are read while a job is paused.
 const LOCKS_EVERY: Duration = Duration::from_millis(200);
 
@@ -92,7 +90,8 @@ impl Jobs {
             Vec::from_iter(heads.iter().filter_map(|pid| Some(self.family.get(*pid)?.number)));
         for (number, job) in Vec::from_iter(self.jobs.extract_if(.., |it, _| !numbers.contains(it)))
         {
-            let is_complete = !was_signalled && self.family.get(job.head).is_none();
+            let was_ended = was_signalled || self.is_dying(job.head);
+            let is_complete = !was_ended && self.family.get(job.head).is_none();
             self.close(number, job, is_complete);
         }
         if self.has_tool() || heads.len() > 1 {
@@ -250,12 +249,12 @@ impl Jobs {
 
     /// Whether new jobs are about to appear.
     pub(crate) fn is_starting(&self) -> bool {
-        self.changed.elapsed() < NEW_FOR && (self.has_tool() || self.has_paused())
+        self.changed.elapsed() < NEW_FOR && self.is_build()
     }
 
-    /// Whether the command is a build, or a script whose next program may be one.
-    pub(crate) fn may_start_jobs(&self) -> bool {
-        self.has_tool() || self.has_paused() || self.changed.elapsed() < SCRIPT_STEP
+    /// Whether the command is a build, whose jobs have to be measured often.
+    pub(crate) fn is_build(&self) -> bool {
+        self.has_tool() || self.has_paused()
     }
 
     pub(crate) fn lacking_bytes(&self) -> u64 {

@@ -218,6 +218,11 @@ impl Notices {
         self.warn("out_of_memory", json!({ "used_bytes": used_bytes, "job": job }), text);
     }
 
+    pub(super) fn ended_stuck_build(&mut self, used_bytes: u64) {
+        let text = "ended the rest of the build, which has stood still since that kill".to_owned();
+        self.warn("out_of_memory", json!({ "used_bytes": used_bytes }), text);
+    }
+
     /// Says that jobs have had to take turns, if they have.
     pub(super) fn slowed(&mut self, summary: &Summary) {
         let Summary { budget_bytes: Some(bytes), paused_jobs, largest, .. } = summary else {

@@ -102,7 +102,13 @@ impl StartedCommand {
         let used_bytes = self.tree.confirmed_bytes()
             + self.daemons.measure(self.tree.pids(), ledger::is_left_behind);
         self.joint_peak_bytes = self.joint_peak_bytes.max(used_bytes);
-        self.account.observe(Observation::of_size(self.ran(), used_bytes));
+        // A command that Tripod or the user holds back would work if it could.
+        let is_held = self.is_paused() || self.suspended.is_some() || self.jobs.has_paused();
+        self.account.observe(Observation {
+            processor_time: self.tree.processor_time(),
+            is_busy: is_held || self.tree.has_busy_process(),
+            ..Observation::of_size(self.ran(), used_bytes)
+        });
         Ok(used_bytes)
     }
 

@@ -51,6 +51,7 @@ struct Watcher {
     /// Whether the proxy was told to suspend itself, and has not yet reported that it runs again.
     is_proxy_stopped: bool,
     turn_due: Instant,
+    lookout: slowing::Lookout,
     groups: Option<CommandGroups>,
     /// When the memory limits of the control groups were last adjusted.
     renewed: Instant,
@@ -97,6 +98,7 @@ pub(super) fn run(
         stop_signal: SIGTSTP,
         is_proxy_stopped: false,
         turn_due: Instant::now(),
+        lookout: slowing::Lookout::default(),
         renewed: Instant::now(),
         shown: Instant::now(),
         killed_bytes: 0,
@@ -162,7 +164,7 @@ impl Watcher {
             {
                 jobserver.collect();
             }
-            if ended.is_none() && Instant::now() >= self.turn_due {
+            if ended.is_none() && (Instant::now() >= self.turn_due || self.lookout.sees_news()) {
                 ended = self.take_turn();
             }
             if let Some(status) = ended {
@@ -179,6 +181,7 @@ impl Watcher {
         let owing = self.started.as_ref().and_then(|started| started.jobserver.as_ref()?.owing());
         sources.extend(owing.map(AsFd::as_fd));
         let timeout = self.turn_due.saturating_duration_since(Instant::now());
+        let timeout = timeout.min(self.lookout.every.unwrap_or(Duration::MAX));
         self.signals.wait_beside(&sources, Some(timeout))
     }
 

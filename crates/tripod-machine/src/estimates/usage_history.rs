@@ -104,6 +104,10 @@ impl UsageHistory {
         self.has_settled() && (has_long_settled || self.rested >= tuning::RESTED_AFTER)
     }
 
+    pub(crate) fn is_idle(&self) -> bool {
+        self.rested >= tuning::IDLE_AFTER
+    }
+
     /// Classifies the command as working, idle or lasting. `usual` is the normal duration of commands of its kind.
     pub(crate) fn activity(&self, usual: Option<Duration>) -> Activity {
         let ran = self.last.ran;
@@ -113,8 +117,7 @@ impl UsageHistory {
             Activity::Working
         } else if self.rested >= tuning::LASTING_AFTER {
             Activity::Lasting
-        } else if self.rested >= tuning::IDLE_AFTER || ran >= self.grew_until + tuning::CLAIM_LASTS
-        {
+        } else if self.is_idle() || ran >= self.grew_until + tuning::CLAIM_LASTS {
             Activity::Idle
         } else {
             Activity::Working

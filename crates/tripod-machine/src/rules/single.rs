@@ -50,6 +50,11 @@ impl Single {
         self.history.last.used_bytes > tuning::RERUN_FACTOR * self.killed_bytes
     }
 
+    /// Whether the command has hardly worked for a while.
+    pub fn is_idle(&self) -> bool {
+        self.history.is_idle()
+    }
+
     /// Decides whether the command of `own` continues, is paused or is killed.
     pub fn decide(&mut self, ledger: &LedgerView, own: &Entry) -> Verdict {
         if own.is_nested {

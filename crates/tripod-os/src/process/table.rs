@@ -121,6 +121,13 @@ impl Process {
     }
 }
 
+/// The ID that the kernel has last given to a process or thread of this namespace; `None` if it does not tell. While that
+/// ID stays the same, nothing has been started.
+pub fn newest_id() -> Option<i32> {
+    let text = kernel_file::read("/proc/loadavg").ok()?;
+    text.split_whitespace().nth(4)?.parse().ok().filter(|id| *id > 0)
+}
+
 fn hash_of_name(name: &[u8]) -> u64 {
     use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
     BuildHasherDefault::<DefaultHasher>::default().hash_one(name)

@@ -5,18 +5,20 @@ use std::time::{Duration, Instant};
 use tripod_machine::rules::jobs::Pausing;
 use tripod_machine::tuning::CLEAN_UP_TIME;
 use tripod_os::process::fate::{Fate, Witness};
-use tripod_os::process::open_files::{self, Access};
 use tripod_os::process::table;
 use tripod_os::process::tree::Tree;
 use tripod_os::signal::{self, SIGCONT, SIGKILL, SIGTERM};
 
 use super::family::Relative;
+use super::program::Role;
 use super::{JobSize, Jobs};
 
 #[derive(Debug, Default)]
 pub(super) struct Kills {
     /// The processes of a killed job that still hold their memory, and when they were killed.
     dying: Option<(Vec<i32>, Instant)>,
+    /// The build tool of the last recipe that was ended together with its job.
+    tool_of_cut_recipe: Option<i32>,
     /// The number of the job with the largest process, which the kernel would kill first, and that process.
     largest: Option<(u64, i32, Witness)>,
 }
@@ -31,28 +33,35 @@ impl Jobs {
         if !is_of_build || self.jobs.keys().map(bytes_of).sum::<u64>() < used_bytes / 2 {
             return None;
         }
-        let victims = self.recipe_of(job.head);
-        let pids = Vec::from_iter(victims.iter().map(|it| it.process.pid));
+        let recipe = self.recipe_of(job.head);
+        let first = recipe.map_or(job.head, |it| it.process.pid);
+        if let Some(cut) = recipe.filter(|it| first != job.head || it.program.role == Role::Shell) {
+            self.kills.tool_of_cut_recipe = Some(cut.process.parent());
+        }
+        // A parent comes before its children, so no shell can react to the end of the job.
+        let pids = Vec::from_iter(self.family.members(first).iter().map(|it| it.process.pid));
         // After SIGTERM, a job could exit with 0, and the build tool would keep its partial target for good.
         pids.iter().for_each(|pid| signal::send(*pid, SIGKILL));
         self.kills.dying = Some((pids, Instant::now()));
         self.note_kill(number)
     }
 
-    /// The processes to end for the job of `head`. If the job is writing a file, the shell of its recipe is among them,
-    /// because make removes a target only if a signal has ended that shell.
-    fn recipe_of(&self, head: i32) -> Vec<&Relative> {
-        let written = |it: &Relative| {
-            let files = open_files::of(it.process.pid).into_iter();
-            files.filter(|file| file.access != Access::Read).map(|file| file.path)
-        };
-        let members = self.family.members(head);
-        let tool = self.family.line(head).find(|it| it.is_tool());
-        let Some(tool) = tool.filter(|it| it.program.name.contains("make")) else { return members };
-        let logs = Vec::from_iter(written(tool));
-        let writes = members.iter().copied().flat_map(written).any(|path| !logs.contains(&path));
-        let recipe = self.family.line(head).take_while(|it| !it.is_tool()).last();
-        recipe.filter(|_| writes).map_or(members, |recipe| self.family.members(recipe.process.pid))
+    /// The process that a build tool has started to make the target of the job of `head`. It has to end with the job.
+    /// Otherwise it could go on to write a wrong target, which the next build would take for finished.
+    fn recipe_of(&self, head: i32) -> Option<&Relative> {
+        let line = self.family.line(head);
+        let mut with_parents = line.clone().zip(line.skip(1));
+        with_parents.find(|(_, parent)| parent.keeps_targets()).map(|(recipe, _)| recipe)
+    }
+
+    /// Whether a build goes on of which a recipe was cut short. Other recipes may be waiting for the rest of that one.
+    pub(crate) fn misses_recipe(&self) -> bool {
+        self.kills.tool_of_cut_recipe.is_some_and(|tool| self.family.get(tool).is_some())
+    }
+
+    /// Whether the process `pid` has just been ended by [`end_largest`](Self::end_largest).
+    pub(super) fn is_dying(&self, pid: i32) -> bool {
+        self.kills.dying.as_ref().is_some_and(|(pids, _)| pids.contains(&pid))
     }
 
     fn note_kill(&mut self, number: u64) -> Option<JobSize> {

@@ -76,6 +76,13 @@ impl Relative {
         matches!(self.program.role, Role::BuildTool { .. }) && !self.process.is_fork()
     }
 
+    /// Whether the process decides by the success of its children what its next run can skip. xargs does not, and drops
+    /// its remaining items if a signal ends a child.
+    pub(super) fn keeps_targets(&self) -> bool {
+        let is_script = self.program.role == Role::BuildScript && !self.process.is_fork();
+        is_script || (self.is_tool() && self.program.name != "xargs")
+    }
+
     fn writes_to(&self, reader: &Self) -> bool {
         self.pipes[1].is_some() && self.pipes[1] == reader.pipes[0]
     }

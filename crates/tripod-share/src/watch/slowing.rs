@@ -3,15 +3,38 @@
 use std::time::{Duration, Instant};
 
 use tripod_machine::rules::LedgerView;
+use tripod_os::process::table;
 
 use super::Watcher;
 use super::turn::{TURN_EVERY_MIN, TURN_WHILE_SHORT};
 
 /// How often the list of paused jobs is renewed for `tripod top`.
 const SHOW_EVERY: Duration = Duration::from_millis(200);
+
 /// The time in which new jobs can take a sixty-fourth of a budget, at 4 MiB in each millisecond.
 pub(super) fn time_for_burst(budget_bytes: u64) -> Duration {
     Duration::from_millis(budget_bytes / 64 / (4 << 20)).max(TURN_WHILE_SHORT)
+}
+
+/// Notices new processes between two turns, since any command may start a build at any time. That costs far less than a turn.
+#[derive(Debug, Default)]
+pub(super) struct Lookout {
+    /// The newest process ID before the last measurement.
+    newest_id: Option<i32>,
+    /// How often to look; `None` if the next turn comes soon enough.
+    pub(super) every: Option<Duration>,
+}
+
+impl Lookout {
+    /// Call this before the command is measured.
+    pub(super) fn begin_turn(&mut self) {
+        *self = Self { newest_id: table::newest_id(), every: None };
+    }
+
+    /// Whether a process may have been started since the last turn.
+    pub(super) fn sees_news(&self) -> bool {
+        self.every.is_some() && table::newest_id().is_none_or(|id| Some(id) != self.newest_id)
+    }
 }
 
 impl Watcher {
@@ -29,15 +52,17 @@ impl Watcher {
             let room = started.account.room(ledger, &entry, is_budget_given, swap_bytes);
             started.jobs.decide(room);
             started.account.job_lacks_bytes = started.jobs.lacking_bytes();
-            if started.jobs.may_start_jobs() || started.jobs.is_ending_job() {
-                let time = match started.jobs.is_starting() || started.jobs.is_ending_job() {
-                    true => time_for_burst(room.budget_bytes),
-                    false => time_for_burst(room.budget_bytes).max(TURN_EVERY_MIN),
-                };
+            let time = match started.jobs.is_starting() || started.jobs.is_ending_job() {
+                true => time_for_burst(room.budget_bytes),
+                false => time_for_burst(room.budget_bytes).max(TURN_EVERY_MIN),
+            };
+            if started.jobs.is_build() || started.jobs.is_ending_job() {
                 self.turn_due = self.turn_due.min(Instant::now() + time);
-                if time < TURN_EVERY_MIN {
-                    started.raise_own_priority();
-                }
+            } else {
+                self.lookout.every = Some(time);
+            }
+            if time < TURN_EVERY_MIN {
+                started.raise_own_priority();
             }
         } else {
             started.jobs.release();

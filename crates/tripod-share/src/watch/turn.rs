@@ -38,8 +38,9 @@ impl Watcher {
             self.renewed = Instant::now();
             self.groups.iter().for_each(CommandGroups::renew_limits);
         }
+        self.lookout.begin_turn();
         self.report();
-        if let Some(status) = self.enforce_limit() {
+        if let Some(status) = self.enforce_limit().or_else(|| self.end_stuck_build()) {
             return Some(status);
         }
         let turn = self.member.turn();
@@ -146,6 +147,17 @@ impl Watcher {
         started.kill_for_memory();
         self.invocation.notices.killed_at_limit(used_bytes, limit_bytes);
         Some(ExitStatus::Signal(SIGKILL))
+    }
+
+    /// Ends a build that stands still after one of its recipes was cut short, since it may be waiting for that recipe.
+    fn end_stuck_build(&mut self) -> Option<ExitStatus> {
+        let started = self.started.as_mut().filter(|it| it.jobs.misses_recipe())?;
+        started.account.is_idle().then(|| {
+            let used_bytes = started.tree.confirmed_bytes();
+            started.kill_for_memory();
+            self.invocation.notices.ended_stuck_build(used_bytes);
+            ExitStatus::Signal(SIGKILL)
+        })
     }
 
     /// Kills the command if it is about to take the last memory of the machine. Of a build, it kills the largest job.

@@ -3,11 +3,13 @@
 use std::fs;
 use std::os::unix::process::ExitStatusExt;
 
+use serde_json::Value;
+
 use super::{Caller, MIB, Machine, until_state};
 use crate::harness::{hog, send, stderr};
 
 /// A machine with a Makefile that makes `1.out` to `3.out` by `recipe`, in which `./hog` is a program.
-fn project(recipe: &str) -> Machine {
+pub(super) fn project(recipe: &str) -> Machine {
     let machine = Machine::new();
     let makefile = format!("SHELL = bash\nall test: 1.out 2.out 3.out\n%.out:\n\t@{recipe}\n");
     fs::write(machine.bench.path().join("Makefile"), makefile).unwrap();
@@ -16,7 +18,7 @@ fn project(recipe: &str) -> Machine {
 }
 
 /// Waits until the list shows a paused job, and returns its process.
-fn paused_job(machine: &Machine) -> u64 {
+pub(super) fn paused_job(machine: &Machine) -> u64 {
     let list = machine.until(|list| list.len() > 1 && list[1]["paused_jobs"][0].is_object());
     list[1]["paused_jobs"][0]["pid"].as_u64().unwrap()
 }
@@ -41,6 +43,9 @@ fn a_build_that_does_not_fit_is_slowed_and_says_so() {
             "{recipe}, {script}: {output:?}"
         );
         assert_eq!(machine.shell("cat ?.out"), "250\n".repeat(3));
+        let ended: Value = serde_json::from_str(&machine.shell("share ls --ended --json")).unwrap();
+        let peak_bytes = ended["memory_peak_bytes"].as_u64().unwrap();
+        assert!((250 * MIB..500 * MIB).contains(&peak_bytes), "{recipe}, {script}: {ended}");
     }
 }
 
@@ -74,15 +79,50 @@ fn a_paused_job_is_listed_and_continues_when_all_of_tripod_is_killed() {
     until_state(job, |state| state != Some('T'));
 }
 
-#[test]
-fn a_job_that_cannot_fit_is_ended_alone_and_its_target_removed() {
-    let machine = project("./hog 80 1000 > $@; true");
+/// Starts `script` on a machine whose memory is full, and waits until Tripod has killed the job `hog 80 1000`.
+fn kill_of_job(machine: &Machine, script: &str) -> Option<Caller> {
     machine.set_available(1);
-    let Some(mut caller) = machine.start_with_meminfo("", "make 2> /dev/null; echo $?") else {
+    let mut caller = machine.start_with_meminfo("", script)?;
+    assert_eq!(caller.expect("out_of_memory")["job"]["name"], "hog 80 1000");
+    Some(caller)
+}
+
+#[test]
+fn a_job_that_cannot_fit_is_ended_with_its_recipe_and_leaves_no_target() {
+    for recipe in [
+        "./hog 80 1000 > $@; true",
+        "./hog 80 1000; echo partial > $@",
+        "echo partial > $@; ./hog 80 1000; true",
+        "echo 1000 | xargs ./hog 80; echo partial > $@",
+    ] {
+        let machine = project(recipe);
+        let Some(mut caller) = kill_of_job(&machine, "make 2> /dev/null; echo $?") else { return };
+        assert_eq!(caller.line(), "2", "make reports the failure of {recipe}");
+        assert_eq!(caller.end().signal(), Some(libc::SIGKILL));
+        assert!(!has_target(&machine), "{recipe} has left its target");
+    }
+}
+
+#[test]
+fn xargs_goes_on_with_its_other_items_after_a_kill() {
+    let machine = project("");
+    let script =
+        "printf '%s\\n' '80 1000' '0 0' | xargs -L1 sh -c './hog $0 $1 || exit 1' 2> /dev/null";
+    let Some(mut caller) = kill_of_job(&machine, script) else { return };
+    assert_eq!(caller.line(), "0");
+    assert_eq!(caller.end().signal(), Some(libc::SIGKILL));
+}
+
+#[test]
+fn a_build_that_waits_for_the_rest_of_an_ended_recipe_is_ended_too() {
+    let machine = project(
+        "touch $@; if [ $@ = 1.out ]; then read line < pipe; else ./hog 80 1000; echo > pipe; fi",
+    );
+    machine.shell("mkfifo pipe");
+    let Some(mut caller) = kill_of_job(&machine, "make -j2 1.out 2.out 2> /dev/null") else {
         return;
     };
-    assert_eq!(caller.expect("out_of_memory")["job"]["name"], "hog 80 1000");
-    assert_eq!(caller.line(), "2", "make reports the failure");
+    caller.expect("out_of_memory");
     assert_eq!(caller.end().signal(), Some(libc::SIGKILL));
     assert!(!has_target(&machine));
 }
@@ -92,6 +132,16 @@ fn a_build_beyond_its_limit_leaves_no_half_written_target() {
     let machine = project("./hog 80 1000 > $@");
     assert_eq!(machine.run("--max-mem 50M", "make").status.signal(), Some(libc::SIGKILL));
     assert!(!has_target(&machine));
+}
+
+#[test]
+fn a_build_tool_starts_no_more_jobs_while_four_wait() {
+    let machine = project("exec ./hog 300 1000");
+    let mut caller = machine.start("-j 40", "echo $$; exec make -j40 $(seq -f %g.out 40)");
+    let make = caller.line().parse().unwrap();
+    until_state(make, |state| state == Some('T'));
+    send("-TERM", caller.pid());
+    assert_eq!(caller.end().signal(), Some(libc::SIGTERM), "the stopped tool still obeys signals");
 }
 
 #[test]

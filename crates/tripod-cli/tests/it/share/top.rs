@@ -28,6 +28,18 @@ fn top_follows_the_commands_of_share_and_map_without_a_server() {
 }
 
 #[test]
+fn top_shows_the_paused_jobs_of_a_build() {
+    let machine = super::builds::project("./hog 300 1000");
+    let _build = machine.start("", "make -j2 1.out 2.out");
+    super::builds::paused_job(&machine);
+    let terminal = Terminal::new();
+    let mut top = terminal.run(&line(&machine, "stty rows 24 cols 200; exec $TRIPOD top"));
+    terminal.read_until("job:");
+    terminal.type_in("q");
+    assert!(within_deadline(move || top.wait()).unwrap().success());
+}
+
+#[test]
 fn top_fails_without_anything_to_show_or_without_the_named_server() {
     let machine = Machine::new();
     let exit_code = |script| {
