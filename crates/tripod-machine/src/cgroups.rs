@@ -19,7 +19,7 @@ pub fn create(member: &mut Member, limit_bytes: Option<u64>) -> Option<CommandGr
     let created =
         member.viewer().settings().uses_cgroups.then(|| CommandGroups::create(limit_bytes))?;
     let groups = created.inspect_err(|why| tracing::debug!(%why, "measuring by /proc")).ok()?;
-    member.watch_stalls(groups.directory());
+    member.watch_group(groups.directory());
     Some(groups)
 }
 

@@ -77,8 +77,14 @@ impl Memory {
         }
     }
 
-    /// Also watches the memory stalls of the control group (version 2) in `directory`.
+    /// Follows the commands of this process into the control group (version 2) in `directory`. If they have left a limited
+    /// group for that, their memory counts against a copy of the limit from now on.
     pub fn watch(&mut self, directory: &Path) {
+        if self.tightest.is_some() {
+            let is_new = |new: &Cgroup| self.groups.iter().all(|it| it.directory != new.directory);
+            let entered = Vec::from_iter(Self::find().groups.into_iter().filter(is_new));
+            self.groups.extend(entered);
+        }
         self.watched.push(Cgroup { version: Version::V2, directory: directory.to_owned() });
     }
 

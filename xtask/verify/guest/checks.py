@@ -120,6 +120,11 @@ class Places(unittest.TestCase):
         self.assertIn(f"{200 * MIB} 2\n", output := terminal(script, "MemoryMax=200M"))
         self.assertIn("gone", output)
 
+    def test_a_build_keeps_to_the_limit_of_the_terminal_that_it_has_left(self):
+        script = "seq 4 | tripod share -- xargs -P 4 -I{} allocate steps 140 1; echo ended with $?"
+        output = terminal(script, "MemoryMax=330M", "MemorySwapMax=0")
+        self.assertRegex(output, r"slowed the build to fit into 2\d\d MiB.*\nended with 0")
+
     def test_commands_run_while_the_manager_does_not_answer(self):
         script = "manager=$(pgrep -u ann -x systemd); kill -STOP $manager; timeout -s KILL 60 bash -c '{}'; kill -CONT $manager"
         for caller in login, terminal:

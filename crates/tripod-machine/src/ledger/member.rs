@@ -56,9 +56,8 @@ impl Member {
         &self.viewer
     }
 
-    /// Also watches the memory stalls of the control group in `directory`, and treats them as stalls of the whole
-    /// machine.
-    pub fn watch_stalls(&mut self, directory: &std::path::Path) {
+    /// Follows the commands into the control group in `directory`. Its memory stalls count as those of the whole machine.
+    pub fn watch_group(&mut self, directory: &std::path::Path) {
         self.viewer.memory.watch(directory);
     }
 
