@@ -20,6 +20,7 @@ pub mod cgroup;
 pub mod daemons;
 pub mod delegation;
 pub mod descriptor_table;
+pub mod doom;
 pub mod ending;
 pub mod fate;
 #[cfg(target_os = "freebsd")]

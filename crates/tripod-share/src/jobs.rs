@@ -90,8 +90,7 @@ impl Jobs {
             Vec::from_iter(heads.iter().filter_map(|pid| Some(self.family.get(*pid)?.number)));
         for (number, job) in Vec::from_iter(self.jobs.extract_if(.., |it, _| !numbers.contains(it)))
         {
-            let was_ended = was_signalled || self.is_dying(job.head);
-            let is_complete = !was_ended && self.family.get(job.head).is_none();
+            let is_complete = !was_signalled && self.family.get(job.head).is_none();
             self.close(number, job, is_complete);
         }
         if self.has_tool() || heads.len() > 1 {
@@ -133,6 +132,7 @@ impl Jobs {
         let features = self.learned.features(&relative.program.name, fingerprint);
         let given_bytes = self.family.nested_call(head).and_then(|call| call.given_bytes);
         self.accounts.add(number, features, self.family.pausing(head), given_bytes);
+        self.accounts[number].is_awaited = self.family.is_awaited_by_compiler(head);
         let title = relative.program.title();
         self.jobs.insert(number, Job { head, title, was_paused: false, was_killed: false });
     }

@@ -259,10 +259,12 @@ impl Watcher {
     /// Reaps all ended children, and returns how the command has ended if it is one of them.
     fn reap(&mut self) -> Option<ExitStatus> {
         while let Some((pid, event)) = reaper::next_event() {
-            let Some(started) = self.started.as_mut().filter(|started| started.pid == pid) else {
-                continue;
-            };
+            let Some(started) = &mut self.started else { continue };
             match event {
+                ChildEvent::Stopped { signal } if pid != started.pid => {
+                    started.jobs.note_stop(pid, signal);
+                }
+                _ if pid != started.pid => {}
                 ChildEvent::Stopped { signal: SIGSTOP } if started.is_first_held() => {}
                 ChildEvent::Stopped { signal } => {
                     // If the command was stopped before, it has run since, as after `bg`. The kernel has then replaced

@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tripod_model::Priority;
+
 use super::accounts::{Accounts, Request, RunLimits, Stage};
 use super::bank::{Bound, Pool, Scope, Verdict};
 use crate::estimates::{Activity, Estimate, Features, Observation, Peak, Peaks, Prior};
@@ -47,6 +49,8 @@ pub struct JobAccount {
     pub pausing: Pausing,
     pub is_paused: bool,
     pub holds_wanted_lock: bool,
+    /// Whether a larger piece of work holds memory until this job has ended. Such a job goes first.
+    pub is_awaited: bool,
     pub used_bytes: u64,
     pub peak_bytes: u64,
     pub expected_bytes: u64,
@@ -82,6 +86,7 @@ impl JobAccounts {
             pausing,
             is_paused: false,
             holds_wanted_lock: false,
+            is_awaited: false,
             used_bytes: 0,
             peak_bytes: 0,
             expected_bytes: 0,
@@ -216,6 +221,8 @@ impl JobAccounts {
             let account = &mut self.accounts[*number];
             let is_waiting = account.stage == Stage::Waiting;
             account.holds_wanted_lock = job.holds_wanted_lock;
+            account.request.priority =
+                if job.is_awaited { Priority::High } else { Priority::Normal };
             account.request.prior = job.cautious_prior(is_waiting, room.budget_bytes);
             account.request.may_pause = match job.pausing {
                 Pausing::Early => true,

@@ -5,26 +5,27 @@ use std::time::{Duration, Instant};
 use tripod_machine::rules::jobs::Pausing;
 use tripod_machine::tuning::CLEAN_UP_TIME;
 use tripod_os::process::fate::{Fate, Witness};
-use tripod_os::process::table;
 use tripod_os::process::tree::Tree;
+use tripod_os::process::{doom, table};
 use tripod_os::signal::{self, SIGCONT, SIGKILL, SIGTERM};
 
 use super::family::Relative;
-use super::program::Role;
 use super::{JobSize, Jobs};
 
 #[derive(Debug, Default)]
 pub(super) struct Kills {
     /// The processes of a killed job that still hold their memory, and when they were killed.
     dying: Option<(Vec<i32>, Instant)>,
-    /// The build tool of the last recipe that was ended together with its job.
-    tool_of_cut_recipe: Option<i32>,
+    /// The recipes that have lost a process, and are [doomed](doom) to fail.
+    doomed: Vec<i32>,
     /// The number of the job with the largest process, which the kernel would kill first, and that process.
     largest: Option<(u64, i32, Witness)>,
 }
 
 impl Jobs {
     /// Ends the largest job, if it is part of a build whose jobs hold most of the command's `used_bytes`.
+    ///
+    /// Like the kernel, it kills only the job's largest process, so that the rest of the recipe can clean up.
     pub(crate) fn end_largest(&mut self, used_bytes: u64) -> Option<JobSize> {
         let bytes_of = |number: &u64| self.accounts[*number].used_bytes;
         let (&number, job) = self.jobs.iter().max_by_key(|(number, _)| bytes_of(number))?;
@@ -33,35 +34,42 @@ impl Jobs {
         if !is_of_build || self.jobs.keys().map(bytes_of).sum::<u64>() < used_bytes / 2 {
             return None;
         }
-        let recipe = self.recipe_of(job.head);
-        let first = recipe.map_or(job.head, |it| it.process.pid);
-        if let Some(cut) = recipe.filter(|it| first != job.head || it.program.role == Role::Shell) {
-            self.kills.tool_of_cut_recipe = Some(cut.process.parent());
+        let members = self.family.members(job.head);
+        let victim = members.into_iter().max_by_key(|it| it.own_bytes)?.process.pid;
+        if let Some((recipe, tool)) = self.recipe_of(victim) {
+            if tool.ignores_failure_of(recipe) {
+                return None;
+            }
+            let recipe = recipe.process.pid;
+            if recipe != victim && !self.kills.doomed.contains(&recipe) {
+                doom::begin(recipe);
+                self.kills.doomed.push(recipe);
+            }
         }
-        // A parent comes before its children, so no shell can react to the end of the job.
-        let pids = Vec::from_iter(self.family.members(first).iter().map(|it| it.process.pid));
-        // After SIGTERM, a job could exit with 0, and the build tool would keep its partial target for good.
+        let pids = Vec::from_iter(self.family.members(victim).iter().map(|it| it.process.pid));
+        // After SIGTERM, a job could exit with 0.
         pids.iter().for_each(|pid| signal::send(*pid, SIGKILL));
         self.kills.dying = Some((pids, Instant::now()));
         self.note_kill(number)
     }
 
-    /// The process that a build tool has started to make the target of the job of `head`. It has to end with the job.
-    /// Otherwise it could go on to write a wrong target, which the next build would take for finished.
-    fn recipe_of(&self, head: i32) -> Option<&Relative> {
-        let line = self.family.line(head);
-        let mut with_parents = line.clone().zip(line.skip(1));
-        with_parents.find(|(_, parent)| parent.keeps_targets()).map(|(recipe, _)| recipe)
+    /// The *recipe* of `pid`, and its build tool. A recipe is the process that the tool has started to make a target. It must
+    /// not succeed after a kill, or the next build would take a wrong target for finished.
+    fn recipe_of(&self, pid: i32) -> Option<(&Relative, &Relative)> {
+        let line = self.family.line(pid);
+        line.clone().zip(line.skip(1)).find(|(_, parent)| parent.keeps_targets())
     }
 
-    /// Whether a build goes on of which a recipe was cut short. Other recipes may be waiting for the rest of that one.
-    pub(crate) fn misses_recipe(&self) -> bool {
-        self.kills.tool_of_cut_recipe.is_some_and(|tool| self.family.get(tool).is_some())
+    /// Whether a recipe that has lost a process is still running.
+    pub(crate) fn has_doomed_recipe(&self) -> bool {
+        !self.kills.doomed.is_empty()
     }
 
-    /// Whether the process `pid` has just been ended by [`end_largest`](Self::end_largest).
-    pub(super) fn is_dying(&self, pid: i32) -> bool {
-        self.kills.dying.as_ref().is_some_and(|(pids, _)| pids.contains(&pid))
+    /// Takes the news that `signal` has stopped `pid`, which is not the command's first process.
+    pub(crate) fn note_stop(&self, pid: i32, signal: i32) {
+        if self.kills.doomed.contains(&pid) {
+            doom::follow(pid, signal);
+        }
     }
 
     fn note_kill(&mut self, number: u64) -> Option<JobSize> {
@@ -81,6 +89,7 @@ impl Jobs {
             pids.iter().all(|pid| self.family.get(*pid).is_none())
                 || killed.elapsed() > CLEAN_UP_TIME
         });
+        self.kills.doomed.retain(|pid| table::is_alive(*pid));
         let living =
             self.jobs.iter().filter(|(_, job)| !job.was_killed && self.learned.is_loaded());
         let members = living.flat_map(|(number, job)| {

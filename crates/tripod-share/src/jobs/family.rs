@@ -83,6 +83,12 @@ impl Relative {
         is_script || (self.is_tool() && self.program.name != "xargs")
     }
 
+    /// Whether this build tool would go on with whatever `child` has printed before a kill, as make does for `$(shell)`.
+    pub(super) fn ignores_failure_of(&self, child: &Self) -> bool {
+        let is_captured = child.pipes[1].is_some() && child.pipes[1] != self.pipes[1];
+        is_captured && self.program.name.ends_with("make")
+    }
+
     fn writes_to(&self, reader: &Self) -> bool {
         self.pipes[1].is_some() && self.pipes[1] == reader.pipes[0]
     }
@@ -181,6 +187,11 @@ impl Family {
     pub(super) fn nested_call(&self, pid: i32) -> Option<NestedCall> {
         let mut calls = self.line(pid).map(|it| it.nested);
         calls.next()?.filter(|call| calls.next().is_some_and(|above| above != Some(*call)))
+    }
+
+    /// Whether a compiler or linker holds memory until the job of `head` has ended, as in link-time optimisation.
+    pub(super) fn is_awaited_by_compiler(&self, head: i32) -> bool {
+        self.line(head).skip(1).any(|it| it.was_large && it.program.role == Role::Compiler)
     }
 
     fn has_large_descendant(&self, pid: i32) -> bool {

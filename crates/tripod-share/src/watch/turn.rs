@@ -149,9 +149,9 @@ impl Watcher {
         Some(ExitStatus::Signal(SIGKILL))
     }
 
-    /// Ends a build that stands still after one of its recipes was cut short, since it may be waiting for that recipe.
+    /// Ends a build that stands still while a recipe waits for its killed process, as a pool of workers may for ever.
     fn end_stuck_build(&mut self) -> Option<ExitStatus> {
-        let started = self.started.as_mut().filter(|it| it.jobs.misses_recipe())?;
+        let started = self.started.as_mut().filter(|it| it.jobs.has_doomed_recipe())?;
         started.account.is_idle().then(|| {
             let used_bytes = started.tree.confirmed_bytes();
             started.kill_for_memory();

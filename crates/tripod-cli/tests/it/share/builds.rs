@@ -88,7 +88,7 @@ fn kill_of_job(machine: &Machine, script: &str) -> Option<Caller> {
 }
 
 #[test]
-fn a_job_that_cannot_fit_is_ended_with_its_recipe_and_leaves_no_target() {
+fn a_job_that_cannot_fit_is_ended_alone_and_its_recipe_fails_without_a_target() {
     for recipe in [
         "./hog 80 1000 > $@; true",
         "./hog 80 1000; echo partial > $@",
@@ -114,14 +114,32 @@ fn xargs_goes_on_with_its_other_items_after_a_kill() {
 }
 
 #[test]
-fn a_build_that_waits_for_the_rest_of_an_ended_recipe_is_ended_too() {
-    let machine = project(
-        "touch $@; if [ $@ = 1.out ]; then read line < pipe; else ./hog 80 1000; echo > pipe; fi",
-    );
-    machine.shell("mkfifo pipe");
-    let Some(mut caller) = kill_of_job(&machine, "make -j2 1.out 2.out 2> /dev/null") else {
-        return;
-    };
+fn the_recipe_of_a_killed_job_cleans_up_even_after_a_pause() {
+    for recipe in [
+        "trap 'rm lock' EXIT; touch lock; ./hog 80 1000 > $@; true",
+        "touch lock; ./hog 80 1000 > $@ || { rm lock; exit 1; }",
+        "touch lock; ./hog 80 1000 > $@; (kill -STOP $$$$; kill -CONT $$$$); rm lock",
+    ] {
+        let machine = project(recipe);
+        let Some(mut caller) = kill_of_job(&machine, "make 2> /dev/null") else { return };
+        assert_eq!(caller.end().signal(), Some(libc::SIGKILL));
+        assert!(!has_target(&machine) && !machine.bench.path().join("lock").exists(), "{recipe}");
+    }
+}
+
+#[test]
+fn make_writes_no_target_from_the_output_of_a_killed_shell_function() {
+    let machine = project("echo '$(shell ./hog 80 1000)' > $@");
+    machine.set_available(1);
+    let Some(mut caller) = machine.start_with_meminfo("", "make 2> /dev/null") else { return };
+    assert_eq!(caller.end().signal(), Some(libc::SIGKILL));
+    assert!(!has_target(&machine));
+}
+
+#[test]
+fn a_recipe_that_waits_for_ever_for_its_killed_job_is_ended_too() {
+    let machine = project("mkfifo pipe; (./hog 80 1000 && echo > pipe) & cat pipe > $@");
+    let Some(mut caller) = kill_of_job(&machine, "make 2> /dev/null") else { return };
     caller.expect("out_of_memory");
     assert_eq!(caller.end().signal(), Some(libc::SIGKILL));
     assert!(!has_target(&machine));

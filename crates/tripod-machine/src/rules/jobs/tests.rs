@@ -66,3 +66,22 @@ fn a_job_with_timeouts_is_paused_only_instead_of_a_kill() {
         assert_eq!([0, 1, 2].map(|number| rule[number].is_paused), [false, is_kill_near, false]);
     }
 }
+
+#[test]
+fn a_job_that_a_linker_waits_for_starts_before_older_jobs() {
+    let mut rule = JobAccounts::default();
+    for number in 0..2 {
+        rule.add(number, Features::default(), Pausing::Early, Some(200 * MIB));
+        rule.observe(number, Duration::ZERO, Observation::of_size(Duration::ZERO, MIB));
+    }
+    rule[1].is_awaited = true;
+    let [budget_bytes, used_bytes, spare_bytes] = [400, 100, 330].map(|mib| mib * MIB);
+    rule.decide(JobRoom {
+        budget_bytes,
+        used_bytes,
+        spare_bytes,
+        is_kill_near: false,
+        processors: 2,
+    });
+    assert_eq!([0, 1].map(|number| rule[number].is_paused), [true, false]);
+}

@@ -1,0 +1,71 @@
+//! Lets a process run to its end, and then kills it in place of its exit.
+//!
+//! A shell that has lost a program for memory should still clean up, by `trap` or `||`. But make removes a half-written
+//! target only if a signal has ended the shell. So this process traces the system calls of the shell (ptrace(2)), and sends
+//! SIGKILL when the shell is about to exit. If this process dies, the shell just goes on.
+
+/// Begins to trace `pid`, which need not be a child. Pass each of its stops to [`follow`], from the same thread. Does
+/// nothing outside Linux, or if the system refuses.
+pub fn begin(pid: i32) {
+    on_linux!(return linux::begin(pid));
+    let _ = pid;
+}
+
+/// Continues a traced process that `signal` has stopped, or kills it if it is about to exit.
+pub fn follow(pid: i32, signal: i32) {
+    on_linux!(return linux::follow(pid, signal));
+    let _ = (pid, signal);
+}
+
+#[cfg(all(target_os = "linux", not(miri)))]
+mod linux {
+    #![allow(unsafe_code, reason = "ptrace is not offered by a safe crate")]
+
+    use libc::{SIGKILL, SIGTRAP, c_long};
+
+    use crate::kernel_file;
+
+    /// The signal of a stop at a system call, with `PTRACE_O_TRACESYSGOOD`.
+    const AT_SYSTEM_CALL: i32 = SIGTRAP | 0x80;
+    /// The event of a stop by `PTRACE_INTERRUPT`, or by a signal that stops the whole process.
+    const EVENT_STOP: i32 = 128;
+
+    pub(super) fn begin(pid: i32) {
+        if request(libc::PTRACE_SEIZE, pid, libc::PTRACE_O_TRACESYSGOOD) {
+            request(libc::PTRACE_INTERRUPT, pid, 0);
+        }
+    }
+
+    pub(super) fn follow(pid: i32, signal: i32) {
+        match signal {
+            AT_SYSTEM_CALL if is_exiting(pid) => return crate::signal::send(pid, SIGKILL),
+            AT_SYSTEM_CALL => request(libc::PTRACE_SYSCALL, pid, 0),
+            // The process was about to get this signal.
+            _ if !is_event_stop(pid) => request(libc::PTRACE_SYSCALL, pid, signal),
+            SIGTRAP => request(libc::PTRACE_SYSCALL, pid, 0),
+            // The process stays stopped until it gets SIGCONT.
+            _ => request(libc::PTRACE_LISTEN, pid, 0),
+        };
+    }
+
+    fn is_exiting(pid: i32) -> bool {
+        let call = kernel_file::read(format!("/proc/{pid}/syscall")).unwrap_or_default();
+        call.split(' ').next().and_then(|number| number.parse().ok()) == Some(libc::SYS_exit_group)
+    }
+
+    fn is_event_stop(pid: i32) -> bool {
+        // SAFETY: all zeroes is a valid value of this plain C struct.
+        let mut info: libc::siginfo_t = unsafe { std::mem::zeroed() };
+        // SAFETY: the request writes one `siginfo_t`, and `info` is valid for that during the call.
+        let failed = unsafe { libc::ptrace(libc::PTRACE_GETSIGINFO, pid, 0_usize, &raw mut info) };
+        failed != 0 || info.si_code >> 8 == EVENT_STOP
+    }
+
+    /// Makes a request whose only argument is the number `data`. The C libraries differ in the type of a request.
+    fn request(kind: impl Into<i64>, pid: i32, data: i32) -> bool {
+        let [kind, pid, address, data] =
+            [kind.into(), pid.into(), 0, data.into()].map(|number| number as c_long);
+        // SAFETY: the requests of this module take and return only numbers.
+        unsafe { libc::syscall(libc::SYS_ptrace, kind, pid, address, data) == 0 }
+    }
+}
