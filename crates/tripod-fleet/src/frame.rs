@@ -342,11 +342,13 @@ pub struct Ended {
     pub times_us: [u64; 3],
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<Paused>,
-    /// These two are as in [`Finished`](tripod_runner::command::Finished).
+    /// These three are as in [`Finished`](tripod_runner::command::Finished).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partial_files: Option<tripod_runner::partial_files::PartialFiles>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub obstacle: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub heap_advice: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

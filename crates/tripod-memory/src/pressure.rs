@@ -134,6 +134,6 @@ pub struct Readings {
     /// there is no limit.
     pub cgroup_limit_bytes: Option<u64>,
     /// Used bytes of the cgroup to which `cgroup_limit_bytes` belongs, or of the process's own cgroup if there is no
-    /// limit. Inactive file pages are not included, because the kernel drops them first.
+    /// limit. Cached files are not included, because the kernel drops them on demand.
     pub cgroup_used_bytes: Option<u64>,
 }

@@ -1,8 +1,8 @@
 //! Locks on single bytes of a file. The bytes may lie beyond the end of the file.
 //!
 //! The locks belong to the open file description (fcntl(2)). A forked process shares them, and the kernel releases them
-//! when the last process that shares them has ended. FreeBSD lacks such locks, so there each lock is a file. No call in
-//! this module waits.
+//! when the last process that shares them has ended. FreeBSD and older releases of gVisor lack such locks, so there each
+//! lock is a file. No call in this module waits.
 
 use std::fs::File;
 use std::io;
@@ -27,18 +27,22 @@ enum Kind {
 }
 
 /// The fcntl command for locks that belong to an open file description, if the system has such locks.
-fn description_lock_command() -> Option<libc::c_int> {
-    cfg_select! {
+fn description_lock_command(file: &File) -> Option<libc::c_int> {
+    let command: Option<libc::c_int> = cfg_select! {
         target_os = "freebsd" => None,
         _ => (cfg!(target_os = "macos") || !crate::portable::is_selected()).then_some(libc::F_OFD_SETLK),
-    }
+    };
+    // No lock is held yet, so releasing one changes nothing.
+    let try_out = |command: &libc::c_int| set(file, *command, libc::F_UNLCK as _, 0, 1);
+    command
+        .filter(|it| !try_out(it).is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput))
 }
 
 impl ByteLocks {
     /// Wraps `file`. On a system that needs a file for each lock, the lock files are in `folder`, and their names begin
     /// with `prefix`.
     pub fn new(file: File, folder: &File, prefix: &'static str) -> io::Result<Self> {
-        let kind = match description_lock_command() {
+        let kind = match description_lock_command(&file) {
             Some(command) => Kind::Ranges(command),
             None => Kind::Files(LockFiles::new(folder.try_clone()?, prefix)),
         };
@@ -48,7 +52,7 @@ impl ByteLocks {
     /// Wraps `file` for a process that opens it only once and shares no locks with a fork. These locks need no extra
     /// descriptors on any system.
     pub fn of_process(file: File) -> Self {
-        Self { file, kind: Kind::Ranges(description_lock_command().unwrap_or(libc::F_SETLK)) }
+        Self { kind: Kind::Ranges(description_lock_command(&file).unwrap_or(libc::F_SETLK)), file }
     }
 
     pub fn file(&self) -> &File {

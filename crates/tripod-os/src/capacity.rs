@@ -7,6 +7,7 @@ use std::path::Path;
 use rustix::process::{Resource, geteuid, getrlimit};
 
 use crate::cgroup::{Cgroup, CgroupPath, Limits, Psi, RUN_PREFIX, Version};
+use crate::headroom::MachineMemory;
 use crate::kernel_file;
 
 /// The default budget, as a share of the available memory. The rest is for the page cache and for
@@ -27,12 +28,24 @@ pub fn available_memory_bytes() -> Option<u64> {
     Memory::find().available_bytes()
 }
 
-/// The available memory of the machine, without the limits of control groups.
-pub fn machine_available_bytes() -> Option<u64> {
-    if crate::portable::is_selected() {
-        return Some(unused_bytes(&memory_by_sysinfo()?));
+/// The memory of the machine, without the limits of control groups. `None` if unknown.
+pub fn machine() -> Option<MachineMemory> {
+    if !crate::portable::is_selected() {
+        return MachineMemory::read(Path::new("/"));
     }
-    kernel_file::kibibytes(&kernel_file::read("/proc/meminfo").ok()?, "MemAvailable:")
+    let system = memory_by_sysinfo()?;
+    let free_swap_bytes = if cfg!(target_os = "macos") {
+        // macOS adds swap until the disk is full. Assume that swap can grow to the size of the memory.
+        system.total_memory().saturating_sub(system.used_swap())
+    } else {
+        system.free_swap()
+    };
+    Some(MachineMemory {
+        total_bytes: system.total_memory(),
+        available_bytes: unused_bytes(&system),
+        free_swap_bytes,
+        shared_bytes: 0,
+    })
 }
 
 /// The default budget for a machine with `available_bytes` of available memory.
@@ -85,26 +98,22 @@ impl Memory {
             let entered = Vec::from_iter(Self::find().groups.into_iter().filter(is_new));
             self.groups.extend(entered);
         }
-        self.watched.push(Cgroup { version: Version::V2, directory: directory.to_owned() });
+        let directory = directory.to_owned();
+        self.watched.push(Cgroup { version: Version::V2, directory, hides_ancestors: false });
     }
 
-    /// The directory of the control group with the lowest limit, and that limit.
-    pub fn tightest_limit(&self) -> Option<(&Path, u64)> {
-        let limits = self
-            .groups
-            .iter()
-            .filter_map(|group| Some((&*group.directory, limits(group).lowest_bytes()?)));
+    /// The control group with the lowest limit, and that limit.
+    pub fn tightest_limit(&self) -> Option<(&Cgroup, u64)> {
+        let limits =
+            self.groups.iter().filter_map(|group| Some((group, limits(group).lowest_bytes()?)));
         limits.min_by_key(|(_, bytes)| *bytes)
     }
 
-    /// The free swap space that this process may use, within the limits of its control groups (version 2).
+    /// The free swap space that this process may use, within the limits of its control groups.
     pub fn free_swap_bytes(&self) -> u64 {
-        // In version 1, several settings can bar a group from swap, so none is counted on.
-        let is_barred = self.groups.iter().any(|group| group.version == Version::V1);
-        if is_barred {
-            0
-        } else {
-            self.groups.iter().filter_map(Cgroup::free_swap_bytes).fold(free_swap_bytes(), u64::min)
+        match free_swap_bytes() {
+            0 => 0,
+            bytes => self.groups.iter().filter_map(Cgroup::free_swap_bytes).fold(bytes, u64::min),
         }
     }
 
@@ -123,9 +132,16 @@ impl Memory {
     /// The memory in bytes that is available now without swapping: the machine's available memory, or less if a control
     /// group of this process has less left. `None` if unknown.
     pub fn available_bytes(&self) -> Option<u64> {
-        let machine = machine_available_bytes()?;
+        let machine = machine()?.available_bytes;
         Some(self.groups.iter().filter_map(free_bytes).fold(machine, u64::min))
     }
+}
+
+/// Whether a control group that this process cannot see may limit its memory. Version 2 does not tell such a limit.
+pub fn may_have_unseen_limit() -> bool {
+    let paths = CgroupPath::own();
+    let is_hidden = |group: Cgroup| group.version == Version::V2 && group.hides_ancestors;
+    paths.first().is_some_and(|path| path.levels().any(is_hidden))
 }
 
 /// The memory in bytes that this process can still allocate: the available memory, or less under `ulimit -v` or
@@ -139,48 +155,9 @@ pub fn own_memory_bytes() -> Option<u64> {
     Some(available_memory_bytes()?.min(left.unwrap_or(u64::MAX)))
 }
 
-/// The total memory of a machine, and the reserves that do not count as available memory.
-#[derive(Debug, Default, Clone, Copy)]
-pub struct Machine {
-    pub total_bytes: u64,
-    pub free_swap_bytes: u64,
-    /// The cache of ZFS, which shrinks on demand but does not count as available on Linux.
-    pub hidden_cache_bytes: u64,
-}
-
-impl Machine {
-    pub fn read() -> Option<Self> {
-        let total_bytes = if crate::portable::is_selected() {
-            memory_by_sysinfo()?.total_memory()
-        } else {
-            kernel_file::kibibytes(&kernel_file::read("/proc/meminfo").ok()?, "MemTotal:")?
-        };
-        let free_swap_bytes = if cfg!(target_os = "macos") {
-            // macOS adds swap until the disk is full. Assume that swap can grow to the size of the memory.
-            total_bytes.saturating_sub(memory_by_sysinfo()?.used_swap())
-        } else {
-            free_swap_bytes()
-        };
-        Some(Self {
-            total_bytes,
-            free_swap_bytes,
-            hidden_cache_bytes: crate::headroom::zfs_cache_bytes(Path::new("/")),
-        })
-    }
-
-    /// The memory that programs can still get from swap and the ZFS cache once the available memory is used up.
-    pub fn spare_bytes(self) -> u64 {
-        self.free_swap_bytes.saturating_add(self.hidden_cache_bytes)
-    }
-}
-
 /// The swap space that is not in use; 0 if there is none.
 pub fn free_swap_bytes() -> u64 {
-    if crate::portable::is_selected() {
-        return memory_by_sysinfo().map_or(0, |system| system.free_swap());
-    }
-    kernel_file::kibibytes(&kernel_file::read("/proc/meminfo").unwrap_or_default(), "SwapFree:")
-        .unwrap_or(0)
+    machine().map_or(0, |machine| machine.free_swap_bytes)
 }
 
 fn memory_by_sysinfo() -> Option<sysinfo::System> {
@@ -228,7 +205,7 @@ fn tightest(path: &CgroupPath) -> Option<(u64, u64)> {
 fn free_bytes(group: &Cgroup) -> Option<u64> {
     let Limits { hard_bytes, soft_bytes } = limits(group);
     hard_bytes.or(soft_bytes)?;
-    let used_bytes = group.charged_bytes()?.saturating_sub(group.caches().all_bytes);
+    let used_bytes = group.needed_bytes(Path::new("/"))?;
     let free = hard_bytes.map(|limit| limit.saturating_sub(used_bytes));
     // A group can stay above its soft limit for long and still run.
     let soft_free = soft_bytes.map(|limit| limit.saturating_sub(used_bytes).max(limit / 10));
@@ -306,8 +283,5 @@ mod tests {
     fn available_memory_is_reported() {
         assert!(available_memory_bytes().expect("Linux tells") > 1 << 20);
         assert!(own_memory_bytes().expect("Linux tells") > 1 << 20);
-        let meminfo_available_bytes = |text| kernel_file::kibibytes(text, "MemAvailable:");
-        assert_eq!(meminfo_available_bytes("MemFree: 1 kB\nMemAvailable:   2 kB\n"), Some(2048));
-        assert_eq!(meminfo_available_bytes("MemFree: 1 kB\n"), None);
     }
 }

@@ -10,6 +10,7 @@
 use std::path::{Component, Path, PathBuf};
 
 use crate::kernel_file;
+use crate::mounts::{self, Mount};
 pub use pressure::Psi;
 
 mod pressure;
@@ -17,6 +18,9 @@ mod pressure;
 /// The prefix of the name of a run's control group. The process ID of the run follows it.
 #[cfg(feature = "program")]
 pub(crate) const RUN_PREFIX: &str = "tripod-run-";
+
+/// Version 1 expresses "no limit" as the highest multiple of the page size, and pages may have 64 KiB.
+const UNLIMITED: u64 = i64::MAX as u64 & !0xffff;
 
 /// The cgroup version, which determines the files of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,6 +44,8 @@ pub struct CgroupPath {
 pub struct Cgroup {
     pub(crate) version: Version,
     pub directory: PathBuf,
+    /// Whether the group has ancestors that the mount does not show, as in most containers.
+    pub hides_ancestors: bool,
 }
 
 /// The memory limits of a group; `None` for no limit.
@@ -50,15 +56,6 @@ pub struct Limits {
     pub soft_bytes: Option<u64>,
 }
 
-/// The caches of a group, which the kernel can drop.
-#[derive(Clone, Copy, Debug)]
-pub struct Caches {
-    /// Pages of files that were not used recently.
-    pub inactive_bytes: u64,
-    /// All caches that /proc/meminfo would count as available. They can fill most of a group that has read many files.
-    pub all_bytes: u64,
-}
-
 /// The names of this process's control groups, one line for each hierarchy. They change when the process is moved.
 pub fn own_names(root: &Path) -> Option<String> {
     kernel_file::read(root.join("proc/self/cgroup")).ok()
@@ -67,12 +64,7 @@ pub fn own_names(root: &Path) -> Option<String> {
 impl CgroupPath {
     /// The possible locations of the group of this process.
     pub fn own() -> Vec<Self> {
-        // A run calls this five times at its start, and the list of mounts is slow to read, so the list is cached.
-        static MOUNTS: std::sync::OnceLock<String> = std::sync::OnceLock::new();
-        let read =
-            || kernel_file::read("/proc/self/mountinfo").map(|text| MOUNTS.get_or_init(|| text));
-        let mounts = MOUNTS.get().or_else(|| read().ok()).map_or("", String::as_str);
-        Self::find(&own_names(Path::new("/")).unwrap_or_default(), mounts)
+        Self::find(&own_names(Path::new("/")).unwrap_or_default(), mounts::own())
     }
 
     /// The possible locations of the groups with these [`names`](own_names); version 1 comes first, because it names
@@ -88,19 +80,28 @@ impl CgroupPath {
 
     /// The group and its ancestors, up to the mount.
     pub fn levels(&self) -> impl Iterator<Item = Cgroup> {
-        let level = |below| Cgroup { version: self.version, directory: self.mount.join(below) };
-        self.below.ancestors().map(level)
+        let is_of_root = || match self.version {
+            Version::V1 => self.mount.join("release_agent").exists(),
+            Version::V2 => !self.mount.join("cgroup.type").exists(),
+        };
+        self.below.ancestors().map(move |below| Cgroup {
+            version: self.version,
+            directory: self.mount.join(below),
+            hides_ancestors: below.as_os_str().is_empty() && !is_of_root(),
+        })
     }
 
     fn find(names: &str, mountinfo: &str) -> Vec<Self> {
         let mut paths = Vec::new();
         for group in names.lines().filter_map(Group::parse) {
-            let mounts = mountinfo.lines().filter_map(Mount::parse);
-            paths.extend(mounts.filter(|mount| mount.version == group.version).map(|mount| Self {
-                version: group.version,
-                below: below(&mount.root, Path::new(group.path)),
-                mount: mount.point,
-            }));
+            let mounts = mounts::parse(mountinfo);
+            paths.extend(mounts.filter(|mount| version_of(mount) == Some(group.version)).map(
+                |mount| Self {
+                    version: group.version,
+                    below: below(&mount.root, Path::new(group.path)),
+                    mount: mount.point,
+                },
+            ));
         }
         paths.sort_by_key(|path| path.version);
         paths
@@ -108,37 +109,56 @@ impl CgroupPath {
 }
 
 impl Cgroup {
+    /// The limits of the group, and in version 1 of its hidden ancestors. Version 2 does not tell those.
     pub fn limits(&self) -> Limits {
         let (hard_bytes, soft_bytes) = match self.version {
-            Version::V1 => (self.read_bytes("memory.limit_in_bytes"), None),
+            Version::V1 => (self.limit_of_version_1("memory.limit_in_bytes", "memory"), None),
             Version::V2 => (self.read_bytes("memory.max"), self.read_bytes("memory.high")),
         };
         Limits { hard_bytes, soft_bytes }
     }
 
+    /// Whether the limit of the group is that of an ancestor which the mount does not show.
+    pub fn has_hidden_limit(&self) -> bool {
+        self.version == Version::V1
+            && self.limits().hard_bytes != self.read_bytes("memory.limit_in_bytes")
+    }
+
+    /// The limit in `file`, or the lower limit that hidden ancestors set on `resource`.
+    pub(crate) fn limit_of_version_1(&self, file: &str, resource: &str) -> Option<u64> {
+        let of_ancestors = self.hides_ancestors.then(|| self.statistics()).flatten();
+        let of_ancestors = of_ancestors
+            .and_then(|text| stat(&text, &format!("hierarchical_{resource}_limit")))
+            .filter(|bytes| *bytes < UNLIMITED);
+        self.read_bytes(file).into_iter().chain(of_ancestors).min()
+    }
+
     /// The memory that the group is charged for, including its caches; `None` if it has no memory controller.
-    pub fn charged_bytes(&self) -> Option<u64> {
+    pub(crate) fn charged_bytes(&self) -> Option<u64> {
         self.read_bytes(match self.version {
             Version::V1 => "memory.usage_in_bytes",
             Version::V2 => "memory.current",
         })
     }
 
-    pub fn caches(&self) -> Caches {
+    /// The caches of the group, which the kernel drops on demand; `None` if it does not report them.
+    pub(crate) fn cache_bytes(&self) -> Option<u64> {
         let keys: &[&str] = match self.version {
             Version::V1 => &["total_inactive_file", "total_active_file"],
             Version::V2 => &["inactive_file", "active_file", "slab_reclaimable"],
         };
-        let text = kernel_file::read(self.directory.join("memory.stat")).unwrap_or_default();
-        let value = |key: &&str| stat(&text, key).unwrap_or(0);
-        let all_bytes = keys.iter().map(value).fold(0, u64::saturating_add);
-        Caches { inactive_bytes: value(&keys[0]), all_bytes }
+        let text = self.statistics()?;
+        Some(keys.iter().filter_map(|key| stat(&text, key)).fold(0, u64::saturating_add))
+    }
+
+    fn statistics(&self) -> Option<String> {
+        kernel_file::read(self.directory.join("memory.stat")).ok()
     }
 
     /// The kernel memory of the group that cannot be reclaimed, above all socket buffers. It is 0 in version 1, which
     /// does not report it.
     pub fn kernel_bytes(&self) -> u64 {
-        let text = kernel_file::read(self.directory.join("memory.stat")).unwrap_or_default();
+        let text = self.statistics().unwrap_or_default();
         let keys = ["sock", "slab_unreclaimable", "pagetables", "kernel_stack"];
         keys.into_iter().filter_map(|key| stat(&text, key)).fold(0, u64::saturating_add)
     }
@@ -175,52 +195,13 @@ impl<'a> Group<'a> {
     }
 }
 
-/// A line of `/proc/self/mountinfo` for a mount of groups with memory.
-struct Mount {
-    version: Version,
-    /// The group that is visible at the root of the mount.
-    root: PathBuf,
-    point: PathBuf,
-}
-
-impl Mount {
-    fn parse(line: &str) -> Option<Self> {
-        // There are optional fields before the dash, so the fields of each half are counted from its own start.
-        let (before, after) = line.split_once(" - ")?;
-        let mut before = before.split(' ').skip(3);
-        let root = before.next()?;
-        let point = before.next()?;
-        let mut after = after.split(' ');
-        let kind = after.next()?;
-        let options = after.nth(1)?;
-        let version = match kind {
-            "cgroup2" => Version::V2,
-            "cgroup" if options.split(',').any(|option| option == "memory") => Version::V1,
-            _ => return None,
-        };
-        Some(Self { version, root: unescape(root).into(), point: unescape(point).into() })
+/// The version of the groups in `mount`; `None` unless they control memory.
+fn version_of(mount: &Mount<'_>) -> Option<Version> {
+    match mount.kind {
+        "cgroup2" => Some(Version::V2),
+        "cgroup" if mount.options.split(',').any(|option| option == "memory") => Some(Version::V1),
+        _ => None,
     }
-}
-
-/// Decodes the octal escapes of spaces and backslashes, such as `\040`.
-fn unescape(field: &str) -> String {
-    let mut rest = field;
-    let mut text = String::with_capacity(field.len());
-    while let Some((before, after)) = rest.split_once('\\') {
-        text.push_str(before);
-        let code = after.get(..3).and_then(|digits| u8::from_str_radix(digits, 8).ok());
-        match code.filter(u8::is_ascii) {
-            Some(code) => {
-                text.push(char::from(code));
-                rest = &after[3..];
-            }
-            None => {
-                text.push('\\');
-                rest = after;
-            }
-        }
-    }
-    text + rest
 }
 
 /// The path of the group at `path` below a mount that shows `root`.
@@ -235,8 +216,6 @@ fn below(root: &Path, path: &Path) -> PathBuf {
 
 /// Parses a file with a number of bytes; `None` if it says that there is no limit.
 fn bytes(text: &str) -> Option<u64> {
-    // Version 1 expresses "no limit" as the highest multiple of the page size, and pages may have 64 KiB.
-    const UNLIMITED: u64 = i64::MAX as u64 & !0xffff;
     text.trim_ascii().parse().ok().filter(|&bytes| bytes < UNLIMITED)
 }
 
@@ -309,6 +288,24 @@ mod tests {
     }
 
     #[test]
+    fn the_limit_of_a_hidden_ancestor_applies() {
+        let mount = tempfile::tempdir().unwrap();
+        let write = |name: &str, text: &str| std::fs::write(mount.path().join(name), text).unwrap();
+        let limit = || {
+            let path = place(Version::V1, mount.path().to_str().unwrap(), "");
+            let group = path.levels().next().unwrap();
+            (group.limits().hard_bytes, group.has_hidden_limit())
+        };
+        write("memory.limit_in_bytes", "9223372036854771712\n");
+        write("memory.stat", "hierarchical_memory_limit 9223372036854771712\n");
+        assert_eq!(limit(), (None, false));
+        write("memory.stat", "hierarchical_memory_limit 400\n");
+        assert_eq!(limit(), (Some(400), true));
+        write("memory.limit_in_bytes", "400\n");
+        assert_eq!(limit(), (Some(400), false));
+    }
+
+    #[test]
     fn invalid_lines_are_skipped() {
         check("", UNIFIED, &[]);
         check("0::/a", "", &[]);
@@ -318,7 +315,6 @@ mod tests {
         // A colon in the name, and spaces in the mount point.
         let spaced = "30 23 0:26 / /my\\040groups\\134x rw a:1 b:2 - cgroup2 none rw";
         check("0::/a:b", spaced, &[place(Version::V2, "/my groups\\x", "a:b")]);
-        assert_eq!(unescape("\\04\\999\\400é\\"), "\\04\\999\\400é\\");
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! How much memory the machine and the control groups can hold for this process, swap included.
+//! How much memory the machine and the control groups can hold, and how much of it can still be had. The libraries and the
+//! program both take their figures from here. Memory that the kernel drops on demand counts as available.
 //!
 //! A `root` is the directory in which `proc` and `sys` are mounted. Outside Linux, nothing is known.
 
@@ -7,31 +8,55 @@ use std::path::Path;
 use crate::cgroup::{Cgroup, Version};
 use crate::kernel_file;
 
-/// The memory of a Linux machine.
+/// The memory of a machine.
 #[derive(Clone, Copy, Debug)]
 pub struct MachineMemory {
     pub total_bytes: u64,
     /// The memory that programs can get without swapping.
     pub available_bytes: u64,
     pub free_swap_bytes: u64,
+    /// All shared memory, including the files in a tmpfs.
+    pub shared_bytes: u64,
 }
 
 impl MachineMemory {
     pub fn read(root: &Path) -> Option<Self> {
         let text = kernel_file::read(root.join("proc/meminfo")).ok()?;
         let field = |key| kernel_file::kibibytes(&text, key);
-        let total_bytes = field("MemTotal:")?;
+        // Linux before 3.14 has no estimate of its own.
+        let parts = ["MemFree:", "Active(file):", "Inactive(file):"].into_iter().filter_map(field);
+        let unused_bytes = field("MemAvailable:").or_else(|| parts.reduce(u64::saturating_add))?;
+        let total_bytes = field("MemTotal:").unwrap_or(unused_bytes);
+        let available_bytes = match crate::host::is_gvisor().then(|| field("AnonPages:")).flatten()
+        {
+            // gVisor counts mapped files as used, although its host drops them on demand. And it leaves out its own memory.
+            Some(bytes) => total_bytes.saturating_sub(bytes + gvisor_bytes(root).unwrap_or(0)),
+            // In a container that shows its own total, the cache of ZFS is still that of the whole host.
+            None => {
+                unused_bytes + zfs_cache_bytes(root).min(total_bytes.saturating_sub(unused_bytes))
+            }
+        };
         Some(Self {
             total_bytes,
-            available_bytes: field("MemAvailable:")
-                .map_or(total_bytes, |bytes| bytes.saturating_add(zfs_cache_bytes(root))),
+            available_bytes,
             free_swap_bytes: field("SwapFree:").unwrap_or(0),
+            shared_bytes: field("Shmem:").unwrap_or(0),
         })
+    }
+
+    /// The memory that the kernel cannot drop.
+    pub fn needed_bytes(self) -> u64 {
+        self.total_bytes.saturating_sub(self.available_bytes)
     }
 }
 
+/// The memory that gVisor itself has taken from the limit of its sandbox.
+fn gvisor_bytes(root: &Path) -> Option<u64> {
+    kernel_file::kibibytes(&kernel_file::read(root.join("proc/sentry-meminfo")).ok()?, "Sys:")
+}
+
 /// The part of the cache of ZFS that shrinks on demand. Linux does not count it as available.
-pub(crate) fn zfs_cache_bytes(root: &Path) -> u64 {
+fn zfs_cache_bytes(root: &Path) -> u64 {
     let text = kernel_file::read(root.join("proc/spl/kstat/zfs/arcstats")).unwrap_or_default();
     let field = |key| {
         let row = text.lines().find_map(|row| row.strip_prefix(key));
@@ -41,6 +66,17 @@ pub(crate) fn zfs_cache_bytes(root: &Path) -> u64 {
 }
 
 impl Cgroup {
+    /// The memory of the group that the kernel cannot drop; `None` if the group has no memory controller.
+    pub fn needed_bytes(&self, root: &Path) -> Option<u64> {
+        let charged_bytes = self.charged_bytes()?;
+        Some(match self.cache_bytes() {
+            Some(cache_bytes) => charged_bytes.saturating_sub(cache_bytes),
+            // gVisor does not tell the caches of a group, but the group cannot need more than its machine does.
+            None => MachineMemory::read(root)
+                .map_or(charged_bytes, |it| it.needed_bytes().min(charged_bytes)),
+        })
+    }
+
     /// How much more the group may move to swap; `None` if the group sets no limit.
     pub fn free_swap_bytes(&self) -> Option<u64> {
         let used_bytes = |file| self.read_bytes(file).unwrap_or(0);
@@ -53,9 +89,40 @@ impl Cgroup {
             return Some(0);
         }
         // In version 1, the files `memsw` count memory and swap together.
-        let both_bytes = self.read_bytes("memory.memsw.limit_in_bytes")?;
+        let both_bytes = self.limit_of_version_1("memory.memsw.limit_in_bytes", "memsw")?;
         let swapped_bytes = used_bytes("memory.memsw.usage_in_bytes")
             .saturating_sub(used_bytes("memory.usage_in_bytes"));
         Some(both_bytes.saturating_sub(memory_bytes).saturating_sub(swapped_bytes))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    fn available_kib(meminfo: &str, arcstats: &str) -> Option<u64> {
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir_all(root.path().join("proc/spl/kstat/zfs")).unwrap();
+        fs::write(root.path().join("proc/meminfo"), meminfo).unwrap();
+        fs::write(root.path().join("proc/spl/kstat/zfs/arcstats"), arcstats).unwrap();
+        MachineMemory::read(root.path()).map(|it| it.available_bytes >> 10)
+    }
+
+    #[test]
+    fn the_cache_of_zfs_is_available_down_to_its_least_size_and_within_the_total() {
+        let arcstats = "c_min   4    2048\nsize    4    57344\n";
+        assert_eq!(available_kib("MemTotal: 64 kB\nMemAvailable: 4 kB\n", arcstats), Some(58));
+        assert_eq!(available_kib("MemTotal: 16 kB\nMemAvailable: 4 kB\n", arcstats), Some(16));
+    }
+
+    #[test]
+    fn without_an_estimate_of_the_kernel_free_pages_and_cached_files_are_available() {
+        let meminfo = "MemTotal: 64 kB\nMemFree: 4 kB\nActive(file): 5 kB\nInactive(file): 6 kB\n";
+        assert_eq!(
+            [meminfo, "MemTotal: 64 kB\n"].map(|it| available_kib(it, "")),
+            [Some(15), None]
+        );
     }
 }

@@ -45,6 +45,16 @@ pub fn system() -> String {
     }
 }
 
+/// Whether the kernel is gVisor, which imitates Linux but reports less about processes.
+pub fn is_gvisor() -> bool {
+    static IS_GVISOR: std::sync::OnceLock<bool> = std::sync::OnceLock::new();
+    *IS_GVISOR.get_or_init(|| {
+        // Each release has this made-up date, whatever version of Linux it claims to be.
+        let version = crate::kernel_file::read("/proc/version").unwrap_or_default();
+        version.contains("Sun Jan 10 15:06:54 PST 2016") || version.contains("gvisor")
+    })
+}
+
 /// A line with 32 hexadecimal digits, and perhaps hyphens, that changes with each boot.
 pub fn boot_id() -> io::Result<String> {
     cfg_select! {

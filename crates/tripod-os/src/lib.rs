@@ -38,6 +38,7 @@ pub mod host;
 mod kernel_file;
 #[cfg(feature = "memory")]
 pub mod memory;
+mod mounts;
 #[cfg(feature = "own-process")]
 pub mod own_process;
 pub mod replace;

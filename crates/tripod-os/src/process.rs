@@ -39,6 +39,7 @@ pub mod pause_guard;
 mod pipe_end;
 pub mod pipes;
 pub mod reaper;
+pub mod runtime;
 pub mod signal_queue;
 pub mod supervisor;
 pub mod table;

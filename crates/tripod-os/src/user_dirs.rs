@@ -1,7 +1,7 @@
 //! The directories in which programs keep the user's files, as the XDG Base Directory Specification has them.
 
 use std::env;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::private;
 
@@ -18,6 +18,12 @@ pub fn data() -> Option<PathBuf> {
 /// The directory for files that should last, but matter less than data, such as logs.
 pub fn state() -> Option<PathBuf> {
     if is_of_another_user() { None } else { directory("XDG_STATE_HOME", ".local/state") }
+}
+
+/// Whether this user may write to `folder`, or create it.
+pub fn may_write(folder: &Path) -> bool {
+    let nearest = folder.ancestors().find(|it| it.exists());
+    nearest.is_some_and(|it| rustix::fs::access(it, rustix::fs::Access::WRITE_OK).is_ok())
 }
 
 fn directory(variable: &str, below_home: &str) -> Option<PathBuf> {

@@ -290,7 +290,7 @@ impl MemoryMonitor {
     pub(crate) fn entries(&self) -> Vec<(Entry, Option<Duration>)> {
         let commands = &self.lock().commands;
         let measured = |command: &MonitoredCommand| {
-            let mut entry = Entry { used_bytes: command.tree.confirmed_bytes(), ..command.entry };
+            let mut entry = Entry { used_bytes: command.tree.used_bytes(), ..command.entry };
             if entry.is_guess {
                 entry.need_bytes =
                     entry.need_bytes.min(commands.accounts[entry.number].reserved_bytes());

@@ -326,15 +326,23 @@ fn share(mut args: CommandArgs, mut settings: Settings) -> Result<ExitCode, Fail
     let base_bytes = estimate.base_bytes().filter(|_| may_slow && args.mem.is_none());
     let mut notices = Notices::new(args.json, args.quiet);
     let mut patience = WaitAllowance::new(args.max_wait);
+    let started = entry.arrived;
+    let running = Entry { state: State::Running, started, active: started, ..entry };
     let admitted = if need == Need::Learned && !args.json && watch::ends_before_first_turn(&entry) {
         // Start without asking the ledger, since using its files would take longer than the command. If the command
         // runs longer than expected, its first turn adds it to the ledger.
-        let started = entry.arrived;
-        member.add(Entry { state: State::Running, started, active: started, ..entry });
+        member.add(running);
         Ok(())
     } else {
         member.add(entry);
-        wait::until_admitted(&mut member, need, base_bytes, &mut notices, &mut patience)
+        match wait::until_admitted(&mut member, need, base_bytes, &mut notices, &mut patience) {
+            // The jobs of a build can take turns without a ledger, as in a container in which nothing is writable.
+            Err(NotAdmitted::LedgerUnusable) if may_run_unwatched && may_slow => {
+                member.add(running);
+                Ok(())
+            }
+            admitted => admitted,
+        }
     };
     if let Some((bytes, own)) = base_bytes.zip(member.entry(COMMAND))
         && own.need_bytes <= bytes

@@ -11,6 +11,7 @@ use tripod_machine::ledger::Viewer;
 use tripod_machine::ledger::reason::{Reason, describe_yield};
 use tripod_machine::rules::{Entry, LedgerView};
 use tripod_os::process::reaper::ExitStatus;
+use tripod_os::process::runtime::Runtime;
 use tripod_text::console::say;
 use tripod_text::units::{Elapsed, Size, plural, whole_ms};
 
@@ -37,6 +38,8 @@ pub(super) struct Notices {
     has_exceeded_budget: bool,
     /// Whether the command's jobs take turns if need be, so that its total size is no cause for a message.
     pub(super) is_build: bool,
+    /// The runtime of the command's largest process, whose own setting may prevent the next kill.
+    pub(super) runtime: Option<Runtime>,
 }
 
 impl Notices {
@@ -53,6 +56,7 @@ impl Notices {
             has_line: false,
             has_exceeded_budget: false,
             is_build: false,
+            runtime: None,
         }
     }
 
@@ -263,8 +267,11 @@ impl Notices {
     }
 
     /// Prints a message even with `--quiet`.
-    fn warn(&mut self, event: &str, fields: Value, text: String) {
+    fn warn(&mut self, event: &str, fields: Value, mut text: String) {
         self.clear();
+        if let Some(runtime) = self.runtime.take_if(|_| event == "out_of_memory") {
+            text = format!("{text}; {}", runtime.advice());
+        }
         if self.form == NoticeFormat::Json { write_record(event, fields) } else { say(text) }
     }
 }

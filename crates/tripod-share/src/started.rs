@@ -13,7 +13,7 @@ use tripod_os::process::job_terminal::JobTerminal;
 use tripod_os::process::oom::{self, KillCounter};
 use tripod_os::process::pause_guard::PauseGuard;
 use tripod_os::process::reaper::{self, ExitStatus};
-use tripod_os::process::tree::{SharedPageCounter, Tree};
+use tripod_os::process::tree::Tree;
 use tripod_os::process::{table, thread_priority};
 use tripod_os::signal::SIGKILL;
 
@@ -49,7 +49,6 @@ pub(super) struct StartedCommand {
     stopped_for: Duration,
     /// When the command was asked to end.
     pub(super) signalled: Option<Instant>,
-    shared_pages: SharedPageCounter,
     /// Detects OOM kills for a command without a control group. The counter is opened at the first measurement, which a
     /// short command never has.
     kernel_kills: Option<KillCounter>,
@@ -83,7 +82,6 @@ impl StartedCommand {
             suspended: None,
             stopped_for: Duration::ZERO,
             signalled: None,
-            shared_pages: SharedPageCounter::default(),
             kernel_kills: None,
         }
     }
@@ -94,13 +92,12 @@ impl StartedCommand {
     /// If the system lacks a resource.
     pub(super) fn measure(&mut self) -> io::Result<u64> {
         self.tree.measure(Instant::now())?;
-        self.shared_pages.count_one([&mut self.tree].into_iter());
         self.kernel_kills.get_or_insert_with(KillCounter::open);
         if self.tree.has_stopped_process() {
             self.lend_terminal();
         }
-        let used_bytes = self.tree.confirmed_bytes()
-            + self.daemons.measure(self.tree.pids(), ledger::is_left_behind);
+        let used_bytes =
+            self.tree.used_bytes() + self.daemons.measure(self.tree.pids(), ledger::is_left_behind);
         self.joint_peak_bytes = self.joint_peak_bytes.max(used_bytes);
         // A command that Tripod or the user holds back would work if it could.
         let is_held = self.is_paused() || self.suspended.is_some() || self.jobs.has_paused();
@@ -110,6 +107,11 @@ impl StartedCommand {
             ..Observation::of_size(self.ran(), used_bytes)
         });
         Ok(used_bytes)
+    }
+
+    /// The memory of the command without [its files](Tree::tmpfs_bytes), for which it is never killed.
+    pub(super) fn process_bytes(&self) -> u64 {
+        self.tree.used_bytes() - self.tree.tmpfs_bytes()
     }
 
     /// Passes the last measurement on to the jobs.
@@ -217,15 +219,13 @@ impl StartedCommand {
 
     /// Kills the command for good, and its daemons too if they have most of its memory.
     pub(super) fn kill_for_memory(&mut self) {
-        let used_bytes = self.tree.confirmed_bytes();
+        let used_bytes = self.process_bytes();
         self.jobs.end_tools(&mut self.tree);
         // Pause first: the search for all processes takes time, and the command must not grow meanwhile.
         self.tree.pause(Instant::now());
         self.paused = None;
         table::kill_all_but_daemons(Some(self.pid));
-        if self.tree.measure(Instant::now()).is_err()
-            || self.tree.confirmed_bytes() > used_bytes / 2
-        {
+        if self.tree.measure(Instant::now()).is_err() || self.process_bytes() > used_bytes / 2 {
             table::kill_all_descendants();
         }
     }

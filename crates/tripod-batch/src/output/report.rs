@@ -250,7 +250,7 @@ pub fn reason_with_hint(finished: &Finished, budget_bytes: u64) -> String {
         }
         _ => "",
     };
-    finished.reason(budget_bytes) + hint + &finished.left_files_remark()
+    finished.reason(budget_bytes) + hint + &finished.remarks_on_kill()
 }
 
 #[cfg(test)]
@@ -283,6 +283,7 @@ mod tests {
             killed_for: None,
             partial_files: None,
             obstacle: None,
+            heap_advice: None,
             paused: None,
             has_cut_work: false,
             was_killed_by_system: false,

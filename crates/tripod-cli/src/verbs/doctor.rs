@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use clap::Args;
 use tripod_machine::ledger::{Settings, Viewer};
 use tripod_os::capacity::{self, Memory};
+use tripod_os::host;
 use tripod_os::process::cgroup::CommandGroups;
 use tripod_os::process::delegation::NoDelegation;
 use tripod_os::process::trial::{self, Findings, LIMIT_MIB, TOUCHED_MIB};
@@ -15,6 +16,7 @@ use tripod_text::units::Size;
 
 use super::output::print;
 
+mod container;
 mod shims;
 
 /// Show the memory budget, and how this machine enforces it.
@@ -40,6 +42,7 @@ pub(super) fn run() -> VerbResult {
             _ => "may not work: a trial process was not seen to stop".to_owned(),
         },
     ));
+    lines.extend(container::lines());
     lines.extend(shims::lines());
     print(|out| {
         lines
@@ -58,8 +61,14 @@ fn budget(settings: &Settings) -> Vec<Line> {
         .available_bytes()
         .map_or("an unknown amount".to_owned(), |bytes| Size(bytes).to_string());
     let limit = memory.tightest_limit().map(|(group, bytes)| {
-        format!(", within a limit of {} on {}", Size(bytes), group.display())
+        let place = if group.has_hidden_limit() { "a hidden parent of " } else { "" };
+        format!(", within a limit of {} on {place}{}", Size(bytes), group.directory.display())
     });
+    let of_sandbox = || {
+        let machine = capacity::machine().filter(|_| host::is_gvisor())?;
+        Some(format!(", within the {} of this gVisor sandbox", Size(machine.total_bytes)))
+    };
+    let limit = limit.or_else(of_sandbox);
     let origin = match settings.budget_bytes {
         Some(_) => "as `mem` in [share] or TRIPOD_SHARE_MEM sets it",
         None => "80 % of the available memory; `mem` in [share] of the settings changes it",

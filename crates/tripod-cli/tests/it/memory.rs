@@ -5,6 +5,7 @@ use std::process::{Command, Output};
 use crate::harness::{Bench, hog, quiet_machine, records, run_on, stderr, within_deadline};
 
 mod contract;
+mod counting;
 mod kernel_kills;
 mod pauses;
 

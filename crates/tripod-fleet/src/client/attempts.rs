@@ -276,6 +276,7 @@ impl<O: Output> Client<O> {
             paused,
             partial_files,
             obstacle,
+            heap_advice,
         } = ended;
         let Some(RemoteAttempt { finished, .. }) = self.attempt(worker, ticket) else { return };
         [finished.wall_time, finished.user_time, finished.system_time] =
@@ -285,6 +286,7 @@ impl<O: Output> Client<O> {
         finished.paused = paused.map(|it| Paused { time: it.time.min(finished.wall_time), ..it });
         finished.partial_files = partial_files;
         finished.obstacle = obstacle.map(|text| in_one_line(text.lines()));
+        finished.heap_advice = heap_advice.map(|text| in_one_line(text.lines()));
         let ending;
         (finished.outcome, ending) = match end {
             End::Code(code @ (126 | 127)) => {

@@ -273,6 +273,10 @@ pub(super) fn ended(finished: &Finished<Forwarder>) -> Ended {
         paused: finished.paused,
         partial_files: finished.partial_files.clone(),
         obstacle: finished.obstacle.as_ref().map(brief),
+        heap_advice: finished
+            .heap_advice
+            .clone()
+            .filter(|_| finished.outcome == Outcome::OutOfMemory),
         times_us: times.map(|time| time.as_micros().try_into().unwrap_or(u64::MAX)),
     }
 }

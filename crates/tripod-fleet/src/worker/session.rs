@@ -311,6 +311,7 @@ impl Session {
                         paused: None,
                         partial_files: None,
                         obstacle: None,
+                        heap_advice: None,
                     };
                     self.outbox.send(&FromWorker::Ended(ended));
                 }

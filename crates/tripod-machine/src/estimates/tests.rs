@@ -34,13 +34,7 @@ fn history(sizes: &[u64], is_busy: bool) -> UsageHistory {
     for (second, bytes) in (1..).zip(sizes.iter().map(|size| size * MIB)) {
         let ran = Duration::from_secs(second);
         history.grant();
-        history.observe(Observation {
-            ran,
-            used_bytes: bytes,
-            confirmed_bytes: bytes,
-            is_busy,
-            ..Observation::default()
-        });
+        history.observe(Observation { ran, used_bytes: bytes, is_busy, ..Observation::default() });
     }
     history
 }

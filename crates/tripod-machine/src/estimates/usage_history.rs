@@ -24,9 +24,6 @@ pub struct Observation {
     /// The command's total run time, not counting pauses.
     pub ran: Duration,
     pub used_bytes: u64,
-    /// The part of `used_bytes` that is certain. The rest may be pages that newly forked processes share, counted
-    /// twice.
-    pub confirmed_bytes: u64,
     /// The command's total processor time.
     pub processor_time: Duration,
     /// Whether the command runs, or waits for a processor or a disk. A starved command gets little processor time.
@@ -40,7 +37,7 @@ pub struct Observation {
 impl Observation {
     /// A measurement that says nothing about work.
     pub fn of_size(ran: Duration, used_bytes: u64) -> Self {
-        Self { ran, used_bytes, confirmed_bytes: used_bytes, ..Self::default() }
+        Self { ran, used_bytes, ..Self::default() }
     }
 }
 
@@ -65,7 +62,7 @@ impl UsageHistory {
         let worked = if new.is_busy && self.last.is_busy { elapsed } else { computed };
         self.rested = (self.rested + elapsed).saturating_sub(worked * tuning::WORKING_PARTS);
         self.rested = self.rested.min(tuning::LASTING_AFTER);
-        self.peak_bytes = self.peak_bytes.max(new.confirmed_bytes);
+        self.peak_bytes = self.peak_bytes.max(new.used_bytes);
         self.granted_bytes = self.granted_bytes.min(new.used_bytes);
         if self.peak_bytes > tuning::grown_from(self.grown_to_bytes) {
             self.grown_to_bytes = self.peak_bytes;

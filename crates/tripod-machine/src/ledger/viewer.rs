@@ -170,7 +170,7 @@ impl Viewer {
         let available_bytes = self.memory.available_bytes().unwrap_or(u64::MAX);
         let machine_available_bytes = match self.group() {
             MACHINE => available_bytes,
-            _ => capacity::machine_available_bytes().unwrap_or(u64::MAX),
+            _ => capacity::machine().map_or(u64::MAX, |machine| machine.available_bytes),
         };
         let jobs = self.settings.jobs.unwrap_or_else(|| *self.processors);
         Readings {

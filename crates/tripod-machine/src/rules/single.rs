@@ -8,7 +8,7 @@
 use std::cell::OnceCell;
 use std::ops::RangeInclusive;
 
-use tripod_os::capacity::{self, Machine};
+use tripod_os::capacity;
 
 use super::bank::{self, Bound, Command, Pool, Scope, Situation, Verdict};
 use super::jobs::JobRoom;
@@ -159,11 +159,11 @@ impl LedgerView {
         self.readings.available_bytes < self.floor_bytes()
     }
 
-    /// Whether the command of `own` has to be killed, so that the `machine` does not run out of memory. Swap counts as
+    /// Whether the command of `own` has to be killed, so that the machine does not run out of memory. Swap counts as
     /// memory: a command that needs it is slow, but may well finish.
-    pub fn is_runaway(&self, own: &Entry, machine: Machine) -> bool {
+    pub fn is_runaway(&self, own: &Entry, free_swap_bytes: u64) -> bool {
         let group = self.readings.group;
-        let left_bytes = self.readings.available_bytes.saturating_add(machine.spare_bytes());
+        let left_bytes = self.readings.available_bytes.saturating_add(free_swap_bytes);
         // If another command can be killed and rerun, that kill comes first, because it loses no result.
         let makes_way = |it: &Entry| {
             it.state == State::Evicted

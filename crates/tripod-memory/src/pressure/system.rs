@@ -1,6 +1,6 @@
 //! Reads the kernel's memory values.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use tripod_os::cgroup::{self, CgroupPath, Psi};
 use tripod_os::headroom::MachineMemory;
@@ -10,7 +10,7 @@ use super::Readings;
 /// Reads the kernel's memory values: stalls, and the limits of the process's control groups.
 ///
 /// This reader supports both versions of control groups, also inside of containers. It reports the limit that would be
-/// reached first, among the process's group and its visible ancestors. Each call opens 10 to 20 small files, which
+/// reached first, among the process's group and its ancestors. Each call opens 10 to 20 small files, which
 /// takes about 0.2 ms: call it a few times per second, not for each request.
 ///
 /// # Examples
@@ -80,7 +80,7 @@ impl SystemMemory {
         let path = self.locate();
         let group = path.as_ref().and_then(|path| path.levels().next());
         let psi = Psi::read(&self.root, group.as_ref());
-        let level = path.as_ref().and_then(tightest);
+        let level = path.as_ref().and_then(|path| tightest(&self.root, path));
         Readings {
             psi_some_avg10: psi.some_avg10,
             psi_full_avg10: psi.full_avg10,
@@ -137,7 +137,7 @@ impl SystemMemory {
         let names = cgroup::own_names(&self.root)?;
         if self.found.as_ref().is_none_or(|found| found.names != names) {
             let mut paths = CgroupPath::of(&self.root, &names).into_iter();
-            let path = paths.find(|path| tightest(path).is_some())?;
+            let path = paths.find(|path| tightest(&self.root, path).is_some())?;
             self.found = Some(FoundCgroup { names, path });
         }
         self.found.as_ref().map(|found| found.path.clone())
@@ -146,9 +146,9 @@ impl SystemMemory {
 
 /// Returns the figures of the group with the least room below its limit. If no group has a limit, it uses the innermost
 /// group that can be read.
-fn tightest(path: &CgroupPath) -> Option<Level> {
+fn tightest(root: &Path, path: &CgroupPath) -> Option<Level> {
     let levels = path.levels().filter_map(|group| {
-        let used = group.charged_bytes()?.saturating_sub(group.caches().inactive_bytes);
+        let used = group.needed_bytes(root)?;
         Some(Level { limit: group.limits().lowest_bytes(), used })
     });
     // If two groups have the same room, `min_by_key` keeps the first, which is the inner one.

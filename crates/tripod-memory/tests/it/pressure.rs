@@ -67,7 +67,7 @@ fn the_limit_that_is_reached_first_counts_at_any_level() {
         ("/sys/fs/cgroup/pod/memory.max", "5000\n"),
         ("/sys/fs/cgroup/pod/memory.high", "max\n"),
         ("/sys/fs/cgroup/pod/memory.current", "4500\n"),
-        ("/sys/fs/cgroup/pod/memory.stat", "anon 1\nfile 9\ninactive_file 500\n"),
+        ("/sys/fs/cgroup/pod/memory.stat", "anon 1\nfile 9\ninactive_file 100\nactive_file 400\n"),
     ]);
     let mut system = tree.system();
     tree.check(&mut system, Some(5000), Some(4000));

@@ -5,7 +5,8 @@
 use std::path::Path;
 
 use super::cgroup::{read_number, resident_bytes};
-use crate::capacity::{self, Machine};
+use crate::capacity;
+use crate::headroom::MachineMemory;
 
 /// The memory that the ceiling keeps free for other programs, out of the `capacity_bytes` that commands use or could
 /// get. With less, the kernel drops the code of running programs, and the desktop stalls.
@@ -15,10 +16,9 @@ fn reserve_bytes(capacity_bytes: u64) -> u64 {
 
 /// The ceiling that `group` should have now; `None` if the kernel does not report the figures.
 pub(super) fn due_bytes(group: &Path) -> Option<u64> {
-    let machine = Machine::read()?;
-    let available_bytes = capacity::machine_available_bytes()? + machine.hidden_cache_bytes;
+    let MachineMemory { available_bytes, total_bytes, .. } = capacity::machine()?;
     let present_bytes = read_number(group, "memory.max").unwrap_or(u64::MAX);
-    Some(renewed(present_bytes, resident_bytes(group)?, available_bytes, machine.total_bytes))
+    Some(renewed(present_bytes, resident_bytes(group)?, available_bytes, total_bytes))
 }
 
 fn renewed(present_bytes: u64, used_bytes: u64, available_bytes: u64, total_bytes: u64) -> u64 {

@@ -11,6 +11,12 @@ pub fn begin(pid: i32) {
     let _ = pid;
 }
 
+/// Whether the system lets this process trace its descendants, and tells their system calls.
+pub fn is_possible() -> bool {
+    on_linux!(return linux::is_possible());
+    false
+}
+
 /// Continues a traced process that `signal` has stopped, or kills it if it is about to exit.
 pub fn follow(pid: i32, signal: i32) {
     on_linux!(return linux::follow(pid, signal));
@@ -31,14 +37,24 @@ mod linux {
     const EVENT_STOP: i32 = 128;
 
     pub(super) fn begin(pid: i32) {
-        if request(libc::PTRACE_SEIZE, pid, libc::PTRACE_O_TRACESYSGOOD) {
+        if is_possible() && request(libc::PTRACE_SEIZE, pid, libc::PTRACE_O_TRACESYSGOOD) {
             request(libc::PTRACE_INTERRUPT, pid, 0);
         }
     }
 
+    pub(super) fn is_possible() -> bool {
+        // Yama forbids it from the level 2 on. No process has the ID 0, so only a filter gives another error for that.
+        let level = kernel_file::read("/proc/sys/kernel/yama/ptrace_scope").unwrap_or_default();
+        let passes_filter = !request(libc::PTRACE_INTERRUPT, 0, 0)
+            && std::io::Error::last_os_error().raw_os_error() == Some(libc::ESRCH);
+        passes_filter && level.trim() < "2" && kernel_file::read("/proc/self/syscall").is_ok()
+    }
+
     pub(super) fn follow(pid: i32, signal: i32) {
+        if signal == AT_SYSTEM_CALL && is_exiting(pid) {
+            return crate::signal::send(pid, SIGKILL);
+        }
         match signal {
-            AT_SYSTEM_CALL if is_exiting(pid) => return crate::signal::send(pid, SIGKILL),
             AT_SYSTEM_CALL => request(libc::PTRACE_SYSCALL, pid, 0),
             // The process was about to get this signal.
             _ if !is_event_stop(pid) => request(libc::PTRACE_SYSCALL, pid, signal),

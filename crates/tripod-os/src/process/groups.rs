@@ -3,7 +3,7 @@
 //! The leader of a group or session may be outside this PID namespace, as after `unshare` or `nsenter`. The kernel then
 //! returns the ID 0, which the functions of `rustix` assume never happens.
 
-#![allow(unsafe_code, reason = "two system calls without pointers")]
+#![allow(unsafe_code, reason = "system calls without pointers")]
 
 use std::os::fd::AsFd;
 
@@ -39,4 +39,11 @@ pub fn has_left_session(pid: i32) -> bool {
 /// Whether the group of this process may read a terminal; `None` if that is unknown.
 pub fn is_in_foreground(terminal: impl AsFd) -> Option<bool> {
     tcgetpgrp(terminal).ok().map(|foreground| Some(foreground.as_raw_pid()) == own_group())
+}
+
+/// Makes this process the leader of a new session, unless it leads a process group. It only makes a system call.
+pub(super) fn start_session() {
+    // `rustix` relies on getting the ID of the session, but gVisor returns 0.
+    // SAFETY: the call takes nothing, and returns a number.
+    unsafe { libc::setsid() };
 }

@@ -1,6 +1,7 @@
 //! The kernel's OOM killer: which process it chooses, whether it has killed one, and whether a kill ends all others too.
 
 use std::path::PathBuf;
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use super::cgroup::read_number;
@@ -24,12 +25,31 @@ pub(super) enum Preference {
     BySize,
 }
 
+/// The adjustment with which a process is killed before any other.
+const SCORE_MAX: i32 = 1000;
+
 impl Preference {
-    fn score_adjustment(self) -> &'static str {
-        match self {
-            Self::Always => "1000",
-            Self::BySize => "500",
-        }
+    /// A container may give all its processes a high adjustment. A command must not get a lower one.
+    fn score_adjustment(self, inherited: i32) -> String {
+        let score = match self {
+            Self::BySize if inherited <= SCORE_MAX / 2 => SCORE_MAX / 2,
+            Self::BySize | Self::Always => SCORE_MAX,
+        };
+        score.to_string()
+    }
+}
+
+/// The adjustment with which this program was started.
+fn inherited_score() -> i32 {
+    static SCORE: OnceLock<i32> = OnceLock::new();
+    let read = || kernel_file::read("/proc/self/oom_score_adj").ok()?.trim().parse().ok();
+    *SCORE.get_or_init(|| read().unwrap_or(0))
+}
+
+/// Lowers the adjustment of this process if it leaves no room to prefer a command. The kernel may refuse that.
+pub(super) fn step_back() {
+    if inherited_score() > SCORE_MAX / 2 {
+        let _ = std::fs::write("/proc/self/oom_score_adj", (SCORE_MAX / 2).to_string());
     }
 }
 
@@ -39,7 +59,8 @@ pub(super) fn prefer(pid: i32, preference: Preference) {
         return;
     }
     // The process may have ended, or belong to another user.
-    let _ = std::fs::write(format!("/proc/{pid}/oom_score_adj"), preference.score_adjustment());
+    let score = preference.score_adjustment(inherited_score());
+    let _ = std::fs::write(format!("/proc/{pid}/oom_score_adj"), score);
 }
 
 /// Undoes `prefer` for the descendants of this process: they outlive their commands, so they are ordinary programs now.
@@ -51,25 +72,26 @@ pub fn spare_descendants() {
 }
 
 pub(super) fn spare(pids: Vec<i32>) {
-    let Ok(own) = kernel_file::read("/proc/self/oom_score_adj") else { return };
-    let raised = [Preference::Always, Preference::BySize].map(Preference::score_adjustment);
+    let own = inherited_score();
+    let raised = [Preference::Always, Preference::BySize].map(|it| it.score_adjustment(own));
     for pid in pids {
         let file = format!("/proc/{pid}/oom_score_adj");
-        if kernel_file::read(&file).is_ok_and(|score| raised.contains(&score.trim())) {
-            let _ = std::fs::write(file, &own);
+        if kernel_file::read(&file).is_ok_and(|score| raised.iter().any(|it| it == score.trim())) {
+            let _ = std::fs::write(file, own.to_string());
         }
     }
 }
 
 /// Whether the kernel kills this process together with any other process of its control group, as in a container of
-/// Kubernetes.
+/// Kubernetes. gVisor is a single process to its host, so a kill ends the whole sandbox too.
 pub fn kills_whole_group() -> bool {
     let is_set = |group: Cgroup| read_number(&group.directory, "memory.oom.group") == Some(1);
     // The group of a command of an outer run is left out: that run starts the command again.
     let is_command = |group: &Cgroup| group.directory.to_string_lossy().contains(RUN_PREFIX);
     let paths = CgroupPath::own();
     let unified = paths.iter().filter(|path| path.version == Version::V2);
-    unified.flat_map(CgroupPath::levels).filter(|group| !is_command(group)).any(is_set)
+    crate::host::is_gvisor()
+        || unified.flat_map(CgroupPath::levels).filter(|group| !is_command(group)).any(is_set)
 }
 
 /// Counts the OOM kills among the processes of this control group, for commands that have no group of their own.
@@ -121,6 +143,12 @@ fn read(file: &std::path::Path) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_command_is_preferred_to_this_process_whatever_its_container_has_set() {
+        let scores = [-997, 0, 501, 1000].map(|it| Preference::BySize.score_adjustment(it));
+        assert_eq!(scores, ["500", "500", "1000", "1000"]);
+    }
 
     #[test]
     fn only_a_recent_kill_explains_an_end_by_sigkill() {

@@ -45,17 +45,42 @@ pub enum Lock {
 
 /// The files that the process `pid` has open, without pipes, sockets, devices and the kernel's own files.
 pub fn of(pid: i32) -> Vec<OpenFile> {
+    matching(pid, is_of_user)
+}
+
+/// The open files of `pid` whose paths are wanted.
+pub(super) fn matching(pid: i32, is_wanted: fn(&Path) -> bool) -> Vec<OpenFile> {
     if crate::portable::is_selected() {
         return Vec::new();
     }
     let read = |link: fs::DirEntry| {
         let descriptor = link.file_name().to_str()?.parse().ok()?;
-        let path = fs::read_link(link.path()).ok().filter(|path| is_of_user(path))?;
+        let path = fs::read_link(link.path()).ok().filter(|path| is_wanted(path))?;
         let info = kernel_file::read(format!("/proc/{pid}/fdinfo/{descriptor}")).ok()?;
-        parse(descriptor, path, &info)
+        let file = parse(descriptor, path, &info)?;
+        Some(if crate::host::is_gvisor() {
+            with_cautious_guesses(file, &link.path())
+        } else {
+            file
+        })
     };
     let links = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
     links.take(DESCRIPTORS_MAX).filter_map(read).collect()
+}
+
+/// gVisor tells neither positions nor locks. So a file that is open for reading and writing counts as locked, and a file that
+/// is open for appending counts as written to if it is not empty.
+fn with_cautious_guesses(file: OpenFile, link: &Path) -> OpenFile {
+    match file.access {
+        Access::ReadAndWrite => OpenFile { lock: Some(Lock::Exclusive), ..file },
+        Access::Append => OpenFile { position: link.metadata().map_or(0, |it| it.len()), ..file },
+        Access::Read | Access::Write => file,
+    }
+}
+
+/// Whether `path`, as /proc shows it, is that of a file which has lost its name.
+pub(super) fn is_deleted(path: &Path) -> bool {
+    path.as_os_str().as_encoded_bytes().ends_with(b" (deleted)")
 }
 
 /// What a descriptor of `pid` refers to: a path, or a name such as `pipe:[4711]`.
@@ -68,7 +93,7 @@ fn is_of_user(path: &Path) -> bool {
     let text = path.as_os_str().as_encoded_bytes();
     path.is_absolute()
         && (!is_of_kernel || path.starts_with("/dev/shm"))
-        && !text.ends_with(b" (deleted)")
+        && !is_deleted(path)
         // Each JVM locks a file of counters there, and opens those of other JVMs without waiting for them.
         && !text.starts_with(b"/tmp/hsperfdata_")
 }

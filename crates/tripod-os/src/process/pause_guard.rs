@@ -35,7 +35,7 @@ impl PauseGuard {
         match unsafe { libc::fork() } {
             -1 => Err(io::Error::last_os_error()),
             0 => {
-                let _ = rustix::process::setsid();
+                super::groups::start_session();
                 drop((line, starting));
                 if follow(messages, &mut pids).is_err() {
                     let _ = freezer.map(|mut file| file.write_all(b"0"));

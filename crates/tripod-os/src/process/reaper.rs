@@ -256,9 +256,12 @@ fn wait_for_any_change() -> io::Result<Change> {
     let info = wait_id(libc::P_ALL, 0, libc::WEXITED | libc::WSTOPPED | libc::WNOWAIT)?;
     // SAFETY: a successful `waitid` has filled in the fields of a SIGCHLD.
     let (pid, status) = unsafe { (info.si_pid(), info.si_status()) };
-    if info.si_code != libc::CLD_STOPPED {
-        return Ok(Change::Ended(pid));
-    }
+    let status = match (info.si_code, status) {
+        (libc::CLD_STOPPED, signal) => signal,
+        // Older releases of gVisor report each stop as a death by this signal, which does not exist.
+        (libc::CLD_KILLED, 0x7f) => libc::SIGSTOP,
+        _ => return Ok(Change::Ended(pid)),
+    };
     // Consume the stop, or it would be reported again. The child may have been continued or killed in the meantime.
     let id = pid as libc::id_t;
     let _ = wait_id(libc::P_PID, id, libc::WSTOPPED | libc::WNOHANG);

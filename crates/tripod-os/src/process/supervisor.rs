@@ -88,6 +88,8 @@ pub fn split() -> io::Result<Role> {
 
 /// Returns the ID of the child, or `None` in the child. Must be called while the process has a single thread.
 pub fn fork() -> io::Result<Option<i32>> {
+    // Parent and child both have to outlive a kill for memory.
+    super::oom::step_back();
     // SAFETY: the process has one thread (the caller's promise), so all locks are free in the child, and it may
     // continue like any program.
     match unsafe { libc::fork() } {
@@ -177,7 +179,7 @@ pub fn detach_stdio() {
 
 /// Leaves the caller's session and directory, and closes all descriptors. The process must not use any of them later.
 pub(super) fn become_daemon() {
-    let _ = rustix::process::setsid();
+    super::groups::start_session();
     let _ = std::env::set_current_dir("/");
     for descriptor in table::own_descriptors() {
         // SAFETY: the caller never uses or closes a descriptor again.

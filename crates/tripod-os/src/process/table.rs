@@ -25,12 +25,16 @@ pub(super) use crate::process::macos::all_pids;
 use crate::signal;
 
 mod kill;
+mod mappings;
 pub(super) mod marks;
+mod parents;
 mod procfs;
 pub(crate) mod snapshot;
 
 pub use kill::{Mark, kill_all_but_daemons, kill_all_descendants, kill_marked};
 pub(super) use kill::{kill_known_descendants, spare_present_children, started_descendants};
+use mappings::Correction;
+pub(super) use mappings::Mapping;
 
 /// How long a process may take to obey SIGSTOP before its children get the signal anyway.
 pub(super) const STOPPED_WITHIN: Duration = Duration::from_millis(100);
@@ -63,6 +67,19 @@ struct Usage {
     shared_memory_bytes: u64,
     /// Its resident pages of mapped files, which the kernel can drop.
     file_bytes: u64,
+    /// Whether the kernel reports only one size, so that `needed_bytes` includes the mapped files.
+    includes_files: bool,
+}
+
+/// How much of its memory a process shares with others.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Proportion {
+    /// Each page is divided among the processes that have it.
+    Counted { others_anonymous_bytes: u64, own_shared_memory_bytes: u64 },
+    /// The process uses the memory of its parent, as from `vfork` until it executes a program.
+    OfParent,
+    /// The kernel does not tell, or not to this user.
+    Unknown,
 }
 
 /// One process, as a measurement has found it.
@@ -72,14 +89,34 @@ pub struct Process {
     pub children: Vec<i32>,
     stat: Stat,
     usage: Usage,
+    correction: Correction,
 }
 
 impl Process {
-    fn read(pid: i32) -> io::Result<Option<Self>> {
-        let Some(stat) = read_stat(pid)? else { return Ok(None) };
-        let (usage, mut children) = (read_usage(pid, stat)?, Vec::new());
+    /// `correction` is that of the last measurement.
+    fn read(pid: i32, mut correction: Correction) -> io::Result<Option<Self>> {
+        let Some(mut stat) = read_stat(pid)? else { return Ok(None) };
+        stat.is_fork |= procfs::is_unmarked_fork(pid, stat);
+        let (usage, mut children) = (correction.apply(pid, read_usage(pid, stat)?), Vec::new());
         append_children(pid, stat.threads, &mut children)?;
-        Ok(Some(Self { pid, children, stat, usage }))
+        Ok(Some(Self { pid, children, stat, usage, correction }))
+    }
+
+    pub(super) fn shared_memory_bytes(&self) -> u64 {
+        self.usage.shared_memory_bytes
+    }
+
+    /// The memory that the process needs, apart from its shared memory.
+    pub(super) fn anonymous_bytes(&self) -> u64 {
+        self.usage.needed_bytes - self.usage.shared_memory_bytes
+    }
+
+    /// Walks through the page tables of the process, which takes 2 ms for 150 MiB.
+    pub(super) fn proportion(&self, parent: Option<&Self>) -> Proportion {
+        if parent.is_some_and(|it| self.is_fork() && procfs::have_same_memory(it.pid, self.pid)) {
+            return Proportion::OfParent;
+        }
+        procfs::read_proportion(self.pid, self.shared_memory_bytes()).unwrap_or(Proportion::Unknown)
     }
 
     pub fn parent(&self) -> i32 {
@@ -139,8 +176,6 @@ pub struct Processes {
     /// The memory that they need: resident or in swap, without mapped files. Pages that several of them share count
     /// for each, so this is an upper bound.
     pub used_bytes: u64,
-    /// The part of `used_bytes` that may be counted several times: the memory of forks, and shared memory.
-    pub(super) maybe_shared_bytes: u64,
     /// The largest resident size of mapped files in any one of the processes.
     pub(super) file_bytes_max: u64,
     /// The processes, the root first.
@@ -155,10 +190,17 @@ pub struct Processes {
     pub(super) all: Vec<Process>,
     /// Processes that cannot have changed since an earlier measurement. They are added without being read again.
     pub(super) unchanged: BTreeMap<i32, Process>,
+    corrections: BTreeMap<i32, Correction>,
     processor_time: Duration,
 }
 
 impl Processes {
+    /// No processes yet. Those that are added later reuse what this measurement has found out about their mappings.
+    pub(super) fn successor(&self) -> Self {
+        let corrections = self.all.iter().map(|it| (it.pid, it.correction)).collect();
+        Self { corrections, ..Self::default() }
+    }
+
     /// Adds `child` of this process and the tree below it. Skips an ID that is no longer a child's
     /// because the system has reused it.
     ///
@@ -197,16 +239,17 @@ impl Processes {
 
     /// Adds the tree below `root`. Processes that end during the scan are skipped.
     pub(super) fn add_tree(&mut self, root: i32) -> io::Result<()> {
+        if parents::are_needed() {
+            parents::scan(false)?;
+        }
         let mut unvisited = vec![root];
         while let Some(pid) = unvisited.pop() {
             let process = match self.unchanged.remove(&pid) {
-                None => Process::read(pid)?,
+                None => Process::read(pid, self.corrections.remove(&pid).unwrap_or_default())?,
                 known => known,
             };
             let Some(process @ Process { stat, usage, .. }) = process else { continue };
             self.used_bytes += usage.needed_bytes;
-            self.maybe_shared_bytes +=
-                if stat.is_fork { usage.needed_bytes } else { usage.shared_memory_bytes };
             self.file_bytes_max = self.file_bytes_max.max(usage.file_bytes);
             self.has_stopped |= stat.is_stopped;
             self.has_busy |= stat.is_busy;
@@ -231,33 +274,6 @@ impl Processes {
     /// The processor time of the processes, including those that they have reaped.
     pub fn processor_time(&self) -> Duration {
         self.processor_time
-    }
-
-    /// The memory that the processes need, with each shared page counted only once. `used_bytes` may count such pages
-    /// several times.
-    ///
-    /// Costs a walk through the page tables of each process, so use it only when the cheaper upper
-    /// bound would lead to a decision.
-    ///
-    /// # Errors
-    /// If the system lacks a resource.
-    pub(super) fn proportional_bytes(&self) -> io::Result<u64> {
-        if is_portable() {
-            return Ok(self.used_bytes);
-        }
-        let mut sum = 0;
-        for pid in &self.pids {
-            let Some(stat) = read_stat(*pid)? else { continue };
-            if self.pids.contains(&stat.parent) && procfs::have_same_memory(stat.parent, *pid) {
-                continue;
-            }
-            sum += match procfs::read_proportional(*pid)? {
-                Some(bytes) => bytes,
-                // For a process of another user, as below `sudo`, only the whole size can be read.
-                None => read_usage(*pid, stat)?.needed_bytes,
-            };
-        }
-        Ok(sum)
     }
 }
 
@@ -307,6 +323,8 @@ pub fn own_children_except(is_known: impl Fn(i32) -> bool) -> io::Result<Vec<i32
         snapshot::scan()?;
     } else if !has_children() {
         return Ok(Vec::new());
+    } else if parents::are_needed() {
+        parents::scan(true)?;
     }
     let mut children = Vec::new();
     append_children(own_id(), u64::MAX, &mut children)?;
@@ -323,6 +341,9 @@ pub fn own_children_except(is_known: impl Fn(i32) -> bool) -> io::Result<Vec<i32
 pub fn may_have_adopted() -> bool {
     if is_portable() {
         return snapshot::scan().is_err() || !snapshot::adopted().is_empty();
+    }
+    if parents::are_needed() {
+        return has_children();
     }
     procfs::main_thread_has_children().unwrap_or(true)
 }
@@ -406,7 +427,8 @@ pub fn start_tick(pid: i32) -> Option<u64> {
 
 /// Whether `pid` has executed no program since it was forked.
 pub(super) fn is_fork(pid: i32) -> bool {
-    !is_portable() && current_stat(pid).is_some_and(|stat| stat.is_fork)
+    !is_portable()
+        && current_stat(pid).is_some_and(|stat| stat.is_fork || procfs::is_unmarked_fork(pid, stat))
 }
 
 /// Whether this process descends from the process `pid`.
@@ -560,6 +582,10 @@ fn append_children(pid: i32, threads: u64, children: &mut Vec<i32>) -> io::Resul
         children.extend(snapshot::descendants(|stat| stat.parent == pid));
         return Ok(());
     }
+    if parents::are_needed() {
+        parents::append_children(pid, children);
+        return Ok(());
+    }
     procfs::append_children(pid, threads, children)
 }
 
@@ -596,8 +622,6 @@ mod tests {
         let mut usage = Processes::default();
         usage.add_tree(own_id()).expect("there is no shortage");
         assert!(usage.used_bytes > held.len() as u64, "{usage:?}");
-        let once = usage.proportional_bytes().expect("there is no shortage");
-        assert!(once > 100_000 && once <= usage.used_bytes * 2, "{once} against {usage:?}");
     }
 
     #[test]

@@ -8,20 +8,24 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use super::cgroup::CommandGroup;
+use super::runtime::Runtime;
 use super::table::{self, Process, Processes};
 use super::{busy, groups, oom};
+use crate::capacity;
+use crate::headroom::MachineMemory;
 use crate::signal::{self, SIGKILL, Signal};
 use demand::Demand;
 use growth::GrowthRate;
 use run_state::RunState;
+use shared_pages::SharedPages;
+use tmpfs_files::TmpfsFiles;
 
 mod demand;
 mod growth;
 mod held;
 mod run_state;
-
-/// How long a count of shared pages stays valid while the processes run.
-const SHARED_VALID_FOR: Duration = Duration::from_millis(100);
+mod shared_pages;
+mod tmpfs_files;
 
 /// How long a command is paused before its memory goes to swap. Most pauses end sooner, by a kill or with more room.
 const SWAP_OUT_AFTER: Duration = Duration::from_secs(1);
@@ -31,8 +35,8 @@ const KERNEL_ROOM_BYTES_MIN: u64 = 8 << 20;
 /// Mapped files up to this size are not subtracted from the kernel's figure for a peak, because that figure is too
 /// inexact.
 const LIBRARIES_BYTES_MAX: u64 = 16 << 20;
-/// After a count of shared pages, the next one waits this many times as long as it took.
-const COUNT_PAUSE_FACTOR: u32 = 20;
+/// A runtime has loaded its libraries by the time that its process has this size.
+const RUNTIME_BYTES_MIN: u64 = 16 << 20;
 
 /// The processes of one command. They all descend from this process, which is a child subreaper.
 #[derive(Debug)]
@@ -48,10 +52,12 @@ pub struct Tree {
     /// The largest resident size of mapped files that any one process has had.
     file_bytes_max: u64,
     shared: SharedPages,
+    /// `None` if these files do not count, or if the control group counts them.
+    tmpfs_files: Option<TmpfsFiles>,
+    /// The largest process of the last measurement that had a large one, its program, and its runtime.
+    runtime: Option<((i32, u64), Option<Runtime>)>,
     used_bytes: u64,
-    /// The part of `used_bytes` that is certain, however pages are shared.
-    confirmed_bytes: u64,
-    /// The highest value of `confirmed_bytes` so far.
+    /// The highest value of `used_bytes` so far.
     peak_bytes: u64,
     limit_bytes: u64,
     growth_rate: GrowthRate,
@@ -73,35 +79,19 @@ struct Roots {
     orphans: Option<Vec<i32>>,
 }
 
-/// Limits how often shared pages are counted, so that counting takes a small part of a processor however many trees
-/// there are.
-#[derive(Debug, Default)]
-pub struct SharedPageCounter {
-    due: Option<Instant>,
-}
-
-/// The last count of the pages that resident sizes include more than once.
-#[derive(Debug, Default)]
-struct SharedPages {
-    bytes: u64,
-    /// The processes at the time of the count, in ascending order.
-    pids: Vec<i32>,
-    /// When the count was made; `None` once it is outdated.
-    counted: Option<Instant>,
-}
-
 impl Tree {
     /// Creates the tree for one of several commands of this process. It is empty until it has a [first
     /// process](Self::set_first).
     pub fn new(group: Option<CommandGroup>, now: Instant) -> Self {
         Self {
             roots: Roots { first: None, orphans: Some(Vec::new()) },
+            tmpfs_files: group.is_none().then(TmpfsFiles::new),
+            runtime: None,
             group,
             process_group: None,
             processes: Processes::default(),
             shared: SharedPages::default(),
             used_bytes: 0,
-            confirmed_bytes: 0,
             peak_bytes: 0,
             escaped: Vec::new(),
             file_bytes_max: 0,
@@ -149,31 +139,17 @@ impl Tree {
         }
         self.update_processes()?;
         self.run_state.observe(self.has_stopped_process());
-        let (used_bytes, confirmed_bytes) = match &self.group {
+        self.note_runtime();
+        let used_bytes = match &self.group {
             Some(group) => {
                 self.escaped = group.outside(self.pids());
                 let escaped_bytes = table::used_bytes_of(&self.escaped)?;
-                let used_bytes =
-                    group.used_bytes().map_or(self.used_bytes, |bytes| bytes + escaped_bytes);
-                (used_bytes, used_bytes)
+                group.used_bytes().map_or(self.used_bytes, |bytes| bytes + escaped_bytes)
             }
-            None => {
-                let used_bytes =
-                    self.processes.used_bytes.saturating_sub(self.shared.bytes_among(self.pids()));
-                let is_certain = !self.has_doubt() || self.has_same_processes_as_counted();
-                let at_least_bytes = self.processes.used_bytes - self.processes.maybe_shared_bytes;
-                (
-                    used_bytes,
-                    if is_certain {
-                        used_bytes
-                    } else {
-                        used_bytes.min(at_least_bytes.max(self.confirmed_bytes))
-                    },
-                )
-            }
+            None => self.add_up(now),
         };
         let grown_bytes = used_bytes.saturating_sub(self.used_bytes);
-        self.record(used_bytes, confirmed_bytes);
+        (self.used_bytes, self.peak_bytes) = (used_bytes, self.peak_bytes.max(used_bytes));
         let since = now.saturating_duration_since(std::mem::replace(&mut self.measured, now));
         // A command that is not found yet shows nothing of its growth.
         if used_bytes > 0 && self.can_grow() {
@@ -193,51 +169,45 @@ impl Tree {
         !self.run_state.is_killed() && (!self.run_state.is_paused() || self.processes.has_busy)
     }
 
-    fn record(&mut self, used_bytes: u64, confirmed_bytes: u64) {
-        (self.used_bytes, self.confirmed_bytes) = (used_bytes, confirmed_bytes);
-        self.peak_bytes = self.peak_bytes.max(confirmed_bytes);
+    /// The memory of a command without a control group.
+    fn add_up(&mut self, now: Instant) -> u64 {
+        let processes = &self.processes.all;
+        self.tmpfs_files.iter_mut().for_each(|files| files.update(processes, now));
+        let bytes = self.shared.used_bytes(processes, !self.run_state.is_paused(), now);
+        // gVisor counts a whole huge page for a process that has touched a part of it, such as the stack of a thread.
+        let sandbox = crate::host::is_gvisor().then(capacity::machine).flatten();
+        bytes.min(sandbox.map_or(u64::MAX, MachineMemory::needed_bytes)) + self.tmpfs_bytes()
     }
 
-    /// Whether the processes may share so much memory that it is worth counting their shared pages, which is slow.
-    pub fn has_doubt(&self) -> bool {
-        let Processes { pids, used_bytes, maybe_shared_bytes, .. } = &self.processes;
-        self.group.is_none()
-            && pids.len() > 1
-            && *maybe_shared_bytes > (used_bytes / 16).max(1 << 20)
+    fn note_runtime(&mut self) {
+        let large = self.processes.all.iter().filter(|it| it.used_bytes() >= RUNTIME_BYTES_MIN);
+        let Some(largest) = large.max_by_key(|it| it.used_bytes()) else { return };
+        let program = (largest.pid, largest.program_mark());
+        if self.runtime.is_none_or(|(known, _)| known != program) {
+            self.runtime = Some((program, Runtime::of(largest.pid)));
+        }
     }
 
-    fn has_same_processes_as_counted(&self) -> bool {
-        self.shared.pids == sorted(self.pids())
+    /// The runtime of the command's largest process, even after its end.
+    pub fn runtime(&self) -> Option<Runtime> {
+        self.runtime?.1
     }
 
-    /// Whether [`used_bytes`](Self::used_bytes) of a paused tree may count shared pages several times.
-    pub fn may_count_pages_twice(&self) -> bool {
-        let is_counted = self.shared.counted.is_some() && self.has_same_processes_as_counted();
-        self.group.is_none() && !is_counted
-    }
-
-    /// Corrects the last measurement, so that shared pages count once. That is slow: 2 ms for 150 MiB.
-    ///
-    /// # Errors
-    /// If the system lacks a resource.
-    pub fn count_shared_pages_once(&mut self, now: Instant) -> io::Result<()> {
-        self.update_processes()?;
-        let used_bytes = self.processes.proportional_bytes()?.min(self.processes.used_bytes);
-        let bytes = self.processes.used_bytes - used_bytes;
-        self.shared = SharedPages { bytes, pids: sorted(self.pids()), counted: Some(now) };
-        self.record(used_bytes, used_bytes);
-        Ok(())
-    }
-
-    /// The memory that the command needs. Until the next count of shared pages, new forks may make it too high.
+    /// The memory that the command needs. Where the kernel leaves doubt, this is the lower figure.
     pub fn used_bytes(&self) -> u64 {
         self.used_bytes
     }
 
-    /// A lower bound for the memory that the command needs. Until the next count of shared pages, new forks may make it
-    /// too low, whereas they make [`used_bytes`](Self::used_bytes) too high.
-    pub fn confirmed_bytes(&self) -> u64 {
-        self.confirmed_bytes
+    /// The part of [`used_bytes`](Self::used_bytes) that is in files which only Tripod has attributed to the command. It may
+    /// hold back other commands, but must not make this command fail.
+    pub fn tmpfs_bytes(&self) -> u64 {
+        self.tmpfs_files.as_ref().map_or(0, TmpfsFiles::bytes)
+    }
+
+    /// Stops counting [those files](Self::tmpfs_bytes), for a process that outlives the tasks which write them.
+    pub fn ignore_tmpfs(&mut self) {
+        self.used_bytes -= self.tmpfs_bytes();
+        self.tmpfs_files = None;
     }
 
     /// The most that the ended command has needed. `largest_process_bytes` is the kernel's figure for the largest resident
@@ -255,12 +225,11 @@ impl Tree {
         // After an error the earlier measurement stays valid.
         let _ = self.measure(now);
         let freed_bytes = self.pids().iter().filter_map(|pid| table::take_freed_bytes(*pid)).max();
-        let seen_bytes = std::mem::replace(&mut self.peak_bytes, self.confirmed_bytes);
+        let seen_bytes = std::mem::replace(&mut self.peak_bytes, self.used_bytes);
         // The kernel's figure includes files that were mapped meanwhile.
         let file_bytes = self.processes.file_bytes_max;
         let unmapped_bytes = std::mem::replace(&mut self.file_bytes_max, file_bytes) - file_bytes;
-        seen_bytes
-            .max(self.confirmed_bytes + freed_bytes.unwrap_or(0).saturating_sub(unmapped_bytes))
+        seen_bytes.max(self.used_bytes + freed_bytes.unwrap_or(0).saturating_sub(unmapped_bytes))
     }
 
     /// Assumes that the command may grow fast from now on, as at its start.
@@ -373,10 +342,6 @@ impl Tree {
     /// Pauses the processes, by freezing their control group or by SIGSTOP.
     pub fn pause(&mut self, now: Instant) {
         if !self.run_state.is_paused() {
-            // Sharing changes only while the processes run. So a count expires only when a running tree is paused;
-            // otherwise, with many trees, the first counts would expire before the last is made.
-            let is_old = |at: &mut Instant| now.saturating_duration_since(*at) >= SHARED_VALID_FOR;
-            self.shared.counted.take_if(is_old);
             self.paused = now;
         }
         self.run_state.pause();
@@ -522,7 +487,7 @@ impl Tree {
     }
 
     fn read_processes(&mut self) -> io::Result<Processes> {
-        let mut processes = Processes::default();
+        let mut processes = self.processes.successor();
         processes.unchanged = self.unchanged_processes();
         for root in self.roots.all()? {
             processes.add_child_tree(root)?;
@@ -546,38 +511,6 @@ impl Roots {
 
     fn is_daemon(&self, pid: i32) -> bool {
         self.orphans.is_none() && self.first != Some(pid) && groups::has_left_session(pid)
-    }
-}
-
-impl SharedPageCounter {
-    /// Counts the shared pages of one of the measured `trees`, if a count is due. It chooses the tree whose last count
-    /// is oldest. Counts are repeated because a write to a shared page copies it without changing the size of any
-    /// process.
-    pub fn count_one<'a>(&mut self, trees: impl Iterator<Item = &'a mut Tree>) {
-        let now = Instant::now();
-        if self.due.is_some_and(|due| now < due) {
-            return;
-        }
-        let running = trees.filter(|tree| tree.has_doubt() && !tree.run_state.is_paused());
-        if let Some(tree) = running.min_by_key(|tree| tree.shared.counted) {
-            // After an error the earlier measurement stays valid.
-            let _ = tree.count_shared_pages_once(now);
-            self.due = Some(now + now.elapsed() * COUNT_PAUSE_FACTOR);
-        }
-    }
-}
-
-impl SharedPages {
-    /// The part of the count that still applies to the processes `pids`. A page that `n` processes share is counted
-    /// `n - 1` times too often, so the count shrinks in that proportion as they end.
-    fn bytes_among(&self, pids: &[i32]) -> u64 {
-        let counted = self.pids.len() as u64;
-        let left = pids.iter().filter(|pid| self.pids.binary_search(pid).is_ok()).count() as u64;
-        if left == counted {
-            self.bytes
-        } else {
-            self.bytes * left.saturating_sub(1) / (counted.max(2) - 1)
-        }
     }
 }
 

@@ -103,6 +103,8 @@ pub struct Finished<O> {
     /// Set if the command cannot succeed until the user has dealt with one of these files. It names the file and the
     /// remedy.
     pub obstacle: Option<String>,
+    /// How to limit the heap of the command, if its largest process has a runtime that collects garbage.
+    pub heap_advice: Option<String>,
     pub paused: Option<Paused>,
     pub remote: Option<Remote>,
 }
@@ -131,6 +133,7 @@ impl<O> Finished<O> {
             killed_for: None,
             partial_files: None,
             obstacle: None,
+            heap_advice: None,
             paused: None,
             remote: None,
         }
@@ -215,12 +218,15 @@ impl<O> Finished<O> {
             && self.killed_for.is_none_or(|bound| bound == Bound::Budget)
     }
 
-    /// A remark to follow the reason of a final kill, which names the files that the command has left; often empty.
-    pub fn left_files_remark(&self) -> String {
-        let is_plain_kill = self.outcome == Outcome::OutOfMemory && self.obstacle.is_none();
-        let names =
-            self.partial_files.as_ref().filter(|_| is_plain_kill).and_then(PartialFiles::names);
-        names.map(|names| format!("; {names} may be incomplete")).unwrap_or_default()
+    /// Remarks to follow the reason of a final kill: how to limit the heap, and which files the command has left. They are
+    /// often empty.
+    pub fn remarks_on_kill(&self) -> String {
+        if self.outcome != Outcome::OutOfMemory || self.obstacle.is_some() {
+            return String::new();
+        }
+        let names = self.partial_files.as_ref().and_then(PartialFiles::names);
+        let files = names.map(|names| format!("{names} may be incomplete"));
+        self.heap_advice.iter().chain(&files).flat_map(|remark| ["; ", remark]).collect()
     }
 
     fn cause(&self, budget_bytes: u64) -> String {

@@ -126,11 +126,6 @@ impl MonitoredCommand {
         self.phase = Phase::Ended;
     }
 
-    /// Whether the measured memory may be too high, because shared pages were counted twice, by enough to change a verdict.
-    pub(super) fn may_seem_too_large(&self) -> bool {
-        self.tree.has_doubt() && self.tree.may_count_pages_twice()
-    }
-
     pub(super) fn paused_for(&self) -> Option<Bound> {
         if let Verdict::Pause(bound) = self.verdict { Some(bound) } else { None }
     }
@@ -157,7 +152,6 @@ impl MonitoredCommand {
         Observation {
             ran: self.ran(now),
             used_bytes: self.tree.used_bytes(),
-            confirmed_bytes: self.tree.confirmed_bytes(),
             processor_time: self.tree.processor_time(),
             is_busy: self.tree.has_busy_process(),
             waits_for_lock: self.waits_for_lock,
@@ -172,6 +166,7 @@ impl MonitoredCommand {
         self.entry = Entry { state: self.entry.state, started, active: started, ..entry };
         self.began = now;
         self.may_clean_up = false;
+        self.tree.ignore_tmpfs();
         self.paused = None;
     }
 

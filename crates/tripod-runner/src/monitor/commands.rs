@@ -12,7 +12,6 @@ use tripod_machine::rules::accounts::{Accounts, RunLimits, Stage};
 use tripod_machine::rules::bank::{Bound, Verdict};
 use tripod_os::process::locks::{CommandFiles, Locks};
 use tripod_os::process::table::Processes;
-use tripod_os::process::tree::SharedPageCounter;
 use tripod_os::signal::{self, SIGCONT};
 
 use super::command::{MonitoredCommand, Phase, unknown_children};
@@ -49,7 +48,6 @@ pub(super) struct Commands {
     pub(super) first_beyond_budget: Option<u64>,
     pub(super) totals: Totals,
     pub(super) orphans: Orphans,
-    shared_pages: SharedPageCounter,
     pub(super) kernel_kills: KernelKills,
     locks: Locks,
     /// How long the latest samples have taken, on average. A pause comes at least that late.
@@ -69,7 +67,6 @@ impl Commands {
             first_beyond_budget: None,
             totals: Totals::default(),
             orphans: Orphans::default(),
-            shared_pages: SharedPageCounter::default(),
             kernel_kills: KernelKills::default(),
             locks: Locks::default(),
             sample_time: Duration::ZERO,
@@ -118,11 +115,12 @@ impl Commands {
     }
 
     fn used_bytes(&self) -> u64 {
-        self.all.iter().map(|command| command.tree.confirmed_bytes()).sum()
+        self.all.iter().map(|command| command.tree.used_bytes()).sum()
     }
 
     pub(super) fn measure_machine(&mut self) {
         self.surroundings.measure(self.used_bytes());
+        self.surroundings.tmpfs_bytes = self.all.iter().map(|it| it.tree.tmpfs_bytes()).sum();
         self.totals.budget_bytes = self.surroundings.budget_bytes();
     }
 
@@ -248,7 +246,6 @@ impl Commands {
             is_measured
         };
         let are_measured: Vec<bool> = self.all.iter_mut().map(measure).collect();
-        self.shared_pages.count_one(self.all.iter_mut().map(|command| &mut command.tree));
         self.measure_machine();
         self.end_commands_with_losses(now);
         for (command, _) in self.all.iter().zip(&are_measured).filter(|(_, is)| **is) {
@@ -303,11 +300,9 @@ impl Commands {
         }
         let verdicts = self.decide(now);
         let is_beyond_budget = self.used_bytes() > self.surroundings.budget_bytes();
-        // No command is killed while a measurement that led to the verdict may be old or too high.
-        let is_certain =
-            !are_measured.contains(&false) && !self.all.iter().any(|it| it.may_seem_too_large());
-        let is_kill_doubted =
-            !is_certain && verdicts.values().any(|it| matches!(it, Verdict::Kill(_)));
+        // No command is killed while a measurement that led to the verdict may be old.
+        let is_kill_doubted = are_measured.contains(&false)
+            && verdicts.values().any(|it| matches!(it, Verdict::Kill(_)));
         for (command, is_measured) in self.all.iter_mut().zip(are_measured) {
             let number = command.entry.number;
             let verdict = match verdicts[&number] {
@@ -317,10 +312,6 @@ impl Commands {
                 }
                 Verdict::Kill(bound) | Verdict::Overrun(bound) if is_kill_doubted => {
                     Verdict::Pause(bound)
-                }
-                // The command's processes must not change until their shared pages are counted.
-                Verdict::Run { .. } if is_kill_doubted && command.tree.has_doubt() => {
-                    Verdict::Pause(Bound::Budget)
                 }
                 verdict => verdict,
             };
@@ -341,14 +332,6 @@ impl Commands {
             if self.surroundings.is_critical {
                 command.cut_termination_short(now);
             }
-        }
-        // Shared pages are recounted for only one command per sample, so that the commands that still run are measured
-        // again soon.
-        let mut paused = self.all.iter_mut().filter(|command| command.paused_for().is_some());
-        if let Some(command) = paused.find(|command| command.may_seem_too_large()) {
-            let _ = command.tree.count_shared_pages_once(now);
-            command.due = now;
-            return false;
         }
         is_complete && !is_kill_doubted
     }
@@ -421,8 +404,6 @@ mod tests {
         assert_eq!(is_noticed, [false, true]);
     }
 
-    // If shared pages were counted again after 100 ms, and counting them for all commands took longer than that, all
-    // would stay paused for ever.
     #[test]
     fn when_forked_commands_exceed_the_cap_one_is_killed_however_slow_the_samples_are() {
         let script = "held=$(yes | head -c 3000000); (echo up; read line); :";

@@ -85,6 +85,11 @@ impl MonitorHandle {
         self.with(|command| command.entry.state)
     }
 
+    /// See [`Tree::runtime`](tripod_os::process::tree::Tree::runtime).
+    pub(crate) fn runtime(&self) -> Option<tripod_os::process::runtime::Runtime> {
+        self.with(|command| command.tree.runtime())
+    }
+
     /// The memory limit for which the rule has killed the command, if it has.
     pub(crate) fn killed_for(&self) -> Option<Bound> {
         self.with(|command| command.killed_for)

@@ -36,6 +36,8 @@ pub(super) struct Surroundings {
     pub(super) dies_whole: bool,
     /// Whether such a kill is so near that no command can be given time to clean up.
     pub(super) is_critical: bool,
+    /// The memory of the commands that is in files. It holds back commands, but no command is killed because of it.
+    pub(super) tmpfs_bytes: u64,
     /// The memory of the run's commands, and how much it has lately grown from one measurement to the next.
     own_bytes: u64,
     stride_bytes: u64,
@@ -54,6 +56,7 @@ impl Surroundings {
             swap_bytes: 0,
             dies_whole: false,
             is_critical: false,
+            tmpfs_bytes: 0,
             own_bytes: 0,
             stride_bytes: 0,
         }
@@ -96,9 +99,15 @@ impl Surroundings {
             budget_bytes: self.budget_bytes(),
             limit_bytes: self.limits.strict_bytes().unwrap_or(u64::MAX),
         };
+        let without_files = |pool: Pool| Pool {
+            limit_bytes: pool.limit_bytes.saturating_add(self.tmpfs_bytes),
+            ..pool
+        };
         // Killing commands that together use less than the floor would not help the machine.
         let limit = |bytes: u64, margin_bytes| {
-            (bytes + self.swap_bytes).saturating_sub(margin_bytes).max(self.floor_bytes)
+            (bytes + self.swap_bytes)
+                .saturating_sub(margin_bytes)
+                .max(self.floor_bytes + self.tmpfs_bytes)
         };
         let container = self.capacity_bytes.filter(|_| self.dies_whole).map(|bytes| Pool {
             bound: Bound::Container,
@@ -112,7 +121,7 @@ impl Surroundings {
             budget_bytes: bytes.saturating_sub(self.floor_bytes),
             limit_bytes: limit(bytes, tuning::exhausted_bytes(self.floor_bytes)),
         });
-        let shared = self.others.pools.iter().copied();
-        [own].into_iter().chain(container).chain(shared).chain(machine).collect()
+        let shared = self.others.pools.iter().copied().map(without_files);
+        [without_files(own)].into_iter().chain(container).chain(shared).chain(machine).collect()
     }
 }

@@ -46,9 +46,8 @@ impl MemoryMonitor {
         let Some(tree) = commands.numbered(entry.number).map(|it| &mut it.tree) else {
             return Usage::default();
         };
-        let peak_bytes =
-            if was_instant { tree.confirmed_bytes() } else { tree.take_peak_bytes(now) };
-        let usage = Usage { used_bytes: tree.confirmed_bytes(), peak_bytes };
+        let peak_bytes = if was_instant { tree.used_bytes() } else { tree.take_peak_bytes(now) };
+        let usage = Usage { used_bytes: tree.used_bytes(), peak_bytes };
         let kept_bytes = tree.used_bytes() + RESERVATION_BYTES_MIN;
         commands.renew(
             Entry { priority: Priority::Low, may_rerun: true, ..entry },

@@ -373,7 +373,7 @@ impl PendingCommand {
             Ending::Succeeded => String::new(),
             Ending::Cancelled => "cancelled".to_owned(),
             Ending::Interrupted => "stopped with the server".to_owned(),
-            _ => finished.reason(budget_bytes) + hint(&finished) + &finished.left_files_remark(),
+            _ => finished.reason(budget_bytes) + hint(&finished) + &finished.remarks_on_kill(),
         };
         let memory_stops = self.need.memory_stops;
         CommandEnd { ending, reason, memory_stops, last_run: Some(finished) }

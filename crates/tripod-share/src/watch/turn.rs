@@ -6,7 +6,7 @@ use tripod_machine::ledger;
 use tripod_machine::ledger::reason::Reason;
 use tripod_machine::rules::bank::Verdict;
 use tripod_machine::rules::{Entry, LedgerView, State};
-use tripod_os::capacity::Machine;
+use tripod_machine::tuning;
 use tripod_os::process::cgroup::CommandGroups;
 use tripod_os::process::reaper::ExitStatus;
 use tripod_os::signal::{self, SIGKILL};
@@ -66,6 +66,7 @@ impl Watcher {
     fn report(&mut self) {
         let Some(started) = &mut self.started else { return };
         let measured = started.measure();
+        self.invocation.notices.runtime = started.tree.runtime();
         if let Some(job) = started.lost_job() {
             self.invocation.notices.killed_job(&job, started.peak_bytes(), true);
         }
@@ -108,7 +109,7 @@ impl Watcher {
         started.limit_by_kernel(ledger, &entry, room_bytes);
         // Pausing the command does not stop a daemon that works for it, and the command's process tree does not show the
         // daemon's growth.
-        let daemon_may_grow = entry.is_growing && entry.used_bytes > started.tree.confirmed_bytes();
+        let daemon_may_grow = entry.is_growing && entry.used_bytes > started.tree.used_bytes();
         if let Some(time) =
             started.tree.time_to_limit().or(daemon_may_grow.then_some(Duration::ZERO))
         {
@@ -142,7 +143,7 @@ impl Watcher {
     /// Kills the command if it uses more than `--max-mem`.
     fn enforce_limit(&mut self) -> Option<ExitStatus> {
         let started = self.started.as_mut()?;
-        let used_bytes = started.tree.confirmed_bytes();
+        let used_bytes = started.process_bytes();
         let limit_bytes = self.invocation.limit_bytes.filter(|bytes| used_bytes > *bytes)?;
         started.kill_for_memory();
         self.invocation.notices.killed_at_limit(used_bytes, limit_bytes);
@@ -153,7 +154,7 @@ impl Watcher {
     fn end_stuck_build(&mut self) -> Option<ExitStatus> {
         let started = self.started.as_mut().filter(|it| it.jobs.has_doomed_recipe())?;
         started.account.is_idle().then(|| {
-            let used_bytes = started.tree.confirmed_bytes();
+            let used_bytes = started.tree.used_bytes();
             started.kill_for_memory();
             self.invocation.notices.ended_stuck_build(used_bytes);
             ExitStatus::Signal(SIGKILL)
@@ -164,20 +165,23 @@ impl Watcher {
     fn end_runaway(&mut self, ledger: &LedgerView) -> Option<ExitStatus> {
         let entry = *self.entry();
         let started = self.started.as_mut()?;
+        let tmpfs_bytes = started.tree.tmpfs_bytes();
+        let killable_bytes = entry.used_bytes.saturating_sub(tmpfs_bytes);
         let is_runaway = ledger.is_short()
             && !started.jobs.is_ending_job()
-            && self.invocation.given_bytes.is_none_or(|bytes| entry.used_bytes > bytes)
-            && Machine::read().is_some_and(|machine| ledger.is_runaway(&entry, machine));
+            && self.invocation.given_bytes.is_none_or(|bytes| killable_bytes > bytes)
+            && (tmpfs_bytes == 0 || killable_bytes > tuning::floor_bytes(entry.budget_bytes))
+            && ledger.is_runaway(&entry, self.member.viewer().memory().free_swap_bytes());
         // Kill only if two turns in a row agree. A turn reads the machine's memory before the ledger, and the real
         // runaway may have ended in between.
         let is_confirmed = std::mem::replace(&mut started.seemed_runaway, is_runaway) && is_runaway;
         started.was_runaway |= is_confirmed;
-        if is_confirmed && let Some(job) = started.jobs.end_largest(entry.used_bytes) {
+        if is_confirmed && let Some(job) = started.jobs.end_largest(killable_bytes) {
             self.invocation.notices.killed_job(&job, entry.used_bytes, false);
             return None;
         }
         is_confirmed.then(|| {
-            if entry.used_bytes / 2 > started.tree.confirmed_bytes() {
+            if entry.used_bytes / 2 > started.tree.used_bytes() {
                 started.daemons.kill_largest();
             }
             started.kill_for_memory();

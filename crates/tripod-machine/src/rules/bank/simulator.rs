@@ -158,7 +158,6 @@ impl Simulation {
         account.observe(Observation {
             ran,
             used_bytes: bytes,
-            confirmed_bytes: bytes,
             processor_time: ran,
             is_busy: true,
             ..Observation::default()

@@ -39,25 +39,22 @@ fn a_server_is_not_paused_for_a_request() {
 
 #[test]
 fn the_largest_growing_command_is_ended_before_the_machine_runs_out() {
-    assert_eq!(runaways(149, Machine::default()), [2]);
-    assert!(runaways(151, Machine::default()).is_empty());
-    assert!(
-        runaways(0, Machine { hidden_cache_bytes: 500 * MIB, ..Machine::default() }).is_empty()
-    );
+    assert_eq!(runaways(149, 0), [2]);
+    assert!(runaways(151, 0).is_empty());
 }
 
 #[test]
 fn a_command_may_use_the_swap_before_it_is_ended() {
-    let with_swap = |mib: u64| Machine { free_swap_bytes: mib * MIB, ..Machine::default() };
+    let with_swap = |mib: u64| mib * MIB;
     assert!(runaways(0, with_swap(1000)).is_empty());
     assert!(runaways(50, with_swap(100)).is_empty());
     assert_eq!(runaways(50, with_swap(50)), [2]);
 }
 
 /// Which of two growing commands, of 200 and 1650 MiB, have to end.
-fn runaways(available_mib: u64, machine: Machine) -> Vec<u64> {
+fn runaways(available_mib: u64, free_swap_bytes: u64) -> Vec<u64> {
     let ledger = LedgerView::new(vec![runs(1, 0, 200), runs(2, 0, 1650)], available(available_mib));
-    let runaways = ledger.holders().filter(|it| ledger.is_runaway(it, machine));
+    let runaways = ledger.holders().filter(|it| ledger.is_runaway(it, free_swap_bytes));
     runaways.map(|it| it.member).collect()
 }
 
@@ -114,5 +111,5 @@ fn an_older_command_that_grows_late_lets_a_large_one_finish_but_never_waits_for_
 fn a_command_that_refuses_its_pause_is_ended_before_a_larger_one_that_fits() {
     let entries = [runs(1, 0, 1200), Entry { may_pause: false, ..runs(2, 0, 700) }];
     let ledger = LedgerView::new(entries.to_vec(), available(100));
-    assert_eq!(entries.map(|it| ledger.is_runaway(&it, Machine::default())), [false, true]);
+    assert_eq!(entries.map(|it| ledger.is_runaway(&it, 0)), [false, true]);
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use super::{Stat, Usage, hash_of_name, is_own_namespace};
+use super::{Proportion, Stat, Usage, hash_of_name, is_own_namespace};
 use crate::kernel_file;
 use crate::process::is_shortage;
 
@@ -17,19 +17,40 @@ const PF_EXITING: u64 = 0x4;
 const PF_FORKNOEXEC: u64 = 0x40;
 
 /// Whether two processes have one address space, as from `vfork` until the child executes a program. Both then report
-/// all of it as their own. False if the kernel does not report it.
+/// all of it as their own.
+pub(super) fn have_same_memory(parent: i32, child: i32) -> bool {
+    compare_memory(parent, child).unwrap_or_else(|| {
+        // A real fork begins without the pages of its program and libraries, and loads only those that it uses.
+        let [of_parent, of_child] = [parent, child].map(|pid| {
+            let status = kernel_file::read(format!("/proc/{pid}/status")).ok()?;
+            kernel_file::kibibytes(&status, "RssFile:").filter(|bytes| *bytes > 0)
+        });
+        of_parent.is_some() && of_parent == of_child
+    })
+}
+
+/// `None` if the kernel lacks the call, or refuses it, as in a container of Docker.
 #[cfg(target_os = "linux")]
 #[allow(unsafe_code, reason = "kcmp is not offered by a safe crate")]
-pub(super) fn have_same_memory(one: i32, other: i32) -> bool {
+fn compare_memory(one: i32, other: i32) -> Option<bool> {
     const KCMP_VM: libc::c_long = 1;
     let [one, other, unused] = [one, other, 0].map(libc::c_long::from);
     // SAFETY: with this type of comparison, the call takes and returns numbers.
-    unsafe { libc::syscall(libc::SYS_kcmp, one, other, KCMP_VM, unused, unused) == 0 }
+    let order = unsafe { libc::syscall(libc::SYS_kcmp, one, other, KCMP_VM, unused, unused) };
+    (order >= 0).then_some(order == 0)
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(super) fn have_same_memory(_: i32, _: i32) -> bool {
-    false
+fn compare_memory(_: i32, _: i32) -> Option<bool> {
+    None
+}
+
+/// Whether `pid` is a fork under gVisor, which does not mark forks. An exec gives a process new, random addresses.
+pub(super) fn is_unmarked_fork(pid: i32, stat: Stat) -> bool {
+    let addresses =
+        |pid: i32| fs::read(format!("/proc/{pid}/auxv")).ok().filter(|it| it.len() > 16);
+    crate::host::is_gvisor()
+        && addresses(pid).is_some_and(|own| Some(own) == addresses(stat.parent))
 }
 
 /// What a sleeping thread waits for.
@@ -229,25 +250,29 @@ fn parse_usage(status: &str) -> Option<Usage> {
     let [shared_memory_bytes, swap_bytes, huge_bytes, file_bytes] =
         ["RssShmem:", "VmSwap:", "HugetlbPages:", "RssFile:"].map(|key| field(key).unwrap_or(0));
     let needed_bytes = anonymous_bytes + shared_memory_bytes + swap_bytes + huge_bytes;
-    Some(Usage { needed_bytes, shared_memory_bytes, file_bytes })
+    let includes_files = field("RssAnon:").is_none();
+    Some(Usage { needed_bytes, shared_memory_bytes, file_bytes, includes_files })
 }
 
-pub(super) fn read_proportional(pid: i32) -> io::Result<Option<u64>> {
-    let rollup = unless_shortage(kernel_file::read(format!("/proc/{pid}/smaps_rollup")))?;
-    Ok(rollup.as_deref().and_then(parse_proportional))
+/// `shared_memory_bytes` is the shared memory of `pid` without named files.
+pub(super) fn read_proportion(pid: i32, shared_memory_bytes: u64) -> Option<Proportion> {
+    let status = kernel_file::read(format!("/proc/{pid}/status")).ok()?;
+    let with_files_bytes = kernel_file::kibibytes(&status, "RssShmem:")?;
+    let rollup = kernel_file::read(format!("/proc/{pid}/smaps_rollup")).ok()?;
+    parse_proportion(&rollup, shared_memory_bytes as f64 / with_files_bytes.max(1) as f64)
 }
 
-fn parse_proportional(rollup: &str) -> Option<u64> {
+/// Of the process's shared memory, the fraction `unnamed` is in no named file.
+fn parse_proportion(rollup: &str, unnamed: f64) -> Option<Proportion> {
     let field = |key| kernel_file::kibibytes(rollup, key);
-    // Linux before 5.3 reports only the sum, with mapped files.
-    let anonymous_bytes = field("Pss_Anon:").or_else(|| field("Pss:"))?;
-    Some(
-        anonymous_bytes
-            + ["Pss_Shmem:", "SwapPss:", "Private_Hugetlb:"]
-                .into_iter()
-                .filter_map(field)
-                .sum::<u64>(),
-    )
+    let others = |whole, part| Some(field(whole)?.saturating_sub(field(part)?));
+    // Linux before 5.3 divides only the sum of all pages.
+    let resident_bytes = others("Anonymous:", "Pss_Anon:").or_else(|| others("Rss:", "Pss:"))?;
+    Some(Proportion::Counted {
+        others_anonymous_bytes: resident_bytes + others("Swap:", "SwapPss:").unwrap_or(0),
+        own_shared_memory_bytes: (field("Pss_Shmem:").unwrap_or(0) as f64 * unnamed.min(1.0))
+            as u64,
+    })
 }
 
 #[cfg(test)]
@@ -303,15 +328,24 @@ mod tests {
     #[test]
     fn swap_and_shared_memory_count_and_mapped_files_do_not() {
         let rollup = "00400000-7fff [rollup]\nRss:  900 kB\nPss:   123 kB\nPss_Dirty: 5 kB\n";
-        assert_eq!(parse_proportional(rollup), Some(123 * 1024), "before Linux 5.3");
-        let rollup =
-            format!("{rollup}Pss_Anon: 10 kB\nPss_File: 111 kB\nPss_Shmem: 2 kB\nSwapPss: 40 kB\n");
-        assert_eq!(parse_proportional(&rollup), Some(52 * 1024));
-        assert_eq!(parse_proportional("Rss: 1 kB\n"), None);
+        let counted = |anonymous_kib: u64, shared_kib: u64| {
+            let (others_anonymous_bytes, own_shared_memory_bytes) =
+                (anonymous_kib << 10, shared_kib << 10);
+            Some(Proportion::Counted { others_anonymous_bytes, own_shared_memory_bytes })
+        };
+        assert_eq!(parse_proportion(rollup, 1.0), counted(777, 0), "before Linux 5.3");
+        let parts =
+            "Pss_Anon: 10 kB\nPss_Shmem: 2 kB\nAnonymous: 30 kB\nSwap: 80 kB\nSwapPss: 40 kB\n";
+        assert_eq!(parse_proportion(&format!("{rollup}{parts}"), 0.5), counted(60, 1));
+        assert_eq!(parse_proportion("Rss: 1 kB\n", 1.0), None);
         let status =
             "VmRSS:\t123 kB\nRssAnon:\t10 kB\nRssFile:\t111 kB\nRssShmem:\t2 kB\nVmSwap:\t40 kB\n";
-        let usage =
-            Usage { needed_bytes: 52 << 10, shared_memory_bytes: 2 << 10, file_bytes: 111 << 10 };
+        let usage = Usage {
+            needed_bytes: 52 << 10,
+            shared_memory_bytes: 2 << 10,
+            file_bytes: 111 << 10,
+            includes_files: false,
+        };
         assert_eq!((parse_usage(status), parse_usage("State:\tZ (zombie)\n")), (Some(usage), None));
     }
 

@@ -109,36 +109,6 @@ fn a_command_whose_process_is_not_known_yet_is_expected_to_grow() {
 }
 
 #[test]
-fn shared_pages_are_counted_again_after_the_command_has_run_or_changed() {
-    let now = Instant::now();
-    let (shell, mut tree) = shell(now);
-    tree.pause(now);
-    assert!(tree.may_count_pages_twice());
-    tree.count_shared_pages_once(now).unwrap();
-    assert!(tree.used_bytes() < tree.processes.file_bytes_max, "the C library does not count");
-    for (ran, is_outdated) in [(SHARED_VALID_FOR / 2, false), (SHARED_VALID_FOR, true)] {
-        tree.resume(now);
-        tree.pause(now + ran);
-        assert_eq!(tree.may_count_pages_twice(), is_outdated, "{ran:?}");
-    }
-    // Otherwise many paused commands could take turns at being outdated, and all stay paused.
-    tree.count_shared_pages_once(now).unwrap();
-    tree.pause(now + 9 * SHARED_VALID_FOR);
-    assert!(!tree.may_count_pages_twice());
-    tree.processes.pids.push(0);
-    assert!(tree.may_count_pages_twice());
-    end(shell, tree);
-}
-
-#[test]
-fn pages_stop_counting_as_shared_when_the_processes_that_shared_them_end() {
-    let shared = SharedPages { bytes: 900, pids: vec![1, 2, 3, 4], counted: None };
-    let among =
-        [&[4, 3, 2, 1, 7][..], &[1, 2, 3], &[1, 7], &[]].map(|pids| shared.bytes_among(pids));
-    assert_eq!(among, [900, 600, 0, 0]);
-}
-
-#[test]
 fn a_tree_is_not_empty_while_its_process_group_has_a_member() {
     let (mut shell, mut tree) = shell(Instant::now());
     tree.first_has_ended(Some(shell.id().cast_signed()));

@@ -1,0 +1,34 @@
+//! The lines of `tripod doctor` about what a container hides or forbids.
+
+use tripod_os::capacity::{self, Memory};
+use tripod_os::process::{doom, oom};
+use tripod_os::{host, user_dirs};
+
+use super::Line;
+
+/// There are no lines if the system withholds nothing.
+pub(super) fn lines() -> Vec<Line> {
+    let is_gvisor = host::is_gvisor();
+    let findings = [
+        (
+            Memory::find().tightest_limit().is_none() && capacity::may_have_unseen_limit(),
+            "see a limit on a parent of this container; if there is one, set TRIPOD_SHARE_MEM to 80 % of it",
+        ),
+        (
+            oom::kills_whole_group(),
+            "outlive a kill by the kernel, so `map`, `run` and `serve` kill a command shortly before it",
+        ),
+        (is_gvisor, "see which pages of a fork were copied; a fork counts only with its growth"),
+        (is_gvisor, "see file locks; a file that is open for reading and writing counts as locked"),
+        (
+            !tripod_os::portable::is_selected() && !doom::is_possible(),
+            "make a recipe fail after its job was killed; use .DELETE_ON_ERROR in Makefiles",
+        ),
+        (
+            !user_dirs::data().is_some_and(|folder| user_dirs::may_write(&folder)),
+            "store what it learns; set XDG_DATA_HOME to a directory that you can write to",
+        ),
+    ];
+    let texts = findings.into_iter().filter(|(holds, _)| *holds).map(|(_, text)| text.to_owned());
+    std::iter::once("cannot").chain(std::iter::repeat("")).zip(texts).collect()
+}
