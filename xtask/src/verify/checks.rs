@@ -172,6 +172,7 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
         static_build(),
         real_builds(root),
         real_programs(root),
+        containers(root),
         Check::new("pipeline", Load::Machine, with_release(root, "pipeline.py")),
         Check::new("year", Load::Machine, with_release(root, "year/year.py")),
         sweep(root),
@@ -645,6 +646,18 @@ fn real_programs(root: &Path) -> Check {
             remedy: "run it as root, on Linux with control groups",
         }),
         ..Check::new("real-programs", Load::Machine, with_release(root, script))
+    }
+}
+
+/// The program and the tutorial's service under runc and gVisor.
+fn containers(root: &Path) -> Check {
+    let script = "real_programs/in_containers.py";
+    Check {
+        tool: Some(Tool {
+            probe: words(&format!("xtask/verify/{script} --probe")),
+            remedy: "run it as root, on Debian with control groups of version 1",
+        }),
+        ..Check::new("containers", Load::Machine, with_release(root, script))
     }
 }
 

@@ -45,7 +45,7 @@ def parse_options(description: str) -> argparse.Namespace:
     add("--orders", nargs="+", choices=[*ORDERS, "all"], help="the orders of the sizes (one for each factor, in turn)")
     add("--verb", choices=["map", "parallel", "xargs"], default="map", help="the verb of Tripod (%(default)s)")
     add("--no-xargs", action="store_true", help="leave out the original xargs, and the bar that needs it")
-    add("--container", choices=CONTAINERS, default="group", help="all but the default, %(default)s, need systemd")
+    add("--container", choices=CONTAINERS, default="group", help="delegated and pod need systemd (%(default)s)")
     add("--user", help="who runs the jobs (the caller, but root leaves one factor of each program to nobody)")
     add("--seed", type=int, default=1, help="for the inputs and the shuffled order (%(default)s)")
     add("--cache", type=Path, default=target / "real-programs", help="for inputs, references and logs (%(default)s)")

@@ -7,6 +7,7 @@ import os
 import pwd
 import signal
 import subprocess
+import sys
 import time
 import uuid
 from collections.abc import Callable, Iterator
@@ -14,6 +15,7 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
+from tempfile import TemporaryDirectory, gettempdir
 
 MOUNT = Path("/sys/fs/cgroup")
 IS_VERSION_2 = (MOUNT / "cgroup.controllers").exists()
@@ -27,7 +29,14 @@ class Container:
     group: Path
 
     def kernel_kills(self) -> int:
-        return self._counters("memory.events" if IS_VERSION_2 else "memory.oom_control")["oom_kill"]
+        if IS_VERSION_2:
+            return self._counters("memory.events")["oom_kill"]
+        # Version 1 counts a kill only in the group of the victim.
+        kills = 0
+        for folder, _, _ in os.walk(self.group):
+            with suppress(OSError):
+                kills += self._counters(f"{folder}/memory.oom_control")["oom_kill"]
+        return kills
 
     def unreclaimable_bytes(self) -> int:
         counters = self._counters("memory.stat")
@@ -103,6 +112,19 @@ def service(properties: list[str], limit_bytes: int, user: str | None) -> Iterat
         subprocess.run(["systemctl", "stop", name], check=True)
 
 
+@contextmanager
+def under(runtime: str, limit_bytes: int, user: str | None, is_read_only: bool = False) -> Iterator[Container]:
+    """A container of runc or runsc, on version 1 of control groups. At most the temporary directory is writable in it."""
+    with TemporaryDirectory(prefix="tripod-bundle-") as bundle, control_group(1 << 40, None) as outer:
+        start = [sys.executable, "-B", str(Path(__file__).with_name("runtimes.py")), runtime, bundle, unique_name()]
+        options = [str(limit_bytes), user or "root", "" if is_read_only else gettempdir()]
+        try:
+            yield Container([*outer.entry, *start, *options], outer.group)
+        finally:
+            delete = [runtime, "--root", f"{bundle}/state", "delete", "--force", Path(bundle).name]
+            subprocess.run(delete, capture_output=True, check=False)
+
+
 def remove_group(folder: str) -> None:
     # A group stays busy while the threads of a killed process free their memory.
     for _ in range(100):
@@ -122,4 +144,6 @@ CONTAINERS: dict[str, Callable[[int, str | None], AbstractContextManager[Contain
     "delegated": partial(service, ["Delegate=yes", "OOMPolicy=continue"]),
     # As in Kubernetes, Tripod can make no groups, and `memory.oom.group` lets one kill by the kernel end everything.
     "pod": partial(service, ["OOMPolicy=kill"]),
+    "runc": partial(under, "runc"),
+    "runsc": partial(under, "runsc"),
 }

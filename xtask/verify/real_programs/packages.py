@@ -12,7 +12,10 @@ ENVIRONMENT = {"PATH": f"/usr/bin:/bin:{os.environ['PATH']}", "LC_ALL": "C"}
 
 
 def install_missing(programs: Iterable[Program]) -> None:
-    missing = sorted({it.package for it in programs if not is_installed(it)})
+    install_packages(sorted({it.package for it in programs if not is_installed(it)}))
+
+
+def install_packages(missing: list[str]) -> None:
     if not missing:
         return
     install = ["apt-get", "install", "-qy", "--no-install-recommends", *missing]
