@@ -37,7 +37,7 @@ pub(crate) enum ProcessEvent {
     LastWords(String),
     /// The process has ended. This event comes after all its lines.
     Ended {
-        result: Result<Finished<Inherited>, NoResult>,
+        result: Box<Result<Finished<Inherited>, NoResult>>,
         has_read_all: bool,
     },
 }
@@ -112,7 +112,8 @@ impl Channel {
             };
             // A read error means that the process has not read all its input: Linux resets a socket that is closed with
             // unread data.
-            tell(ProcessEvent::Ended { result, has_read_all: !matches!(read, Ok(Err(_))) });
+            let has_read_all = !matches!(read, Ok(Err(_)));
+            tell(ProcessEvent::Ended { result: Box::new(result), has_read_all });
         });
         Ok(Self { socket, lines, unwritten })
     }

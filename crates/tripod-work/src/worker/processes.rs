@@ -217,7 +217,7 @@ impl Worker {
                 }
             }
             ProcessEvent::Ended { result, has_read_all } => {
-                self.on_ended(number, result, has_read_all)
+                self.on_ended(number, *result, has_read_all)
             }
         }
     }
