@@ -33,11 +33,15 @@ fn forks_count_only_with_the_pages_that_they_have_copied() {
     if lacks_linux() {
         return;
     }
-    let program = "held = bytearray(b'x') * (60 << 20)\n\
-        if not all(os.fork() for _ in range(8)):\n  \
-            held[:5 << 20:4096] = bytes(1280); time.sleep(3); os._exit(0)\n\
-        os.wait()";
-    assert_succeeds_with(&run("200M", program, "a"), 90..150);
+    let with_forks = |work| {
+        format!(
+            "held = bytearray(b'x') * (40 << 20)\nif not all(os.fork() for _ in range(4)): {work}"
+        )
+    };
+    assert_succeeds_with(&run("100M", &with_forks("time.sleep(1); os._exit(0)"), "a"), 40..60);
+    // No process grows when it copies a page.
+    let copying = with_forks("time.sleep(1); held[::4096] = bytes(10240)") + "\ntime.sleep(1000)";
+    assert_eq!(run("100M", &copying, "a")["outcome"], "out_of_memory");
 }
 
 #[test]
