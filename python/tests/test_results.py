@@ -49,8 +49,10 @@ class Results(ServerCase):
     def test_a_wait_that_needs_an_operator_says_so(self):
         self.work()
         dead = self.add("1 / 0")
+        blocked = self.add("1", after=[dead.id])
+        self.error(dead)
         with self.assertLogs("tripod") as log, self.assertRaises(TimeoutError):
-            self.add("1", after=[dead.id]).result(3)
+            blocked.result(3)
         self.assertRegex(log.output[0], "cannot end without an operator: .*task 1.* is dead")
 
     def test_a_handle_has_the_progress(self):

@@ -419,35 +419,50 @@ fn a_run_on_another_machine_holds_the_log_while_it_touches_the_lock() {
     assert_eq!(fs::read_to_string(lock).unwrap().lines().count(), 1, "it has ended");
 }
 
+/// Rewrites a log of the command `[ 1 = …` as if it had run with each argument from 2 to below `count`.
+fn repeat_first_command(path: &std::path::Path, count: u64) {
+    let log = fs::read_to_string(path).unwrap();
+    let mut lines = vec![log.lines().next().unwrap().to_owned()];
+    for number in 2..count {
+        for line in log.lines().filter(|line| line.contains(r#""number":1,"#)) {
+            let (line, _) = line.split_once(r#""at_ms""#).unwrap();
+            let line = line
+                .replace(r#""number":1,"#, &format!(r#""number":{number},"#))
+                .replace(r#":"1""#, &format!(r#":"{number}""#))
+                .replace("[ 1 =", &format!("[ {number} ="));
+            lines.push(format!(r#"{line}"at_ms":{}}}"#, number * 50));
+        }
+    }
+    fs::write(path, lines.join("\n") + "\n").unwrap();
+}
+
 #[test]
 #[ignore = "takes long; `cargo xtask verify large-inputs` runs it"]
 fn resuming_and_explaining_take_less_than_100_bytes_for_a_finished_command() {
     const COUNTS: [u64; 2] = [20_000, 100_000];
+    // The parent of a command is the process that holds the earlier run.
+    const REPORT: &str = "[ {} = new ] && grep VmHWM /proc/$PPID/status || true";
+    // The peak of a child includes that of its parent at the time of the fork, so the parent has to be small.
+    const PEAK: &str = "import os, sys
+_, status, used = os.wait4(os.spawnv(os.P_NOWAIT, sys.argv[1], sys.argv[1:]), 0)
+print(status or used.ru_maxrss)";
     let [few, many] = COUNTS.map(|count| {
         let bench = Bench::new();
-        check(&bench.run(&["--log", "log", "true", ":::", "1"], b""), 0, "");
-        let path = bench.path().join("log/events.jsonl");
-        let log = fs::read_to_string(&path).unwrap();
-        let mut lines = vec![log.lines().next().unwrap().to_owned()];
-        for number in 2..count {
-            for line in log.lines().filter(|line| line.contains(r#""number":1,"#)) {
-                let (line, _) = line.split_once(r#""at_ms""#).unwrap();
-                let line = line.replace(r#""number":1,"#, &format!(r#""number":{number},"#));
-                lines.push(line.replace(r#":"1""#, &format!(r#":"{number}""#)) + &format!(r#""at_ms":{}}}"#, number * 50));
-            }
-        }
-        fs::write(path, lines.join("\n") + "\n").unwrap();
-        ["why --run log", "map --log log --resume true ::: 7"].map(|words| {
+        check(&bench.run(&["--log", "log", REPORT, ":::", "1"], b""), 0, "");
+        repeat_first_command(&bench.path().join("log/events.jsonl"), count);
+        let mut why = bench.program("python3");
+        why.args(["-Sc", PEAK, env!("CARGO_BIN_EXE_tripod"), "why", "--run", "log"]);
+        let resume = bench.map(&["--log", "log", "--resume", REPORT, ":::", "7", "new"]);
+        let [why, resume] = [why, resume].map(|mut command| {
             // The peak includes code, of which the kernel maps more at each fault if it is cached.
-            let mut program = fs::File::open(env!("CARGO_BIN_EXE_tripod")).unwrap();
+            let mut program = File::open(env!("CARGO_BIN_EXE_tripod")).unwrap();
             std::io::copy(&mut program, &mut std::io::sink()).unwrap();
-            // The peak of a child includes that of its parent at the time of the fork, so the parent has to be small.
-            let script = "import os, sys; _, status, used = os.wait4(os.spawnv(os.P_NOWAIT, sys.argv[1], sys.argv[1:]), 0)
-print(status or used.ru_maxrss)";
-            let mut command = bench.program("python3");
-            command.args(["-Sc", script, env!("CARGO_BIN_EXE_tripod")]).args(words.split(' '));
-            let output = stdout(&command.env("MIMALLOC_ALLOW_THP", "0").output().unwrap());
-            output.lines().last().unwrap().parse::<u64>().unwrap() << 10
+            command.env("MIMALLOC_ALLOW_THP", "0").output().unwrap()
+        });
+        assert!(stderr(&resume).contains("1 done, 0 failed, 1 left"), "{}", stderr(&resume));
+        [why, resume].map(|output| {
+            let last = stdout(&output).lines().last().unwrap().to_owned();
+            last.trim_matches(|it: char| !it.is_ascii_digit()).parse::<u64>().unwrap() << 10
         })
     });
     let each = [0, 1].map(|verb| (many[verb] - few[verb]) / (COUNTS[1] - COUNTS[0]));

@@ -152,7 +152,9 @@ fn the_backup_of_any_member_begins_a_cluster_of_its_own() {
         lab.sh("a", &format!("rm -r a/tasks; tripod data restore {file} a/tasks"));
         lab.sh("a", "tripod cluster new a/tasks --name a --address 10.0.0.1");
         lab.start("a");
-        assert_eq!(lab.sh("a", "tripod add --json-payload 1"), "2", "{file}");
+        assert_eq!(lab.sh("a", "tripod ls --json | wc -l"), "1", "{file}");
+        let id: u64 = lab.sh("a", "tripod add --json-payload 1").parse().unwrap();
+        assert!(id > 1 << 50, "{file}: the old cluster may have given the ID {id}");
         assert!(lab.sh("a", "tripod token ls a/tasks").starts_with("ci\t"), "{file}");
         assert!(lab.sh("b", "tripod cluster").contains("another key"));
         assert_eq!(lab.sh("b", "tripod ls --json | wc -l"), "1");

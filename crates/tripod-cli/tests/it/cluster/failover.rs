@@ -1,7 +1,7 @@
 //! Tests clients that know several members.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpListener;
+use std::net::{Shutdown, TcpListener};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Stdio;
@@ -18,18 +18,29 @@ fn losing_answers(socket: &Path) -> String {
     let address = format!("http://{}", listener.local_addr().unwrap());
     let pass = move |mut client: std::net::TcpStream| {
         let mut member = UnixStream::connect(&socket)?;
-        let mut method = [0; 3];
-        client.read_exact(&mut method)?;
-        member.write_all(&method)?;
-        let mut from = client.try_clone()?;
-        let mut to = member.try_clone()?;
-        std::thread::spawn(move || std::io::copy(&mut from, &mut to));
-        if method == *b"GET" {
-            std::thread::spawn(move || std::io::copy(&mut member, &mut client));
-            return Ok(());
-        }
-        member.read_exact(&mut [0])?;
-        client.shutdown(std::net::Shutdown::Both)
+        let (mut from, mut to) = (client.try_clone()?, member.try_clone()?);
+        // A client reuses its connection, so each request is looked at.
+        let (tell_change, changes) = std::sync::mpsc::channel();
+        std::thread::spawn(move || {
+            let mut bytes = [0; 4096];
+            while let Ok(count @ 1..) = from.read(&mut bytes) {
+                if bytes[..count].starts_with(b"POST ") {
+                    let _ = tell_change.send(());
+                }
+                to.write_all(&bytes[..count])?;
+            }
+            to.shutdown(Shutdown::Both)
+        });
+        std::thread::spawn(move || {
+            let mut bytes = [0; 4096];
+            while let Ok(count @ 1..) = member.read(&mut bytes)
+                && changes.try_recv().is_err()
+            {
+                client.write_all(&bytes[..count])?;
+            }
+            client.shutdown(Shutdown::Both)
+        });
+        Ok(())
     };
     std::thread::spawn(move || listener.incoming().for_each(|client| drop(client.and_then(&pass))));
     address

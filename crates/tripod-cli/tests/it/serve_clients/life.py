@@ -8,7 +8,7 @@ from client import AuthenticatedClient, models as m
 client = AuthenticatedClient(os.environ["URL"], os.environ["TOKEN"], raise_on_unexpected_status=True)
 with open("openapi.json") as file:
     operations = [each["operationId"] for path in json.load(file)["paths"].values() for each in path.values()]
-routes = {name: importlib.import_module("client.api.default." + name) for name in operations}
+routes = {name: importlib.import_module("client.api.default." + name.replace("-", "_")) for name in operations}
 
 
 def call(route: str, *path: Any, **rest: Any) -> Any:
