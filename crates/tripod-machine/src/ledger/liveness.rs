@@ -178,30 +178,44 @@ impl Machine {
         }
     }
 
-    /// Runs a command for a `tick`, and takes its turn. Returns whether the command made progress. Programs that are
-    /// replaced for ever do not count.
-    fn advance(&mut self, at: usize, tick: Duration) -> bool {
+    /// Runs all commands for a `tick`, and then lets each take its turn. Returns whether a command made progress.
+    /// Programs that are replaced for ever do not count.
+    fn advance(&mut self, tick: Duration, is_reversed: bool) -> bool {
+        let mut living =
+            Vec::from_iter((0..self.commands.len()).filter(|at| !self.commands[*at].has_ended));
+        if is_reversed {
+            living.reverse();
+        }
+        let progress = |command: &Command| {
+            (command.program.end != End::Replaced)
+                .then_some((command.rounds.min(GROWING_ROUNDS + 1), command.own.entry.state))
+        };
+        let before = Vec::from_iter(self.commands.iter().map(progress));
+        // All are measured before the first turn. Otherwise a long tick would make those that come later look idle.
+        for at in &living {
+            self.commands[*at].run(self.now, tick);
+        }
+        for at in living {
+            self.end_if_done(at);
+            self.take_turn(at);
+        }
+        self.commands.iter().map(progress).ne(before)
+    }
+
+    fn end_if_done(&mut self, at: usize) {
         let is_next_done = self
             .commands
             .get(at + 1)
             .is_none_or(|next| next.is_done() || next.program.end == End::Replaced);
         let command = &mut self.commands[at];
-        let rounds = command.rounds;
-        let state = command.own.entry.state;
-        let end = command.program.end;
-        command.run(self.now, tick);
         if command.is_done() && command.own.entry.state == State::Running {
-            match end {
+            match command.program.end {
                 End::Itself => command.has_ended = true,
                 End::AfterNext => command.has_ended = is_next_done,
                 End::Replaced => *command = Command::new(command.program, at as u64 + 1, self.now),
                 End::Never => {}
             }
         }
-        self.take_turn(at);
-        let command = &self.commands[at];
-        let has_worked = rounds <= GROWING_ROUNDS && command.rounds != rounds;
-        end != End::Replaced && (has_worked || command.own.entry.state != state)
     }
 
     /// Runs the `programs`, which arrive one after the other. Returns whether all programs that can end have ended, and
@@ -215,11 +229,7 @@ impl Machine {
         while machine.now < PLENTY.now + ENDS_WITHIN {
             let member = machine.commands.len() as u64 + 1;
             machine.commands.extend(coming.next().map(|it| Command::new(*it, member, machine.now)));
-            let count = machine.commands.len();
-            let mut has_changed = coming.peek().is_some();
-            for at in (0..count).map(|at| if is_reversed { count - 1 - at } else { at }) {
-                has_changed |= !machine.commands[at].has_ended && machine.advance(at, tick);
-            }
+            let has_changed = machine.advance(tick, is_reversed) || coming.peek().is_some();
             peak_bytes = peak_bytes.max(machine.entries().map(|entry| entry.used_bytes).sum());
             let is_due = |it: &Command| {
                 matches!(it.program.end, End::Itself | End::AfterNext) && !it.has_ended
