@@ -26,9 +26,14 @@ pub fn arguments_bytes_max() -> usize {
     usize::try_from(stack_bytes / 4).unwrap_or(usize::MAX).clamp(128 << 10, 6 << 20)
 }
 
-/// How much of the `#!` line of a script the system reads. Linux has read 255 bytes since version 5.1.
+/// How much of the `#!` line of a script the system reads. macOS reads 512 bytes with the line feed, and FreeBSD a page.
+/// Linux has read 255 bytes since version 5.1.
 pub fn interpreter_line_bytes_max() -> usize {
-    let release = crate::kernel_file::read("/proc/sys/kernel/osrelease").unwrap_or_default();
+    if cfg!(any(target_os = "macos", target_os = "freebsd")) {
+        return 511;
+    }
+    // The portable code runs on this kernel too, so it needs the same answer.
+    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let numbers =
         release.split(|c: char| !c.is_ascii_digit()).map_while(|it| it.parse::<u32>().ok());
     if numbers.take(2).ge([5, 1]) { 255 } else { 127 }
