@@ -1,7 +1,5 @@
 //! `tripod doctor`. `cargo xtask verify guest` has the cases with control groups.
 
-use tripod_testing::skip;
-
 use crate::harness::{Bench, stdout};
 
 #[test]
@@ -44,7 +42,7 @@ fn it_runs_under_valgrind() {
     let bench = Bench::new();
     let arguments = ["--quiet", "--tool=none", env!("CARGO_BIN_EXE_tripod"), "doctor"];
     let Ok(output) = bench.program("valgrind").args(arguments).output() else {
-        return skip("valgrind (Debian package `valgrind`)");
+        return tripod_testing::skip("valgrind (Debian package `valgrind`)");
     };
     assert!(output.status.success() && stdout(&output).contains("iB available"), "{output:?}");
 }

@@ -3,7 +3,7 @@
 use std::process::{Command, Output};
 
 use crate::harness::{
-    Bench, can_mount, hog, quiet_machine, records, run_on, stderr, within_deadline,
+    Bench, can_mount, hog, lacks_linux, quiet_machine, records, run_on, stderr, within_deadline,
 };
 
 mod contract;
@@ -156,7 +156,7 @@ fn run_on_machine(available_kib: u64, arguments: &[&str]) -> Option<Output> {
 }
 
 fn verb_on_machine(verb: &str, available_kib: u64, arguments: &[&str]) -> Option<Output> {
-    if !can_mount("mount --bind /dev/null /proc/meminfo") {
+    if lacks_linux() || !can_mount("mount --bind /dev/null /proc/meminfo") {
         return None;
     }
     let bench = Bench::new();

@@ -6,8 +6,6 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use tripod_testing::skip;
-
 use crate::harness::{Bench, as_other_user, can_be_another_user, run_on, stderr, stdout};
 use crate::key::key_count;
 
@@ -220,7 +218,7 @@ fn permissions_of_an_access_control_list_are_not_given_to_the_group() {
     }
     let set = setxattr(&secret, "system.posix_acl_access", &list, XattrFlags::empty());
     if let Err(Errno::OPNOTSUPP) = set {
-        return skip("kernel support for access control lists");
+        return tripod_testing::skip("kernel support for access control lists");
     }
     set.unwrap();
     assert_eq!(fs::metadata(&secret).unwrap().permissions().mode() & 0o777, 0o660);

@@ -32,6 +32,7 @@ pub fn is_mimalloc_global() -> bool {
 /// The caller owns `len` bytes from `start`, and does not need their contents.
 #[cold]
 pub unsafe fn discard_block(start: *mut u8, len: usize) {
+    #[cfg_attr(any(not(target_os = "linux"), miri), expect(unused_variables, reason = "no call"))]
     let (skipped, whole) = super::geometry::whole_pages(start.addr(), len, super::page_bytes());
     if whole > 0 {
         #[cfg(all(target_os = "linux", not(miri)))]

@@ -2,12 +2,14 @@
 
 use std::process::{Command, Output};
 
-use crate::harness::{Bench, can_mount, run_on, stderr, within_deadline};
+use crate::harness::{Bench, can_mount, lacks_linux, run_on, stderr, within_deadline};
 
 /// Runs a verb on the script `job`, whose first attempt does `first` and then dies as under the OOM killer: the count
 /// in /proc/vmstat rises, and SIGKILL arrives. `None` without mount namespaces.
 fn killed_once(line: &[&str], first: &str) -> Option<Output> {
-    if !can_mount("mount -t tmpfs none /sys/fs/cgroup && mount --bind /dev/null /proc/vmstat") {
+    if lacks_linux()
+        || !can_mount("mount -t tmpfs none /sys/fs/cgroup && mount --bind /dev/null /proc/vmstat")
+    {
         return None;
     }
     let bench = Bench::new();
