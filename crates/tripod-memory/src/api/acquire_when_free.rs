@@ -4,6 +4,7 @@ use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use crate::api::block_on::block_on;
 use crate::api::budget::Budget;
 use crate::api::buffer::{AcquireError, Buffer};
 use crate::api::wait::{Stage, Wait};
@@ -68,6 +69,27 @@ impl AcquireWhenFree {
     pub fn priority(mut self, priority: u8) -> Self {
         self.wait.priority = priority;
         self
+    }
+
+    /// Blocks the thread until the buffer is free. It needs the same care as [`Budget::reserve_blocking`].
+    ///
+    /// # Errors
+    /// The same as [for the future](Self#output).
+    ///
+    /// # Panics
+    /// If the future has already completed.
+    ///
+    /// # Examples
+    /// ```
+    /// # use tripod_memory::MemoryManager;
+    /// let memory = MemoryManager::builder().budget_bytes(4096).build()?;
+    /// let first = memory.acquire(4096)?;
+    /// std::thread::spawn(move || drop(first));
+    /// assert_eq!(memory.acquire_when_free(4000).wait()?.len(), 4000);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn wait(self) -> Result<Buffer, AcquireError> {
+        block_on(self)
     }
 
     /// Acquires the buffer; `None` if there is no room.
