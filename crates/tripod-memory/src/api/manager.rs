@@ -24,9 +24,9 @@ use crate::sys::page_bytes;
 /// Handles are cheap to clone, and all clones refer to the same manager. Reservations, buffers and budgets keep its
 /// memory alive; nothing has to be closed.
 ///
-/// **Fork first.** A program that daemonises or forks workers must build its manager in the child. When a process
+/// **Fork first.** A program that daemonises or forks workers must build its managers after the fork. When a process
 /// with several threads forks, locks that other threads held stay locked forever in the child, and no thread collects
-/// idle memory there. A child that calls `exec` at once, as with [`std::process::Command`], is safe.
+/// an inherited manager there. A child that calls `exec` at once, as with [`std::process::Command`], is safe.
 ///
 /// # Examples
 /// ```

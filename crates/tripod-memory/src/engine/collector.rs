@@ -4,10 +4,9 @@
 //! tick while memory is committed, otherwise as `engine/housekeeping.rs` decides, or until it is woken. Its steps are
 //! short, so other threads hardly wait for it. User code also runs here: spillers, and destructors of pooled objects.
 
-use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, process, thread};
 
 use crate::engine::Engine;
 
@@ -18,7 +17,7 @@ const STEP: Duration = Duration::from_micros(500);
 const SLEEP_MAX: Duration = Duration::from_secs(60);
 
 static COLLECTOR: Collector = Collector {
-    state: Mutex::new(State { engines: Vec::new(), is_running: false, is_woken: false }),
+    state: Mutex::new(State { engines: Vec::new(), running_in: None, is_woken: false }),
     woken: Condvar::new(),
 };
 
@@ -32,7 +31,8 @@ struct Collector {
 
 struct State {
     engines: Vec<(Weak<Engine>, Job)>,
-    is_running: bool,
+    /// The process in which the thread runs.
+    running_in: Option<u32>,
     is_woken: bool,
 }
 
@@ -41,7 +41,7 @@ struct State {
 /// # Errors
 /// If the system cannot create a thread.
 pub(crate) fn enlist(engine: &Arc<Engine>) -> io::Result<()> {
-    let mut state = COLLECTOR.lock();
+    let mut state = COLLECTOR.lock_to_add();
     state.engines.push((Arc::downgrade(engine), collect));
     start(state)
 }
@@ -52,7 +52,7 @@ pub(super) fn watch_queue(engine: &Weak<Engine>) {
     if cfg!(any(loom, miri)) {
         return wake();
     }
-    let mut state = COLLECTOR.lock();
+    let mut state = COLLECTOR.lock_to_add();
     if !state.engines.iter().any(|(known, _)| known.ptr_eq(engine)) {
         state.engines.push((Weak::clone(engine), Engine::review_in_background));
     }
@@ -63,9 +63,9 @@ pub(super) fn watch_queue(engine: &Weak<Engine>) {
 fn start(mut state: MutexGuard<'_, State>) -> io::Result<()> {
     state.is_woken = true;
     COLLECTOR.woken.notify_one();
-    if !state.is_running {
+    if state.running_in.is_none() {
         thread::Builder::new().name("tripod-memory".to_owned()).spawn(run)?;
-        state.is_running = true;
+        state.running_in = Some(process::id());
     }
     Ok(())
 }
@@ -74,7 +74,7 @@ fn start(mut state: MutexGuard<'_, State>) -> io::Result<()> {
 /// the collector takes no other lock while it holds its own.
 pub(crate) fn wake() {
     let mut state = COLLECTOR.lock();
-    if state.is_running {
+    if state.running_in.is_some() {
         state.is_woken = true;
         COLLECTOR.woken.notify_one();
     }
@@ -101,6 +101,15 @@ impl Collector {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// A forked child inherits the state, but not the thread. It forgets its parent's engines, whose locks may be held.
+    fn lock_to_add(&self) -> MutexGuard<'_, State> {
+        let mut state = self.lock();
+        if state.running_in.take_if(|it| *it != process::id()).is_some() {
+            state.engines.clear();
+        }
+        state
+    }
+
     /// The live engines; `None` ends the thread, because there are none.
     fn engines(&self) -> Option<Vec<(Arc<Engine>, Job)>> {
         let mut state = self.lock();
@@ -110,8 +119,8 @@ impl Collector {
             .iter()
             .filter_map(|(engine, job)| Some((engine.upgrade()?, *job)))
             .collect();
-        state.is_running = !engines.is_empty();
-        state.is_running.then_some(engines)
+        state.running_in.take_if(|_| engines.is_empty());
+        state.running_in.map(|_| engines)
     }
 
     fn sleep(&self, time: Option<Duration>) {

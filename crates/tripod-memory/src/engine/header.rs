@@ -51,9 +51,10 @@ impl Header {
     #[inline(always)]
     pub(crate) unsafe fn of<'a>(slot: NonNull<u8>) -> &'a Self {
         let pointer = slot.as_ptr().map_addr(header_of);
-        // SAFETY: a buffer begins within the first 2 MiB of its region (proof `large_slots_are_inside`, test
-        // `small_slots_are_inside`), so this is the place of `write` (proof `header_is_in_the_first_page`). The header
-        // was written before the buffer was handed out, and is never written again.
+        // SAFETY: a buffer begins within the first 2 MiB of its region: in a size class by proof
+        // `large_slots_are_inside` and test `small_slots_are_inside`, and otherwise at `first_slot`. So this is the
+        // place of `write` (proof `header_is_in_the_first_page`). The header was written before the buffer was handed
+        // out, and is never written again.
         unsafe { &*pointer.cast::<Self>() }
     }
 

@@ -112,7 +112,7 @@ impl ProtectedBlock {
         Ok(WriteWindow::open(self, staged))
     }
 
-    /// Opens a window to write all of the bytes; its initial contents are unspecified.
+    /// Opens a window to write all of the bytes. Until they are overwritten, they are those of some earlier buffer.
     ///
     /// # Errors
     /// If the budget has no room for another 4096 bytes.

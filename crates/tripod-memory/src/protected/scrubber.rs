@@ -62,7 +62,7 @@ impl ScrubSchedule {
 }
 
 static SCRUBBER: Scrubber = Scrubber {
-    state: Mutex::new(State { pools: Vec::new(), is_running: false, is_woken: false }),
+    state: Mutex::new(State { pools: Vec::new(), running_in: None, is_woken: false }),
     woken: Condvar::new(),
 };
 
@@ -73,7 +73,8 @@ struct Scrubber {
 
 struct State {
     pools: Vec<Weak<Inner>>,
-    is_running: bool,
+    /// The process in which the thread runs. A forked child inherits the state, but not the thread.
+    running_in: Option<u32>,
     is_woken: bool,
 }
 
@@ -83,9 +84,12 @@ struct State {
 /// If the system cannot create a thread.
 pub(super) fn enlist(pool: &Arc<Inner>) -> io::Result<()> {
     let mut state = SCRUBBER.lock();
-    if !state.is_running {
+    let this_process = Some(std::process::id());
+    if state.running_in != this_process {
+        // Any pools are those of a parent, and their locks may be held.
+        state.pools.clear();
         thread::Builder::new().name("tripod-scrubber".to_owned()).spawn(run)?;
-        state.is_running = true;
+        state.running_in = this_process;
     }
     state.pools.push(Arc::downgrade(pool));
     state.is_woken = true;
@@ -120,8 +124,10 @@ impl Scrubber {
     fn pools(&self) -> Option<Vec<Weak<Inner>>> {
         let mut state = self.lock();
         state.pools.retain(|pool| pool.strong_count() > 0);
-        state.is_running = !state.pools.is_empty();
-        state.is_running.then(|| state.pools.clone())
+        if state.pools.is_empty() {
+            state.running_in = None;
+        }
+        state.running_in.map(|_| state.pools.clone())
     }
 
     fn sleep(&self, time: Duration) {

@@ -20,7 +20,9 @@
 
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{
+    LazyLock, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
+};
 use std::{io, mem};
 
 use zeroize::Zeroize;
@@ -121,13 +123,19 @@ impl Lease {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct KeyWiped;
 
+/// It never changes, because the size of a table and the places in it both depend on it.
+fn shard_count() -> usize {
+    static COUNT: LazyLock<usize> = LazyLock::new(|| {
+        let processors = std::thread::available_parallelism().map_or(1, usize::from);
+        processors.next_power_of_two().min(SHARDS_MAX)
+    });
+    *COUNT
+}
+
 impl KeyTable {
     pub(super) fn new(keys: u32, required: PageProtection) -> Result<Self, SecretError> {
-        let processors = std::thread::available_parallelism().map_or(1, usize::from);
-        let shards = processors.next_power_of_two().min(SHARDS_MAX);
-        let keys = keys as usize;
-        let bytes = (keys + SHARED + shards * KEYS_AT_ONCE) * KEY_BYTES;
-        let pages = Pages::map(bytes.next_multiple_of(page_bytes()), required)?;
+        let pages = Pages::map(Self::bytes(keys), required)?;
+        let (keys, shards) = (keys as usize, shard_count());
         let new_shard = |shard: usize| {
             // The lowest slots are taken first, so that few pages are touched while few keys are in use.
             let free = (shard..keys).step_by(shards).rev().map(|slot| slot as u32).collect();
@@ -141,6 +149,12 @@ impl KeyTable {
             epoch: AtomicU64::new(0),
             scanned_to: AtomicU64::new(0),
         })
+    }
+
+    /// The size of the secret pages of a table with this many `keys`.
+    pub(super) fn bytes(keys: u32) -> usize {
+        let slots = keys as usize + SHARED + shard_count() * KEYS_AT_ONCE;
+        (slots * KEY_BYTES).next_multiple_of(page_bytes())
     }
 
     pub(super) fn pages(&self) -> &Pages {

@@ -15,6 +15,7 @@ use super::windows::Windows;
 use crate::api::budget::Budget;
 use crate::api::reserve::{Reservation, ReserveError};
 use crate::engine::housekeeping::pools::Collect;
+use crate::engine::housekeeping::spillers::{Spill, SpillRegistration};
 use crate::engine::meter::MeterError;
 use crate::sealed::secret::pages::lockable_bytes;
 use crate::sealed::secret::{Denied, PageProtection, SecretError};
@@ -65,6 +66,7 @@ pub(super) struct Inner {
     /// The reservation for the pages of the keys. It is declared before `windows`, which owns the budget, so that it is
     /// dropped first.
     _keys: Reservation,
+    spilling: OnceLock<SpillRegistration>,
     pub(super) windows: Windows,
     pub(super) meter: Meter,
     pub(super) key_slots: u32,
@@ -275,6 +277,24 @@ impl Collect for Weak<Inner> {
     }
 }
 
+/// Idle pages for opened contents make way for a request that waits.
+impl Spill for Inner {
+    fn spillable_bytes(&self) -> u64 {
+        let (_, idle_bytes) = self.windows.bytes();
+        idle_bytes
+    }
+
+    fn spill(&self, wanted_bytes: u64) -> u64 {
+        let mut freed_bytes = 0;
+        while freed_bytes < wanted_bytes
+            && let Some(bytes) = self.windows.unmap_idle()
+        {
+            freed_bytes += bytes;
+        }
+        freed_bytes
+    }
+}
+
 /// How the pages of a vault are protected. Its `Display` prints everything in one line.
 ///
 /// # Examples
@@ -443,8 +463,9 @@ impl VaultBuilder {
 
     /// Sets the limit in bytes of secret pages for opened contents, in whole pages. Default: 4 MiB.
     ///
-    /// The pages are mapped on demand, and then kept. The system counts them as locked memory, which is limited to 8
-    /// MiB by default for an unprivileged process (`RLIMIT_MEMLOCK`).
+    /// The pages are mapped on demand, and stay reserved in the budget until a waiting request needs their memory. The
+    /// system counts them as locked memory, which is limited to 8 MiB by default for an unprivileged process
+    /// (`RLIMIT_MEMLOCK`).
     ///
     /// # Examples
     /// ```
@@ -500,13 +521,14 @@ impl VaultBuilder {
     pub fn build(self) -> Result<Vault, VaultError> {
         let metrics = self.metrics.unwrap_or_default();
         let meter = Meter::new(&metrics, &self.name)?;
+        let keys = self.budget.try_reserve(KeyTable::bytes(self.key_slots) as u64)?;
         let table = KeyTable::new(self.key_slots, self.required)?;
-        let keys = self.budget.try_reserve(table.pages().len() as u64)?;
         let inner = Arc::new(Inner {
             name: self.name,
             suite: self.suite,
             table,
             _keys: keys,
+            spilling: OnceLock::new(),
             windows: Windows::new(self.budget.clone(), self.required, self.open_bytes),
             meter,
             key_slots: self.key_slots,
@@ -517,6 +539,7 @@ impl VaultBuilder {
             wake: OnceLock::new(),
         });
         Meter::watch(&metrics, &inner)?;
+        inner.spilling.get_or_init(|| self.budget.register_spiller(&inner));
         self.budget.engine().housekeeping.pools.add(Box::new(Arc::downgrade(&inner)));
         Ok(Vault { inner })
     }

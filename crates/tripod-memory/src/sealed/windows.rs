@@ -2,8 +2,8 @@
 //!
 //! A window holds the contents of one buffer. The used part is wiped when the window is returned. Idle windows stay
 //! mapped, since the first touch of a secret page costs as much as decrypting some hundred KiB. They are unmapped when
-//! their memory is needed for another length. Decrypting in place would need all sealed memory to be locked, and most
-//! users may lock only 8 MiB.
+//! their memory is needed for another length, or for a request that waits in the budget. Decrypting in place would need
+//! all sealed memory to be locked, and most users may lock only 8 MiB.
 //!
 //! # Guarantees
 //! - All windows together, including idle ones, never exceed the limit, and each is reserved in the budget.
@@ -144,7 +144,7 @@ impl Windows {
     fn map(&self, len: usize) -> Result<Box<Window>, RoomError> {
         let bytes = len.max(1).next_multiple_of(page_bytes());
         let counted = self.make_room(bytes as u64)?;
-        let reserved = self.budget.try_reserve(bytes as u64)?;
+        let reserved = self.reserve(bytes as u64)?;
         let pages = Pages::map(bytes, self.required)?;
         let mut weakest = lock(&self.weakest);
         if weakest.as_ref().is_none_or(|(shelter, _)| pages.shelter() < *shelter) {
@@ -154,19 +154,31 @@ impl Windows {
         Ok(Box::new(Window { pages, len: 0, _counted: counted, _reserved: reserved }))
     }
 
+    /// Reserves `bytes` even while other requests wait, because those may depend on the caller to finish.
+    fn reserve(&self, bytes: u64) -> Result<Reservation, ReserveError> {
+        let reserved = Reservation::empty(&self.budget);
+        while let Err(refused) = reserved.try_grow(bytes) {
+            self.unmap_idle().ok_or(refused)?;
+        }
+        Ok(reserved)
+    }
+
+    /// Unmaps one idle window, and returns its bytes; `None` if there is none.
+    pub(super) fn unmap_idle(&self) -> Option<u64> {
+        let idle = self.stacks.iter().find_map(|stack| stack.lock().pop())?;
+        Some(idle.pages.len() as u64)
+    }
+
     /// Counts `needed` more bytes towards the limit, and unmaps idle windows if that is necessary to make room.
     fn make_room(&self, needed: u64) -> Result<Counted, RoomError> {
         let fit = |bytes: u64| bytes.checked_add(needed).filter(|sum| *sum <= self.bytes_max);
         // No other memory depends on the count, so Relaxed.
         while self.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fit).is_err() {
-            let Some(idle) = self.stacks.iter().find_map(|stack| stack.lock().pop()) else {
-                return Err(RoomError::Full {
-                    needed_bytes: needed,
-                    open_bytes: self.bytes.load(Ordering::Relaxed),
-                    open_bytes_max: self.bytes_max,
-                });
-            };
-            drop(idle);
+            self.unmap_idle().ok_or_else(|| RoomError::Full {
+                needed_bytes: needed,
+                open_bytes: self.bytes.load(Ordering::Relaxed),
+                open_bytes_max: self.bytes_max,
+            })?;
         }
         Ok(Counted { bytes: needed, all: Arc::clone(&self.bytes) })
     }

@@ -5,6 +5,7 @@
 )]
 
 use std::io::Write;
+use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
 
 use tripod_memory::MemoryManager;
@@ -34,6 +35,69 @@ fn a_vault_and_its_pools_are_printed_in_one_line() {
     let vault = vault(&memory);
     let shown = format!("{vault:?} {:?}", vault.pool(memory.root()));
     assert!(shown.len() < 300 && shown.contains("Aegis256X4"), "{shown:.1000}");
+}
+
+#[test]
+fn a_secret_opens_while_a_request_waits_for_more_than_is_free() {
+    let memory = collected_by_hand(8 * MIB);
+    let pool = vault(&memory).pool(memory.root());
+    let _held = memory.try_reserve(5 * MIB).unwrap();
+    let mut waiting = std::pin::pin!(memory.reserve(5 * MIB));
+    assert!(waiting.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    let sealed = pool.write(10, |bytes| bytes.fill(7)).unwrap();
+    assert_eq!(sealed.open().unwrap()[9], 7);
+}
+
+#[test]
+fn idle_secret_pages_make_way_for_a_waiting_request_and_for_other_secret_pages() {
+    let memory = collected_by_hand(4 * MIB);
+    let buffers = manager(4 * MIB);
+    let vault = vault(&memory);
+    let pool = vault.pool(buffers.root());
+    drop(pool.write(MIB as usize, |_| ()).unwrap());
+    let held = memory.try_reserve(MIB).unwrap();
+    drop(pool.write(2 * MIB as usize, |_| ()).unwrap());
+    assert_eq!(vault.stats().idle_bytes, 2 * MIB);
+    drop(held);
+
+    let mut waiting = std::pin::pin!(memory.reserve(3 * MIB));
+    let mut poll = || waiting.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+    assert!(poll().is_pending());
+    memory.collect(Instant::now(), Duration::from_secs(1));
+    assert!(poll().is_ready(), "idle pages hold the request back");
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn keys_expire_in_a_forked_child_although_its_parent_has_a_collector() {
+    alone("sealed::keys_expire_in_a_forked_child_although_its_parent_has_a_collector", || {
+        let wait_for_expiry = |memory: &MemoryManager| {
+            let vault = vault(memory);
+            let pool = vault.pool(memory.root()).with_ttl(Duration::from_millis(10));
+            let _sealed = pool.write(10, |_| ());
+            tripod_testing::wait_until(|| vault.stats().expired == 1);
+        };
+        let _of_parent = MemoryManager::builder().build().unwrap();
+        // The collector of an empty manager goes to sleep for good, and then holds no lock.
+        tripod_testing::wait_until(|| {
+            let threads = std::fs::read_dir("/proc/self/task").unwrap().flatten();
+            let mut states = threads.flat_map(|it| std::fs::read_to_string(it.path().join("stat")));
+            states.any(|state| state.contains("(tripod-memory) S"))
+        });
+        // SAFETY: the other threads of this process wait.
+        let child = unsafe { libc::fork() };
+        if child == 0 {
+            let has_expired = std::panic::catch_unwind(|| {
+                wait_for_expiry(&MemoryManager::builder().build().unwrap());
+            });
+            // SAFETY: it ends the child, in which no code of the test harness may run.
+            unsafe { libc::_exit(i32::from(has_expired.is_err())) };
+        }
+        let mut status = 0;
+        // SAFETY: the call writes to the number that is passed.
+        assert_eq!(unsafe { libc::waitpid(child, &raw mut status, 0) }, child);
+        assert_eq!(status, 0, "the child failed: see above");
+    });
 }
 
 #[test]

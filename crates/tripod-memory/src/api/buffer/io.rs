@@ -26,6 +26,7 @@ impl Buffer {
     /// let mut buffer = memory.acquire_empty(4096)?;
     /// let mut file = std::fs::File::open("Cargo.toml")?;
     /// while buffer.read_from(&mut file)? > 0 {}
+    /// assert!(buffer.len() < buffer.capacity(), "the file may be longer than the buffer");
     /// assert!(buffer.starts_with(b"[package]"));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
