@@ -30,7 +30,7 @@ jobs:
       fail-fast: false
       matrix:
         # The models include the tests with loom.
-        checks: [models, miri, proofs]
+        checks: [models, miri, sanitizer, proofs]
     # Its Python is the one that the proofs need.
     runs-on: ubuntu-24.04
     timeout-minutes: 180
@@ -38,6 +38,6 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - if: matrix.checks == 'miri'
+      - if: matrix.checks == 'miri' || matrix.checks == 'sanitizer'
         run: rustup toolchain install nightly --profile minimal --component miri,rust-src
       - run: cargo xtask verify ${{ matrix.checks }}

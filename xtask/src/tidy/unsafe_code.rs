@@ -1,4 +1,4 @@
-//! The page on unsafe code lists each module that lifts the lint, and each proof that a comment names exists.
+//! The page on unsafe code lists each module that has some, and each proof that a comment names exists.
 
 use super::Finding;
 use super::tree::Tree;
@@ -12,7 +12,7 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (path, text) in tree.texts() {
         let Some((name, file)) = library_source(path) else { continue };
-        if text.contains("unsafe_code") && !is_listed(page, name, file) {
+        if has_unsafe(text) && !is_listed(page, name, file) {
             let remedy = format!("add it to the table in {PAGE}");
             findings.push(Finding::new(path, "nothing says what covers this unsafe code", remedy));
         }
@@ -22,6 +22,15 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
         }
     }
     findings
+}
+
+/// Whether the code before the file's loom model uses `unsafe`. A module can inherit the permission from its parent.
+fn has_unsafe(text: &str) -> bool {
+    let code = text.lines().take_while(|line| !line.starts_with("mod model {"));
+    let mut code = code.filter(|line| !line.trim_start().starts_with("//"));
+    code.any(|line| {
+        ["{", "fn ", "impl", "extern"].iter().any(|it| line.contains(&format!("unsafe {it}")))
+    })
 }
 
 /// The crate's name without `tripod-`, and the path below its `src`; `None` for tests and other files.
@@ -51,7 +60,7 @@ mod tests {
         let page = (PAGE, "| os | `a.rs`, `b/` | calls |\n| web | `c.rs` | calls |");
         let files =
             ["a.rs", "b/d.rs", "c.rs", "e/tests.rs"].map(|it| format!("crates/tripod-os/src/{it}"));
-        let [a, b, c, e] = files.each_ref().map(|path| (path.as_str(), "#![allow(unsafe_code)]"));
+        let [a, b, c, e] = files.each_ref().map(|path| (path.as_str(), "let x = unsafe { *p };"));
         assert_places(check, &[page, a, b, c, e], &[c.0]);
     }
 

@@ -363,7 +363,7 @@ fn thread_sanitizer(package: &str, targets: &[&str], tests: &[&str]) -> Check {
     }
 }
 
-/// It sees what Miri is too slow for, and what goes wrong in memory that the system mapped.
+/// It finds misuse of the heap and the stack in the tests that Miri is too slow for.
 fn address_sanitizer(package: &str) -> Check {
     let package_flag = format!("--package={package}");
     let command = [
