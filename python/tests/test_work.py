@@ -108,12 +108,12 @@ class Memory(ServerCase):
         self.assertEqual(self.result("1"), 1)
 
     def test_only_what_fits_is_leased_also_by_the_next_worker(self):
-        worker = self.work("--jobs", "4", "--mem", "360M")
+        worker = self.work("--jobs", "4", "--mem", "400M")
         self.assertEqual((self.result("len(fill(190))", "large"), self.result("0")), (190, 0))
         worker.terminate()
         self.assert_ends(worker)
         _, second = self.add("meet()", "large"), self.add("2", "large")
-        self.work("--jobs", "4", "--mem", "360M")
+        self.work("--jobs", "4", "--mem", "400M")
         task = self.meet()
         self.assertEqual(self.result("1"), 1)
         until(lambda: second.state() == "queued")
