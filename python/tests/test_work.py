@@ -220,7 +220,7 @@ class Memory(ServerCase):
 
     def test_the_tasks_of_a_key_that_run_one_by_one_keep_their_order(self):
         self.assert_ends(self.start(TRIPOD, "queues", "--set", "default", "--key-concurrency", "1"))
-        worker = self.work("--jobs", "3", "--mem", "360M", TRIPOD_LOG="tripod_work=debug")
+        worker = self.work("--jobs", "3", "--mem", "400M", TRIPOD_LOG="tripod_work=debug")
         self.assertEqual((self.result("len(fill(190))", "large"), self.result("0")), (190, 0))
         _, task = self.add("meet()", "large"), self.meet()
         self.add("os.mkdir('first')", "large", key="acme")
