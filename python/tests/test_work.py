@@ -8,6 +8,8 @@ import sys
 from harness import DEADLINE, TRIPOD, ServerCase, until, until_logged
 
 READY = """echo '{"ready": {"queues": ["default"], "kinds": ["run"]}}' >&0"""
+# A budget for one task of 190 MiB beside small ones. The portable code counts the pages of libraries for each process.
+ONE_LARGE_TASK = "400M" if "TRIPOD_PORTABLE" in os.environ or sys.platform != "linux" else "360M"
 LARGE_IMPORTS = [sys.executable, "-c", "import os, tasks, tripod; held = tasks.fill(150); os.mkdir(f'pid{os.getpid()}'); tripod.work(tasks.app)"]
 
 
@@ -108,12 +110,12 @@ class Memory(ServerCase):
         self.assertEqual(self.result("1"), 1)
 
     def test_only_what_fits_is_leased_also_by_the_next_worker(self):
-        worker = self.work("--jobs", "4", "--mem", "400M")
+        worker = self.work("--jobs", "4", "--mem", ONE_LARGE_TASK)
         self.assertEqual((self.result("len(fill(190))", "large"), self.result("0")), (190, 0))
         worker.terminate()
         self.assert_ends(worker)
         _, second = self.add("meet()", "large"), self.add("2", "large")
-        self.work("--jobs", "4", "--mem", "400M")
+        self.work("--jobs", "4", "--mem", ONE_LARGE_TASK)
         task = self.meet()
         self.assertEqual(self.result("1"), 1)
         until(lambda: second.state() == "queued")
@@ -220,7 +222,7 @@ class Memory(ServerCase):
 
     def test_the_tasks_of_a_key_that_run_one_by_one_keep_their_order(self):
         self.assert_ends(self.start(TRIPOD, "queues", "--set", "default", "--key-concurrency", "1"))
-        worker = self.work("--jobs", "3", "--mem", "400M", TRIPOD_LOG="tripod_work=debug")
+        worker = self.work("--jobs", "3", "--mem", ONE_LARGE_TASK, TRIPOD_LOG="tripod_work=debug")
         self.assertEqual((self.result("len(fill(190))", "large"), self.result("0")), (190, 0))
         _, task = self.add("meet()", "large"), self.meet()
         self.add("os.mkdir('first')", "large", key="acme")

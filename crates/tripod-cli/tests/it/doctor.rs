@@ -12,7 +12,7 @@ fn it_names_the_budget_and_why_the_kernel_does_not_hold_it() {
     let report = stdout(&output).replace(bench.ledger().to_str().unwrap(), "[ledger]");
     let (memory, rest) = report.split_once('\n').unwrap();
     assert!(output.status.success() && memory.contains("iB available"), "{output:?}");
-    if crate::harness::lacks_linux() {
+    if crate::harness::is_portable() {
         insta::assert_snapshot!(rest, @r"
         budget    300 MiB, as `mem` in [share] or TRIPOD_SHARE_MEM sets it
                   shared by all callers that use [ledger]

@@ -24,9 +24,18 @@ pub(crate) fn quiet_machine() -> RwLockWriteGuard<'static, ()> {
     MACHINE.write().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Whether to leave out a promise that only Linux keeps. `docs/guide/systems.md` lists those.
-pub(crate) fn lacks_linux() -> bool {
+/// Whether the program runs the code of macOS and FreeBSD, where a test expects other values.
+pub(crate) fn is_portable() -> bool {
     tripod_os::portable::is_selected()
+}
+
+/// Whether to leave out a promise that only Linux keeps, which is then reported as a skip. `docs/guide/systems.md` lists
+/// those promises.
+pub(crate) fn lacks_linux() -> bool {
+    if is_portable() {
+        tripod_testing::skip("kernel support for Linux's own interfaces");
+    }
+    is_portable()
 }
 
 /// A temporary directory to run the binary in.
@@ -252,7 +261,7 @@ pub(crate) fn send(signal: &str, pid: u32) {
 
 /// The runner process of a supervisor; `None` before the fork.
 pub(crate) fn runner_of(supervisor: u32) -> Option<u32> {
-    let children = if lacks_linux() {
+    let children = if is_portable() {
         stdout(&Command::new("pgrep").args(["-o", "-P", &supervisor.to_string()]).output().unwrap())
     } else {
         std::fs::read_to_string(format!("/proc/{supervisor}/task/{supervisor}/children")).unwrap()
@@ -262,7 +271,7 @@ pub(crate) fn runner_of(supervisor: u32) -> Option<u32> {
 
 /// The state of a process, such as `T` for stopped; `None` if it has ended.
 pub(crate) fn state_of(pid: impl std::fmt::Display) -> Option<char> {
-    let state = if lacks_linux() {
+    let state = if is_portable() {
         let shown = Command::new("ps").args(["-o", "state=", "-p", &pid.to_string()]).output();
         stdout(&shown.unwrap()).trim().chars().next()
     } else {

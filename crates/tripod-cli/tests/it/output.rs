@@ -57,7 +57,7 @@ fn lines_of_different_commands_are_never_mixed() {
 fn output_far_beyond_what_is_held_in_memory_is_complete() {
     let program = "yes {} | head -c 20000000; yes {} | head -c 3000000 >&2";
     // The portable code counts the pages of libraries for each process.
-    let budget = if crate::harness::lacks_linux() { "40M" } else { "8M" };
+    let budget = if crate::harness::is_portable() { "40M" } else { "8M" };
     let output = Bench::new().run(&["-kq", "--mem", budget, program, ":::", "ab", "cd"], b"");
     assert!(output.status.success());
     for (bytes, len) in [(&output.stdout, 20_000_000), (&output.stderr, 3_000_000)] {

@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn a_kill_shows_at_once_and_is_never_confused_with_an_exit() {
         if crate::portable::is_selected() {
-            return;
+            return tripod_testing::skip("kernel support for /proc");
         }
         let mut children =
             [(); 2].map(|()| Command::new("cat").stdin(Stdio::piped()).spawn().unwrap());

@@ -134,7 +134,7 @@ mod tests {
     #[test]
     fn the_kernel_tells_access_position_and_locks() {
         if crate::portable::is_selected() {
-            return;
+            return tripod_testing::skip("kernel support for /proc");
         }
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().canonicalize().unwrap().join("a b");

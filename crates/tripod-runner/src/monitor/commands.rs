@@ -399,7 +399,7 @@ mod tests {
     fn a_steady_command_is_not_measured_for_the_sake_of_others() {
         // The portable code keeps a scan for a while.
         if tripod_os::portable::is_selected() {
-            return;
+            return tripod_testing::skip("kernel support for /proc");
         }
         let mut shell = waiting_shell("echo up; read line");
         let mut commands = commands(1 << 30, 2);

@@ -209,7 +209,7 @@ fn the_proc_of_another_namespace_is_named() {
     }
     for verb in ["share -- echo ran", "map -q echo ::: ran"] {
         let said = machine.shell(&format!("unshare -rpf \"$TRIPOD\" {verb}"));
-        let cause = if crate::harness::lacks_linux() { "the system" } else { "/proc" };
+        let cause = if crate::harness::is_portable() { "the system" } else { "/proc" };
         assert!(
             said.starts_with(&format!("ran\ntripod: cannot measure memory, because {cause}")),
             "{said}"

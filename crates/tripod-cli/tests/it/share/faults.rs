@@ -48,7 +48,7 @@ fn the_queue_goes_on_when_all_in_front_are_killed_at_once() {
         }
     }
     last.expect("started");
-    if crate::harness::lacks_linux() {
+    if crate::harness::is_portable() {
         tripod_os::signal::send(command as i32, tripod_os::signal::SIGKILL);
     }
     until_state(command, |state| state.is_none());

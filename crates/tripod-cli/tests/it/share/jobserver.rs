@@ -172,7 +172,9 @@ fn a_build_gets_the_tokens_that_another_command_leaves_unused() {
 fn cargo_compiles_as_many_crates_at_once_as_it_gets_tokens() {
     let builds = Builds::new();
     // The portable code counts the pages of the compiler's libraries for each job.
-    builds.machine.set(super::SETTINGS.replace("400M", "4G").as_bytes());
+    if crate::harness::is_portable() {
+        builds.machine.set(super::SETTINGS.replace("400M", "4G").as_bytes());
+    }
     let folder = builds.machine.bench.path();
     fs::write(
         folder.join("Cargo.toml"),

@@ -63,7 +63,7 @@ mod tests {
     #[test]
     fn a_scan_finds_a_new_child_and_forgets_an_ended_one() {
         if crate::portable::is_selected() {
-            return;
+            return tripod_testing::skip("kernel support for /proc");
         }
         let has_child = |pid: u32| {
             let mut children = Vec::new();
