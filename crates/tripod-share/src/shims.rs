@@ -133,6 +133,7 @@ pub(super) fn install(args: &InstallArgs) -> VerbResult {
     let name = installed.file_name().unwrap_or_default();
     let stand_in = stand_in::write(&directory, name).map_err(failed_at(&directory))?;
     let caller = Caller::new(installed, small.is_some(), stand_in, args.max_wait.as_deref());
+    let caller = caller.map_err(failed_at(&directory))?;
     for tool in &tools {
         let path = directory.join(tool);
         write_script(&path, &caller.script(tool)).map_err(failed_at(&path))?;

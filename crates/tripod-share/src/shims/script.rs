@@ -8,13 +8,14 @@
 //! 3. A shell chooses the program. That is the last choice, because a shell drops variables such as
 //!    `npm_config_@scope:registry` and exported functions.
 
-use std::env;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::{env, io};
 
 use tripod_os::exec;
+use tripod_os::process::is_shortage;
 
 use super::stand_in;
 
@@ -37,26 +38,41 @@ pub(super) struct Caller {
 
 impl Caller {
     /// `program` is `tripod-share` if it `is_small`, and otherwise `tripod`.
+    ///
+    /// # Errors
+    /// If the system lacks the resources to try `env`. A lesser form would outlast that shortage.
     pub(super) fn new(
         program: PathBuf,
         is_small: bool,
         stand_in: PathBuf,
         max_wait: Option<&str>,
-    ) -> Self {
+    ) -> io::Result<Self> {
         let max_wait = max_wait.map(|time| format!("={}", time.replace(' ', "")));
         let verb = if is_small { "" } else { "share " };
         let arguments = format!("{verb}{SCRIPT_OPTION}{}", max_wait.unwrap_or_default());
         let mut caller = Self { first_line: None, program, stand_in, arguments };
         if is_small {
-            let lines = [caller.line_for_env(), caller.line_for_program()];
+            let lines = [caller.line_for_env()?, caller.line_for_program()];
             let fits = |line: &Vec<u8>| line.len() <= exec::interpreter_line_bytes_max();
             caller.first_line = lines.into_iter().flatten().find(fits);
         }
-        caller
+        Ok(caller)
     }
 
     /// `None` if `PATH` cannot hold the folders, or if `env` lacks the option `-S`, as that of BusyBox does.
-    fn line_for_env(&self) -> Option<Vec<u8>> {
+    fn line_for_env(&self) -> io::Result<Option<Vec<u8>>> {
+        let Some(option) = self.option_of_env() else { return Ok(None) };
+        let mut trial = Command::new(ENV);
+        trial.arg(OsStr::from_bytes(&option)).arg("--version").stdin(Stdio::null());
+        let works = match trial.output() {
+            Err(error) if is_shortage(&error) => return Err(error),
+            tried => tried.is_ok_and(|output| output.stdout.starts_with(SMALL_PROGRAM.as_bytes())),
+        };
+        let words = [b"#!", ENV.as_bytes(), b" ", &option, b" ", self.arguments.as_bytes()];
+        Ok(works.then(|| words.concat()))
+    }
+
+    fn option_of_env(&self) -> Option<Vec<u8>> {
         let folders = env::join_paths([self.program.parent()?, self.stand_in.parent()?]).ok()?;
         let mut option = b"-S PATH=\"".to_vec();
         for byte in folders.as_bytes() {
@@ -68,10 +84,7 @@ impl Caller {
             }
         }
         option.extend(format!(":${{PATH}}\" {SMALL_PROGRAM}").as_bytes());
-        let mut trial = Command::new(ENV);
-        trial.arg(OsStr::from_bytes(&option)).arg("--version").stdin(Stdio::null());
-        trial.output().ok().filter(|output| output.stdout.starts_with(SMALL_PROGRAM.as_bytes()))?;
-        Some([b"#!", ENV.as_bytes(), b" ", &option, b" ", self.arguments.as_bytes()].concat())
+        Some(option)
     }
 
     fn line_for_program(&self) -> Option<Vec<u8>> {
