@@ -88,7 +88,7 @@ tests="$(build test --no-run -p tripod-memory --all-features --test it | grep '/
 echo "==> under an emulated processor"
 # Not what asks the kernel about its process: that would hear of the emulator.
 emulate() { (cd crates/tripod-memory && qemu-aarch64 -L "$libraries" "$@"); }
-#SKIP emulate "$units" -q --skip with_a_kernel buffer:: heap:: lease:: protected:: sealed::cipher::tests::known shelf:: spill:: sys::
+emulate "$units" -q buffer:: heap:: protected:: sealed::cipher::tests::known sys::
 emulate "$tests" -q file:: page_sizes::files page_sizes::protected reserve:: spill:: zeroed::
 seq 200 | emulate "$tripod" map -k --mem 200M 'seq {} 2000 | md5sum' >"$folder/map"
 cmp "$folder/map" <(for first in $(seq 200); do seq "$first" 2000 | md5sum; done)

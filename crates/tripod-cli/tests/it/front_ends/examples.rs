@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::read_to_string;
+use std::process::Command;
 
 use flate2::read::GzDecoder;
 use regex::bytes::Regex;
@@ -14,7 +15,7 @@ const PAGES: [&str; 2] = ["man1/parallel.1", "man7/parallel_tutorial.7"];
 const LEFT_OUT: &str = r"SERVER|[sS]erver|ssh|http|ftp|-S |--slf|onall|--trc|wget|will block|300000000|num128|DBURL|--sql|--tty|--interactive|--tmux|zenity|CTRL-D|killall|chown|/var/tmp|sudo|^#!|\n#!";
 
 /// Examples whose output is left to chance, to the clock or to the name of the program.
-const BY_CHANCE: &str = r"--shuf|\$\\?\$[^1-9]|\$\\?\$$|process-slot-var|timeout -k|-j2 --(halt|ungroup|linebuffer)|-u -j0|date\b|--help|--version|RANDOM|rand\(|--round|wrong_counter|\$foo\+\+|--shell-completion";
+const BY_CHANCE: &str = r"--shuf|\$\\?\$[^1-9]|\$\\?\$$|process-slot-var|-j ?2 (--slotreplace|echo \{%\})|timeout -k|-j2 --(halt|ungroup|linebuffer)|-u -j0|date\b|--help|--version|RANDOM|rand\(|--round|wrong_counter|\$foo\+\+|--shell-completion";
 
 /// The blocks of code in a page.
 fn blocks(page: &str) -> Vec<String> {
@@ -40,6 +41,8 @@ const SHORT_SLEEP: &str = r#"sleep() { case $1 in [0-9]*) command sleep "$(perl 
 #[test]
 #[ignore = "takes minutes; `cargo xtask verify examples-of-parallel` runs it"]
 fn the_examples_of_the_manual_and_the_tutorial_do_the_same() {
+    let reads_csv = Command::new("perl").args(["-MText::CSV", "-e1"]).status().unwrap().success();
+    assert!(reads_csv, "GNU parallel needs Perl's Text::CSV: apt-get install libtext-csv-perl");
     let pattern = |text: &str| Regex::new(&format!("(?-u){text}")).unwrap();
     let calls = pattern(r"(^|[\s|(;])parallel -?\S");
     let left_out = pattern(LEFT_OUT);
