@@ -44,6 +44,10 @@ const SHOWN_FROM_RUNS: u32 = 4;
 /// order gains.
 const SHORT: Duration = Duration::from_millis(3);
 
+/// No decision depends on how far below this time a kind of command stays. So if such a kind is known, further brief
+/// commands teach nothing that is worth syncing a file, which takes about as long as they do.
+const BRIEF: Duration = Duration::from_millis(50);
+
 /// A command that has ended.
 #[derive(Debug)]
 pub struct Measurement {
@@ -59,6 +63,8 @@ pub struct Learning {
     /// The file that is shared with other runs.
     file: Option<PathBuf>,
     measurements: Vec<Measurement>,
+    /// Whether any of `measurements` is more than another [brief](BRIEF) command of a brief kind.
+    has_news: bool,
     count: u32,
     /// The total run time of all measured commands.
     ran: Duration,
@@ -69,6 +75,7 @@ pub struct Learning {
 #[must_use = "it is lost unless it is saved"]
 pub struct UnsavedEstimates {
     peaks: Vec<Peak>,
+    /// `None` if there is nothing to save, or no place for it.
     file: Option<PathBuf>,
     measurements: Vec<Measurement>,
 }
@@ -124,7 +131,14 @@ impl Learning {
             }
             None => Learner::new(),
         };
-        Self { learner, file, measurements: Vec::new(), count: 0, ran: Duration::ZERO }
+        Self {
+            learner,
+            file,
+            measurements: Vec::new(),
+            has_news: false,
+            count: 0,
+            ran: Duration::ZERO,
+        }
     }
 
     /// The forecast for a command, based only on commands of the same kind.
@@ -135,6 +149,7 @@ impl Learning {
 
     /// Learns from a command that has ended by itself. Returns whether forecasts may have changed much.
     pub fn add(&mut self, measurement: Measurement) -> bool {
+        self.has_news = self.has_news || !self.is_as_brief_as_known(&measurement);
         measurement.teach(&self.learner);
         self.ran = self.ran.saturating_add(measurement.ran);
         if self.file.is_some() && self.measurements.len() < MEASUREMENTS_MAX {
@@ -142,6 +157,14 @@ impl Learning {
         }
         self.count += 1;
         self.count == 1 || (self.count.is_power_of_two() && self.ran / self.count >= SHORT)
+    }
+
+    fn is_as_brief_as_known(
+        &self,
+        Measurement { kind, size_bytes, ran, .. }: &Measurement,
+    ) -> bool {
+        let is_brief = |known: Forecast| known.runs >= SHOWN_FROM_RUNS && known.p95 < BRIEF;
+        *ran < BRIEF && self.forecast(kind, *size_bytes).is_some_and(is_brief)
     }
 
     /// Reads the peaks of earlier runs.
@@ -154,9 +177,10 @@ impl Learning {
 
     /// Takes the results that other runs should learn from, together with these `peaks`.
     pub fn take_unsaved(&mut self, peaks: Vec<Peak>) -> UnsavedEstimates {
+        let has_news = std::mem::take(&mut self.has_news) || !peaks.is_empty();
         UnsavedEstimates {
             peaks,
-            file: self.file.clone(),
+            file: self.file.clone().filter(|_| has_news),
             measurements: std::mem::take(&mut self.measurements),
         }
     }
@@ -199,10 +223,7 @@ impl UnsavedEstimates {
     /// # Errors
     /// If the file cannot be read or written.
     pub fn save(self) -> io::Result<()> {
-        let has_news = !self.measurements.is_empty() || !self.peaks.is_empty();
-        let Some(file) = self.file.filter(|_| has_news) else {
-            return Ok(());
-        };
+        let Some(file) = self.file else { return Ok(()) };
         let folder = file.parent().unwrap_or(&file);
         private::create_folders(folder)?;
         // The file shows which commands this user runs.

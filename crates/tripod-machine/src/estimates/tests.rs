@@ -100,3 +100,18 @@ fn an_unknown_command_may_load_its_input_until_one_of_its_kind_reads_in_pieces()
     assert_eq!([expected_mib(400, false), expected_mib(400, true)], [400, 10]);
     assert_eq!(expected_mib(5000, false), 10, "no command can load that");
 }
+
+#[test]
+fn a_run_that_only_confirms_a_brief_kind_saves_nothing() {
+    let folder = tempfile::tempdir().unwrap();
+    let (file, kind) = (folder.path().join("learned"), Arc::<str>::from("echo"));
+    let open = || Learning::of_file(Some(file.clone()), |problem| panic!("{problem}"));
+    let stored_runs_after = |milliseconds| {
+        let mut learning = open();
+        let ran = Duration::from_millis(milliseconds);
+        learning.add(Measurement { kind: kind.clone(), size_bytes: None, ran, peak_bytes: None });
+        learning.take_unsaved(Vec::new()).save().unwrap();
+        open().forecast(&kind, None).unwrap().runs
+    };
+    assert_eq!([2, 2, 2, 2, 2, 9, 900, 2].map(stored_runs_after), [1, 2, 3, 4, 4, 4, 5, 6]);
+}
