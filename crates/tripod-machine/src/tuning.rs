@@ -133,6 +133,15 @@ pub(crate) fn grown_from(bytes: u64) -> u64 {
     bytes + (bytes / 64).max(MIB)
 }
 
+/// How much the commands of a run may grow or shrink together before they are measured again. That is their noise, as
+/// `grown_from` defines it, so a peak that is worth learning is seen. It is also too little to use up `room_bytes`, the
+/// least room of any command: the commands may have to share that room, and growth raises both expected sizes and claims
+/// by `SURPRISE_FACTOR` times as much.
+pub fn unmeasured_bytes_max(sizes: impl ExactSizeIterator<Item = u64>, room_bytes: u64) -> u64 {
+    let harmless_bytes = room_bytes / (sizes.len() as u64 + 2 * SURPRISE_FACTOR);
+    sizes.map(|bytes| grown_from(bytes) - bytes).sum::<u64>().min(harmless_bytes)
+}
+
 /// The age at which a command counts as settled, if it last grew at the age `grew_until`. A command that grows slowly has
 /// longer gaps between its steps, and any command may wait a tenth of a second for a processor.
 pub(crate) fn settled_at(grew_until: Duration) -> Duration {

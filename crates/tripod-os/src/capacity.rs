@@ -51,7 +51,17 @@ pub fn machine() -> Option<MachineMemory> {
         available_bytes: unused_bytes(&system),
         free_swap_bytes,
         shared_bytes: 0,
+        program_bytes: None,
     })
+}
+
+/// The memory that all programs of the machine have allocated: one figure that shows the growth of any process. `None`
+/// outside Linux, and under gVisor, where a reading is slow and inexact.
+pub fn program_bytes() -> Option<u64> {
+    if crate::portable::is_selected() || crate::host::is_gvisor() {
+        return None;
+    }
+    machine()?.program_bytes
 }
 
 /// How long [`machine_without_delay`] waits for a reading.

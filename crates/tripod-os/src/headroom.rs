@@ -17,6 +17,9 @@ pub struct MachineMemory {
     pub free_swap_bytes: u64,
     /// All shared memory, including the files in a tmpfs.
     pub shared_bytes: u64,
+    /// The memory of all programs without their mapped files: anonymous, shared, in huge pages or in swap. Unlike
+    /// `available_bytes`, it follows their growth page by page. `None` if the system does not report it.
+    pub(crate) program_bytes: Option<u64>,
     /// The kernel's own caches, above all those of names and inodes.
     pub(crate) kernel_cache_bytes: u64,
 }
@@ -38,11 +41,23 @@ impl MachineMemory {
                 unused_bytes + zfs_cache_bytes(root).min(total_bytes.saturating_sub(unused_bytes))
             }
         };
+        let [swap_bytes, free_swap_bytes, shared_bytes, huge_page_bytes] =
+            ["SwapTotal:", "SwapFree:", "Shmem:", "Hugepagesize:"]
+                .map(|key| field(key).unwrap_or(0));
+        let [huge_pages, free_huge_pages] = ["HugePages_Total:", "HugePages_Free:"].map(|key| {
+            text.lines()
+                .find_map(|line| line.strip_prefix(key)?.trim().parse::<u64>().ok())
+                .unwrap_or(0)
+        });
+        let other_bytes = shared_bytes
+            + swap_bytes.saturating_sub(free_swap_bytes)
+            + huge_pages.saturating_sub(free_huge_pages) * huge_page_bytes;
         Some(Self {
             total_bytes,
             available_bytes,
-            free_swap_bytes: field("SwapFree:").unwrap_or(0),
-            shared_bytes: field("Shmem:").unwrap_or(0),
+            free_swap_bytes,
+            shared_bytes,
+            program_bytes: field("AnonPages:").map(|bytes| bytes + other_bytes),
             kernel_cache_bytes: field("SReclaimable:").unwrap_or(0),
         })
     }

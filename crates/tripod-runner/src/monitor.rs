@@ -3,7 +3,7 @@
 //!
 //! The thread has a priority as high as the system allows, so that commands that use every processor do not delay it.
 //! Commands can grow unnoticed between two samples. To limit that, samples become more frequent as a growing command
-//! uses up its room.
+//! uses up its room. While memory is plentiful, most samples read only [one figure for the machine](pace).
 //!
 //! The commands of other callers can be seen only in the ledger's files, so [`Sharing`](crate::sharing::Sharing) reports
 //! them to the monitor every 100 ms.
@@ -37,6 +37,7 @@ mod files;
 mod handle;
 mod kernel_kills;
 mod orphans;
+mod pace;
 mod queue;
 mod starting;
 mod surroundings;

@@ -6,6 +6,7 @@ use crate::harness::{
     Bench, can_mount, hog, lacks_linux, quiet_machine, records, run_on, stderr, within_deadline,
 };
 
+mod calm;
 mod contract;
 mod counting;
 mod kernel_kills;

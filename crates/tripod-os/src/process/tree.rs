@@ -61,6 +61,8 @@ pub struct Tree {
     /// The highest value of `used_bytes` so far.
     peak_bytes: u64,
     limit_bytes: u64,
+    /// The room that the kernel was given since the last measurement, up to the soft and the hard limit.
+    kernel_room_bytes: Option<[u64; 2]>,
     growth_rate: GrowthRate,
     demand: Demand,
     /// When the tree was last measured or resumed.
@@ -99,6 +101,7 @@ impl Tree {
             file_bytes_max: 0,
             paused: now,
             limit_bytes: u64::MAX,
+            kernel_room_bytes: None,
             growth_rate: GrowthRate::FRESH,
             demand: Demand::default(),
             measured: now,
@@ -152,6 +155,7 @@ impl Tree {
         };
         let grown_bytes = used_bytes.saturating_sub(self.used_bytes);
         self.used_bytes = used_bytes;
+        self.kernel_room_bytes = None;
         if !self.is_unconfirmed {
             self.peak_bytes = self.peak_bytes.max(used_bytes);
         }
@@ -214,6 +218,12 @@ impl Tree {
     /// Whether [`used_bytes`](Self::used_bytes) may be too high. A measurement after a pause settles that.
     pub fn is_unconfirmed(&self) -> bool {
         self.is_unconfirmed
+    }
+
+    /// Whether [`used_bytes`](Self::used_bytes) may still lack pages that the command's forks had copied by `moment`.
+    /// Further measurements catch up.
+    pub fn lags_behind(&self, moment: Instant) -> bool {
+        self.shared.lags_behind(moment)
     }
 
     /// The memory that the command needs. Where the kernel leaves doubt, this is the lower figure.
@@ -349,8 +359,12 @@ impl Tree {
             room(soft_bytes),
             room(hard_bytes).max(room(soft_bytes).saturating_add(2 * KERNEL_ROOM_BYTES_MIN)),
         ];
-        if let Some(group) = &mut self.group {
+        let is_set = self.kernel_room_bytes.is_some_and(|set_bytes| {
+            set_bytes.into_iter().zip(room_bytes).all(|(set, new)| set.abs_diff(new) <= new / 16)
+        });
+        if let Some(group) = self.group.as_mut().filter(|_| !is_set) {
             group.allow(room_bytes);
+            self.kernel_room_bytes = Some(room_bytes);
         }
     }
 
@@ -391,6 +405,11 @@ impl Tree {
             self.run_state.resume();
         }
         self.send_due_signal();
+    }
+
+    /// Whether the tree was resumed, and no measurement has yet seen all its processes run.
+    pub fn is_resuming(&self) -> bool {
+        self.run_state.is_resuming()
     }
 
     /// Kills all processes but the [spared daemons](Self::of_all_children). The tree can no longer be paused or

@@ -13,6 +13,7 @@ use tripod_os::process::table;
 use tripod_os::process::tree::Tree;
 use tripod_os::signal::Signal;
 
+use super::commands::SAMPLE_INTERVAL_MAX;
 use super::files::FileNotes;
 use super::kernel_kills::Loss;
 use super::termination::Termination;
@@ -148,6 +149,16 @@ impl MonitoredCommand {
         }
         let paused = self.paused(now).map(|paused| paused.time).unwrap_or_default();
         now.saturating_duration_since(self.began).saturating_sub(paused)
+    }
+
+    /// Measures the command's processes, and returns whether that has succeeded. A wait for a lock is looked for only if
+    /// the run `has_paused` commands, which may hold the lock.
+    pub(super) fn measure(&mut self, has_paused: bool, now: Instant) -> bool {
+        let is_measured = self.tree.measure(now).is_ok();
+        self.due = if is_measured { now + SAMPLE_INTERVAL_MAX } else { now };
+        self.waits_for_lock =
+            (has_paused || self.waits_for_lock) && self.is_steady() && self.tree.waits_for_lock();
+        is_measured
     }
 
     pub(super) fn observation(&self, now: Instant) -> Observation {

@@ -10,6 +10,8 @@ use tripod_machine::estimates::Peaks;
 use tripod_machine::rules::State;
 use tripod_machine::rules::accounts::{Accounts, RunLimits, Stage};
 use tripod_machine::rules::bank::{Bound, Verdict};
+use tripod_machine::tuning;
+use tripod_os::capacity;
 use tripod_os::process::locks::{CommandFiles, Locks};
 use tripod_os::process::table::Processes;
 use tripod_os::signal::{self, SIGCONT};
@@ -17,6 +19,7 @@ use tripod_os::signal::{self, SIGCONT};
 use super::command::{MonitoredCommand, Phase, unknown_children};
 use super::kernel_kills::{KernelKills, Loss};
 use super::orphans::Orphans;
+use super::pace::{Pace, Pacer, Reading};
 use super::queue::Queue;
 use super::surroundings::Surroundings;
 use super::{NewCommand, Totals, starting};
@@ -50,6 +53,7 @@ pub(super) struct Commands {
     pub(super) orphans: Orphans,
     pub(super) kernel_kills: KernelKills,
     locks: Locks,
+    pacer: Pacer,
     /// When the connections of tasks to servers were last compared.
     pub(super) servers_compared: Option<Instant>,
     /// How long the latest samples have taken, on average. A pause comes at least that late.
@@ -71,6 +75,7 @@ impl Commands {
             orphans: Orphans::default(),
             kernel_kills: KernelKills::default(),
             locks: Locks::default(),
+            pacer: Pacer::default(),
             servers_compared: None,
             sample_time: Duration::ZERO,
             suspended: None,
@@ -183,8 +188,6 @@ impl Commands {
             self.find_orphans(now);
         }
         let is_settled = self.enforce(now);
-        self.note_files(now);
-        self.sample_time = (self.sample_time * 3 + now.elapsed()) / 4;
         let mut unattributed = Processes::default();
         for pid in self.orphans.unattributed() {
             // Only displayed, so a process that cannot be read is skipped.
@@ -238,25 +241,52 @@ impl Commands {
         self.all.iter_mut().map(interval).min()
     }
 
-    /// Measures the commands that are due, and the machine. Returns for each command whether it was measured, and then
-    /// whether all measurements succeeded.
-    fn measure(&mut self, now: Instant) -> (Vec<bool>, bool) {
-        let mut is_complete = true;
-        let has_paused = self.has_paused();
-        let measure = |command: &mut MonitoredCommand| {
-            // Commands that are nearly due are measured too, so that all commands keep one rhythm.
-            if command.is_steady() && now + STEADY_SAMPLE_INTERVAL_MIN / 2 < command.due {
-                return false;
-            }
-            let is_measured = command.tree.measure(now).is_ok();
-            command.due = if is_measured { now + SAMPLE_INTERVAL_MAX } else { now };
-            is_complete &= is_measured;
-            command.waits_for_lock = (has_paused || command.waits_for_lock)
-                && command.is_steady()
-                && command.tree.waits_for_lock();
-            is_measured
+    /// How far the known sizes of the commands may be off together; `None` while the rule holds any command back.
+    fn tolerance_bytes(&self) -> Option<u64> {
+        let room_of = |command: &MonitoredCommand| match command.verdict {
+            _ if command.is_being_terminated() || command.tree.is_resuming() => None,
+            Verdict::Run { room_bytes } => Some(room_bytes),
+            Verdict::Overrun(_) | Verdict::Pause(_) | Verdict::Kill(_) => None,
         };
-        let are_measured: Vec<bool> = self.all.iter_mut().map(measure).collect();
+        let room_bytes =
+            self.all.iter().try_fold(u64::MAX, |min, it| Some(room_of(it)?.min(min)))?;
+        let sizes = self.all.iter().map(|command| command.tree.used_bytes());
+        (self.queue.blocked.is_none() && self.suspended.is_none())
+            .then(|| tuning::unmeasured_bytes_max(sizes, room_bytes))
+    }
+
+    /// Measures the commands that this `pace` asks for, and the machine. Returns for each command whether it was measured,
+    /// and then whether all measurements succeeded.
+    fn measure(&mut self, pace: Pace, now: Instant) -> (Vec<bool>, bool) {
+        let has_paused = self.has_paused();
+        let mut are_measured = vec![false; self.all.len()];
+        let mut is_complete = true;
+        let mut measure = |index: usize, command: &mut MonitoredCommand| {
+            if !are_measured[index] {
+                are_measured[index] = command.measure(has_paused, now);
+                is_complete &= are_measured[index];
+            }
+        };
+        for (index, command) in self.all.iter_mut().enumerate() {
+            let is_due = match pace {
+                Pace::Calm { all_measured } => {
+                    // The machine's figure stands in for a measurement.
+                    command.due = now + SAMPLE_INTERVAL_MAX;
+                    command.tree.lags_behind(all_measured)
+                }
+                // Commands that are nearly due are measured too, so that all commands keep one rhythm.
+                Pace::Due => {
+                    !command.is_steady() || now + STEADY_SAMPLE_INTERVAL_MIN / 2 >= command.due
+                }
+                Pace::All => true,
+            };
+            if is_due {
+                measure(index, command);
+            }
+        }
+        if pace.is_calm() {
+            self.note_files(now, measure);
+        }
         self.measure_machine();
         self.end_commands_with_losses(now);
         self.find_waits_at_servers(now);
@@ -268,15 +298,16 @@ impl Commands {
     }
 
     /// Notes the files and locks of the commands whose notes are oldest. The others have to wait if they would delay the
-    /// next sample.
-    fn note_files(&mut self, now: Instant) {
+    /// next sample. `prepare` gets each command with its position, just before its note.
+    fn note_files(&mut self, now: Instant, mut prepare: impl FnMut(usize, &mut MonitoredCommand)) {
         let is_tight = self.all.iter().any(|it| !matches!(it.verdict, Verdict::Run { .. }));
-        let mut due = Vec::from_iter(self.all.iter_mut().filter(|it| {
+        let mut due = Vec::from_iter(self.all.iter_mut().enumerate().filter(|(_, it)| {
             !it.is_being_terminated() && it.files.is_due(&it.tree, it.ran(now), is_tight, now)
         }));
-        due.sort_by_key(|command| command.files.taken);
+        due.sort_by_key(|(_, command)| command.files.taken);
         let began = Instant::now();
-        for command in due {
+        for (index, command) in due {
+            prepare(index, command);
             command.files.take(&command.tree, now);
             if began.elapsed() > SAMPLE_INTERVAL_MIN {
                 break;
@@ -304,12 +335,29 @@ impl Commands {
         }
     }
 
-    /// Measures the commands, and carries out the verdicts. Returns false if another sample has to follow at once.
+    /// Measures the commands, carries out the verdicts and notes files. Returns false if another sample has to follow at
+    /// once.
     fn enforce(&mut self, now: Instant) -> bool {
-        let (are_measured, is_complete) = self.measure(now);
-        if self.suspended.is_some() {
-            return true;
+        let machine_bytes = capacity::program_bytes();
+        let reading = |own_bytes| Some(Reading { machine_bytes: machine_bytes?, own_bytes });
+        let pace = self.pacer.next(reading(self.used_bytes()), self.tolerance_bytes(), now);
+        let (are_measured, is_complete) = self.measure(pace, now);
+        if let Some(reading) =
+            reading(self.used_bytes()).filter(|_| pace == Pace::All && is_complete)
+        {
+            self.pacer.set_baseline(reading);
         }
+        let is_settled =
+            self.suspended.is_some() || self.carry_out_verdicts(are_measured, now) && is_complete;
+        if !pace.is_calm() {
+            self.note_files(now, |_, _| {});
+            self.sample_time = (self.sample_time * 3 + now.elapsed()) / 4;
+        }
+        is_settled
+    }
+
+    /// Asks the rule, and applies its verdicts. Returns false if a kill has to wait for new measurements.
+    fn carry_out_verdicts(&mut self, are_measured: Vec<bool>, now: Instant) -> bool {
         let verdicts = self.decide(now);
         let is_beyond_budget = self.used_bytes() > self.surroundings.budget_bytes();
         // No command is killed while a measurement that led to the verdict may be old, or too high.
@@ -346,7 +394,7 @@ impl Commands {
                 command.cut_termination_short(now);
             }
         }
-        is_complete && !is_kill_doubted
+        !is_kill_doubted
     }
 }
 
@@ -407,11 +455,11 @@ mod tests {
         let mut now = Instant::now();
         while !commands.all[0].is_steady() {
             now += Duration::from_secs(1);
-            commands.enforce(now);
+            commands.measure(Pace::All, now);
         }
         shell.wait().unwrap();
         let is_noticed = [SAMPLE_INTERVAL_MIN, SAMPLE_INTERVAL_MAX].map(|later| {
-            commands.enforce(now + later);
+            commands.measure(Pace::Due, now + later);
             commands.all[0].tree.used_bytes() == 0
         });
         assert_eq!(is_noticed, [false, true]);

@@ -36,7 +36,10 @@ type Count = (Vec<(Key, Discount)>, Duration);
 #[derive(Debug, Default)]
 pub(super) struct SharedPages {
     discounts: BTreeMap<Key, Discount>,
-    running: Option<Receiver<Count>>,
+    /// The count that is under way, and when it began.
+    running: Option<(Receiver<Count>, Instant)>,
+    /// When the latest complete count began.
+    counted: Option<Instant>,
     due: Option<Instant>,
     needs_counts: bool,
 }
@@ -64,25 +67,33 @@ impl SharedPages {
         self.set_need(doubtful.sum::<u64>() > (used_bytes / 16).max(1 << 20));
         let is_due = self.running.is_none() && self.due.is_none_or(|due| now >= due);
         if self.needs_counts && do_run && is_due {
-            self.begin_count(processes);
+            self.begin_count(processes, now);
         }
         used_bytes
     }
 
+    /// Whether the discounts may be those of a time before `moment`.
+    pub(super) fn lags_behind(&self, moment: Instant) -> bool {
+        self.needs_counts && self.counted.is_none_or(|counted| counted < moment)
+    }
+
     /// If the system refuses a thread, the next measurement tries again.
-    fn begin_count(&mut self, processes: &[Process]) {
+    fn begin_count(&mut self, processes: &[Process], now: Instant) {
         let with_discount = |it: &Process| (it.clone(), self.discounts[&key_of(it)]);
         let processes = Vec::from_iter(processes.iter().map(with_discount));
         let (sender, receiver) = mpsc::channel();
         let thread = std::thread::Builder::new().name("count".to_owned());
-        self.running = thread.spawn(move || sender.send(count(&processes))).ok().map(|_| receiver);
+        self.running =
+            thread.spawn(move || sender.send(count(&processes))).ok().map(|_| (receiver, now));
     }
 
     fn receive_count(&mut self, now: Instant) {
-        match self.running.as_ref().map(Receiver::try_recv) {
-            None | Some(Err(TryRecvError::Empty)) => return,
-            Some(Err(TryRecvError::Disconnected)) => {}
-            Some(Ok((discounts, time))) => {
+        let Some((receiver, began)) = &self.running else { return };
+        match receiver.try_recv() {
+            Err(TryRecvError::Empty) => return,
+            Err(TryRecvError::Disconnected) => {}
+            Ok((discounts, time)) => {
+                self.counted = Some(*began);
                 self.discounts.extend(discounts);
                 let commands = COUNTED_COMMANDS.load(Ordering::Relaxed);
                 self.due = Some(now + time * COUNT_PAUSE_FACTOR * commands);
