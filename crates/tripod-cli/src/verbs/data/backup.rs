@@ -120,7 +120,8 @@ fn download(client: &Client, file: &Path, output: &mut Output) -> Result<usize, 
     let can_start_over = !is_stdout(file) && (file.is_file() || !file.exists());
     let mut others = if can_start_over { client.addresses() - 1 } else { 0 };
     loop {
-        let from = Download::start(client, "/v1/backup", runtime()?).map_err(client_failure)?;
+        let from = Download::start(client, "/v1/backup", runtime().map_err(Failure::usage)?)
+            .map_err(client_failure)?;
         match verify(TeeReader { from, to: &mut *output }) {
             Ok(tasks) => return Ok(usize::try_from(tasks).unwrap_or(usize::MAX)),
             Err(BackupError::Io(error)) if others > 0 && is_outage(&error) => {
