@@ -37,6 +37,12 @@ fn an_option_that_changes_the_result_starts_another_run() {
 }
 
 #[test]
+fn another_shell_does_other_work() {
+    let script = "for shell in sh bash; do map --resume --shell $shell 'echo {} >>ran' ::: a 2>/dev/null; done; cat ran";
+    assert_eq!(shell(script), "a\na\n", "other work");
+}
+
+#[test]
 fn a_named_log_is_not_resumed_from_another_directory_unless_it_has_moved() {
     let script = "mkdir x y; echo x >x/f; echo y >y/f
         (cd x; map --log ../log cat ::: f); (cd y; map --log ../log --resume cat ::: f 2>/dev/null; echo $?)
@@ -51,8 +57,8 @@ fn a_named_log_is_not_resumed_from_another_directory_unless_it_has_moved() {
 
 #[test]
 fn a_variable_counts_if_the_command_or_its_script_or_function_names_it() {
-    let script = r#"echo 'echo $V' >show.sh; show() { echo $V; }; export -f show
-        for command in 'echo $V' 'sh show.sh' show; do
+    let script = r#"echo 'echo $V' >print.sh; show() { echo $V; }; export -f show
+        for command in 'echo $V' 'sh print.sh' show; do
             for value in 1 2; do V=$value map -n0 --resume "$command" ::: a 2>/dev/null; done
         done | xargs
         V=3 map -n0 --resume 'echo $V' ::: a

@@ -10,7 +10,7 @@ use crate::harness::{Bench, stderr, stdout, within_deadline};
 /// A command kills its run if `TRIPOD_TEST_KILL` names its argument and a signal.
 const PRELUDE: &str = "echo >>../ran; case $TRIPOD_TEST_KILL in {}:*) kill -${TRIPOD_TEST_KILL#*:} $(ps -o ppid= -p $PPID); exec sleep 1000; esac";
 const BODIES: [&str; 3] =
-    ["echo {} $V; cat place", "echo {#} {}; sh ../show.sh", "[ {} != 3 ] && echo {} ${0##*/}"];
+    ["echo {} $V; cat place", "echo {#} {}; sh ../show.sh", "[ {} != 3 ] && echo {} ${BASH##*/}"];
 /// A call has one of each.
 const OPTIONS: [&[&str]; 6] = [
     &["--wd=1", "--wd=2", "--wd={#}"],
