@@ -15,7 +15,7 @@ const PAGES: [&str; 2] = ["man1/parallel.1", "man7/parallel_tutorial.7"];
 const LEFT_OUT: &str = r"SERVER|[sS]erver|ssh|http|ftp|-S |--slf|onall|--trc|wget|will block|300000000|num128|DBURL|--sql|--tty|--interactive|--tmux|zenity|CTRL-D|killall|chown|/var/tmp|sudo|^#!|\n#!";
 
 /// Examples whose output is left to chance, to the clock or to the name of the program.
-const BY_CHANCE: &str = r"--shuf|\$\\?\$[^1-9]|\$\\?\$$|process-slot-var|-j ?2 (--slotreplace|echo \{%\})|timeout -k|-j2 --(halt|ungroup|linebuffer)|-u -j0|date\b|--help|--version|RANDOM|rand\(|--round|wrong_counter|\$foo\+\+|--shell-completion";
+const BY_CHANCE: &str = r"--shuf|\$\\?\$[^1-9]|\$\\?\$$|--halt now,done|process-slot-var|-j ?2 (--slotreplace|echo \{%\})|timeout -k|-j2 --(halt|ungroup|linebuffer)|-u -j0|date\b|--help|--version|RANDOM|rand\(|--round|wrong_counter|\$foo\+\+|--shell-completion";
 
 /// The blocks of code in a page.
 fn blocks(page: &str) -> Vec<String> {
