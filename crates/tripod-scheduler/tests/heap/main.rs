@@ -614,14 +614,12 @@ impl Container {
 
     /// Mapped files come on top, and do not count.
     fn set_resident_mib(&self, mib: u64) {
-        let page = std::process::Command::new("getconf").arg("PAGESIZE").output().unwrap().stdout;
-        let pages = |mib| mib * MIB / String::from_utf8_lossy(&page).trim().parse::<u64>().unwrap();
+        let pages = |mib| mib * MIB / tripod_os::memory::page_bytes() as u64;
         self.write("proc/self/statm", &format!("0 {} {} 0 0 0 0\n", pages(mib + 500), pages(500)));
     }
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(windows, ignore = "it needs getconf")]
 async fn a_learned_need_waits_until_the_control_group_has_room() {
     let ((container, scheduler), gate) = (Container::new(), Gate::new());
     scheduler.submit(Task::new(async { drop(rows(40)) }).kind("parse")).unwrap().await.unwrap();
@@ -645,7 +643,6 @@ async fn a_learned_need_waits_until_the_control_group_has_room() {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(windows, ignore = "it needs getconf")]
 async fn tasks_run_one_by_one_in_a_control_group_that_stays_full() {
     for kind in [Some("parse"), None] {
         let ((container, scheduler), peak) = (Container::new(), Peak::default());
@@ -670,7 +667,6 @@ async fn a_tight_control_group_gets_no_huge_pages_from_the_first_task_on() {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(windows, ignore = "it needs getconf")]
 async fn the_buffers_of_sockets_take_from_the_room_of_the_control_group() {
     for (socket_mib, peak_mib) in [(0, 100), (80, 50)] {
         let (container, scheduler) = Container::new();

@@ -95,7 +95,6 @@ async fn uploads_are_parsed_within_the_budget_if_they_stall_or_have_no_length() 
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(windows, ignore = "it needs getconf")]
 async fn stalled_uploads_are_parsed_within_the_room_of_the_control_group() {
     let (container, scheduler) = Container::new();
     // There is room for one reservation, and later only for a request that runs alone.
