@@ -19,7 +19,7 @@ pub struct MachineMemory {
     pub shared_bytes: u64,
     /// The memory of all programs without their mapped files: anonymous, shared, in huge pages or in swap. Unlike
     /// `available_bytes`, it follows their growth page by page. `None` if the system does not report it.
-    pub(crate) program_bytes: Option<u64>,
+    pub program_bytes: Option<u64>,
     /// The kernel's own caches, above all those of names and inodes.
     pub(crate) kernel_cache_bytes: u64,
 }
