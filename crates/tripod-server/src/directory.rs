@@ -173,6 +173,9 @@ mod tests {
     #[cfg(target_os = "linux")]
     fn a_healthy_server_is_awaited_briefly_and_one_that_exits_for_long() {
         use std::process::{Command, Stdio};
+        if !tripod_testing::is_installed("python3") {
+            return;
+        }
         // Its second thread keeps it in the state of a killed server whose memory is being freed.
         let script = "import ctypes, sys, threading, time; threading.Thread(target=time.sleep, args=[60]).start(); \
             sys.stdin.read(); ctypes.CDLL(None).pthread_exit(0)";

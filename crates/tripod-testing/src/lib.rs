@@ -2,6 +2,7 @@
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
+use std::process::Command;
 use std::time::{Duration, Instant};
 use std::{env, thread};
 
@@ -29,6 +30,16 @@ pub fn skip(what: &str) {
         file.and_then(|mut file| file.write_all(line.as_bytes()))
             .expect("TRIPOD_SKIPS is writable");
     }
+}
+
+/// Whether `program` can be started. If not, the running test [reports](skip) that it lacks the program.
+#[must_use]
+pub fn is_installed(program: &str) -> bool {
+    let is_there = Command::new(program).arg("--version").output().is_ok();
+    if !is_there {
+        skip(program);
+    }
+    is_there
 }
 
 /// Waits for something that another thread or process brings about, and returns it. It sleeps between its looks, so

@@ -35,7 +35,11 @@ fn a_part_of_a_name_chooses_checks_and_a_wrong_one_is_refused() {
 struct Checkout(std::path::PathBuf);
 
 impl Checkout {
-    fn new(name: &str) -> Self {
+    /// `None` without git.
+    fn new(name: &str) -> Option<Self> {
+        if !tripod_testing::is_installed("git") {
+            return None;
+        }
         let root = std::env::temp_dir().join(format!("xtask-{name}-{}", std::process::id()));
         fs::create_dir_all(&root).unwrap();
         let made = Self(root);
@@ -43,7 +47,7 @@ impl Checkout {
             "git init -q && echo target >.gitignore && git add . && git \
                     -c user.name=a -c user.email=a@example.org commit -qm a",
         );
-        made
+        Some(made)
     }
 
     fn shell(&self, line: &str) {
@@ -60,7 +64,7 @@ impl Drop for Checkout {
 
 #[test]
 fn what_has_held_is_remembered_until_the_tree_or_the_command_changes() {
-    let checkout = Checkout::new("held");
+    let Some(checkout) = Checkout::new("held") else { return };
     let records = Records::open(checkout.0.join("target")).unwrap();
     let holds = |line| {
         records.has_held(&check("a", Load::Machine, line), git::clean_tree(&checkout.0).as_deref())
@@ -81,7 +85,7 @@ fn what_has_held_is_remembered_until_the_tree_or_the_command_changes() {
 
 #[test]
 fn a_check_without_its_tool_is_skipped_and_a_failed_one_shows_its_end() {
-    let checkout = Checkout::new("outcomes");
+    let Some(checkout) = Checkout::new("outcomes") else { return };
     let records = Records::open(checkout.0.join("target")).unwrap();
     let tool = Tool { probe: vec!["no-such-program-anywhere".to_owned()], remedy: "none" };
     let checks = vec![
@@ -105,7 +109,7 @@ fn a_check_without_its_tool_is_skipped_and_a_failed_one_shows_its_end() {
 
 #[test]
 fn a_check_that_has_not_checked_does_not_hold() {
-    let checkout = Checkout::new("unchecked");
+    let Some(checkout) = Checkout::new("unchecked") else { return };
     let records = Records::open(checkout.0.join("target")).unwrap();
     let perform = |check| perform(&checkout.0, &records, &check);
     let lacking = |what| check("a", Load::Machine, &format!("echo a lacks {what} >>$TRIPOD_SKIPS"));

@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tripod_testing::{skip, wait_until};
+use tripod_testing::{is_installed, skip, wait_until};
 
 use crate::harness::{
     Ears, assert_session, send, stderr, stdout, transcript_with, within_deadline,
@@ -399,6 +399,9 @@ fn waiting_tasks_are_moved_and_ended_ones_are_deleted() {
 
 #[test]
 fn schedules_are_listed_run_and_removed() {
+    if !is_installed("curl") {
+        return;
+    }
     let server = Server::start();
     assert_eq!(server.ok(&["schedules"]), "");
     let put = r#"{"cron": "30 2 * * *", "zone": "Europe/Berlin", "task": {"payload": 7}}"#;

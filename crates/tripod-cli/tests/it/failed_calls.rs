@@ -1,7 +1,8 @@
 //! A few points of the sweep of failed system calls. `cargo xtask verify sweep` has all.
 #![cfg(all(target_os = "linux", target_arch = "x86_64"))]
 
-use crate::guides::is_installed;
+use tripod_testing::is_installed;
+
 use crate::harness::{Bench, stderr, stdout};
 
 const SWEEP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../xtask/verify/sweep/sweep.py");

@@ -4,6 +4,8 @@
 
 use std::path::Path;
 
+use tripod_testing::is_installed;
+
 use crate::harness::{Bench, can_be_another_user, hog, stderr, stdout};
 
 mod exec;
@@ -58,6 +60,9 @@ const CHAOS: &str = r#"
 /// Runs a script of bash within `engine`, and compares its output. An engine needs root, so without that nothing runs.
 #[track_caller]
 pub(crate) fn check(engine: Option<&str>, script: &str, expected: &str) {
+    if !is_installed("pgrep") || !is_installed("jq") {
+        return;
+    }
     if engine.is_some() && !can_be_another_user() {
         return;
     }

@@ -3,8 +3,9 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Output, Stdio};
 
+use tripod_testing::is_installed;
+
 use crate::dice::Dice;
-use crate::guides::is_installed;
 use crate::harness::{
     Bench, Ears, assert_session, hog, run_on, send, stderr, stdout, wait, within_deadline,
 };

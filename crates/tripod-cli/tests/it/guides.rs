@@ -8,7 +8,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use tripod_testing::skip;
+use tripod_testing::is_installed;
 
 use crate::harness::{Bench, run_on, stderr, stdout, within_deadline};
 use crate::serve::Server;
@@ -224,15 +224,6 @@ impl Reader {
 /// The blocks of a page in this language.
 fn blocks<'a>(text: &'a str, language: &'a str) -> impl Iterator<Item = &'a str> {
     text.split("\n```").filter_map(move |block| block.strip_prefix(language)?.strip_prefix('\n'))
-}
-
-pub(crate) fn is_installed(program: &str) -> bool {
-    let is_there = Command::new(program).arg("--version").output().is_ok();
-
-    if !is_there {
-        skip(program);
-    }
-    is_there
 }
 
 #[test]

@@ -255,8 +255,14 @@ pub(crate) fn wait(mut child: Child) -> Output {
 }
 
 pub(crate) fn send(signal: &str, pid: u32) {
-    let killed = Command::new("kill").args([signal, &pid.to_string()]).status();
-    assert!(killed.unwrap().success());
+    assert!(kill(signal, pid.into()), "there is no process {pid}");
+}
+
+/// Sends a `signal` such as `-TERM` to a process, or to a group if `id` is negative. Returns whether that has succeeded.
+/// The shell does it, because a slim system has no program `kill`.
+pub(crate) fn kill(signal: &str, id: i64) -> bool {
+    let line = format!("kill {signal} {id}");
+    Command::new("sh").args(["-c", &line]).output().unwrap().status.success()
 }
 
 /// The runner process of a supervisor; `None` before the fork.

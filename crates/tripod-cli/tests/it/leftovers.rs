@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use tripod_testing::is_installed;
+
 use crate::harness::{Bench, lacks_linux, stderr, stdout};
 
 /// `sh hold NAME` is a command that keeps the lock NAME and writes its process ID to `fifo`. `state NAME` asks the kernel
@@ -18,6 +20,9 @@ const PRELUDE: &str = r#"
 
 #[track_caller]
 fn check(script: &str, expected: &str) {
+    if !is_installed("pgrep") {
+        return;
+    }
     let bench = Bench::new();
     bench.fifo();
     let programs = Path::new(env!("CARGO_BIN_EXE_tripod")).parent().unwrap();

@@ -2,6 +2,8 @@
 
 use std::process::{Command, Output};
 
+use tripod_testing::is_installed;
+
 use crate::harness::{
     Bench, can_mount, hog, lacks_linux, quiet_machine, records, run_on, stderr, within_deadline,
 };
@@ -108,7 +110,7 @@ fn the_command_of_lower_priority_is_killed_although_it_is_older() {
 
 #[test]
 fn a_child_that_borrows_the_memory_of_its_parent_does_not_count() {
-    if crate::harness::lacks_linux() {
+    if crate::harness::lacks_linux() || !is_installed("python3") {
         return;
     }
     // The child of `posix_spawn` waits for the pipe before it executes its program.

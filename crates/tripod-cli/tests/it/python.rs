@@ -3,9 +3,8 @@
 use std::fs;
 use std::process::Command;
 
-use tripod_testing::skip;
+use tripod_testing::{is_installed, skip};
 
-use crate::guides::is_installed;
 use crate::harness::{Bench, stderr, stdout};
 
 const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../python");

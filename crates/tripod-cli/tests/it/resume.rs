@@ -328,7 +328,7 @@ fn check_kills(kills: usize, seed: u64) {
 
 /// It may have ended by itself.
 fn kill_if_there(pid: u32) {
-    let _ = std::process::Command::new("kill").args(["-KILL", &pid.to_string()]).output();
+    crate::harness::kill("-KILL", pid.into());
 }
 
 /// The half that was not killed ends by itself, and holds the lock until then.

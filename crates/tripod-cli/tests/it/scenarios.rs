@@ -16,8 +16,8 @@ use serde_json::{Value, json};
 use tokio::net::UnixDatagram;
 use tripod::TaskScheduler;
 use tripod::queue::{DurableQueue, NewTask, RemoteQueue, TaskId, TaskQueue, TaskState};
+use tripod_testing::is_installed;
 
-use crate::guides::is_installed;
 use crate::harness::Bench;
 use crate::python::with_package;
 use crate::remote_queue::{client, soon, token};

@@ -296,7 +296,7 @@ fn a_server_started_on_a_full_disk_runs_commands_when_there_is_space() {
 #[test]
 fn a_read_only_directory_is_refused() {
     let bench = Bench::new();
-    let mount = "mount -t tmpfs none tasks && mount -o remount,ro tasks";
+    let mount = "mount -t tmpfs -o ro none tasks";
     let Some(mut command) = in_own_mounts(&bench, mount) else { return };
     let refused = wait(command.stderr(Stdio::piped()).spawn().unwrap());
     assert_eq!(refused.status.code(), Some(2));

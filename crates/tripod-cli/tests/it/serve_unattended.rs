@@ -5,7 +5,7 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
 
 use serde_json::{Value, json};
-use tripod_testing::{until, wait_until};
+use tripod_testing::{is_installed, until, wait_until};
 
 use crate::harness::{Bench, heed_signals, send, stderr, stdout};
 use crate::seal::shell;
@@ -140,6 +140,9 @@ fn a_log_that_nobody_reads_stops_neither_requests_nor_the_end() {
 
 #[test]
 fn sighup_serves_a_renewed_certificate_and_keeps_the_old_one_if_that_is_unusable() {
+    if !is_installed("openssl") {
+        return;
+    }
     let bench = Bench::new();
     renew(&bench, "first");
     let server = start_after(&bench, "true", &TLS);
@@ -158,6 +161,9 @@ fn sighup_serves_a_renewed_certificate_and_keeps_the_old_one_if_that_is_unusable
 
 #[test]
 fn an_expired_certificate_is_named_by_the_log_an_incident_a_metric_and_the_client() {
+    if !is_installed("openssl") {
+        return;
+    }
     let bench = Bench::new();
     renew(&bench, "old");
     sh(&bench, "mv cert.pem new.pem; openssl x509 -in new.pem -key key.pem -days 0 -out cert.pem");
@@ -172,6 +178,9 @@ fn an_expired_certificate_is_named_by_the_log_an_incident_a_metric_and_the_clien
 #[test]
 #[cfg(target_os = "linux")]
 fn a_hang_up_of_its_terminal_stops_the_server() {
+    if !is_installed("python3") {
+        return;
+    }
     let bench = Bench::new();
     let script = "import os, pty, sys
 pid, terminal = pty.fork()

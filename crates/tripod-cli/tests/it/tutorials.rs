@@ -6,10 +6,9 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use tripod_testing::skip;
+use tripod_testing::{is_installed, skip};
 
 use crate::browser::Browser;
-use crate::guides::is_installed;
 use crate::harness::{Bench, within_deadline};
 use crate::serve::Server;
 

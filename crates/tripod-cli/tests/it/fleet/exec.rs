@@ -1,5 +1,7 @@
 //! What does not depend on the engine. `env` is the carrier, so the workers are on this machine.
 
+use tripod_testing::is_installed;
+
 use super::CHAOS;
 
 #[track_caller]
@@ -264,6 +266,9 @@ fn a_machine_that_fails_everything_or_never_comes_is_named_and_fails_no_command(
 
 #[test]
 fn why_the_report_and_the_live_page_show_machines() {
+    if !is_installed("curl") {
+        return;
+    }
     let script = r#"
         mkfifo go; start tripod map --on ssh://3/: --metrics-addr 127.0.0.1:0 'cat go; : {}' ::: 1 2> said
         await 'grep -qs started .tripod/runs/1/events.jsonl && grep -q token= said'; address=$(grep -o 'http.*#token=.*' said)

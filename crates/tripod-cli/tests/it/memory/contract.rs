@@ -3,6 +3,8 @@
 //! A program plays the kernel's part here: it raises the count in a /proc/vmstat of its own, and sends SIGKILL.
 //! `cargo xtask verify real-programs` has real kills.
 
+use tripod_testing::is_installed;
+
 use crate::harness::{can_mount, lacks_linux};
 
 /// `./job CODE` runs Python code that can call these functions. `work` is killed the first time.
@@ -50,7 +52,10 @@ WORK="$PWD/job 'work()'"
 
 #[track_caller]
 fn check(script: &str, expected: &str) {
-    if lacks_linux() || !can_mount("mount --bind /dev/null /proc/vmstat") {
+    if lacks_linux()
+        || !can_mount("mount --bind /dev/null /proc/vmstat")
+        || !is_installed("python3")
+    {
         return;
     }
     crate::fleet::check(None, &format!("{SETUP}\n{script}"), expected);

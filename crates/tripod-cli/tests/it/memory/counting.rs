@@ -4,6 +4,7 @@ use std::fs;
 
 use serde_json::Value;
 use tempfile::TempDir;
+use tripod_testing::is_installed;
 
 use super::MIB;
 use crate::harness::{Bench, hog, lacks_linux, records, stderr};
@@ -30,7 +31,7 @@ fn folder_in_memory() -> Option<TempDir> {
 
 #[test]
 fn forks_count_only_with_the_pages_that_they_have_copied() {
-    if lacks_linux() {
+    if lacks_linux() || !is_installed("python3") {
         return;
     }
     let with_forks = |work| {
@@ -46,6 +47,9 @@ fn forks_count_only_with_the_pages_that_they_have_copied() {
 
 #[test]
 fn a_mapped_file_in_memory_does_not_count_for_its_reader() {
+    if !is_installed("python3") {
+        return;
+    }
     let Some(folder) = folder_in_memory() else { return };
     let index = folder.path().join("index");
     fs::write(&index, vec![1; 60 << 20]).unwrap();
@@ -56,6 +60,9 @@ fn a_mapped_file_in_memory_does_not_count_for_its_reader() {
 
 #[test]
 fn a_file_in_memory_counts_for_its_writer_and_does_not_make_it_fail() {
+    if !is_installed("python3") {
+        return;
+    }
     let Some(folder) = folder_in_memory() else { return };
     let program = "file = open(sys.argv[1], 'wb')\n\
         for _ in range(60): file.write(bytes(1 << 20)); time.sleep(0.01)";

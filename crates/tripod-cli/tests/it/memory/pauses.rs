@@ -2,6 +2,8 @@
 
 use std::process::Output;
 
+use tripod_testing::is_installed;
+
 use crate::harness::{Bench, lacks_linux, records, stderr, stdout};
 
 /// What the programs of these tests can call. They grow slowly enough to be paused on a busy machine.
@@ -34,6 +36,9 @@ fn run_two(bench: &Bench, size: &str, program: &str) -> Output {
 
 #[test]
 fn a_pause_is_shown_and_does_not_count_against_the_timeout() {
+    if !is_installed("python3") {
+        return;
+    }
     let bench = Bench::new();
     // The first task ends when the second has been paused for longer than its timeout.
     let program = "
@@ -73,6 +78,9 @@ print(why('second'))
 
 #[test]
 fn a_kill_is_said_and_lets_the_command_remove_its_partial_output() {
+    if !is_installed("python3") {
+        return;
+    }
     let program = "
 name = 'output' + sys.argv[1]
 open(name, 'x')
@@ -92,7 +100,7 @@ print('done')
 
 #[test]
 fn a_paused_command_does_not_wait_for_one_that_waits_for_its_lock() {
-    if lacks_linux() {
+    if lacks_linux() || !is_installed("python3") {
         return;
     }
     let program = "

@@ -1,5 +1,7 @@
 //! A record is whole, or known not to be, and the log never makes a run fail.
 
+use tripod_testing::is_installed;
+
 use super::shell;
 use crate::harness::can_mount;
 
@@ -76,6 +78,9 @@ fn parallel_repeats_the_command_of_a_zeroed_row() {
 
 #[test]
 fn a_stopped_command_has_a_row_and_counts_alike_in_the_summary_and_the_report() {
+    if !is_installed("jq") {
+        return;
+    }
     let script = r#"mkfifo up; counts() { jq -c '[.commands, .succeeded, .failed, .not_run]'; }
         for end in fail=1:false success=1:true; do
             map -j2 --json --log $end --joblog jobs --halt now,${end%:*} ::: 'echo >up; exec sleep 1000' "cat up; ${end#*:}" |

@@ -4,6 +4,7 @@ use std::fs;
 use std::process::Output;
 
 use fastrand::Rng;
+use tripod_testing::is_installed;
 
 use crate::harness::{Bench, stderr, stdout, within_deadline};
 
@@ -124,6 +125,9 @@ fn check(seed: u64) -> usize {
 
 #[test]
 fn a_resumed_run_has_the_result_of_a_fresh_one() {
+    if !is_installed("ps") {
+        return;
+    }
     assert!((0..4).map(check).sum::<usize>() > 10, "hardly anything is resumed");
 }
 

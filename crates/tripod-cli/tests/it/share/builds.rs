@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::process::ExitStatusExt;
 
 use serde_json::Value;
-use tripod_testing::wait_until;
+use tripod_testing::{is_installed, wait_until};
 
 use super::{Caller, MIB, Machine, until_state};
 use crate::harness::{hog, send, stderr};
@@ -30,6 +30,9 @@ fn has_target(machine: &Machine) -> bool {
 
 #[test]
 fn a_build_that_does_not_fit_is_slowed_and_says_so() {
+    if !is_installed("make") {
+        return;
+    }
     for (recipe, script) in [
         ("./hog 250 0.2 > $@", "make -j3"),
         ("./hog 250 0.2 | cat > $@", "make -j3"),
@@ -52,6 +55,9 @@ fn a_build_that_does_not_fit_is_slowed_and_says_so() {
 
 #[test]
 fn jobs_that_may_have_timeouts_are_not_paused_for_the_budget() {
+    if !is_installed("make") {
+        return;
+    }
     for (options, recipe, script) in [
         ("", "./hog 150 0.2", "make -j3 test"),
         ("", "timeout 100 ./hog 150 0.2", "make -j3"),
@@ -69,6 +75,9 @@ fn jobs_that_may_have_timeouts_are_not_paused_for_the_budget() {
 
 #[test]
 fn a_paused_job_is_listed_and_continues_when_all_of_tripod_is_killed() {
+    if !is_installed("make") {
+        return;
+    }
     let machine = project("exec setsid ./hog 300 3");
     let mut caller = machine.start("", "echo $PPID; make -j2 1.out 2.out; true");
     let watcher: u32 = caller.line().parse().unwrap();
@@ -90,6 +99,9 @@ fn kill_of_job(machine: &Machine, script: &str) -> Option<Caller> {
 
 #[test]
 fn a_job_that_cannot_fit_is_ended_alone_and_its_recipe_fails_without_a_target() {
+    if !is_installed("make") {
+        return;
+    }
     for recipe in [
         "./hog 80 1000 > $@; true",
         "./hog 80 1000; echo partial > $@",
@@ -116,6 +128,9 @@ fn xargs_goes_on_with_its_other_items_after_a_kill() {
 
 #[test]
 fn the_recipe_of_a_killed_job_cleans_up_even_after_a_pause() {
+    if !is_installed("make") {
+        return;
+    }
     for recipe in [
         "trap 'rm lock' EXIT; touch lock; ./hog 80 1000 > $@; true",
         "touch lock; ./hog 80 1000 > $@ || { rm lock; exit 1; }",
@@ -130,6 +145,9 @@ fn the_recipe_of_a_killed_job_cleans_up_even_after_a_pause() {
 
 #[test]
 fn make_writes_no_target_from_the_output_of_a_killed_shell_function() {
+    if !is_installed("make") {
+        return;
+    }
     let machine = project("echo '$(shell ./hog 80 1000)' > $@");
     machine.set_available(1);
     let Some(mut caller) = machine.start_with_meminfo("", "make 2> /dev/null") else { return };
@@ -139,6 +157,9 @@ fn make_writes_no_target_from_the_output_of_a_killed_shell_function() {
 
 #[test]
 fn a_recipe_that_waits_for_ever_for_its_killed_job_is_ended_too() {
+    if !is_installed("make") {
+        return;
+    }
     let machine = project("mkfifo pipe; (./hog 80 1000 && echo > pipe) & cat pipe > $@");
     let Some(mut caller) = kill_of_job(&machine, "make 2> /dev/null") else { return };
     caller.expect("out_of_memory");
@@ -148,6 +169,9 @@ fn a_recipe_that_waits_for_ever_for_its_killed_job_is_ended_too() {
 
 #[test]
 fn a_build_beyond_its_limit_leaves_no_half_written_target() {
+    if !is_installed("make") {
+        return;
+    }
     let machine = project("./hog 80 1000 > $@");
     assert_eq!(machine.run("--max-mem 50M", "make").status.signal(), Some(libc::SIGKILL));
     assert!(!has_target(&machine));
@@ -155,6 +179,9 @@ fn a_build_beyond_its_limit_leaves_no_half_written_target() {
 
 #[test]
 fn a_build_tool_starts_no_more_jobs_while_four_wait() {
+    if !is_installed("make") {
+        return;
+    }
     let machine = project("exec ./hog 300 1000");
     let mut caller = machine.start("-j 40", "echo $$; exec make -j40 $(seq -f %g.out 40)");
     let make = caller.line().parse().unwrap();
@@ -165,6 +192,9 @@ fn a_build_tool_starts_no_more_jobs_while_four_wait() {
 
 #[test]
 fn a_rebuild_does_not_wait_for_the_memory_of_the_full_build() {
+    if !is_installed("make") {
+        return;
+    }
     let machine = project("./hog 200 0.2 > $@");
     assert!(machine.run("", "make 1.out").status.success());
     let _server = machine.hold("--mem 300M");

@@ -1,6 +1,6 @@
 //! What counts as the memory of a command, under `share` and `map` alike, without a control group.
 
-use tripod_testing::skip;
+use tripod_testing::{is_installed, skip};
 
 use super::{MIB, Machine, state_of, until_state};
 use crate::harness::{hog, records, send, stderr};
@@ -33,7 +33,7 @@ until_raised()
 
 #[test]
 fn a_daemon_is_no_first_choice_of_the_kernel_once_its_command_has_ended() {
-    if crate::harness::lacks_linux() {
+    if crate::harness::lacks_linux() || !is_installed("python3") {
         return;
     }
     let machine = Machine::new();
@@ -61,7 +61,7 @@ print(daemon)
 
 #[test]
 fn a_mapped_file_does_not_count() {
-    if crate::harness::lacks_linux() {
+    if crate::harness::lacks_linux() || !is_installed("python3") {
         return;
     }
     let program = "
@@ -77,7 +77,7 @@ mapping[::4096]
 
 #[test]
 fn pages_that_forked_workers_share_count_once() {
-    if crate::harness::lacks_linux() {
+    if crate::harness::lacks_linux() || !is_installed("python3") {
         return;
     }
     let program = "
@@ -94,7 +94,7 @@ os.close(write), [os.wait() for _ in range(4)]";
 
 #[test]
 fn a_process_counts_after_its_first_thread_has_ended() {
-    if crate::harness::lacks_linux() {
+    if crate::harness::lacks_linux() || !is_installed("python3") {
         return;
     }
     let program = "
@@ -152,6 +152,9 @@ fn a_paused_process_that_becomes_a_daemon_continues() {
 
 #[test]
 fn a_paused_process_continues_when_proxy_and_watcher_are_killed_at_once() {
+    if !is_installed("ps") {
+        return;
+    }
     let machine = Machine::new();
     let _older = machine.hold("--mem 350M");
     let detach = format!("setsid sh -c 'echo $$; exec {} 100 1000' & wait", hog().display());
@@ -171,6 +174,9 @@ fn a_paused_process_continues_when_proxy_and_watcher_are_killed_at_once() {
 
 #[test]
 fn pkill_reaches_the_command_once_whether_its_pattern_matches_that_or_not() {
+    if !is_installed("pkill") {
+        return;
+    }
     for (signal, pattern) in [("INT", "share --"), ("TERM", "share --"), ("INT", "sh command")] {
         // Signals are passed on in order, so WINCH comes last. The shell spins, because a `sleep` would get them too.
         let script = format!(

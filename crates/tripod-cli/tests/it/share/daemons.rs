@@ -1,7 +1,8 @@
 //! Daemons that one command starts and others use.
 
+use tripod_testing::is_installed;
+
 use super::{MIB, Machine, state_of, until_state};
-use crate::guides::is_installed;
 use crate::harness::{lacks_linux, runner_of, send};
 
 /// Holds 40 MiB and accepts connections, until its input ends. Takes 60 MiB more for a client that sends `!`.

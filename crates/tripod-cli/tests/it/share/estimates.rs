@@ -1,9 +1,9 @@
 //! What is learned from runs, what is forgotten, and the list of ended commands.
 
 use serde_json::{Value, json};
+use tripod_testing::is_installed;
 
 use super::Machine;
-use crate::guides::is_installed;
 use crate::harness::{assert_shell_session, hog, records, stdout};
 
 /// Runs a script in which `reserved` runs a command and prints its reservation in bytes, and `$hog N` takes N MiB.

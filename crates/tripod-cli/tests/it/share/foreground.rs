@@ -3,8 +3,10 @@
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::Command;
 
+use tripod_testing::is_installed;
+
 use super::{Caller, Machine, finish, until_state};
-use crate::harness::{assert_shell_session, run_on, send, stderr, stdout};
+use crate::harness::{assert_shell_session, kill, run_on, send, stderr, stdout};
 use crate::terminal::Terminal;
 
 #[test]
@@ -58,6 +60,9 @@ fn a_script_that_names_no_interpreter_runs_in_the_shell() {
 
 #[test]
 fn locks_on_inherited_files_last_as_long_as_they_do_alone() {
+    if !is_installed("python3") {
+        return;
+    }
     assert_shell_session!(|script| Machine::new().shell(script), @r#"
     # A command that closes the file releases the lock that its caller has taken with flock(2).
     $ (exec 9> a; flock 9; exec $TRIPOD-share -- sh -c 'exec 9>&-; flock -w 60 a echo free')
@@ -102,8 +107,7 @@ fn signals_reach_the_command_once() {
     command.process_group(0);
     let mut caller = Caller::start(command);
     assert_eq!(caller.line(), "up");
-    let group = format!("-{}", caller.pid());
-    assert!(Command::new("kill").args(["-INT", "--", &group]).status().unwrap().success());
+    assert!(kill("-INT", -i64::from(caller.pid())));
     assert_eq!(caller.line(), "INT");
     for name in ["USR1", "INT", "HUP"] {
         send(&format!("-{name}"), caller.pid());

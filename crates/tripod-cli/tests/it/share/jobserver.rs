@@ -97,6 +97,9 @@ fn four_makes_with_eight_jobs_each_run_four_jobs() {
 
 #[test]
 fn make_runs_in_parallel_only_if_somebody_has_asked_for_it() {
+    if !has("make", [3, 81]) {
+        return;
+    }
     for (line, jobs) in [("make -j", 4), ("-j 3 -- make", 3), ("-j 8 -- make -j2", 2)] {
         if has("make", [3, 81]) {
             let builds = Builds::new();

@@ -1,5 +1,7 @@
 //! `tripod share install`, and what its shims run.
 
+use tripod_testing::is_installed;
+
 use super::Machine;
 use crate::harness::assert_shell_session;
 
@@ -270,6 +272,9 @@ fn programs_called_uninstall_or_forget_still_run() {
 
 #[test]
 fn cmake_finds_the_real_tools_and_not_their_shims() {
+    if !is_installed("make") {
+        return;
+    }
     assert_shell_session!(|script| Machine::new().shell(script), @r#"
     # This cmake prints where it finds make.
     $ mkdir tools
@@ -313,6 +318,9 @@ fn a_wrapper_that_runs_the_first_other_tool_runs_once() {
 
 #[test]
 fn a_tool_has_the_name_and_the_path_that_it_has_without_shims() {
+    if !is_installed("make") {
+        return;
+    }
     assert_shell_session!(with_tools, @r#"
     # make prints the name that it was called by, and its PATH.
     $ printf 'all:\n\t@echo $(MAKE) "$(PATH)"\n' > Makefile

@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use tripod_testing::is_installed;
+
 use super::{Caller, Machine, finish};
 use crate::harness::{stderr, within_deadline};
 use crate::terminal::Terminal;
@@ -29,6 +31,9 @@ fn top_follows_the_commands_of_share_and_map_without_a_server() {
 
 #[test]
 fn top_shows_the_paused_jobs_of_a_build() {
+    if !is_installed("make") {
+        return;
+    }
     let machine = super::builds::project("./hog 300 1000");
     let _build = machine.start("", "make -j2 1.out 2.out");
     super::builds::paused_job(&machine);

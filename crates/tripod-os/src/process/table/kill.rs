@@ -201,6 +201,8 @@ mod tests {
     use std::os::unix::process::CommandExt;
     use std::process::{Child, Command, Stdio};
 
+    use tripod_testing::is_installed;
+
     use super::*;
 
     fn kill(prefix: &str) {
@@ -233,6 +235,9 @@ mod tests {
 
     #[test]
     fn a_large_process_has_released_its_locks() {
+        if !is_installed("python3") {
+            return;
+        }
         assert_ends("python3 -uc 'import time; b = b\"x\" * 2**29; print(); time.sleep(60)' &");
     }
 
@@ -245,6 +250,9 @@ mod tests {
 
     #[test]
     fn a_process_is_found_after_its_first_thread_has_ended() {
+        if !is_installed("python3") {
+            return;
+        }
         assert_ends(
             r#"exec python3 -uc 'import ctypes, threading, time
 def stay():
@@ -262,6 +270,9 @@ threading.Thread(target=stay).start(); ctypes.CDLL(None).pthread_exit(0)'"#,
 
     #[test]
     fn the_variable_is_found_at_the_end_of_a_large_environment() {
+        if !is_installed("python3") {
+            return;
+        }
         assert_ends(
             r#"exec env -i A=$(printf %0100000d 0) MARK="$MARK" python3 -uc 'import time; print(); time.sleep(60)'"#,
         );
