@@ -167,6 +167,7 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
         ),
         generated_client("typescript", "npm --version", "apt-get install npm"),
         script("arm"),
+        script("bare-system"),
         script("guest"),
         script("other-systems"),
         script("wine"),
