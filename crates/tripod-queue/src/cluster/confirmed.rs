@@ -25,7 +25,7 @@ const NAME: &str = "confirmed";
 const LINK: &str = "confirmed.link";
 /// The promises fit in one sector, so a power failure cannot tear them.
 const PROMISES: Slot = Slot { offset: 0, bytes: 128 };
-const MEMBERS: Slot = Slot { offset: 4096, bytes: 8192 };
+pub(super) const MEMBERS: Slot = Slot { offset: 4096, bytes: 8192 };
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Promises {

@@ -38,6 +38,8 @@ pub(super) struct Signs {
     voted: Option<Instant>,
     /// When this member first granted a pre-vote to another, since its own last attempt to stand for election.
     yielded: Option<Instant>,
+    /// Whether this member waits for the answers to its own pre-vote.
+    is_asking: bool,
     /// How many times this member has voted since it last had a leader.
     attempts: u32,
     /// How many messages of a leader this member has received and not yet answered.
@@ -172,8 +174,13 @@ pub(super) async fn run(node: Arc<Node>) {
         if !is_due() {
             continue;
         }
-        locked(&node.elections).yielded = None;
-        if would_win(&node).await && is_due() {
+        {
+            let mut signs = locked(&node.elections);
+            (signs.yielded, signs.is_asking) = (None, true);
+        }
+        let has_support = would_win(&node).await;
+        locked(&node.elections).is_asking = false;
+        if has_support && is_due() {
             locked(&node.elections).note_vote();
             let _ = node.raft.trigger().elect(false).await;
         }
@@ -218,10 +225,15 @@ pub(super) async fn pre_vote(node: &Node, request: VoteRequest) -> io::Result<Vo
     let is_granted = !has_leader_or_election(node)
         && request.last_log_id >= last
         && doubt::may_support(node, request.last_log_id);
-    if is_granted {
+    let mut signs = locked(&node.elections);
+    // If the pre-votes of two members cross, only one may hold back. On a slow network, they cross nearly every time.
+    let goes_first = signs.is_asking
+        && (last, node.own.id()) > (request.last_log_id, request.vote.leader_id.voted_for);
+    if is_granted && !goes_first {
         // Hold back for another candidate only once, since that candidate may never win.
-        locked(&node.elections).yielded.get_or_insert_with(Instant::now);
+        signs.yielded.get_or_insert_with(Instant::now);
     }
+    drop(signs);
     Ok(VoteResponse::new(node.store.vote().unwrap_or(Vote::new(0, 0)), last, is_granted))
 }
 

@@ -17,6 +17,7 @@ use crate::{
 
 pub(super) fn with_three(test: impl AsyncFn(&World)) {
     for seed in 0..if cfg!(debug_assertions) { 3 } else { 20 } {
+        println!("seed {seed}");
         simulate(seed, async {
             let world = World::of(3, seed).await;
             test(&world).await;
@@ -305,22 +306,25 @@ fn a_policy_waits_for_all_members_and_its_turns_and_deaths_outlast_the_leader() 
 
         let tasks = ["a", "a", "b", "c"].map(|key| NewTask::new("default", "").key(key));
         queue.enqueue_all(tasks.into()).await.unwrap();
-        let kill_next = async |kind| {
+        let kill_after = async |kind, held_ms| {
             let request = LeaseRequest::new(["default"], "w", ms(600_000)).kinds([kind]);
             let lease = timeout(ms(90_000), queue.lease(&request))
                 .await
                 .expect("no task")
                 .unwrap()
                 .remove(0);
+            sleep(ms(held_ms)).await;
             queue.fail(lease.claim, "", AfterFailure::Never).await.unwrap();
             lease.task.payload
         };
+        let kill_next = async |kind| kill_after(kind, 0).await;
         let reported = async || {
             let notice: serde_json::Value =
                 serde_json::from_slice(&kill_next("on_dead").await).unwrap();
             notice["tasks"].to_string()
         };
-        kill_next("default").await;
+        // A lead of milliseconds would be forgotten while the next task runs.
+        kill_after("default", 1_000).await;
         assert_eq!(reported().await, "[1]");
         kill_next("default").await;
         world.kill(0);

@@ -256,6 +256,9 @@ impl World {
         assert!(has_lost_all && error.to_string().contains(LOST), "{error}");
         let peers = self.state().servers.iter().map(|server| server.member.clone()).collect();
         self.state().servers[at].peers = peers;
+        // A copy from its first moments has an empty list of members, which would take precedence.
+        let list_offset = confirmed::MEMBERS.offset as usize;
+        self.disk(at).tamper(CONFIRMED.as_ref(), |bytes| bytes[list_offset..].fill(0));
         self.try_start(at).await.unwrap();
     }
 
