@@ -17,7 +17,7 @@ use crate::{
 
 pub(super) fn with_three(test: impl AsyncFn(&World)) {
     for seed in 0..if cfg!(debug_assertions) { 3 } else { 20 } {
-        println!("seed {seed}");
+        eprintln!("seed {seed}");
         simulate(seed, async {
             let world = World::of(3, seed).await;
             test(&world).await;
