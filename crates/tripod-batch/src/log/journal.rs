@@ -34,6 +34,7 @@ use crate::output::{CommandReport, ConsoleWriter, Finished, Skip, Summary, joblo
 use crate::template::Values;
 pub(crate) use log_dir::open_project_dir;
 pub use log_dir::{LogDirChoice, Resume, RunLogDir, RunLogDirError};
+use old_runs::Sizes;
 use output::ShortOutputs;
 pub use previous_run::{Counts, JobHistory, PreviousRun};
 use previous_run::{PastEvents, in_file};
@@ -52,6 +53,9 @@ mod writer;
 /// How long the end of a run waits for the removal of old run logs. Without this wait, the logs of short runs would pile
 /// up. After this time, the run ends even if the removal is incomplete.
 const REMOVAL_GRACE: Duration = Duration::from_millis(200);
+
+/// A run that has lasted this long measures all old logs at its end, in case it has skipped that at its start.
+const LONG_RUN_MS: u64 = 1000;
 
 /// The most reasons that are logged for a task that is not up to date. Further reasons are only counted.
 const CHANGES_MAX: usize = 20;
@@ -350,11 +354,19 @@ impl Journal {
     pub async fn finish(&self, summary: &Summary) {
         let Some(log) = &self.log else { return };
         log.writer.close(Event::Summary(summary.clone())).await;
+        let remove = async {
+            let Some(removed) = &log.removed else { return };
+            removed.notified().await;
+            if summary.wall_ms >= LONG_RUN_MS
+                && let Some(removed) = log.log_dir.remove_old_runs(Sizes::All)
+            {
+                removed.notified().await;
+            }
+        };
+        // The lock keeps this run's own log from being removed.
+        let _ = tokio::time::timeout(REMOVAL_GRACE, remove).await;
         // If this fails, a run on another machine only has to wait a little longer for the lock.
         let _ = log.log_dir.lock.release();
-        if let Some(removed) = &log.removed {
-            let _ = tokio::time::timeout(REMOVAL_GRACE, removed.notified()).await;
-        }
     }
 }
 
@@ -409,15 +421,7 @@ impl OpenLog {
         sampler: Sampler,
         stderr: &ConsoleWriter,
     ) -> io::Result<Self> {
-        let removed = log_dir.remove_old_runs().map(|remove| {
-            let removed = Arc::new(Notify::new());
-            let done = Arc::clone(&removed);
-            tokio::task::spawn_blocking(move || {
-                remove();
-                done.notify_one();
-            });
-            removed
-        });
+        let removed = log_dir.remove_old_runs(Sizes::UnlessLatestAreSmall);
         let folder = log_dir.files();
         PrivateFolder::open(&folder.join(OUTPUT)).map_err(io::Error::other)?;
         let mut options = File::options();

@@ -11,8 +11,10 @@ use std::io::{self, Read, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::Notify;
 use tripod_machine::allocation::{ARRAY_TASK, array_task};
 use tripod_os::private::{self, NotPrivate, PrivateFolder};
 use tripod_os::process::table;
@@ -198,11 +200,17 @@ impl RunLogDir {
         Ok(DiskSpace::new(self.handle.try_clone()?, runs))
     }
 
-    /// Returns a function that removes the oldest runs beside this one, which may take long.
-    pub(super) fn remove_old_runs(&self) -> Option<impl FnOnce() + Send + 'static> {
+    /// Begins to remove the oldest runs beside this one, which may take long. The result is notified at the end.
+    pub(super) fn remove_old_runs(&self, measured: old_runs::Sizes) -> Option<Arc<Notify>> {
         let runs = self.runs.as_ref()?.try_clone().ok()?;
         let bytes_max = self.old_bytes_max;
-        Some(move || old_runs::remove(&runs, bytes_max))
+        let removed = Arc::new(Notify::new());
+        let done = Arc::clone(&removed);
+        tokio::task::spawn_blocking(move || {
+            old_runs::remove(&runs, bytes_max, measured);
+            done.notify_one();
+        });
+        Some(removed)
     }
 
     fn take_lock(&self) -> Result<(), RunLogDirError> {

@@ -18,6 +18,18 @@ use crate::log::lock::RunLock;
 
 /// The maximum number of runs to keep for a directory.
 const RUNS_MAX: usize = 50;
+/// How many of the latest runs stay whatever their size, because the user may be about to ask about the previous run.
+const LATEST: usize = 2;
+/// A log is small if it takes less than one part in this many of the limit for all logs.
+const SMALL_PARTS: u64 = 1000;
+
+/// Which logs are measured. To measure all takes a tenth of the time of a run of one short command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sizes {
+    All,
+    /// If the logs that have been written since the earlier runs checked the limit are small, no log goes for its size.
+    UnlessLatestAreSmall,
+}
 
 /// Removes the runs in `runs` that are older than the latest [`RUNS_MAX`], or that take too much space.
 ///
@@ -25,14 +37,16 @@ const RUNS_MAX: usize = 50;
 /// may still be resumed, and its log may stand for hours of work. So neither its own size nor a later success counts
 /// against it: it stays until the later runs that may be resumed need more than `bytes_max`.
 ///
-/// Active runs stay. The latest two runs also stay, because the user may be about to ask about the previous run.
-pub(super) fn remove(runs: &File, bytes_max: u64) {
-    const LATEST: usize = 2;
+/// Active runs stay, and so do the [`LATEST`].
+pub(super) fn remove(runs: &File, bytes_max: u64, measured: Sizes) {
     let runs = private::path_of(runs);
     let mut numbers: Vec<u64> = numbers_in(&runs).collect();
     numbers.sort_unstable_by(|one, other| other.cmp(one));
-    let sizes = numbers.iter().map(|number| bytes_of(&runs.join(number.to_string())).unwrap_or(0));
-    let sizes: Vec<u64> = sizes.collect();
+    let size_of = |number: &u64| bytes_of(&runs.join(number.to_string())).unwrap_or(0);
+    let is_small = |number| size_of(number) < bytes_max / SMALL_PARTS;
+    let skips_sizes = measured == Sizes::UnlessLatestAreSmall
+        && numbers.iter().skip(1).take(LATEST).all(is_small);
+    let sizes = Vec::from_iter(numbers.iter().map(|it| if skips_sizes { 0 } else { size_of(it) }));
     // If all logs fit, there is no need to read how each run has ended.
     let is_short_of_space = sizes.iter().sum::<u64>() > bytes_max;
     let mut total_bytes = 0;
@@ -168,6 +182,7 @@ mod tests {
     use super::*;
 
     const BEGAN: &str = r#"{"type":"run","v":1,"started_unix_ms":1000,"command":["f"],"jobs":1,"memory_budget_bytes":1,"resumed":false,"reruns_failed":false,"at_ms":0}"#;
+    const SUCCEEDED: &str = r#"{"type":"summary","v":1,"exit_code":0,"at_ms":1}"#;
 
     /// A directory with `count` runs, to each of which `change` is applied.
     fn runs(count: u64, change: impl Fn(&Path)) -> tempfile::TempDir {
@@ -187,7 +202,7 @@ mod tests {
     #[track_caller]
     fn check(change: impl Fn(&Path), left: usize) {
         let runs = runs(55, change);
-        remove(&File::open(runs.path()).unwrap(), u64::MAX);
+        remove(&File::open(runs.path()).unwrap(), u64::MAX, Sizes::UnlessLatestAreSmall);
         assert_eq!(fs::read_dir(runs.path()).unwrap().count(), left);
     }
 
@@ -204,13 +219,12 @@ mod tests {
 
     /// Which of five runs with 1 MiB of output are left within `bytes_max`. All but the `interrupted` have succeeded.
     fn left(interrupted: &[u64], bytes_max: u64) -> Vec<u64> {
-        const SUCCEEDED: &str = r#"{"type":"summary","v":1,"exit_code":0,"at_ms":1}"#;
         let runs = runs(5, |run| fs::write(run.join("output/stdout"), vec![1; 1 << 20]).unwrap());
         for number in (1..=5).filter(|number| !interrupted.contains(number)) {
             let events = runs.path().join(number.to_string()).join(EVENTS);
             fs::write(events, format!("{BEGAN}\n{SUCCEEDED}\n")).unwrap();
         }
-        remove(&File::open(runs.path()).unwrap(), bytes_max);
+        remove(&File::open(runs.path()).unwrap(), bytes_max, Sizes::UnlessLatestAreSmall);
         let mut left: Vec<u64> = numbers_in(runs.path()).collect();
         left.sort_unstable();
         left
@@ -227,6 +241,26 @@ mod tests {
     fn an_interrupted_run_gives_way_only_to_later_interrupted_runs() {
         assert_eq!(left(&[1], 1), [1, 4, 5]);
         assert_eq!(left(&[1, 2, 3], 3 << 19), [2, 3, 4, 5]);
+    }
+
+    #[test]
+    fn small_logs_leave_a_large_old_one_to_the_next_long_run() {
+        const BYTES_MAX: u64 = 32 << 20;
+        let is_left = |large: u64, measured| {
+            let runs = runs(5, |_| {});
+            let run = runs.path().join(large.to_string());
+            fs::write(run.join(EVENTS), format!("{BEGAN}\n{SUCCEEDED}\n")).unwrap();
+            // Bytes that a file system cannot compress.
+            let mut noise =
+                io::Read::take(File::open("/dev/urandom").unwrap(), BYTES_MAX + (1 << 20));
+            let mut output = File::create(run.join("output/stdout")).unwrap();
+            io::copy(&mut noise, &mut output).unwrap();
+            remove(&File::open(runs.path()).unwrap(), BYTES_MAX, measured);
+            run.exists()
+        };
+        assert!(!is_left(3, Sizes::UnlessLatestAreSmall), "it is no longer among the latest");
+        assert!(is_left(1, Sizes::UnlessLatestAreSmall));
+        assert!(!is_left(1, Sizes::All));
     }
 
     #[test]
