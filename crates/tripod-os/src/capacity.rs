@@ -1,15 +1,17 @@
 //! The resources of this machine: processors and available memory.
 
+mod levels;
 mod reader;
 
 use std::num::NonZeroUsize;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::process::{Resource, geteuid, getrlimit};
 
+use self::levels::Level;
 use self::reader::Reader;
 use crate::cgroup::{Cgroup, CgroupPath, Limits, Psi, RUN_PREFIX, Version};
 use crate::headroom::MachineMemory;
@@ -94,7 +96,7 @@ pub fn default_budget_of(available_bytes: u64) -> u64 {
 #[derive(Debug, Clone)]
 pub struct Memory {
     /// This process's control groups and their ancestors, of the hierarchies that set a limit.
-    groups: Vec<Cgroup>,
+    levels: Vec<Level>,
     /// The inode of the control group with the lowest limit.
     tightest: Option<u64>,
     /// The control groups (version 2) whose memory stalls are watched. If it is empty, the stalls of the whole machine
@@ -119,9 +121,9 @@ impl Memory {
         let limited = paths.iter().zip(&limits).filter(|(path, limit)| {
             limit.is_some() || path.levels().any(|group| is_common_slice(&group.directory))
         });
-        let groups = limited.flat_map(|(path, _)| path.levels()).collect();
+        let levels = limited.flat_map(|(path, _)| path.levels()).map(Level::new).collect();
         Self {
-            groups,
+            levels,
             tightest: limits.into_iter().flatten().min().map(|(_, inode)| inode),
             watched,
         }
@@ -131,18 +133,21 @@ impl Memory {
     /// group for that, their memory counts against a copy of the limit from now on.
     pub fn watch(&mut self, directory: &Path) {
         if self.tightest.is_some() {
-            let is_new = |new: &Cgroup| self.groups.iter().all(|it| it.directory != new.directory);
-            let entered = Vec::from_iter(Self::find().groups.into_iter().filter(is_new));
-            self.groups.extend(entered);
+            let is_new = |new: &Level| self.groups().all(|it| it.directory != new.group.directory);
+            let entered = Vec::from_iter(Self::find().levels.into_iter().filter(is_new));
+            self.levels.extend(entered);
         }
         let directory = directory.to_owned();
         self.watched.push(Cgroup { version: Version::V2, directory, hides_ancestors: false });
     }
 
+    fn groups(&self) -> impl Iterator<Item = &Cgroup> {
+        self.levels.iter().map(|level| &level.group)
+    }
+
     /// The control group with the lowest limit, and that limit.
     pub fn tightest_limit(&self) -> Option<(&Cgroup, u64)> {
-        let limits =
-            self.groups.iter().filter_map(|group| Some((group, limits(group).lowest_bytes()?)));
+        let limits = self.groups().filter_map(|group| Some((group, limits(group).lowest_bytes()?)));
         limits.min_by_key(|(_, bytes)| *bytes)
     }
 
@@ -150,7 +155,7 @@ impl Memory {
     pub fn free_swap_bytes(&self) -> u64 {
         match free_swap_bytes() {
             0 => 0,
-            bytes => self.groups.iter().filter_map(Cgroup::free_swap_bytes).fold(bytes, u64::min),
+            bytes => self.groups().filter_map(Cgroup::free_swap_bytes).fold(bytes, u64::min),
         }
     }
 
@@ -178,7 +183,7 @@ impl Memory {
     }
 
     fn available_of(&self, machine: MachineMemory) -> u64 {
-        self.groups.iter().filter_map(free_bytes).fold(machine.available_bytes, u64::min)
+        levels::least_free_bytes(&self.levels, machine.available_bytes, Instant::now())
     }
 }
 
@@ -246,17 +251,6 @@ fn tightest(path: &CgroupPath) -> Option<(u64, u64)> {
     Some((limit_bytes, directory.metadata().ok()?.ino()))
 }
 
-/// The memory that is left within the limits of `group`; `None` if it has none.
-fn free_bytes(group: &Cgroup) -> Option<u64> {
-    let Limits { hard_bytes, soft_bytes } = limits(group);
-    hard_bytes.or(soft_bytes)?;
-    let used_bytes = group.needed_bytes(Path::new("/"))?;
-    let free = hard_bytes.map(|limit| limit.saturating_sub(used_bytes));
-    // A group can stay above its soft limit for long and still run.
-    let soft_free = soft_bytes.map(|limit| limit.saturating_sub(used_bytes).max(limit / 10));
-    free.into_iter().chain(soft_free).min()
-}
-
 #[cfg(test)]
 mod tests {
     use std::fs;
@@ -265,7 +259,7 @@ mod tests {
 
     #[test]
     fn only_stalls_of_all_processes_count_and_the_worst_group_decides() {
-        let mut memory = Memory { groups: Vec::new(), tightest: None, watched: Vec::new() };
+        let mut memory = Memory { levels: Vec::new(), tightest: None, watched: Vec::new() };
         let groups = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
         for (group, full) in groups.iter().zip(["3.00", "12.94"]) {
             let pressure = format!("some avg10=55.00 avg60=1.00\nfull avg10={full} avg60=0.10\n");
@@ -273,35 +267,6 @@ mod tests {
             memory.watch(group.path());
         }
         assert_eq!(memory.stalled_percent(), 12);
-    }
-
-    #[test]
-    fn the_lowest_limit_of_all_ancestors_applies() {
-        let root = tempfile::tempdir().unwrap();
-        let inner = root.path().join("outer/inner");
-        fs::create_dir_all(&inner).unwrap();
-        let write = |path: &Path, max: &str, current: &str| {
-            fs::write(path.join("memory.max"), max).unwrap();
-            fs::write(path.join("memory.current"), current).unwrap();
-            fs::write(
-                path.join("memory.stat"),
-                "anon 1\ninactive_file 60\nactive_file 30\nslab 70\nslab_reclaimable 10\n",
-            )
-            .unwrap();
-        };
-        write(&inner, "max\n", "500\n");
-        write(&root.path().join("outer"), "2000\n", "1500\n");
-        let mount = root.path().to_owned();
-        let below = "outer/inner".into();
-        let path = CgroupPath { version: Version::V2, mount, below };
-        let available_bytes = || path.levels().filter_map(|group| free_bytes(&group)).min();
-        assert_eq!(available_bytes(), Some(600));
-        write(&inner, "550\n", "500\n");
-        assert_eq!(available_bytes(), Some(150));
-        fs::write(inner.join("memory.high"), "520\n").unwrap();
-        assert_eq!(available_bytes(), Some(120));
-        fs::write(root.path().join("outer/memory.high"), "1450\n").unwrap();
-        assert_eq!(available_bytes(), Some(120), "a tenth is always there");
     }
 
     #[test]

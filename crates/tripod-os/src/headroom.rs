@@ -27,7 +27,8 @@ pub struct MachineMemory {
 impl MachineMemory {
     pub fn read(root: &Path) -> Option<Self> {
         let text = kernel_file::read(root.join("proc/meminfo")).ok()?;
-        let field = |key| kernel_file::kibibytes(&text, key);
+        let rows = kernel_file::Rows::of(&text);
+        let field = |key| rows.kibibytes(key);
         // Linux before 3.14 has no estimate of its own.
         let parts = ["MemFree:", "Active(file):", "Inactive(file):"].into_iter().filter_map(field);
         let unused_bytes = field("MemAvailable:").or_else(|| parts.reduce(u64::saturating_add))?;
@@ -44,11 +45,8 @@ impl MachineMemory {
         let [swap_bytes, free_swap_bytes, shared_bytes, huge_page_bytes] =
             ["SwapTotal:", "SwapFree:", "Shmem:", "Hugepagesize:"]
                 .map(|key| field(key).unwrap_or(0));
-        let [huge_pages, free_huge_pages] = ["HugePages_Total:", "HugePages_Free:"].map(|key| {
-            text.lines()
-                .find_map(|line| line.strip_prefix(key)?.trim().parse::<u64>().ok())
-                .unwrap_or(0)
-        });
+        let [huge_pages, free_huge_pages] = ["HugePages_Total:", "HugePages_Free:"]
+            .map(|key| rows.value(key).and_then(|count| count.parse::<u64>().ok()).unwrap_or(0));
         let other_bytes = shared_bytes
             + swap_bytes.saturating_sub(free_swap_bytes)
             + huge_pages.saturating_sub(free_huge_pages) * huge_page_bytes;
@@ -86,13 +84,17 @@ fn zfs_cache_bytes(root: &Path) -> u64 {
 impl Cgroup {
     /// The memory of the group that the kernel cannot drop; `None` if the group has no memory controller.
     pub fn needed_bytes(&self, root: &Path) -> Option<u64> {
-        let charged_bytes = self.charged_bytes()?;
-        Some(match self.cache_bytes() {
+        Some(self.without_caches(self.charged_bytes()?, root))
+    }
+
+    /// The part of the group's `charged_bytes` that the kernel cannot drop.
+    pub(crate) fn without_caches(&self, charged_bytes: u64, root: &Path) -> u64 {
+        match self.cache_bytes() {
             Some(bytes) => charged_bytes.saturating_sub(bytes + self.untold_cache_bytes(root)),
             // gVisor does not tell the caches of a group, but the group cannot need more than its machine does.
             None => MachineMemory::read(root)
                 .map_or(charged_bytes, |it| it.needed_bytes().min(charged_bytes)),
-        })
+        }
     }
 
     /// Version 1 has one figure for all memory that the kernel uses on behalf of a group. Most of that is cached names

@@ -25,8 +25,26 @@ pub(crate) fn read(path: impl AsRef<Path>) -> io::Result<String> {
         .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned()))
 }
 
-/// The bytes of a line such as `Pss:   123 kB`, whose start is `key`.
+/// The lines of a file such as `/proc/meminfo`, split once for all the values that are wanted of it.
+pub(crate) struct Rows<'a>(Vec<&'a str>);
+
+impl<'a> Rows<'a> {
+    pub(crate) fn of(text: &'a str) -> Self {
+        Self(text.lines().collect())
+    }
+
+    /// The rest of the line that starts with `key`.
+    pub(crate) fn value(&self, key: &str) -> Option<&'a str> {
+        self.0.iter().find_map(|line| line.strip_prefix(key)).map(str::trim)
+    }
+
+    /// The bytes of a line such as `Pss:   123 kB`, whose start is `key`.
+    pub(crate) fn kibibytes(&self, key: &str) -> Option<u64> {
+        Some(self.value(key)?.strip_suffix("kB")?.trim().parse::<u64>().ok()? * 1024)
+    }
+}
+
+/// [`Rows::kibibytes`] for a single value of `text`.
 pub(crate) fn kibibytes(text: &str, key: &str) -> Option<u64> {
-    let line = text.lines().find_map(|line| line.strip_prefix(key))?;
-    Some(line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()? * 1024)
+    Rows::of(text).kibibytes(key)
 }

@@ -185,7 +185,9 @@ impl Sharing {
         let viewer = membership.member.viewer();
         let member = membership.member.id();
         let strict_bytes = viewer.settings().budget_bytes.filter(|_| may_kill);
-        let is_stalled = viewer.memory().stalled_percent() >= STALLED_PERCENT;
+        let stalled_percent = ledger.as_ref().map(|it| it.readings().stalled_percent);
+        let is_stalled =
+            stalled_percent.unwrap_or_else(|| viewer.memory().stalled_percent()) >= STALLED_PERCENT;
         let seen =
             ledger.as_ref().map(|it| (it.rivals_of(member), it.shared_pools(member, strict_bytes)));
         let (rivals, pools) = seen.unwrap_or_default();

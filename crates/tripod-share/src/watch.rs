@@ -302,7 +302,7 @@ impl Watcher {
                 self.invocation.notices.check_budget(&entry, peak_bytes);
             }
             self.member.remove(COMMAND);
-            let processor_time = started.tree.processor_time();
+            let processor_time = started.tree.final_processor_time();
             started
                 .jobs
                 .finish(started.signalled.is_none() && matches!(status, ExitStatus::Code(_)));

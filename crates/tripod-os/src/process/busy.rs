@@ -31,7 +31,7 @@ pub fn is_at_work(process: &super::table::Process) -> bool {
 }
 
 /// Whether a thread of `pid` runs, or waits for a processor or a disk. The first thread of Go or the JVM mostly sleeps.
-pub(super) fn has_busy_thread(pid: i32) -> bool {
+fn has_busy_thread(pid: i32) -> bool {
     let threads = || fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     !crate::portable::is_selected() && threads().any(|it| matches!(state(&it), Some(b'R' | b'D')))
 }

@@ -326,6 +326,10 @@ impl CommandGroup {
         }
     }
 
+    pub(super) fn has_soft_limit(&self) -> bool {
+        self.limits_bytes[0] < u64::MAX
+    }
+
     /// The processes among `pids` that have moved to a group elsewhere, as `systemd-run --scope` does.
     pub(super) fn outside(&self, pids: &[i32]) -> Vec<i32> {
         let members = processes_in(&self.directory);

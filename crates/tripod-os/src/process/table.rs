@@ -57,6 +57,16 @@ struct Stat {
     threads: u64,
     /// Whether it was forked and has executed no program since, so that it may share its parent's pages.
     is_fork: bool,
+    /// `None` if the system does not tell.
+    footprint: Option<Footprint>,
+}
+
+/// Figures of which at least one changes when the [`Usage`] of a process does. They come with its state, at no cost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Footprint {
+    faults: u64,
+    mapped_bytes: u64,
+    resident_pages: u64,
 }
 
 /// The memory of one process.
@@ -92,14 +102,25 @@ pub struct Process {
     correction: Correction,
 }
 
+/// What the last measurement has found out about the memory of a process.
+#[derive(Debug, Default, Clone, Copy)]
+struct Earlier {
+    footprint: Option<Footprint>,
+    usage: Usage,
+    correction: Correction,
+}
+
 impl Process {
-    /// `correction` is that of the last measurement.
-    fn read(pid: i32, mut correction: Correction) -> io::Result<Option<Self>> {
-        let Some(mut stat) = read_stat(pid)? else { return Ok(None) };
+    /// Reads the children and the memory of the process whose state is `stat`.
+    fn read(pid: i32, mut stat: Stat, earlier: Earlier) -> io::Result<Self> {
         stat.is_fork |= procfs::is_unmarked_fork(pid, stat);
-        let (usage, mut children) = (correction.apply(pid, read_usage(pid, stat)?), Vec::new());
+        let Earlier { footprint, mut usage, mut correction } = earlier;
+        if footprint.is_none() || footprint != stat.footprint {
+            usage = correction.apply(pid, read_usage(pid, stat)?);
+        }
+        let mut children = Vec::new();
         append_children(pid, stat.threads, &mut children)?;
-        Ok(Some(Self { pid, children, stat, usage, correction }))
+        Ok(Self { pid, children, stat, usage, correction })
     }
 
     pub(super) fn shared_memory_bytes(&self) -> u64 {
@@ -194,15 +215,17 @@ pub struct Processes {
     pub(super) all: Vec<Process>,
     /// Processes that cannot have changed since an earlier measurement. They are added without being read again.
     pub(super) unchanged: BTreeMap<i32, Process>,
-    corrections: BTreeMap<i32, Correction>,
+    earlier: BTreeMap<i32, Earlier>,
     processor_time: Duration,
 }
 
 impl Processes {
-    /// No processes yet. Those that are added later reuse what this measurement has found out about their mappings.
+    /// No processes yet. Those that are added later reuse what this measurement has found out about their memory.
     pub(super) fn successor(&self) -> Self {
-        let corrections = self.all.iter().map(|it| (it.pid, it.correction)).collect();
-        Self { corrections, ..Self::default() }
+        let found = |&Process { pid, stat, usage, correction, .. }: &Process| {
+            (pid, Earlier { footprint: stat.footprint, usage, correction })
+        };
+        Self { earlier: self.all.iter().map(found).collect(), ..Self::default() }
     }
 
     /// Adds `child` of this process and the tree below it. Skips an ID that is no longer a child's
@@ -215,7 +238,7 @@ impl Processes {
             snapshot::scan_for(child)?;
         }
         match read_stat(child)? {
-            Some(stat) if stat.parent == own_id() => self.add_tree(child),
+            Some(stat) if stat.parent == own_id() => self.add_tree_with(child, Some(stat)),
             _ => Ok(()),
         }
     }
@@ -243,16 +266,26 @@ impl Processes {
 
     /// Adds the tree below `root`. Processes that end during the scan are skipped.
     pub(super) fn add_tree(&mut self, root: i32) -> io::Result<()> {
+        self.add_tree_with(root, None)
+    }
+
+    /// `root_stat` is the state of `root`, if the caller has just read it.
+    fn add_tree_with(&mut self, root: i32, mut root_stat: Option<Stat>) -> io::Result<()> {
         if parents::are_needed() {
             parents::scan(false)?;
         }
         let mut unvisited = vec![root];
         while let Some(pid) = unvisited.pop() {
+            let stat = root_stat.take();
             let process = match self.unchanged.remove(&pid) {
-                None => Process::read(pid, self.corrections.remove(&pid).unwrap_or_default())?,
-                known => known,
+                Some(known) => known,
+                None => {
+                    let stat = if stat.is_some() { stat } else { read_stat(pid)? };
+                    let Some(stat) = stat else { continue };
+                    Process::read(pid, stat, self.earlier.remove(&pid).unwrap_or_default())?
+                }
             };
-            let Some(process @ Process { stat, usage, .. }) = process else { continue };
+            let Process { stat, usage, .. } = process;
             self.used_bytes += usage.needed_bytes;
             self.file_bytes_max = self.file_bytes_max.max(usage.file_bytes);
             self.has_stopped |= stat.is_stopped;

@@ -48,6 +48,8 @@ pub struct Tree {
     processes: Processes,
     /// The processes that have left the control group.
     escaped: Vec<i32>,
+    /// The processor time of the control group at the last measurement.
+    group_time: Duration,
     /// The largest resident size of mapped files that any one process has had.
     file_bytes_max: u64,
     shared: SharedPages,
@@ -98,6 +100,7 @@ impl Tree {
             is_unconfirmed: false,
             peak_bytes: 0,
             escaped: Vec::new(),
+            group_time: Duration::ZERO,
             file_bytes_max: 0,
             paused: now,
             limit_bytes: u64::MAX,
@@ -148,6 +151,7 @@ impl Tree {
         let used_bytes = match &self.group {
             Some(group) => {
                 self.escaped = group.outside(self.pids());
+                self.group_time = group.processor_time();
                 let escaped_bytes = table::used_bytes_of(&self.escaped)?;
                 group.used_bytes().map_or(self.used_bytes, |bytes| bytes + escaped_bytes)
             }
@@ -165,8 +169,7 @@ impl Tree {
             self.growth_rate.observe(grown_bytes, since);
         }
         if used_bytes > 0 && !self.run_state.is_paused() {
-            let Processes { has_busy, pids, .. } = &self.processes;
-            let is_busy = || *has_busy || pids.iter().copied().any(busy::has_busy_thread);
+            let is_busy = || self.processes.all.iter().any(busy::is_at_work);
             self.demand.observe(since, self.processor_time(), is_busy);
         }
         Ok(())
@@ -288,10 +291,15 @@ impl Tree {
             .is_some_and(|group| group.exceeded_bytes().is_some() || group.has_run_hit_limit())
     }
 
-    /// The processor time so far.
+    /// The processor time up to the last measurement.
     pub fn processor_time(&self) -> Duration {
+        self.group_time.max(self.processes.processor_time())
+    }
+
+    /// The processor time of the ended command. A control group also knows the time since the last measurement.
+    pub fn final_processor_time(&self) -> Duration {
         let of_group = self.group.as_ref().map(CommandGroup::processor_time);
-        of_group.unwrap_or_default().max(self.processes.processor_time())
+        of_group.unwrap_or_default().max(self.processor_time())
     }
 
     /// The processor time so far, plus the time in which the command wanted a processor and did not get one.
@@ -366,6 +374,11 @@ impl Tree {
             group.allow(room_bytes);
             self.kernel_room_bytes = Some(room_bytes);
         }
+    }
+
+    /// Whether the kernel holds all processes at their [limit](Self::limit_by_kernel), however late the next measurement is.
+    pub fn is_limited_by_kernel(&self) -> bool {
+        self.group.as_ref().is_some_and(CommandGroup::has_soft_limit) && self.escaped.is_empty()
     }
 
     /// How soon after the last measurement the command may reach its limit; `None` if it does not grow.

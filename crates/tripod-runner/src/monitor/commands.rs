@@ -34,6 +34,9 @@ const GROWING_SAMPLE_INTERVAL_MAX: Duration = Duration::from_millis(50);
 /// measured again.
 const BURST_BYTES_PER_MS: u64 = 2 << 20;
 const STEADY_SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(10);
+/// A command that the kernel holds at its limit is in no danger. It is measured so seldom that samples take at most one
+/// part in this many of a processor, but at least once per [`SAMPLE_INTERVAL_MAX`].
+const UNHURRIED_PARTS: u32 = 20;
 
 /// With more commands than this, a sample takes milliseconds, during which no command can start or end. The monitor then
 /// pauses after each sample for about as long as the sample took.
@@ -184,9 +187,7 @@ impl Commands {
     /// Takes a sample. Returns how long after `now` the next one is due; `None` when nothing runs.
     pub(super) fn sample(&mut self, now: Instant) -> Option<Duration> {
         starting::find(&mut self.all);
-        if self.orphans.is_scan_due(now) {
-            self.find_orphans(now);
-        }
+        self.orphans.scan_if_due(now, &mut self.all, self.started);
         let is_settled = self.enforce(now);
         let mut unattributed = Processes::default();
         for pid in self.orphans.unattributed() {
@@ -215,6 +216,7 @@ impl Commands {
         let used_bytes = self.used_bytes();
         let strict_bytes = self.surroundings.limits.strict_bytes();
         let limit_bytes = self.surroundings.pools().iter().map(|pool| pool.limit_bytes).min()?;
+        let unhurried = (self.sample_time * UNHURRIED_PARTS).min(SAMPLE_INTERVAL_MAX);
         let interval = |command: &mut MonitoredCommand| {
             let room_bytes = match command.verdict {
                 Verdict::Run { room_bytes } => room_bytes / growing,
@@ -227,12 +229,15 @@ impl Commands {
                 strict_bytes.map_or(u64::MAX, |it| own_bytes + it.saturating_sub(used_bytes));
             command.tree.limit(soft_bytes);
             command.tree.limit_by_kernel(soft_bytes, hard_bytes);
+            let is_safe = matches!(command.verdict, Verdict::Run { .. })
+                && command.tree.is_limited_by_kernel();
+            let shortest = if is_safe { unhurried } else { Duration::ZERO };
             if let Some(time) =
                 command.tree.time_to_limit().filter(|_| command.phase() != Phase::Ended)
             {
-                return time.clamp(SAMPLE_INTERVAL_MIN, GROWING_SAMPLE_INTERVAL_MAX);
+                return time.clamp(SAMPLE_INTERVAL_MIN, GROWING_SAMPLE_INTERVAL_MAX).max(shortest);
             }
-            let burst = Duration::from_millis(room_bytes / BURST_BYTES_PER_MS);
+            let burst = Duration::from_millis(room_bytes / BURST_BYTES_PER_MS).max(shortest);
             let time = if command.paused_for().is_some() { SAMPLE_INTERVAL_MAX } else { burst };
             command.due =
                 command.due.min(now + time.clamp(STEADY_SAMPLE_INTERVAL_MIN, SAMPLE_INTERVAL_MAX));
@@ -338,9 +343,11 @@ impl Commands {
     /// Measures the commands, carries out the verdicts and notes files. Returns false if another sample has to follow at
     /// once.
     fn enforce(&mut self, now: Instant) -> bool {
-        let machine_bytes = capacity::program_bytes();
+        let tolerance_bytes = self.tolerance_bytes();
+        // Without a tolerance, the commands are measured whatever the machine's figure says.
+        let machine_bytes = tolerance_bytes.and_then(|_| capacity::program_bytes());
         let reading = |own_bytes| Some(Reading { machine_bytes: machine_bytes?, own_bytes });
-        let pace = self.pacer.next(reading(self.used_bytes()), self.tolerance_bytes(), now);
+        let pace = self.pacer.next(reading(self.used_bytes()), tolerance_bytes, now);
         let (are_measured, is_complete) = self.measure(pace, now);
         if let Some(reading) =
             reading(self.used_bytes()).filter(|_| pace == Pace::All && is_complete)

@@ -6,7 +6,7 @@
 //! orphan was found.
 
 use std::collections::{HashMap, HashSet};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tripod_os::process::table;
 use tripod_os::signal::Signal;
@@ -15,6 +15,10 @@ use super::command::{MonitoredCommand, Phase, unknown_children};
 use super::commands::SAMPLE_INTERVAL_MAX;
 use super::{MARKER, is_own};
 
+/// Linux gives orphans to the first thread. But a command that clones itself with `CLONE_PARENT` gives a child to the thread
+/// that has started the command.
+const THREADS_READ_EVERY: Duration = Duration::from_secs(1);
+
 /// The adopted processes as of the last scan.
 #[derive(Debug, Default)]
 pub(super) struct Orphans {
@@ -22,6 +26,8 @@ pub(super) struct Orphans {
     /// The processes found in the trees of commands, with the markers of the commands.
     members: HashMap<i32, String>,
     scanned: Option<Instant>,
+    /// When the children of all threads were last read.
+    threads_read: Option<Instant>,
     /// The name of a process that was killed and belonged to no command in particular.
     pub(super) killed_stray: Option<String>,
 }
@@ -36,21 +42,48 @@ enum OrphanOrigin {
 }
 
 impl Orphans {
-    pub(super) fn is_scan_due(&self, now: Instant) -> bool {
-        self.scanned.is_none_or(|last| now.duration_since(last) >= SAMPLE_INTERVAL_MAX)
+    /// Takes the regular [scan](Self::scan). While nothing was adopted, that reads one file instead of one per thread.
+    pub(super) fn scan_if_due(
+        &mut self,
+        now: Instant,
+        commands: &mut [MonitoredCommand],
+        started: u64,
+    ) {
+        if self.scanned.is_some_and(|last| now < last + SAMPLE_INTERVAL_MAX) {
+            return;
+        }
+        let are_threads_due = self.threads_read.is_none_or(|last| now >= last + THREADS_READ_EVERY);
+        if are_threads_due || !self.known.is_empty() || table::may_have_adopted() {
+            self.scan(now, commands, started);
+        } else {
+            self.assign(&[], now, commands, started);
+        }
     }
 
     /// Gives adopted processes to their commands, and kills those whose command has ended. Processes that cannot be
     /// read for lack of resources are left for the next scan.
     pub(super) fn scan(&mut self, now: Instant, commands: &mut [MonitoredCommand], started: u64) {
         let Ok(children) = unknown_children(commands) else { return };
+        self.threads_read = Some(now);
+        self.assign(&children, now, commands, started);
+    }
+
+    /// The part of a scan that follows the search for the unknown `children` of this process.
+    fn assign(
+        &mut self,
+        children: &[i32],
+        now: Instant,
+        commands: &mut [MonitoredCommand],
+        started: u64,
+    ) {
         self.scanned = Some(now);
         for command in &*commands {
-            let marked = command.tree.pids().iter().map(|pid| (*pid, command.marker.clone()));
-            self.members.extend(marked);
+            for pid in command.tree.pids() {
+                self.members.entry(*pid).or_default().clone_from(&command.marker);
+            }
         }
         let mut known = HashMap::new();
-        for pid in children {
+        for &pid in children {
             let owner = self.owner(pid, commands, started);
             match belongs_to(&owner, commands) {
                 // The child may be the main process of a command that is just starting.

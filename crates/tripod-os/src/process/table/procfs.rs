@@ -1,14 +1,14 @@
 //! Reads a process from /proc.
 
+use std::cell::RefCell;
 use std::fs;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use super::{Proportion, Stat, Usage, hash_of_name, is_own_namespace, marks};
+use super::{Footprint, Proportion, Stat, Usage, hash_of_name, is_own_namespace, marks};
 use crate::kernel_file;
 use crate::process::{is_shortage, own_id};
 
@@ -117,14 +117,18 @@ pub(super) fn append_children_of_thread(
 /// Whether the first thread of this process has children. The file in /proc stays open, since this is called after
 /// every command.
 pub(super) fn main_thread_has_children() -> io::Result<bool> {
-    static LIST: Mutex<Option<(i32, File)>> = Mutex::new(None);
-    let pid = crate::process::own_id();
-    let mut list = LIST.lock().unwrap_or_else(PoisonError::into_inner);
-    if list.as_ref().is_none_or(|(of, _)| *of != pid) {
-        let opened = unless_shortage(File::open(format!("/proc/{pid}/task/{pid}/children")))?;
-        *list = opened.map(|file| (pid, file));
+    thread_local! {
+        /// One for each thread, because the monitor's thread has its own table of descriptors.
+        static LIST: RefCell<Option<(i32, File)>> = const { RefCell::new(None) };
     }
-    list.as_ref().map_or(Ok(false), |(_, file)| Ok(file.read_at(&mut [0], 0)? > 0))
+    let pid = crate::process::own_id();
+    LIST.with_borrow_mut(|list| {
+        if list.as_ref().is_none_or(|(of, _)| *of != pid) {
+            let opened = unless_shortage(File::open(format!("/proc/{pid}/task/{pid}/children")))?;
+            *list = opened.map(|file| (pid, file));
+        }
+        list.as_ref().map_or(Ok(false), |(_, file)| Ok(file.read_at(&mut [0], 0)? > 0))
+    })
 }
 
 /// The result of a read in /proc; `None` if the process or the file is gone, or access is denied for good.
@@ -166,9 +170,19 @@ fn parse_stat(line: &[u8]) -> Option<Stat> {
     let state = fields.next()?;
     let parent = fields.next()?.parse().ok()?;
     let flags: u64 = fields.nth(4)?.parse().ok()?;
-    let ticks: u64 =
-        fields.by_ref().skip(4).take(4).filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
+    let number = |field: &str| field.parse::<u64>().ok();
+    // Each count of faults is followed by that of the reaped children.
+    let faults = fields.by_ref().take(4).step_by(2).filter_map(number).sum();
+    let ticks: u64 = fields.by_ref().take(4).filter_map(number).sum();
     let threads = fields.nth(2)?.parse().ok()?;
+    let [mapped_bytes, resident_pages] =
+        [fields.nth(2), fields.next()].map(|field| field.and_then(number).unwrap_or(0));
+    // gVisor counts no faults, and a process whose first thread has ended shows no pages.
+    let footprint = (faults > 0 && resident_pages > 0).then_some(Footprint {
+        faults,
+        mapped_bytes,
+        resident_pages,
+    });
     // A process whose first thread has ended looks like a zombie while its other threads run.
     let is_zombie = matches!(state, "Z" | "X") && threads <= 1;
     let is_stopped = state == "T";
@@ -185,6 +199,7 @@ fn parse_stat(line: &[u8]) -> Option<Stat> {
         ),
         threads,
         is_fork: flags & PF_FORKNOEXEC != 0,
+        footprint,
     })
 }
 
@@ -249,7 +264,8 @@ pub(super) fn read_usage(pid: i32, stat: Stat) -> io::Result<Usage> {
 
 /// Parses proc_pid_status(5); `None` for a process without memory.
 fn parse_usage(status: &str) -> Option<Usage> {
-    let field = |key| kernel_file::kibibytes(status, key);
+    let rows = kernel_file::Rows::of(status);
+    let field = |key| rows.kibibytes(key);
     // gVisor and Linux before 4.5 report only the sum.
     let anonymous_bytes = field("RssAnon:").or_else(|| field("VmRSS:"))?;
     let [shared_memory_bytes, swap_bytes, huge_bytes, file_bytes] =
@@ -269,7 +285,8 @@ pub(super) fn read_proportion(pid: i32, shared_memory_bytes: u64) -> Option<Prop
 
 /// Of the process's shared memory, the fraction `unnamed` is in no named file.
 fn parse_proportion(rollup: &str, unnamed: f64) -> Option<Proportion> {
-    let field = |key| kernel_file::kibibytes(rollup, key);
+    let rows = kernel_file::Rows::of(rollup);
+    let field = |key| rows.kibibytes(key);
     let others = |whole, part| Some(field(whole)?.saturating_sub(field(part)?));
     // Linux before 5.3 divides only the sum of all pages.
     let resident_bytes = others("Anonymous:", "Pss_Anon:").or_else(|| others("Rss:", "Pss:"))?;
@@ -303,9 +320,18 @@ mod tests {
                 is_busy,
                 processor_time: Duration::from_millis(260),
                 threads: 3,
-                is_fork: false
+                is_fork: false,
+                footprint: Some(Footprint {
+                    faults: 1 + 3,
+                    mapped_bytes: 1000,
+                    resident_pages: 555
+                }),
             }
         );
+        for (real, hidden) in [(" 1 2 3 4 ", " 0 0 0 0 "), (" 1000 555 ", " 0 0 ")] {
+            let line = String::from_utf8_lossy(line).replace(real, hidden);
+            assert_eq!(parse_stat(line.as_bytes()).expect("a good line").footprint, None);
+        }
         let stopped = String::from_utf8_lossy(line).replace(" S ", " T ");
         assert!(parse_stat(stopped.as_bytes()).expect("a good line").is_stopped);
         let exiting = String::from_utf8_lossy(line).replace("4194560", "4194564");

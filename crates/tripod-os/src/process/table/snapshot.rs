@@ -253,6 +253,7 @@ fn read_rows(pids: &[i32]) -> HashMap<i32, Row> {
             crate::process::macos::footprint_bytes(pid).unwrap_or(used_bytes),
         );
         let stat = Stat {
+            footprint: None,
             name_hash: super::hash_of_name(process.name().as_encoded_bytes()),
             parent: parent.unwrap_or(0),
             is_zombie: matches!(status, ProcessStatus::Zombie | ProcessStatus::Dead),
