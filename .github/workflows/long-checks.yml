@@ -25,12 +25,19 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run verify slow-tests
 
-  unsafe-code:
+  checks:
     strategy:
       fail-fast: false
       matrix:
         # The models include the tests with loom.
-        checks: [models, miri, sanitizer, proofs]
+        checks:
+          - models
+          - miri
+          - sanitizer
+          - proofs
+          - simulated-clusters
+          # No other job compiles the workspaces beside the main one.
+          - bench-lints heap-bench scaling-bench datafusion
     # Its Python is the one that the proofs need.
     runs-on: ubuntu-24.04
     timeout-minutes: 180
