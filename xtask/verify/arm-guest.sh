@@ -12,15 +12,26 @@ main() {
     cd /tmp || exit
     check "pages have 16 KiB" grep -q '^KernelPageSize: *16 kB' /proc/self/smaps
     # Those that hold for pages of any size; others count pages of 4 KiB.
-    check "tests of memory" memory-tests -q --test-threads=2 \
+    check "tests of memory" tests_pass memory-tests \
         page_sizes::buffers page_sizes::files page_sizes::protected zeroed:: residency::managers \
         residency::a_burst
-    check "unit tests of memory" memory-units -q --test-threads=2 \
+    check "unit tests of memory" tests_pass memory-units \
         engine::housekeeping:: protected::store sealed::secret:: sys::
     check "output of 200 commands" outputs_are_whole
     check "tasks outlive their server" tasks_outlive_their_server
     echo "end of checks"
     poweroff -f
+}
+
+# tests_pass PROGRAM FILTER...: runs the tests that the filters select. A filter that selects none is an error.
+tests_pass() {
+    program=$1
+    shift
+    "$program" --list >names || return
+    for filter; do
+        grep -qF "$filter" names || { echo "the filter $filter selects no test"; return 1; }
+    done
+    "$program" -q --test-threads=2 "$@"
 }
 
 # check NAME COMMAND...

@@ -88,8 +88,17 @@ tests="$(build test --no-run -p tripod-memory --all-features --test it | grep '/
 echo "==> under an emulated processor"
 # Not what asks the kernel about its process: that would hear of the emulator.
 emulate() { (cd crates/tripod-memory && qemu-aarch64 -L "$libraries" "$@"); }
-emulate "$units" -q buffer:: heap:: protected:: sealed::cipher::tests::known sys::
-emulate "$tests" -q file:: page_sizes::files page_sizes::protected reserve:: spill:: zeroed::
+# emulate_tests PROGRAM FILTER...: runs the tests that the filters select. A filter that selects none is an error.
+emulate_tests() {
+    local names filter
+    names="$(emulate "$1" --list)"
+    for filter in "${@:2}"; do
+        [[ "$names" == *"$filter"* ]] || fail "the filter $filter selects no test"
+    done
+    emulate "$@"
+}
+emulate_tests "$units" buffer:: heap:: protected:: sealed::cipher::tests::known sys::
+emulate_tests "$tests" file:: page_sizes::files page_sizes::protected reserve:: spill:: zeroed::
 seq 200 | emulate "$tripod" map -k --mem 200M 'seq {} 2000 | md5sum' >"$folder/map"
 cmp "$folder/map" <(for first in $(seq 200); do seq "$first" 2000 | md5sum; done)
 echo "ok memory and \`tripod map\`"
