@@ -54,13 +54,15 @@ const GROWTH_EXCHANGES: u32 = 128;
 const DEPOT_BYTES: usize = 256 << 10;
 
 /// The highest limit of a magazine (a thread's cache for one size class) for buffers of `size` bytes. It is enough to
-/// make exchanges rare when buffers constantly move from one thread to another.
+/// make exchanges rare when buffers constantly move from one thread to another. It is a power of two, like the number
+/// of buffers that programs take at once, so that such a burst does not overflow the magazine by one or two.
 fn limit_max(size: usize) -> usize {
+    const BATCH: usize = BATCH_MAX.next_power_of_two();
     match size {
         0 => 0,
-        size if size <= 64 << 10 => 2 * BATCH_MAX,
-        size if size <= 1 << 20 => BATCH_MAX,
-        size if size <= 4 << 20 => BATCH_MAX / 2,
+        size if size <= 64 << 10 => 2 * BATCH,
+        size if size <= 1 << 20 => BATCH,
+        size if size <= 4 << 20 => BATCH / 2,
         _ => 2,
     }
 }
@@ -232,6 +234,12 @@ impl Cache {
         }
         set(newest, slot.as_ptr());
         self.guard.is_open(MAGAZINES) || take_back(newest)
+    }
+
+    /// The size class of `len`, as the fast path finds it; [`NO_CLASS`] if finding it takes a search.
+    #[inline(always)]
+    pub(crate) fn sure_class(&self, len: usize) -> usize {
+        self.sure.of(len).unwrap_or(NO_CLASS)
     }
 
     /// Opens the fast path, and returns whether a reclaimer has taken the item in `place` that the thread tried to

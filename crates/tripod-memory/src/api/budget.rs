@@ -1,6 +1,7 @@
 //! Budgets: the nodes of the tree of limits.
 
 use std::fmt;
+use std::ptr::NonNull;
 use std::sync::Arc;
 
 use crate::accounting::handle::{self, LEN_MAX, NO_CLASS};
@@ -576,14 +577,29 @@ impl Budget {
         let newest = local::with_cache(handle::entry(self.tag), |cache| {
             cache.acquire_newest(len, |place| self.engine().is_taken(cache, place))
         });
-        if let Some(Some((slot, class))) = newest {
-            return Ok(Buffer::new(slot, len, class, self.tag));
+        match newest.and_then(|newest| newest.or_else(|| self.acquire_in_burst(len))) {
+            Some((slot, class)) => Ok(Buffer::new(slot, len, class, self.tag)),
+            None => self.acquire_older(len, reclaim),
         }
-        self.acquire_older(len, reclaim)
     }
 
-    /// Acquires a buffer when the fast path has failed: first from the rest of the thread's cache, then from the
-    /// engine. Like all code after the fast path, it is marked cold, so that the fast path has no taken jump.
+    /// Takes a buffer of the root budget, with its class, from the thread's cache when the newest one is gone.
+    ///
+    /// A thread that takes many buffers in a row gets all but the first here. The root needs no credit, and the result
+    /// fits into registers, so this takes half the instructions of [`acquire_older`](Self::acquire_older). Like all
+    /// code after the fast path, it is marked cold, so that the fast path has no taken jump.
+    #[cold]
+    #[inline(never)]
+    fn acquire_in_burst(&self, len: usize) -> Option<(NonNull<u8>, usize)> {
+        local::with_cache(handle::entry(self.tag), |cache| {
+            let class = cache.sure_class(len);
+            let attempt = cache.acquire(class, len, ROOT);
+            self.engine().yield_revoked(cache, attempt.must_yield);
+            Some((attempt.outcome?, class))
+        })?
+    }
+
+    /// Acquires a buffer of any budget and length: first from the thread's cache, then from the engine.
     #[cfg_attr(debug_assertions, track_caller)]
     #[cold]
     #[inline(never)]

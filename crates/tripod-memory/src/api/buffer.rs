@@ -341,7 +341,7 @@ impl Drop for Buffer {
             cache.release_newest(self.class(), self.slot)
         });
         if is_back != Some(true) {
-            release_to_engine(self.slot, self.packed);
+            release_in_burst(self.slot, self.packed);
         }
     }
 }
@@ -358,7 +358,19 @@ impl Buffer {
     }
 }
 
-/// Releases a buffer without the fast path. It takes the parts of the handle, which stay in registers.
+/// Releases a buffer that the fast path did not take. It takes the parts of the handle, which stay in registers.
+///
+/// A thread that releases many buffers in a row comes here with every second one. Only the handles of the root's plain
+/// buffers have the entry of a cache, so this needs neither credit nor wiping.
+#[cold]
+#[inline(never)]
+fn release_in_burst(slot: NonNull<u8>, packed: u64) {
+    if !release_to_cache(handle::entry(packed), handle::class(packed), slot, ROOT) {
+        release_to_engine(slot, packed);
+    }
+}
+
+/// Releases a buffer of any budget and size: to the thread's cache if that has room, or else to the engine.
 #[cold]
 #[inline(never)]
 fn release_to_engine(slot: NonNull<u8>, packed: u64) {
@@ -378,16 +390,22 @@ fn release_to_engine(slot: NonNull<u8>, packed: u64) {
         local::NO_ENTRY | local::WIPING_ENTRY => local::entry(engine().number()),
         entry => entry,
     };
-    let attempt = local::with_cache(entry, |cache| cache.release(class, slot, node));
-    if attempt.is_some_and(|attempt| attempt.must_yield) {
-        local::yield_revoked(entry);
-    }
-    if !attempt.is_some_and(|attempt| attempt.outcome) {
+    if !release_to_cache(entry, class, slot, node) {
         let engine = engine();
         // This release may be the last one of a closed engine. Keep the engine alive until its method has returned.
         let _held = engine.hold();
         engine.release_slowly(slot, class, node);
     }
+}
+
+/// Puts a buffer into the thread's cache with this `entry`; false if there is no such cache, or it has no room.
+#[inline(always)]
+fn release_to_cache(entry: u8, class: usize, slot: NonNull<u8>, node: NodeId) -> bool {
+    let attempt = local::with_cache(entry, |cache| cache.release(class, slot, node));
+    if attempt.is_some_and(|attempt| attempt.must_yield) {
+        local::yield_revoked(entry);
+    }
+    attempt.is_some_and(|attempt| attempt.outcome)
 }
 
 /// Why [`Buffer::resize`] failed.
