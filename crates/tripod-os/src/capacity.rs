@@ -24,9 +24,10 @@ const DEFAULT_BUDGET_PERCENT: u64 = 80;
 /// The suffix of the name of the systemd slice that contains the scopes of all callers of Tripod.
 pub(crate) const COMMON_SLICE: &str = "-tripod.slice";
 
-/// The number of processors that this process may use; 1 if unknown.
+/// The number of processors that this process may use, as of the first call; 1 if unknown.
 pub fn processors() -> NonZeroUsize {
-    std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN)
+    static PROCESSORS: OnceLock<NonZeroUsize> = OnceLock::new();
+    *PROCESSORS.get_or_init(|| std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN))
 }
 
 /// The memory in bytes that is available without swapping, according to the system and the

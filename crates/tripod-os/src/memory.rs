@@ -13,7 +13,8 @@ use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 pub use allocators::{
-    avoid_huge_pages, discard_block, is_mimalloc_global, trim_heap, trim_own_thread,
+    avoid_huge_pages, discard_block, is_mimalloc_global, share_one_arena, trim_heap,
+    trim_own_thread,
 };
 pub use geometry::{PAGE_BYTES_MIN, REGION_ALIGN};
 pub use optional::*;

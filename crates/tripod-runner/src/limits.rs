@@ -38,8 +38,9 @@ impl Limits {
     /// The limits without `--mem`: the machine's budget, or the budget of Slurm's allocation. The available memory alone
     /// would be too low while other members of the ledger run. `None` if the available memory is unknown.
     pub fn of_machine(jobs: NonZeroUsize, settings: &ledger::Settings) -> Option<Self> {
-        let own_bytes = capacity::default_budget_of(capacity::available_memory_bytes()?);
-        let shared_bytes = || ledger::Viewer::new(settings.clone()).current_budget_bytes().ok();
+        let viewer = ledger::Viewer::new(settings.clone());
+        let own_bytes = capacity::default_budget_of(viewer.memory().available_bytes()?);
+        let shared_bytes = || viewer.current_budget_bytes().ok();
         let budget_bytes = settings.is_enabled.then(shared_bytes).flatten().unwrap_or(own_bytes);
         let cap = match settings.budget_bytes.filter(|_| settings.is_enabled) {
             Some(given_bytes) if given_bytes == budget_bytes => Cap::Strict,

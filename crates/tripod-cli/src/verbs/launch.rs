@@ -220,6 +220,8 @@ fn supervise(work: &Work, reporting: &Reporting, plan: BatchPlan) -> VerbResult 
         Role::Supervisor(code) => return Ok(code),
         Role::Runner(signals) => signals,
     };
+    // The engine does nearly all of its work on one thread.
+    tripod_os::memory::share_one_arena();
     let status = engine::run(work, reporting, plan, signals);
     if !process::spares_leftovers() {
         process::table::kill_all_descendants();

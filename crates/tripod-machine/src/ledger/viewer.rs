@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::num::NonZeroUsize;
 use std::sync::LazyLock;
 
 use tripod_os::capacity::{self, Memory};
@@ -28,20 +27,13 @@ pub struct Viewer {
     settings: Settings,
     /// The source of memory readings. It is found on first use, so the shortest commands avoid the cost.
     pub(super) memory: LazyLock<Memory>,
-    processors: LazyLock<NonZeroUsize>,
     pub(super) store: Option<Store>,
     pub(super) mirror: Option<Mirror>,
 }
 
 impl Viewer {
     pub fn new(settings: Settings) -> Self {
-        Self {
-            settings,
-            memory: LazyLock::new(Memory::find),
-            processors: LazyLock::new(capacity::processors),
-            store: None,
-            mirror: None,
-        }
+        Self { settings, memory: LazyLock::new(Memory::find), store: None, mirror: None }
     }
 
     pub fn memory(&self) -> &Memory {
@@ -172,7 +164,7 @@ impl Viewer {
             MACHINE => available_bytes,
             _ => capacity::machine().map_or(u64::MAX, |machine| machine.available_bytes),
         };
-        let jobs = self.settings.jobs.unwrap_or_else(|| *self.processors);
+        let jobs = self.settings.jobs.unwrap_or_else(capacity::processors);
         Readings {
             now: now(),
             group: self.group(),

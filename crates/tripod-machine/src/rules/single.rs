@@ -5,7 +5,6 @@
 //! little](LedgerView::allowance_bytes) without room. And without `--rerun` it cannot run again, so the rule kills it
 //! only if it is about to take the last memory of the machine.
 
-use std::cell::OnceCell;
 use std::ops::RangeInclusive;
 
 use tripod_os::capacity;
@@ -29,7 +28,6 @@ pub struct Single {
     history: UsageHistory,
     /// The command's size when it last had room and did not grow, or less if it has shrunk since.
     settled_bytes: u64,
-    processors: OnceCell<usize>,
     /// How much more the command's oldest job has needed in its last run.
     pub job_lacks_bytes: u64,
 }
@@ -118,7 +116,7 @@ impl Single {
             budget_bytes: of_budgets
                 .fold(of_machine, u64::min)
                 .clamp(ledger.allowance_bytes(own), u64::MAX >> 16),
-            processors: *self.processors.get_or_init(|| capacity::processors().get()),
+            processors: capacity::processors().get(),
             used_bytes: own.used_bytes,
             spare_bytes: left_bytes.saturating_sub(ledger.least_available_bytes()),
             is_kill_near: left_bytes < ledger.floor_bytes()

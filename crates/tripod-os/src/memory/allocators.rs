@@ -53,6 +53,16 @@ pub fn avoid_huge_pages() {
     }
 }
 
+/// Makes all threads that start from now on share glibc's first arena. Otherwise each thread reserves 64 MiB of addresses
+/// for an arena of its own, which pays off only if several threads allocate much. It does nothing without glibc.
+pub fn share_one_arena() {
+    #[cfg(all(target_os = "linux", target_env = "gnu", not(miri)))]
+    // SAFETY: it takes no pointer.
+    unsafe {
+        libc::mallopt(libc::M_ARENA_MAX, 1);
+    }
+}
+
 #[cfg(not(all(
     target_os = "linux",
     any(target_arch = "x86_64", target_arch = "aarch64"),
