@@ -36,7 +36,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--timeout", type=float, default=600, metavar="SECONDS", help="for each build")
     parser.add_argument("-j", dest="slots", type=int, action="append", help=f"may be repeated; default: {DEFAULT_SLOTS}")
     parser.add_argument("--no-baseline", action="store_true", help="tight, replay: skip the search for the best fixed -j")
-    parser.add_argument("--rounds", type=int, default=3, help="roomy: pairs of builds")
+    parser.add_argument("--rounds", type=int, default=3, help="for all steps but record")
     parser.add_argument("--speed", type=float, default=1, help="replay: divides the time of each job")
     options = parser.parse_intermixed_args()
     options.slots = options.slots or DEFAULT_SLOTS.get(options.step, [])
@@ -57,7 +57,8 @@ def main() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # So that the build and its group are removed.
     cache = Cache(options.cache.resolve())
     held = [STEPS[options.step](cache, project, options) for project in options.projects]
-    print(f"{sum(held)} of {len(held)} passed; the logs are in {cache.root / 'logs'}")
+    print(f"{sum(held)} of {len(held)} passed")
+    print(f"the logs are in {cache.root / 'logs'}", file=sys.stderr)
     return 0 if all(held) else 1
 
 

@@ -5,6 +5,7 @@ import statistics
 import sys
 import tempfile
 from argparse import Namespace
+from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -15,7 +16,7 @@ from cache import Cache
 from processes import Watcher
 from projects import Project
 from recording import Recording, jobs_among, load
-from runner import Build, Run, Runner, Share
+from runner import Build, Runner, Share
 from table import Table
 
 LIMIT_IN_LARGEST = 2
@@ -76,24 +77,33 @@ def roomy(cache: Cache, project: Project, options: Namespace) -> bool:
 
 
 def against_fixed(runner: Runner, table: Table, most_slots: int, options: Namespace) -> bool:
-    baseline = None if options.no_baseline else best_fixed(runner, table, most_slots)
-    for slots in options.slots:
-        with fresh_share(options.binary) as share:
-            for name in ("tripod-first", "tripod-second"):
-                table.add(runner.run(name, slots, share), baseline)
+    """In each round, builds with the best fixed -j, and then twice under a Tripod that has learned nothing."""
+    best_slots = None if options.no_baseline else best_fixed(runner, table, most_slots)
+    ratios: dict[str, list[float]] = defaultdict(list)
+    for _ in range(options.rounds):
+        baseline = None
+        # A -j that has survived by luck may meet a kill in a later round, which then gives no ratio.
+        if best_slots and table.add(run := runner.run("fixed", best_slots), may_be_killed=True):
+            baseline = run
+        for slots in options.slots:
+            with fresh_share(options.binary) as share:
+                for name in ("tripod-first", "tripod-second"):
+                    if table.add(run := runner.run(name, slots, share), baseline) and baseline:
+                        ratios[run.label].append(run.seconds / baseline.seconds)
+    for label, each in ratios.items():
+        spread = f"{min(each):.2f} to {max(each):.2f} in {len(each)} rounds"
+        print(f"  {label} / fixed -j {best_slots}: {statistics.median(each):.2f} ({spread})", flush=True)
     return table.holds
 
 
-def best_fixed(runner: Runner, table: Table, most_slots: int) -> Run | None:
-    """The fastest run from -j 2 up to the first kill, or else that with -j 1."""
-    survivors = []
+def best_fixed(runner: Runner, table: Table, most_slots: int) -> int:
+    """The fastest -j from 2 up to the first kill, or else 1."""
+    seconds = {}
     for slots in range(2, most_slots + 1):
-        if not table.add(run := runner.run("fixed", slots), may_be_killed=True):
+        if not table.add(run := runner.run("search", slots), may_be_killed=True):
             break
-        survivors.append(run)
-    if not survivors and table.add(run := runner.run("fixed", 1)):
-        return run
-    return min(survivors, key=lambda run: run.seconds, default=None)
+        seconds[slots] = run.seconds
+    return min(seconds, key=lambda slots: seconds[slots], default=1)
 
 
 @contextmanager

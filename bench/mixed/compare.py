@@ -89,7 +89,8 @@ def compare(name: str, options: argparse.Namespace, folder: Path) -> bool:
     ratio = ""
     if own and times:
         best = min(times.values(), key=statistics.median)
-        ratio = f"{statistics.median(ours / theirs for ours, theirs in zip(own, best, strict=True)):.2f}"
+        ratios = [ours / theirs for ours, theirs in zip(own, best, strict=True)]
+        ratio = f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
     print(f"| {name} | {limit_bytes >> 20} | {' | '.join(cells)} | {ratio} | {reruns} |", flush=True)
     return own is not None and reruns == 0
 

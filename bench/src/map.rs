@@ -34,8 +34,8 @@ mod mixed;
 mod pipe;
 mod tools;
 
-/// The maximum time of a run with one command, relative to `true`.
-const START_OF_TRUE_MAX: f64 = 8.0;
+/// The maximum time of a run with one command, relative to `xargs`.
+const START_OF_XARGS_MAX: f64 = 3.0;
 /// The maximum wall time of `tripod map` for real work, relative to `xargs -P`.
 const WORK_OF_XARGS_MAX: f64 = 1.05;
 
@@ -191,9 +191,9 @@ fn start(tools: &Tools, rounds: u32) -> Result<(String, Vec<Target>), BenchError
     let lines = ["word".to_owned()];
     let targets = |rows: &[Row]| {
         vec![Target::at_most(
-            "one command, tripod / true",
-            rows[1].wall.over(&rows[0].wall),
-            START_OF_TRUE_MAX,
+            "one command, tripod / xargs",
+            rows[1].wall.over(&rows[3].wall),
+            START_OF_XARGS_MAX,
         )]
     };
     let taken = measure(&contenders, &list(&lines)?, rounds, targets, |contender, run| {

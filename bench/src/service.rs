@@ -4,6 +4,9 @@
 //! Each request takes a buffer, fills it, waits for something else and answers with a sum. Both services have the same
 //! budget, for about a quarter of the requests at a time, so that the others have to wait. The clients run in the same
 //! process.
+//!
+//! A buffer is as large as its size class, in a pool as in jemalloc. Tripod's budget counts those bytes. The usual
+//! semaphore counts only the bytes that were asked for, so it also runs counting what Tripod counts.
 
 use std::io::Write;
 
@@ -44,7 +47,10 @@ pub(crate) enum By {
     Tripod,
     /// Reservations for buffers of the allocator.
     Reserved,
+    /// A semaphore that counts the bytes that a request asks for.
     Glued,
+    /// A semaphore that counts the bytes that a request gets, which are those of its size class.
+    Rounded,
     /// Buffers of its pools, with a size class for each number of pages.
     Paged,
 }
@@ -89,6 +95,7 @@ pub(crate) fn run(args: &ServiceArgs, out: &mut impl Write) -> Result<Vec<Target
         ("tripod", "tripod, pooled buffers"),
         ("reserved", "tripod, reservations"),
         ("glued", "tokio, semaphore, bytes, prometheus"),
+        ("rounded", "the same, counting whole size classes"),
         ("paged", "(tripod, a size class for every 4 KiB)"),
     ];
     let measure = |index: usize| {
@@ -150,5 +157,10 @@ fn targets(taken: &[Vec<[f64; 5]>]) -> Vec<Target> {
             Target::at_most(format!("{how}: p99, tripod / glued"), p99.over(&glued_p99), 1.0),
         ]
     };
-    ["pooled", "reserved"].into_iter().enumerate().flat_map(of_service).collect()
+    let mut targets =
+        Vec::from_iter(["pooled", "reserved"].into_iter().enumerate().flat_map(of_service));
+    let ([pooled_rate, ..], [rounded_rate, ..]) = (series(0), series(3));
+    let what = "pooled: requests/s, tripod / glued, counting whole size classes";
+    targets.push(Target::at_least(what, pooled_rate.over(&rounded_rate), 1.0));
+    targets
 }

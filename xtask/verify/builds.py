@@ -244,7 +244,8 @@ def compare(site: Site, projects: list[Project], rounds: int) -> bool:
         counts = f"{last.exit_code:5} {len(last.products):9} {last.shared:16}"
         print(f"{times(project.name, alone, shimmed)} {counts}", *found, sep="\n    FAILED: ", flush=True)
     print(times("sum", alone_sum, shimmed_sum))
-    print(f"{len(projects) - failed} passed, {failed} failed; the logs are in {site.cache}")
+    print(f"{len(projects) - failed} passed, {failed} failed")
+    print(f"the logs are in {site.cache}", file=sys.stderr)
     return failed == 0
 
 

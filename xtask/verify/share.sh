@@ -114,9 +114,28 @@ contest "all at once" 10 ""
 shared "first run" --json
 peaks="$(sed -n 's/.*"memory_peak_bytes":\([0-9]*\).*/\1/p' ./*/output)"
 awk '{ sum += $1; all = all " " int($1 / 1048576) } END { printf "they want %.1f GiB; in MiB:%s\n", sum / 2^30, all }' <<<"$peaks"
+
+# An order by hand that has failed once is out. Each line of `times` is a round: the best by hand, unknown, learned.
+by_hand=(2 3)
 for ((round = 0; round < rounds; round++)); do
-    contest "by hand, 2 at once" 2 ""
+    survivors=() survivors_seconds=()
+    for at_once in "${by_hand[@]}"; do
+        contest "by hand, $at_once at once" "$at_once" ""
+        ((failed > 0)) || survivors+=("$at_once") survivors_seconds+=("$seconds")
+    done
+    by_hand=("${survivors[@]}")
+    ((${#by_hand[@]})) || fail "no order by hand fits, so there is nothing to compare with"
+    best="$(printf '%s\n' "${survivors_seconds[@]}" | LC_ALL=C sort -n | head -n 1)"
     shared "unknown" --no-learn
-    contest "by hand, 3 at once" 3 ""
+    unknown="$seconds"
     shared "learned" ""
+    echo "$best $unknown $seconds" >>times
 done
+python3 - <<'END'
+from statistics import median
+
+rounds = [[float(word) for word in line.split()] for line in open("times")]
+for column, name in enumerate(["unknown", "learned"], 1):
+    ratios = [times[column] / times[0] for times in rounds]
+    print(f"{name} / the best by hand: {median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})")
+END

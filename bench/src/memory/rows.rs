@@ -25,8 +25,8 @@ const MIB: usize = 1 << 20;
 pub(crate) type MakeRow = fn(&MemoryManager) -> Row;
 
 /// The rows with independent threads.
-pub(crate) const OWN: [MakeRow; 8] =
-    [own_4k, own_64k, own_1m, burst_1m, burst_64k, burst_4k, hand_off, reserve];
+pub(crate) const OWN: [MakeRow; 9] =
+    [own_4k, own_64k, own_1m, burst_1m, burst_64k, burst_4k, long_burst_4k, hand_off, reserve];
 
 /// The rows with two threads that pass buffers on.
 pub(crate) const ACROSS: [MakeRow; 4] = [across_4k, across_64k, across_1m, across_64k_touched];
@@ -123,19 +123,14 @@ fn own_1m(memory: &MemoryManager) -> Row {
     own(memory, "1 MiB", MIB)
 }
 
-/// For operations that take milliseconds if memory is returned to the system each time.
-fn micros_per_buffer(count: usize) -> Unit {
-    Unit {
-        name: "us of CPU time per buffer",
-        ns: 1e3 * count as f64,
-        operations_min: 3,
-        warm_up: 2,
-    }
+/// For operations that take milliseconds if memory is returned to the system each time, and so are few.
+fn nanos_per_buffer(count: usize) -> Unit {
+    Unit { name: "ns of CPU time per buffer", ns: count as f64, operations_min: 3, warm_up: 2 }
 }
 
 fn burst(memory: &MemoryManager, title: &'static str, (count, len): (usize, usize)) -> Row {
     let contenders = contenders(memory, len, Way::Burst(count));
-    Row { title, threads: &[1], contenders, unit: micros_per_buffer(count), of_best_max: 1.0 }
+    Row { title, threads: &[1], contenders, unit: nanos_per_buffer(count), of_best_max: 1.0 }
 }
 
 fn burst_1m(memory: &MemoryManager) -> Row {
@@ -148,6 +143,11 @@ fn burst_64k(memory: &MemoryManager) -> Row {
 
 fn burst_4k(memory: &MemoryManager) -> Row {
     burst(memory, "burst of 64 x 4 KiB, each page touched", (64, 4 * KIB))
+}
+
+/// More buffers than a thread's cache holds.
+fn long_burst_4k(memory: &MemoryManager) -> Row {
+    burst(memory, "burst of 200 x 4 KiB, each page touched", (200, 4 * KIB))
 }
 
 fn across(memory: &MemoryManager, title: &'static str, (len, is_touched): (usize, bool)) -> Row {

@@ -56,7 +56,7 @@ pub(super) fn run(by: By, requests: u64) -> Result<Figures, BenchError> {
     runtime.block_on(async {
         match by {
             By::Tripod | By::Reserved | By::Paged => measure(Built::new(by)?, requests).await,
-            By::Glued => measure(Glued::new()?, requests).await,
+            By::Glued | By::Rounded => measure(Glued::new(by)?, requests).await,
         }
     })
 }
@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn both_answer_all_requests_within_the_budget() {
-        for by in [By::Tripod, By::Reserved, By::Glued] {
+        for by in [By::Tripod, By::Reserved, By::Glued, By::Rounded] {
             let figures = run(by, 1_000).expect("it serves");
             assert_eq!(figures.refused, 0.0, "{by:?}");
             let peak = figures.peak_bytes / BUDGET_BYTES as f64;

@@ -1,6 +1,7 @@
 """Prints a row for each run and the totals, and keeps the messages of Tripod's runs that were not right."""
 
 import re
+import sys
 from collections import Counter, defaultdict
 from pathlib import Path
 
@@ -37,7 +38,7 @@ class Report:
         for under, counts in self.verdicts.items():
             print(f"{under}:", ", ".join(f"{counts[it]} {it.value}" for it in Verdict))
         if self.logs.exists():
-            print(f"the messages of Tripod's runs that were not right are in {self.logs}")
+            print(f"the messages of Tripod's runs that were not right are in {self.logs}", file=sys.stderr)
         print("\n".join(f"MISSED {it}" for it in self.misses) or "no bar was missed")
 
     def _keep(self, name: str, run: Run, reference: Reference) -> None:
