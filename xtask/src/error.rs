@@ -10,10 +10,9 @@ pub(crate) enum TaskError {
     NotCommitted,
     NoCheck { word: String },
     Claims { problem: String },
-    Page { problem: String },
+    Benchmarks { problem: String },
     Release { problem: String },
     Needs { what: &'static str },
-    NoResults { code: u8 },
     Read { path: PathBuf, source: io::Error },
     Write { path: PathBuf, source: io::Error },
     Start { command: String, source: io::Error },
@@ -33,12 +32,9 @@ impl fmt::Display for TaskError {
                 "no check has `{word}` in its name; `cargo xtask verify --list` shows them"
             ),
             Self::Claims { problem } => write!(f, "claims.toml: {problem}"),
-            Self::Page { problem } => write!(f, "bench/results.md: {problem}"),
+            Self::Benchmarks { problem } => write!(f, "bench/benchmarks.toml: {problem}"),
             Self::Release { problem } => write!(f, "cannot release: {problem}"),
             Self::Needs { what } => write!(f, "this task needs {what}"),
-            Self::NoResults { code } => {
-                write!(f, "the run ended with exit code {code} before it had results")
-            }
             Self::Read { path, source } => write!(f, "cannot read {}: {source}", path.display()),
             Self::Write { path, source } => write!(f, "cannot write {}: {source}", path.display()),
             Self::Start { command, source } => write!(f, "cannot run `{command}`: {source}"),
@@ -60,10 +56,9 @@ impl error::Error for TaskError {
             | Self::NoSource { .. }
             | Self::NoCheck { .. }
             | Self::Claims { .. }
-            | Self::Page { .. }
+            | Self::Benchmarks { .. }
             | Self::Release { .. }
-            | Self::Needs { .. }
-            | Self::NoResults { .. } => None,
+            | Self::Needs { .. } => None,
             Self::Read { source, .. } | Self::Write { source, .. } | Self::Start { source, .. } => {
                 Some(source)
             }

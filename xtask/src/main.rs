@@ -3,7 +3,7 @@
 //! `ci` runs all checks that must pass before a change is merged. `tidy` is the part of `ci` that checks rules which
 //! the compiler cannot see. `claims` runs the checks behind the claims of the docs, and `verify` runs the slow tools.
 //! `man` writes the man pages, `web` builds the dashboard, `dist` makes packages, and `release` publishes them.
-//! `record` writes the results of a comparison to `bench/results.md`. This crate knows the other crates only through
+//! `record` writes the results of benchmarks to `bench/results`. This crate knows the other crates only through
 //! their files, and no check edits those files.
 #![allow(clippy::print_stdout, reason = "a program for the terminal, not a library")]
 
@@ -47,8 +47,8 @@ usage: cargo xtask <task>
   release (check | publish) OWNER/NAME TAG
                   rehearses a release of that project on GitHub, or uploads packages and crates
   man             writes the man pages of the binary to target/man
-  record SUBJECT  runs a comparison of tripod-bench and rewrites its results in
-                  bench/results.md
+  record NAME...  runs benchmarks of bench/benchmarks.toml, and rewrites their results in
+                  bench/results
   web [--check]   compiles the dashboard for the browser, or checks that the stored one is up to date
   verify [--short | SECONDS] [--again] [--list] [NAME...]
                   what takes long: miri, sanitizers, campaigns, proofs, claims, and each fuzz
@@ -68,7 +68,7 @@ fn main() -> ExitCode {
         ["libraries", rest @ ..] => libraries::run(&root, rest),
         ["release", rest @ ..] => release::run(&root, rest),
         ["man"] => man::run(&root),
-        ["record", subject] => record::run(&root, subject),
+        ["record", names @ ..] => record::run(&root, names),
         ["web"] => web::run(&root, false).map(exit_code),
         ["web", "--check"] => web::run(&root, true).map(exit_code),
         ["verify", rest @ ..] => verify::run(&root, rest),

@@ -1,98 +1,106 @@
-//! `cargo xtask record SUBJECT`: runs a comparison and rewrites its results in `bench/results.md`.
+//! `cargo xtask record NAME...`: runs benchmarks, and writes all that each prints to `bench/results/NAME.txt`.
 //!
-//! The results of a subject are between the lines `<!-- record: SUBJECT -->` and `<!-- end -->`: the machine,
-//! date, commit, compiler and exit code, and the targets with their figures. To keep the page short, a list of more
-//! than 12 targets has only the missed ones. The tables of competitors, there and in `docs/performance.md`, are
-//! updated by hand from the whole output, which is in `target/record/SUBJECT.txt`.
+//! `bench/benchmarks.toml` has the commands of each benchmark. A file of results begins with what the benchmark
+//! measures, the date, the commit and the machine. Nobody edits these files by hand.
 
+mod facts;
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::Path;
 use std::process::{Command, ExitCode, ExitStatus, Stdio};
-use std::time::{SystemTime, UNIX_EPOCH};
-use std::{fs, thread};
 
-use crate::ci::cargo_program;
+use serde::Deserialize;
+
+use self::facts::Facts;
+use crate::ci::{build_folder, cargo_program};
 use crate::error::TaskError;
+use crate::process;
 
-const PAGE: &str = "bench/results.md";
-const OUTPUT_FOLDER: &str = "target/record";
-/// Longer lists of targets show only the missed ones.
-const TARGETS_MAX: usize = 12;
-const END: &str = "<!-- end -->\n";
+const LIST: &str = "bench/benchmarks.toml";
+const RESULTS: &str = "bench/results";
 
-/// The circumstances of a benchmark run. A value that cannot be determined is "unknown".
-struct Facts {
-    date: String,
-    cpu: String,
-    cpus_count: String,
-    kernel: String,
-    commit: String,
-    rustc: String,
+/// An entry of `bench/benchmarks.toml`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Benchmark {
+    /// What is measured, and what a reader must know to understand the output.
+    about: String,
+    /// Lines for `sh`, which run in the root of the repository. `$TRIPOD` is the path of a release build.
+    commands: Vec<String>,
 }
 
-/// A line of the last table of `tripod-bench`: a measured figure and the limit that it must meet.
-struct Target<'a> {
-    what: &'a str,
-    figure: &'a str,
-    limit: &'a str,
-    verdict: &'a str,
-}
-
-/// Where cargo finds `tripod-bench`, which is a workspace of its own.
-const BENCH: &str = "--manifest-path=bench/Cargo.toml";
-
-/// Runs the comparison of `subject`, rewrites its results and passes its exit code on.
+/// Runs the benchmarks of these names, and rewrites their results.
 ///
-/// A missed target is recorded like any other result. A run that fails before it has results leaves the page
-/// as it is.
+/// A command that fails is recorded with its exit code, since a missed bar is a result too. The task then fails, after
+/// the other commands have run.
 ///
 /// # Errors
-/// If the page has no markers for `subject`, cargo cannot be run, the run has no results, or a file cannot be
-/// read or written.
-pub(crate) fn run(root: &Path, subject: &str) -> Result<ExitCode, TaskError> {
-    // The benchmark takes long, so check for missing markers first.
-    rewrite(&read_page(root)?, subject, "")?;
-    let facts = Facts::gather(root);
-    let mut build = cargo(root, &["build", "--release", BENCH]);
-    let built = build.status().map_err(|source| start_error(&build, source))?;
-    if !built.success() {
-        return Ok(ExitCode::from(exit_code(built)));
+/// If a name is unknown, the program cannot be built, or a file cannot be read or written.
+pub(crate) fn run(root: &Path, names: &[&str]) -> Result<ExitCode, TaskError> {
+    let list = read_list(root)?;
+    let chosen = choose(&list, names)?;
+    let mut commands = chosen.iter().flat_map(|benchmark| &benchmark.commands);
+    if commands.any(|command| command.contains("$TRIPOD")) {
+        let build = ["build", "--release", "--locked", "--package=tripod-cli"];
+        process::run(Command::new(cargo_program()).args(build).current_dir(root))?;
     }
-    let arguments = ["run", "--quiet", "--release", BENCH, "--", subject, "--check"];
-    let (status, output) = run_and_keep(cargo(root, &arguments), io::stdout())?;
-    let code = exit_code(status);
-    let targets = targets(&output);
-    if targets.is_empty() {
-        return Err(TaskError::NoResults { code });
+    let mut have_all_succeeded = true;
+    for (name, benchmark) in names.iter().zip(chosen) {
+        let (results, has_succeeded) = measure(root, benchmark, io::stdout())?;
+        let file = format!("{RESULTS}/{name}.txt");
+        let path = root.join(&file);
+        fs::write(&path, results).map_err(|source| TaskError::Write { path, source })?;
+        println!("record: wrote {file}");
+        have_all_succeeded &= has_succeeded;
     }
-    let output_file = format!("{OUTPUT_FOLDER}/{subject}.txt");
-    write(root, &output_file, &output)?;
-    let results = results(&facts, subject, code, &targets);
-    write(root, PAGE, &rewrite(&read_page(root)?, subject, &results)?)?;
-    println!(
-        "record: exit code {code}; wrote the targets to {PAGE}\n\
-         record: update the other figures there and in docs/performance.md by hand, from {output_file}"
-    );
-    Ok(ExitCode::from(code))
+    Ok(if have_all_succeeded { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn read_page(root: &Path) -> Result<String, TaskError> {
-    let path = root.join(PAGE);
-    fs::read_to_string(&path).map_err(|source| TaskError::Read { path, source })
+fn read_list(root: &Path) -> Result<BTreeMap<String, Benchmark>, TaskError> {
+    let path = root.join(LIST);
+    let text = fs::read_to_string(&path).map_err(|source| TaskError::Read { path, source })?;
+    toml::from_str(&text).map_err(|error| TaskError::Benchmarks { problem: error.to_string() })
 }
 
-/// Writes a file below `root`, and makes its folder if there is none.
-fn write(root: &Path, file: &str, text: &str) -> Result<(), TaskError> {
-    let path = root.join(file);
-    let folder = path.parent().expect("a file is in a folder");
-    let written = fs::create_dir_all(folder).and_then(|()| fs::write(&path, text));
-    written.map_err(|source| TaskError::Write { path, source })
+fn choose<'a>(
+    list: &'a BTreeMap<String, Benchmark>,
+    names: &[&str],
+) -> Result<Vec<&'a Benchmark>, TaskError> {
+    let refusal = |problem: &str| {
+        let known = Vec::from_iter(list.keys().map(String::as_str)).join(", ");
+        TaskError::Benchmarks { problem: format!("{problem}; there are {known}") }
+    };
+    if names.is_empty() {
+        return Err(refusal("name the benchmarks to run"));
+    }
+    let find = |name: &&str| list.get(*name).ok_or_else(|| refusal(&format!("no `{name}`")));
+    names.iter().map(find).collect()
 }
 
-fn cargo(root: &Path, arguments: &[&str]) -> Command {
-    let mut command = Command::new(cargo_program());
-    command.args(arguments).current_dir(root).stdin(Stdio::null());
-    command
+/// Runs the commands of a benchmark, and shows their output on `out`. Returns the text of its results, and whether all
+/// commands have succeeded.
+fn measure(
+    root: &Path,
+    benchmark: &Benchmark,
+    mut out: impl Write,
+) -> Result<(String, bool), TaskError> {
+    let mut results = format!("{}\n\n{}\n", benchmark.about.trim(), Facts::gather(root));
+    let mut has_succeeded = true;
+    for line in &benchmark.commands {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", line]).current_dir(root).stdin(Stdio::null());
+        shell.env("TRIPOD", build_folder(root).join("release/tripod"));
+        let (status, output) = run_and_keep(shell, &mut out)?;
+        write!(results, "\n$ {line}\n{}\n", output.trim_end()).expect("a string takes all");
+        if !status.success() {
+            writeln!(results, "FAILED with {status}").expect("a string takes all");
+            has_succeeded = false;
+        }
+    }
+    Ok((results, has_succeeded))
 }
 
 fn start_error(command: &Command, source: io::Error) -> TaskError {
@@ -123,322 +131,66 @@ fn copy_lines(from: impl Read, mut to: impl Write) -> io::Result<String> {
     Ok(text)
 }
 
-/// The exit code that a shell would report. For a process that a signal killed, this is 128 plus the signal's number.
-fn exit_code(status: ExitStatus) -> u8 {
-    let code = status.code();
-    #[cfg(unix)]
-    let code = code.or_else(|| Some(128 + std::os::unix::process::ExitStatusExt::signal(&status)?));
-    code.and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX)
-}
-
-/// All targets in the output of `tripod-bench`, whose tables have two spaces or more between their cells.
-fn targets(output: &str) -> Vec<Target<'_>> {
-    let target = |line| {
-        let cells = str::split(line, "  ").map(str::trim).filter(|cell| !cell.is_empty());
-        match *cells.collect::<Vec<_>>() {
-            [what, figure, limit, verdict @ ("met" | "MISSED" | "undecided")] => {
-                Some(Target { what, figure, limit, verdict })
-            }
-            _ => None,
-        }
-    };
-    output.lines().filter_map(target).collect()
-}
-
-/// Formats the results of a run for the page: the circumstances, how many targets were met, and a table of targets.
-fn results(facts: &Facts, subject: &str, code: u8, targets: &[Target<'_>]) -> String {
-    let Facts { date, cpu, cpus_count, kernel, commit, rustc } = facts;
-    let all = targets.len();
-    let met = targets.iter().filter(|target| target.is_met()).count();
-    let mut text = format!(
-        "`tripod-bench {subject} --check`, {date}: {cpu}, {cpus_count} CPUs, {kernel}, {rustc}, commit {commit}, \
-         exit code {code}. {met} of {all} targets met.\n"
-    );
-    let is_listed = |target: &&Target<'_>| all <= TARGETS_MAX || !target.is_met();
-    let rows: String = targets.iter().filter(is_listed).map(Target::row).collect();
-    if !rows.is_empty() {
-        text.push_str("\n| target | figure | limit | |\n|---|---|---|---|\n");
-        text.push_str(&rows);
-    }
-    text
-}
-
-impl Target<'_> {
-    fn is_met(&self) -> bool {
-        self.verdict == "met"
-    }
-
-    fn row(&self) -> String {
-        let Self { what, figure, limit, verdict } = self;
-        format!("| {what} | {figure} | {limit} | {verdict} |\n")
-    }
-}
-
-/// Returns `page` with `results` between the markers of `subject`.
-fn rewrite(page: &str, subject: &str, results: &str) -> Result<String, TaskError> {
-    let begin = format!("<!-- record: {subject} -->\n");
-    let Some((before, rest)) = page.split_once(&begin) else {
-        let known: Vec<&str> = page.lines().filter_map(subject_of).collect();
-        let problem = format!("no section for `{subject}`, only for {}", known.join(", "));
-        return Err(TaskError::Page { problem });
-    };
-    match rest.split_once(END) {
-        Some((old, after)) if !old.lines().any(|line| subject_of(line).is_some()) => {
-            Ok(format!("{before}{begin}{results}{END}{after}"))
-        }
-        _ => {
-            let problem = format!("no `{}` after `{}`", END.trim_end(), begin.trim_end());
-            Err(TaskError::Page { problem })
-        }
-    }
-}
-
-/// The subject that `line` names, if the line is the opening marker of a subject's results.
-fn subject_of(line: &str) -> Option<&str> {
-    line.strip_prefix("<!-- record: ")?.strip_suffix(" -->")
-}
-
-impl Facts {
-    fn gather(root: &Path) -> Self {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        let seconds = now.expect("the clock stands after 1970").as_secs();
-        let unknown = || "unknown".to_owned();
-        let cpu_info = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-        let kernel = fs::read_to_string("/proc/sys/kernel/osrelease");
-        Self {
-            date: date(seconds / 86_400),
-            cpu: cpu_model(&cpu_info).unwrap_or("unknown").to_owned(),
-            cpus_count: thread::available_parallelism()
-                .map_or_else(|_| unknown(), |n| n.to_string()),
-            kernel: kernel.map_or_else(|_| unknown(), |text| linux(&text)),
-            commit: commit(root).unwrap_or_else(unknown),
-            rustc: answer(root, "rustc", &["--version"]).map_or_else(unknown, |text| {
-                text.split(" (").next().unwrap_or_default().to_owned()
-            }),
-        }
-    }
-}
-
-fn cpu_model(cpu_info: &str) -> Option<&str> {
-    let line = cpu_info.lines().find(|line| line.starts_with("model name"))?;
-    line.split_once(':').map(|(_, model)| model.trim())
-}
-
-/// The kernel's name with the first two numbers of its version, as "Linux 6.18".
-fn linux(release: &str) -> String {
-    let numbers: Vec<&str> = release.trim().splitn(3, '.').take(2).collect();
-    format!("Linux {}", numbers.join("."))
-}
-
-/// The short ID of the current commit, with `+dirty` if there are uncommitted changes. Changes to the page of results
-/// do not count.
-fn commit(root: &Path) -> Option<String> {
-    let commit = answer(root, "git", &["rev-parse", "--short", "HEAD"])?;
-    let but_results = format!(":(exclude){PAGE}");
-    let changes = answer(root, "git", &["status", "--porcelain", "--", ".", &but_results])?;
-    let mark = if changes.is_empty() { "" } else { "+dirty" };
-    Some(format!("{commit}{mark}"))
-}
-
-/// Runs a command and returns its trimmed output; `None` if it fails.
-fn answer(root: &Path, program: &str, arguments: &[&str]) -> Option<String> {
-    let output = Command::new(program).args(arguments).current_dir(root).output().ok()?;
-    let text = String::from_utf8(output.stdout).ok()?;
-    output.status.success().then(|| text.trim().to_owned())
-}
-
-/// The day as `YYYY-MM-DD`, by the proleptic Gregorian calendar.
-fn date(days_since_1970: u64) -> String {
-    let mut days = days_since_1970;
-    let mut year = 1970;
-    while days >= days_in_year(year) {
-        days -= days_in_year(year);
-        year += 1;
-    }
-    let february = days_in_year(year) - 337;
-    let mut month = 1;
-    for length in [31, february, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31] {
-        if days < length {
-            break;
-        }
-        days -= length;
-        month += 1;
-    }
-    let day = days + 1;
-    format!("{year:04}-{month:02}-{day:02}")
-}
-
-fn days_in_year(year: u64) -> u64 {
-    let is_leap = year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
-    if is_leap { 366 } else { 365 }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const PAGE_OF_TWO: &str = "\
-# Performance
-Text.
-<!-- record: map -->
-old
-<!-- end -->
-More text.
-<!-- record: memory -->
-older
-<!-- end -->
-";
+    fn root() -> &'static Path {
+        Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
+    }
 
-    const OUTPUT: &str = "\
-machine   Fast 9000, 2 processors
-counter inc: ns, median of 9
-           1 thread   min
-  tripod       1.07  0.88
+    fn benchmark(commands: &[&str]) -> Benchmark {
+        let commands = commands.iter().map(|&line| line.to_owned()).collect();
+        Benchmark { about: "Two races.\n".to_owned(), commands }
+    }
 
-targets
-                                figure          target
-  wall per command, map / xargs  1.101   at most 1.500     met
-  jobs/s, tripod / Redis         1.967  at least 4.000  MISSED
-";
+    #[test]
+    fn the_output_of_each_command_is_shown_and_stands_below_the_command() {
+        let mut shown = Vec::new();
+        let races = benchmark(&["echo won", "printf lost"]);
+        let (results, has_succeeded) = measure(root(), &races, &mut shown).unwrap();
+        assert!(has_succeeded);
+        assert_eq!(shown, b"won\nlost");
+        let [about, facts, first, second] = Vec::from_iter(results.split("\n\n"))[..] else {
+            panic!("{results}");
+        };
+        assert_eq!(
+            (about, first, second),
+            ("Two races.", "$ echo won\nwon", "$ printf lost\nlost\n")
+        );
+        assert!(facts.contains(", commit "), "{facts}");
+    }
 
-    fn facts() -> Facts {
-        Facts {
-            date: "2026-01-02".into(),
-            cpu: "Fast 9000".into(),
-            cpus_count: "2".into(),
-            kernel: "Linux 6.1".into(),
-            commit: "abc1234+dirty".into(),
-            rustc: "rustc 1.95.0".into(),
+    #[test]
+    fn a_command_that_fails_is_marked_and_the_next_still_runs() {
+        let races = benchmark(&["echo half; exit 3", "echo whole"]);
+        let (results, has_succeeded) = measure(root(), &races, io::sink()).unwrap();
+        assert!(!has_succeeded);
+        let end = "half\nFAILED with exit status: 3\n\n$ echo whole\nwhole\n";
+        assert!(results.ends_with(end), "{results}");
+    }
+
+    #[test]
+    fn an_unknown_name_is_refused_with_those_that_there_are() {
+        let list = BTreeMap::from(["map", "memory"].map(|name| (name.to_owned(), benchmark(&[]))));
+        let problem = |names| choose(&list, names).unwrap_err().to_string();
+        assert_eq!(
+            problem(&["map", "maps"]),
+            "bench/benchmarks.toml: no `maps`; there are map, memory"
+        );
+        assert!(problem(&[]).ends_with("name the benchmarks to run; there are map, memory"));
+    }
+
+    #[test]
+    fn stored_results_are_of_the_listed_commands() {
+        let list = read_list(root()).unwrap();
+        for file in fs::read_dir(root().join(RESULTS)).unwrap() {
+            let path = file.unwrap().path();
+            let name = path.file_stem().unwrap().to_str().unwrap();
+            let results = fs::read_to_string(&path).unwrap();
+            let commands =
+                Vec::from_iter(results.lines().filter_map(|line| line.strip_prefix("$ ")));
+            assert_eq!(commands, list[name].commands, "run `cargo xtask record {name}`");
         }
-    }
-
-    #[track_caller]
-    fn assert_problem(page: &str, subject: &str, expected: &str) {
-        let error = rewrite(page, subject, "new\n").unwrap_err();
-        assert_eq!(error.to_string(), format!("bench/results.md: {expected}"));
-    }
-
-    #[test]
-    fn only_the_results_of_the_subject_are_rewritten() {
-        let page = rewrite(PAGE_OF_TWO, "map", "new\n").unwrap();
-        assert_eq!(page, PAGE_OF_TWO.replace("old\n", "new\n"));
-        assert_eq!(rewrite(&page, "map", "old\n").unwrap(), PAGE_OF_TWO);
-    }
-
-    #[test]
-    fn an_unknown_subject_is_refused_with_those_that_there_are() {
-        for subject in ["maps", "", "--help"] {
-            let problem = format!("no section for `{subject}`, only for map, memory");
-            assert_problem(PAGE_OF_TWO, subject, &problem);
-        }
-    }
-
-    #[test]
-    fn a_missing_end_is_not_taken_from_the_next_section() {
-        let problem = "no `<!-- end -->` after `<!-- record: map -->`";
-        assert_problem(&PAGE_OF_TWO.replacen(END, "", 1), "map", problem);
-        assert_problem(&PAGE_OF_TWO.replace(END, ""), "map", problem);
-    }
-
-    #[test]
-    fn the_page_has_a_section_for_each_subject() {
-        let page = include_str!("../../bench/results.md");
-        let subjects: Vec<&str> = page.lines().filter_map(subject_of).collect();
-        let expected = [
-            "map",
-            "fleet",
-            "scheduler",
-            "service",
-            "adaptive",
-            "memory",
-            "sealed",
-            "metrics",
-            "durable",
-            "cluster",
-            "dashboard",
-        ];
-        assert_eq!(subjects, expected);
-        for subject in subjects {
-            rewrite(page, subject, "").unwrap();
-        }
-    }
-
-    #[test]
-    fn each_target_is_listed_below_the_facts_of_its_run() {
-        let expected = "\
-`tripod-bench map --check`, 2026-01-02: Fast 9000, 2 CPUs, Linux 6.1, rustc 1.95.0, commit abc1234+dirty, \
-exit code 1. 1 of 2 targets met.
-
-| target | figure | limit | |
-|---|---|---|---|
-| wall per command, map / xargs | 1.101 | at most 1.500 | met |
-| jobs/s, tripod / Redis | 1.967 | at least 4.000 | MISSED |
-";
-        assert_eq!(results(&facts(), "map", 1, &targets(OUTPUT)), expected);
-    }
-
-    #[test]
-    fn of_many_targets_only_the_missed_ones_are_listed() {
-        let met = "  allocations  0.000  at most 0.001  met\n".repeat(TARGETS_MAX);
-        let output = format!("{OUTPUT}{met}");
-        let text = results(&facts(), "memory", 1, &targets(&output));
-        assert!(text.contains(" 13 of 14 targets met.\n"), "{text}");
-        let rows: Vec<&str> = text.lines().skip(4).collect();
-        assert_eq!(rows, ["| jobs/s, tripod / Redis | 1.967 | at least 4.000 | MISSED |"]);
-        assert!(!results(&facts(), "memory", 0, &targets(&met.repeat(2))).contains('|'));
-    }
-
-    #[test]
-    fn a_run_that_failed_has_no_targets() {
-        assert!(targets("machine   Fast 9000\ntripod-bench: parallel is missing\n").is_empty());
-    }
-
-    #[test]
-    fn output_is_shown_and_kept_with_the_exit_code() {
-        let mut command = Command::new("sh");
-        command.args(["-c", "echo won; printf lost; exit 3"]);
-        let mut out = Vec::new();
-        let (status, output) = run_and_keep(command, &mut out).unwrap();
-        assert_eq!((exit_code(status), output.as_str()), (3, "won\nlost"));
-        assert_eq!(out, output.as_bytes());
-    }
-
-    #[test]
-    fn a_run_ended_by_a_signal_has_the_code_a_shell_gives() {
-        let mut command = Command::new("sh");
-        command.args(["-c", "kill -9 $$"]);
-        let (status, _) = run_and_keep(command, io::sink()).unwrap();
-        assert_eq!(exit_code(status), 137);
-    }
-
-    #[test]
-    fn a_kernel_is_named_by_two_numbers() {
-        assert_eq!(linux("6.18.44-generic\n"), "Linux 6.18");
-        assert_eq!(linux("7.0"), "Linux 7.0");
-    }
-
-    #[test]
-    fn days_become_dates_across_leap_years_and_centuries() {
-        for (days, expected) in [
-            (0, "1970-01-01"),
-            (58, "1970-02-28"),
-            (59, "1970-03-01"),
-            (364, "1970-12-31"),
-            (365, "1971-01-01"),
-            (11_016, "2000-02-29"),
-            (11_017, "2000-03-01"),
-            (20_817, "2026-12-30"),
-            (21_243, "2028-02-29"),
-            (47_540, "2100-02-28"),
-            (47_541, "2100-03-01"),
-        ] {
-            assert_eq!(date(days), expected);
-        }
-    }
-
-    #[test]
-    fn the_cpu_model_is_read_where_there_is_one() {
-        assert_eq!(cpu_model("processor\t: 0\nmodel name\t: Fast 9000\n"), Some("Fast 9000"));
-        assert_eq!(cpu_model("processor\t: 0\nBogoMIPS\t: 50\n"), None);
     }
 }
