@@ -31,7 +31,6 @@ mod map;
 mod memory;
 mod metrics;
 mod process;
-mod random;
 mod report;
 mod row;
 mod scheduler;

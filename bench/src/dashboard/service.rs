@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use fastrand::Rng;
 use serde_json::json;
 use tokio::runtime::Runtime;
 use tripod::MetricsCollector;
@@ -14,7 +15,6 @@ use tripod::metrics::http::live_router;
 use super::{Browser, browser, frame_bytes, number, open_pages, percent, visit};
 use crate::cpu;
 use crate::error::BenchError;
-use crate::random::Random;
 use crate::target::Target;
 
 const SERIES: usize = 10_000;
@@ -38,13 +38,11 @@ fn start(interval: Duration) -> io::Result<(Runtime, SocketAddr)> {
     let address = listener.local_addr()?;
     runtime.spawn(async { axum::serve(listener, router).await });
     runtime.spawn(async move {
-        let mut random = Random::new(1);
+        let mut random = Rng::with_seed(1);
         let mut ticks = tokio::time::interval(interval);
         loop {
             ticks.tick().await;
-            counters
-                .chunks(10)
-                .for_each(|ten| ten[random.below(10) as usize].add(1 + random.below(100) as u64));
+            counters.chunks(10).for_each(|ten| ten[random.usize(..10)].add(1 + random.u64(..100)));
         }
     });
     Ok((runtime, address))

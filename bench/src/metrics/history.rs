@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use fastrand::Rng;
 use tripod_history::codec::{decode_column, encode_column};
 use tripod_history::{ColumnKind, Labels, SeriesPoints, Source, Store, StoreConfig, Tier};
 use tsz::decode::Error;
@@ -14,7 +15,6 @@ use tsz::{DataPoint, Decode, Encode, StdDecoder, StdEncoder};
 
 use crate::contender::Side;
 use crate::error::BenchError;
-use crate::random::Random;
 use crate::report;
 use crate::target::Target;
 
@@ -61,7 +61,7 @@ const CODECS: [Codec; 4] = [
 /// # Errors
 /// If a format does not restore the samples.
 pub(crate) fn measure() -> Result<(String, Vec<Target>), BenchError> {
-    let mut random = Random::new(20_261_124);
+    let mut random = Rng::with_seed(20_261_124);
     let times = times(&mut random);
     let mut rows = Vec::new();
     for (name, shape) in SHAPES {
@@ -215,25 +215,25 @@ fn gorilla(times: &[i64], values: &[f64]) -> Result<usize, String> {
 }
 
 /// Returns the next value, given the previous one.
-type Shape = fn(&mut Random, f64) -> f64;
+type Shape = fn(&mut Rng, f64) -> f64;
 
 /// The first is the busy counter of the target.
 const SHAPES: [(&str, Shape); 7] = [
-    ("busy counter", |random, before| before + 900.0 + random.below(200)),
-    ("sparse counter", |random, before| before + f64::from(u8::from(random.below(60) == 0.0))),
+    ("busy counter", |random, before| before + 900.0 + random.u64(..200) as f64),
+    ("sparse counter", |random, before| before + f64::from(u8::from(random.u64(..60) == 0))),
     ("constant gauge", |_, _| 5.0),
-    ("gauge of bytes", |random, before| match random.below(3) as u64 {
-        0 => before + (random.below(64) - 32.0) * 4_096.0,
+    ("gauge of bytes", |random, before| match random.u64(..3) {
+        0 => before + (random.u64(..64) as f64 - 32.0) * 4_096.0,
         _ => before,
     }),
-    ("gauge of random floats", |random, _| random.unit()),
-    ("gauge of 2 decimals", |random, _| random.below(10_000) / 100.0),
+    ("gauge of random floats", |random, _| random.f64()),
+    ("gauge of 2 decimals", |random, _| random.u64(..10_000) as f64 / 100.0),
     ("sum of a histogram", |random, before| {
-        (0..10).fold(before, |sum, _| sum + random.unit() / 10.0)
+        (0..10).fold(before, |sum, _| sum + random.f64() / 10.0)
     }),
 ];
 
-fn series(random: &mut Random, shape: Shape) -> Vec<f64> {
+fn series(random: &mut Rng, shape: Shape) -> Vec<f64> {
     let mut value = 0.0;
     let step = |_| {
         value = shape(random, value);
@@ -242,9 +242,9 @@ fn series(random: &mut Random, shape: Shape) -> Vec<f64> {
     (0..TICKS).map(step).collect()
 }
 
-fn times(random: &mut Random) -> Vec<i64> {
+fn times(random: &mut Rng) -> Vec<i64> {
     let start_ms = 1_790_000_000_000;
-    let late = |tick| start_ms + tick * 1_000 + random.below(LATE_MS_MAX + 1) as i64;
+    let late = |tick| start_ms + tick * 1_000 + random.u64(..=LATE_MS_MAX) as i64;
     (0..TICKS as i64).map(late).collect()
 }
 
@@ -256,7 +256,7 @@ mod tests {
 
     #[test]
     fn gorilla_gives_back_what_it_was_given_in_fewer_bytes() {
-        let mut random = Random::new(7);
+        let mut random = Rng::with_seed(7);
         let times = times(&mut random);
         let values = series(&mut random, SHAPES[0].1);
         let bytes = gorilla(&times, &values).expect("it comes back");
@@ -278,7 +278,7 @@ mod tests {
 
     #[test]
     fn shared_times_are_kept_once() {
-        let mut random = Random::new(7);
+        let mut random = Rng::with_seed(7);
         let times = times(&mut random);
         let one = Samples { times: times.clone(), series: vec![vec![5.0; TICKS]] };
         let many = Samples { times, series: vec![vec![5.0; TICKS]; SERIES] };

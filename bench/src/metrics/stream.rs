@@ -3,12 +3,12 @@
 
 use std::fmt::Write as _;
 
+use fastrand::Rng;
 use tripod_metrics::stream::{Decoder, Feed, Frame};
 use tripod_metrics::{Counter, Gauge, MetricsCollector};
 
 use super::workload::{PAGE_LABELS, PAGE_NAME_TOTAL, page_labels};
 use crate::error::BenchError;
-use crate::random::Random;
 use crate::report::{self, thousands};
 use crate::series::Series;
 use crate::target::Target;
@@ -74,7 +74,7 @@ struct Process {
     metrics: MetricsCollector,
     counters: Vec<Counter>,
     gauges: Vec<Gauge>,
-    random: Random,
+    random: Rng,
 }
 
 impl Process {
@@ -85,7 +85,7 @@ impl Process {
         let counters = counters.max_series(COUNTERS).register().expect(GOOD);
         let gauges = metrics.gauge("load_ratio", "Load.").labels(PAGE_LABELS);
         let gauges = gauges.max_series(GAUGES).register().expect(GOOD);
-        let random = Random::new(20_261_124);
+        let random = Rng::with_seed(20_261_124);
         Self {
             metrics,
             counters: (0..COUNTERS)
@@ -105,7 +105,7 @@ impl Process {
         let mut json = String::from("[");
         let every = (COUNTERS + GAUGES) / CHANGED;
         for changed in 0..CHANGED {
-            let number = changed * every + self.random.below(every as u64) as usize;
+            let number = changed * every + self.random.usize(..every);
             let (name, index, value) = self.change_one(number);
             let [path, pod] = page_labels(index);
             let comma = if changed > 0 { "," } else { "" };
@@ -122,12 +122,12 @@ impl Process {
 
     fn change_one(&mut self, number: usize) -> (&'static str, usize, String) {
         if let Some(counter) = self.counters.get(number) {
-            counter.add(1 + self.random.below(500) as u64);
+            counter.add(1 + self.random.u64(..500));
             return (PAGE_NAME_TOTAL, number, counter.get().to_string());
         }
         let gauge = &self.gauges[number - COUNTERS];
         // Never the current value, which would not be a change.
-        gauge.set(gauge.get().trunc() + 1.0 + self.random.below(100) / 100.0);
+        gauge.set(gauge.get().trunc() + 1.0 + self.random.u64(..100) as f64 / 100.0);
         ("load_ratio", number - COUNTERS, gauge.get().to_string())
     }
 }

@@ -3,7 +3,7 @@
 
 use std::array;
 
-use crate::random::Random;
+use fastrand::Rng;
 
 /// The values of the first label; with [`STATUSES`] they make 18 series.
 pub(crate) const METHODS: [&str; 3] = ["GET", "POST", "DELETE"];
@@ -41,12 +41,12 @@ impl Around<f64> {
     /// Observations in seconds: every bucket is hit equally often, in an order that branch
     /// predictors cannot learn.
     pub(crate) fn observations() -> Self {
-        let mut random = Random::new(7);
+        let mut random = Rng::with_seed(7);
         let observation = |_| {
-            let bucket = random.below(BOUNDS.len() as u64 + 1) as usize;
+            let bucket = random.usize(..=BOUNDS.len());
             let low = if bucket == 0 { 0.0 } else { BOUNDS[bucket - 1] };
             let high = BOUNDS.get(bucket).copied().unwrap_or(10.0);
-            low + (high - low) * random.unit().clamp(0.01, 0.99)
+            low + (high - low) * random.f64().clamp(0.01, 0.99)
         };
         Self(Box::new(array::from_fn(observation)))
     }

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use async_runtime::{Priority, Spawner};
 use clap::ValueEnum;
+use fastrand::Rng;
 use tokio::runtime::Handle;
 
 use super::alone::{self, Task};
@@ -21,7 +22,6 @@ use super::way::LIMIT;
 use super::{Amounts, done};
 use crate::allocator::Malloc;
 use crate::error::BenchError;
-use crate::random::Random;
 use crate::report;
 use crate::series::{Series, until_decided};
 use crate::target::Target;
@@ -180,11 +180,11 @@ impl Levels for Spawner {
 fn probe(levels: &impl Levels, probes: u32) -> Result<Vec<f64>, BenchError> {
     (0..LIMIT).for_each(|_| levels.low(low(levels.clone())));
     thread::sleep(SETTLE);
-    let mut random = Random::new(1);
+    let mut random = Rng::with_seed(1);
     let mut waited = Vec::new();
     let before = done::total();
     for _ in 0..probes {
-        thread::sleep(PAUSE + PAUSE.mul_f64(random.unit()));
+        thread::sleep(PAUSE + PAUSE.mul_f64(random.f64()));
         let (sender, receiver) = mpsc::channel();
         let begin = Instant::now();
         levels.emergency(async move { _ = sender.send(begin.elapsed()) });

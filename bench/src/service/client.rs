@@ -4,12 +4,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use fastrand::Rng;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 use super::{BYTES_MAX, BYTES_MIN, CONNECTIONS};
-use crate::random::Random;
 
 /// What the clients have seen.
 #[derive(Debug, Default)]
@@ -38,13 +38,13 @@ pub(super) async fn send(service: SocketAddr, requests: u64) -> io::Result<Seen>
 }
 
 async fn client(service: SocketAddr, number: u64, requests: u64) -> io::Result<Seen> {
-    let mut random = Random::new(number + 1);
+    let mut random = Rng::with_seed(number + 1);
     let mut stream = TcpStream::connect(service).await?;
     stream.set_nodelay(true)?;
     let mut seen = Seen::default();
     let mut text = Vec::new();
     for _ in 0..requests {
-        let bytes = BYTES_MIN + random.below(BYTES_MAX - BYTES_MIN) as u64;
+        let bytes = random.u64(BYTES_MIN..BYTES_MAX);
         let request = format!("GET /{bytes} HTTP/1.1\r\nhost: localhost\r\n\r\n");
         let begin = Instant::now();
         stream.write_all(request.as_bytes()).await?;

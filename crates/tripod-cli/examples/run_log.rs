@@ -41,7 +41,7 @@ struct Simulation<W> {
     sampled_ms: u64,
     started: u64,
     running: BinaryHeap<Running>,
-    random: u64,
+    random: fastrand::Rng,
 }
 
 impl<W: Write> Simulation<W> {
@@ -54,7 +54,7 @@ impl<W: Write> Simulation<W> {
             sampled_ms: 0,
             started: 0,
             running: BinaryHeap::new(),
-            random: 4711,
+            random: fastrand::Rng::with_seed(4711),
         }
     }
 
@@ -89,8 +89,8 @@ impl<W: Write> Simulation<W> {
         self.started = self.started.max(number);
         // Large files are rare, and files of the night are larger.
         let night = 1 + 3 * u64::from(number * 5 / self.commands == 3);
-        let wall_ms = (150 << self.below(6)) * night + self.below(900);
-        let predicted_ms = wall_ms * (40 + self.below(60) + self.below(60)) / 100;
+        let wall_ms = (150 << self.random.u64(..6)) * night + self.random.u64(..900);
+        let predicted_ms = wall_ms * (40 + self.random.u64(..60) + self.random.u64(..60)) / 100;
         self.event(json!({
             "type": "started", "number": number, "attempt": attempt, "why": null,
             "memory_reserved_bytes": RESERVED_BYTES, "predicted_ms": predicted_ms,
@@ -106,7 +106,7 @@ impl<W: Write> Simulation<W> {
             return Ok(());
         };
         self.sample_until(end_ms)?;
-        let (outcome, reason, is_final) = match self.below(400) {
+        let (outcome, reason, is_final) = match self.random.u64(..400) {
             0..3 => ("failed", Some("exit code 1"), true),
             3 => ("timed_out", Some("timed out after 5m 00s"), true),
             4..9 if attempt == 1 => ("failed", Some("exit code 1"), false),
@@ -147,16 +147,6 @@ impl<W: Write> Simulation<W> {
     fn event(&mut self, mut event: Value) -> Result<(), Box<dyn Error>> {
         event["at_ms"] = self.now_ms.into();
         Ok(writeln!(self.log, "{event}")?)
-    }
-
-    /// Returns the next pseudorandom number below `limit` (the generator of Knuth's MMIX); every
-    /// run has the same numbers.
-    fn below(&mut self, limit: u64) -> u64 {
-        self.random = self
-            .random
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
-        (self.random >> 33) % limit
     }
 }
 

@@ -74,10 +74,6 @@ pub mod sealed;
 mod sync;
 mod sys;
 
-#[cfg(test)]
-#[path = "../tests/it/random.rs"]
-mod random;
-
 // These modules sort the public items by topic, and contain only documentation and re-exports.
 pub mod allocations;
 pub mod budgets;

@@ -51,8 +51,7 @@ const LAYERS: [(&str, &[Layer]); 3] = [
         &[
             ("sync", &[]),
             ("sys", &[]),
-            // The tests of `accounting` use random numbers.
-            ("accounting", &["sys", "random"]),
+            ("accounting", &["sys"]),
             ("cache", &["accounting", "sync", "sys"]),
             ("pressure", &["sync"]),
             (

@@ -9,8 +9,9 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
+use fastrand::Rng;
+
 use super::format::{Event, What};
-use crate::random::Random;
 
 const SECOND_US: u64 = 1_000_000;
 const LENGTH_US: u64 = 600 * SECOND_US;
@@ -38,7 +39,7 @@ const LIFETIMES: [(f64, f64); 3] = [(0.50, 0.5e6), (0.40, 10e6), (0.10, 120e6)];
 /// If `seed` is 0.
 pub(crate) fn generate(seed: u64) -> Vec<Event> {
     let mut service = Service {
-        random: Random::new(seed),
+        random: Rng::with_seed(seed),
         events: Vec::new(),
         sizes: Vec::new(),
         ends: BinaryHeap::new(),
@@ -51,7 +52,7 @@ pub(crate) fn generate(seed: u64) -> Vec<Event> {
 }
 
 struct Service {
-    random: Random,
+    random: Rng,
     events: Vec<Event>,
     sizes: Vec<u32>,
     /// The end of each object's lifetime, and its number.
@@ -82,7 +83,7 @@ impl Service {
         let id = u32::try_from(self.sizes.len()).expect("ten minutes have fewer");
         let lifetime_us = self.lifetime_us();
         let end_us = match burst_end_us {
-            Some(end_us) if self.random.below(3) != 0.0 => end_us.min(now_us + lifetime_us),
+            Some(end_us) if self.random.u64(..3) != 0 => end_us.min(now_us + lifetime_us),
             _ => now_us + lifetime_us,
         };
         self.sizes.push(bytes);
@@ -92,7 +93,7 @@ impl Service {
     }
 
     fn size(&mut self) -> u32 {
-        let place = self.random.unit();
+        let place = self.random.f64();
         let [small, medium, large] = SIZES;
         let (_, median, deviation) = match place {
             place if place < small.0 => small,
@@ -104,19 +105,19 @@ impl Service {
     }
 
     fn lifetime_us(&mut self) -> u64 {
-        let place = self.random.unit();
+        let place = self.random.f64();
         let [short, medium, long] = LIFETIMES;
         let (_, mean_us) = match place {
             place if place < short.0 => short,
             place if place < short.0 + medium.0 => medium,
             _ => long,
         };
-        (-(1.0 - self.random.unit()).ln() * mean_us) as u64 + 1
+        (-(1.0 - self.random.f64()).ln() * mean_us) as u64 + 1
     }
 
     /// Approximately standard normal: a sum of uniform values.
     fn normal(&mut self) -> f64 {
-        (0..12).map(|_| self.random.unit()).sum::<f64>() - 6.0
+        (0..12).map(|_| self.random.f64()).sum::<f64>() - 6.0
     }
 }
 

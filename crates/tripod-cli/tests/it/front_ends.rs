@@ -3,9 +3,9 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Output, Stdio};
 
+use fastrand::Rng;
 use tripod_testing::is_installed;
 
-use crate::dice::Dice;
 use crate::harness::{
     Bench, Ears, assert_session, hog, run_on, send, stderr, stdout, wait, within_deadline,
 };
@@ -18,7 +18,7 @@ mod oracle;
 /// The seeds of `TRIPOD_ORACLE_SEEDS=FIRST..END`; with `TRIPOD_ORACLE_LINES`, so many from a random one.
 fn seeds() -> std::ops::Range<u64> {
     if let Ok(count) = std::env::var("TRIPOD_ORACLE_LINES") {
-        let first = Dice::new().below(1 << 40);
+        let first = Rng::new().u64(..1 << 40);
         return first..first + count.parse::<u64>().unwrap() / 2;
     }
     let range = std::env::var("TRIPOD_ORACLE_SEEDS").unwrap_or_else(|_| "0..30".to_owned());

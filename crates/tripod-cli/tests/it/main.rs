@@ -10,8 +10,6 @@ mod client;
 mod cluster;
 mod commands;
 mod dashboard;
-#[path = "../../../tripod-queue/tests/it/dice.rs"]
-mod dice;
 mod doctor;
 mod failed_calls;
 mod fleet;

@@ -6,6 +6,8 @@ use std::io::{BufRead, BufReader, Read};
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
+use fastrand::Rng;
+
 use crate::harness::{
     Bench, Ears, records, runner_of, send, stderr, stdout, wait, within_deadline,
 };
@@ -255,17 +257,6 @@ fn a_resume_waits_for_the_run_that_has_the_log() {
     assert_eq!(rest, "tripod: resuming run 1: 1 done, 0 failed, 0 left\n");
 }
 
-/// Numbers that look random and are the same for the same seed (Knuth's MMIX).
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, limit: u64) -> u64 {
-        self.0 =
-            self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % limit
-    }
-}
-
 const COMMANDS: usize = 40;
 /// Some output is in memory and some in files, some commands have none, and one fails.
 const MIXED: &str = "echo run >> ran.{}; sleep 0.02
@@ -294,15 +285,15 @@ fn check_kills(kills: usize, seed: u64) {
 
     let bench = Bench::new();
     fs::write(bench.path().join("input"), &input).unwrap();
-    let mut random = Random(seed);
+    let mut random = Rng::with_seed(seed);
     let mut ended = BTreeMap::new();
     for _ in 0..kills {
         let null = Stdio::null;
         let run = bench.map(&options).stdout(null()).stderr(null()).spawn().unwrap();
-        std::thread::sleep(Duration::from_micros(random.below(150_000)));
+        std::thread::sleep(Duration::from_micros(random.u64(..150_000)));
         let supervisor = run.id();
         let runner = runner_of(run.id());
-        let victims = match (random.below(3), runner) {
+        let victims = match (random.u64(..3), runner) {
             (0, Some(runner)) => vec![runner],
             (1, Some(runner)) => vec![runner, supervisor],
             _ => vec![supervisor],

@@ -8,10 +8,10 @@ use std::net::TcpStream;
 use std::sync::mpsc::{self, Sender};
 use std::time::Instant;
 
+use fastrand::Rng;
 use serde_json::{Value, json};
 
 use crate::book::{Book, Event, Seen};
-use crate::dice::Dice;
 use crate::harness::{Bench, Ears};
 use crate::serve::{JSON, Server};
 use crate::serve_faults::add_shim;
@@ -92,16 +92,16 @@ fn claim(task: u64, token: u64) -> Value {
 }
 
 /// Adds tasks until the server has ended.
-pub(crate) fn produce(mut client: Client, tell: &Sender<Event>, mut dice: Dice) -> io::Result<()> {
+pub(crate) fn produce(mut client: Client, tell: &Sender<Event>, mut dice: Rng) -> io::Result<()> {
     loop {
-        let attempts = if dice.below(8) == 0 { 3 } else { 1_000_000 };
+        let attempts = if dice.u64(..8) == 0 { 3 } else { 1_000_000 };
         let mut task = json!({ "attempts": attempts, "backoff": { "initial_ms": 0, "max_ms": 2 } });
-        task["payload"] = "x".repeat(dice.below(300) as usize).into();
-        task["durability"] = ["fsync", "written"][dice.below(2) as usize].into();
-        match dice.below(8) {
-            0 => task["delay_ms"] = dice.below(5).into(),
-            1 => task["key"] = dice.below(3).to_string().into(),
-            2 => task["unique"] = json!({ "key": dice.below(50).to_string() }),
+        task["payload"] = "x".repeat(dice.usize(..300)).into();
+        task["durability"] = ["fsync", "written"][dice.usize(..2)].into();
+        match dice.u64(..8) {
+            0 => task["delay_ms"] = dice.u64(..5).into(),
+            1 => task["key"] = dice.u64(..3).to_string().into(),
+            2 => task["unique"] = json!({ "key": dice.u64(..50).to_string() }),
             // With few attempts, the first task could die, which would cancel the second without a
             // request.
             3 => {
@@ -120,7 +120,7 @@ pub(crate) fn produce(mut client: Client, tell: &Sender<Event>, mut dice: Dice) 
         let ids: Vec<_> = ids.map(|added| added["id"].as_u64().unwrap()).collect();
         ids.iter().for_each(|task| tell.send(Event::Added { task: *task }).unwrap());
         if let [task] = ids[..]
-            && dice.below(20) == 0
+            && dice.u64(..20) == 0
         {
             tell.send(Event::Cancelling { task }).unwrap();
             client.post("/v1/tasks/cancel", &json!({ "tasks": [task] }))?;
@@ -131,25 +131,25 @@ pub(crate) fn produce(mut client: Client, tell: &Sender<Event>, mut dice: Dice) 
 /// A worker that continues with the next server, and remembers tasks that it has not ended.
 pub(crate) struct Worker {
     name: String,
-    dice: Dice,
+    dice: Rng,
     forgotten: Vec<(u64, u64)>,
 }
 
 impl Worker {
-    pub(crate) fn new(number: usize, dice: &mut Dice) -> Self {
-        Self { name: format!("w{number}"), dice: Dice(dice.below(u64::MAX)), forgotten: Vec::new() }
+    pub(crate) fn new(number: usize, dice: &mut Rng) -> Self {
+        Self { name: format!("w{number}"), dice: dice.fork(), forgotten: Vec::new() }
     }
 
     /// Works until the server has ended.
     pub(crate) fn work(&mut self, mut client: Client, tell: &Sender<Event>) -> io::Result<()> {
         loop {
-            let is_short = self.dice.below(8) == 0;
+            let is_short = self.dice.u64(..8) == 0;
             let duration_ms = if is_short { 5 } else { LEASE_MS };
             let request = json!({
-                "worker": self.name, "tasks_max": 1 + self.dice.below(3),
+                "worker": self.name, "tasks_max": 1 + self.dice.u64(..3),
                 "duration_ms": duration_ms, "wait_ms": 1_000,
             });
-            if self.dice.below(50) == 0 {
+            if self.dice.u64(..50) == 0 {
                 client.give_up("/v1/leases", &request)?;
             }
             let leases = client.post("/v1/leases", &request)?.unwrap();
@@ -161,7 +161,7 @@ impl Worker {
                 tell.send(Event::Leased { task, token }).unwrap();
             }
             for (task, token) in leases {
-                match self.dice.below(10) {
+                match self.dice.u64(..10) {
                     0 => self.forgotten.push((task, token)),
                     1 => drop(client.post("/v1/leases/fail", &claim(task, token))?),
                     2 => {
@@ -177,7 +177,7 @@ impl Worker {
                     _ => complete(&mut client, tell, &mut self.dice, task, token)?,
                 }
             }
-            if let Some((task, token)) = self.forgotten.pop_if(|_| self.dice.below(4) == 0) {
+            if let Some((task, token)) = self.forgotten.pop_if(|_| self.dice.u64(..4) == 0) {
                 complete(&mut client, tell, &mut self.dice, task, token)?;
             }
         }
@@ -193,13 +193,13 @@ fn completion(task: u64, token: u64) -> Value {
 fn complete(
     client: &mut Client,
     tell: &Sender<Event>,
-    dice: &mut Dice,
+    dice: &mut Rng,
     task: u64,
     token: u64,
 ) -> io::Result<()> {
     tell.send(Event::Completing { task, token }).unwrap();
     let claims = completion(task, token);
-    if dice.below(20) == 0 {
+    if dice.u64(..20) == 0 {
         return client.give_up("/v1/leases/complete", &claims);
     }
     if client.post("/v1/leases/complete", &claims)?.is_some() {
@@ -209,21 +209,21 @@ fn complete(
 }
 
 /// Sets the clock of the servers randomly: correct, or wrong by an hour.
-fn set_clock(bench: &Bench, dice: &mut Dice) {
+fn set_clock(bench: &Bench, dice: &mut Rng) {
     for wrong in ["ahead", "behind"] {
         let _was_right = fs::remove_file(bench.path().join(wrong));
     }
-    if let Some(wrong) = ["ahead", "behind"].get(dice.below(4) as usize) {
+    if let Some(wrong) = ["ahead", "behind"].get(dice.usize(..4)) {
         fs::write(bench.path().join(wrong), "").unwrap();
     }
 }
 
 /// Lets clients use a server until there are enough events, then kills or stops it. Changes its
 /// clock in between. Returns the events.
-fn use_up(server: Server, bench: &Bench, dice: &mut Dice, workers: &mut [Worker]) -> Vec<Event> {
+fn use_up(server: Server, bench: &Bench, dice: &mut Rng, workers: &mut [Worker]) -> Vec<Event> {
     let (tell, told) = mpsc::channel();
-    let left = dice.below(1_000) as usize;
-    let is_warned = dice.below(8) == 0;
+    let left = dice.u64(..1_000) as usize;
+    let is_warned = dice.u64(..8) == 0;
     let address = server.address.clone();
     std::thread::scope(|scope| {
         // Clients that cannot connect because the server has ended report no events.
@@ -234,7 +234,7 @@ fn use_up(server: Server, bench: &Bench, dice: &mut Dice, workers: &mut [Worker]
         }
         for _ in 0..PRODUCERS {
             let tell = tell.clone();
-            let dice = Dice(dice.below(u64::MAX));
+            let dice = dice.fork();
             scope.spawn(move || connect().and_then(|client| produce(client, &tell, dice)));
         }
         drop(tell);
@@ -292,7 +292,7 @@ pub(crate) fn finish(server: &Server, book: &mut Book) -> Result<(), String> {
 }
 
 /// Kills servers with a new directory `rounds` times; returns the number of acknowledged tasks.
-fn survive(dice: &mut Dice, rounds: u64) -> Result<usize, String> {
+fn survive(dice: &mut Rng, rounds: u64) -> Result<usize, String> {
     let bench = Bench::new();
     let mut book = Book::default();
     let mut workers: Vec<_> = (0..WORKERS).map(|number| Worker::new(number, dice)).collect();
@@ -326,10 +326,10 @@ fn what_a_killed_server_has_answered_holds() {
     let rounds = std::env::var("TRIPOD_SERVE_KILLS");
     let mut rounds: u64 = rounds.map_or(3, |rounds| rounds.parse().unwrap());
     let begin = Instant::now();
-    let mut dice = Dice::new();
+    let mut dice = Rng::new();
     let mut tasks = 0;
     while rounds > 0 {
-        let seed = dice.0;
+        let seed = dice.get_seed();
         eprintln!("seed {seed}, {rounds} to go, {tasks} tasks after {:?}", begin.elapsed());
         tasks += survive(&mut dice, rounds.min(ROUNDS_MAX))
             .unwrap_or_else(|fault| panic!("seed {seed}: {fault}"));

@@ -4,9 +4,9 @@
 use std::fs;
 use std::process::{Command, Stdio};
 
+use fastrand::Rng;
 use tripod_testing::skip;
 
-use crate::dice::Dice;
 use crate::harness::{Bench, run_on, stderr, stdout};
 use crate::serve::Server;
 
@@ -53,7 +53,7 @@ fn every_response_matches_the_openapi_document() {
     fs::write(bench.path().join("schemathesis.toml"), SETTINGS).unwrap();
     fs::write(bench.path().join("patience.py"), PATIENCE).unwrap();
     let seconds = std::env::var("TRIPOD_SCHEMA_SECONDS").unwrap_or_else(|_| "20".to_owned());
-    let seed = Dice::new().below(1 << 32).to_string();
+    let seed = Rng::new().u64(..1 << 32).to_string();
     eprintln!("seed {seed}");
 
     let mut judge = Command::new("python3");

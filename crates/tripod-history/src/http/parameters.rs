@@ -1,7 +1,5 @@
 //! The parameters of a request: from the URL and, for a POST, from the form in its body.
 
-use std::borrow::Cow;
-
 use axum::body::to_bytes;
 use axum::extract::Request;
 use axum::http::{Method, header};
@@ -36,17 +34,14 @@ impl Parameters {
             .is_some_and(|kind| kind.starts_with("application/x-www-form-urlencoded"));
         if head.method == Method::POST && is_form {
             let body = to_bytes(body, BODY_BYTES_MAX).await.map_err(|_| ParameterError::Body)?;
-            parameters.add(&String::from_utf8_lossy(&body));
+            parameters.add(&body);
         }
-        parameters.add(head.uri.query().unwrap_or_default());
+        parameters.add(head.uri.query().unwrap_or_default().as_bytes());
         Ok(parameters)
     }
 
-    fn add(&mut self, form: &str) {
-        for pair in form.split('&').filter(|pair| !pair.is_empty()) {
-            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            self.0.push((decoded(name), decoded(value)));
-        }
+    fn add(&mut self, form: &[u8]) {
+        self.0.extend(form_urlencoded::parse(form).into_owned());
     }
 
     /// The first value of a parameter; empty if it is missing.
@@ -57,31 +52,6 @@ impl Parameters {
     /// All values of a parameter.
     pub(super) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
         self.0.iter().filter(move |(own, _)| own == name).map(|(_, value)| &**value)
-    }
-}
-
-/// Decodes percent-encoding; invalid escapes stay as they are.
-fn decoded(text: &str) -> String {
-    let bytes = text.as_bytes();
-    let mut out = Vec::with_capacity(text.len());
-    let mut at = 0;
-    while let Some(&byte) = bytes.get(at) {
-        let escaped = (byte == b'%').then(|| bytes.get(at + 1..at + 3)).flatten();
-        let hex = |digit: u8| char::from(digit).to_digit(16).map(|digit| digit as u8);
-        match escaped.and_then(|pair| Some(hex(pair[0])? << 4 | hex(pair[1])?)) {
-            Some(value) => {
-                out.push(value);
-                at += 3;
-            }
-            None => {
-                out.push(if byte == b'+' { b' ' } else { byte });
-                at += 1;
-            }
-        }
-    }
-    match String::from_utf8_lossy(&out) {
-        Cow::Borrowed(text) => text.to_owned(),
-        Cow::Owned(text) => text,
     }
 }
 
@@ -186,7 +156,7 @@ mod tests {
     #[test]
     fn forms_are_decoded() {
         let mut parameters = Parameters::default();
-        parameters.add("query=a%2Bb+%7B%7D&match[]=x&match%5B%5D=%C3%A9&bad=%zz%4&empty");
+        parameters.add(b"query=a%2Bb+%7B%7D&match[]=x&match%5B%5D=%C3%A9&bad=%zz%4&empty");
         assert_eq!(parameters.get("query"), "a+b {}");
         assert_eq!(parameters.all("match[]").collect::<Vec<_>>(), ["x", "é"]);
         assert_eq!(parameters.get("bad"), "%zz%4");

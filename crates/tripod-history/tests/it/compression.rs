@@ -2,48 +2,28 @@
 //! tested.
 #![allow(clippy::print_stdout, reason = "figures are for whoever runs this")]
 
+use fastrand::Rng;
 use tripod_history::codec::{decode_column, encode_column};
 
 mod gorilla;
 
-/// Deterministic random numbers (xorshift64).
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0
-    }
-
-    fn below(&mut self, limit: u64) -> f64 {
-        (self.next() % limit) as f64
-    }
-
-    /// From 0 to 1.
-    fn unit(&mut self) -> f64 {
-        (self.next() >> 11) as f64 / (1_u64 << 53) as f64
-    }
-}
-
 /// Returns the next value, given the previous one.
-type Shape = fn(&mut Random, f64) -> f64;
+type Shape = fn(&mut Rng, f64) -> f64;
 
 const SHAPES: [(&str, Shape); 7] = [
-    ("busy counter", |random, before| before + 900.0 + random.below(200)),
-    ("sparse counter", |random, before| before + f64::from(u8::from(random.below(60) == 0.0))),
+    ("busy counter", |random, before| before + 900.0 + random.u64(..200) as f64),
+    ("sparse counter", |random, before| before + f64::from(u8::from(random.u64(..60) == 0))),
     ("constant gauge", |_, _| 5.0),
-    ("bytes gauge", |random, before| match random.next() % 3 {
-        0 => before + (random.below(64) - 32.0) * 4096.0,
+    ("bytes gauge", |random, before| match random.u64(..3) {
+        0 => before + (random.u64(..64) as f64 - 32.0) * 4096.0,
         _ => before,
     }),
-    ("random float gauge", |random, _| random.unit()),
-    ("2-decimal gauge", |random, _| random.below(10_000) / 100.0),
-    ("histogram sum", |random, before| (0..10).fold(before, |sum, _| sum + random.unit() / 10.0)),
+    ("random float gauge", |random, _| random.f64()),
+    ("2-decimal gauge", |random, _| random.u64(..10_000) as f64 / 100.0),
+    ("histogram sum", |random, before| (0..10).fold(before, |sum, _| sum + random.f64() / 10.0)),
 ];
 
-fn series(random: &mut Random, shape: Shape, ticks: usize) -> Vec<f64> {
+fn series(random: &mut Rng, shape: Shape, ticks: usize) -> Vec<f64> {
     let mut value = 0.0;
     let step = |_| {
         value = shape(random, value);
@@ -53,13 +33,13 @@ fn series(random: &mut Random, shape: Shape, ticks: usize) -> Vec<f64> {
 }
 
 /// The times of ticks in milliseconds, each late by up to `jitter_ms`, as with a real timer.
-fn times(random: &mut Random, ticks: usize, jitter_ms: u64) -> Vec<i64> {
-    (0..ticks as i64).map(|tick| tick * 1000 + random.below(jitter_ms + 1) as i64).collect()
+fn times(random: &mut Rng, ticks: usize, jitter_ms: u64) -> Vec<i64> {
+    (0..ticks as i64).map(|tick| tick * 1000 + random.u64(..=jitter_ms) as i64).collect()
 }
 
 /// The bytes per point of ours and of Gorilla. Our columns share the times, which are omitted here:
 /// with 10,000 series they take less than a thousandth of a byte per point.
-fn measure(random: &mut Random, shape: Shape, times: &[i64]) -> (f64, f64) {
+fn measure(random: &mut Rng, shape: Shape, times: &[i64]) -> (f64, f64) {
     let mut ours = 0;
     let mut gorillas = 0;
     for _ in 0..20 {
@@ -77,7 +57,7 @@ fn measure(random: &mut Random, shape: Shape, times: &[i64]) -> (f64, f64) {
 
 /// Checks the busy counter, and returns our total size for all shapes relative to Gorilla's.
 fn ratio(ticks: usize, jitter_ms: u64) -> f64 {
-    let mut random = Random(20_261_124);
+    let mut random = Rng::with_seed(20_261_124);
     let times = times(&mut random, ticks, jitter_ms);
     let mut ours = 0.0;
     let mut gorillas = 0.0;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use fastrand::Rng;
 use serde_json::{Value, json};
 use tripod_history::http::{Api, Exemplar, Metadata, SeriesExemplars, router};
 use tripod_history::promql::{Engine, Limits};
@@ -11,7 +12,7 @@ use tripod_history::{Labels, Matcher, SelectError, SeriesPoints, Source};
 use crate::promql::client::{Client, Reply, encoded};
 use crate::promql::memory::Memory;
 use crate::promql::prometheus::Prometheus;
-use crate::promql::random::Random;
+use crate::promql::random::seed_from_environment;
 use crate::promql::samples;
 
 /// The API on a free port, until it is dropped.
@@ -84,7 +85,7 @@ fn same_error(ours: &str, theirs: &str) -> bool {
 #[test]
 fn answers_have_the_form_of_prometheus() {
     let Some(prometheus) = Prometheus::start() else { return };
-    let series = samples::generate(&mut Random::new(Random::seed_from_environment()));
+    let series = samples::generate(&mut Rng::with_seed(seed_from_environment()));
     prometheus.write(&series);
     let server = Server::start(Api::new(Arc::new(Memory::new(series)), || NOW_MS));
     let check = |path: &str, fields: &[(&str, &str)]| {
@@ -183,7 +184,7 @@ fn a_query_that_takes_too_long_is_answered_as_timed_out() {
 
 #[test]
 fn the_limits_of_the_engine_hold() {
-    let series = samples::generate(&mut Random::new(1));
+    let series = samples::generate(&mut Rng::with_seed(1));
     let limits = Limits { samples_max: 50, ..Limits::default() };
     let api = Api::new(Arc::new(Memory::new(series)), || NOW_MS);
     let server = Server::start(api.with_engine(Engine::new(limits)));

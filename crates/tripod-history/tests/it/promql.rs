@@ -8,13 +8,14 @@ pub(crate) mod prometheus;
 pub(crate) mod random;
 pub(crate) mod samples;
 
+use fastrand::Rng;
 use tripod_history::promql::{Engine, QueryError, QueryValue};
 
 use self::compare::{Tolerance, difference};
 use self::grammar::{Grammar, Query};
 use self::memory::Memory;
 use self::prometheus::Prometheus;
-use self::random::Random;
+use self::random::seed_from_environment;
 
 /// The number of queries.
 const QUERIES: usize = 3000;
@@ -44,14 +45,14 @@ fn ask_ours(source: &Memory, query: &Query) -> Result<QueryValue, QueryError> {
 #[test]
 #[ignore = "slow"]
 fn answers_are_those_of_prometheus() {
-    let seed = Random::seed_from_environment();
+    let seed = seed_from_environment();
     eprintln!("seed: {seed} (set TRIPOD_SEED to repeat or to try another)");
     let Some(prometheus) = Prometheus::start() else { return };
-    let series = samples::generate(&mut Random::new(seed));
+    let series = samples::generate(&mut Rng::with_seed(seed));
     prometheus.write(&series);
     let source = Memory::new(series);
 
-    let mut grammar = Grammar::new(Random::new(seed ^ 0x5eed));
+    let mut grammar = Grammar::new(Rng::with_seed(seed ^ 0x5eed));
     let mut answered = 0;
     let mut filled = 0;
     let mut only_loose = 0;

@@ -127,11 +127,12 @@ impl ChecksumCopies {
 #[cfg(test)]
 #[cfg(not(loom))]
 mod tests {
-    use super::*;
-    use crate::random::Random;
+    use fastrand::Rng;
 
-    fn block(random: &mut Random) -> Block {
-        std::array::from_fn(|_| random.below(256) as u8)
+    use super::*;
+
+    fn block(random: &mut Rng) -> Block {
+        std::array::from_fn(|_| random.u8(..))
     }
 
     fn checksums(block: &Block) -> ChecksumCopies {
@@ -141,7 +142,7 @@ mod tests {
 
     #[test]
     fn every_single_flipped_bit_is_corrected() {
-        let whole = block(&mut Random(1));
+        let whole = block(&mut Rng::with_seed(1));
         let checksums = checksums(&whole);
         // A release build tests all bits. A debug build tests every 61st, which still reaches every bit position of a
         // byte and every sector.
@@ -158,7 +159,7 @@ mod tests {
 
     #[test]
     fn several_flipped_bits_are_never_corrected_as_one() {
-        let mut random = Random(2);
+        let mut random = Rng::with_seed(2);
         let whole = block(&mut random);
         let checksums = checksums(&whole);
         for count in [2, 3, 4, 8] {
@@ -167,7 +168,7 @@ mod tests {
                 while flipped.iter().zip(&whole).map(|(a, b)| (a ^ b).count_ones()).sum::<u32>()
                     < count
                 {
-                    let bit = random.below(BLOCK_BYTES as u64 * 8) as usize;
+                    let bit = random.u64(..BLOCK_BYTES as u64 * 8) as usize;
                     flipped[bit / 8] ^= 1 << (bit % 8);
                 }
                 assert!(
@@ -189,7 +190,7 @@ mod tests {
 
     #[test]
     fn two_lost_copies_or_three_damaged_ones_still_verify() {
-        let whole = block(&mut Random(4));
+        let whole = block(&mut Rng::with_seed(4));
         let mut lost = checksums(&whole);
         lost.copies[0] = Sums::default();
         lost.copies[2].block = u64::MAX;
@@ -204,7 +205,7 @@ mod tests {
 
     #[test]
     fn the_damaged_sectors_are_located() {
-        let mut damaged = block(&mut Random(5));
+        let mut damaged = block(&mut Rng::with_seed(5));
         let checksums = checksums(&damaged);
         assert_eq!(checksums.damaged_sectors(&damaged), 0);
         damaged[0] ^= 1;

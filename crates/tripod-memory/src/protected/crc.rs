@@ -122,8 +122,8 @@ mod tests {
 
     #[test]
     fn it_is_the_same_by_all_ways() {
-        let mut random = crate::random::Random(6);
-        let bytes: Vec<u8> = (0..4096).map(|_| random.below(256) as u8).collect();
+        let mut random = fastrand::Rng::with_seed(6);
+        let bytes: Vec<u8> = (0..4096).map(|_| random.u8(..)).collect();
         for len in [1, 16, 127, 128, 129, 256, 512, 1024, 4095, 4096] {
             let expected = slow(&bytes[..len]);
             assert_eq!(crc(&bytes[..len]), expected, "{len} bytes");

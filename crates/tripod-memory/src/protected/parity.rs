@@ -252,12 +252,13 @@ impl Lost {
 #[cfg(test)]
 #[cfg(not(loom))]
 mod tests {
-    use super::*;
-    use crate::random::Random;
+    use fastrand::Rng;
 
-    fn stripe(data: usize, random: &mut Random) -> Vec<Block> {
+    use super::*;
+
+    fn stripe(data: usize, random: &mut Rng) -> Vec<Block> {
         let mut blocks: Vec<Block> =
-            (0..data).map(|_| std::array::from_fn(|_| random.below(256) as u8)).collect();
+            (0..data).map(|_| std::array::from_fn(|_| random.u8(..))).collect();
         let mut p = [0; BLOCK_BYTES];
         let mut q = [0; BLOCK_BYTES];
         encode(&blocks.iter().collect::<Vec<_>>(), &mut p, &mut q);
@@ -284,7 +285,7 @@ mod tests {
 
     #[test]
     fn parity_matches_its_definition_for_every_vector_width() {
-        let blocks = stripe(16, &mut Random(7));
+        let blocks = stripe(16, &mut Rng::with_seed(7));
         let data: Vec<&Block> = blocks[..16].iter().collect();
         for width in WIDTHS {
             let mut p = [0; BLOCK_BYTES];
@@ -314,7 +315,7 @@ mod tests {
 
     #[test]
     fn any_two_lost_members_are_restored() {
-        let mut random = Random(8);
+        let mut random = Rng::with_seed(8);
         for data in [1, 2, 5, 16] {
             let whole = stripe(data, &mut random);
             for one in 0..data + 2 {
@@ -334,7 +335,7 @@ mod tests {
 
     #[test]
     fn more_losses_than_parity_are_left_unchanged() {
-        let mut blocks = stripe(4, &mut Random(9));
+        let mut blocks = stripe(4, &mut Rng::with_seed(9));
         let before = blocks.clone();
         let mut column: Vec<&mut [u8]> = blocks.iter_mut().map(|block| &mut block[..]).collect();
         assert!(!Lost { members: 0b111, data: 4, parity: 2 }.restore(&mut column));

@@ -8,18 +8,18 @@ use std::sync::mpsc::channel;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use fastrand::Rng;
 use tripod_memory::{AcquireError, BudgetError, BuildError, MemoryManager, ReserveError};
 
 use crate::manager;
 use crate::own_process::{alone, mapped_bytes, resident_at_once, touch};
-use crate::random::Random;
 
 const MIB: u64 = 1 << 20;
 
 /// Takes buffers, writes every page, keeps up to four and passes some to another thread. Calls `warm` when both threads
 /// have their stacks and caches, and hold no buffer.
 fn burden(memory: &MemoryManager, seed: u64, warm: impl Fn()) {
-    let mut random = Random(seed);
+    let mut random = Rng::with_seed(seed);
     let (to, from) = channel();
     let has_dropped = &Barrier::new(2);
     thread::scope(|scope| {
@@ -34,15 +34,15 @@ fn burden(memory: &MemoryManager, seed: u64, warm: impl Fn()) {
                 has_dropped.wait();
                 warm();
             }
-            let pages = 1 << random.below(8);
+            let pages = 1 << random.u64(..8);
             if let Ok(mut buffer) = memory.acquire(pages << 12) {
                 touch(&mut buffer);
                 held.push(buffer);
             }
-            if held.len() > random.below(5) as usize {
-                to.send(Some(held.swap_remove(random.below(held.len() as u64) as usize))).unwrap();
+            if held.len() > random.usize(..5) {
+                to.send(Some(held.swap_remove(random.usize(..held.len())))).unwrap();
             }
-            if let Ok(reservation) = memory.try_reserve(random.below(MIB)) {
+            if let Ok(reservation) = memory.try_reserve(random.u64(..MIB)) {
                 drop(reservation);
             }
         }

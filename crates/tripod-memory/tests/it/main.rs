@@ -40,7 +40,6 @@ mod unpolled;
 // Faults are injected through /proc.
 #[cfg(all(feature = "protected", target_os = "linux"))]
 mod protected;
-mod random;
 mod refusals;
 mod refused_heap;
 mod reserve;

@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 
+use fastrand::Rng;
 use tripod_memory::{AcquireError, Budget, Buffer, MemoryManager};
 
 use crate::manager;
-use crate::random::Random;
 
 const LIMIT: u64 = 4 << 20;
 
@@ -78,23 +78,23 @@ fn work<'a>(
     rounds: u64,
     seed: u64,
 ) {
-    let mut random = Random(seed);
+    let mut random = Rng::with_seed(seed);
     let mut held = Vec::new();
     for round in 0..rounds {
         // The sizes change from time to time, so that idle memory is in the wrong classes.
-        let phase = round / 64 + random.below(3);
+        let phase = round / 64 + random.u64(..3);
         let size = sizes[(phase % sizes.len() as u64) as usize];
         held.extend(tokens.acquire(budget, size));
-        if held.len() > random.below(6) as usize {
-            let out = held.swap_remove(random.below(held.len() as u64) as usize);
-            match random.below(3) {
+        if held.len() > random.usize(..6) {
+            let out = held.swap_remove(random.usize(..held.len()));
+            match random.u64(..3) {
                 // The receiver may have ended.
                 0 => drop(to.send(out)),
                 _ => drop(out),
             }
         }
         from.try_iter().for_each(drop);
-        if random.below(8) == 0 {
+        if random.u64(..8) == 0 {
             thread::yield_now();
         }
     }

@@ -6,9 +6,9 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
+use fastrand::Rng;
 use tripod_memory::{Budget, Buffer, MemoryManager, Reservation, Reserve};
 
-use crate::random::Random;
 use crate::{is_filled_with, manager};
 
 struct Unpark(Thread, AtomicBool);
@@ -41,10 +41,10 @@ const BUDGET: u64 = 100_000;
 
 /// A random mix of all operations on one thread.
 fn work(memory: &MemoryManager, budget: &Budget, held_now: &AtomicU64, seed: u64) {
-    let mut random = Random(seed);
+    let mut random = Rng::with_seed(seed);
     for _ in 0..4000 {
-        let bytes = 1 + random.below(30_000);
-        match random.below(8) {
+        let bytes = 1 + random.u64(..30_000);
+        match random.u64(..8) {
             0 | 1 => {
                 let reservation = block_on(budget.reserve(bytes));
                 let before = held_now.fetch_add(bytes, Ordering::SeqCst);
@@ -56,7 +56,7 @@ fn work(memory: &MemoryManager, budget: &Budget, held_now: &AtomicU64, seed: u64
                 // Cancelled in any state: queued, granted, or taken.
                 let mut reserve = pin!(budget.reserve(bytes));
                 let mut cx = Context::from_waker(Waker::noop());
-                for _ in 0..=random.below(2) {
+                for _ in 0..=random.u64(..2) {
                     if reserve.as_mut().poll(&mut cx).is_ready() {
                         break;
                     }
@@ -65,8 +65,8 @@ fn work(memory: &MemoryManager, budget: &Budget, held_now: &AtomicU64, seed: u64
             }
             3 => {
                 if let Ok(reservation) = budget.try_reserve(bytes) {
-                    let _ = reservation.try_grow(random.below(30_000));
-                    reservation.shrink(random.below(30_000));
+                    let _ = reservation.try_grow(random.u64(..30_000));
+                    reservation.shrink(random.u64(..30_000));
                 }
             }
             4 => {
@@ -125,10 +125,10 @@ pub(crate) fn no_acquire_is_refused_while_at_most_half_is_checked_out() {
             let refused = &refused;
             let over = &over;
             scope.spawn(move || {
-                let mut random = Random(1 + index as u64);
+                let mut random = Rng::with_seed(1 + index as u64);
                 start.wait();
                 for round in 0..2000 {
-                    match memory.acquire(classes[random.below(4) as usize]) {
+                    match memory.acquire(classes[random.usize(..4)]) {
                         Ok(buffer) => drop(buffer),
                         Err(_) => drop(refused.fetch_add(1, Ordering::Relaxed)),
                     }
@@ -280,38 +280,38 @@ impl Stress {
 
     /// The life of one short thread.
     fn work(&self, owner: usize, seed: u64) {
-        let mut random = Random(seed);
+        let mut random = Rng::with_seed(seed);
         let mut held = Vec::new();
         for turn in 0..250 {
-            let budget = &self.budgets[random.below(3) as usize];
-            match random.below(24) {
+            let budget = &self.budgets[random.usize(..3)];
+            match random.u64(..24) {
                 0 => drop(self.memory.trim()),
-                1..3 => self.collect(random.below(200)),
+                1..3 => self.collect(random.u64(..200)),
                 3 => {
                     // A thread that waits must not hold anything for which others may wait.
                     held.clear();
                     self.free_all();
-                    let bytes = random.below(300_000);
+                    let bytes = random.u64(..300_000);
                     drop(block_on(budget.reserve(bytes).priority(turn as u8 % 3)));
                 }
-                4 => drop(budget.try_reserve(random.below(100_000))),
+                4 => drop(budget.try_reserve(random.u64(..100_000))),
                 5 => {
-                    let mut reserve = pin!(budget.reserve(random.below(1 << 20)));
+                    let mut reserve = pin!(budget.reserve(random.u64(..1 << 20)));
                     drop(reserve.as_mut().poll(&mut Context::from_waker(Waker::noop())));
                 }
                 6..9 => self.from[owner].lock().unwrap().try_iter().take(3).for_each(drop),
                 9..12 if !held.is_empty() => {
-                    let marked = held.swap_remove(random.below(held.len() as u64) as usize);
-                    self.to[random.below(8) as usize].send(marked).unwrap();
+                    let marked = held.swap_remove(random.usize(..held.len()));
+                    self.to[random.usize(..8)].send(marked).unwrap();
                 }
                 _ => {
-                    let bits = random.below(11);
-                    let len = 1 + random.below(64 << bits) as usize;
+                    let bits = random.u64(..11);
+                    let len = 1 + random.u64(..64 << bits) as usize;
                     let buffer = budget.acquire(len);
                     held.extend(buffer.map(|buffer| Marked::new(buffer, owner as u64, turn)));
                 }
             }
-            held.truncate(random.below(8) as usize);
+            held.truncate(random.usize(..8));
             let stats = self.memory.stats();
             assert!(stats.committed_bytes <= Self::LIMIT, "seed {seed}: {stats:?}");
         }

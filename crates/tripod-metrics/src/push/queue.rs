@@ -86,7 +86,7 @@ pub struct RetryQueue {
     waiting_bytes: usize,
     failures_in_a_row: u32,
     retry_at: Option<Instant>,
-    random: u64,
+    random: fastrand::Rng,
     delivered_count: u64,
     rejected_count: u64,
     dropped_count: u64,
@@ -98,7 +98,7 @@ impl RetryQueue {
     #[must_use]
     pub fn new(limits: QueueLimits) -> Self {
         Self {
-            random: limits.seed,
+            random: fastrand::Rng::with_seed(limits.seed),
             limits,
             waiting: VecDeque::new(),
             waiting_bytes: 0,
@@ -200,12 +200,7 @@ impl RetryQueue {
     fn backoff(&mut self) -> Duration {
         let factor = 2_u32.saturating_pow(self.failures_in_a_row.min(31));
         let whole = self.limits.backoff_first.saturating_mul(factor).min(self.limits.backoff_max);
-        // A step of SplitMix64 (Steele et al. 2014).
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.random ^ (self.random >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        let part = (mixed >> 32) as f64 / f64::from(u32::MAX);
-        whole.mul_f64(0.5 + 0.5 * part)
+        whole.mul_f64(0.5 + 0.5 * self.random.f64())
     }
 }
 

@@ -16,23 +16,12 @@ fn summary(metrics: &MetricsCollector) -> Summary {
     metrics.summary("wait_seconds", "Wait.").register().unwrap().plain()
 }
 
-/// Uniform numbers between 0 and 1, exclusive (G. Marsaglia, "Xorshift RNGs", 2003).
-struct Uniform(u64);
-
-impl Iterator for Uniform {
-    type Item = f64;
-
-    fn next(&mut self) -> Option<f64> {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        Some(((self.0 >> 11) as f64 + 0.5) / (1_u64 << 53) as f64)
-    }
-}
+struct Uniform(fastrand::Rng);
 
 impl Uniform {
+    /// A number above 0, and at most 1.
     fn next_number(&mut self) -> f64 {
-        self.next().expect("it does not end")
+        1.0 - self.0.f64()
     }
 
     /// By G. Box and M. Muller, 1958.
@@ -62,7 +51,7 @@ fn check_distribution(mut next: impl FnMut(&mut Uniform) -> f64) {
     for seed in [0x5eed, 0xfeed_f00d, 0x1234_5678_9abc] {
         let (_clock, metrics) = Clock::with_collector();
         let summary = summary(&metrics);
-        let mut uniform = Uniform(seed);
+        let mut uniform = Uniform(fastrand::Rng::with_seed(seed));
         let values: Vec<f64> = (0..VALUES).map(|_| next(&mut uniform)).collect();
         values.iter().for_each(|value| summary.observe(*value));
         check(&summary, MINUTE, &values);

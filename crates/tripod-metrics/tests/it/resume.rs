@@ -214,28 +214,20 @@ impl Drop for Killed {
     }
 }
 
-/// Pseudo-random numbers (Marsaglia's xorshift, 2003).
-fn next(state: &mut u64) -> u64 {
-    *state ^= *state << 13;
-    *state ^= *state >> 7;
-    *state ^= *state << 17;
-    *state
-}
-
 /// Lets a child count until a random moment, and returns its recorded progress.
-fn run_and_kill(directory: &Path, path: &Path, random: &mut u64) -> Progress {
+fn run_and_kill(directory: &Path, path: &Path, random: &mut fastrand::Rng) -> Progress {
     let progress = Progress::create(path);
     let command = &mut child("resume::child_that_counts", directory, path);
     let mut child = Killed(command.stderr(Stdio::null()).spawn().unwrap());
-    if next(random).is_multiple_of(8) {
+    if random.u64(..8) == 0 {
         // During startup, or while it opens the directory.
-        (0..next(random) % 3000).for_each(|_| std::thread::yield_now());
+        (0..random.u64(..3000)).for_each(|_| std::thread::yield_now());
     } else {
         // One of the threads has reached this point; the others may be anywhere.
-        let (place, least) = match next(random) % 3 {
-            0 => (0, next(random) % 2000),
-            1 => (SHORT, next(random) % 200),
-            _ => (CHURN, next(random) % 400),
+        let (place, least) = match random.u64(..3) {
+            0 => (0, random.u64(..2000)),
+            1 => (SHORT, random.u64(..200)),
+            _ => (CHURN, random.u64(..400)),
         };
         let from = |progress: &Progress| if place == CHURN { progress.get(BEGUN) } else { 0 };
         let is_far = || progress.get(place).saturating_sub(from(&progress)) >= least;
@@ -244,7 +236,7 @@ fn run_and_kill(directory: &Path, path: &Path, random: &mut u64) -> Progress {
             progress.get(BEGUN) > 0 && is_far()
         });
         // A random delay, shorter than any sleep.
-        (0..next(random) % 50_000).for_each(|_| std::hint::spin_loop());
+        (0..random.u64(..50_000)).for_each(|_| std::hint::spin_loop());
     }
     drop(child);
     progress
@@ -299,7 +291,7 @@ fn nothing_is_lost_or_counted_twice_when_a_process_is_killed() {
     let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos() as u64;
     let seed = seed.unwrap_or_else(now) | 1;
     eprintln!("TRIPOD_SEED={seed}");
-    let mut random = seed;
+    let mut random = fastrand::Rng::with_seed(seed);
     let place = tempfile::tempdir_in(memory()).unwrap();
     let directory = place.path().join("cells");
     let path = place.path().join("progress");

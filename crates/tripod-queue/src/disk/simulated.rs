@@ -11,23 +11,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use fastrand::Rng;
+
 use super::{Disk, DiskFile, Lock, LockError};
 
 const SECTOR_BYTES: usize = 512;
-
-/// Random numbers from a seed: SplitMix64.
-#[derive(Debug, Clone)]
-pub(crate) struct Random(pub(crate) u64);
-
-impl Random {
-    /// A random number below `end`.
-    pub(crate) fn below(&mut self, end: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((mixed ^ (mixed >> 31)) % end as u64) as usize
-    }
-}
 
 /// A disk in memory.
 #[derive(Debug, Clone, Default)]
@@ -115,15 +103,15 @@ impl Content {
         versions
     }
 
-    fn after_power_cut(&self, random: &mut Random) -> Vec<u8> {
+    fn after_power_cut(&self, random: &mut Rng) -> Vec<u8> {
         let versions = self.versions();
-        let mode = random.below(4);
-        let common = random.below(versions.len());
+        let mode = random.usize(..4);
+        let common = random.usize(..versions.len());
         let mut pick = || match mode {
             0 => &versions[0],
             1 => &versions[versions.len() - 1],
             2 => &versions[common],
-            _ => &versions[random.below(versions.len())],
+            _ => &versions[random.usize(..versions.len())],
         };
         let mut image = vec![0; pick().len()];
         for (number, sector) in image.chunks_mut(SECTOR_BYTES).enumerate() {
@@ -150,13 +138,13 @@ impl SimulatedDisk {
     }
 
     /// A possible state after a power failure, on a disk without faults.
-    pub(crate) fn after_power_cut(&self, random: &mut Random) -> Self {
+    pub(crate) fn after_power_cut(&self, random: &mut Rng) -> Self {
         let state = self.state();
         let mut names = state.names_on_medium.clone();
-        let is_in_order = random.below(2) == 0;
-        let until = random.below(state.renamed.len() + 1);
+        let is_in_order = random.usize(..2) == 0;
+        let until = random.usize(..state.renamed.len() + 1);
         for (number, renamed) in state.renamed.iter().enumerate() {
-            if if is_in_order { number < until } else { random.below(2) == 0 } {
+            if if is_in_order { number < until } else { random.usize(..2) == 0 } {
                 renamed.apply(&mut names);
             }
         }

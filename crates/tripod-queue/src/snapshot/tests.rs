@@ -1,7 +1,9 @@
 //! Tests of snapshots on a simulated disk with faults.
 
+use fastrand::Rng;
+
 use super::*;
-use crate::disk::simulated::{Faults, Random, SimulatedDisk};
+use crate::disk::simulated::{Faults, SimulatedDisk};
 
 const DIRECTORY: &str = "/snapshots";
 
@@ -83,9 +85,9 @@ fn a_full_disk_costs_only_the_snapshot_that_was_being_written() {
 #[test]
 fn a_snapshot_that_was_finished_survives_power_cuts() {
     for seed in 0..300 {
-        let mut random = Random(seed);
+        let mut random = Rng::with_seed(seed);
         let disk = SimulatedDisk::default();
-        let calls = Some(random.below(60));
+        let calls = Some(random.usize(..60));
         disk.set_faults(Faults { power_lasts_calls: calls, ..Faults::default() });
         let finished = (1..).take_while(|index| write(&disk, *index).is_ok()).last();
         let left = disk.after_power_cut(&mut random);

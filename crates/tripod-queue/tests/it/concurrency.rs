@@ -8,10 +8,10 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use fastrand::Rng;
 use tripod_queue::{DurableQueue, Filter, QueueInfo, TaskInfo};
 
 use crate::book::{Book, Event};
-use crate::dice::Dice;
 use crate::load::{self, Tell};
 
 /// Far longer than necessary; only a lost wake-up reaches it.
@@ -31,8 +31,8 @@ fn everything(queue: &DurableQueue) -> (Vec<QueueInfo>, Vec<TaskInfo>) {
 async fn whoever_gives_up_when_all_tasks_end_and_no_lease_is_left() {
     let rounds = std::env::var("TRIPOD_QUEUE_ROUNDS").map_or(1, |rounds| rounds.parse().unwrap());
     for _ in 0..rounds {
-        let dice = Dice::new();
-        let seed = dice.0;
+        let dice = Rng::new();
+        let seed = dice.get_seed();
         eprintln!("seed {seed}");
         let round = tokio::spawn(round(dice));
         let ended = tokio::time::timeout(PATIENCE, round).await;
@@ -40,7 +40,7 @@ async fn whoever_gives_up_when_all_tasks_end_and_no_lease_is_left() {
     }
 }
 
-async fn round(mut dice: Dice) {
+async fn round(mut dice: Rng) {
     let directory = tempfile::tempdir().unwrap();
     let queue = open(directory.path());
     queue.configure("default", load::settings()).await.unwrap();
@@ -49,7 +49,7 @@ async fn round(mut dice: Dice) {
         let book = Arc::clone(&book);
         move |event: Event| book.lock().unwrap().hear(event).unwrap()
     });
-    let mut fork = || Dice(dice.below(u64::MAX));
+    let mut fork = || dice.fork();
     let workers: Vec<_> = (0..8)
         .map(|number| load::work(queue.clone(), tell.clone(), fork(), format!("w{number}")))
         .map(tokio::spawn)

@@ -12,10 +12,10 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
+use fastrand::Rng;
 use tripod_queue::{DurableQueue, LeaseRequest};
 
 use crate::book::{Book, Event};
-use crate::dice::Dice;
 use crate::load::{self, Tell};
 
 /// The environment variable with the directory for the process that is killed.
@@ -40,11 +40,11 @@ fn what_a_killed_process_has_acknowledged_is_kept() {
     }
     let rounds = std::env::var("TRIPOD_QUEUE_CRASHES");
     let mut rounds = rounds.map_or(ROUNDS_MAX, |rounds| rounds.parse().unwrap());
-    let mut dice = Dice::new();
+    let mut dice = Rng::new();
     let mut tasks = 0;
     let mut directories = 0;
     while rounds > 0 {
-        let seed = dice.0;
+        let seed = dice.get_seed();
         eprintln!("seed {seed}");
         tasks += survive(&mut dice, rounds.min(ROUNDS_MAX))
             .unwrap_or_else(|fault| panic!("seed {seed}: {fault}"));
@@ -55,7 +55,7 @@ fn what_a_killed_process_has_acknowledged_is_kept() {
 }
 
 /// Kills processes that use a new directory; returns how many tasks they have acknowledged.
-fn survive(dice: &mut Dice, rounds: u64) -> Result<usize, String> {
+fn survive(dice: &mut Rng, rounds: u64) -> Result<usize, String> {
     let directory = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let mut book = Book::default();
@@ -64,7 +64,7 @@ fn survive(dice: &mut Dice, rounds: u64) -> Result<usize, String> {
         book.turn_page();
         let queue = open(directory.path());
         load::check(&queue, &book)?;
-        if dice.below(3) == 0 {
+        if dice.u64(..3) == 0 {
             runtime.block_on(queue.close());
         }
     }
@@ -76,17 +76,17 @@ fn survive(dice: &mut Dice, rounds: u64) -> Result<usize, String> {
 }
 
 /// Starts a process that uses the queue, kills it after some events, and records them.
-fn kill_one(directory: &Path, dice: &mut Dice, book: &mut Book) -> Result<(), String> {
+fn kill_one(directory: &Path, dice: &mut Rng, book: &mut Book) -> Result<(), String> {
     let (_, module) = module_path!().split_once("::").unwrap();
     let test = format!("{module}::what_a_killed_process_has_acknowledged_is_kept");
     let mut process = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", &test, "--nocapture"])
         .env(DIRECTORY, directory)
-        .env(SEED, dice.below(u64::MAX).to_string())
+        .env(SEED, dice.u64(..).to_string())
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    let mut left = dice.below(1_500);
+    let mut left = dice.u64(..1_500);
     let mut output = BufReader::new(process.stdout.take().unwrap());
     let mut line = String::new();
     let mut heard = Ok(());
@@ -111,7 +111,7 @@ fn kill_one(directory: &Path, dice: &mut Dice, book: &mut Book) -> Result<(), St
 }
 
 fn work_until_killed(directory: &Path) {
-    let mut dice = Dice(std::env::var(SEED).unwrap().parse().unwrap());
+    let mut dice = Rng::with_seed(std::env::var(SEED).unwrap().parse().unwrap());
     let tell: Tell = Arc::new(|event: Event| {
         // In one write, on its own line, since the test harness may have begun one.
         let line = format!("\n@{event}\n");
@@ -121,7 +121,7 @@ fn work_until_killed(directory: &Path) {
     runtime.worker_threads(2).enable_all().build().unwrap().block_on(async {
         let queue = open(directory);
         queue.configure("default", load::settings()).await.unwrap();
-        let mut fork = || Dice(dice.below(u64::MAX));
+        let mut fork = || dice.fork();
         let mut calls = tokio::task::JoinSet::new();
         for number in 0..WORKERS {
             calls.spawn(load::work(queue.clone(), tell.clone(), fork(), format!("w{number}")));

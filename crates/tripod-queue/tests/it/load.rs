@@ -5,13 +5,13 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use fastrand::Rng;
 use tripod_queue::{
     AfterFailure, Claim, Durability, DurableQueue, LeaseRequest, NewTask, QueueError,
     QueueSettings, Retention,
 };
 
 use crate::book::{Book, Event, Seen};
-use crate::dice::Dice;
 
 pub(crate) type Tell = Arc<dyn Fn(Event) + Send + Sync>;
 
@@ -21,25 +21,25 @@ pub(crate) fn settings() -> QueueSettings {
     QueueSettings { key_concurrency: Some(2), history: all, dead: all, ..QueueSettings::default() }
 }
 
-fn plain(dice: &mut Dice) -> NewTask {
-    let task = NewTask::new("default", vec![0; dice.below(300) as usize]);
+fn plain(dice: &mut Rng) -> NewTask {
+    let task = NewTask::new("default", vec![0; dice.usize(..300)]);
     task.attempts(1_000_000).backoff(Duration::ZERO, Duration::from_millis(2))
 }
 
-fn task(dice: &mut Dice) -> NewTask {
+fn task(dice: &mut Rng) -> NewTask {
     let task = plain(dice);
-    match dice.below(6) {
-        0 => task.delay(Duration::from_millis(dice.below(5))),
-        1 => task.key(format!("key {}", dice.below(3))),
-        2 => task.unique(format!("unique {}", dice.below(50)), Duration::ZERO),
+    match dice.u64(..6) {
+        0 => task.delay(Duration::from_millis(dice.u64(..5))),
+        1 => task.key(format!("key {}", dice.u64(..3))),
+        2 => task.unique(format!("unique {}", dice.u64(..50)), Duration::ZERO),
         _ => task,
     }
 }
 
 /// Waits for a response only for a random number of yields.
-async fn briefly<F: Future>(dice: &mut Dice, future: F) -> Option<F::Output> {
+async fn briefly<F: Future>(dice: &mut Rng, future: F) -> Option<F::Output> {
     let mut future = pin!(future);
-    for _ in 0..=dice.below(30) {
+    for _ in 0..=dice.u64(..30) {
         tokio::select! {
             biased;
             output = &mut future => return Some(output),
@@ -50,18 +50,18 @@ async fn briefly<F: Future>(dice: &mut Dice, future: F) -> Option<F::Output> {
 }
 
 /// Adds up to `tasks` tasks; ends early if the queue does.
-pub(crate) async fn produce(queue: DurableQueue, tell: Tell, mut dice: Dice, tasks: u64) {
+pub(crate) async fn produce(queue: DurableQueue, tell: Tell, mut dice: Rng, tasks: u64) {
     for _ in 0..tasks {
-        let durability = [Durability::Fsync, Durability::Written][dice.below(2) as usize];
+        let durability = [Durability::Fsync, Durability::Written][dice.usize(..2)];
         let queue = queue.with(durability);
-        let new = match dice.below(8) {
+        let new = match dice.u64(..8) {
             // The first one must be new, not an existing task that may get cancelled.
             0 => vec![plain(&mut dice), task(&mut dice).after_earlier(0)],
             _ => vec![task(&mut dice)],
         };
         let is_alone = new.len() == 1;
         let adding = queue.enqueue_all(new);
-        let added = match dice.below(5) {
+        let added = match dice.u64(..5) {
             0 => briefly(&mut dice, adding).await,
             _ => Some(adding.await),
         };
@@ -73,7 +73,7 @@ pub(crate) async fn produce(queue: DurableQueue, tell: Tell, mut dice: Dice, tas
         let new = added.iter().filter(|added| added.is_new);
         new.for_each(|added| tell(Event::Added { task: added.id.get() }));
         // Never a task with dependents, since they would be cancelled too.
-        if is_alone && added[0].is_new && dice.below(20) == 0 {
+        if is_alone && added[0].is_new && dice.u64(..20) == 0 {
             tell(Event::Cancelling { task: added[0].id.get() });
             if let Err(error) = queue.cancel(&[added[0].id]).await {
                 return assert_over(&error);
@@ -88,16 +88,16 @@ fn assert_over(error: &QueueError) {
 
 /// Works on tasks until the queue is closed. For some it lets the lease expire before completing
 /// them.
-pub(crate) async fn work(queue: DurableQueue, tell: Tell, mut dice: Dice, name: String) {
+pub(crate) async fn work(queue: DurableQueue, tell: Tell, mut dice: Rng, name: String) {
     let mut forgotten: Vec<Claim> = Vec::new();
     loop {
-        let is_short = dice.below(8) == 0;
+        let is_short = dice.u64(..8) == 0;
         // The long leases never expire during the test.
         let duration = Duration::from_millis(if is_short { 5 } else { 3_600_000 });
-        let tasks_max = 1 + dice.below(3) as u32;
+        let tasks_max = 1 + dice.u32(..3);
         let request = LeaseRequest::new(["default"], &*name, duration).tasks_max(tasks_max);
         let leasing = queue.lease(&request);
-        let leases = match dice.below(3) {
+        let leases = match dice.u64(..3) {
             0 => briefly(&mut dice, leasing).await,
             _ => Some(leasing.await),
         };
@@ -111,7 +111,7 @@ pub(crate) async fn work(queue: DurableQueue, tell: Tell, mut dice: Dice, name: 
         }
         for lease in leases {
             let claim = lease.claim;
-            let ended = match dice.below(10) {
+            let ended = match dice.u64(..10) {
                 0 if is_short => {
                     forgotten.push(claim);
                     Ok(())
@@ -128,7 +128,7 @@ pub(crate) async fn work(queue: DurableQueue, tell: Tell, mut dice: Dice, name: 
                 Err(error) => return assert_over(&error),
             }
         }
-        if let Some(claim) = forgotten.pop_if(|_| dice.below(4) == 0) {
+        if let Some(claim) = forgotten.pop_if(|_| dice.u64(..4) == 0) {
             let _ = complete(&queue, &tell, &mut dice, claim).await;
         }
     }
@@ -137,14 +137,14 @@ pub(crate) async fn work(queue: DurableQueue, tell: Tell, mut dice: Dice, name: 
 async fn complete(
     queue: &DurableQueue,
     tell: &Tell,
-    dice: &mut Dice,
+    dice: &mut Rng,
     claim: Claim,
 ) -> Result<(), QueueError> {
     let task = claim.task.get();
     let token = claim.token;
     tell(Event::Completing { task, token });
     let completing = queue.complete(claim, "result");
-    if dice.below(10) == 0 {
+    if dice.u64(..10) == 0 {
         return briefly(dice, completing).await.transpose().map(drop);
     }
     completing.await?;

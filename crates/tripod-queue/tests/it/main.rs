@@ -3,7 +3,6 @@
 mod book;
 mod concurrency;
 mod crash;
-mod dice;
 mod load;
 mod log;
 mod log_kill;

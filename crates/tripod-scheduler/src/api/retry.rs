@@ -134,24 +134,15 @@ impl Retry {
 mod tests {
     use super::*;
 
-    /// SplitMix64: evenly distributed, and the same in every run.
-    fn random_numbers(mut seed: u64) -> impl Iterator<Item = u64> {
-        std::iter::repeat_with(move || {
-            seed = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
-            let mixed = (seed ^ (seed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-            let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-            mixed ^ (mixed >> 31)
-        })
-    }
-
     #[test]
     fn ten_thousand_tasks_that_fail_together_do_not_come_back_together() {
         let retry = Retry::attempts(10);
         for failed_attempts in 1..10 {
             let window = retry.no_jitter().delay(failed_attempts, 0);
             let mut hundredths = [0u32; 100];
-            for random in random_numbers(u64::from(failed_attempts)).take(10_000) {
-                let delay = retry.delay(failed_attempts, random);
+            let mut random = fastrand::Rng::with_seed(failed_attempts.into());
+            for _ in 0..10_000 {
+                let delay = retry.delay(failed_attempts, random.u64(..));
                 hundredths[(delay.as_nanos() * 100 / window.as_nanos()) as usize] += 1;
             }
             let fullest = hundredths.into_iter().max().unwrap_or(0);

@@ -1,5 +1,6 @@
 //! Seeded random programs on a paused clock, each run on plain tokio and within a budget.
 
+use fastrand::Rng;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::sync::Barrier;
@@ -8,20 +9,8 @@ use super::*;
 
 const BUDGET_MIB: u64 = 256;
 
-/// SplitMix64.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, end: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ self.0 >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ mixed >> 31) % end
-    }
-
-    fn among<T: Copy>(&mut self, values: &[T]) -> T {
-        values[self.below(values.len() as u64) as usize]
-    }
+fn among<T: Copy>(random: &mut Rng, values: &[T]) -> T {
+    values[random.usize(..values.len())]
 }
 
 /// What the tasks of a group do with their memory.
@@ -54,26 +43,21 @@ struct Group {
 }
 
 impl Group {
-    fn random(random: &mut Random, kind: &'static str) -> Self {
+    fn random(random: &mut Rng, kind: &'static str) -> Self {
         use Shape::*;
-        let steps = random.among(&[1, 1, 2, 10]);
+        let steps = among(random, &[1, 1, 2, 10]);
         Self {
-            shape: random.among(&[
-                Independent,
-                Barrier,
-                Lockstep,
-                Channel(1),
-                Channel(6),
-                Results,
-                Child,
-            ]),
-            kind: random.among(&[Some(kind), Some(kind), None]),
-            tasks: 2 + random.below(15),
-            query_ms: random.among(&[0, 0, 100, 3000]),
+            shape: among(
+                random,
+                &[Independent, Barrier, Lockstep, Channel(1), Channel(6), Results, Child],
+            ),
+            kind: among(random, &[Some(kind), Some(kind), None]),
+            tasks: 2 + random.u64(..15),
+            query_ms: among(random, &[0, 0, 100, 3000]),
             steps,
-            step_mib: random.among(&[10, 30, 60, 100]) / steps,
-            step_ms: random.among(&[1, 50, 400]),
-            write_ms: random.among(&[0, 20, 1500, 30_000]),
+            step_mib: among(random, &[10, 30, 60, 100]) / steps,
+            step_ms: among(random, &[1, 50, 400]),
+            write_ms: among(random, &[0, 20, 1500, 30_000]),
         }
     }
 }
@@ -174,8 +158,8 @@ fn seeds() -> std::ops::Range<u64> {
 async fn a_program_that_ends_on_tokio_ends_with_the_same_result() {
     run_alone();
     for seed in seeds() {
-        let mut random = Random(seed);
-        let kinds = &["a", "b", "c"][..=random.below(3) as usize];
+        let mut random = Rng::with_seed(seed);
+        let kinds = &["a", "b", "c"][..=random.usize(..3)];
         let groups = Vec::from_iter(kinds.iter().map(|kind| Group::random(&mut random, kind)));
         let run = async |host: &Host| join_all(groups.iter().map(|group| host.run(*group))).await;
         let plain = Host::default();
@@ -196,7 +180,7 @@ async fn a_program_that_ends_on_tokio_ends_with_the_same_result() {
 #[tokio::test(start_paused = true)]
 async fn independent_tasks_of_known_kinds_keep_the_budget() {
     for seed in seeds() {
-        let mut random = Random(seed);
+        let mut random = Rng::with_seed(seed);
         let groups = ["a", "b"].map(|kind| Group {
             shape: Shape::Independent,
             kind: Some(kind),
@@ -218,7 +202,7 @@ async fn independent_tasks_of_a_new_kind_keep_a_strict_budget() {
         let group = Group {
             shape: Shape::Independent,
             kind: Some("new"),
-            ..Group::random(&mut Random(seed), "new")
+            ..Group::random(&mut Rng::with_seed(seed), "new")
         };
         let host = Host { scheduler: Some(strictly_within(BUDGET_MIB)), ..Host::default() };
         let ended = tokio::time::timeout(3600 * SECOND, host.run(group)).await;

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use fastrand::Rng;
 use tripod_scheduler::{
     Drain, KindLimits, Priority, SubmitError, Task, TaskError, TaskHandle, TaskScheduler,
 };
@@ -14,22 +15,6 @@ use crate::support::{is_long, memory, on_threads, scheduler, tasks};
 
 const TASKS: u64 = 1000;
 const CONCURRENCY: usize = 6;
-
-/// A small generator of repeatable numbers (xorshift64*, Vigna 2016).
-struct Random(u64);
-
-impl Random {
-    fn new(seed: u64) -> Self {
-        Self(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1)
-    }
-
-    fn below(&mut self, limit: u64) -> u64 {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        (self.0.wrapping_mul(0x2545_F491_4F6C_DD1D) >> 33) % limit
-    }
-}
 
 /// What the tasks themselves observed.
 #[derive(Default)]
@@ -60,10 +45,10 @@ impl Drop for Inside {
     }
 }
 
-fn any_task(random: &mut Random, seen: &Arc<Seen>) -> Task<u64> {
-    let kind = random.below(10);
-    let turns = random.below(5);
-    let bytes = random.below(3) * 20;
+fn any_task(random: &mut Rng, seen: &Arc<Seen>) -> Task<u64> {
+    let kind = random.u64(..10);
+    let turns = random.u64(..5);
+    let bytes = random.u64(..3) * 20;
     let seen = Arc::clone(seen);
     let task = Task::with_context(move |context| async move {
         let _inside = Inside::enter(seen, bytes);
@@ -78,10 +63,10 @@ fn any_task(random: &mut Random, seen: &Arc<Seen>) -> Task<u64> {
         }
         turns
     });
-    let priority = Priority::ALL[random.below(5) as usize];
+    let priority = Priority::ALL[random.usize(..5)];
     let task = task.priority(priority).memory_bytes(bytes);
     match kind {
-        1 => task.timeout(Duration::from_micros(random.below(2000))),
+        1 => task.timeout(Duration::from_micros(random.u64(..2000))),
         2 => task.timeout(Duration::from_micros(500)).cancel_grace(Duration::from_micros(500)),
         3 => task.cancel_grace(Duration::from_secs(60)),
         4 => task.key(format!("key {turns}")),
@@ -112,7 +97,7 @@ impl Ends {
 }
 
 async fn submit_and_await(scheduler: TaskScheduler, seed: u64, seen: Arc<Seen>) -> Ends {
-    let mut random = Random::new(seed);
+    let mut random = Rng::with_seed(seed);
     let mut ends = Ends::default();
     let mut handles = Vec::new();
     for _ in 0..TASKS / 4 {
@@ -121,12 +106,12 @@ async fn submit_and_await(scheduler: TaskScheduler, seed: u64, seen: Arc<Seen>) 
             Err(SubmitError::ShuttingDown) => break,
             Err(error) => panic!("seed {seed}: {error}"),
         }
-        if random.below(4) == 0 {
-            let pick = random.below(handles.len() as u64) as usize;
+        if random.u64(..4) == 0 {
+            let pick = random.usize(..handles.len());
             let (handle, was_cancelled) = &mut handles[pick];
             *was_cancelled |= handle.cancel();
         }
-        if random.below(8) == 0 {
+        if random.u64(..8) == 0 {
             tokio::task::yield_now().await;
         }
     }
@@ -148,7 +133,7 @@ async fn submit_and_await(scheduler: TaskScheduler, seed: u64, seen: Arc<Seen>) 
 
 /// Shuts down at a random moment; returns how many tasks were given back, which are dropped.
 async fn shut_down_early(scheduler: &TaskScheduler, seed: u64, drain: Drain) -> u64 {
-    let target = Random::new(seed).below(TASKS);
+    let target = Rng::with_seed(seed).u64(..TASKS);
     while scheduler.stats().submitted < target {
         tokio::task::yield_now().await;
     }
@@ -249,14 +234,14 @@ fn of_a_cancel_a_timeout_and_an_end_that_meet_one_decides() {
     on_threads(4, async {
         let builder = TaskScheduler::builder().concurrency(tasks(2));
         let scheduler = builder.on_complete(move |end| tell.send(end.id).unwrap()).build().unwrap();
-        let mut random = Random::new(7);
+        let mut random = Rng::with_seed(7);
         for _ in 0..ROUNDS {
             let (open, opened) = tokio::sync::oneshot::channel();
             let task = Task::new(async move { opened.await.unwrap() });
             let mut handle = scheduler.submit(task.timeout(Duration::from_millis(1))).unwrap();
             let canceller = scheduler.clone();
             let id = handle.id();
-            let delay = Duration::from_micros(random.below(1200));
+            let delay = Duration::from_micros(random.u64(..1200));
             let opener = tokio::spawn(async move { open.send(7) });
             let cancels = tokio::spawn(async move {
                 tokio::time::sleep(delay).await;
@@ -281,7 +266,7 @@ fn of_a_cancel_a_timeout_and_an_end_that_meet_one_decides() {
 /// a waker of an earlier poll, and after its end.
 struct Restless {
     polls: u64,
-    random: Random,
+    random: Rng,
     wakers: Arc<Mutex<Vec<Waker>>>,
 }
 
@@ -294,7 +279,7 @@ impl Future for Restless {
             return Poll::Ready(());
         }
         self.polls -= 1;
-        match self.random.below(4) {
+        match self.random.u64(..4) {
             0 => cx.waker().wake_by_ref(),
             1 => {
                 cx.waker().wake_by_ref();
@@ -322,16 +307,13 @@ fn wake_all(wakers: &Mutex<Vec<Waker>>, is_over: &AtomicUsize) {
     }
 }
 
-fn restless(random: &mut Random, wakers: &Arc<Mutex<Vec<Waker>>>) -> Task<()> {
-    let future = Restless {
-        polls: random.below(4),
-        random: Random::new(random.below(u64::MAX)),
-        wakers: Arc::clone(wakers),
-    };
-    let task = Task::new(future).priority(Priority::ALL[random.below(5) as usize]);
-    match random.below(16) {
-        0 => task.cancel_grace(Duration::from_micros(random.below(100))),
-        1 => task.timeout(Duration::from_micros(random.below(100))),
+fn restless(random: &mut Rng, wakers: &Arc<Mutex<Vec<Waker>>>) -> Task<()> {
+    let future =
+        Restless { polls: random.u64(..4), random: random.fork(), wakers: Arc::clone(wakers) };
+    let task = Task::new(future).priority(Priority::ALL[random.usize(..5)]);
+    match random.u64(..16) {
+        0 => task.cancel_grace(Duration::from_micros(random.u64(..100))),
+        1 => task.timeout(Duration::from_micros(random.u64(..100))),
         _ => task,
     }
 }
@@ -352,12 +334,12 @@ fn no_task_is_lost_whoever_wakes_and_cancels_it_and_when() {
     });
     on_threads(4, async move {
         let scheduler = scheduler(4);
-        let mut random = Random::new(seed);
+        let mut random = Rng::with_seed(seed);
         for round in 0..rounds {
             let submit = |_| scheduler.submit(restless(&mut random, &wakers)).unwrap();
             let handles: Vec<TaskHandle<()>> = (0..10).map(submit).collect();
-            if random.below(2) == 0 {
-                handles[random.below(10) as usize].cancel();
+            if random.u64(..2) == 0 {
+                handles[random.usize(..10)].cancel();
             }
             let all = async {
                 for handle in handles {

@@ -5,12 +5,12 @@ use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
+use fastrand::Rng;
 use serde_json::json;
 use tripod_testing::{until, wait_until};
 
 use super::lab::{Lab, Name, THREE, ip};
 use crate::book::{Book, Event};
-use crate::dice::Dice;
 use crate::harness::{runner_of, send};
 use crate::serve::Server;
 use crate::serve_kill::{Client, Worker, check, finish, produce};
@@ -39,11 +39,11 @@ impl Load {
             lab.servers["a"].send_at_socket("PUT", "/v1/queues/default", &rules).status,
             200
         );
-        let ((tell, told), mut dice) = (mpsc::channel(), Dice::new());
+        let ((tell, told), mut dice) = (mpsc::channel(), Rng::new());
         let clients = (0..12).map(|number| {
             let tell = tell.clone();
             let mut worker = Worker::new(number, &mut dice);
-            let mut dice = Dice(dice.below(u64::MAX));
+            let mut dice = dice.fork();
             let address = ip(THREE[number % 3]) + ":8747";
             let connect = move || match IS_OVER.load(Ordering::Relaxed) {
                 true => Some(None),
@@ -52,7 +52,7 @@ impl Load {
             thread::spawn(move || {
                 while let Some(client) = until(&connect) {
                     let _lost = match number < 3 {
-                        true => produce(client, &tell, Dice(dice.below(u64::MAX))),
+                        true => produce(client, &tell, dice.fork()),
                         false => worker.work(client, &tell),
                     };
                 }

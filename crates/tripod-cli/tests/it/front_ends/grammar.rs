@@ -5,8 +5,9 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
+use fastrand::Rng;
+
 use super::oracle::Case;
-use crate::dice::Dice;
 
 const ARGUMENTS: &[&[u8]] = &[
     b"a",
@@ -263,15 +264,15 @@ const XARGS_COMMANDS: &[&str] = &[
     "sh~-c~exit 127",
 ];
 
-struct Draw(Dice);
+struct Draw(Rng);
 
 impl Draw {
     fn one<T: Copy>(&mut self, of: &[T]) -> T {
-        of[self.0.below(of.len() as u64) as usize]
+        of[self.0.usize(..of.len())]
     }
 
     fn chance(&mut self, percent: u64) -> bool {
-        self.0.below(100) < percent
+        self.0.u64(..100) < percent
     }
 
     fn arguments(&mut self, count_max: u64) -> Vec<Vec<u8>> {
@@ -280,7 +281,7 @@ impl Draw {
             let choice = if draw.chance(35) { &ARGUMENTS[..9] } else { ARGUMENTS };
             draw.one(choice).to_vec()
         };
-        let count = if self.chance(4) { 0 } else { 1 + self.0.below(count_max) };
+        let count = if self.chance(4) { 0 } else { 1 + self.0.u64(..count_max) };
         (0..count).map(|_| one(self)).collect()
     }
 
@@ -294,7 +295,7 @@ impl Draw {
     }
 
     fn options(&mut self, of: &[&'static str], count_max: u64) -> Vec<&'static str> {
-        (0..self.0.below(count_max + 1)).flat_map(|_| self.one(of).split('~')).collect()
+        (0..self.0.u64(..count_max + 1)).flat_map(|_| self.one(of).split('~')).collect()
     }
 }
 
@@ -303,7 +304,7 @@ fn words<'a>(of: impl IntoIterator<Item = &'a str>) -> Vec<OsString> {
 }
 
 pub(crate) fn xargs(seed: u64) -> Case {
-    let draw = &mut Draw(Dice(seed));
+    let draw = &mut Draw(Rng::with_seed(seed));
     let options = draw.options(XARGS_OPTIONS, 3);
     let command = draw.one(XARGS_COMMANDS).split_terminator('~');
     let ends: &[&[u8]] = match options.contains(&"-0") {
@@ -317,7 +318,7 @@ pub(crate) fn xargs(seed: u64) -> Case {
 }
 
 pub(crate) fn parallel(seed: u64) -> Case {
-    let draw = &mut Draw(Dice(seed));
+    let draw = &mut Draw(Rng::with_seed(seed));
     let is_serial = draw.chance(40);
     let mut options = vec!["parallel"];
     options.extend(if is_serial {

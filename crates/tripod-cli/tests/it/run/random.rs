@@ -10,8 +10,9 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::process::Output;
 use std::time::{Duration, Instant};
 
+use fastrand::Rng;
+
 use super::{read, start, write};
-use crate::dice::Dice;
 use crate::harness::{Bench, Ears, send, stderr, stdout, wait};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,7 +50,7 @@ struct Sources {
 }
 
 struct Project {
-    dice: Dice,
+    dice: Rng,
     bench: Bench,
     tasks: Vec<Task>,
     sources: Vec<Sources>,
@@ -58,14 +59,14 @@ struct Project {
 }
 
 impl Task {
-    fn random(dice: &mut Dice, before: &[Self]) -> Self {
+    fn random(dice: &mut Rng, before: &[Self]) -> Self {
         use Kind::*;
         let kinds = [WithOutputs, WithOutputs, OnlyInputs, OnlyInputs, BesideSources, Service];
-        let kind = if dice.below(12) == 0 { Undeclared } else { kinds[dice.below(6) as usize] };
-        let after: BTreeSet<_> = (0..before.len()).filter(|_| dice.below(5) < 2).collect();
+        let kind = if dice.u64(..12) == 0 { Undeclared } else { kinds[dice.usize(..6)] };
+        let after: BTreeSet<_> = (0..before.len()).filter(|_| dice.u64(..5) < 2).collect();
         let ancestors = after.iter().flat_map(|need| &before[*need].ancestors).chain(&after);
         let ancestors = ancestors.copied().collect();
-        let may_fail = dice.below(5) == 0;
+        let may_fail = dice.u64(..5) == 0;
         Self { kind, after, ancestors, may_fail, word: 0, variable: 0 }
     }
 
@@ -99,8 +100,8 @@ impl Task {
 }
 
 impl Sources {
-    fn edit(&mut self, dice: &mut Dice) {
-        match dice.below(5) {
+    fn edit(&mut self, dice: &mut Rng) {
+        match dice.u64(..5) {
             0 => self.contents ^= 1,
             1 => self.is_executable ^= true,
             2 => self.has_second_file ^= true,
@@ -126,9 +127,9 @@ impl Sources {
 
 impl Project {
     fn random(seed: u64) -> Self {
-        let mut dice = Dice(seed);
+        let mut dice = Rng::with_seed(seed);
         let mut tasks = Vec::new();
-        for _ in 0..3 + dice.below(5) {
+        for _ in 0..3 + dice.u64(..5) {
             let task = Task::random(&mut dice, &tasks);
             tasks.push(task);
         }
@@ -164,12 +165,12 @@ impl Project {
 
     /// Does one random thing to one task.
     fn step(&mut self) {
-        let number = self.dice.below(self.tasks.len() as u64) as usize;
+        let number = self.dice.usize(..self.tasks.len());
         let name = format!("t{number}");
         let task = &mut self.tasks[number];
         // A service that is named would run until it is interrupted.
         let is_service = task.kind == Kind::Service;
-        let choice = self.dice.below(13);
+        let choice = self.dice.u64(..13);
         let source = format!("t{number}/src/a.in");
         self.story += &format!(", step {choice} for {name}");
         match choice {
@@ -202,7 +203,7 @@ impl Project {
     fn run_with(&mut self, number: usize, before: &str, after: &str) {
         write(&self.bench, &format!("traps/{number}before"), before);
         write(&self.bench, &format!("traps/{number}after"), after);
-        let is_forced = self.dice.below(2) == 0;
+        let is_forced = self.dice.u64(..2) == 0;
         self.run(if is_forced { &["--force"] } else { &[] });
     }
 
@@ -235,7 +236,7 @@ impl Project {
 fn check(seed: u64) {
     let mut project = Project::random(seed);
     project.run(&[]);
-    for _ in 0..2 + project.dice.below(6) {
+    for _ in 0..2 + project.dice.u64(..6) {
         project.step();
     }
     let last = project.run(&[]);

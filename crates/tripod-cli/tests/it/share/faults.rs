@@ -4,10 +4,10 @@ use std::fs;
 use std::os::unix::process::ExitStatusExt;
 use std::time::{Duration, Instant};
 
+use fastrand::Rng;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{Caller, Machine, finish, until_state};
-use crate::dice::Dice;
 use crate::harness::{runner_of, send, stderr, stdout};
 
 #[test]
@@ -114,7 +114,7 @@ fn random_kills_neither_double_nor_lose_anything() {
     let seconds = std::env::var("TRIPOD_KILL_SECONDS").map_or(2, |text| text.parse().unwrap());
     let duration = Duration::from_secs(seconds);
     let machine = Machine::new();
-    let mut dice = Dice::new();
+    let mut dice = Rng::new();
     eprintln!("{dice:?}");
     let script = "exec flock --nonblock --no-fork $CUDA_VISIBLE_DEVICES sleep 1000";
     let start = || machine.start("--no-learn --mem 150M --use gpu", script);
@@ -123,18 +123,18 @@ fn random_kills_neither_double_nor_lose_anything() {
     let mut kills = 0;
     let mut slowest = Duration::ZERO;
     while clock.elapsed() < duration {
-        let mut victim = callers.swap_remove(dice.below(6) as usize);
+        let mut victim = callers.swap_remove(dice.usize(..6));
         let child = |pid: &u32| {
             fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).ok()?.trim().parse().ok()
         };
         let processes: Vec<u32> =
             std::iter::successors(Some(victim.pid()), child).take(3).collect();
-        let first = dice.below(processes.len() as u64) as usize;
+        let first = dice.usize(..processes.len());
         let _ = kill_process(Pid::from_raw(processes[first].cast_signed()).unwrap(), Signal::KILL);
         assert_eq!(victim.end().signal(), Some(libc::SIGKILL), "its GPU had another user");
         callers.push(start());
         kills += 1;
-        if dice.below(4) == 0 {
+        if dice.u64(..4) == 0 {
             let killed = Instant::now();
             let count = |list: &[serde_json::Value], state| {
                 list.iter().filter(|row| row["state"] == state).count()

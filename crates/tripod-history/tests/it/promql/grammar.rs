@@ -2,7 +2,9 @@
 //!
 //! Most are well typed; some fail on the data, such as ambiguous joins.
 
-use super::random::Random;
+use fastrand::Rng;
+
+use super::random::Choices;
 use super::samples::{SPAN_MS, START_MS};
 
 /// A query with its evaluation times.
@@ -20,7 +22,7 @@ impl Query {
 }
 
 pub(crate) struct Grammar {
-    random: Random,
+    random: Rng,
     /// Whether it is an instant query; range queries depend on the order of a hash map in
     /// Prometheus.
     instant: bool,
@@ -76,7 +78,7 @@ const NUMBERS: [&str; 12] =
 const DURATIONS: [&str; 9] = ["15s", "1m", "90s", "2m", "5m", "10m", "1m1s500ms", "20m", "1h"];
 
 impl Grammar {
-    pub(crate) fn new(random: Random) -> Self {
+    pub(crate) fn new(random: Rng) -> Self {
         Self { random, instant: true }
     }
 
@@ -85,7 +87,7 @@ impl Grammar {
         let text = tamed(self.top());
         let moment = |random: &mut Random| {
             // Usually within the samples, sometimes before or after them, sometimes exactly on one.
-            let place = random.below(SPAN_MS as u64 + 600_000) as i64 - 300_000;
+            let place = random.u64(..SPAN_MS as u64 + 600_000) as i64 - 300_000;
             let place = if random.chance(40) { place / 15_000 * 15_000 } else { place };
             START_MS + place
         };
@@ -95,13 +97,13 @@ impl Grammar {
         let start_ms = moment(&mut self.random);
         let step_ms = *self.random.pick(&[&15_000, &60_000, &7_300, &299_000, &1_000]);
         let end_ms = start_ms
-            + step_ms * self.random.below(40) as i64
-            + self.random.below(step_ms as u64) as i64;
+            + step_ms * self.random.u64(..40) as i64
+            + self.random.u64(..step_ms as u64) as i64;
         Query::Range { text, start_ms, end_ms, step_ms }
     }
 
     fn top(&mut self) -> String {
-        match self.random.below(20) {
+        match self.random.u64(..20) {
             0 => self.scalar(2),
             1 if self.instant => self.range(1),
             2 if self.instant => format!("sort({})", self.vector(2)),
@@ -132,7 +134,7 @@ impl Grammar {
             format!("holt_winters(temperature[5m], 1, 0.5) or {vector}"),
             format!("topk(NaN, {vector})"),
         ];
-        let place = self.random.below(queries.len() as u64) as usize;
+        let place = self.random.usize(..queries.len());
         queries[place].clone()
     }
 
@@ -165,16 +167,16 @@ impl Grammar {
 
     /// An optional `@` and offset.
     fn when(&mut self) -> String {
-        let offset = match self.random.below(8) {
+        let offset = match self.random.u64(..8) {
             0 => format!(" offset {}", self.random.pick(&DURATIONS)),
             1 => format!(" offset -{}", self.random.pick(&DURATIONS)),
             _ => String::new(),
         };
-        let at = match self.random.below(16) {
+        let at = match self.random.u64(..16) {
             0 => " @ start()".to_owned(),
             1 => " @ end()".to_owned(),
             2 => {
-                let time_ms = START_MS + self.random.below(SPAN_MS as u64) as i64;
+                let time_ms = START_MS + self.random.u64(..SPAN_MS as u64) as i64;
                 format!(" @ {}.{:03}", time_ms / 1000, time_ms % 1000)
             }
             _ => String::new(),
@@ -201,7 +203,7 @@ impl Grammar {
             return self.random.pick(&NUMBERS).to_owned();
         }
         let depth = depth - 1;
-        match self.random.below(9) {
+        match self.random.u64(..9) {
             0 => "time()".to_owned(),
             1 => "pi()".to_owned(),
             2 => format!("scalar({})", self.vector(depth)),
@@ -228,7 +230,7 @@ impl Grammar {
             return format!("{}{}", self.selector(), self.when());
         }
         let depth = depth - 1;
-        match self.random.below(22) {
+        match self.random.u64(..22) {
             0..=2 => format!("{}{}", self.selector(), self.when()),
             3 => format!("{}({})", self.random.pick(&MAPS), self.vector(depth)),
             4..=7 => format!("{}({})", self.random.pick(&OVER_TIME), self.range(depth)),
@@ -256,7 +258,7 @@ impl Grammar {
         // With a fixed range, because `predict_linear` in Prometheus 2.42 does not keep the time of
         // `@`.
         let range = format!("{}[{}]", self.selector(), self.random.pick(&DURATIONS));
-        match self.random.below(3) {
+        match self.random.u64(..3) {
             0 => {
                 let quantile = self.random.pick(&["0", "0.3", "0.99", "1", "-1", "2", "NaN"]);
                 format!("quantile_over_time({quantile}, {})", self.range(depth))
@@ -279,7 +281,7 @@ impl Grammar {
 
     fn aggregation(&mut self, depth: u32) -> String {
         let grouping = self.random.pick(&GROUPINGS);
-        match self.random.below(14) {
+        match self.random.u64(..14) {
             0 | 1 => self.choice(depth),
             2 => {
                 // With `@` and constants, the parameter is a plain number, because Prometheus 2.42
@@ -323,8 +325,8 @@ impl Grammar {
             ("temperature", "on (job, instance, __name__)", "capacity"),
             ("requests_total", "ignoring (instance, code) group_left ()", "latency_seconds_sum"),
         ];
-        let (lhs, matching, rhs) = pairs[self.random.below(pairs.len() as u64) as usize];
-        match self.random.below(4) {
+        let (lhs, matching, rhs) = pairs[self.random.usize(..pairs.len())];
+        match self.random.u64(..4) {
             0 => {
                 let lhs = self.vector(depth);
                 let rhs = self.vector(depth);
@@ -368,7 +370,7 @@ impl Grammar {
 
     fn labels(&mut self, depth: u32) -> String {
         let of = self.vector(depth);
-        match self.random.below(4) {
+        match self.random.u64(..4) {
             0 => format!("label_replace({of}, \"new\", \"$1-x\", \"instance\", \"(a|b)\")"),
             1 => format!("label_replace({of}, \"job\", \"${{1}}\", \"job\", \"(.)(?:.*)\")"),
             2 => format!("label_replace({of}, \"instance\", \"\", \"code\", \".*\")"),
@@ -379,7 +381,7 @@ impl Grammar {
     fn histogram(&mut self, depth: u32) -> String {
         let quantile = self.random.pick(&["0", "0.5", "0.9", "0.99", "1", "-1", "2", "NaN"]);
         let range = self.random.pick(&DURATIONS);
-        let of = match self.random.below(5) {
+        let of = match self.random.u64(..5) {
             0 => "latency_seconds_bucket".to_owned(),
             1 => format!("sum by (le) (rate(latency_seconds_bucket[{range}]))"),
             2 => format!("increase(latency_seconds_bucket[{range}])"),
@@ -390,7 +392,7 @@ impl Grammar {
     }
 
     fn absent(&mut self, depth: u32) -> String {
-        match self.random.below(3) {
+        match self.random.u64(..3) {
             0 => format!("absent({})", self.vector(depth)),
             1 => format!("absent_over_time({})", self.range(depth)),
             _ => r#"absent(missing{a="b", a="c", job="x", e!="y"})"#.to_owned(),
@@ -398,7 +400,7 @@ impl Grammar {
     }
 
     fn other(&mut self, depth: u32) -> String {
-        match self.random.below(7) {
+        match self.random.u64(..7) {
             0 => format!("clamp({}, {}, {})", self.vector(depth), self.scalar(1), self.scalar(1)),
             1 => format!("clamp_min({}, {})", self.vector(depth), self.scalar(1)),
             2 => format!("clamp_max({}, {})", self.vector(depth), self.scalar(1)),

@@ -3,9 +3,10 @@
 //! Values are small multiples of 1/8, so sums are exact in any order: Prometheus adds the series of
 //! a range query in the order of a hash map.
 
+use fastrand::Rng;
 use tripod_history::{Labels, Point, STALE_NAN, SeriesPoints};
 
-use super::random::Random;
+use super::random::Choices;
 
 /// The time of the first samples: 2023-11-14 22:00:00 UTC.
 pub(crate) const START_MS: i64 = 1_699_999_200_000;
@@ -13,7 +14,7 @@ pub(crate) const START_MS: i64 = 1_699_999_200_000;
 pub(crate) const SPAN_MS: i64 = 50 * 60_000;
 const INTERVAL_MS: i64 = 15_000;
 
-pub(crate) fn generate(random: &mut Random) -> Vec<SeriesPoints> {
+pub(crate) fn generate(random: &mut Rng) -> Vec<SeriesPoints> {
     let mut series = Vec::new();
     for job in ["api", "web"] {
         for instance in ["a", "b", "c"] {
@@ -37,47 +38,47 @@ pub(crate) fn generate(random: &mut Random) -> Vec<SeriesPoints> {
     series
 }
 
-type Values = Box<dyn FnMut(&mut Random) -> f64>;
+type Values = Box<dyn FnMut(&mut Rng) -> f64>;
 
-fn counter(_: &mut Random) -> Values {
+fn counter(_: &mut Rng) -> Values {
     let mut value = 0.0;
     Box::new(move |random| {
-        value += random.below(400) as f64 / 8.0;
+        value += random.u64(..400) as f64 / 8.0;
         if random.chance(3) {
-            value = random.below(20) as f64;
+            value = random.u64(..20) as f64;
         }
         value
     })
 }
 
-fn gauge(random: &mut Random) -> Values {
-    let mut value = random.below(800) as f64 / 8.0;
+fn gauge(random: &mut Rng) -> Values {
+    let mut value = random.u64(..800) as f64 / 8.0;
     Box::new(move |random| {
         if !random.chance(20) {
-            value += random.below(161) as f64 / 8.0 - 10.0;
+            value += random.u64(..161) as f64 / 8.0 - 10.0;
         }
         value
     })
 }
 
-fn odd(kind: &'static str) -> impl Fn(&mut Random) -> Values {
+fn odd(kind: &'static str) -> impl Fn(&mut Rng) -> Values {
     move |_| {
         Box::new(move |random| match kind {
             "nan" if random.chance(30) => f64::NAN,
             "infinite" if random.chance(10) => f64::INFINITY,
             "infinite" if random.chance(10) => f64::NEG_INFINITY,
             "zero" => 0.0,
-            _ => random.below(64) as f64 / 8.0 - 2.0,
+            _ => random.u64(..64) as f64 / 8.0 - 2.0,
         })
     }
 }
 
 /// A series at a regular interval with some jitter, and with missing points.
 fn sampled(
-    random: &mut Random,
+    random: &mut Rng,
     name: &str,
     labels: &[(&str, &str)],
-    values: impl Fn(&mut Random) -> Values,
+    values: impl Fn(&mut Rng) -> Values,
 ) -> SeriesPoints {
     let mut next = values(random);
     let jitter_ms = random.pick(&[&0, &0, &400]);
@@ -90,9 +91,9 @@ fn sampled(
 }
 
 /// The times of the points, and whether each is a stale marker. A gap follows each marker.
-fn times(random: &mut Random, jitter_ms: u64) -> Vec<(i64, bool)> {
-    let begin = if random.chance(20) { random.below(80) as i64 } else { 0 };
-    let end = SPAN_MS / INTERVAL_MS - if random.chance(20) { random.below(80) as i64 } else { 0 };
+fn times(random: &mut Rng, jitter_ms: u64) -> Vec<(i64, bool)> {
+    let begin = if random.chance(20) { random.u64(..80) as i64 } else { 0 };
+    let end = SPAN_MS / INTERVAL_MS - if random.chance(20) { random.u64(..80) as i64 } else { 0 };
     let mut times = Vec::new();
     let mut gap = 0;
     for place in begin..end {
@@ -100,10 +101,10 @@ fn times(random: &mut Random, jitter_ms: u64) -> Vec<(i64, bool)> {
             gap -= 1;
             continue;
         }
-        let time_ms = START_MS + place * INTERVAL_MS + random.below(jitter_ms + 1) as i64;
+        let time_ms = START_MS + place * INTERVAL_MS + random.u64(..jitter_ms + 1) as i64;
         let stale = random.chance(1) && random.chance(70);
         if stale || random.chance(1) {
-            gap = random.below(40);
+            gap = random.u64(..40);
         }
         times.push((time_ms, stale));
     }
@@ -111,7 +112,7 @@ fn times(random: &mut Random, jitter_ms: u64) -> Vec<(i64, bool)> {
 }
 
 /// The buckets of a histogram with its sum and count, all at the same times.
-fn histogram(random: &mut Random, job: &str) -> Vec<SeriesPoints> {
+fn histogram(random: &mut Rng, job: &str) -> Vec<SeriesPoints> {
     let bounds: [&str; 5] = match job {
         "api" => ["0.1", "0.5", "1", "2.5", "+Inf"],
         _ => ["-0.5", "0", "1", "2.5", "+Inf"],
@@ -128,10 +129,10 @@ fn histogram(random: &mut Random, job: &str) -> Vec<SeriesPoints> {
         if random.chance(1) {
             totals = [0.0; 7];
         }
-        for _ in 0..random.below(6) {
-            let bucket = random.below(bounds.len() as u64) as usize;
+        for _ in 0..random.u64(..6) {
+            let bucket = random.usize(..bounds.len());
             totals[bucket..bounds.len()].iter_mut().for_each(|total| *total += 1.0);
-            totals[5] += random.below(32) as f64 / 8.0;
+            totals[5] += random.u64(..32) as f64 / 8.0;
             totals[6] += 1.0;
         }
         for (series, total) in series.iter_mut().zip(totals) {

@@ -145,8 +145,9 @@ fn priority(region: u32) -> u32 {
 mod tests {
     use std::collections::BTreeSet;
 
+    use fastrand::Rng;
+
     use super::*;
-    use crate::random::Random;
 
     impl Order {
         fn depth(&self, at: u32) -> usize {
@@ -164,23 +165,23 @@ mod tests {
         const REGIONS: u32 = 5000;
         let mut order = Order::new();
         let mut model = BTreeSet::new();
-        let mut random = Random(42);
+        let mut random = Rng::with_seed(42);
         let mut keys: Vec<Option<Key>> = vec![None; REGIONS as usize];
         assert!(order.make_room(REGIONS));
         for step in 0..100_000_u64 {
-            let region = random.below(REGIONS.into()) as u32;
+            let region = random.u64(..REGIONS.into()) as u32;
             if let Some(key) = keys[region as usize].take() {
                 order.remove(key);
                 model.remove(&key);
             }
-            if random.below(4) > 0 {
+            if random.u64(..4) > 0 {
                 // Ages increase over time, which is the worst case for a tree without balancing.
-                let key = (random.below(64) as u8, step / 100, region);
+                let key = (random.u8(..64), step / 100, region);
                 keys[region as usize] = Some(key);
                 order.insert(key);
                 model.insert(key);
             }
-            let from = random.below(65) as u8;
+            let from = random.u8(..65);
             let expected = model.range((from, 0, 0)..).next().copied();
             assert_eq!(order.first_from(from), expected, "step {step}");
         }

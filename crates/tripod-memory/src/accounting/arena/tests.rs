@@ -5,10 +5,10 @@ use std::{
     ptr::NonNull,
 };
 
+use fastrand::Rng;
 use proptest::{prelude::*, sample::Index};
 
 use super::{ranks::rank, *};
-use crate::random::Random;
 use crate::sys::{REGION_ALIGN, page_bytes};
 
 /// An address that is never accessed.
@@ -479,13 +479,13 @@ const ROUNDS: usize = 200_000;
 /// A burst fills all regions, 60 % of the slots are returned, and then each take follows the return of a random slot.
 /// Returns how many regions are empty.
 fn drained(mut take: impl FnMut() -> Slot, mut put: impl FnMut(Slot)) -> usize {
-    let mut random = Random(0x9e37_79b9_7f4a_7c15);
+    let mut random = Rng::with_seed(0x9e37_79b9_7f4a_7c15);
     let mut out: Vec<Slot> = (0..REGIONS * SLOTS).map(|_| take()).collect();
     for _ in 0..REGIONS * SLOTS * 6 / 10 {
-        put(out.swap_remove(random.below(out.len() as u64) as usize));
+        put(out.swap_remove(random.usize(..out.len())));
     }
     for _ in 0..ROUNDS {
-        put(out.swap_remove(random.below(out.len() as u64) as usize));
+        put(out.swap_remove(random.usize(..out.len())));
         out.push(take());
     }
     let used: BTreeSet<RegionId> = out.iter().map(|slot| slot.region).collect();

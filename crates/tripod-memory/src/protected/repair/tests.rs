@@ -1,11 +1,12 @@
 //! Repairs of deliberate damage.
 
+use fastrand::Rng;
+
 use super::*;
 use crate::protected::checksum::{Binding, Sums};
-use crate::random::Random;
 
-fn stripe(data: usize, parity: usize, random: &mut Random) -> Stripe {
-    let random = |_| std::array::from_fn(|_| random.below(256) as u8);
+fn stripe(data: usize, parity: usize, random: &mut Rng) -> Stripe {
+    let random = |_| std::array::from_fn(|_| random.u8(..));
     let shape = Shape { data, parity };
     let mut blocks = (0..data).map(random).collect::<Vec<Block>>();
     let lost = Members::default();
@@ -34,7 +35,7 @@ fn certify(stripe: &mut Stripe) {
 /// Damages a stripe of 16 + 2, repairs it, and checks which members were damaged and which still are.
 #[track_caller]
 fn check(damage: impl FnOnce(&mut [Block]), damaged: &[usize], left: &[usize]) {
-    let mut stripe = stripe(16, 2, &mut Random(11));
+    let mut stripe = stripe(16, 2, &mut Rng::with_seed(11));
     let whole = stripe.blocks.clone();
     damage(&mut stripe.blocks);
     let outcome = stripe.repair();
@@ -108,7 +109,7 @@ fn a_flip_that_is_turned_back_makes_room_for_two_lost_blocks() {
 
 #[test]
 fn lost_blocks_take_no_protection_from_the_others() {
-    let mut stripe = stripe(16, 2, &mut Random(16));
+    let mut stripe = stripe(16, 2, &mut Rng::with_seed(16));
     let whole = stripe.blocks.clone();
     lose(&mut stripe.blocks, &[1, 2, 3]);
     let lost = Members(0b1110);
@@ -129,7 +130,7 @@ fn lost_blocks_take_no_protection_from_the_others() {
 #[test]
 fn parity_that_its_sums_accept_has_to_be_that_of_the_data_all_the_same() {
     for wrong in [16, 17] {
-        let mut stripe = stripe(16, 2, &mut Random(17));
+        let mut stripe = stripe(16, 2, &mut Rng::with_seed(17));
         let whole = stripe.blocks.clone();
         stripe.blocks[wrong][7] ^= 1;
         certify(&mut stripe);
@@ -147,7 +148,7 @@ fn parity_that_its_sums_accept_has_to_be_that_of_the_data_all_the_same() {
 #[test]
 fn blocks_that_changed_places_with_their_sums_are_found() {
     for is_one_left in [false, true] {
-        let mut stripe = stripe(16, 2, &mut Random(12));
+        let mut stripe = stripe(16, 2, &mut Rng::with_seed(12));
         let whole = stripe.blocks.clone();
         let three = stripe.checksums[3].copies;
         let nine = stripe.checksums[9].copies;
@@ -167,7 +168,7 @@ fn blocks_that_changed_places_with_their_sums_are_found() {
 #[test]
 fn a_stale_block_whose_sums_are_stale_too_is_restored_if_p_and_q_agree() {
     for member in [0, 9, 16, 17] {
-        let mut stripe = stripe(16, 2, &mut Random(15));
+        let mut stripe = stripe(16, 2, &mut Rng::with_seed(15));
         let whole = stripe.blocks.clone();
         stripe.blocks[member].fill(3);
         let stale = Sums::new(&stripe.blocks[member], Binding::new(1, member as u32, 1));
@@ -179,7 +180,7 @@ fn a_stale_block_whose_sums_are_stale_too_is_restored_if_p_and_q_agree() {
 
 #[test]
 fn a_mirror_is_repaired_from_a_minority() {
-    let mut stripe = stripe(1, 2, &mut Random(13));
+    let mut stripe = stripe(1, 2, &mut Rng::with_seed(13));
     let whole = stripe.blocks.clone();
     assert!(whole[0] == whole[1] && whole[1] == whole[2]);
     // Two copies agree on wrong bytes: merely comparing copies would overwrite the correct third one.
@@ -191,7 +192,7 @@ fn a_mirror_is_repaired_from_a_minority() {
 
 #[test]
 fn without_parity_one_bit_is_repaired_and_two_are_said() {
-    let mut stripe = stripe(1, 0, &mut Random(14));
+    let mut stripe = stripe(1, 0, &mut Rng::with_seed(14));
     stripe.blocks[0][9] ^= 8;
     assert_eq!(stripe.repair(), outcome(1, 0));
     stripe.blocks[0][9] ^= 9;

@@ -1,7 +1,8 @@
+use fastrand::Rng;
+
 use super::chunks::LENGTH_BYTES;
 use super::*;
 use crate::MemoryManager;
-use crate::random::Random;
 
 /// The parameters of the checks on one envelope.
 struct Case {
@@ -81,13 +82,13 @@ fn a_writer_and_an_export_create_equal_envelopes() {
     let signer = Signer::generate().unwrap();
     let sealer = Sealer::new([identity.recipient()]).unwrap().signed_by(&signer);
     let opener = Opener::new([identity]).expecting(signer.verifier());
-    let mut random = Random(0xe5);
+    let mut random = Rng::with_seed(0xe5);
     for len in [0, 1, CHUNK - 1, CHUNK, CHUNK + 1, 2 * CHUNK, 200_001] {
         let plaintext = vec![len as u8; len];
         let mut writer = sealer.writer(Vec::new(), memory.root()).unwrap();
         let mut rest = &plaintext[..];
         while !rest.is_empty() {
-            let piece = rest.len().min(1 + random.below(70_000) as usize);
+            let piece = rest.len().min(1 + random.u64(..70_000) as usize);
             writer.write_all(rest.split_off(..piece).unwrap()).unwrap();
         }
         let envelope = writer.finish().unwrap();

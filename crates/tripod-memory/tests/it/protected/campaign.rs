@@ -13,11 +13,11 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use fastrand::Rng;
 use tripod_memory::protected::{ProtectedBlock, ProtectedPool};
 
 use super::fault::Memory;
 use super::pool;
-use crate::random::Random;
 
 const STRIPES: usize = 4;
 const DATA: usize = 16;
@@ -83,9 +83,9 @@ struct Kept {
 }
 
 impl Kept {
-    fn write(&mut self, random: &mut Random) {
+    fn write(&mut self, random: &mut Rng) {
         for bytes in self.golden.as_chunks_mut::<8>().0 {
-            *bytes = random.below(u64::MAX).to_le_bytes();
+            *bytes = random.u64(..).to_le_bytes();
         }
         self.rewrite();
     }
@@ -117,7 +117,7 @@ struct Campaign {
 }
 
 impl Campaign {
-    fn new(random: &mut Random) -> Self {
+    fn new(random: &mut Rng) -> Self {
         let pool = pool(STRIPES * DATA, |builder| builder);
         let kept = (0..STRIPES * DATA).map(|_| {
             let mut kept = Kept { block: pool.acquire().unwrap(), golden: [0; BLOCK] };
@@ -152,10 +152,10 @@ impl Campaign {
     }
 
     /// Reads, writes and scrubs at random until it is stopped; nothing may fail.
-    fn disturb(&self, mut random: Random, is_over: &AtomicBool) {
+    fn disturb(&self, mut random: Rng, is_over: &AtomicBool) {
         while !is_over.load(Ordering::Relaxed) {
-            let index = random.below(self.kept.len() as u64) as usize;
-            match random.below(8) {
+            let index = random.usize(..self.kept.len());
+            match random.u64(..8) {
                 0 => self.scrub(),
                 1..4 => self.kept[index].lock().unwrap().write(&mut random),
                 _ => assert!(self.kept[index].lock().unwrap().check(&"a bystander"), "it was lost"),
@@ -164,8 +164,8 @@ impl Campaign {
     }
 
     /// Damages a stripe, checks the result, and returns whether everything was repaired.
-    fn strike(&self, fault: Fault, random: &mut Random) -> bool {
-        let stripe = random.below(STRIPES as u64) as usize;
+    fn strike(&self, fault: Fault, random: &mut Rng) -> bool {
+        let stripe = random.usize(..STRIPES);
         let victims = choose(fault.victims(), random);
         let data = || victims.iter().filter(|&&member| member < DATA);
         let lock = |member: &usize| self.kept[stripe * DATA + member].lock().unwrap();
@@ -196,15 +196,14 @@ impl Campaign {
         is_whole
     }
 
-    fn hurt(&self, fault: Fault, stripe: usize, victims: &[usize], random: &mut Random) {
+    fn hurt(&self, fault: Fault, stripe: usize, victims: &[usize], random: &mut Rng) {
         let memory = &self.memory;
-        let mut noise =
-            |len: usize| -> Vec<u8> { (0..len).map(|_| random.below(256) as u8).collect() };
+        let mut noise = |len: usize| -> Vec<u8> { (0..len).map(|_| random.u8(..)).collect() };
         match fault {
             Fault::Bits(count) => {
                 let mut bits = Vec::new();
                 while bits.len() < count {
-                    let bit = random.below(BLOCK as u64 * 8) as usize;
+                    let bit = random.u64(..BLOCK as u64 * 8) as usize;
                     if !bits.contains(&bit) {
                         memory.flip(stripe, victims[0], bit);
                         bits.push(bit);
@@ -213,7 +212,7 @@ impl Campaign {
             }
             Fault::Burst => {
                 let burst = noise(8);
-                memory.write(stripe, victims[0], random.below(BLOCK as u64 - 8) as usize, &burst);
+                memory.write(stripe, victims[0], random.u64(..BLOCK as u64 - 8) as usize, &burst);
             }
             Fault::Blocks(_) => {
                 victims.iter().for_each(|&member| memory.write(stripe, member, 0, &noise(BLOCK)));
@@ -264,10 +263,10 @@ fn parity_of(data: &[&[u8; BLOCK]]) -> [[u8; BLOCK]; 2] {
 }
 
 /// Distinct members of a stripe, in ascending order.
-fn choose(count: usize, random: &mut Random) -> Vec<usize> {
+fn choose(count: usize, random: &mut Rng) -> Vec<usize> {
     let mut members = Vec::new();
     while members.len() < count {
-        let member = random.below(MEMBERS as u64) as usize;
+        let member = random.usize(..MEMBERS);
         if !members.contains(&member) {
             members.push(member);
         }
@@ -279,13 +278,13 @@ fn choose(count: usize, random: &mut Random) -> Vec<usize> {
 /// Injects this many faults while two other threads use the pool; returns how many of each kind were repaired.
 fn run(faults: u64, seed: u64) -> BTreeMap<Fault, (u64, u64)> {
     eprintln!("seed {seed}");
-    let mut random = Random(seed);
+    let mut random = Rng::with_seed(seed);
     let campaign = Campaign::new(&mut random);
     let is_over = AtomicBool::new(false);
     let mut counts = BTreeMap::new();
     std::thread::scope(|scope| {
         let others = [1, 2].map(|number| {
-            let random = Random(seed + number);
+            let random = Rng::with_seed(seed + number);
             let campaign = &campaign;
             let is_over = &is_over;
             scope.spawn(move || campaign.disturb(random, is_over))

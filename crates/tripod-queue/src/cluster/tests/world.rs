@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use fastrand::Rng;
 use openraft::type_config::TypeConfigExt;
 use tokio::runtime::{Builder, Handle};
 use tokio::time::{Instant, sleep, timeout};
@@ -21,7 +22,7 @@ use crate::cluster::node::{LOST, Node};
 use crate::cluster::raft::{Runtime, Types, VoteResponse, parse};
 use crate::cluster::{Call, Cluster, Member, Transport, directory, locked};
 use crate::disk::Disk;
-use crate::disk::simulated::{Faults, Random, SimulatedDisk};
+use crate::disk::simulated::{Faults, SimulatedDisk};
 use crate::{DurableQueue, OpenError, QueueError, Timestamp};
 
 /// Runs a test on a clock that jumps to the next timer.
@@ -68,7 +69,7 @@ pub(super) struct State {
     pub(super) leaders: BTreeMap<u64, BTreeSet<usize>>,
     /// The checksum, the number of commands and the time after each entry.
     states: BTreeMap<u64, (u32, u64, Timestamp)>,
-    random: Random,
+    random: Rng,
     begin: Instant,
 }
 
@@ -129,7 +130,7 @@ impl World {
             snapshots_sent: 0,
             leaders: BTreeMap::new(),
             states: BTreeMap::new(),
-            random: Random(seed),
+            random: Rng::with_seed(seed),
             begin: Instant::now(),
         })))
     }
@@ -152,7 +153,7 @@ impl World {
     }
 
     pub(super) fn below(&self, end: usize) -> usize {
-        self.state().random.below(end)
+        self.state().random.usize(..end)
     }
 
     pub(super) fn member(&self, at: usize) -> Member {
@@ -175,7 +176,7 @@ impl World {
     /// A server that runs, if there is one.
     pub(super) fn any(&self) -> usize {
         let running = self.running();
-        running.get(self.below(running.len().max(1))).copied().unwrap_or(0)
+        running.get(self.usize(..running.len().max(1))).copied().unwrap_or(0)
     }
 
     pub(super) fn leader(&self) -> Option<usize> {
@@ -199,7 +200,7 @@ impl World {
         let name: Arc<str> = at.to_string().into();
         let hardware = Hardware {
             begin: state.begin,
-            clock_ahead_ms: (state.random.below(3_000) as i64).into(),
+            clock_ahead_ms: (state.random.usize(..3_000) as i64).into(),
             latency_ms_min: 0.into(),
             latency_ms: 4.into(),
         };
@@ -233,17 +234,17 @@ impl World {
     }
 
     pub(super) fn host(&self, at: usize) -> Host {
-        let session = 1 + self.below(usize::MAX) as u64;
+        let session = 1 + self.usize(..usize::MAX) as u64;
         let server = &self.state().servers[at];
         let hardware = Arc::clone(&server.hardware);
-        let random = Mutex::new(Random(session));
+        let random = Mutex::new(Rng::with_seed(session));
         Host {
             disk: Arc::new(server.disk.clone()),
             folder: "/cluster".into(),
             watch: Arc::<Hardware>::clone(&hardware),
             session,
             latency: Some(Arc::new(move || {
-                let extra = locked(&random).below(hardware.latency_ms.load(Relaxed));
+                let extra = locked(&random).usize(..hardware.latency_ms.load(Relaxed));
                 ms(hardware.latency_ms_min.load(Relaxed) + extra)
             })),
         }
@@ -359,13 +360,13 @@ impl World {
     }
 
     fn is_noisy(&self) -> bool {
-        self.below(100) < self.state().noise
+        self.usize(..100) < self.state().noise
     }
 
     /// Takes the time of a message, which is forever if it is lost.
     async fn travel(&self, from: usize, to: usize, is_answer: bool) {
         let distance_ms = self.state().distance_ms;
-        sleep(ms(distance_ms + self.below(if self.is_noisy() { 1_500 } else { 3 }))).await;
+        sleep(ms(distance_ms + self.usize(..if self.is_noisy() { 1_500 } else { 3 }))).await;
         let is_cut = self.state().cuts.contains(&(from, to));
         let is_spared = is_answer && self.state().passes_answers;
         if (is_cut && !is_spared) || self.is_noisy() {

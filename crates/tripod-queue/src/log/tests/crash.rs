@@ -1,8 +1,10 @@
 //! The power fails during any call, several times in a row, and the log continues with the
 //! remaining data.
 
+use fastrand::Rng;
+
 use super::*;
-use crate::disk::simulated::{Faults, Random};
+use crate::disk::simulated::Faults;
 
 /// An entry: a unique number, repeated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,7 +53,7 @@ impl Expected {
 
 /// A log, and the possible states of its data.
 struct Run {
-    random: Random,
+    random: Rng,
     /// The possible states after a power failure now: as before the current call, or as after it.
     expected: Vec<Expected>,
     /// Entries before this one may have been removed.
@@ -63,7 +65,7 @@ struct Run {
 impl Run {
     fn new(seed: u64) -> Self {
         let expected = vec![Expected { entries: Vec::new(), durable: 1 }];
-        Self { random: Random(seed), expected, released: 1, written: 0 }
+        Self { random: Rng::with_seed(seed), expected, released: 1, written: 0 }
     }
 
     /// Uses the log on `disk` until the power fails.
@@ -72,7 +74,7 @@ impl Run {
         self.check(&mut log);
         loop {
             let now = self.expected[0].clone();
-            match self.random.below(20) {
+            match self.random.usize(..20) {
                 0 => self.truncate(&mut log, now)?,
                 1 => self.release(&mut log, now.next())?,
                 2 => {
@@ -90,7 +92,7 @@ impl Run {
     }
 
     fn append(&mut self, log: &mut SegmentLog, now: Expected) -> Result<(), LogError> {
-        let new: Vec<Entry> = (0..1 + self.random.below(6)).map(|_| self.entry()).collect();
+        let new: Vec<Entry> = (0..1 + self.random.usize(..6)).map(|_| self.entry()).collect();
         let after = Expected { entries: [&now.entries[..], &new].concat(), ..now };
         self.expected.push(after.clone());
         let new: Vec<Vec<u8>> = new.into_iter().map(Entry::write).collect();
@@ -102,13 +104,13 @@ impl Run {
     /// Many have the same length, so that old ones can begin where new ones end.
     fn entry(&mut self) -> Entry {
         self.written += 1;
-        let len = [200, 200, 200, 200, 8, 700, 5000][self.random.below(7)];
+        let len = [200, 200, 200, 200, 8, 700, 5000][self.random.usize(..7)];
         Entry { number: self.written, len }
     }
 
     fn truncate(&mut self, log: &mut SegmentLog, mut now: Expected) -> Result<(), LogError> {
         let first = log.first();
-        let from = first + self.random.below((log.next() - first) as usize + 1) as u64;
+        let from = first + self.random.usize(..(log.next() - first) as usize + 1) as u64;
         now.entries.truncate(from as usize - 1);
         now.durable = now.durable.min(from);
         self.expected.push(now.clone());
@@ -118,7 +120,7 @@ impl Run {
     }
 
     fn release(&mut self, log: &mut SegmentLog, next: u64) -> Result<(), LogError> {
-        self.released = self.released.max(1 + self.random.below(next as usize) as u64);
+        self.released = self.released.max(1 + self.random.usize(..next as usize) as u64);
         log.release(self.released)
     }
 
@@ -149,13 +151,13 @@ fn cut_power(seed: u64) {
     let mut run = Run::new(seed);
     let mut disk = SimulatedDisk::default();
     for _ in 0..12 {
-        let longest = [15, 120][run.random.below(2)];
-        let calls = 1 + run.random.below(longest);
+        let longest = [15, 120][run.random.usize(..2)];
+        let calls = 1 + run.random.usize(..longest);
         disk.set_faults(Faults { power_lasts_calls: Some(calls), ..Faults::default() });
         let error = run.use_until_dark(&disk).unwrap_err();
         assert!(error.to_string().contains("the power is gone"), "{error}");
         // Otherwise only the process is killed: all data exists, but not yet on the medium.
-        if run.random.below(3) > 0 {
+        if run.random.usize(..3) > 0 {
             disk = disk.after_power_cut(&mut run.random);
         }
     }
@@ -189,7 +191,7 @@ fn the_file_of_a_released_segment_is_not_used_before_its_new_name_is_durable() {
         disk.set_faults(lasts(appended));
         let _ = open(&disk).and_then(|mut log| log.append(&mut batch(&[vec![2; 4000]])));
         for seed in 0..8 {
-            let left = disk.after_power_cut(&mut Random(seed));
+            let left = disk.after_power_cut(&mut Rng::with_seed(seed));
             let found = open(&left).map(|log| log.next());
             let found =
                 found.unwrap_or_else(|error| panic!("{released} {appended} {seed}: {error}"));

@@ -1,9 +1,10 @@
 //! Data after the end of a log never comes back, and damage before it is detected.
 
+use fastrand::Rng;
+
 use super::super::repair::{check_on, repair_truncate_on};
 use super::*;
 use crate::disk::Disk;
-use crate::disk::simulated::Random;
 
 /// A log of a killed process, with entries of equal length, `synced` of which are durable.
 fn killed_log(synced: usize, written: usize) -> (SimulatedDisk, Vec<Vec<u8>>) {
@@ -101,13 +102,13 @@ fn closed_log() -> (SimulatedDisk, Vec<Vec<u8>>) {
 #[ignore = "slow"]
 fn a_log_with_any_byte_changed_has_all_entries_or_says_what_is_damaged() {
     let (disk, all) = closed_log();
-    let mut random = Random(7);
+    let mut random = Rng::with_seed(7);
     let mut refused = 0;
     for path in disk.paths() {
         // Where there are only zeros, a sample is enough.
         for place in (0..64).chain((64..4096).step_by(61)).chain(4096..8192) {
             let changed = disk.copy();
-            let flip = 1 << random.below(8);
+            let flip = 1 << random.usize(..8);
             changed.tamper(&path, |bytes| bytes[place] ^= flip);
             match open(&changed) {
                 Ok(mut log) => assert!(entries(&mut log).unwrap() == all, "{path:?} at {place}"),

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
+use fastrand::Rng;
+
 use super::*;
-use crate::disk::simulated::Random;
 
 /// The acknowledged changes: the payload of each task, and whether it was completed.
 type Promises = Mutex<BTreeMap<TaskId, (Vec<u8>, bool)>>;
@@ -55,13 +56,13 @@ fn check(queue: &DurableQueue, promises: &Promises) {
 
 async fn cut_power(seed: u64) {
     let directory = tempfile::tempdir().unwrap();
-    let mut random = Random(seed);
+    let mut random = Rng::with_seed(seed);
     let mut disk = SimulatedDisk::default();
     let promises = Promises::default();
     for _ in 0..4 {
         let queue = open(directory.path(), &disk).unwrap();
         check(&queue, &promises);
-        let power_lasts_calls = Some(random.below(60));
+        let power_lasts_calls = Some(random.usize(..60));
         disk.set_faults(Faults { power_lasts_calls, ..Faults::default() });
         let caller = |caller| use_until_dark(&queue, caller, &promises);
         let errors: [QueueError; 3] = tokio::join!(caller(1), caller(2), caller(3)).into();
