@@ -21,9 +21,9 @@ use tripod_memory::Budget;
 use tripod_memory::heap::uncounted;
 use tripod_memory::watch::QueueOf;
 
-use crate::api::error::{SubmitError, TaskError};
 use crate::heap::{Attempt, Awaits, Heap, Sort, TaskFacts};
 use crate::queue::{Cause, NEVER, Start, TaskId};
+use crate::reports::error::{SubmitError, TaskError};
 use deadlocks::Waits;
 pub(crate) use deadlocks::describe_holders;
 pub(crate) use engine::{Applicant, Engine};

@@ -12,7 +12,9 @@
 
 pub use crate::api::events::{EventsError, TaskEvents, TaskWatch};
 pub use crate::api::scheduler::TaskFilter;
-pub use crate::api::stats::{HeapStats, KindHeapStats, LongPoll, SchedulerStats, TaskHeapStats};
-pub use crate::api::status::{Progress, TaskEnd, TaskEvent, TaskInfo, TaskStatus};
-pub use crate::api::why::Why;
 pub use crate::queue::WaitReason;
+pub use crate::reports::stats::{
+    HeapStats, KindHeapStats, LongPoll, SchedulerStats, TaskHeapStats,
+};
+pub use crate::reports::status::{Progress, TaskEnd, TaskEvent, TaskInfo, TaskStatus};
+pub use crate::reports::why::Why;

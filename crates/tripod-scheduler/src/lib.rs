@@ -56,8 +56,8 @@
 //! - `serde`: [`Why`] can be serialised.
 //! - `tower`: the module `request_tasks` runs the requests of a service as tasks.
 
-// `queue` and `heap` decide, `admission` gives tasks their memory, `engine` runs them, and `api` has the types that users
-// hold. Each module may import only the modules before it in this list, and the errors and reports of `api`;
+// `queue` and `heap` decide, `reports` has errors and other plain values, `admission` gives tasks their memory, `engine`
+// runs them, and `api` has the types that users hold. Each module may import only the modules before it in this list;
 // `cargo xtask tidy` checks this.
 pub mod adaptive;
 mod admission;
@@ -65,6 +65,7 @@ mod api;
 mod engine;
 mod heap;
 mod queue;
+mod reports;
 mod sync;
 
 // These modules sort the public items by topic, and contain only documentation and re-exports.
@@ -79,13 +80,13 @@ pub mod task_handles;
 
 pub use api::builder::TaskSchedulerBuilder;
 pub use api::context::TaskContext;
-pub use api::error::{SubmitError, TaskError};
 pub use api::handle::TaskHandle;
 pub use api::retry::Retry;
 pub use api::scheduler::TaskScheduler;
 pub use api::task::Task;
 pub use queue::TaskId;
 pub use queue::drain::Drain;
+pub use reports::error::{SubmitError, TaskError};
 pub use tripod_model::Priority;
 
 // Every item of a topic can also be imported from the root. A glob keeps the items off the first page.

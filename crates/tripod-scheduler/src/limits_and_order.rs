@@ -12,8 +12,8 @@
 //! | Which limits apply to all tasks of one kind? | [`KindLimits`], for [`limit_kind`](crate::TaskScheduler::limit_kind) |
 
 pub use crate::api::builder::{BuildError, Overflow, TaskMemory};
-pub use crate::api::error::TelemetryError;
 pub use crate::api::kind_limits::KindLimits;
 pub use crate::queue::discipline::Discipline;
 pub use crate::queue::policy::Policy;
+pub use crate::reports::error::TelemetryError;
 pub use tripod_model::ParsePriorityError;

@@ -1,7 +1,7 @@
 //! Modules of the scheduler, the memory manager and the machine's rules import only what is below them.
 //!
-//! This keeps state machines free of locks, clocks and tokio. It lets an engine use only plain value types of the API.
-//! It also lets the code that decodes a collector's frames run in a browser.
+//! This keeps state machines free of locks, clocks and tokio. It lets the memory's engine use only buffers and errors of
+//! the API. It also lets the code that decodes a collector's frames run in a browser.
 
 use super::Finding;
 use super::imports::{Import, Module};
@@ -29,21 +29,9 @@ const LAYERS: [(&str, &[Layer]); 3] = [
         &[
             ("queue", &[]),
             ("heap", &["queue::TaskId"]),
-            ("admission", &["queue", "heap", "sync", "api::error", "api::stats"]),
-            (
-                "engine",
-                &[
-                    "queue",
-                    "heap",
-                    "admission",
-                    "adaptive",
-                    "sync",
-                    "api::error",
-                    "api::stats",
-                    "api::status",
-                    "api::why",
-                ],
-            ),
+            ("reports", &["queue", "adaptive"]),
+            ("admission", &["queue", "heap", "reports", "sync"]),
+            ("engine", &["queue", "heap", "reports", "admission", "adaptive", "sync"]),
         ],
     ),
     (
@@ -175,8 +163,8 @@ mod tests {
     }
 
     #[test]
-    fn the_engine_imports_plain_values_of_the_api_and_no_handles() {
-        let text = "use crate::api::error::TaskError;\nuse crate::api::handle::TaskHandle;";
+    fn the_engine_imports_reports_and_nothing_of_the_api() {
+        let text = "use crate::reports::error::TaskError;\nuse crate::api::handle::TaskHandle;";
         assert_lines("engine/cell.rs", text, &[2]);
     }
 

@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use super::Admission;
-use crate::api::stats::{HeapStats, KindHeapStats, TaskHeapStats};
 use crate::heap::{Class, Heap};
+use crate::reports::stats::{HeapStats, KindHeapStats, TaskHeapStats};
 
 /// How many of the largest tasks are named.
 const LARGEST: usize = 10;

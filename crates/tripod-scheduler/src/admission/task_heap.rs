@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::timeout::Timeout;
-use crate::api::error::TaskError;
 use crate::heap::Attempt;
+use crate::reports::error::TaskError;
 
 #[derive(Debug, Default)]
 pub(crate) struct TaskHeap {

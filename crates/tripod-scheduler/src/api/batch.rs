@@ -9,12 +9,12 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, Stream, StreamExt};
 use tokio::sync::oneshot;
 
-use crate::api::error::{SubmitError, TaskError};
 use crate::api::handle::TaskHandle;
 use crate::api::scheduler::TaskScheduler;
 use crate::api::task::Task;
 use crate::engine::shared::IfFull;
 use crate::queue::TaskId;
+use crate::reports::error::{SubmitError, TaskError};
 
 /// How many tasks of a batch run at once if the user has set no concurrency. Tasks that need little memory may still hold a
 /// file or a socket, and macOS allows a process 256 of these by default.

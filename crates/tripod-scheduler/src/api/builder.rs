@@ -13,9 +13,7 @@ use tripod_model::Priority;
 
 use crate::adaptive::Learner;
 use crate::admission::Admission;
-use crate::api::error::TelemetryError;
 use crate::api::scheduler::TaskScheduler;
-use crate::api::status::TaskEnd;
 use crate::engine::alarm;
 use crate::engine::blocking_pool::BlockingPool;
 use crate::engine::callback::Callback;
@@ -30,6 +28,8 @@ use crate::queue::discipline::Discipline;
 use crate::queue::nanos;
 use crate::queue::policy::{Policy, Turns};
 use crate::queue::{Queue, Rules};
+use crate::reports::error::TelemetryError;
+use crate::reports::status::TaskEnd;
 
 /// The default limit of waiting tasks.
 const QUEUE_LIMIT: usize = 1_000_000;

@@ -10,16 +10,16 @@ use std::time::Duration;
 use tripod_memory::Reservation;
 use tripod_model::Priority;
 
-use crate::api::error::SubmitError;
 use crate::api::handle::TaskHandle;
 use crate::api::retry::Retry;
-use crate::api::status::Progress;
 use crate::api::task::Task;
 use crate::engine::cell::TaskRef;
 use crate::engine::current;
 use crate::engine::shared::Shared;
 use crate::queue::lifecycle::{Outcome, StopReason};
 use crate::queue::{Family, TaskId};
+use crate::reports::error::SubmitError;
+use crate::reports::status::Progress;
 
 /// The view that a running task has of itself; cheap to clone.
 ///

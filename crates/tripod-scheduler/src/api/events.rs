@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use tokio::sync::{Notify, broadcast};
 
-use crate::api::status::{TaskEvent, TaskStatus};
 use crate::engine::events::Listener;
 use crate::engine::shared::Shared;
 use crate::queue::TaskId;
+use crate::reports::status::{TaskEvent, TaskStatus};
 
 /// Why [`TaskEvents::next`] has no event.
 ///

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use crate::api::cancel_on_drop::CancelOnDrop;
-use crate::api::error::TaskError;
 use crate::api::events::TaskWatch;
-use crate::api::status::TaskStatus;
 use crate::engine::cell::{HandleRef, TaskRef};
 use crate::engine::current;
 use crate::engine::shared::Shared;
 use crate::queue::TaskId;
+use crate::reports::error::TaskError;
+use crate::reports::status::TaskStatus;
 
 /// The handle of an accepted task; awaiting it returns the result.
 ///

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use crate::adaptive::ConcurrencyLimit;
-use crate::api::status::TaskEnd;
 use crate::engine::callback::Callback;
 use crate::engine::kind::Limits;
 use crate::queue::{Rate, nanos};
+use crate::reports::status::TaskEnd;
 
 /// Limits for all tasks of a kind; see [`TaskScheduler::limit_kind`](crate::TaskScheduler::limit_kind).
 ///

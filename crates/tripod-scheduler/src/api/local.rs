@@ -9,8 +9,6 @@ use std::task::{Context, Poll};
 
 use tokio::task::JoinHandle;
 
-use crate::api::error::SubmitError;
-use crate::api::error::TaskError;
 use crate::api::handle::Awaiter;
 use crate::api::placeholder::{self, Placeholder};
 use crate::api::scheduler::TaskScheduler;
@@ -18,6 +16,8 @@ use crate::api::task::Task;
 use crate::engine::current;
 use crate::engine::panics::catch;
 use crate::queue::TaskId;
+use crate::reports::error::SubmitError;
+use crate::reports::error::TaskError;
 
 /// A task on the thread that submitted it; awaiting it gives the result.
 ///

@@ -9,12 +9,12 @@ use std::task::{Context, Poll};
 use tokio::sync::oneshot;
 
 use crate::api::cancel_on_drop::CancelOnDrop;
-use crate::api::error::TaskError;
 use crate::api::handle::TaskHandle;
 use crate::api::task::Task;
 use crate::engine::cell::TaskRef;
 use crate::engine::driver::LONG_POLL_NS;
 use crate::engine::panics::Panic;
+use crate::reports::error::TaskError;
 
 /// The caller's side of a placeholder task that has not started yet.
 #[derive(Debug)]

@@ -7,12 +7,12 @@ use std::time::{Duration, SystemTime};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::api::error::SubmitError;
 use crate::api::recurrence::Recurrence;
 use crate::api::scheduler::TaskScheduler;
 use crate::api::task::Task;
 use crate::engine::panics::catch;
 use crate::engine::shared::Shared;
+use crate::reports::error::SubmitError;
 
 /// The longest sleep before the system clock is read again, because it may have been set.
 const SLEEP_MAX: Duration = Duration::from_secs(600);

@@ -7,19 +7,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::api::builder::TaskSchedulerBuilder;
-use crate::api::error::SubmitError;
 use crate::api::events::TaskEvents;
 use crate::api::group::TaskGroup;
 use crate::api::handle::TaskHandle;
 use crate::api::kind_limits::KindLimits;
 use crate::api::shutdown::Shutdown;
-use crate::api::stats::SchedulerStats;
-use crate::api::status::{TaskInfo, TaskStatus};
 use crate::api::task::Task;
-use crate::api::why::Why;
 use crate::engine::shared::{IfFull, Shared};
 use crate::queue::drain::Drain;
 use crate::queue::{Search, TaskId};
+use crate::reports::error::SubmitError;
+use crate::reports::stats::SchedulerStats;
+use crate::reports::status::{TaskInfo, TaskStatus};
+use crate::reports::why::Why;
 
 /// Closes the scheduler when the last [`TaskScheduler`] is dropped. Drivers, tasks and handles only hold the shared
 /// state.

@@ -9,13 +9,13 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tripod_model::Priority;
 
-use crate::api::error::TaskError;
 use crate::engine::cell::Token;
 use crate::engine::shared::Shared;
 use crate::engine::termination::Tally;
 use crate::queue::TaskId;
 use crate::queue::drain::Drain;
 use crate::queue::lifecycle::Outcome;
+use crate::reports::error::TaskError;
 
 /// Counts how the tasks of a scheduler ended, over its whole life.
 ///

@@ -9,17 +9,17 @@ use tripod_model::Priority;
 
 use crate::adaptive::TaskProfile;
 use crate::api::context::TaskContext;
-use crate::api::error::SubmitError;
 use crate::api::group::TaskGroup;
 use crate::api::handle::TaskHandle;
 use crate::api::retry::Retry;
-use crate::api::status::TaskEnd;
 use crate::engine::callback::Callback;
 use crate::engine::cell::NewTask;
 use crate::engine::current;
 use crate::engine::shared::{IfFull, Shared};
 use crate::engine::times::Times;
 use crate::queue::{ColdFields, Executor, Family, Rate, Refusal, TaskId, nanos};
+use crate::reports::error::SubmitError;
+use crate::reports::status::TaskEnd;
 
 /// The longest key, kind, tenant or label, in bytes.
 pub(crate) const NAME_BYTES_MAX: usize = 1024;

@@ -20,10 +20,10 @@ use tripod_model::Priority;
 use tower_layer::Layer;
 use tower_service::Service;
 
-use crate::api::error::SubmitError;
 use crate::api::handle::TaskHandle;
 use crate::api::scheduler::TaskScheduler;
 use crate::api::task::Task;
+use crate::reports::error::SubmitError;
 
 pub use self::http::{HttpSchedulerLayer, ScheduledHttp};
 pub use self::request_body::CountedBody;

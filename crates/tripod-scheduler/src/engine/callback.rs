@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
-use crate::api::status::{TaskEnd, TaskStatus};
 use crate::engine::panics::catch;
+use crate::reports::status::{TaskEnd, TaskStatus};
 
 /// The most callbacks that run at the same time. Further callbacks wait in a queue.
 const THREADS_MAX: usize = 4;

@@ -47,7 +47,6 @@ use std::time::Duration;
 
 use tripod_model::Priority;
 
-use crate::api::error::TaskError;
 use crate::engine::current;
 use crate::engine::extra::Extra;
 use crate::engine::kind::Kind;
@@ -56,6 +55,7 @@ use crate::engine::shared::Shared;
 use crate::queue::lifecycle::{Event, Outcome};
 use crate::queue::prefetch::prefetch;
 use crate::queue::{NEVER, TaskId};
+use crate::reports::error::TaskError;
 use crate::sync::{AtomicBool, AtomicU8, AtomicU64, Ordering, UnsafeCell};
 
 pub(crate) use handle::HandleRef;

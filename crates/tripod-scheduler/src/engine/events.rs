@@ -8,8 +8,8 @@ use std::sync::{Arc, OnceLock};
 
 use tokio::sync::{Notify, broadcast};
 
-use crate::api::status::TaskEvent;
 use crate::queue::TaskId;
+use crate::reports::status::TaskEvent;
 use crate::sync::{AtomicUsize, Mutex, Ordering, lock};
 
 /// How many events are kept for a slow listener. A listener that falls further behind loses the oldest events, and is

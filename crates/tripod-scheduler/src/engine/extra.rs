@@ -8,13 +8,13 @@ use tripod_model::Priority;
 
 use crate::adaptive::TaskProfile;
 use crate::admission::Holdings;
-use crate::api::status::Progress;
 use crate::engine::callback::Callback;
 use crate::engine::kind::Kind;
 use crate::engine::panics::catch;
 use crate::engine::spans::Spans;
 use crate::engine::times::Times;
 use crate::queue::{ColdFields, TaskId};
+use crate::reports::status::Progress;
 use crate::sync::{AtomicBool, AtomicU32, AtomicU64, Mutex, Ordering, lock};
 
 /// The value of `postponed_ns` while the task does not ask to be postponed.

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use loom::sync::Condvar;
 
-use crate::api::error::TaskError;
 use crate::engine::cell::HandleRef;
 use crate::engine::fixture;
+use crate::reports::error::TaskError;
 use crate::sync::{Mutex, lock};
 
 /// The stack size of a thread, in words.

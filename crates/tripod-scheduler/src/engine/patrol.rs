@@ -9,10 +9,10 @@ use std::panic::Location;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use crate::api::stats::LongPoll;
 use crate::engine::shared::{NamedTasks, Shared};
 use crate::engine::watchdog::TICK;
 use crate::heap::Heap;
+use crate::reports::stats::LongPoll;
 
 /// After this many ticks without work, the thread sleeps. The metric series of the largest tasks are also renewed at this
 /// interval.

@@ -33,8 +33,6 @@ use tripod_model::Priority;
 pub(crate) use self::submit::IfFull;
 use crate::adaptive::Learner;
 use crate::admission::Admission;
-use crate::api::error::TaskError;
-use crate::api::status::{TaskEnd, TaskStatus};
 use crate::engine::blocking_pool::BlockingPool;
 use crate::engine::callback::{Callback, CallbackThreads};
 use crate::engine::capacity_waiters::CapacityWaiters;
@@ -54,6 +52,8 @@ use crate::engine::watchdog::Watchdog;
 use crate::engine::woken_tasks::WokenTasks;
 use crate::queue::lifecycle::{Event, Outcome};
 use crate::queue::{Cause, Effect, EndedAttempt, Executor, Finished, NEVER, Queue, Start, TaskId};
+use crate::reports::error::TaskError;
+use crate::reports::status::{TaskEnd, TaskStatus};
 use crate::sync::{
     AtomicBool, AtomicU8, AtomicU64, AtomicUsize, CachePadded, Mutex, MutexGuard, Ordering, lock,
 };

@@ -9,9 +9,9 @@ use tripod_metrics::{
 };
 use tripod_model::Priority;
 
-use crate::api::error::TelemetryError;
-use crate::api::stats::SchedulerStats;
 use crate::queue::lifecycle::Outcome;
+use crate::reports::error::TelemetryError;
+use crate::reports::stats::SchedulerStats;
 
 /// Upper bounds in seconds, from 10 microseconds to an hour: tasks can be shorter than a request and as long as a
 /// build.

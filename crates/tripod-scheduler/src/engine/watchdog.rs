@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
-use crate::api::stats::LongPoll;
 use crate::queue::TaskId;
+use crate::reports::stats::LongPoll;
 
 /// How often the watchdog checks the polling threads.
 pub(crate) const TICK: Duration = Duration::from_millis(10);

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 
-use crate::api::error::{SubmitError, TaskError};
+use crate::reports::error::{SubmitError, TaskError};
 
 /// The value of `Retry-After`. It is short, because a retry that comes too early can wait in the scheduler's queue.
 const RETRY_AFTER_SECONDS: u16 = 1;

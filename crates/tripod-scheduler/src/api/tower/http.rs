@@ -20,9 +20,9 @@ use super::request_body::CountedBody;
 use super::response::{Running, ScheduledBody, failed};
 use super::{SchedulerLayer, route};
 use crate::adaptive::TaskProfile;
-#[cfg(doc)]
-use crate::api::error::{SubmitError, TaskError};
 use crate::api::placeholder;
+#[cfg(doc)]
+use crate::reports::error::{SubmitError, TaskError};
 
 /// The default of [`HttpSchedulerLayer::read_ahead_bytes`] without a budget.
 const READ_AHEAD_BYTES: u64 = 64 << 20;

@@ -9,11 +9,11 @@ use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep};
 use tripod_model::Priority;
 
-use crate::api::error::SubmitError;
 use crate::engine::cell::TaskRef;
 use crate::engine::panics::catch;
 use crate::heap::{Class, SETTLE_NS, STALL_NS};
 use crate::queue::{Executor, Line, nanos};
+use crate::reports::error::SubmitError;
 
 /// When a request without a response is first checked, to find out when a standstill began. Later checks come each
 /// [`SETTLE_NS`].

@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker, ready};
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 
-use crate::api::error::SubmitError;
+use crate::reports::error::SubmitError;
 
 /// The memory overhead of keeping a frame, in addition to its data.
 const FRAME_BYTES: u64 = 128;

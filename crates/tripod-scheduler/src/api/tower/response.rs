@@ -14,10 +14,10 @@ use super::BoxError;
 use super::failure::{self, Failure};
 use super::patience::StallWatch;
 use super::read_ahead::{ReadAhead, longer};
-use crate::api::error::{SubmitError, TaskError};
 use crate::api::handle::TaskHandle;
 use crate::api::placeholder::Placeholder;
 use crate::heap::{Attempt, Ending};
+use crate::reports::error::{SubmitError, TaskError};
 
 /// The maximum size of a response frame. A server takes the next frame only when it has sent most of the previous one,
 /// so the task lasts until nearly all its data is sent.

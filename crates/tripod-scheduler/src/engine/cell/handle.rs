@@ -5,7 +5,7 @@ use std::mem::{ManuallyDrop, MaybeUninit};
 use std::task::{Context, Poll, Waker};
 
 use super::{ENDED, FINALIZED, HANDLE, HAS_WAKER, REFERENCE, Returns, TaskRef, WAITER};
-use crate::api::error::TaskError;
+use crate::reports::error::TaskError;
 use crate::sync::Ordering;
 
 /// The handle's counted reference to its task. No other reference may take the result.

@@ -7,10 +7,10 @@ use std::task::{Context, Poll};
 use loom::sync::atomic::AtomicBool;
 
 use super::{PollOutcome, TaskRef, Token, waker};
-use crate::api::error::TaskError;
 use crate::engine::fixture::{shared, start, submit};
 use crate::engine::model::{TestWaker, check, spawn};
 use crate::engine::shared::Shared;
+use crate::reports::error::TaskError;
 
 /// Takes the task from the woken tasks, as a driver does.
 fn woken(shared: &Shared, task: &TaskRef) -> Option<Token> {

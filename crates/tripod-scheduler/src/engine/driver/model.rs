@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use crate::api::error::TaskError;
 use crate::engine::fixture::{driver, shared, start, submit};
 use crate::engine::model::{TestWaker, block_on, check, check_for, result, spawn};
 use crate::engine::shared::Shared;
 use crate::queue::drain::Drain;
+use crate::reports::error::TaskError;
 
 /// Fails if a driver checks for a waiter before it puts the ended task into its ring, or if a handle looks for ended
 /// tasks before it has set `WAITER`.

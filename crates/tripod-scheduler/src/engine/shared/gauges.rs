@@ -9,8 +9,8 @@ use tripod_metrics::{Family, Gauge, MetricsCollector};
 use tripod_model::Priority;
 
 use super::Shared;
-use crate::api::error::TelemetryError;
 use crate::queue::TaskId;
+use crate::reports::error::TelemetryError;
 
 /// A task gets a metric series for its heap only once it has been at least this large for `NAMED_AFTER`. Each series
 /// costs memory in a metrics history.

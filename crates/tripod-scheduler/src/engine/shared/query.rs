@@ -5,12 +5,12 @@ use std::time::Duration;
 use tripod_model::Priority;
 
 use super::{SchedulerState, Shared};
-use crate::api::stats::{LongPoll, SchedulerStats};
-use crate::api::status::{TaskEvent, TaskInfo, TaskStatus};
-use crate::api::why::Why;
 use crate::engine::cell::{TaskPtr, TaskRef};
 use crate::engine::extra::Extra;
 use crate::queue::{Executor, Search, TaskId, TaskSnapshot, WaitReason};
+use crate::reports::stats::{LongPoll, SchedulerStats};
+use crate::reports::status::{TaskEvent, TaskInfo, TaskStatus};
+use crate::reports::why::Why;
 use crate::sync::{MutexGuard, Ordering};
 
 /// How many slots a search reads before it releases the lock for others.

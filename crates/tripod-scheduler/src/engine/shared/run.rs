@@ -9,7 +9,6 @@ use tokio::runtime::RuntimeFlavor;
 use tripod_model::Priority;
 
 use super::Shared;
-use crate::api::stats::LongPoll;
 use crate::engine::cell::{PollOutcome, TaskPtr, TaskRef, Token};
 use crate::engine::clock::has_tokio_stopped;
 use crate::engine::kind::Kind;
@@ -18,6 +17,7 @@ use crate::engine::termination::Tally;
 use crate::queue::drain::Drain;
 use crate::queue::lifecycle::Outcome;
 use crate::queue::{Executor, Family, NEVER, Start, TaskId};
+use crate::reports::stats::LongPoll;
 use crate::sync::Ordering;
 
 impl Shared {

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use tripod_model::Priority;
 
 use crate::adaptive::Forecast;
-use crate::api::status::TaskStatus;
 use crate::queue::{TaskId, WaitReason};
+use crate::reports::status::TaskStatus;
 
 /// Why a task has not started; see [`TaskScheduler::why`](crate::TaskScheduler::why).
 ///

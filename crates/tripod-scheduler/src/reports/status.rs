@@ -6,9 +6,9 @@ use std::time::Instant;
 
 use tripod_model::Priority;
 
-use crate::api::stats::LongPoll;
 use crate::queue::lifecycle::{Outcome, State};
 use crate::queue::{TaskId, TaskSnapshot, WaitReason};
+use crate::reports::stats::LongPoll;
 
 /// The status of a task.
 ///
