@@ -10,6 +10,8 @@
 //!
 //! [`progress`] says which commands are worth waiting for. [`processors`] makes long commands take turns, [`tokens`]
 //! divides the processors among their jobs, and [`forecast`] says when a waiting command will start.
+//!
+//! In every queue, [`overtaking`] says how much memory later commands may take while an earlier one waits.
 
 pub use entry::{Entry, EntryId, Seniority, State};
 pub(crate) use pool::MACHINE;
@@ -23,6 +25,7 @@ mod forecast;
 pub mod jobs;
 #[cfg(test)]
 mod model;
+pub mod overtaking;
 mod pool;
 pub mod processors;
 mod progress;

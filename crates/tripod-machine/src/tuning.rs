@@ -1,4 +1,4 @@
-//! The numbers of [the rule for memory](crate::rules::bank) and of its [estimates](crate::estimates), with their reasons.
+//! The numbers of [the rules for commands](crate::rules) and of their [estimates](crate::estimates), with their reasons.
 //!
 //! `cargo test -p tripod-machine simulator -- --nocapture` shows what a change costs in time and in kills.
 
@@ -126,6 +126,15 @@ pub(crate) fn small_build_bytes(budget_bytes: u64) -> u64 {
     budget_bytes / 8
 }
 
+/// While all jobs of a build together are expected to need less than this, any number of them may begin.
+pub(crate) fn roomy_build_bytes(budget_bytes: u64) -> u64 {
+    budget_bytes / 2
+}
+
+/// While this many jobs wait to begin, their build tools are stopped too, because each waiting job holds a little memory.
+/// A few waiting jobs let a small job pass a large one.
+pub const WAITING_JOBS_MAX: usize = 4;
+
 // What a running command does
 
 /// The size above which a command of `bytes` counts as having grown. A smaller increase is noise from its allocator.
@@ -172,8 +181,49 @@ pub(crate) const LASTING_AFTER: Duration = Duration::from_secs(120);
 pub(crate) const CLAIM_LASTS: Duration = Duration::from_secs(600);
 
 /// A command counts as working until it has run this many times as long as usual. Only then do `IDLE_AFTER`,
-/// `LASTING_AFTER` and `CLAIM_LASTS` apply.
+/// `LASTING_AFTER`, `CLAIM_LASTS` and `HOLDER_LASTING_AFTER` apply.
 pub(crate) const OVERDUE_FACTOR: u32 = 2;
+
+// The ledger's queue, in which callers wait for each other
+
+/// After this time without work, a holder is no longer expected to end, so other callers do not wait for it.
+pub(crate) const HOLDER_IDLE_AFTER: Duration = Duration::from_secs(30);
+
+/// The same for a holder with a pipe to another command. The time is shorter, because the holder probably waits for the
+/// other command.
+pub(crate) const PIPELINE_IDLE_AFTER: Duration = Duration::from_secs(2);
+
+/// A holder that works is expected to end within this time. After that, other callers no longer wait for it, unless it is
+/// still growing.
+pub(crate) const HOLDER_LASTING_AFTER: Duration = Duration::from_secs(600);
+
+/// How long a command waits before it may start on the machine's real free memory, although the budget has no room.
+/// Within this time, commands that are not expected to end give up the memory that they have not used.
+pub(crate) const RELEASED_WITHIN: Duration = Duration::from_secs(1);
+
+/// Once a command has waited this long, other members should give up memory that they only keep for later. A command also
+/// counts as active for this long after it has started or last worked.
+pub(crate) const PRESSES_AFTER: Duration = Duration::from_secs(2);
+
+/// The part of a budget that even the largest command leaves to small commands, such as editors.
+pub(crate) fn kept_for_small_bytes(budget_bytes: u64) -> u64 {
+    budget_bytes / 16
+}
+
+/// The most that a command gets at its start, if its need is only a guess.
+pub(crate) fn guessed_share_bytes_max(budget_bytes: u64) -> u64 {
+    budget_bytes / 2
+}
+
+/// A command that uses less than this fraction of a processor counts as using none.
+pub(crate) const BUSY_PROCESSORS_MIN: f64 = 0.1;
+
+/// A command that is expected to run for less than this time never waits for free processors.
+pub const TAKES_TURNS_FROM: Duration = Duration::from_secs(2);
+
+/// The niceness of a shared command. Beside a busy program, the command still gets a quarter of a processor. With much
+/// less it would count as idle.
+pub(crate) const NICENESS: i32 = 5;
 
 // Budgets
 

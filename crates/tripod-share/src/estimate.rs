@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use tripod_machine::estimates::{self, Learning};
 use tripod_machine::rules::processors;
+use tripod_machine::tuning;
 use tripod_os::process::reaper::ExitStatus;
 use tripod_text::console::say;
 use tripod_text::units::unix_ms;
@@ -160,7 +161,7 @@ impl Expectation {
         let (processor_time, ran) = self.work;
         let is_short = |usual: Duration| {
             usual.as_secs_f64() * processor_time.div_duration_f64(ran)
-                < processors::LONG_MIN.as_secs_f64()
+                < tuning::TAKES_TURNS_FROM.as_secs_f64()
         };
         if ran.is_zero() || self.duration.is_some_and(is_short) {
             0

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use tripod_machine::estimates::Observation;
 use tripod_machine::ledger::label::PausedJob;
-use tripod_machine::rules::jobs::{JobAccounts, JobRoom, Pausing, WAITING_JOBS_MAX};
+use tripod_machine::rules::jobs::{JobAccounts, JobRoom, Pausing};
 use tripod_machine::tuning;
 use tripod_os::process::locks::{CommandFiles, Locks};
 use tripod_os::process::table::{self, Process};
@@ -188,7 +188,7 @@ impl Jobs {
                 || sleepers
                     .any(|it| !it.is_busy() && !it.is_stopped() && table::waits_to_write(it.pid))
         };
-        if waiting().count() < WAITING_JOBS_MAX || self.jobs.iter().any(needs_tool) {
+        if waiting().count() < tuning::WAITING_JOBS_MAX || self.jobs.iter().any(needs_tool) {
             return Vec::new();
         }
         let above = waiting().flat_map(|(_, job)| self.family.line(job.head));

@@ -2,7 +2,7 @@
 //!
 //! Whether a task fits beside others is decided by [the rule for commands](tripod_machine::rules::bank). For that rule, a
 //! process with a task is a command that needs what the process uses, plus the need of the task. **Every task fits once no other runs**, with
-//! the whole budget and a fresh process if necessary. Smaller tasks may overtake a waiting task only if that does not
+//! the whole budget and a fresh process if necessary. Smaller tasks may [overtake](overtaking) a waiting task only if that does not
 //! delay it, or while older tasks block it anyway. A model that was loaded earlier blocks it in the same way, until the
 //! model's time slice ends.
 
@@ -12,6 +12,7 @@ use std::collections::HashMap;
 use tripod::Priority;
 use tripod_machine::estimates::{Activity, Estimate, with_margin};
 use tripod_machine::rules::bank::{Bound, Command, Pool, Scope};
+use tripod_machine::rules::overtaking;
 use tripod_runner::{Limits, RESERVATION_BYTES_MIN, SMALL_BYTES};
 
 /// The memory that a task adds to a fresh process.
@@ -200,11 +201,14 @@ impl ProcessPool<'_> {
                 let busy_turn = (it.phase == Phase::Busy).then_some(it.turn);
                 it.loaded_turn.or(busy_turn).is_some_and(|older| older <= turn)
             };
+            let busy = self.processes.iter().filter(|it| it.phase == Phase::Busy);
+            let busy = busy.map(|it| it.command.reserved_bytes());
             need.kind == awaited.kind
                 || self.waits_for_machine
                 || (self.processes.iter().any(is_older)
                     && !self.fits(awaited, awaited_bytes, is_older, 0))
-                || self.fits(awaited, awaited_bytes, |it| it.phase == Phase::Busy, own_bytes)
+                || own_bytes
+                    <= overtaking::spare_bytes(self.limits.budget_bytes, awaited_bytes, busy)
         };
         !matches!(self.place(need), Placement::NoMemory | Placement::AfterStop)
             && awaited.is_none_or(may_overtake)

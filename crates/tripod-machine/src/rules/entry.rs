@@ -14,6 +14,7 @@ use std::time::Duration;
 use tripod_model::Priority;
 
 use crate::resources::Uses;
+use crate::tuning;
 
 /// The state of a command in the ledger.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
@@ -94,11 +95,6 @@ pub struct EntryId {
     pub number: u64,
 }
 
-/// The part of a budget that even the largest command leaves to small commands, such as editors.
-pub(super) fn kept_for_small_bytes(budget_bytes: u64) -> u64 {
-    budget_bytes / 16
-}
-
 impl Entry {
     pub fn id(&self) -> EntryId {
         EntryId { member: self.member, number: self.number }
@@ -109,15 +105,18 @@ impl Entry {
         self.state != State::Waiting
     }
 
-    /// The memory that the command gets at its start. A guess gets at most half of the budget.
+    /// The memory that the command gets at its start.
     pub fn share_bytes(&self) -> u64 {
-        let most_bytes =
-            if self.is_guess { self.budget_bytes / 2 } else { self.largest_share_bytes() };
+        let most_bytes = if self.is_guess {
+            tuning::guessed_share_bytes_max(self.budget_bytes)
+        } else {
+            self.largest_share_bytes()
+        };
         self.need_bytes.min(most_bytes)
     }
 
     pub fn largest_share_bytes(&self) -> u64 {
-        self.budget_bytes - kept_for_small_bytes(self.budget_bytes)
+        self.budget_bytes - tuning::kept_for_small_bytes(self.budget_bytes)
     }
 
     /// The memory that others cannot count on while the command runs.

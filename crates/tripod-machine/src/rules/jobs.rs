@@ -18,10 +18,6 @@ mod simulator;
 #[cfg(test)]
 mod tests;
 
-/// While this many jobs wait to begin, their build tools are stopped too, because each waiting job holds a little memory.
-/// A few waiting jobs let a small job pass a large one.
-pub const WAITING_JOBS_MAX: usize = 4;
-
 /// When a job may be paused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Pausing {
@@ -193,7 +189,7 @@ impl JobAccounts {
             Prior::Similar(known) => known.claim_bytes.max(guess_bytes),
             Prior::Repeated(_) | Prior::Given(_) => job.known_bytes(),
         });
-        if wanted.sum::<u64>() < room.budget_bytes / 2 {
+        if wanted.sum::<u64>() < tuning::roomy_build_bytes(room.budget_bytes) {
             return usize::MAX;
         }
         let begun = all().filter(|(_, it)| it.stage != Stage::Waiting && !it.request.is_service);

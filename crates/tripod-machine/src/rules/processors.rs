@@ -9,29 +9,25 @@ use std::time::Duration;
 use tripod_model::Priority;
 
 use super::{Entry, LedgerView};
-
-/// A command that uses less than this fraction of a processor counts as using none.
-const BUSY_MIN: f64 = 0.1;
-/// A command that is expected to run for less than this time never waits for free processors.
-pub const LONG_MIN: Duration = Duration::from_secs(2);
+use crate::tuning;
 
 /// The [load](Entry::load) of a command that has used `processor_time` within `elapsed`. A busy command counts as at
 /// least one whole processor, since other programs may have taken the rest of that processor's time.
 pub fn load_of(processor_time: Duration, elapsed: Duration) -> u8 {
     let processors = processor_time.div_duration_f64(elapsed);
-    if processors >= BUSY_MIN { processors.round().max(1.0) as u8 } else { 0 }
+    if processors >= tuning::BUSY_PROCESSORS_MIN { processors.round().max(1.0) as u8 } else { 0 }
 }
 
-/// The minimum niceness of a shared command, so that desktop programs come first. Beside a busy program, the command
-/// still gets a quarter of a processor. With much less it would count as idle.
+/// The minimum niceness of a shared command, so that desktop programs come first.
 pub fn niceness(priority: Priority) -> Option<i32> {
-    (priority <= Priority::Normal).then_some(5)
+    (priority <= Priority::Normal).then_some(tuning::NICENESS)
 }
 
 impl LedgerView {
     /// Whether `entry` has to wait for the processors that the holders and the `claims` use.
     pub(super) fn lacks_processors(&self, entry: &Entry, claims: &[Entry]) -> bool {
-        if !takes_turns(entry) || entry.load == 0 || entry.expected < Some(LONG_MIN) {
+        if !takes_turns(entry) || entry.load == 0 || entry.expected < Some(tuning::TAKES_TURNS_FROM)
+        {
             return false;
         }
         let others =

@@ -4,19 +4,9 @@
 //! polling. The rules cannot see such waits. So **a command waits or is paused for the budget only behind a command that
 //! is expected to end**, and each command is expected to end only for a limited time. After that it is *lasting*.
 
-use std::time::Duration;
-
 use super::{Entry, EntryId, LedgerView, State};
+use crate::tuning;
 
-/// A command that has not been active for this long is idle. It is no longer expected to end, so other commands do not
-/// wait for it.
-pub(super) const IDLE_AFTER: Duration = Duration::from_secs(30);
-/// A command with a pipe to another command counts as idle after this shorter time, because it probably waits for the
-/// other command.
-const IDLE_IN_PIPELINE_AFTER: Duration = Duration::from_secs(2);
-/// An active command is expected to end within this time, or within twice its learned duration if that is more. After
-/// that, other commands no longer wait for it, unless it is still growing.
-const LASTING_AFTER: Duration = Duration::from_secs(600);
 /// The maximum number of pipeline stages to follow. A limit is needed because named pipes can form a cycle.
 const STAGES_MAX: usize = 16;
 
@@ -50,14 +40,15 @@ impl LedgerView {
         let is_joined = |other: &Entry| entry.is_joined_to(other);
         (entry.is_service() && entry.state == State::Running)
             || entry.active.is_zero()
-            || rested > IDLE_AFTER
-            || (rested > IDLE_IN_PIPELINE_AFTER && self.entries.iter().any(is_joined))
+            || rested > tuning::HOLDER_IDLE_AFTER
+            || (rested > tuning::PIPELINE_IDLE_AFTER && self.entries.iter().any(is_joined))
     }
 
     /// Whether a holder is expected to end. A command that works and grows counts however long it has run, because it
     /// has to end or to stop growing, since memory is finite.
     pub(super) fn is_ending(&self, entry: &Entry) -> bool {
-        let patience = LASTING_AFTER.max(2 * entry.expected.unwrap_or_default());
+        let patience = tuning::HOLDER_LASTING_AFTER
+            .max(tuning::OVERDUE_FACTOR * entry.expected.unwrap_or_default());
         !self.is_idle(entry) && (entry.is_growing || self.readings.now <= entry.started + patience)
     }
 

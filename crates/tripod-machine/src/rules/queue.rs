@@ -1,27 +1,17 @@
 //! Decides which waiting command starts next: by priority, then by arrival.
 //!
-//! A later command may overtake the first command that waits for memory, but only with memory that the first does not need.
+//! A later command may [overtake](overtaking) the first command that waits for memory, but only with memory that the first does not need.
 //! So the first command starts at the latest when all commands that were ahead of it, and all that have overtaken it by
 //! then, have ended or are [lasting](super::progress). If only lasting commands remain, it starts even beyond the budget,
 //! provided that the machine has the memory. If the machine does not, the command may wait for ever, and others overtake it
 //! freely. No command may take a resource that an earlier command waits for.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use super::entry::kept_for_small_bytes;
 use super::pool::{MACHINE, Pool};
-use super::{Entry, LedgerView, State};
+use super::{Entry, LedgerView, State, overtaking};
 use crate::resources::{Name, Use, Uses};
-use crate::tuning::NEGLIGIBLE_BYTES;
-
-/// How long a command waits before it may start on the machine's real free memory, although the budget has no room.
-/// Within this time, commands that are not expected to end give up the memory that they have not used.
-const RELEASED_WITHIN: Duration = Duration::from_secs(1);
-
-/// Once a command has waited this long, other members should give up memory that they only keep for later. `crowds_out`
-/// also counts a command as active for this long after it has started or last worked.
-const PRESSES_AFTER: Duration = Duration::from_secs(2);
+use crate::tuning::{NEGLIGIBLE_BYTES, PRESSES_AFTER, RELEASED_WITHIN, kept_for_small_bytes};
 
 /// Why a command waits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -297,8 +287,9 @@ impl PoolMemory {
             return;
         }
         let overtakers = ledger.holders_in(pool.group).filter(|other| other.has_overtaken(entry));
-        let overtaken_bytes: u64 = overtakers.map(Entry::held_bytes).sum();
-        let spare_bytes = pool.budget_bytes.saturating_sub(entry.share_bytes() + overtaken_bytes);
+        let overtakers = overtakers.map(Entry::held_bytes);
+        let spare_bytes =
+            overtaking::spare_bytes(pool.budget_bytes, entry.share_bytes(), overtakers);
         let is_next = waits_here && self.ending.iter().all(|other| other.has_overtaken(entry));
         self.spare_bytes = Some(if is_next { 0 } else { spare_bytes });
     }

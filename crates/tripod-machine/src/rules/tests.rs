@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use tripod_model::Priority;
 
-use super::progress::IDLE_AFTER;
 use super::single::Single;
 use super::*;
 use crate::estimates::Observation;
@@ -49,7 +48,7 @@ pub(super) fn runs(member: u64, need: u64, used: u64) -> Entry {
 }
 
 fn idle(entry: Entry) -> Entry {
-    Entry { active: NOW - 2 * IDLE_AFTER, ..entry }
+    Entry { active: NOW - 2 * crate::tuning::HOLDER_IDLE_AFTER, ..entry }
 }
 
 /// A command that works, but no longer grows.

@@ -2,6 +2,7 @@
 
 use super::{Bound, Command, Pool, Scope, Situation, Verdict, Wait};
 use crate::estimates::Estimate;
+use crate::rules::overtaking;
 use crate::tuning;
 
 /// The memory that a pool has left for new commands.
@@ -42,9 +43,10 @@ impl<'a> Vacancy<'a> {
     /// `first` does not need.
     fn keep_for(&mut self, first: &Command, running: &[Command]) {
         let overtakers = running.iter().filter(|it| it.arrival > first.arrival && !it.is_service);
-        let taken_bytes: u64 = overtakers.chain([first]).map(Command::reserved_bytes).sum();
-        self.unreserved_bytes =
-            self.unreserved_bytes.min(self.pool.budget_bytes.saturating_sub(taken_bytes));
+        let overtakers = overtakers.map(Command::reserved_bytes);
+        let spare_bytes =
+            overtaking::spare_bytes(self.pool.budget_bytes, first.reserved_bytes(), overtakers);
+        self.unreserved_bytes = self.unreserved_bytes.min(spare_bytes);
     }
 }
 

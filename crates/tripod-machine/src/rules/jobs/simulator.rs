@@ -32,8 +32,8 @@ impl Build<'_> {
         for tick in 0..1_000_000 {
             let is_waiting = |at: usize| rule.as_ref().is_some_and(|it| it.is_waiting(at as u64));
             let waiting = started.iter().filter(|(at, _)| is_waiting(*at)).count();
-            let free =
-                (self.slots - started.len()).min(super::WAITING_JOBS_MAX.saturating_sub(waiting));
+            let free = (self.slots - started.len())
+                .min(crate::tuning::WAITING_JOBS_MAX.saturating_sub(waiting));
             let is_ready =
                 |at: &mut usize| self.jobs[*at].after.iter().all(|it| ended.contains(it));
             for at in unstarted.extract_if(.., is_ready).take(free) {
