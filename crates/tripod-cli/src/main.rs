@@ -21,6 +21,7 @@ use crate::verbs::{Verb, map, no_effect, parallel, run, xargs};
 
 mod allocator;
 mod help;
+mod lacking_verb;
 mod settings;
 mod unknown_verb;
 mod verbs;
@@ -108,7 +109,12 @@ fn exit_with_usage_error(mut error: clap::Error, words: &[OsString]) -> ! {
         say(advice);
         std::process::exit(i32::from(EXIT_USAGE));
     }
-    unknown_verb::suggest(&mut error, &Cli::definition(), words);
+    let definition = Cli::definition();
+    if let Some(failure) = lacking_verb::failure(&error, &definition) {
+        failure.report();
+        std::process::exit(i32::from(EXIT_USAGE));
+    }
+    unknown_verb::suggest(&mut error, &definition, words);
     tripod_text::printable::usage_error(error).exit()
 }
 
