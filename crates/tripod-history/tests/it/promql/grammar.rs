@@ -85,7 +85,7 @@ impl Grammar {
     pub(crate) fn query(&mut self) -> Query {
         self.instant = self.random.chance(50);
         let text = tamed(self.top());
-        let moment = |random: &mut Random| {
+        let moment = |random: &mut Rng| {
             // Usually within the samples, sometimes before or after them, sometimes exactly on one.
             let place = random.u64(..SPAN_MS as u64 + 600_000) as i64 - 300_000;
             let place = if random.chance(40) { place / 15_000 * 15_000 } else { place };

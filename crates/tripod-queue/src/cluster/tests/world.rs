@@ -176,7 +176,7 @@ impl World {
     /// A server that runs, if there is one.
     pub(super) fn any(&self) -> usize {
         let running = self.running();
-        running.get(self.usize(..running.len().max(1))).copied().unwrap_or(0)
+        running.get(self.below(running.len().max(1))).copied().unwrap_or(0)
     }
 
     pub(super) fn leader(&self) -> Option<usize> {
@@ -234,7 +234,7 @@ impl World {
     }
 
     pub(super) fn host(&self, at: usize) -> Host {
-        let session = 1 + self.usize(..usize::MAX) as u64;
+        let session = 1 + self.below(usize::MAX) as u64;
         let server = &self.state().servers[at];
         let hardware = Arc::clone(&server.hardware);
         let random = Mutex::new(Rng::with_seed(session));
@@ -360,13 +360,13 @@ impl World {
     }
 
     fn is_noisy(&self) -> bool {
-        self.usize(..100) < self.state().noise
+        self.below(100) < self.state().noise
     }
 
     /// Takes the time of a message, which is forever if it is lost.
     async fn travel(&self, from: usize, to: usize, is_answer: bool) {
         let distance_ms = self.state().distance_ms;
-        sleep(ms(distance_ms + self.usize(..if self.is_noisy() { 1_500 } else { 3 }))).await;
+        sleep(ms(distance_ms + self.below(if self.is_noisy() { 1_500 } else { 3 }))).await;
         let is_cut = self.state().cuts.contains(&(from, to));
         let is_spared = is_answer && self.state().passes_answers;
         if (is_cut && !is_spared) || self.is_noisy() {

@@ -78,7 +78,7 @@ fn table() -> String {
 
 #[test]
 fn the_documentation_shows_the_transitions_of_the_code() {
-    let documentation = include_str!("../../api/status.rs").replace("/// ", "");
+    let documentation = include_str!("../../reports/status.rs").replace("/// ", "");
     let table = table();
     assert!(documentation.contains(&table), "`TaskStatus` lacks this table:\n\n{table}\n");
 }
