@@ -5,6 +5,25 @@ use tripod_memory::{
 use crate::{granted, in_line, manager};
 
 #[test]
+fn a_burst_from_the_cache_is_charged_to_its_own_budget() {
+    const LEN: usize = 4096;
+    let memory = manager(16 << 20);
+    let child = memory.budget("child").limit_bytes(8 * LEN as u64).create().unwrap();
+    let used_buffers = || [memory.root(), &child].map(|it| it.used_bytes() / LEN as u64);
+    // The thread's cache grows from round to round, until it holds the whole burst.
+    for _ in 0..200 {
+        let mut burst = [(); 64].map(|()| memory.acquire(LEN).unwrap());
+        burst.iter_mut().zip(0..).for_each(|(buffer, mark)| buffer[0] = mark);
+        assert!(burst.iter().map(|buffer| buffer[0]).eq(0..64), "a slot was given out twice");
+        assert_eq!(used_buffers(), [64, 0]);
+    }
+    let burst = Vec::from_iter((0..64).map_while(|_| child.acquire(LEN).ok()));
+    assert_eq!((burst.len(), used_buffers()), (8, [8, 8]));
+    drop(burst);
+    assert_eq!(used_buffers(), [0, 0]);
+}
+
+#[test]
 fn every_limit_on_the_path_binds() {
     let memory = manager(1000);
     let outer = memory.budget("outer").limit_bytes(500).create().unwrap();

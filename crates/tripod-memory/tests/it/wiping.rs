@@ -33,6 +33,11 @@ const WAYS: &[(&str, Way)] = &[
     ("buffers", |_, budget| {
         (0..3).for_each(|_| drop(with_secret(budget.acquire(LEN).unwrap())));
     }),
+    ("a burst", |memory, budget| {
+        // The thread's cache first gets the root's buffers, which nobody wipes.
+        drop([(); 3].map(|()| memory.acquire(LEN).unwrap()));
+        drop([(); 3].map(|()| with_secret(budget.acquire(LEN).unwrap())));
+    }),
     ("another thread", |_, budget| {
         let buffer = with_secret(budget.acquire(LEN).unwrap());
         std::thread::spawn(move || drop(buffer)).join().unwrap();
