@@ -14,7 +14,7 @@
 //!
 //! A path parameter below a new collection must be described in `Route::with_path_parameter`.
 //! A second parameter of the handler is the JSON body. Types for bodies and responses belong in `tripod-api`. Then
-//! mention the route in `docs/guide/serve.md`, add a request to the row of its role in
+//! mention the route in `docs/formats/serve.md`, add a request to the row of its role in
 //! `tripod-cli/tests/it/serve_access/table.rs`, and run `cargo test --test it -- serve guides::`.
 
 use std::sync::Arc;

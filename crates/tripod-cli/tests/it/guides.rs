@@ -98,33 +98,26 @@ const PAGES: &[Page] = &[
     Page { name: "work", setup: "", changes: &[], prints: &[r#""result": 14"#] },
     Page {
         name: "serve",
-        setup: "
-            echo '{}' > letter.json; printf 'backup:\n' > Makefile
+        setup: "echo '{}' > letter.json; printf 'backup:\n' > Makefile",
+        changes: &[("sleep 5", "true"), ("--queue mail        #", "--queue mail --yes #")],
+        prints: &["hello", r#"{"tasks":[{"id":4,"is_new":true}]}"#, r#""state":"succeeded""#],
+    },
+    Page {
+        name: "production",
+        // The line that starts the server must not be indented.
+        setup: "tripod serve ~/tasks &
+            tripod add --kind invoice --json-payload '{}'
             openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key.pem \
                 -out cert.pem -subj /CN=localhost",
         changes: &[
-            ("sleep 5", "true"),
-            ("--queue mail        #", "--queue mail --yes #"),
-            // This command would not end.
-            (
-                "curl -N \"$url/events?queue=default\"",
-                "head -n 1 < <(curl -N $url/events 2> /dev/null)",
-            ),
             ("tripod token add", "TOKEN=$(tripod token add"),
             ("--role submit ", "--role submit) "),
             // The server accepts the token a moment later.
-            (
-                "curl -H \"Authorization: Bearer $TOKEN\" $url/queues",
-                "until curl -H \"Authorization: Bearer $TOKEN\" $url/queues; do ((SECONDS < 60)); done",
-            ),
+            ("curl -H", "until curl -H"),
+            ("/v1/queues", "/v1/queues; do ((SECONDS < 60)); done"),
         ],
-        // `invoice` is listed by the server that uses the copied directory.
-        prints: &[
-            "hello",
-            r#"{"tasks":[{"id":4,"is_new":true}]}"#,
-            r#""state":"succeeded""#,
-            "invoice",
-        ],
+        // `invoice` is listed by the server that uses the restored directory.
+        prints: &["invoice"],
     },
 ];
 
@@ -271,14 +264,14 @@ fn the_commands_of_the_guides_succeed() {
 }
 
 #[test]
-fn every_route_is_in_the_guide() {
+fn every_route_is_in_the_manual() {
     let bench = Bench::new();
     let server = Server::start(&bench, &[]);
     let document = server.get("/v1/openapi.json").body;
-    let guide = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/guide/serve.md");
-    let guide = fs::read_to_string(guide).unwrap();
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/formats/serve.md");
+    let page = fs::read_to_string(page).unwrap();
     let paths = document["paths"].as_object().unwrap();
     let words = paths.keys().flat_map(|path| path.split('/').filter(|part| !part.contains('{')));
-    let missing: Vec<_> = words.filter(|word| !guide.contains(word)).collect();
+    let missing: Vec<_> = words.filter(|word| !page.contains(word)).collect();
     assert!(paths.len() > 20 && missing.is_empty(), "{missing:?}");
 }

@@ -38,7 +38,7 @@ impl Nginx {
     fn start(bench: &Bench, server: &Server) -> Option<Self> {
         let socket = bench.path().join("nginx");
         let listen = format!("listen unix:{};", socket.display());
-        let guide = include_str!("../../../../docs/guide/serve.md");
+        let guide = include_str!("../../../../docs/guide/production.md");
         let block = guide.split("```nginx\n").nth(1).unwrap().split("```").next().unwrap();
         assert!(block.contains("listen 443 ssl;") && block.contains("127.0.0.1:8747"), "{block}");
         let block = block.replace("listen 443 ssl;", &listen);

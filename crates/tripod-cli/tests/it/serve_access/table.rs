@@ -1,4 +1,4 @@
-//! Tests the table of permissions in `docs/guide/serve.md` with a server.
+//! Tests the table of permissions in `docs/reference/serve.md` with a server.
 
 use std::path::Path;
 
@@ -166,7 +166,7 @@ fn try_row(row: &str, client: &Client<'_>, holder: &Client<'_>) -> bool {
 
 /// The cells of the table, by row.
 fn rows() -> Vec<Vec<String>> {
-    let guide = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/guide/serve.md");
+    let guide = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/serve.md");
     let guide = std::fs::read_to_string(guide).unwrap();
     let (_, section) = guide.split_once("\n## Who may do what\n").unwrap();
     let table = section.lines().skip_while(|line| !line.starts_with('|'));
