@@ -1,10 +1,9 @@
 //! The Rust examples of the README and the guides, as doctests.
 
-#[cfg(all(feature = "dashboard", feature = "protected", feature = "sealed", feature = "promql"))]
 #[doc = include_str!("../../../docs/guide/library.md")]
 mod library {}
 
-#[cfg(feature = "sealed")]
+#[cfg(all(feature = "promql", feature = "remote-write"))]
 #[doc = include_str!("../../../docs/reference/library.md")]
 mod reference {}
 

@@ -1,4 +1,4 @@
-//! The requests that wait for memory, and the rule for which of them is next. `docs/guide/waiting.md` has it in words.
+//! The requests that wait for memory, and the rule for which of them is next. `docs/reference/waiting.md` has it in words.
 //!
 //! Reservations wait in one *line*, and the buffers of each budget in another. Within a line, the order is priority,
 //! then arrival. A request may pass earlier requests of another line if it leaves them room. That is the case if they

@@ -357,7 +357,7 @@ impl TaskSchedulerBuilder {
     /// - Tasks may wait for each other in ways that the scheduler cannot see. So when waiting does not help, one task at a
     ///   time may grow beyond the budget, unless the heap is [strict](Self::strict_heap).
     ///
-    /// `docs/guide/waiting.md` has the whole rule.
+    /// `docs/guide/waiting.md` has the rule, and `docs/reference/heap.md` its details.
     ///
     /// Turn counting off if the tasks make their own reservations for their heap, or their heap would count twice.
     ///
