@@ -169,7 +169,7 @@ mod tests {
         let mut keys: Vec<Option<Key>> = vec![None; REGIONS as usize];
         assert!(order.make_room(REGIONS));
         for step in 0..100_000_u64 {
-            let region = random.u64(..REGIONS.into()) as u32;
+            let region = random.u32(..REGIONS);
             if let Some(key) = keys[region as usize].take() {
                 order.remove(key);
                 model.remove(&key);
