@@ -58,14 +58,6 @@ pub(crate) fn needed_to_start_bytes(expected_bytes: u64, claim_bytes: u64) -> u6
     (expected_bytes - spread_bytes.min(expected_bytes / 5)).max(1)
 }
 
-/// Adds a margin to the highest peak of a kind, since a command that is still growing may exceed that record. The margin
-/// equals the distance from the expected size to the record, and is at most a quarter of the record. So commands that are
-/// all of one size can fill the budget.
-pub(crate) fn with_room_for_a_record(record_bytes: u64, expected_bytes: u64) -> u64 {
-    with_room_for_noise(record_bytes)
-        .max(record_bytes + (record_bytes - expected_bytes).min(record_bytes / 4))
-}
-
 /// Adds 5 % to `bytes`. Two runs of the very same command differ by a few percent, because of the allocator and the
 /// timing of threads.
 pub(crate) fn with_room_for_noise(bytes: u64) -> u64 {
@@ -89,10 +81,6 @@ pub(crate) const COMPARED_PEAKS: usize = 64;
 /// The level of the expected size is taken from this many of the latest peaks, so that it keeps up with a list that is
 /// sorted by size.
 pub(crate) const RECENT_PEAKS: usize = 8;
-
-/// Input sizes are used for estimates only if they explain at least this share of the variance of the peaks. A smaller
-/// share may be chance.
-pub(crate) const EXPLAINED_MIN: f64 = 0.5;
 
 /// Known peaks give no estimate for an input that is more than this many times as large as the largest known input.
 pub(crate) const EXTRAPOLATION_MAX: f64 = 2.0;

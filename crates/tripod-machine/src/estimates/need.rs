@@ -178,8 +178,7 @@ impl Prior {
                 likely_bytes = likely_bytes.max(peers.guess_bytes(tightest_bytes, load_bytes));
             }
             Self::Similar(_) if !has_settled => {
-                possible_bytes =
-                    possible_bytes.max(tuning::with_room_for_a_record(record_bytes, known_bytes));
+                possible_bytes = possible_bytes.max(tuning::with_room_for_noise(record_bytes));
             }
             _ => {}
         }

@@ -128,18 +128,15 @@ impl Line {
         let mean_peak = points.iter().map(|(_, peak)| peak).sum::<f64>() / count;
         // The sums of squares and of products, around the means.
         let mut of_inputs = 0.0;
-        let mut of_peaks = 0.0;
         let mut of_both = 0.0;
         for (input, peak) in points {
             of_inputs += (input - mean_input) * (input - mean_input);
-            of_peaks += (peak - mean_peak) * (peak - mean_peak);
             of_both += (input - mean_input) * (peak - mean_peak);
         }
-        let explains =
-            of_both > 0.0 && of_both * of_both >= tuning::EXPLAINED_MIN * of_inputs * of_peaks;
         // Inputs of nearly equal size can give any slope. Limit the slope so that an empty input does not get a
         // negative peak.
-        let slope = if explains { (of_both / of_inputs).min(mean_peak / mean_input) } else { 0.0 };
+        let slope =
+            if of_both > 0.0 { (of_both / of_inputs).min(mean_peak / mean_input) } else { 0.0 };
         let recent = points.iter().rev().take(tuning::RECENT_PEAKS);
         let recent_count = recent.len() as f64;
         let at_zero =
