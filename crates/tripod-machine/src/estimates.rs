@@ -206,17 +206,6 @@ impl Learning {
     }
 }
 
-/// Adds a margin to a peak, for a reservation or as the tolerance of a comparison. The margin is 3 %. With
-/// `may_be_killed`, which suits a command that is killed when it needs more, it is 10 % and 50 MiB, as in a
-/// [`Forecast`].
-pub fn with_margin(peak_bytes: u64, may_be_killed: bool) -> u64 {
-    peak_bytes.saturating_add(if may_be_killed {
-        peak_bytes / 10 + (50 << 20)
-    } else {
-        peak_bytes / 32
-    })
-}
-
 impl UnsavedEstimates {
     /// Merges the results into the file, which other runs may have changed meanwhile. May block.
     ///

@@ -64,8 +64,25 @@ pub(crate) fn with_room_for_noise(bytes: u64) -> u64 {
     bytes + bytes / 20
 }
 
-/// A killed command is rerun with this multiple of its last size. It was cut short at an unknown point, on average
-/// halfway.
+/// Adds a margin to a peak, for a reservation or as the tolerance of a comparison. The margin is 3 %. With
+/// `may_be_killed`, which suits a command that is killed when it needs more, it is 10 % and 50 MiB, as in a
+/// [`Forecast`](tripod_model::Forecast).
+pub fn with_margin(peak_bytes: u64, may_be_killed: bool) -> u64 {
+    peak_bytes.saturating_add(if may_be_killed {
+        peak_bytes / 10 + (50 << 20)
+    } else {
+        peak_bytes / 32
+    })
+}
+
+/// The largest input that a command is expected to load whole. A larger file cannot fit, so the command must read it in
+/// pieces.
+pub(crate) fn loadable_bytes_max(budget_bytes: u64) -> u64 {
+    budget_bytes.saturating_mul(2)
+}
+
+/// A killed command or job is expected to need this multiple of its last size, in its rerun and in later runs. It was cut
+/// short at an unknown point, on average halfway.
 pub const RERUN_FACTOR: u64 = 2;
 
 /// After this many kills a command gets the whole budget. It fails if that is not enough.
@@ -98,6 +115,9 @@ pub const NEGLIGIBLE_BYTES: u64 = 16 * MIB;
 pub(crate) fn job_claim_bytes(claim_bytes: u64, factor: u64, budget_bytes: u64) -> u64 {
     claim_bytes.saturating_mul(factor).min(budget_bytes / 9 * 5).max(claim_bytes)
 }
+
+/// How many times as much a job may need as in the last build. The job grows when a header file does.
+pub(crate) const JOB_GROWTH_FACTOR: u64 = 2;
 
 /// How many times as much a program may need for a new job as for all earlier ones. A C++ compiler takes 8 MiB for a file
 /// without headers, and 500 MiB for one with many templates. The small file ends first.
@@ -201,6 +221,22 @@ pub(crate) fn kept_for_small_bytes(budget_bytes: u64) -> u64 {
 /// The most that a command gets at its start, if its need is only a guess.
 pub(crate) fn guessed_share_bytes_max(budget_bytes: u64) -> u64 {
     budget_bytes / 2
+}
+
+/// The need of a holder, judged by its recent peak alone.
+pub(crate) fn observed_need_bytes(peak_bytes: u64) -> u64 {
+    peak_bytes + peak_bytes / 2
+}
+
+/// How many commands may have started without asking for memory. Each may take `NEGLIGIBLE_BYTES` before it is paused, and
+/// together they may take half of the available memory.
+pub(crate) fn unasked_commands_max(available_bytes: u64) -> u64 {
+    available_bytes / 2 / NEGLIGIBLE_BYTES
+}
+
+/// Once the commands of a budget use more than this, their jobservers start no more jobs.
+pub(crate) fn jobs_start_within_bytes(budget_bytes: u64) -> u64 {
+    budget_bytes / 8 * 7
 }
 
 /// A command that uses less than this fraction of a processor counts as using none.

@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use std::io;
 use std::time::{Duration, SystemTime};
 
-use tripod_machine::estimates::{self, Learning};
+use tripod_machine::estimates::Learning;
 use tripod_machine::rules::processors;
 use tripod_machine::tuning;
 use tripod_os::process::reaper::ExitStatus;
@@ -101,13 +101,13 @@ impl Estimate {
 
     /// The memory to reserve, including a margin; `None` if no similar command has run.
     pub(super) fn memory_bytes(&self, may_be_killed: bool) -> Option<u64> {
-        Some(estimates::with_margin(self.expected.peak_bytes?, may_be_killed))
+        Some(tuning::with_margin(self.expected.peak_bytes?, may_be_killed))
     }
 
     /// The memory with which a build can start, because its jobs can wait for theirs; `None` for other commands.
     pub(super) fn base_bytes(&self) -> Option<u64> {
         let bytes = self.expected.base_bytes;
-        (bytes < self.expected.peak_bytes?).then(|| estimates::with_margin(bytes, false))
+        (bytes < self.expected.peak_bytes?).then(|| tuning::with_margin(bytes, false))
     }
 
     pub(super) fn job_peaks(&self) -> JobPeaks {

@@ -11,8 +11,9 @@ use serde_json::Value;
 use tripod_api::hints;
 use tripod_api::work::Lease;
 use tripod_machine::estimates::{
-    Estimate, Features, Kind, Learning, Measurement, Peak, Peaks, Prior, hash, with_margin,
+    Estimate, Features, Kind, Learning, Measurement, Peak, Peaks, Prior, hash,
 };
+use tripod_machine::tuning::with_margin;
 use tripod_text::units::parse_size;
 
 use crate::rules::Need;

@@ -10,9 +10,10 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use tripod::Priority;
-use tripod_machine::estimates::{Activity, Estimate, with_margin};
+use tripod_machine::estimates::{Activity, Estimate};
 use tripod_machine::rules::bank::{Bound, Command, Pool, Scope};
 use tripod_machine::rules::overtaking;
+use tripod_machine::tuning::with_margin;
 use tripod_runner::{Limits, RESERVATION_BYTES_MIN, SMALL_BYTES};
 
 /// The memory that a task adds to a fresh process.

@@ -110,7 +110,7 @@ impl Peers {
     /// How much a command of unknown size may yet take in one step, by loading its input with a single `read`. No pause
     /// can stop that step, so the command is treated as if it had taken it already.
     fn load_bytes(&self, input_bytes: u64, history: &UsageHistory, budget_bytes: u64) -> u64 {
-        let could_fit = input_bytes / 2 < budget_bytes;
+        let could_fit = input_bytes < tuning::loadable_bytes_max(budget_bytes);
         let is_ahead = input_bytes > history.peak_bytes.max(tuning::NEGLIGIBLE_BYTES);
         let is_ruled_out = self.read_in_pieces || self.watched > tuning::IDLE_AFTER;
         if could_fit && is_ahead && !is_ruled_out { input_bytes } else { 0 }

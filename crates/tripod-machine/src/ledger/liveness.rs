@@ -135,7 +135,8 @@ impl Command {
             State::Evicted => {
                 *self = Self::new(self.program, entry.member, entry.arrived);
                 self.killed_bytes = entry.used_bytes;
-                self.own.entry.need_bytes = entry.share_bytes().max(2 * entry.used_bytes);
+                self.own.entry.need_bytes =
+                    entry.share_bytes().max(crate::tuning::RERUN_FACTOR * entry.used_bytes);
                 return;
             }
             State::Paused => {}

@@ -144,9 +144,9 @@ impl Entry {
         (Reverse(self.priority), self.arrived, self.id())
     }
 
-    /// Estimates the command's need as one and a half times its recent peak.
+    /// Estimates the command's need from its recent peak.
     pub(crate) fn observed_need_bytes(&self) -> u64 {
-        self.peak_bytes + self.peak_bytes / 2
+        tuning::observed_need_bytes(self.peak_bytes)
     }
 
     /// How much the command is still expected to allocate.

@@ -241,8 +241,7 @@ impl JobAccount {
 
     fn cautious_prior(&self, is_waiting: bool, budget_bytes: u64) -> Prior {
         let (known, factor) = match self.prior {
-            // The same job grows when a header file does.
-            Prior::Repeated(known) => (known, tuning::RERUN_FACTOR),
+            Prior::Repeated(known) => (known, tuning::JOB_GROWTH_FACTOR),
             Prior::Similar(known) => (known, tuning::JOB_SPREAD_FACTOR),
             other => return other,
         };

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::pool::{MACHINE, Pool};
 use super::{Entry, LedgerView, State, overtaking};
 use crate::resources::{Name, Use, Uses};
-use crate::tuning::{NEGLIGIBLE_BYTES, PRESSES_AFTER, RELEASED_WITHIN, kept_for_small_bytes};
+use crate::tuning::{PRESSES_AFTER, RELEASED_WITHIN, kept_for_small_bytes, unasked_commands_max};
 
 /// Why a command waits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -211,7 +211,7 @@ impl PoolMemory {
         if entry.starts_unasked() && entry.need_bytes == 0 {
             // Each such command may take a little memory before it is paused, so hundreds of them must not start at once.
             let unasked = self.ending.iter().filter(|other| other.starts_unasked()).count() as u64;
-            let is_crowded = unasked * NEGLIGIBLE_BYTES > supply.available_bytes / 2;
+            let is_crowded = unasked > unasked_commands_max(supply.available_bytes);
             return if is_crowded { Err(WaitCause::Stalls) } else { Ok(0) };
         }
         let machine_free_bytes = supply.room_bytes(self.unallocated_bytes);

@@ -4,6 +4,7 @@
 //! tokens. A command gets all free tokens, or an equal share once other commands want tokens too.
 
 use super::{Entry, LedgerView, State};
+use crate::tuning;
 
 impl Entry {
     /// How many jobs a running command runs now: one, and one more for each token in use.
@@ -38,8 +39,9 @@ impl LedgerView {
 
     /// Whether the commands that share a budget with `entry` should start no more jobs.
     fn is_tight(&self, entry: &Entry) -> bool {
-        entry.pools().any(|pool| self.used_bytes(pool.group) > pool.budget_bytes / 8 * 7)
-            || self.is_short()
+        entry.pools().any(|pool| {
+            self.used_bytes(pool.group) > tuning::jobs_start_within_bytes(pool.budget_bytes)
+        }) || self.is_short()
     }
 
     /// How many tokens `own` may have.

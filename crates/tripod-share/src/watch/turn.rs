@@ -259,7 +259,7 @@ impl Watcher {
             started.kill();
         }
         self.killed_bytes = used_bytes;
-        let need_bytes = self.entry().share_bytes().max(2 * used_bytes);
+        let need_bytes = self.entry().share_bytes().max(tuning::RERUN_FACTOR * used_bytes);
         self.member.add(Entry { need_bytes, is_guess: false, load: 0, ..self.invocation.entry });
         self.turn_due = Instant::now();
     }
