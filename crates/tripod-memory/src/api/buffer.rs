@@ -340,8 +340,10 @@ impl Drop for Buffer {
         let is_back = local::with_cache(handle::entry(self.packed), |cache| {
             cache.release_newest(self.class(), self.slot)
         });
-        if is_back != Some(true) {
-            release_in_burst(self.slot, self.packed);
+        match is_back {
+            Some(true) => {}
+            Some(false) => release_in_burst(self.slot, self.packed),
+            None => release_to_engine(self.slot, self.packed),
         }
     }
 }
