@@ -49,7 +49,7 @@ pub(crate) fn failure(error: &clap::Error, definition: &Command) -> Option<Failu
     let (feature, _) = features.into_iter().find(|(_, verbs)| verbs.contains(&verb.as_str()))?;
     definition.find_subcommand(verb).is_none().then(|| {
         Failure::usage(Lacking { verb: verb.clone(), feature })
-            .hint("to get all verbs, run `cargo install --locked --path crates/tripod-cli` in Tripod's repository")
+            .hint("to get all commands, run `cargo install --locked --path crates/tripod-cli` in Tripod's repository")
     })
 }
 

@@ -6,7 +6,7 @@
 //!
 //! A [`ConcurrencyLimit`] finds how many tasks that wait for an external service should run at once.
 //!
-//! Both work in constant space, and the same events lead to the same results. `docs/performance.md` shows how good
+//! Both work in constant space, and the same events lead to the same results. `bench/results` shows how good
 //! they are.
 
 mod limit;

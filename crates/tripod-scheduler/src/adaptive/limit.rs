@@ -6,7 +6,7 @@
 //! limit: if latency does not improve, no task had to wait. Every decrease for high latency is such a trial, and there
 //! are periodic ones as well.
 //!
-//! The algorithm needs constant space, and uses no clock and no randomness. `bench/results.md` has measurements. The
+//! The algorithm needs constant space, and uses no clock and no randomness. `bench/results` has measurements. The
 //! limit settles slightly above the best one, and too low where durations vary widely.
 
 mod window;

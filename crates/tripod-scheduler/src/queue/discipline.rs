@@ -11,7 +11,7 @@
 ///
 /// `Shadow` and `Adaptive` keep comparing the mean time from submission to end under both orders, and switch whenever
 /// the other order is better. No task waits much longer than twice the longest wait in order of arrival. A decision
-/// takes less than a microsecond, and learning from an ended task about two microseconds. `bench/results.md` has
+/// takes less than a microsecond, and learning from an ended task about two microseconds. `bench/results` has
 /// measurements. Without kinds there is nothing to learn, and tasks start in order of arrival.
 ///
 /// # Examples
