@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Compares Tripod's default shims with leasehold's and with none, for eight agents that build and test at random times.
+"""Compares Tripod's default shims with leasehold, a lock and no tool, for eight agents that build and test at random times.
 
 Each agent runs make, cargo and pytest once in its own worktree, and repeats a job that fails. The agents and a probe of
 `git status` share a control group without swap that holds three times the largest process. That takes a user's systemd,
@@ -29,7 +29,8 @@ from agents import Outcome
 
 AGENTS = 8
 LIMIT_IN_LARGEST = 3
-CONTESTANTS = ["unmanaged", "leasehold", "tripod"]
+RIVALS = ["unmanaged", "flock", "leasehold"]
+CONTESTANTS = [*RIVALS, "tripod"]
 TRIPOD_ROWS = ["Tripod, first run", "Tripod, learned"]
 
 
@@ -91,6 +92,8 @@ class Bench:
         if contestant == "leasehold":
             with contestants.leasehold(self.options.leasehold.resolve(), home, self.limit_bytes) as environment:
                 return {contestant: self.run(environment, seed)}
+        if contestant == "flock":
+            return {contestant: self.run(contestants.flock(home), seed)}
         return {contestant: self.run(contestants.unmanaged(home), seed)}
 
 
@@ -120,7 +123,7 @@ def report(results: dict[str, list[Outcome | None]]) -> None:
         _, *times[row] = zip(*finished, strict=True)
         cells = " | ".join(f"{statistics.median(column):.1f}" for column in times[row])
         print(f"| {row} | {sum(outcome.failures for outcome in finished)} | {cells} |")
-    pairs = [("leasehold", "unmanaged")] + [(row, base) for base in ("unmanaged", "leasehold") for row in TRIPOD_ROWS]
+    pairs = [("leasehold", "unmanaged")] + [(row, base) for base in RIVALS for row in TRIPOD_ROWS]
     for row, base in pairs:
         if row in times and base in times:
             ratios = [statistics.median(map(truediv, ours, theirs)) for ours, theirs in zip(times[row], times[base], strict=True)]
@@ -138,7 +141,7 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
     if "leasehold" in options.only and not options.leasehold:
-        parser.error("give --leasehold PATH, or --only unmanaged tripod")
+        parser.error("give --leasehold PATH, or leave it out with --only")
     results: dict[str, list[Outcome | None]] = {}
     with tempfile.TemporaryDirectory() as folder:
         bench = prepare(options, Path(folder))

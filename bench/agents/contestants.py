@@ -1,12 +1,16 @@
 """Sets up each contestant in an empty directory, and gives the environment that its agents run in."""
 
 import os
+import shlex
+import shutil
 import subprocess
 import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+
+from project import JOBS
 
 DAEMON_START_SECONDS_MAX = 60
 
@@ -20,6 +24,19 @@ def unmanaged(home: Path) -> dict[str, str]:
         **{name: str(home / name.lower()) for name in own},
         "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
     }
+
+
+def flock(home: Path) -> dict[str, str]:
+    """Runs one job at a time, with scripts that take a common lock. Each job can still use all processors."""
+    environment = unmanaged(home)
+    shims = home / "shims"
+    shims.mkdir()
+    for program, *_ in JOBS:
+        real = shutil.which(program) or sys.exit(f"{program} is missing")
+        shim = shims / program
+        shim.write_text(f'#!/bin/sh\nexec {shlex.join(["flock", str(home / "lock"), real])} "$@"\n')
+        shim.chmod(0o755)
+    return environment | {"PATH": f"{shims}:{environment['PATH']}"}
 
 
 def with_shims(install: list[str | Path], home: Path, environment: dict[str, str]) -> dict[str, str]:

@@ -274,7 +274,7 @@ class Speed(unittest.TestCase):
     def test_commands_of_mixed_sizes_each_run_once(self):
         # The times beside xargs are only printed.
         for program in "sort", "json":
-            options = f"--only {program} --count 12 --rounds 3"
+            options = f"--only {program} --count 12 --rounds 5"
             output = terminal(f"python3 /usr/local/bin/mixed/compare.py /usr/local/bin/tripod {options} && echo held")
             print("\n" + output.removesuffix("held\n"))
             self.assertRegex(output, "held\n$")
