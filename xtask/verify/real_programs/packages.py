@@ -21,8 +21,10 @@ def install_packages(missing: list[str]) -> None:
     install = ["apt-get", "install", "-qy", "--no-install-recommends", *missing]
     if os.geteuid() != 0:
         sys.exit(f"programs are missing; install them with: sudo {' '.join(install)}")
+    environment = os.environ | {"DEBIAN_FRONTEND": "noninteractive"}
     for command in ["apt-get", "update", "-q"], install:
-        subprocess.run(command, env=os.environ | {"DEBIAN_FRONTEND": "noninteractive"}, stdin=subprocess.DEVNULL, check=True)
+        # Standard output is for the results.
+        subprocess.run(command, env=environment, stdin=subprocess.DEVNULL, stdout=sys.stderr, check=True)
 
 
 def is_installed(program: Program) -> bool:
