@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Compares a first run of `tripod map -j 8` with `xargs -P`, on inputs of mixed sizes.
+"""Compares a first run of `tripod map` with `xargs -P`, on inputs of mixed sizes.
 
 Each run has a control group without swap that holds 3.2 times the largest command. That takes a user's systemd, or root
 and control groups of version 1. Tripod gets no option for memory, and has learned nothing. Exits with 1 if a command of
@@ -25,6 +25,9 @@ from workloads import WORKLOADS, sizes
 
 LIMIT_IN_LARGEST = 3.2
 FIXED_JOBS = [2, 3, 8]
+# Tripod's default is one job for each processor. More jobs help commands that sleep, but slow down those that compute,
+# because the commands then displace each other in the processor's cache.
+TRIPOD_VERBS = ["map", "map -j 8"]
 
 
 @contextmanager
@@ -65,34 +68,37 @@ def compare(name: str, options: argparse.Namespace, folder: Path) -> bool:
     inputs = [folder / f"{number:03}{workload.suffix}" for number in range(options.count)]
     for path, size in zip(inputs, sizes(options.count, draw), strict=True):
         path.write_bytes(workload.content(size * options.scale, draw))
-    tripod = [str(options.tripod.resolve()), "map", "--json", "-j", "8", *workload.command]
+    fixed = {f"-P {jobs}": ["xargs", f"-P{jobs}", "-n1", *workload.command] for jobs in FIXED_JOBS}
+    own = {verb: [str(options.tripod.resolve()), *verb.split(), "--json", *workload.command] for verb in TRIPOD_VERBS}
     largest = max(inputs, key=lambda path: path.stat().st_size)
-    limit_bytes = int(LIMIT_IN_LARGEST * json.loads(run(tripod, [largest])[1])["memory_peak_bytes"])
+    limit_bytes = int(LIMIT_IN_LARGEST * json.loads(run(own["map"], [largest])[1])["memory_peak_bytes"])
 
-    tools = [["xargs", f"-P{jobs}", "-n1", *workload.command] for jobs in FIXED_JOBS] + [tripod]
+    tools = fixed | own
     # A tool that has failed once is out.
-    times: dict[int, list[float]] = {index: [] for index in range(len(tools))}
+    times: dict[str, list[float]] = {tool: [] for tool in tools}
     reruns = 0
     for _ in range(options.rounds):
-        for index in list(times):
+        for tool in list(times):
             with limited(limit_bytes) as start:
-                seconds, summary = run(start + tools[index], inputs)
+                seconds, summary = run(start + tools[tool], inputs)
             if seconds is None:
-                del times[index]
+                del times[tool]
                 continue
-            times[index].append(seconds)
-            if tools[index] is tripod:
+            times[tool].append(seconds)
+            if tool in own:
                 reruns += json.loads(summary)["memory_stops"]
 
-    cells = [f"{statistics.median(times[index]):.1f}" if index in times else "fails" for index in range(len(tools))]
-    own = times.pop(len(tools) - 1, None)
-    ratio = ""
-    if own and times:
-        best = min(times.values(), key=statistics.median)
-        ratios = [ours / theirs for ours, theirs in zip(own, best, strict=True)]
-        ratio = f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
-    print(f"| {name} | {limit_bytes >> 20} | {' | '.join(cells)} | {ratio} | {reruns} |", flush=True)
-    return own is not None and reruns == 0
+    cells = [f"{statistics.median(times[tool]):.1f}" if tool in times else "fails" for tool in tools]
+    best = min((times[tool] for tool in fixed if tool in times), key=statistics.median, default=None)
+    cells += [ratio(times[tool], best) if best and tool in times else "" for tool in own]
+    print(f"| {name} | {limit_bytes >> 20} | {' | '.join(cells)} | {reruns} |", flush=True)
+    return all(tool in times for tool in own) and reruns == 0
+
+
+def ratio(ours: list[float], theirs: list[float]) -> str:
+    """The median and the range of the ratios within each round."""
+    ratios = [our / their for our, their in zip(ours, theirs, strict=True)]
+    return f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
 
 
 def main() -> int:
@@ -104,9 +110,10 @@ def main() -> int:
     parser.add_argument("--scale", type=float, default=1, help="a factor for the sizes of the inputs")
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
-    fixed = " | ".join(f"`-P {jobs}`, s" for jobs in FIXED_JOBS)
-    print(f"| | limit, MiB | {fixed} | Tripod, s | of the best `-P` | reruns |")
-    print("|---" * (len(FIXED_JOBS) + 5) + "|")
+    titles = ["limit, MiB", *(f"`-P {jobs}`, s" for jobs in FIXED_JOBS), *(f"`{verb}`, s" for verb in TRIPOD_VERBS)]
+    titles += [*(f"`{verb}` / the best `-P`" for verb in TRIPOD_VERBS), "reruns"]
+    print(f"| | {' | '.join(titles)} |")
+    print("|---" * (len(titles) + 1) + "|")
     held = []
     for name in options.only:
         with tempfile.TemporaryDirectory() as folder:
