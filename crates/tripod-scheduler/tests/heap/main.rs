@@ -18,6 +18,7 @@ mod routes;
 mod uploads;
 
 use std::hint::black_box;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -52,11 +53,27 @@ fn rows(mib: u64) -> Vec<u8> {
 
 /// All heap of the process counts, so the thread of a test keeps the others out until it ends.
 fn run_alone() {
-    static TURN: Mutex<()> = Mutex::new(());
     thread_local! {
-        static HELD: MutexGuard<'static, ()> = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+        static HELD: Turn = take_turn();
     }
     HELD.with(|_| ());
+}
+
+/// Holds the folder in `/proc` of the thread whose turn it is, on systems that have one.
+type Turn = MutexGuard<'static, Option<PathBuf>>;
+
+fn take_turn() -> Turn {
+    static TURN: Mutex<Option<PathBuf>> = Mutex::new(None);
+    let mut turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let own = std::fs::read_link("/proc/thread-self").map(|path| Path::new("/proc").join(path));
+    // A thread reports the last memory that it has freed only after it has given up its turn. A waiting task would take
+    // that for the work of a consumer, and wait longer.
+    if let Some(previous) = std::mem::replace(&mut *turn, own.ok()) {
+        while previous.exists() {
+            std::thread::yield_now();
+        }
+    }
+    turn
 }
 
 fn within(budget_mib: u64) -> (TaskScheduler, MemoryManager) {
