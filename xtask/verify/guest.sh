@@ -69,7 +69,7 @@ cp -r xtask/verify/real_programs "$folder/files/xtask/verify"
 cp -r bench/mixed "$folder/files"
 for suite in ${SUITES:-bookworm trixie}; do
     image=${IMAGES:-$(target_folder)/guests}/$suite
-    grep -qsx "$tools" "$image/tools" || make_image "$suite" "$image"
+    grep -qsx "$tools" "$image/tools" || make_image "$suite" "$image" >&2
     echo "Debian $suite"
     run_checks "$image" "$@"
 done
