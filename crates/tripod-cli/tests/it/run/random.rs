@@ -2,7 +2,8 @@
 //! same files as `--force` does in a fresh copy, and the next one must skip all that it can.
 //!
 //! Each task writes a checksum of all that it may read: its sources, its variable, and the results
-//! of all tasks before it, whether these declare them or not.
+//! of all tasks before it, whether these declare them or not. It reads the result of a service only
+//! if it names the service in `after`. Any other service may be starting for another task just then.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Permissions};
@@ -32,6 +33,8 @@ struct Task {
     after: BTreeSet<usize>,
     /// All tasks before it.
     ancestors: BTreeSet<usize>,
+    /// The ancestors whose results it reads.
+    reads: Vec<usize>,
     may_fail: bool,
     /// Parts of its command and of its environment.
     word: u64,
@@ -65,16 +68,17 @@ impl Task {
         let kind = if dice.u64(..12) == 0 { Undeclared } else { kinds[dice.usize(..6)] };
         let after: BTreeSet<_> = (0..before.len()).filter(|_| dice.u64(..5) < 2).collect();
         let ancestors = after.iter().flat_map(|need| &before[*need].ancestors).chain(&after);
-        let ancestors = ancestors.copied().collect();
+        let ancestors: BTreeSet<_> = ancestors.copied().collect();
+        let may_read = |task: &usize| before[*task].kind != Service || after.contains(task);
+        let reads = ancestors.iter().copied().filter(may_read).collect();
         let may_fail = dice.u64(..5) == 0;
-        Self { kind, after, ancestors, may_fail, word: 0, variable: 0 }
+        Self { kind, after, ancestors, reads, may_fail, word: 0, variable: 0 }
     }
 
     /// The files `before` and `after` in `traps` let a test interfere with its work.
     fn text(&self, number: usize) -> String {
         let Self { kind, word, variable, may_fail, .. } = self;
-        let results: String =
-            self.ancestors.iter().map(|task| format!(" t{task}/result")).collect();
+        let results: String = self.reads.iter().map(|task| format!(" t{task}/result")).collect();
         let trap = |name| format!("[ ! -e traps/{number}{name} ] || . traps/{number}{name}");
         let before = trap("before");
         let after = trap("after");
