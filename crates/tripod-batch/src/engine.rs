@@ -728,6 +728,9 @@ impl Engine<'_> {
         if let Some(dashboard) = self.displays.dashboard.as_mut().filter(|_| !report.is_success()) {
             dashboard.note_failure(&report);
         }
+        if !report.is_success() {
+            self.graph.note_failure(report.number);
+        }
         let effect = if report.is_success() || report.is_failure_allowed {
             Effect::Unblocks { has_run: !report.is_saved }
         } else {

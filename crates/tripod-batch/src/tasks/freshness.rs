@@ -5,12 +5,14 @@
 //! read any file has no fingerprint, and neither has any task that depends on it.
 //!
 //! The record of a task is removed before it runs, so a task that fails or is killed has none. A new record is written
-//! only if no file that the task may have read has changed meanwhile. The task is locked against other runs from its
-//! check until the new record is written. All functions here may block for a long time.
+//! only if no file that the task may have read has changed meanwhile, and no service that it depends on has failed. The
+//! task is locked against other runs from its check until the new record is written. Checking a task and saving its
+//! record may block for a long time.
 
 use std::collections::HashSet;
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use tripod_text::printable::one_line;
@@ -86,6 +88,8 @@ struct TrackedNode {
     /// The fingerprint and the files of this task, if it is needed and has a fingerprint. They are set before its
     /// dependents are checked.
     state: OnceLock<Fingerprinted>,
+    /// Whether this is a service that has failed. Its `state` cannot tell, because that is set before the service starts.
+    is_failed_service: AtomicBool,
 }
 
 /// The state of a task that is part of the fingerprints of its dependents.
@@ -133,6 +137,8 @@ pub enum NotRecorded {
     Obstacle(Change),
     #[error("{} changed while it ran", one_line(.0))]
     InputChanged(PathBuf),
+    #[error("the service {} has failed", one_line(.0))]
+    ServiceFailed(String),
     #[error("cannot record its files: {0}")]
     Write(std::io::Error),
 }
@@ -151,7 +157,13 @@ impl TrackedTask {
                 Tracking::Transparent => spec.after.iter().find_map(|need| nodes[need].opaque),
                 Tracking::Opaque => Some(position),
             };
-            nodes.push(TrackedNode { spec, is_needed: false, opaque, state: OnceLock::new() });
+            nodes.push(TrackedNode {
+                spec,
+                is_needed: false,
+                opaque,
+                state: OnceLock::new(),
+                is_failed_service: AtomicBool::new(false),
+            });
         }
         for position in (0..nodes.len()).rev() {
             let (before, rest) = nodes.split_at_mut(position);
@@ -228,6 +240,11 @@ impl TrackedTask {
         Some(&self.graph.nodes[position].spec.name)
     }
 
+    /// Notes that this task, a service, has failed. From now on, no task that depends on the service is recorded.
+    pub(crate) fn note_service_failure(&self) {
+        self.node().is_failed_service.store(true, Ordering::Release);
+    }
+
     fn pass(&self) -> Freshness {
         match self.scan(None) {
             Ok(mut scan) => {
@@ -256,18 +273,20 @@ impl TrackedTask {
     /// Finds a file that a direct or indirect dependency has read, and that has changed since. The files in `own` do not
     /// count.
     fn change_upstream(&self, own: &TaskScan) -> Option<PathBuf> {
+        let states = self.upstream().filter_map(|node| node.state.get());
+        let mut files = states.flat_map(|state| &state.inputs).filter(|(path, _)| !own.has(path));
+        files.find(|(path, file)| !file.is_still_at(path)).map(|(path, _)| path.clone())
+    }
+
+    /// The direct and indirect dependencies.
+    fn upstream(&self) -> impl Iterator<Item = &TrackedNode> {
         let mut open = Vec::from_iter(self.node().spec.after.iter());
         let mut seen = HashSet::new();
-        while let Some(position) = open.pop() {
-            let node = &self.graph.nodes[position];
-            let files = node.state.get().into_iter().flat_map(|state| &state.inputs);
-            let mut files = files.filter(|(path, _)| !own.has(path));
-            if let Some((path, _)) = files.find(|(path, file)| !file.is_still_at(path)) {
-                return Some(path.clone());
-            }
+        std::iter::from_fn(move || {
+            let node = &self.graph.nodes[open.pop()?];
             open.extend(node.spec.after.iter().filter(|need| seen.insert(*need)));
-        }
-        None
+            Some(node)
+        })
     }
 
     fn node(&self) -> &TrackedNode {
@@ -318,6 +337,10 @@ impl PendingRecord {
         }
         if let Some(path) = after.change_since(&before).or_else(|| task.change_upstream(&after)) {
             return Err(NotRecorded::InputChanged(path));
+        }
+        let has_failed = |node: &&TrackedNode| node.is_failed_service.load(Ordering::Acquire);
+        if let Some(service) = task.upstream().find(has_failed) {
+            return Err(NotRecorded::ServiceFailed(service.spec.name.clone()));
         }
         after.record.migrated = false;
         let written = records.write(&after.record);

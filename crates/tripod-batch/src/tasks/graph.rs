@@ -329,6 +329,15 @@ impl<'a> TaskGraph<'a> {
         self.services.restart(number)
     }
 
+    /// Notes that a job has failed. Call this before [`ended`](Self::ended): with `may_fail`, the dependents of a service
+    /// then run without it, and their results must not count as up to date.
+    pub(crate) fn note_failure(&self, number: u64) {
+        let is_service = self.work.task(number).is_some_and(|task| task.service().is_some());
+        if let Some(service) = self.tracked(number).filter(|_| is_service) {
+            service.note_service_failure();
+        }
+    }
+
     /// Handles the end of a job: releases or omits the jobs that depend on it, and stops the services that no other task
     /// needs.
     pub fn ended(&mut self, number: u64, effect: Effect) {

@@ -102,6 +102,28 @@ fn a_task_runs_again_once_its_dependency_no_longer_fails() {
 }
 
 #[test]
+fn a_task_runs_again_once_its_service_no_longer_fails() {
+    let db = "[task.db]\ncommand = 'test -e up && : > ready && exec sleep 1000'\n\
+        service = true\nmay_fail = true\nready = 'test -e ready'\n";
+    for between in [
+        service("between", "after = 'db'"),
+        "[task.between]\ncommand = 'true'\ninputs = []\nafter = 'db'\n".to_owned(),
+        "[task.between]\ncommand = ': > stamp'\noutputs = 'stamp'\nafter = 'db'\n".to_owned(),
+    ] {
+        let bench = project();
+        let tasks =
+            db.to_owned() + &between + &task("test", "", "inputs = 'spec'\nafter = 'between'");
+        let said = stderr(&run(&bench, &tasks, &[]));
+        assert!(
+            said.contains("test will run again next time: the service db has failed"),
+            "{said}"
+        );
+        write(&bench, "up", "");
+        runs_once(&bench, &tasks, "test\n");
+    }
+}
+
+#[test]
 fn the_variables_of_the_environment_that_a_command_names_count() {
     let bench = project();
     let tasks = task("build", ": $ONE ${TWO:-x} $PWD", "inputs = 'source'");
