@@ -1,10 +1,29 @@
-//! The threads of this process, as Linux reports them. Other systems give `None`.
+//! The threads of this process. Only Linux reports how many there are; other systems give `None`.
 
+use std::cell::Cell;
 use std::fs::{self, File};
 use std::io::Read;
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::kernel_file;
+
+/// A number for the calling thread, assigned in turn, by which it can choose one of several shards. It does not allocate.
+#[inline]
+pub fn number() -> usize {
+    static NEXT: AtomicUsize = AtomicUsize::new(0);
+    thread_local! {
+        /// This thread-local has no destructor, so it can still be used while the thread ends.
+        static NUMBER: Cell<usize> = const { Cell::new(usize::MAX) };
+    }
+    let number = NUMBER.get();
+    if number != usize::MAX {
+        return number;
+    }
+    let number = NEXT.fetch_add(1, Ordering::Relaxed);
+    NUMBER.set(number);
+    number
+}
 
 /// How many threads the process has. It takes one system call.
 pub fn count() -> Option<u64> {

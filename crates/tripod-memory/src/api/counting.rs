@@ -17,9 +17,11 @@
 mod allocator;
 mod brake;
 mod charge;
+mod free_tags;
 pub mod heap;
 mod outside;
 mod pages;
+mod sum;
 mod table;
 mod tag;
 mod tally;

@@ -28,8 +28,6 @@ static MARK_BYTES: AtomicU64 = AtomicU64::new(0);
 static BUDGET_BYTES: AtomicU64 = AtomicU64::new(0);
 /// The bytes of buffers and reservations.
 static BUFFER_BYTES: AtomicU64 = AtomicU64::new(0);
-/// The heap of all tasks of the process.
-static OF_TASKS_BYTES: AtomicI64 = AtomicI64::new(0);
 /// The resident bytes minus the counted bytes. It is negative if allocated blocks stay untouched.
 static ERROR_BYTES: AtomicI64 = AtomicI64::new(0);
 /// The number of waiting threads. `WAITING_BYTES` is the size of their new blocks, which are counted but not touched
@@ -47,6 +45,7 @@ thread_local! {
 }
 
 /// Notes that this thread polls futures, and so must never wait in the allocator.
+#[inline]
 pub fn note_async_thread() {
     IS_ASYNC.set(true);
 }
@@ -62,14 +61,8 @@ pub(super) fn set(mark_bytes: u64, budget_bytes: u64, buffer_bytes: u64) {
     MARK_BYTES.store(mark_bytes, Relaxed);
 }
 
-pub(super) fn note_change_of_task(bytes: i64) {
-    OF_TASKS_BYTES.fetch_add(bytes, Relaxed);
-    note_change(bytes);
-}
-
 fn counted_bytes() -> u64 {
-    (outside::bytes() + BUFFER_BYTES.load(Relaxed))
-        .saturating_add_signed(OF_TASKS_BYTES.load(Relaxed))
+    (outside::bytes() + BUFFER_BYTES.load(Relaxed) + super::heap::OF_ALL_TASKS.bytes())
         .saturating_sub(WAITING_BYTES.load(Relaxed))
 }
 
@@ -98,7 +91,15 @@ pub(super) fn note_resident(bytes: u64, is_trimmed: bool) {
 
 /// Called after this thread's heap has changed by `bytes`. A thread with a large heap counts as
 /// running a *job*, and may be made to wait; this begins or ends that job. The change is already in the process's sum.
+#[inline]
 pub(super) fn note_change(bytes: i64) {
+    // A thread that runs async code never begins a job.
+    if !IS_ASYNC.get() || HAS_JOB.get() {
+        note_change_of_job(bytes);
+    }
+}
+
+fn note_change_of_job(bytes: i64) {
     JOB_BYTES.set(JOB_BYTES.get().saturating_add_signed(bytes));
     let mark_bytes = MARK_BYTES.load(Relaxed);
     let has_job = mark_bytes > 0 && !IS_ASYNC.get() && JOB_BYTES.get() > mark_bytes / JOB_PARTS;

@@ -3,14 +3,13 @@
 //! Each attempt of a task has a [`HeapAccount`]. An account that has ended stays in the table until its last byte is freed.
 //! A [`HeapLoad`] adds up all accounts of a scheduler, and the heap outside of them.
 //!
-//! The allocator takes the lock of an account and the lock of the free list. So nothing may be allocated or freed while
-//! one of these locks is held.
+//! The allocator takes the lock of an account. So nothing may be allocated or freed while such a lock is held.
 
 mod load;
 mod room;
 
 use std::cell::Cell;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 pub use tripod_os::memory::avoid_huge_pages;
@@ -19,24 +18,26 @@ pub use self::load::{HeapLoad, Load, outside_bytes};
 pub use self::room::{GroupRoom, Margin};
 pub use super::brake::{note_async_thread, waiting_threads};
 pub use super::outside::{allocated_outside_bytes, take_outside_changes};
+use super::sum::{AllLines, Shard, Sum};
 use super::table::ChunkedArray;
 use super::tally::not_negative;
 pub use super::thread::take_padded_sizes;
-use super::{STATIC, UNCOUNTED, thread};
+use super::{UNCOUNTED, free_tags, thread};
 
 /// The granularity of the heap's figures. A thread reports its allocations once they add up to this many bytes, and the
 /// sums that count against a budget are rounded down to multiples of it.
 pub const STEP_BYTES: u64 = 64 << 10;
 
 static ACCOUNTS: ChunkedArray<Slot> = ChunkedArray::new();
-static FREE: Mutex<FreeList> = Mutex::new(FreeList { first: UNCOUNTED, used: 0 });
+/// The heap of all tasks of the process.
+pub(super) static OF_ALL_TASKS: Sum<AllLines> = Sum::new();
 
 thread_local! {
     static CONSUMED_BYTES: Cell<u64> = const { Cell::new(0) };
 }
 
 #[derive(Default)]
-#[repr(align(64))]
+#[repr(align(128))]
 struct Slot(Mutex<Account>);
 
 #[derive(Default)]
@@ -52,17 +53,11 @@ struct Account {
     /// The peak since [`HeapAccount::begin_stage`].
     stage_peak_bytes: i64,
     consumed_bytes: u64,
-    /// Whether the [`HeapAccount`] for this entry still exists.
-    is_open: bool,
-    /// The total to which the account's bytes are added; `None` while the slot is free.
+    /// How many [`HeapAccount`]s exist for this entry.
+    handles: u32,
+    /// The total to which the account's bytes are added. A free slot keeps its total, because the next account usually has the
+    /// same one, whose reference count all threads share.
     total: Option<Arc<HeapTotal>>,
-    next_free: u32,
-}
-
-struct FreeList {
-    first: u32,
-    /// The highest tag so far.
-    used: u32,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -70,34 +65,40 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Changes an account, updates its total, and frees its slot if it is closed and empty.
+#[inline]
 fn change(tag: u32, edit: impl FnOnce(&mut Account)) {
     let Some(slot) = ACCOUNTS.get(tag).filter(|_| tag != UNCOUNTED) else { return };
     let mut account = lock(&slot.0);
-    let before = account.figures();
+    let (before, was_free) = (account.amounts(), account.is_free());
     edit(&mut account);
     if let Some(total) = &account.total {
-        total.replace(before, account.figures());
+        total.replace(thread::shard(), before, account.amounts());
     }
-    let is_over = !account.is_open && account.bytes == 0;
-    let Some(total) = account.total.take_if(|_| is_over) else { return };
-    let mut free = lock(&FREE);
-    account.next_free = std::mem::replace(&mut free.first, tag);
-    drop((free, account));
-    drop(total);
+    if account.is_free() && !was_free {
+        drop(account);
+        free_tags::give_back(tag);
+    }
 }
 
 /// Adds `bytes` to an account. `high_bytes` is the highest that the change was in between, which counts for the peak.
-pub(super) fn add(tag: u32, bytes: i64, high_bytes: i64) {
+/// Returns that peak.
+#[inline]
+pub(super) fn add(tag: u32, bytes: i64, high_bytes: i64) -> i64 {
     if tag == UNCOUNTED {
-        return super::outside::add(bytes);
+        super::outside::add(bytes);
+        return 0;
     }
-    super::brake::note_change_of_task(bytes);
+    let mut peak_bytes = 0;
+    OF_ALL_TASKS.add(thread::shard(), bytes);
+    super::brake::note_change(bytes);
     change(tag, |account| {
         account.stage_peak_bytes =
             account.stage_peak_bytes.max(account.bytes + high_bytes.max(bytes));
         account.peak_bytes = account.peak_bytes.max(account.stage_peak_bytes);
         account.bytes += bytes;
+        peak_bytes = account.peak_bytes;
     });
+    peak_bytes
 }
 
 /// Subtracts memory that was freed by other code than the account's own task. Such memory is *consumed*.
@@ -105,13 +106,14 @@ pub(super) fn consume(tag: u32, bytes: i64) {
     if tag == UNCOUNTED {
         return super::outside::add(-bytes);
     }
-    super::brake::note_change_of_task(-bytes);
+    OF_ALL_TASKS.add(thread::shard(), -bytes);
+    super::brake::note_change(-bytes);
     CONSUMED_BYTES.set(CONSUMED_BYTES.get() + not_negative(bytes));
     change(tag, |account| {
         account.bytes -= bytes;
         account.consumed_bytes += not_negative(bytes);
         if let Some(total) = &account.total {
-            total.common.consumed_bytes.fetch_add(not_negative(bytes), Ordering::Relaxed);
+            total.common.consumed_bytes.add(thread::shard(), bytes);
         }
     });
 }
@@ -123,12 +125,30 @@ pub fn consumed_by_thread_bytes() -> u64 {
 }
 
 impl Account {
-    /// The account's bytes, followed by its contributions to the three [`CommonSums`].
-    fn figures(&self) -> [i64; 4] {
+    fn is_free(&self) -> bool {
+        self.handles == 0 && self.bytes == 0
+    }
+
+    fn amounts(&self) -> Amounts {
+        let Self { bytes, covered_bytes, expected_bytes, .. } = *self;
+        Amounts { bytes, covered_bytes, expected_bytes }
+    }
+}
+
+/// The fields of an [`Account`] that count in the totals.
+#[derive(Clone, Copy)]
+struct Amounts {
+    bytes: i64,
+    covered_bytes: i64,
+    expected_bytes: i64,
+}
+
+impl Amounts {
+    /// The account's contributions to the three [`CommonSums`].
+    fn figures(self) -> [i64; 3] {
         let bytes = self.bytes.max(0);
         let reserved_bytes = self.covered_bytes.max(self.expected_bytes);
         [
-            self.bytes,
             (bytes - reserved_bytes).max(0),
             (reserved_bytes - bytes).max(0),
             reserved_bytes - self.covered_bytes,
@@ -142,11 +162,12 @@ pub fn is_counted() -> bool {
 }
 
 /// Runs `code` without counting its allocations towards any task.
+#[inline]
 pub fn uncounted<R>(code: impl FnOnce() -> R) -> R {
-    thread::within_task(UNCOUNTED, code)
+    thread::outside_of_tasks(code)
 }
 
-/// The heap of one attempt of a task.
+/// The heap of one attempt of a task. Clones refer to the same account.
 #[derive(Debug)]
 pub struct HeapAccount(u32);
 
@@ -169,32 +190,28 @@ impl HeapAccount {
     /// # Panics
     /// If 2³¹ accounts have memory.
     pub fn open(total: &Arc<HeapTotal>) -> Self {
-        let tag = loop {
-            let mut free = lock(&FREE);
-            let first = free.first;
-            let Some(slot) = ACCOUNTS.get(first).filter(|_| first != UNCOUNTED) else {
-                free.used += 1;
-                break free.used;
-            };
-            // Only try the lock, because other code locks the account before the free list, and waiting here could
-            // deadlock. The thread that has just freed the account is about to unlock it.
-            if let Ok(account) = slot.0.try_lock() {
-                free.first = account.next_free;
-                break first;
-            }
-            drop(free);
-            drop(lock(&slot.0));
-        };
-        assert!(tag < STATIC, "too many tasks have memory");
-        let slot = thread::outside_of_accounts(|| ACCOUNTS.get_or_add(tag));
-        *lock(&slot.0) =
-            Account { is_open: true, total: Some(Arc::clone(total)), ..Account::default() };
+        let tag = free_tags::take();
+        let add_slot = || thread::outside_of_accounts(|| ACCOUNTS.get_or_add(tag));
+        let mut account = lock(&ACCOUNTS.get(tag).unwrap_or_else(add_slot).0);
+        let mut kept = account.total.take();
+        let _replaced = kept.take_if(|kept| !Arc::ptr_eq(kept, total));
+        let total = kept.or_else(|| Some(Arc::clone(total)));
+        *account = Account { handles: 1, total, ..Account::default() };
+        drop(account);
         Self(tag)
     }
 
     /// Runs `code`, and counts this thread's allocations towards the account meanwhile.
     pub fn count<R>(&self, code: impl FnOnce() -> R) -> R {
         thread::within_task(self.0, code)
+    }
+
+    /// Like [`count`](Self::count), and also returns the account's peak if `code` may have raised it. That saves the lock of
+    /// [`usage`](Self::usage).
+    #[inline]
+    pub fn count_with_peak<R>(&self, code: impl FnOnce() -> R) -> (R, u64) {
+        let (result, peak_bytes) = thread::peak_within_task(self.0, code);
+        (result, not_negative(peak_bytes))
     }
 
     /// Sets how many of the account's bytes are already paid for by a reservation.
@@ -225,10 +242,20 @@ impl HeapAccount {
     }
 }
 
+impl Clone for HeapAccount {
+    fn clone(&self) -> Self {
+        change(self.0, |account| account.handles += 1);
+        Self(self.0)
+    }
+}
+
 impl Drop for HeapAccount {
     fn drop(&mut self) {
         change(self.0, |account| {
-            (account.is_open, account.covered_bytes, account.expected_bytes) = (false, 0, 0)
+            account.handles -= 1;
+            if account.handles == 0 {
+                (account.covered_bytes, account.expected_bytes) = (0, 0);
+            }
         });
     }
 }
@@ -237,7 +264,7 @@ impl Drop for HeapAccount {
 /// are Relaxed.
 #[derive(Debug, Default)]
 pub struct HeapTotal {
-    bytes: AtomicI64,
+    bytes: Sum,
     /// The larger total that includes this one.
     whole: Option<Arc<Self>>,
     common: Arc<CommonSums>,
@@ -247,19 +274,19 @@ pub struct HeapTotal {
 #[derive(Debug, Default)]
 struct CommonSums {
     /// Bytes that are allocated, but neither covered by a reservation nor expected.
-    excess_bytes: AtomicI64,
+    excess_bytes: Sum,
     /// Bytes that are covered by a reservation or expected, but not allocated yet.
     unallocated_bytes: AtomicI64,
     /// Bytes that are expected, but not covered by a reservation.
     expected_bytes: AtomicI64,
-    consumed_bytes: AtomicU64,
+    consumed_bytes: Sum,
 }
 
 impl HeapTotal {
     /// Creates a total whose bytes count for this one too.
     pub fn part(self: &Arc<Self>) -> Arc<Self> {
         Arc::new(Self {
-            bytes: AtomicI64::new(0),
+            bytes: Sum::default(),
             whole: Some(Arc::clone(self)),
             common: Arc::clone(&self.common),
         })
@@ -268,7 +295,7 @@ impl HeapTotal {
     /// The allocated bytes, including those of accounts that have ended.
     pub fn bytes(&self) -> u64 {
         thread::flush();
-        not_negative(self.bytes.load(Ordering::Relaxed))
+        self.bytes.bytes()
     }
 
     /// The bytes that all accounts of the scheduler have reserved and not yet allocated.
@@ -280,21 +307,27 @@ impl HeapTotal {
     /// steps.
     pub fn excess_bytes(&self) -> u64 {
         thread::flush();
-        not_negative(self.common.excess_bytes.load(Ordering::Relaxed)) / STEP_BYTES * STEP_BYTES
+        self.common.excess_bytes.bytes() / STEP_BYTES * STEP_BYTES
     }
 
     /// How many bytes of the scheduler's accounts were freed so far by other code than the task that allocated them.
     pub fn consumed_bytes(&self) -> u64 {
-        self.common.consumed_bytes.load(Ordering::Relaxed)
+        self.common.consumed_bytes.bytes()
     }
 
-    fn replace(&self, old: [i64; 4], new: [i64; 4]) {
-        let CommonSums { excess_bytes, unallocated_bytes, expected_bytes, .. } = &*self.common;
-        let totals = std::iter::successors(Some(self), |total| total.whole.as_deref())
-            .map(|total| (0, &total.bytes));
-        for (figure, sum) in
-            totals.chain([(1, excess_bytes), (2, unallocated_bytes), (3, expected_bytes)])
-        {
+    #[inline]
+    fn replace(&self, shard: Shard, old: Amounts, new: Amounts) {
+        let common = &*self.common;
+        if new.bytes != old.bytes {
+            let totals = std::iter::successors(Some(self), |total| total.whole.as_deref());
+            totals.for_each(|total| total.bytes.add(shard, new.bytes - old.bytes));
+        }
+        if old.covered_bytes | old.expected_bytes | new.covered_bytes | new.expected_bytes == 0 {
+            return common.excess_bytes.add(shard, new.bytes.max(0) - old.bytes.max(0));
+        }
+        let (old, new) = (old.figures(), new.figures());
+        common.excess_bytes.add(shard, new[0] - old[0]);
+        for (figure, sum) in [(1, &common.unallocated_bytes), (2, &common.expected_bytes)] {
             if new[figure] != old[figure] {
                 sum.fetch_add(new[figure] - old[figure], Ordering::Relaxed);
             }

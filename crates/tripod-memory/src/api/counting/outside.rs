@@ -3,13 +3,14 @@
 //! The sums synchronise no other memory, so all accesses are Relaxed.
 
 use std::cell::Cell;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicI64, AtomicU64};
 
 use super::heap::STEP_BYTES;
+use super::sum::{AllLines, Sum};
 use super::tally::not_negative;
 
-static BYTES: AtomicI64 = AtomicI64::new(0);
+static BYTES: Sum<AllLines> = Sum::new();
 static ALLOCATED_BYTES: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
@@ -20,7 +21,7 @@ thread_local! {
 }
 
 pub(super) fn add(bytes: i64) {
-    BYTES.fetch_add(bytes, Relaxed);
+    BYTES.add(super::thread::shard(), bytes);
     super::brake::note_change(bytes);
     if not_negative(bytes) >= STEP_BYTES {
         ALLOCATED_BYTES.fetch_add(not_negative(bytes), Relaxed);
@@ -33,7 +34,12 @@ pub(super) fn add(bytes: i64) {
 
 /// The bytes that are allocated outside of all accounts, give or take [`STEP_BYTES`] for each thread.
 pub(super) fn bytes() -> u64 {
-    not_negative(BYTES.load(Relaxed))
+    BYTES.bytes()
+}
+
+#[inline]
+pub(super) fn rough_bytes() -> i64 {
+    BYTES.rough_bytes()
 }
 
 /// A wrapping sum of all growth of the heap outside of accounts. Changes below `STEP_BYTES` are left out.

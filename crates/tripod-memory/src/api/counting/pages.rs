@@ -76,6 +76,7 @@ pub(super) fn note_turnover(bytes: u64) {
 }
 
 /// Returns this thread's empty pages if freeing is eager, because the thread may sleep for a long time after a poll.
+#[inline]
 pub(super) fn note_end_of_poll() {
     if IS_EAGER.load(Relaxed) && TURNED_OVER_BYTES.get() >= TURNOVER_BYTES {
         TURNED_OVER_BYTES.set(0);

@@ -8,9 +8,10 @@
 //! All accesses are Relaxed: no other memory depends on the counters. Each addition is an atomic read-modify-write,
 //! because several threads may share a shard.
 
-use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicI64, AtomicU64};
+
+use tripod_os::own_threads;
 
 /// How many threads can count on separate cache lines.
 const SHARDS: usize = 16;
@@ -121,7 +122,7 @@ impl Tally {
 
     #[inline]
     fn shard(&self) -> &Shard {
-        &self.shards[this_thread() % SHARDS]
+        &self.shards[own_threads::number() % SHARDS]
     }
 }
 
@@ -129,23 +130,6 @@ impl Tally {
 /// allocation has not.
 pub(super) fn not_negative(bytes: i64) -> u64 {
     u64::try_from(bytes).unwrap_or(0)
-}
-
-/// A number for the calling thread, assigned in turn. It does not allocate.
-#[inline]
-fn this_thread() -> usize {
-    static NEXT: AtomicUsize = AtomicUsize::new(0);
-    thread_local! {
-        /// This thread-local has no destructor, so a thread can still free memory while it ends.
-        static NUMBER: Cell<usize> = const { Cell::new(usize::MAX) };
-    }
-    let number = NUMBER.get();
-    if number != usize::MAX {
-        return number;
-    }
-    let number = NEXT.fetch_add(1, Relaxed);
-    NUMBER.set(number);
-    number
 }
 
 #[cfg(test)]

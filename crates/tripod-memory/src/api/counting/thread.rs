@@ -7,6 +7,7 @@
 use std::cell::Cell;
 
 use super::heap::{self, STEP_BYTES};
+use super::sum::Shard;
 use super::{STATIC, UNCOUNTED, pages, tally_of};
 
 const BATCH_BYTES: i64 = STEP_BYTES as i64;
@@ -33,6 +34,10 @@ struct Sums {
     task_high_bytes: Cell<i64>,
     other_tag: Cell<u32>,
     other_freed_bytes: Cell<i64>,
+    /// The highest peak that the task's account had when this thread passed a sum on to it.
+    task_peak_bytes: Cell<i64>,
+    /// The thread's shard in all [sums](super::sum). It is `None` until the thread first changes its task.
+    shard: Cell<Option<Shard>>,
 }
 
 /// Passes the sums on when the thread ends.
@@ -42,7 +47,11 @@ impl Drop for AtExit {
     fn drop(&mut self) {
         SUMS.with(|sums| sums.summed_tag.set(NO_TAG));
         flush();
+        if let Some(shard) = SUMS.with(|sums| sums.shard.replace(Some(Shard::NONE))) {
+            shard.release();
+        }
         super::brake::note_end_of_thread();
+        super::free_tags::note_end_of_thread();
     }
 }
 
@@ -58,6 +67,8 @@ thread_local! {
             task_high_bytes: Cell::new(0),
             other_tag: Cell::new(NO_TAG),
             other_freed_bytes: Cell::new(0),
+            task_peak_bytes: Cell::new(0),
+            shard: Cell::new(None),
         }
     };
     static AT_EXIT: AtExit = const { AtExit };
@@ -94,6 +105,7 @@ pub(super) fn note_padded(size: usize) {
 
 /// The sizes of the blocks padded to cache lines that tasks have allocated on this thread since the last call, as a set of
 /// bits. Each size below 2 KiB has a bit of its own.
+#[inline]
 pub fn take_padded_sizes() -> u64 {
     PADDED_SIZES.take()
 }
@@ -147,10 +159,12 @@ pub(super) fn enter_static(tag: u32) -> u32 {
 }
 
 /// Runs `code`, and counts its allocations towards the task with this `tag`.
+#[inline]
 pub(super) fn within_task<R>(tag: u32, code: impl FnOnce() -> R) -> R {
     /// Restores the previous task, even after a panic.
     struct Back(u32);
     impl Drop for Back {
+        #[inline]
         fn drop(&mut self) {
             enter_task(self.0);
             pages::note_end_of_poll();
@@ -158,6 +172,32 @@ pub(super) fn within_task<R>(tag: u32, code: impl FnOnce() -> R) -> R {
     }
     let _back = Back(enter_task(tag));
     code()
+}
+
+/// Like [`within_task`], and also returns the peak of the task's account; 0 if `code` has not changed that account.
+#[inline]
+pub(super) fn peak_within_task<R>(tag: u32, code: impl FnOnce() -> R) -> (R, i64) {
+    within_task(tag, || {
+        let outer_bytes = SUMS.with(|sums| sums.task_peak_bytes.take());
+        let result = code();
+        flush();
+        (result, SUMS.with(|sums| sums.task_peak_bytes.replace(outer_bytes)))
+    })
+}
+
+/// Runs `code` without counting its allocations towards a task.
+#[inline]
+pub(super) fn outside_of_tasks<R>(code: impl FnOnce() -> R) -> R {
+    match SUMS.with(|sums| sums.task_tag.get()) {
+        UNCOUNTED => code(),
+        _ => within_task(UNCOUNTED, code),
+    }
+}
+
+/// The calling thread's shard in all sums.
+#[inline]
+pub(super) fn shard() -> Shard {
+    SUMS.with(|sums| sums.shard.get()).unwrap_or(Shard::NONE)
 }
 
 /// Runs `code` without counting its allocations towards any account. `code` must not panic.
@@ -176,10 +216,13 @@ pub(super) fn is_counting() -> bool {
     })
 }
 
+#[inline]
 fn enter_task(tag: u32) -> u32 {
     SUMS.with(|sums| {
-        sums.flush_other();
-        sums.flush_task();
+        if sums.shard.get().is_none() {
+            sums.claim_shard();
+        }
+        sums.flush();
         let before = sums.task_tag.replace(tag);
         if sums.summed_tag.get() != NO_TAG {
             sums.summed_tag.set(tag);
@@ -189,12 +232,16 @@ fn enter_task(tag: u32) -> u32 {
     })
 }
 
+/// Whether this thread will pass on what it keeps when it ends. False for a thread that is already ending.
+#[inline]
+pub(super) fn flushes_at_exit() -> bool {
+    SUMS.with(Sums::flushes_at_exit)
+}
+
 /// Passes both sums of this thread on to their accounts.
+#[inline]
 pub(super) fn flush() {
-    SUMS.with(|sums| {
-        sums.flush_other();
-        sums.flush_task();
-    });
+    SUMS.with(Sums::flush);
 }
 
 impl Sums {
@@ -211,6 +258,12 @@ impl Sums {
         AT_EXIT.try_with(|_| self.summed_tag.set(self.task_tag.get())).is_ok()
     }
 
+    #[cold]
+    fn claim_shard(&self) {
+        self.shard.set(Some(if self.flushes_at_exit() { Shard::claim() } else { Shard::NONE }));
+    }
+
+    #[inline]
     fn choose_tag(&self) {
         let of_static = self.static_tag.get();
         self.tag.set(if of_static == UNCOUNTED { self.task_tag.get() } else { of_static });
@@ -238,15 +291,22 @@ impl Sums {
         }
     }
 
+    #[inline]
+    fn flush(&self) {
+        self.flush_other();
+        if (self.task_bytes.get(), self.task_high_bytes.get()) != (0, 0) {
+            self.flush_task();
+        }
+    }
+
     #[cold]
     #[inline(never)]
     fn flush_task(&self) {
         let bytes = self.task_bytes.take();
         let high_bytes = self.task_high_bytes.take();
-        if (bytes, high_bytes) != (0, 0) {
-            heap::add(self.task_tag.get(), bytes, high_bytes);
-            pages::note_turnover(bytes.unsigned_abs());
-        }
+        let peak_bytes = heap::add(self.task_tag.get(), bytes, high_bytes);
+        self.task_peak_bytes.set(self.task_peak_bytes.get().max(peak_bytes));
+        pages::note_turnover(bytes.unsigned_abs());
         if bytes >= BATCH_BYTES {
             super::brake::wait_for_room(bytes.unsigned_abs());
             pages::note_growth(bytes.unsigned_abs());
@@ -262,7 +322,8 @@ impl Sums {
         }
         if tag != self.other_tag.get() {
             if !self.flushes_at_exit() {
-                return heap::add(tag, -block_bytes(size), 0);
+                heap::add(tag, -block_bytes(size), 0);
+                return;
             }
             self.flush_other();
             self.other_tag.set(tag);
@@ -273,9 +334,9 @@ impl Sums {
         }
     }
 
+    #[inline]
     fn flush_other(&self) {
-        // Closing an account can free memory, which begins another sum.
-        while self.other_tag.get() != NO_TAG {
+        if self.other_tag.get() != NO_TAG {
             heap::consume(self.other_tag.replace(NO_TAG), self.other_freed_bytes.take());
         }
     }

@@ -18,6 +18,7 @@ const RUNTIME_BYTES: u64 = 2 << 20;
 #[derive(Debug)]
 pub struct HeapLoad {
     budget: Budget,
+    total: Arc<HeapTotal>,
     counted: Arc<CountedHeap>,
 }
 
@@ -45,17 +46,27 @@ pub fn outside_bytes() -> u64 {
 impl HeapLoad {
     /// Counts `total` in `budget` until the result is dropped.
     pub fn new(total: &Arc<HeapTotal>, budget: &Budget) -> Self {
-        let total = Arc::clone(total);
+        let sums = Arc::clone(total);
         let of_tasks =
-            move || total.excess_bytes() + not_negative(total.common.expected_bytes.load(Relaxed));
+            move || sums.excess_bytes() + not_negative(sums.common.expected_bytes.load(Relaxed));
         let outside = super::is_counted().then_some(outside_bytes as fn() -> u64);
         let counted = budget.engine().count_heap(budget.node(), Box::new(of_tasks), outside);
-        Self { budget: budget.clone(), counted }
+        Self { budget: budget.clone(), total: Arc::clone(total), counted }
     }
 
     /// The limit of the budget. It takes no lock.
     pub fn limit_bytes(&self) -> u64 {
         self.budget.limit_bytes()
+    }
+
+    /// A figure that rises as much as the used bytes do, give or take a few [`STEP_BYTES`] for each thread. It also rises for other
+    /// budgets and schedulers, so only its changes mean something. It takes no lock, and reads only cache lines that rarely change.
+    #[inline]
+    pub fn rough_level_bytes(&self) -> i64 {
+        let of_ledger = self.budget.engine().housekeeping.heaps.ledger_bytes();
+        let of_heap = super::OF_ALL_TASKS.rough_bytes() + outside::rough_bytes();
+        (of_heap + self.total.common.expected_bytes.load(Relaxed))
+            .saturating_add_unsigned(of_ledger)
     }
 
     /// Measures the budget and those above it.
