@@ -9,6 +9,7 @@
 mod deadlocks;
 mod engine;
 mod holdings;
+mod light;
 mod report;
 mod requester;
 mod task_heap;
@@ -18,8 +19,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use tripod_memory::Budget;
-use tripod_memory::heap::uncounted;
+use tripod_memory::heap::{HeapAccount, uncounted};
 use tripod_memory::watch::QueueOf;
+use tripod_model::Priority;
 
 use crate::heap::{Attempt, Awaits, Heap, Sort, TaskFacts};
 use crate::queue::{Cause, NEVER, Start, TaskId};
@@ -29,7 +31,9 @@ pub(crate) use deadlocks::describe_holders;
 pub(crate) use engine::{Applicant, Engine};
 pub(crate) use holdings::Holdings;
 use requester::MemoryRequester;
-use task_heap::TaskHeap;
+#[cfg(feature = "tower")]
+pub(crate) use task_heap::Route;
+pub(crate) use task_heap::TaskHeap;
 
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
@@ -86,7 +90,14 @@ impl Admission {
         engine: &E,
         start: &Start<E::Payload>,
         task: &E::Task,
+        now_ns: u64,
     ) -> bool {
+        if let Some(heap) = self.counted_heap() {
+            if light::start(heap, task, start.priority, now_ns) {
+                return true;
+            }
+            uncounted(|| task.task_heap_or_new());
+        }
         let Some(holdings) = task.holdings() else { return true };
         if start.memory_bytes > 0 && !self.reserve(start, holdings) {
             return !engine.change_queue(|queue, now, effects| {
@@ -103,7 +114,9 @@ impl Admission {
             // one.
             self.close_heap(engine, holdings, false);
             let given_bytes = holdings.reserved_bytes();
-            let attempt = open_attempt(heap, start, task, of_task, given_bytes, engine.now_ns());
+            let attempt =
+                open_attempt(heap, task, start.priority, of_task, None, given_bytes, now_ns);
+            of_task.begin(Arc::clone(&attempt));
             (!heap.may_start(&attempt, given_bytes, engine.now_ns())).then_some(attempt)
         });
         waiting.is_none_or(|attempt| !return_for_heap(engine, heap, &attempt))
@@ -132,12 +145,15 @@ impl Admission {
         engine: &E,
         task: &E::Task,
         cx: &mut Context<'_>,
-        poll: impl FnOnce(&mut Context<'_>) -> Poll<R>,
+        mut poll: impl FnMut(&mut Context<'_>) -> Poll<R>,
     ) -> Poll<R> {
-        let (Some(heap), Some(attempt)) = (&self.heap, task.holdings().and_then(Holdings::attempt))
-        else {
-            return poll(cx);
-        };
+        let Some(heap) = &self.heap else { return poll(cx) };
+        if task.light().is_on()
+            && let Some(result) = light::poll(engine, heap, task, || poll(cx))
+        {
+            return result;
+        }
+        let Some(attempt) = task.holdings().and_then(Holdings::attempt) else { return poll(cx) };
         let resumed = |cx: &mut Context<'_>| {
             timeout::resume(engine, task);
             poll(cx)
@@ -168,7 +184,9 @@ impl Admission {
     /// Releases the memory of an attempt that has ended.
     #[inline]
     pub(crate) fn end_attempt<E: Engine>(&self, engine: &E, task: &E::Task) {
-        if let Some(holdings) = task.holdings() {
+        if let Some((heap, light)) = self.heap.as_ref().zip(task.light().take()) {
+            heap.end_light(task.id(), light);
+        } else if let Some(holdings) = task.holdings() {
             self.close_heap(engine, holdings, !task.is_stopping());
             holdings.release_reservation();
         }
@@ -195,6 +213,7 @@ impl Admission {
     /// Starts or resumes the tasks whose heap now has room. Returns the time by which this must be called again.
     fn review_heap(&self, engine: &impl Engine) -> u64 {
         let Some(heap) = &self.heap else { return NEVER };
+        self.recall_credit(engine);
         let review = heap.review(|| self.awaits(engine), engine.now_ns());
         if !review.started.is_empty() {
             engine.change_queue(|queue, now, _| {
@@ -217,17 +236,18 @@ impl Admission {
     }
 }
 
-fn open_attempt<P>(
+fn open_attempt(
     heap: &Heap,
-    start: &Start<P>,
     task: &impl Applicant,
+    priority: Priority,
     of_task: &TaskHeap,
+    account: Option<HeapAccount>,
     given_bytes: u64,
     now_ns: u64,
 ) -> Arc<Attempt> {
     let (kind, class) = task.kind_and_class().unzip();
     let identity = TaskFacts {
-        id: start.id,
+        id: task.id(),
         kind: kind.cloned(),
         location: task.location(),
         sort: match of_task.route {
@@ -242,10 +262,8 @@ fn open_attempt<P>(
         is_extra: of_task.is_extra(),
         has_deadline: task.has_deadline() || (of_task.is_timed_in_pauses && task.has_timeout()),
     };
-    let attempt =
-        heap.open(identity, start.priority, class.flatten(), of_task.route.as_deref(), now_ns);
-    of_task.begin(Arc::clone(&attempt));
-    attempt
+    let route = of_task.route.as_ref().map(|route| route.name.as_str());
+    heap.open(identity, priority, class.flatten(), route, account, now_ns)
 }
 
 /// Gives a task whose heap has no room back to the queue; false if it has to start after all.

@@ -9,6 +9,7 @@
 //! 3. **Parts** know neither the loops nor the shared state.
 //!    - A [`cell`] is a task in memory. Until its first poll it is in the queue, or in the [`inbox`] on its way there. Later
 //!      it waits in [`woken_tasks`]. Its waker needs the scheduler, so the cell is the only part that refers to [`shared`].
+//!    - While no task waits, threads start tasks with the permits of their [`credit`], and the queue learns of them later.
 //!    - The [`driver_pool`] wakes drivers. Each has a [`run_queue`], from which others can steal, and a [`completion_ring`].
 //!    - [`blocking_pool`] and `compute_pool` have threads for code that would block a driver. If a task blocks a driver
 //!      anyway, the [`watchdog`] reports the task.
@@ -18,6 +19,7 @@
 pub(crate) mod alarm;
 pub(crate) mod blocking_pool;
 pub(crate) mod callback;
+pub(crate) mod caller;
 pub(crate) mod capacity_waiters;
 pub(crate) mod cell;
 pub(crate) mod clock;
@@ -25,6 +27,7 @@ pub(crate) mod clock_hold;
 pub(crate) mod completion_ring;
 #[cfg(feature = "rayon")]
 pub(crate) mod compute_pool;
+pub(crate) mod credit;
 pub(crate) mod current;
 pub(crate) mod driver;
 pub(crate) mod driver_pool;

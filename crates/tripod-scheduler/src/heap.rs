@@ -3,18 +3,20 @@
 //! The heap is counted only if the global allocator is a [`CountingAllocator`](tripod_memory::CountingAllocator). The [`meter`]
 //! measures all other memory, and so also serves batches and requests in a program without that allocator. Before
 //! a task starts or is polled, its [`attempt`] asks for as much memory as the [`forecast`] of its [`class`] predicts, and
-//! the [`rule`] decides whether it may proceed. This module knows nothing of the engine, which reaches it through
-//! [`admission`](crate::admission).
+//! the [`rule`] decides whether it may proceed. While the heap is [`calm`], small tasks skip all that as [`light`] attempts. This
+//! module knows nothing of the engine, which reaches it through [`admission`](crate::admission).
 //!
 //! No loom model uses such an allocator, so this module uses the locks and atomics of the standard library.
 
 mod attempt;
+mod calm;
 mod class;
 mod explain;
 mod forecast;
 mod growth;
 mod handoff;
 mod host;
+mod light;
 mod meter;
 #[cfg(feature = "tower")]
 mod overload;
@@ -27,6 +29,7 @@ mod share;
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
+use std::ops::RangeInclusive;
 use std::panic::Location;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
@@ -36,17 +39,21 @@ use std::task::{Context, Poll};
 use tokio::sync::Notify;
 use tripod_memory::Budget;
 use tripod_memory::heap::{
-    GroupRoom, HeapLoad, HeapTotal, Load, consumed_by_thread_bytes, note_async_thread,
+    GroupRoom, HeapAccount, HeapLoad, HeapTotal, Load, consumed_by_thread_bytes, note_async_thread,
     outside_bytes, uncounted,
 };
 use tripod_model::Priority;
 
 pub(crate) use attempt::{Attempt, BatchPlace, Sort, TaskFacts};
 use attempt::{AttemptState, Limits, Status};
-pub(crate) use class::{Class, Forecasts};
+pub(crate) use class::{Class, Forecasts, Outlook};
 pub(crate) use forecast::Ending;
+pub(crate) use light::Light;
 pub(crate) use rule::{Awaits, SETTLE_NS, STALL_NS, Seniority};
 use rule::{Gate, Grant, Situation};
+
+/// How many threads can poll tasks without sharing a cache line. Within these bounds, there are two shards for each processor.
+const SHARDS: RangeInclusive<usize> = 8..=128;
 
 /// The user's choices about the heap.
 #[derive(Clone, Copy, Debug)]
@@ -89,6 +96,8 @@ pub(crate) struct Heap {
     measures: host::Measures,
     handoffs: handoff::Handoffs,
     meter: meter::Meter,
+    calm: calm::Calm,
+    shards: Box<[light::Shard]>,
     /// Whether the global allocator counts the heap.
     pub(crate) is_counted: bool,
     processors: usize,
@@ -107,6 +116,7 @@ impl Heap {
     ) -> Option<Self> {
         let is_counted = tripod_memory::heap::is_counted();
         let total: Arc<HeapTotal> = (is_counted || budget.is_some()).then(Arc::default)?;
+        let shards = (2 * processors).clamp(*SHARDS.start(), *SHARDS.end());
         Some(Self {
             budget: budget
                 .map(|budget| (HeapLoad::new(&total, budget), Mutex::new(GroupRoom::new(budget)))),
@@ -124,7 +134,9 @@ impl Heap {
             options,
             measures: host::Measures::default(),
             handoffs: handoff::Handoffs::new(is_counted),
-            meter: meter::Meter::new(),
+            meter: meter::Meter::new(shards),
+            calm: calm::Calm::new(),
+            shards: (0..shards).map(|_| light::Shard::default()).collect(),
             is_counted,
             processors,
         })
@@ -144,15 +156,17 @@ impl Heap {
         Arc::clone(places.entry((location, priority)).or_insert_with(|| self.new_class()))
     }
 
-    /// Opens the account of an attempt that is about to [start](Self::may_start).
+    /// Opens an attempt that is about to [start](Self::may_start), or to [take over](Self::take_over) the `account` of a light one.
     pub(crate) fn open(
         &self,
         task: TaskFacts,
         priority: Priority,
         kind: Option<&Arc<Class>>,
         route: Option<&str>,
+        account: Option<HeapAccount>,
         now_ns: u64,
     ) -> Arc<Attempt> {
+        self.review_calm(now_ns);
         self.initial_bytes.fetch_min(outside_bytes(), Relaxed);
         if task.sort == Sort::Blocking {
             self.blocking.fetch_add(1, SeqCst);
@@ -167,6 +181,7 @@ impl Heap {
             (Reverse(priority), self.arrivals.fetch_add(1, Relaxed)),
             class,
             self.limits(now_ns),
+            account,
         )
     }
 
@@ -228,26 +243,32 @@ impl Heap {
         }
         (state.exchange.waits_for_sender, state.exchange.waits_for_reader) = (false, false);
         state.began_ns.get_or_insert(now_ns);
+        state.polled_ns = now_ns;
+        let awaited_work = state.awaits_work;
         if state.has_native_forecast() && state.touched_before_bytes.is_none() {
             state.touched_before_bytes = Some(uncounted(|| self.touched_bytes()));
         }
         drop(state);
         let before_bytes = consumed_by_thread_bytes();
         let is_due = attempt.probe.is_due();
-        if need.is_some() {
-            self.note_work(attempt, Some(true), now_ns);
+        if awaited_work {
+            self.note_handoff(attempt, false, now_ns);
         }
+        let metered = need.map(|_| self.note_poll(attempt, now_ns));
         let (result, is_handoff) = self
             .handoffs
             .watch(is_thorough, || attempt.probe.poll(|cx| attempt.account.count(|| poll(cx))));
-        if need.is_some() {
+        if let Some(metered) = metered {
             let mut state = attempt.state();
             if result.is_pending() && (is_due || is_handoff) {
                 attempt.note_progress(&mut state, is_handoff);
             }
             let awaits_work = result.is_pending() && state.awaits_work;
             drop(state);
-            self.note_work(attempt, awaits_work.then_some(false), now_ns);
+            metered.end(now_ns);
+            if awaits_work {
+                self.note_handoff(attempt, true, now_ns);
+            }
         }
         let consumed_bytes = consumed_by_thread_bytes() - before_bytes;
         if consumed_bytes > 0 {
@@ -265,9 +286,12 @@ impl Heap {
         is_pending: bool,
         now_ns: u64,
     ) {
-        self.log_excess(now_ns);
+        if !self.is_calm() {
+            self.log_excess(now_ns);
+        }
         let mut state = attempt.state();
         if matches!(state.status, Status::Polled | Status::Running) {
+            state.busy_ns += now_ns.saturating_sub(std::mem::replace(&mut state.polled_ns, now_ns));
             state.status = Status::Running;
             attempt.set_given(&mut state, given_bytes);
             attempt.measure(&mut state, is_pending, now_ns);
@@ -300,8 +324,8 @@ impl Heap {
             state.reported.is_some() || matches!(status, Status::Unstarted | Status::Paused);
         let (run_ns, awaits_work) = (state.age_ns(now_ns), state.awaits_work);
         drop(state);
-        if awaits_work || status == Status::Polled {
-            self.note_work(attempt, None, now_ns);
+        if awaits_work {
+            self.note_handoff(attempt, false, now_ns);
         }
         attempt.class.members.fetch_sub(1, Relaxed);
         if attempt.task.sort == Sort::Blocking {
@@ -360,6 +384,7 @@ impl Heap {
                 && attempt.task.batch.is_none()
                 && gate.had_room(attempt.seniority);
             attempt.state().keeps_permits = keeps_permits;
+            self.calm.end();
             self.unlock(gate);
             return keeps_permits;
         };
@@ -378,9 +403,11 @@ impl Heap {
     ) -> Option<R> {
         let (load, room) = self.budget.as_ref()?;
         let mut load = load.now();
-        let promised_bytes = self.total.unallocated_bytes();
         load.limit_bytes = load.limit_bytes.min(lock(room).limit_bytes(now_ns).unwrap_or(u64::MAX));
         let allocated_bytes = self.allocated_bytes(&load);
+        let credit_bytes = self.credit_bytes();
+        let promised_bytes = self.total.unallocated_bytes() + credit_bytes;
+        load.used_bytes += credit_bytes;
         if self.measures.has_brake.load(Relaxed) {
             let heap_bytes = self.total.bytes() + load.outside_bytes;
             lock(room).set_brake(load.limit_bytes, allocated_bytes.saturating_sub(heap_bytes));
@@ -413,6 +440,7 @@ impl Heap {
             return;
         }
         task.take(&mut state, *claim, *is_loan, now_ns);
+        self.calm.note_grant(claim.need);
         let hold = task.hold(&state).unwrap_or_default();
         state.reported = Some(hold);
         gate.update(task.seniority, task, hold);
@@ -511,6 +539,11 @@ impl Heap {
     /// Whether there are blocking tasks, whose heap only another thread can measure.
     pub(crate) fn has_blocking(&self) -> bool {
         self.blocking.load(SeqCst) > 0
+    }
+
+    /// Whether a task waits for room for its heap.
+    pub(crate) fn has_waiters(&self) -> bool {
+        self.gate().has_waiters()
     }
 
     pub(crate) fn paused(&self) -> usize {

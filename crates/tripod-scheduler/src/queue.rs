@@ -15,7 +15,8 @@
 //!
 //! A submitted task gets an entry in [`slots`]. [`related`] links it to others, and [`admission`] adds it to the
 //! [`priority_queue`] of its executor, or lets it wait at a [`limiter`] or for memory. [`stopping`] ends it early, by
-//! request or by a timer of the [`wheel`].
+//! request or by a timer of the [`wheel`]. While no task waits, threads draw permits as [`credit`], and the queue learns of
+//! their tasks later.
 //!
 //! The queue knows how much memory each task needs and which ones wait for it. The caller reserves the memory. `P` is
 //! the caller's data for each task, of which the queue returns copies.
@@ -25,6 +26,7 @@ mod admission;
 mod arrivals;
 mod by_length;
 mod cold_fields;
+mod credit;
 pub(crate) mod discipline;
 pub(crate) mod drain;
 mod extra;
@@ -56,6 +58,7 @@ use crate::queue::lifecycle::{Event, Outcome, State};
 #[cfg(feature = "tower")]
 pub(crate) use admission::Line;
 pub(crate) use cold_fields::{ColdFields, Family};
+pub(crate) use credit::{CreditPermit, EndedOnCredit, StartedOnCredit};
 pub(crate) use limiter::Rate;
 pub(crate) use slots::Executor;
 pub use slots::TaskId;
@@ -261,6 +264,8 @@ pub(crate) struct Queue<P> {
     waiting: [u32; Priority::COUNT],
     /// How many IDs are reserved for future tasks.
     reserved: usize,
+    /// How many permits threads have drawn as [`credit`]. They count as running tasks.
+    credit: u32,
     /// Running tasks that were told to stop.
     stopping: u32,
     drain: Option<Drain>,
@@ -311,6 +316,7 @@ impl<P: Copy> Queue<P> {
             has_group_ended: false,
             waiting: [0; Priority::COUNT],
             reserved: 0,
+            credit: 0,
             stopping: 0,
             drain: None,
             allows_subtasks: None,
@@ -528,12 +534,17 @@ impl<P: Copy> Queue<P> {
         let is_plain = entry.cold.is_none();
         self.executors[entry.executor as usize].enter(priority);
         self.waiting[priority.index()] -= 1;
-        for started in &mut self.started[..=priority.index()] {
-            *started = started.wrapping_add(1);
-        }
+        self.count_start(priority);
         let (memory_bytes, may_overtake) =
             if is_plain { (0, false) } else { self.apply_start(now, slot) };
         Start { id, payload, priority, waited_ns, memory_bytes, may_overtake, is_overdue }
+    }
+
+    #[inline]
+    fn count_start(&mut self, priority: Priority) {
+        for started in &mut self.started[..=priority.index()] {
+            *started = started.wrapping_add(1);
+        }
     }
 
     /// Updates limiters, timer and memory for a task that starts. Returns how many bytes the caller must reserve, and

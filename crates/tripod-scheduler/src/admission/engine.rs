@@ -4,8 +4,10 @@ use std::panic::Location;
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::Holdings;
-use crate::heap::{Attempt, Class};
+use tripod_model::Priority;
+
+use super::{Holdings, TaskHeap};
+use crate::heap::{Attempt, Class, Light};
 use crate::queue::{Effect, Queue, TaskId};
 
 /// The scheduler, as admission sees it.
@@ -54,8 +56,41 @@ pub(crate) trait Engine {
 pub(crate) trait Applicant {
     fn id(&self) -> TaskId;
 
-    /// The memory that the task holds; `None` if the task has no options and its heap is not counted.
+    /// The memory that the task holds; `None` if the task has no options and has needed no full attempt.
     fn holdings(&self) -> Option<&Holdings>;
+
+    #[inline]
+    fn task_heap(&self) -> Option<&TaskHeap> {
+        self.holdings()?.heap.as_deref()
+    }
+
+    /// The accounting of a task whose heap is counted. A task without options gets it on first use.
+    fn task_heap_or_new(&self) -> &TaskHeap;
+
+    fn light(&self) -> &Light;
+
+    fn priority(&self) -> Priority;
+
+    /// How many bytes the running attempt has on the heap.
+    fn heap_bytes(&self) -> Option<u64> {
+        match self.light().is_on() {
+            true => Some(self.light().usage()?.bytes),
+            false => self.task_heap()?.bytes(),
+        }
+    }
+
+    fn running_heap_peak_bytes(&self) -> Option<u64> {
+        match self.light().is_on() {
+            true => Some(self.light().usage()?.peak_bytes),
+            false => self.task_heap()?.running_peak_bytes(),
+        }
+    }
+
+    /// The peak of the last attempt that has ended, or 0 if there is none.
+    fn ended_heap_peak_bytes(&self) -> u64 {
+        let of_light = || Some(self.light().usage()?.peak_bytes);
+        self.task_heap().and_then(TaskHeap::peak_bytes).or_else(of_light).unwrap_or(0)
+    }
 
     /// Whether the task has been told to stop.
     fn is_stopping(&self) -> bool;

@@ -3,7 +3,9 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use super::Admission;
+use tripod_memory::heap::HeapUsage;
+
+use super::{Admission, Applicant, Engine};
 use crate::heap::{Class, Heap};
 use crate::reports::stats::{HeapStats, KindHeapStats, TaskHeapStats};
 
@@ -15,6 +17,7 @@ impl Admission {
     /// kind.
     pub(crate) fn heap_stats<'a>(
         &self,
+        engine: &impl Engine,
         kinds: impl Iterator<Item = (&'a Arc<str>, &'a Class)>,
     ) -> Option<HeapStats> {
         let heap = self.counted_heap()?;
@@ -30,7 +33,7 @@ impl Admission {
             outside_bytes: tripod_memory::heap::outside_bytes(),
             paused: self.paused_tasks(),
             by_kind,
-            largest: self.largest_tasks(),
+            largest: self.largest_tasks(engine),
         })
     }
 
@@ -43,7 +46,7 @@ impl Admission {
         self.heap.as_ref().map_or(0, Heap::paused)
     }
 
-    pub(crate) fn largest_tasks(&self) -> Vec<TaskHeapStats> {
+    pub(crate) fn largest_tasks(&self, engine: &impl Engine) -> Vec<TaskHeapStats> {
         let attempts = self.counted_heap().map(Heap::holders).unwrap_or_default();
         let mut largest = Vec::from_iter(attempts.iter().map(|attempt| {
             let task = &attempt.task;
@@ -55,6 +58,13 @@ impl Admission {
                 bytes: usage.bytes,
                 peak_bytes: usage.peak_bytes,
             }
+        }));
+        let light = self.counted_heap().map(Heap::credit_holders).unwrap_or_default();
+        largest.extend(light.into_iter().filter_map(|id| {
+            let task = engine.task(id).filter(|task| task.light().is_on())?;
+            let HeapUsage { bytes, peak_bytes, .. } = task.light().usage()?;
+            let kind = task.kind_and_class().map(|(kind, _)| Arc::clone(kind));
+            Some(TaskHeapStats { id, kind, location: task.location(), bytes, peak_bytes })
         }));
         largest.sort_by_key(|task| Reverse(task.bytes));
         largest.truncate(LARGEST);

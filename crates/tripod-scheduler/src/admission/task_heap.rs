@@ -5,18 +5,30 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::timeout::Timeout;
-use crate::heap::Attempt;
+use crate::heap::{Attempt, Class};
 use crate::reports::error::TaskError;
+
+/// The route of a request.
+#[derive(Debug)]
+pub(crate) struct Route {
+    pub(crate) name: String,
+    /// The route's class, if its requests may be light.
+    pub(crate) class: Option<Arc<Class>>,
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct TaskHeap {
     pub(crate) limit_bytes: Option<u64>,
     /// The route, if the task serves an HTTP request.
-    pub(crate) route: Option<String>,
+    pub(crate) route: Option<Arc<Route>>,
+    /// The length of the request's body, unless the task has a profile that says it.
+    pub(crate) body_bytes: Option<u64>,
     /// Whether the request has a method that may change something.
     pub(crate) has_effects: bool,
     pub(crate) is_timed_in_pauses: bool,
     pub(crate) is_blocking: bool,
+    /// Whether the task asks for a reservation.
+    pub(crate) is_given: bool,
     /// Whether the allocator counts the task's heap. If not, only its resident memory is measured.
     pub(crate) is_counted: bool,
     /// Whether the task is a request that may start beyond the default of one task for each processor.
@@ -29,12 +41,17 @@ pub(crate) struct TaskHeap {
     pub(crate) crowded_ns: AtomicU64,
     pub(super) timeout: Mutex<Timeout>,
     attempt: Mutex<Option<Arc<Attempt>>>,
+    has_had_attempt: AtomicBool,
     /// Why the task was cancelled, if that was for its heap.
     error: OnceLock<Box<TaskError>>,
     peak_bytes: AtomicU64,
 }
 
 impl TaskHeap {
+    pub(crate) fn counted() -> Self {
+        Self { is_counted: true, ..Self::default() }
+    }
+
     fn lock(&self) -> MutexGuard<'_, Option<Arc<Attempt>>> {
         self.attempt.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -54,7 +71,26 @@ impl TaskHeap {
 
     pub(super) fn begin(&self, attempt: Arc<Attempt>) {
         *self.timeout.lock().unwrap_or_else(PoisonError::into_inner) = Timeout::default();
+        self.has_had_attempt.store(true, Relaxed);
         *self.lock() = Some(attempt);
+    }
+
+    /// Goes on with the attempt that `promote` returns, if any. A thread that has seen the effects of `promote` also finds the
+    /// attempt.
+    pub(super) fn begin_with(&self, promote: impl FnOnce() -> Option<Arc<Attempt>>) {
+        let mut current = self.lock();
+        if let Some(attempt) = promote() {
+            self.has_had_attempt.store(true, Relaxed);
+            *current = Some(attempt);
+        }
+    }
+
+    /// Whether nothing that this accounting knows keeps the task's attempt from being light.
+    #[inline]
+    pub(super) fn may_be_light(&self) -> bool {
+        !(self.is_blocking || self.is_given)
+            && self.limit_bytes.is_none()
+            && !self.has_had_attempt.load(Relaxed)
     }
 
     pub(super) fn end(&self) -> Option<Arc<Attempt>> {
@@ -81,16 +117,16 @@ impl TaskHeap {
     }
 
     /// How many bytes the running attempt has on the heap.
-    pub(crate) fn bytes(&self) -> Option<u64> {
+    pub(super) fn bytes(&self) -> Option<u64> {
         Some(self.attempt().filter(|it| self.is_counted && it.has_started())?.usage().bytes)
     }
 
-    pub(crate) fn running_peak_bytes(&self) -> Option<u64> {
+    pub(super) fn running_peak_bytes(&self) -> Option<u64> {
         Some(self.attempt().filter(|_| self.is_counted)?.usage().peak_bytes)
     }
 
-    /// The peak of the last attempt that has ended.
-    pub(crate) fn peak_bytes(&self) -> Option<u64> {
-        self.is_counted.then(|| self.peak_bytes.load(Relaxed))
+    /// The peak of the last full attempt that has ended.
+    pub(super) fn peak_bytes(&self) -> Option<u64> {
+        self.has_had_attempt.load(Relaxed).then(|| self.peak_bytes.load(Relaxed))
     }
 }

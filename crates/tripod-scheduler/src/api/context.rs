@@ -10,6 +10,7 @@ use std::time::Duration;
 use tripod_memory::Reservation;
 use tripod_model::Priority;
 
+use crate::admission::Applicant;
 use crate::api::handle::TaskHandle;
 use crate::api::retry::Retry;
 use crate::api::task::Task;
@@ -261,7 +262,7 @@ impl TaskContext {
     /// counted](crate::TaskSchedulerBuilder::count_heap).
     #[must_use]
     pub fn heap_peak_bytes(&self) -> Option<u64> {
-        self.task.extra()?.holdings.heap.as_ref()?.running_peak_bytes()
+        self.task.running_heap_peak_bytes()
     }
 
     /// Reports progress: `fraction` from 0 to 1, and a note. Both are shown in the task's
@@ -379,10 +380,6 @@ impl TaskContext {
             if std::mem::replace(&mut is_back, true) { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
-    }
-
-    pub(crate) fn task(&self) -> &TaskRef {
-        &self.task
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared> {

@@ -56,9 +56,20 @@ impl<T> TaskHandle<T> {
         Self { task, awaiter: Awaiter::default(), cancels: false }
     }
 
-    #[cfg(feature = "tower")]
-    pub(crate) fn task(&self) -> &crate::engine::cell::TaskRef {
+    pub(crate) fn task(&self) -> &TaskRef {
         self.task.task()
+    }
+
+    /// Whether the task has ended. If not, the waker of `cx` is woken when it does. Unlike a poll, this leaves the result in
+    /// place, and lends nothing to the task.
+    pub(crate) fn has_ended(&mut self, cx: &Context<'_>) -> bool {
+        self.task.is_finalized(cx)
+    }
+
+    /// Ends a wait, so that the end of the task wakes nothing.
+    pub(crate) fn stop_waiting(&mut self) {
+        self.awaiter.leave(self.task.task().shared(), self.task.task().id());
+        self.task.stop_waiting();
     }
 
     /// Returns the ID of the task.
@@ -165,9 +176,14 @@ impl<T> TaskHandle<T> {
     }
 
     /// Makes the drop of the handle cancel the task, instead of detaching it.
-    pub fn cancel_on_drop(mut self) -> CancelOnDrop<T> {
+    pub fn cancel_on_drop(self) -> CancelOnDrop<T> {
+        CancelOnDrop::new(self.cancelling())
+    }
+
+    /// Makes a drop of the handle cancel the task.
+    pub(crate) fn cancelling(mut self) -> Self {
         self.cancels = true;
-        CancelOnDrop::new(self)
+        self
     }
 
     /// Makes the drop of the handle detach the task.

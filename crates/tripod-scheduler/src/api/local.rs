@@ -114,21 +114,17 @@ impl TaskScheduler {
     where
         F: Future + 'static,
     {
-        let (task, queued) = placeholder::task();
-        let handle = self.submit(options(task))?;
+        let handle = self.submit(options(placeholder::task()))?;
         let id = handle.id();
-        let result = tokio::task::spawn_local(run(future, queued.start(handle)));
+        let result = tokio::task::spawn_local(run(future, Placeholder::new(handle)));
         let scheduler = std::sync::Arc::downgrade(self.shared());
         Ok(LocalTaskHandle { id, scheduler, result, awaiter: Awaiter::default() })
     }
 }
 
 /// Runs the future while the ordinary task holds its permits.
-async fn run<F: Future>(
-    future: F,
-    started: impl Future<Output = Result<Placeholder, TaskError>>,
-) -> Result<F::Output, TaskError> {
-    let mut placeholder = started.await?;
+async fn run<F: Future>(future: F, mut placeholder: Placeholder) -> Result<F::Output, TaskError> {
+    std::future::poll_fn(|cx| placeholder.poll_start(cx)).await?;
     let outcome = {
         let mut future = pin!(future);
         let caught = std::future::poll_fn(|cx| match catch(|| future.as_mut().poll(cx)) {

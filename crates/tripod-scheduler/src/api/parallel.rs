@@ -168,7 +168,7 @@ impl<R> Run<R> {
     /// Runs one item when it has room; `None` if the run is over before that.
     fn attempt(&self, index: usize, work: impl FnOnce() -> R) -> Option<R> {
         let attempt =
-            self.heap.open(self.facts(index), Priority::Normal, None, None, self.now_ns());
+            self.heap.open(self.facts(index), Priority::Normal, None, None, None, self.now_ns());
         let _closing = Closing(self, &attempt);
         if !self.heap.may_start(&attempt, 0, self.now_ns()) && !self.wait_for_room(&attempt) {
             return None;

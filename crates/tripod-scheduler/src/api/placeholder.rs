@@ -1,124 +1,121 @@
 //! A task that holds permits and memory for a future that its caller polls.
 //!
-//! The scheduler decides when such a future starts, counts its heap and can stop it, but does not order its polls.
+//! The scheduler decides when such a future starts, counts its heap and can stop it, but does not order its polls. The caller
+//! itself lets the task end, so a driver is needed only if the task has to wait for its start, or is stopped.
 
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use tokio::sync::oneshot;
-
-use crate::api::cancel_on_drop::CancelOnDrop;
 use crate::api::handle::TaskHandle;
 use crate::api::task::Task;
+use crate::engine::caller::Caller;
 use crate::engine::cell::TaskRef;
+use crate::engine::current;
 use crate::engine::driver::LONG_POLL_NS;
 use crate::engine::panics::Panic;
 use crate::reports::error::TaskError;
 
-/// The caller's side of a placeholder task that has not started yet.
+/// The caller's side of a placeholder task. Dropping it cancels the task.
 #[derive(Debug)]
-pub(crate) struct Queued {
-    started: oneshot::Receiver<TaskRef>,
-    end: oneshot::Sender<Option<Panic>>,
-}
-
-/// The caller's side of a placeholder task that has started. Dropping it cancels the task.
-#[derive(Debug)]
-pub(crate) struct Placeholder {
-    task: TaskRef,
-    /// This field is declared before `end` and so is dropped first. The task is then cancelled before it can end by
-    /// itself.
-    handle: CancelOnDrop<()>,
-    end: oneshot::Sender<Option<Panic>>,
-}
+pub(crate) struct Placeholder(TaskHandle<()>);
 
 /// Creates a placeholder task, which the caller has to submit.
-pub(crate) fn task() -> (Task<()>, Queued) {
-    let (start, started) = oneshot::channel();
-    let (end, ended) = oneshot::channel::<Option<Panic>>();
-    let task = Task::with_context(|context| async move {
-        if start.send(context.task().clone()).is_ok()
-            && let Ok(Some(panic)) = ended.await
-        {
-            context.fail(panic.message, None).await;
-        }
-    });
-    (task.into_placeholder(), Queued { started, end })
+pub(crate) fn task() -> Task<()> {
+    let poll = |task: &TaskRef| caller(task).map(Caller::poll_task);
+    Task::new(poll_fn(move |_| current::with(poll).flatten().unwrap_or(Poll::Ready(()))))
+        .into_placeholder()
 }
 
-impl Queued {
-    /// Waits until the task has started. If this future is dropped, the task is cancelled.
-    pub(crate) fn start(
-        self,
-        handle: TaskHandle<()>,
-    ) -> impl Future<Output = Result<Placeholder, TaskError>> {
-        let mut handle = handle.cancel_on_drop();
-        async move {
-            // Polling the handle makes a task that waits here lend its permits to the placeholder.
-            tokio::select! {
-                biased;
-                Ok(task) = self.started => Ok(Placeholder { task, handle, end: self.end }),
-                ended = &mut handle => Err(ended.err().unwrap_or(TaskError::Cancelled)),
-            }
-        }
-    }
+fn caller(task: &TaskRef) -> Option<&Caller> {
+    task.extra()?.caller.as_ref()
 }
 
 impl Placeholder {
-    /// Polls a future as a part of the task; `None` if the task was cancelled or has timed out.
-    pub(crate) fn poll<R>(
+    pub(crate) fn new(handle: TaskHandle<()>) -> Self {
+        Self(handle.cancelling())
+    }
+
+    /// Returns `Ready` when the task has started, or has ended without a start.
+    pub(crate) fn poll_start(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), TaskError>> {
+        if caller(self.0.task()).is_some_and(|caller| caller.has_started(cx.waker())) {
+            // A caller that starts one request after the other must not keep its worker from all other work.
+            return tokio::task::coop::poll_proceed(cx).map(|budget| {
+                budget.made_progress();
+                Ok(())
+            });
+        }
+        // Polling the handle makes a task that waits here lend its permits to the placeholder.
+        Pin::new(&mut self.0).poll(cx).map(|ended| Err(ended.err().unwrap_or(TaskError::Cancelled)))
+    }
+
+    /// Polls a future as a part of the task. Also returns `Ready`, without a poll, if the task was cancelled or has timed out.
+    #[inline]
+    pub(crate) fn poll(
         &mut self,
         cx: &mut Context<'_>,
-        poll: impl FnOnce(&mut Context<'_>) -> Poll<R>,
-    ) -> Poll<Option<R>> {
-        if self.end.poll_closed(cx).is_ready() {
-            return Poll::Ready(None);
-        }
-        let task = &self.task;
-        let shared = self.task.shared();
-        if task.stop().is_some() && !task.extra().is_some_and(|extra| extra.has_grace()) {
-            // A driver is about to drop the placeholder task's future, which wakes this future.
-            return Poll::Pending;
-        }
-        let begin_ns = shared.clock.now_ns();
-        let polled = shared.watchdog.watch(|current| {
-            current.begin(task.id());
-            shared.poll_within(task, cx, poll)
-        });
-        let took_ns = shared.clock.now_ns().saturating_sub(begin_ns);
-        if took_ns > LONG_POLL_NS {
-            shared.note_long_poll(
-                task.id(),
-                task.kind().map(|kind| &**kind),
-                task.location(),
-                took_ns,
-            );
-        }
-        polled.map(Some)
+        poll: impl FnMut(&mut Context<'_>) -> Poll<()>,
+    ) -> Poll<()> {
+        let task = self.0.task();
+        // Without a grace period, a driver is about to end a task that was told to stop.
+        let is_stopped = task.has_ended()
+            || (task.stop().is_some() && !task.extra().is_some_and(|extra| extra.has_grace()));
+        let is_ready = !is_stopped && poll_within(task, cx, poll).is_ready();
+        if is_ready || self.0.has_ended(cx) { Poll::Ready(()) } else { Poll::Pending }
     }
 
     /// Runs a future as a part of the task. If the task is cancelled or times out, drops the future and returns `None`.
     pub(crate) async fn run<F: Future>(&mut self, future: F) -> Option<F::Output> {
         let mut future = std::pin::pin!(future);
-        poll_fn(|cx| self.poll(cx, |cx| Pin::as_mut(&mut future).poll(cx))).await
+        let mut output = None;
+        poll_fn(|cx| self.poll(cx, |cx| future.as_mut().poll(cx).map(|it| output = Some(it))))
+            .await;
+        output
     }
 
     #[cfg(feature = "tower")]
     pub(crate) fn task(&self) -> &TaskRef {
-        &self.task
+        self.0.task()
     }
 
     #[cfg(feature = "tower")]
     pub(crate) fn cancel(&self) {
-        self.handle.cancel();
+        self.0.cancel();
     }
 
     /// Lets the task end, as a failure if there is a `panic`. The returned handle resolves with the outcome once the
     /// task's permits are free.
-    pub(crate) fn finish(self, panic: Option<Panic>) -> TaskHandle<()> {
-        // Sending fails if the task was stopped, which is harmless.
-        let _ = self.end.send(panic);
-        self.handle.detach()
+    pub(crate) fn finish(mut self, panic: Option<Panic>) -> TaskHandle<()> {
+        self.0.stop_waiting();
+        let task = self.0.task();
+        if let Some((extra, panic)) = task.extra().zip(panic) {
+            extra.fail(panic.message, true);
+        }
+        caller(task).inspect(|caller| caller.finish());
+        // Without a token, the task has ended already, or another thread polls it.
+        if let Some(token) = task.wake() {
+            let shared = task.shared();
+            tripod_memory::heap::uncounted(|| shared.poll_here(token, shared.clock.now_ns()));
+        }
+        self.0.detached()
     }
+}
+
+#[inline]
+fn poll_within<R>(
+    task: &TaskRef,
+    cx: &mut Context<'_>,
+    poll: impl FnMut(&mut Context<'_>) -> Poll<R>,
+) -> Poll<R> {
+    let shared = task.shared();
+    let begin_ns = shared.clock.now_ns();
+    let polled = shared.watchdog.watch(|current| {
+        current.begin(task.id());
+        shared.poll_within(task, cx, poll)
+    });
+    let took_ns = shared.clock.now_ns().saturating_sub(begin_ns);
+    if took_ns > LONG_POLL_NS {
+        shared.note_long_poll(task.id(), task.kind().map(|kind| &**kind), task.location(), took_ns);
+    }
+    polled
 }

@@ -1,5 +1,8 @@
 //! Tasks and their options.
 
+#[cfg(feature = "tower")]
+mod in_place;
+
 use std::fmt;
 use std::panic::Location;
 use std::sync::Arc;
@@ -8,11 +11,14 @@ use std::time::{Duration, Instant, SystemTime};
 use tripod_model::Priority;
 
 use crate::adaptive::TaskProfile;
+#[cfg(feature = "tower")]
+use crate::admission::Route;
 use crate::api::context::TaskContext;
 use crate::api::group::TaskGroup;
 use crate::api::handle::TaskHandle;
 use crate::api::retry::Retry;
 use crate::engine::callback::Callback;
+use crate::engine::caller::Caller;
 use crate::engine::cell::NewTask;
 use crate::engine::current;
 use crate::engine::shared::{IfFull, Shared};
@@ -616,15 +622,20 @@ impl<T> Task<T> {
 
     /// Marks the task as a placeholder, which only holds permits and memory for a future that is polled elsewhere.
     pub(crate) fn into_placeholder(mut self) -> Self {
-        self.new_task.extra_mut().is_placeholder = true;
+        self.new_task.extra_mut().caller = Some(Caller::default());
         self
     }
 
     /// Marks the task as an HTTP request, whose heap need is learned separately for this route.
     #[cfg(feature = "tower")]
-    pub(crate) fn on_route(mut self, route: String, has_effects: bool) -> Self {
+    pub(crate) fn on_route(
+        mut self,
+        route: Arc<Route>,
+        has_effects: bool,
+        body_bytes: Option<u64>,
+    ) -> Self {
         let heap = self.new_task.extra_mut().holdings.heap.get_or_insert_default();
-        (heap.route, heap.has_effects) = (Some(route), has_effects);
+        (heap.route, heap.has_effects, heap.body_bytes) = (Some(route), has_effects, body_bytes);
         self
     }
 
@@ -695,7 +706,7 @@ impl<T> Task<T> {
     /// Submits the task, or returns it with the reason.
     #[inline]
     pub(crate) fn try_submit_to(
-        mut self,
+        self,
         shared: &Arc<Shared>,
         if_full: IfFull,
     ) -> Result<TaskHandle<T>, (SubmitError, Self)> {
@@ -703,11 +714,7 @@ impl<T> Task<T> {
             return self.enqueue(shared, if_full);
         }
         // The scheduler's tables outlive the submitting task, so they must not count as that task's heap.
-        tripod_memory::heap::uncounted(|| {
-            let heap = self.new_task.extra_mut().holdings.heap.get_or_insert_default();
-            (heap.is_counted, heap.is_blocking) = (true, self.executor != Executor::Driver);
-            self.enqueue(shared, if_full)
-        })
+        tripod_memory::heap::uncounted(|| self.enqueue(shared, if_full))
     }
 
     #[inline]
@@ -744,8 +751,14 @@ impl<T> Task<T> {
     }
 
     fn prepare_extra(&mut self, shared: &Arc<Shared>) -> Result<(), SubmitError> {
-        shared.admission.check(self.needed_bytes())?;
+        let needed_bytes = self.needed_bytes();
+        shared.admission.check(needed_bytes)?;
         let extra = self.new_task.extra_mut();
+        if shared.admission.counted_heap().is_some() {
+            let heap = extra.holdings.heap.get_or_insert_default();
+            (heap.is_counted, heap.is_blocking) = (true, self.executor != Executor::Driver);
+            heap.is_given = needed_bytes > 0;
+        }
         if extra.holdings.heap.as_ref().is_some_and(|it| it.limit_bytes.is_some() && !it.is_counted)
         {
             return Err(SubmitError::HeapNotCounted);

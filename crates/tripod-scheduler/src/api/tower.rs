@@ -1,5 +1,6 @@
 //! Runs the requests of `tower` services as tasks.
 
+mod entrance;
 mod failure;
 mod http;
 mod patience;
@@ -190,10 +191,14 @@ impl<R> SchedulerLayer<R> {
         if let Some(kind) = &self.kind {
             task = task.kind(Arc::clone(kind));
         }
-        if let Some(timeout) = self.timeout {
-            task = task.timeout(timeout);
+        self.with_timeout(task).priority(priority)
+    }
+
+    fn with_timeout<T>(&self, task: Task<T>) -> Task<T> {
+        match self.timeout {
+            Some(timeout) => task.timeout(timeout),
+            None => task,
         }
-        task.priority(priority)
     }
 }
 

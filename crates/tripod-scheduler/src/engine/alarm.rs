@@ -20,7 +20,7 @@ const SLEEP_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Fires the timers of the queue when they are due.
 pub(crate) async fn ring(shared: Arc<Shared>) {
     while !shared.termination.is_over() {
-        let due_ns = shared.state().alarm_ns;
+        let due_ns = shared.state_without_recall().alarm_ns;
         if due_ns == NEVER {
             shared.alarm.notified().await;
             continue;
@@ -57,7 +57,7 @@ fn run_alarm_thread(shared: &Shared) {
         let mut called = pin!(shared.alarm.notified());
         while called.as_mut().poll(&mut cx).is_pending() {
             let now = shared.clock.now_ns();
-            let due = shared.state().alarm_ns;
+            let due = shared.state_without_recall().alarm_ns;
             if due <= now {
                 shared.tick();
             } else {

@@ -7,7 +7,9 @@
 //! |---|---|
 //! | `stage` | before submission, the [`NewTask`]; then the thread that has set `RUNNING`; from `ENDED` on, the thread that finalizes the task; from `FINALIZED` on, the handle, or the finalizing thread if there is none |
 //! | `waiter` | the handle while `WAITER` is not set, otherwise the thread that finalizes the task |
-//! | `id`, `shared`, `extra`, `location`, `timeout` | written by the [`NewTask`] before others see the cell; read-only afterwards |
+//! | `id`, `shared`, `location`, `timeout` | written by the [`NewTask`] before others see the cell; read-only afterwards |
+//! | `extra` | likewise, but a task that has none can get one later |
+//! | `place` | written under the lock of a shard of credit, before the task's token exists; read-only afterwards |
 //!
 //! In this module, a *reference* is a counted one, as with `Arc`. A *token* is a reference with the right to poll once.
 //! It exists while `SCHEDULED` or `RUNNING` is set, and is in exactly one place: with the queue (for a task that waits
@@ -27,6 +29,7 @@
 )]
 
 mod handle;
+mod late_extra;
 #[cfg(all(test, loom))]
 mod model;
 mod new_task;
@@ -47,11 +50,14 @@ use std::time::Duration;
 
 use tripod_model::Priority;
 
+use crate::admission::Applicant;
+use crate::engine::credit::Place;
 use crate::engine::current;
 use crate::engine::extra::{DescribeError, Extra};
 use crate::engine::kind::Kind;
 use crate::engine::panics::{Panic, catch};
 use crate::engine::shared::Shared;
+use crate::heap::Light;
 use crate::queue::lifecycle::{Event, Outcome};
 use crate::queue::prefetch::prefetch;
 use crate::queue::{NEVER, TaskId};
@@ -61,6 +67,7 @@ use crate::sync::{AtomicBool, AtomicU8, AtomicU64, Ordering, UnsafeCell};
 pub(crate) use handle::HandleRef;
 pub(crate) use new_task::NewTask;
 
+use late_extra::LateExtra;
 use timeout::Timeout;
 
 /// The task needs a poll, and has a token for it. Together with `RUNNING`, the task was woken during its poll.
@@ -98,11 +105,14 @@ pub(crate) struct Header {
     vtable: &'static VTable,
     id: UnsafeCell<TaskId>,
     shared: UnsafeCell<Option<Arc<Shared>>>,
-    extra: UnsafeCell<Option<Box<Extra>>>,
+    extra: UnsafeCell<LateExtra>,
     /// Where the task was submitted.
     location: UnsafeCell<&'static Location<'static>>,
     /// The time limit of one attempt.
     timeout: UnsafeCell<Timeout>,
+    /// Where the task was recorded, if it has started on credit. The queue may have adopted it since.
+    place: UnsafeCell<Place>,
+    light: Light,
     /// Whether the timeout has started. Only the thread that has set `RUNNING` may access this field.
     is_timed: UnsafeCell<bool>,
     priority: AtomicU8,
@@ -136,7 +146,7 @@ enum Stage<F: Future> {
 struct Cell<F: Future> {
     header: Header,
     stage: UnsafeCell<Stage<F>>,
-    /// The waker of the handle. This field comes last, so that a small task that is not awaited uses only one cache line.
+    /// The waker of the handle. This field comes last, because a task that is not awaited never touches it.
     waiter: Waiter,
 }
 
@@ -310,13 +320,24 @@ impl TaskPtr {
     pub(crate) fn prefetch(self) {
         let place = self.0.as_ptr().cast::<u8>();
         prefetch(place);
+        prefetch(place.wrapping_add(64));
     }
 
-    /// Creates a new counted reference to the task that this thread polls. It is the safe form of
-    /// [`share`](Self::share).
-    pub(crate) fn share_current(self) -> TaskRef {
-        // SAFETY: `current` contains a task only during its poll, which holds a reference.
-        unsafe { self.share() }
+    /// Notes where a task that starts on credit is recorded.
+    ///
+    /// # Safety
+    /// The caller must start the task, and must not have taken its token yet.
+    #[inline]
+    pub(crate) unsafe fn set_place(self, place: Place) {
+        // SAFETY: the cell is alive, and only a started task's place is read.
+        unsafe { *self.0.as_ref().place.get() = place };
+    }
+
+    /// Lends the task that this thread polls to `with`. Only [`current`] may call this: it contains a task only during its poll,
+    /// which holds a reference.
+    #[inline]
+    pub(crate) fn with_current<R>(self, with: impl FnOnce(&TaskRef) -> R) -> R {
+        with(&ManuallyDrop::new(TaskRef(self.0)))
     }
 
     /// Whether `header`, the raw pointer of a token or of an ended task, points to this task.
@@ -360,6 +381,7 @@ impl Clone for TaskRef {
 }
 
 impl Drop for TaskRef {
+    #[inline]
     fn drop(&mut self) {
         self.release(1);
     }
@@ -385,6 +407,7 @@ impl TaskRef {
         }
     }
 
+    #[inline]
     pub(crate) fn ptr(&self) -> TaskPtr {
         TaskPtr(self.0)
     }
@@ -395,36 +418,60 @@ impl TaskRef {
         unsafe { self.0.byte_add(header.vtable.waiter).cast::<Waiter>().as_ref() }
     }
 
+    #[inline]
     pub(crate) fn id(&self) -> TaskId {
         // SAFETY: written before the cell was shared.
         unsafe { *self.header().id.read() }
     }
 
+    #[inline]
     pub(crate) fn shared(&self) -> &Arc<Shared> {
         // SAFETY: written before the cell was shared.
         let shared = unsafe { &*self.header().shared.read() };
         shared.as_ref().expect("a submitted task has a scheduler")
     }
 
+    #[inline]
     pub(crate) fn extra(&self) -> Option<&Extra> {
         // SAFETY: written before the cell was shared.
-        unsafe { &*self.header().extra.read() }.as_deref()
+        unsafe { &*self.header().extra.read() }.get()
     }
 
+    /// Like [`extra`](Self::extra), but gives the result of `make` to a task that has none.
+    pub(crate) fn extra_or(&self, make: impl FnOnce() -> Extra) -> &Extra {
+        // SAFETY: no thread has a mutable reference since the cell was shared.
+        unsafe { &*self.header().extra.read() }.get_or_init(make)
+    }
+
+    #[inline]
+    pub(crate) fn place(&self) -> Place {
+        // SAFETY: written before the task was started, and only a started task is asked.
+        unsafe { *self.header().place.read() }
+    }
+
+    #[inline]
+    pub(crate) fn light(&self) -> &Light {
+        &self.header().light
+    }
+
+    #[inline]
     pub(crate) fn kind(&self) -> Option<&Arc<Kind>> {
         self.extra()?.kind.as_ref()
     }
 
+    #[inline]
     pub(crate) fn location(&self) -> &'static Location<'static> {
         // SAFETY: written before the cell was shared.
         unsafe { *self.header().location.read() }
     }
 
+    #[inline]
     pub(crate) fn timeout_ns(&self) -> u64 {
         // SAFETY: written before the cell was shared.
         unsafe { *self.header().timeout.read() }.ns()
     }
 
+    #[inline]
     pub(crate) fn priority(&self) -> Priority {
         Priority::ALL[usize::from(self.header().priority.load(Ordering::Relaxed))]
     }
@@ -451,6 +498,7 @@ impl TaskRef {
     }
 
     /// Returns why the task was told to stop, if it was.
+    #[inline]
     pub(crate) fn stop(&self) -> Option<Outcome> {
         stop_of(self.header().state.load(Ordering::Acquire))
     }
@@ -476,6 +524,7 @@ impl TaskRef {
         }
     }
 
+    #[inline]
     pub(crate) fn has_ended(&self) -> bool {
         self.header().state.load(Ordering::Acquire) & ENDED != 0
     }
@@ -608,11 +657,12 @@ impl Token {
             Ok(poll) => poll.map(Ok),
             Err(panic) => Poll::Ready(Err(panic)),
         };
-        let polled = match task.extra() {
-            Some(extra) if extra.holdings.heap.is_some() && !extra.is_placeholder => {
-                task.shared().poll_within(task, &mut cx, poll)
-            }
-            _ => current::within(task, || poll(&mut cx)),
+        // A light task gets its `extra` before it ceases to be light, so the order of these checks matters.
+        let is_measured = task.light().is_on() || task.task_heap().is_some();
+        let polled = if is_measured && task.extra().is_none_or(|extra| extra.caller.is_none()) {
+            task.shared().poll_within(task, &mut cx, poll)
+        } else {
+            current::within(task, || poll(&mut cx))
         };
         match polled {
             Poll::Pending => {

@@ -29,9 +29,14 @@ pub(crate) fn within<R>(task: &TaskRef, poll: impl FnOnce() -> R) -> R {
 
 /// Returns the task of this thread; `None` outside of a poll.
 pub(crate) fn task() -> Option<TaskRef> {
+    with(TaskRef::clone)
+}
+
+/// Like [`task`], but lends the task to `with`, which saves changing its reference count.
+#[inline]
+pub(crate) fn with<R>(with: impl FnOnce(&TaskRef) -> R) -> Option<R> {
     // A thread that is ending has no task.
-    let current = CURRENT.try_with(Cell::get).ok().flatten()?;
-    Some(current.share_current())
+    Some(CURRENT.try_with(Cell::get).ok().flatten()?.with_current(with))
 }
 
 pub(crate) fn is_any() -> bool {

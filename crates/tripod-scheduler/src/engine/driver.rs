@@ -4,8 +4,8 @@
 //! several tasks with one lock. Before each poll it checks for more urgent tasks. It yields often enough for the
 //! runtime to do its other work.
 //!
-//! A driver never touches the queue or its lock. It trades completed tasks for new ones in [`Shared::exchange`], and gets
-//! the token for the first poll of each from [`Shared::begin`].
+//! A driver never touches the queue or its lock. It starts new tasks on [credit](super::credit), or trades completed tasks for
+//! them in [`Shared::exchange`]. It gets the token for the first poll of each from [`Shared::begin`].
 
 #[cfg(all(test, loom))]
 mod model;
@@ -21,8 +21,8 @@ use crate::engine::driver_pool::Remote;
 use crate::engine::run_queue::{BATCH_MAX, OVERDUE, RunQueueCursor};
 use crate::engine::shared::{DeferredActions, Shared};
 use crate::engine::watchdog::CurrentPoll;
+use crate::queue::Start;
 use crate::queue::policy::Turns;
-use crate::queue::{NEVER, Start};
 use crate::sync::{Ordering, fence};
 pub(crate) use stand_in::stand_in;
 
@@ -62,6 +62,8 @@ pub(crate) struct Driver {
     /// The value of `polls` when the driver last took new tasks from the queue.
     last_visit: u32,
     last_started: usize,
+    /// How many tasks may start at once while the heap is limited. It doubles as long as all of them are [light](crate::heap::Light).
+    light_room: usize,
     search_policy: SearchPolicy,
     /// Whether a completed task has to be reported soon. Other completed tasks can wait, since a thread that asks about a
     /// task finalizes it anyway.
@@ -118,6 +120,7 @@ impl Driver {
             last_visit_ns: 0,
             last_visit: 0,
             last_started: 0,
+            light_room: 1,
             search_policy: SearchPolicy { is_possible: may_search, credit: CREDIT_MAX, sleeps: 0 },
             must_report: false,
             starts: Vec::with_capacity(BATCH_MAX),
@@ -232,8 +235,10 @@ impl Driver {
         let Self { shared, cursor, starts, deferred, .. } = self;
         let remote = &shared.drivers.remotes()[self.number];
         // The first poll of a task shows how much heap it needs, and so whether the next task may start.
-        let is_one_by_one = shared.admission.limits_heap();
-        let room = if is_one_by_one { 1 } else { fair }.min(remote.run_queue.room(cursor, OVERDUE));
+        let limits_heap = shared.admission.limits_heap();
+        let is_one_by_one = limits_heap && self.light_room == 1;
+        let room = if limits_heap { fair.min(self.light_room) } else { fair }
+            .min(remote.run_queue.room(cursor, OVERDUE));
         if room == 0 || remote.run_queue.room(cursor, priority.index()) == 0 {
             return;
         }
@@ -256,14 +261,31 @@ impl Driver {
         // If there are few tasks of this priority, tasks of lower priorities are taken too. The run queue keeps the
         // priorities apart.
         let room_at = |level, taken: usize| room.min(taken + remote.run_queue.room(cursor, level));
-        shared.exchange(self.now, &remote.completed, priority, room_at, starts, deferred);
-        self.last_started = starts.len();
-        for start in starts.drain(..) {
-            if let Some(token) = shared.begin(&start) {
-                let row = if start.is_overdue { OVERDUE } else { start.priority.index() };
-                remote.run_queue.put(cursor, row, token);
-            }
+        let room_at_all = (0..Priority::COUNT).map(|level| room_at(level, 0)).min().unwrap_or(0);
+        if !shared.start_on_credit(self.now, room_at_all, starts) {
+            shared.exchange(self.now, &remote.completed, priority, room_at, starts, deferred);
         }
+        self.last_started = starts.len();
+        let mut begin_is_light = |start: &Start<TaskPtr>| {
+            let Some(token) = shared.begin(start, begin) else { return false };
+            let is_light = token.task().light().is_on();
+            let row = if start.is_overdue { OVERDUE } else { start.priority.index() };
+            remote.run_queue.put(cursor, row, token);
+            is_light
+        };
+        match starts.iter().position(|start| !begin_is_light(start) && limits_heap) {
+            Some(last) => {
+                self.light_room = 1;
+                starts.drain(..=last);
+                if !starts.is_empty() {
+                    shared.put_back(starts);
+                    starts.iter().for_each(|start| _ = begin_is_light(start));
+                }
+            }
+            None if starts.len() == room => self.light_room = (2 * self.light_room).min(BATCH_MAX),
+            None => {}
+        }
+        starts.clear();
         // Read the clock again, so that the time spent here does not count as part of the next poll.
         self.now = shared.clock.now_ns();
         (self.last_visit_ns, self.last_visit) = (self.now, self.polls);
@@ -273,6 +295,7 @@ impl Driver {
     /// Takes an overdue task of a lower priority into this driver's run queue, if there is such a task.
     #[cold]
     fn check_lower_priorities(&mut self) {
+        self.give_up_passed_tasks();
         let woken = self.shared.woken.occupied(Ordering::Relaxed);
         if let Some(level) = self.turns.overdue(woken, self.cursor.rows, self.now) {
             let Self { shared, cursor, number, .. } = self;
@@ -292,6 +315,18 @@ impl Driver {
         if pending != 0 && self.shared.has_overdue(self.now) {
             let top = 7 - pending.leading_zeros() as usize;
             self.start_new(Priority::ALL[top], 1);
+        }
+    }
+
+    /// Moves the tasks that more urgent ones keep waiting from the run queue to the woken tasks, where they can become overdue.
+    fn give_up_passed_tasks(&mut self) {
+        let Self { shared, cursor, number, .. } = self;
+        let levels = (cursor.rows | shared.work(Ordering::Relaxed)) & !(1 << OVERDUE);
+        for level in 0..levels.checked_ilog2().unwrap_or(0) as usize {
+            while let Some(token) = shared.drivers.remotes()[*number].run_queue.next(cursor, level)
+            {
+                shared.woken.push(token);
+            }
         }
     }
 
@@ -316,7 +351,7 @@ impl Driver {
         self.turns.charge(level.index(), took);
         match ran {
             PollOutcome::Pending => {}
-            PollOutcome::Woken(token) => _ = shared.woken.push(token),
+            PollOutcome::Woken(token) => self.requeue(token),
             PollOutcome::Postponed(token, delay_ns) => {
                 if let Some(token) = shared.postpone(token, self.now, delay_ns) {
                     shared.wake(token);
@@ -326,9 +361,24 @@ impl Driver {
         }
     }
 
+    /// Queues a task that was woken during its own poll. It stays with this driver, unless other tasks have to go first.
+    fn requeue(&mut self, token: Token) {
+        let level = token.task().priority().index();
+        let run_queue = &self.shared.drivers.remotes()[self.number].run_queue;
+        let is_behind = self.shared.work(Ordering::Relaxed) >> level != 0 || token.task().is_long();
+        if is_behind || run_queue.room(&self.cursor, level) == 0 {
+            self.shared.woken.push(token);
+        } else {
+            run_queue.put(&mut self.cursor, level, token);
+            // As in `refill`.
+            fence(Ordering::SeqCst);
+        }
+    }
+
     /// Puts an ended task into this driver's completion ring, so that the queue records its end later. If its result or
     /// permits are awaited, the end is recorded at once.
     fn end(&mut self, ended: Ended, watch: Option<TaskRef>) {
+        let Err(ended) = self.shared.end_on_credit(ended, self.now) else { return };
         self.must_report |= ended.task().extra().is_some() || self.shared.reports_all();
         if self.remote().completed.is_full() {
             self.finalize();
@@ -401,10 +451,7 @@ pub(crate) fn poll(
     let ran = token.run(|task, is_timed| {
         let now = *end_ns.insert(shared.clock.now_ns());
         task.set_long(now.saturating_sub(begin_ns) > LONG_POLL_NS);
-        if !*is_timed && task.timeout_ns() != NEVER {
-            *is_timed = true;
-            shared.limit_run(id, begin_ns.saturating_add(task.timeout_ns()));
-        }
+        shared.start_timeout(task, is_timed, begin_ns);
     });
     current.end();
     let end_ns = end_ns.unwrap_or_else(|| shared.clock.now_ns());

@@ -57,6 +57,11 @@ impl DriverPool {
         }
     }
 
+    #[cfg(feature = "tower")]
+    pub(crate) fn runtime_metrics(&self) -> &RuntimeMetrics {
+        &self.workers
+    }
+
     pub(crate) fn remotes(&self) -> &[Remote] {
         &self.remotes
     }

@@ -8,8 +8,9 @@ use tokio_util::sync::CancellationToken;
 use tripod_model::Priority;
 
 use crate::adaptive::TaskProfile;
-use crate::admission::Holdings;
+use crate::admission::{Holdings, TaskHeap};
 use crate::engine::callback::Callback;
+use crate::engine::caller::Caller;
 use crate::engine::kind::Kind;
 use crate::engine::panics::catch;
 use crate::engine::spans::Spans;
@@ -40,8 +41,8 @@ pub(crate) struct Extra {
     pub(crate) describe_error: Option<DescribeError>,
     pub(crate) times: Times,
     pub(crate) holdings: Holdings,
-    /// Whether the task only holds permits and memory for a future that is polled elsewhere.
-    pub(crate) is_placeholder: bool,
+    /// Set if the task only holds permits and memory for a future that its caller polls.
+    pub(crate) caller: Option<Caller>,
     /// The task's spans, if tracing is on.
     spans: Option<Box<Spans>>,
     /// Whether the task has been polled. Only then does it get its grace period when it is told to stop.
@@ -69,7 +70,7 @@ impl Default for Extra {
             describe_error: None,
             times: Times::default(),
             holdings: Holdings::default(),
-            is_placeholder: false,
+            caller: None,
             spans: None,
             has_begun: AtomicBool::new(false),
             stop: OnceLock::new(),
@@ -84,14 +85,25 @@ impl Default for Extra {
 }
 
 impl Extra {
+    /// The fields for a task without options that needs a full attempt. The task `is_new` if it has not started yet.
+    pub(crate) fn of_counted_task(is_new: bool) -> Self {
+        let mut extra = Self { attempt: AtomicU32::new(u32::from(!is_new)), ..Self::default() };
+        extra.holdings.heap = Some(Box::new(TaskHeap::counted()));
+        extra
+    }
+
     /// Whether the task continues for a while after it was told to stop.
     pub(crate) fn has_grace(&self) -> bool {
         !self.grace.is_zero() && self.has_begun.load(Ordering::Relaxed)
     }
 
-    /// The size of the task's input, if its profile gives a size.
+    /// The size of the task's input, if that is known.
+    #[inline]
     pub(crate) fn input_bytes(&self) -> Option<u64> {
-        self.profile.as_ref()?.input_bytes()
+        match &self.profile {
+            Some(profile) => profile.input_bytes(),
+            None => self.holdings.heap.as_ref()?.body_bytes,
+        }
     }
 
     /// Chooses the parent of the task's spans. `submitter` belongs to the task that this thread polls.

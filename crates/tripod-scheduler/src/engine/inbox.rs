@@ -2,7 +2,8 @@
 //!
 //! A thread that submits many tasks would need the lock of the scheduler state for each, and the state would move
 //! between two processors every time. So the queue reserves IDs for each submitting thread. The thread puts its tasks
-//! into a shard under those IDs, and the next thread that locks the state adds them to the queue.
+//! into a shard under those IDs. A driver starts them from there if it has [credit](super::credit). Otherwise the next thread
+//! that locks the state adds them to the queue.
 
 #[cfg(all(test, loom))]
 mod model;
@@ -12,6 +13,7 @@ mod tests;
 use std::collections::VecDeque;
 
 use tripod_model::Priority;
+use tripod_os::own_threads;
 
 use crate::queue::TaskId;
 use crate::sync::{AtomicU32, CachePadded, Mutex, MutexGuard, Ordering, lock};
@@ -44,6 +46,9 @@ struct ShardContents<P> {
     /// IDs that are reserved for future tasks.
     ids: VecDeque<TaskId>,
 }
+
+/// The shards that a thread has locked.
+type OpenShards<'a, P> = [Option<MutexGuard<'a, ShardContents<P>>>; SHARDS];
 
 #[derive(Debug)]
 pub(crate) struct Inbox<P> {
@@ -110,13 +115,14 @@ impl<P> Inbox<P> {
         submissions: &mut Vec<Submission<P>>,
         mut lacks_ids: impl FnMut(usize, usize),
     ) {
-        let mut open: [Option<MutexGuard<'_, ShardContents<P>>>; SHARDS] = Default::default();
         let mut arrived = self.arrived.0.load(Ordering::SeqCst);
+        let mut open = self.lock_shards(arrived);
+        let mut locked = arrived;
         loop {
-            for (number, contents) in open.iter_mut().enumerate() {
-                if contents.is_none() && arrived & 1 << (SHARD_SHIFT + number) != 0 {
-                    *contents = Some(lock(&self.shards[number].0));
-                }
+            if (arrived & !locked) >> SHARD_SHIFT != 0 {
+                locked |= arrived;
+                drop(open);
+                open = self.lock_shards(locked);
             }
             let cleared =
                 self.arrived.0.compare_exchange(arrived, 0, Ordering::SeqCst, Ordering::SeqCst);
@@ -147,6 +153,55 @@ impl<P> Inbox<P> {
         }
     }
 
+    /// Takes out up to `room` tasks that come before all remaining ones, and passes them to `each`, the oldest first. Takes none if
+    /// only the queue can tell which tasks these are, or if `may_take` returns false once the tasks cannot change any more.
+    pub(crate) fn take_next(
+        &self,
+        room: usize,
+        may_take: impl FnOnce() -> bool,
+        each: impl FnMut(Submission<P>),
+    ) {
+        let mut arrived = self.arrived.0.load(Ordering::SeqCst);
+        let mut open = self.lock_shards(arrived);
+        // A task that was submitted before one of these has set its bit by now.
+        let locked = arrived >> SHARD_SHIFT;
+        arrived = self.arrived.0.load(Ordering::SeqCst);
+        if locked == 0 || arrived >> SHARD_SHIFT != locked || !may_take() {
+            return;
+        }
+        let count: usize = open.iter().flatten().map(|it| it.submissions.len()).sum();
+        let mut shards = open.iter_mut().flatten().map(|contents| &mut contents.submissions);
+        let Some(first) = shards.next() else { return };
+        if count <= room {
+            if self
+                .arrived
+                .0
+                .compare_exchange(arrived, 0, Ordering::SeqCst, Ordering::SeqCst)
+                .is_err()
+            {
+                return;
+            }
+            if locked.count_ones() > 1 {
+                shards.for_each(|other| first.append(other));
+                first.sort_by_key(|submission| submission.at_ns);
+            }
+            first.drain(..).for_each(each);
+        } else if locked.count_ones() == 1 {
+            let is_top = |it: &Submission<P>| arrived as u8 >> it.priority.index() <= 1;
+            if first[..room].iter().all(is_top) {
+                first.drain(..room).for_each(each);
+            }
+        }
+    }
+
+    /// Locks the shards that have a bit in `arrived`. Several threads may do so at once, so the order is that of the numbers.
+    #[inline]
+    fn lock_shards(&self, arrived: u32) -> OpenShards<'_, P> {
+        std::array::from_fn(|number| {
+            (arrived & 1 << (SHARD_SHIFT + number) != 0).then(|| lock(&self.shards[number].0))
+        })
+    }
+
     /// Calls `supply` with the reserved IDs of a shard, so that it can add more.
     pub(crate) fn supply_ids(&self, shard: usize, supply: impl FnOnce(&mut VecDeque<TaskId>)) {
         supply(&mut lock(&self.shards[shard].0).ids);
@@ -163,10 +218,5 @@ impl<P> Inbox<P> {
 /// Returns the shard of this thread.
 #[inline]
 pub(crate) fn own_shard() -> usize {
-    use std::sync::atomic::{AtomicUsize, Ordering};
-    static THREADS: AtomicUsize = AtomicUsize::new(0);
-    thread_local! {
-        static NUMBER: usize = THREADS.fetch_add(1, Ordering::Relaxed) % SHARDS;
-    }
-    NUMBER.try_with(|number| *number).unwrap_or(0)
+    own_threads::number() % SHARDS
 }

@@ -81,8 +81,14 @@ impl Kind {
     /// Whether the kind has no tasks, no limits and almost no heap.
     pub(crate) fn is_unused(self: &Arc<Self>) -> bool {
         Arc::strong_count(self) == 1
-            && !self.is_limited.load(Ordering::Relaxed)
+            && !self.is_limited()
             && self.heap.as_ref().is_none_or(|heap| heap.total.bytes() < STEP_BYTES)
+    }
+
+    /// Whether the kind has limits or callbacks.
+    #[inline]
+    pub(crate) fn is_limited(&self) -> bool {
+        self.is_limited.load(Ordering::Relaxed)
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -105,6 +111,7 @@ impl Kind {
     /// retries.
     pub(crate) fn note_start(&self, now_ns: u64, attempt: u32, waited_ns: u64) {
         if attempt == 1
+            && self.is_limited()
             && let Some(retries) = &mut *lock(&self.retries)
         {
             retries.note_attempt(now_ns);

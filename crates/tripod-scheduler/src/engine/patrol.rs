@@ -89,6 +89,8 @@ impl PatrolState {
         let working_heap = shared.admission.heap.as_ref().filter(|heap| heap.working() > 0);
         let has_grown = working_heap.is_some_and(|heap| heap.read_meter(shared.clock.now_ns()));
         if !shared.clock.follows_tokio() {
+            // Light attempts do not read the meter, and long ones may have no full attempt beside them.
+            shared.admission.heap.as_ref().inspect(|heap| heap.review_calm(shared.clock.now_ns()));
             shared.start_extra_request();
         }
         let has_crowd = shared.offer_turn();

@@ -4,10 +4,11 @@
 //! actions that follow from a change are collected in [`DeferredActions`] and run after the lock is released.
 //!
 //! A driver takes the lock once for up to 64 tasks, so the state lags behind the drivers. A thread that needs the permits
-//! or results of completed tasks therefore empties the drivers' completion rings first. All priorities share the lock,
-//! whose performance has been measured on two processors only.
+//! or results of completed tasks therefore empties the drivers' completion rings first. While no task waits, tasks start on
+//! [`credit`] and do not need the lock at all.
 #![allow(unsafe_code, reason = "the queue hands out pointers, whose references it owns")]
 
+mod credit;
 mod crowding;
 mod drive;
 mod extra_requests;
@@ -34,7 +35,7 @@ use tripod_model::Priority;
 
 pub(crate) use self::submit::IfFull;
 use crate::adaptive::Learner;
-use crate::admission::Admission;
+use crate::admission::{Admission, Applicant};
 use crate::engine::blocking_pool::BlockingPool;
 use crate::engine::callback::{Callback, CallbackThreads};
 use crate::engine::capacity_waiters::CapacityWaiters;
@@ -42,6 +43,7 @@ use crate::engine::cell::{Ended, Finalized, TaskPtr, TaskRef, Token};
 use crate::engine::clock::Clock;
 use crate::engine::clock_hold::ClockHold;
 use crate::engine::completion_ring::CompletionRing;
+use crate::engine::credit::Credits;
 use crate::engine::driver_pool::DriverPool;
 use crate::engine::events::Events;
 use crate::engine::inbox::{Inbox, Submission};
@@ -74,6 +76,9 @@ pub(crate) struct SchedulerState {
     submissions: Vec<Submission<TaskPtr>>,
     /// IDs that are about to enter the inbox.
     new_ids: VecDeque<TaskId>,
+    /// The shards of credit that a recall has to visit, and those that may have reserved IDs, each as a set of bits.
+    open_shards: u64,
+    shards_with_ids: u64,
     /// When the alarm goes off.
     pub(crate) alarm_ns: u64,
     /// Whether a task that ends without having run is given back by the shutdown.
@@ -100,11 +105,6 @@ impl SchedulerState {
     fn is_drained(&self) -> bool {
         self.queue.is_drained() && self.returning == 0
     }
-
-    /// When the alarm has to go off next.
-    fn next_tick_ns(&self) -> u64 {
-        self.queue.next_tick_ns().unwrap_or(NEVER).min(self.review_ns).min(self.permit_alarm_ns)
-    }
 }
 
 /// How often to try the lock before sleeping for it. A driver holds it for some microseconds, which is less than a
@@ -126,6 +126,9 @@ pub(crate) struct Shared {
     /// Whether tasks wait for a permit, or for the limit of a kind or key. If so, the end of each task is recorded at
     /// once, since it may let one of them start.
     is_scarce: AtomicBool,
+    /// Whether async tasks are queued, or are on their way from the inbox into the queue.
+    has_queued: AtomicBool,
+    credits: Credits,
     pub(crate) woken: WokenTasks,
     pub(crate) inbox: Inbox<TaskPtr>,
     pub(crate) drivers: DriverPool,
@@ -229,6 +232,8 @@ impl Shared {
             effects: Vec::new(),
             submissions: Vec::new(),
             new_ids: VecDeque::new(),
+            open_shards: 0,
+            shards_with_ids: 0,
             alarm_ns: NEVER,
             gives_back: false,
             returning: 0,
@@ -242,6 +247,8 @@ impl Shared {
             overdue_ns: AtomicU64::new(NEVER),
             is_nearly_full: AtomicBool::new(false),
             is_scarce: AtomicBool::new(false),
+            has_queued: AtomicBool::new(false),
+            credits: Credits::default(),
             woken: WokenTasks::default(),
             inbox: Inbox::default(),
             drivers: DriverPool::new(parts.drivers, parts.runtime.clone()),
@@ -275,7 +282,15 @@ impl Shared {
         }
     }
 
+    /// Locks the state, and recalls the [`credit`].
     pub(crate) fn state(&self) -> MutexGuard<'_, SchedulerState> {
+        let mut state = self.state_without_recall();
+        self.recall(&mut state);
+        state
+    }
+
+    /// Locks the state for a caller that is not concerned with tasks on credit. Their permits count as running tasks.
+    pub(crate) fn state_without_recall(&self) -> MutexGuard<'_, SchedulerState> {
         #[cfg(not(loom))]
         for _ in 0..LOCK_TRIES {
             if let Ok(state) = self.state.0.try_lock() {
@@ -316,10 +331,29 @@ impl Shared {
         self.is_scarce.load(Ordering::SeqCst)
     }
 
+    #[inline]
+    fn has_queued(&self) -> bool {
+        self.has_queued.load(Ordering::SeqCst)
+    }
+
+    /// When the alarm has to go off next.
+    fn next_tick_ns(&self, state: &SchedulerState) -> u64 {
+        let of_queue = state.queue.next_tick_ns().unwrap_or(NEVER);
+        let recall_ns = self.credits.recall_ns.load(Ordering::Relaxed);
+        of_queue.min(recall_ns).min(state.review_ns).min(state.permit_alarm_ns)
+    }
+
     /// Updates the atomic fields that tell the drivers which tasks could start. Returns true if a priority has newly
     /// become able to start.
     #[inline]
     fn publish(&self, state: &mut SchedulerState) -> bool {
+        if state.queue.needs_credit() {
+            self.recall(state);
+        }
+        let has_queued = state.queue.has_queued();
+        if has_queued != self.has_queued.load(Ordering::Relaxed) {
+            self.has_queued.store(has_queued, Ordering::SeqCst);
+        }
         let pending = state.queue.startable(Executor::Driver);
         let shown = self.pending.load(Ordering::Relaxed);
         if pending != shown {
@@ -344,6 +378,17 @@ impl Shared {
 
     /// Changes the state, and runs the actions that follow.
     pub(crate) fn change<R>(&self, change: impl FnOnce(&mut SchedulerState, u64) -> R) -> R {
+        self.change_without_recall(|state, now| {
+            self.recall(state);
+            change(state, now)
+        })
+    }
+
+    /// Like [`change`](Self::change), for a caller that is not concerned with tasks on credit.
+    pub(crate) fn change_without_recall<R>(
+        &self,
+        change: impl FnOnce(&mut SchedulerState, u64) -> R,
+    ) -> R {
         let now = self.clock.now_ns();
         let mut state = self.state_with_submissions();
         let result = change(&mut state, now);
@@ -377,7 +422,7 @@ impl Shared {
         }
         deferred.wakes_pools |= state.has_work_for_pools();
         self.watch_permits(state, now);
-        let next = state.next_tick_ns();
+        let next = self.next_tick_ns(state);
         if next < state.alarm_ns {
             state.alarm_ns = next;
             deferred.sets_alarm = true;
@@ -508,9 +553,9 @@ impl Shared {
 
     /// Records the end of a task in the queue, frees its permits and wakes its handle. This is for threads other than
     /// drivers, which have no completion ring.
-    pub(crate) fn finalize_one(&self, ended: Ended) {
-        let now = self.clock.now_ns();
-        let mut state = self.state();
+    pub(crate) fn finalize_one(&self, ended: Ended, now: u64) {
+        let Err(ended) = self.end_on_credit(ended, now) else { return };
+        let mut state = self.state_without_recall();
         let mut deferred = DeferredActions::default();
         self.finalize(&mut state, ended, now, &mut deferred);
         self.apply(&mut state, now, &mut deferred);
@@ -569,7 +614,7 @@ impl Shared {
             self.raise_polls(&task, priority);
         }
         for (start, executor) in deferred.started.drain(..) {
-            if let Some(token) = self.begin(&start) {
+            if let Some(token) = self.begin(&start, self.clock.now_ns()) {
                 match executor {
                     Executor::Driver => self.wake(token),
                     _ => {
@@ -699,7 +744,7 @@ impl Shared {
             kind: kind.map(|kind| Arc::clone(kind.shared_name())),
             priority: task.priority(),
             status: TaskStatus::ended(outcome, Some(error), attempt),
-            heap_peak_bytes: extra.and_then(|extra| extra.holdings.heap.as_ref()?.peak_bytes()),
+            heap_peak_bytes: self.admission.counted_heap().map(|_| task.ended_heap_peak_bytes()),
         };
         self.callback_threads.call(own.iter().chain(of_kind).chain(&self.callbacks), end);
     }
@@ -734,6 +779,7 @@ impl Shared {
     pub(crate) fn cancel(&self, id: TaskId) -> bool {
         let now = self.clock.now_ns();
         let mut state = self.state_with_submissions();
+        self.recall(&mut state);
         let SchedulerState { queue, effects, .. } = &mut *state;
         let is_stopped = queue.stop(now, id, Event::CancelRequested, effects);
         // Conclude even if nothing was stopped, because new tasks may have entered the queue from the inbox.
@@ -750,15 +796,15 @@ impl Shared {
     /// Removes the record that a task awaits `awaited`, because the handle of `awaited` is gone.
     #[cold]
     pub(crate) fn remove_await(&self, awaited: TaskId) {
-        self.state().queue.remove_await(awaited);
+        self.state_without_recall().queue.remove_await(awaited);
     }
 
     /// Frees the permit of a request that waits for its client or is paused, so that another task can have it. This is
     /// done only if the heap is limited, because nothing else would bound the number of such requests.
     #[cfg(feature = "tower")]
-    pub(crate) fn free_permit(&self, id: TaskId) {
-        if self.admission.limits_heap() {
-            self.change(|state, _| state.queue.free_permit(id));
+    pub(crate) fn free_permit(&self, task: &TaskRef) {
+        if self.admission.limits_heap() && !self.free_permit_on_credit(task) {
+            self.change_without_recall(|state, _| state.queue.free_permit(task.id()));
         }
     }
 
@@ -769,9 +815,10 @@ impl Shared {
     }
 
     /// Starts the timeout of a task.
-    #[cold]
-    pub(crate) fn limit_run(&self, id: TaskId, due_ns: u64) {
-        self.change(|state, _| state.queue.limit_run(id, due_ns));
+    pub(crate) fn limit_run(&self, task: &TaskRef, due_ns: u64) {
+        if !self.limit_run_on_credit(task, due_ns) {
+            self.change_without_recall(|state, _| state.queue.limit_run(task.id(), due_ns));
+        }
     }
 }
 

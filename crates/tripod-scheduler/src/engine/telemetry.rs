@@ -179,6 +179,11 @@ impl Telemetry {
     }
 
     #[inline]
+    pub(crate) fn submitted_one(&self, priority: Priority) {
+        self.submitted[priority.index()].inc();
+    }
+
+    #[inline]
     pub(crate) fn started(&self, priority: Priority, waited_ns: u64) {
         self.wait_seconds[priority.index()].observe(seconds(waited_ns));
     }

@@ -5,6 +5,8 @@
 //!
 //! No loom model starts the watchdog, so this module uses the atomics of the standard library.
 
+use std::cell::RefCell;
+use std::rc::Rc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -24,6 +26,19 @@ pub(crate) const TICK: Duration = Duration::from_millis(10);
 pub(crate) struct CurrentPoll {
     task: AtomicU64,
     count: AtomicU64,
+    /// Whether a thread without a driver uses this record for a poll.
+    is_lent: AtomicBool,
+}
+
+/// A record that a thread without a driver keeps between its polls.
+struct OwnRecord {
+    watchdog: u64,
+    /// A poll takes a reference, and that of an `Rc` costs no atomic operation.
+    current: Rc<Arc<CurrentPoll>>,
+}
+
+thread_local! {
+    static OWN_RECORDS: RefCell<Vec<OwnRecord>> = const { RefCell::new(Vec::new()) };
 }
 
 impl CurrentPoll {
@@ -57,14 +72,13 @@ struct Watched {
 #[derive(Debug, Default)]
 struct Polls {
     watched: Vec<Watched>,
-    /// Unused records for threads that poll without a driver. `lent` counts the records that are in use.
-    spare: Vec<Arc<CurrentPoll>>,
-    lent: usize,
     longest: Option<LongPoll>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Watchdog {
+    /// Tells this watchdog from those of other schedulers.
+    number: u64,
     report_after: Duration,
     thread: OnceLock<Thread>,
     is_asleep: AtomicBool,
@@ -73,7 +87,9 @@ pub(crate) struct Watchdog {
 
 impl Watchdog {
     pub(crate) fn new(report_after: Duration) -> Self {
+        static NUMBERS: AtomicU64 = AtomicU64::new(0);
         Self {
+            number: NUMBERS.fetch_add(1, Relaxed),
             report_after,
             thread: OnceLock::new(),
             is_asleep: AtomicBool::new(false),
@@ -93,7 +109,7 @@ impl Watchdog {
 
     /// Whether a thread without a driver polls a task.
     pub(crate) fn has_driverless_poll(&self) -> bool {
-        self.lock().lent > 0
+        self.lock().watched.iter().any(|watched| watched.current.is_lent.load(SeqCst))
     }
 
     fn lock(&self) -> MutexGuard<'_, Polls> {
@@ -117,24 +133,43 @@ impl Watchdog {
     }
 
     /// Watches a poll on a thread without a driver.
+    #[inline]
     pub(crate) fn watch<R>(&self, poll: impl FnOnce(&CurrentPoll) -> R) -> R {
-        /// Returns the record to the spare list, even after a panic.
-        struct Lent<'a>(&'a Watchdog, Arc<CurrentPoll>);
+        /// Frees the record, even after a panic.
+        struct Lent<'a>(&'a CurrentPoll);
         impl Drop for Lent<'_> {
+            #[inline]
             fn drop(&mut self) {
-                self.1.end();
-                let mut polls = self.0.lock();
-                polls.lent -= 1;
-                polls.spare.push(Arc::clone(&self.1));
+                self.0.end();
+                self.0.is_lent.store(false, Relaxed);
             }
         }
-        let mut polls = self.lock();
-        polls.lent += 1;
-        let spare = polls.spare.pop();
-        drop(polls);
-        let lent = Lent(self, spare.unwrap_or_else(|| self.add()));
+        let find = |records: &RefCell<Vec<OwnRecord>>| {
+            let is_free = |own: &&OwnRecord| {
+                own.watchdog == self.number && !own.current.is_lent.load(Relaxed)
+            };
+            records.borrow().iter().find(is_free).map(|own| Rc::clone(&own.current))
+        };
+        let current =
+            OWN_RECORDS.try_with(find).ok().flatten().unwrap_or_else(|| self.add_own_record());
+        let lent = Lent(&current);
+        lent.0.is_lent.store(true, SeqCst);
         self.wake();
-        poll(&lent.1)
+        poll(lent.0)
+    }
+
+    #[cold]
+    fn add_own_record(&self) -> Rc<Arc<CurrentPoll>> {
+        // Forget the records of threads and of watchdogs that have ended.
+        self.lock().watched.retain(|watched| Arc::strong_count(&watched.current) > 1);
+        let current = Rc::new(self.add());
+        // This fails on a thread that is ending, which then uses the record only once.
+        let _ = OWN_RECORDS.try_with(|records| {
+            let mut records = records.borrow_mut();
+            records.retain(|own| Arc::strong_count(&own.current) > 1);
+            records.push(OwnRecord { watchdog: self.number, current: Rc::clone(&current) });
+        });
+        current
     }
 
     /// Wakes the watchdog's thread if it sleeps. Call this after a change that gives the thread work. The change must be

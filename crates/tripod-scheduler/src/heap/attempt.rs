@@ -5,6 +5,7 @@ mod native;
 mod need;
 mod trial;
 
+use std::cell::Cell;
 use std::panic::Location;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -12,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use tripod_memory::heap::{HeapAccount, HeapUsage, STEP_BYTES};
 
-use super::class::{BODY_BYTES_MIN, Class};
+use super::class::{BODY_BYTES_MIN, Class, Forecasts};
 use super::forecast::{Need, Progress, with_tolerance};
 use super::growth::Growth;
 use super::lock;
@@ -76,6 +77,14 @@ pub(crate) enum Sort {
     Request,
 }
 
+impl Sort {
+    /// The size by which a class learns about an input of `bytes`.
+    #[inline]
+    pub(crate) fn learned_size(self, bytes: u64) -> u64 {
+        if self == Self::Request { bytes.max(BODY_BYTES_MIN) } else { bytes }
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Attempt {
     pub(crate) task: TaskFacts,
@@ -118,6 +127,12 @@ pub(super) struct AttemptState {
     is_unforeseen: bool,
     /// Whether the last poll was a [handoff](super::handoff).
     pub(super) awaits_work: bool,
+    /// The time that the attempt's polls have taken.
+    pub(super) busy_ns: u64,
+    /// When the current poll began.
+    pub(super) polled_ns: u64,
+    /// What the class has last told the attempt, so that a poll need not lock the forecasts.
+    reading: Cell<Option<need::Reading>>,
     /// How long the attempt had run at the end of its last poll.
     polled_age_ns: u64,
     /// Whether any poll was pending for a reason other than waiting for the request's body.
@@ -190,8 +205,9 @@ impl Attempt {
         seniority: Seniority,
         class: Arc<Class>,
         limits: Limits,
+        account: Option<HeapAccount>,
     ) -> Arc<Self> {
-        let account = HeapAccount::open(&class.total);
+        let account = account.unwrap_or_else(|| HeapAccount::open(&class.total));
         let probe = Probe::new(task.sort != Sort::Request);
         let state = Mutex::default();
         Arc::new(Self { task, seniority, account, probe, class, limits, state })
@@ -230,8 +246,16 @@ impl Attempt {
     }
 
     fn size_bytes(&self, state: &AttemptState) -> u64 {
-        let least_bytes = if self.task.sort == Sort::Request { BODY_BYTES_MIN } else { 0 };
-        self.task.size_bytes.unwrap_or(state.exchange.received_bytes).max(least_bytes)
+        self.task.sort.learned_size(self.task.size_bytes.unwrap_or(state.exchange.received_bytes))
+    }
+
+    /// Changes the forecasts of the attempt's class.
+    fn change_forecasts<R>(
+        &self,
+        state: &AttemptState,
+        change: impl FnOnce(&mut Forecasts) -> R,
+    ) -> R {
+        self.class.learn(self.size_bytes(state), |bytes| !self.is_doubtful(bytes), change)
     }
 
     /// Whether the attempt needs so little memory that it does not even ask the gate.
@@ -299,6 +323,21 @@ impl Attempt {
         (state.exchange.waits_for_sender, state.exchange.waits_for_reader) = (false, false);
     }
 
+    /// Marks the attempt as one that has run as a [light](super::light) one, with `credit_bytes` as its reservation.
+    pub(super) fn take_over(
+        &self,
+        state: &mut AttemptState,
+        credit_bytes: u64,
+        has_awaited: bool,
+        now_ns: u64,
+    ) {
+        (state.status, state.began_ns, state.moved_ns) = (Status::Running, Some(now_ns), now_ns);
+        (state.has_awaited, state.polled_ns) = (has_awaited, now_ns);
+        state.kept_bytes = if self.is_async_without_kind() { 0 } else { credit_bytes };
+        state.used_bytes = self.usage().bytes;
+        self.reserve(state, state.kept_bytes);
+    }
+
     fn reserve(&self, state: &mut AttemptState, own_bytes: u64) {
         if std::mem::replace(&mut state.reserved.own_bytes, own_bytes) != own_bytes {
             self.account.expect(own_bytes);
@@ -339,7 +378,7 @@ impl Attempt {
         {
             state.has_awaited = true;
             if self.task.sort != Sort::Blocking && self.needs_trial() {
-                self.class.forecasts().work.note_await(self.size_bytes(state));
+                self.change_forecasts(state, |it| it.work.note_await(self.size_bytes(state)));
             }
         }
         let usage = self.usage();

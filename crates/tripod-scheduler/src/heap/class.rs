@@ -2,10 +2,11 @@
 //! and place in the source.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use tripod_memory::heap::HeapTotal;
+use tripod_memory::heap::{HeapTotal, STEP_BYTES};
 
 use super::forecast::{Forecast, RunTime};
 use super::lock;
@@ -16,8 +17,64 @@ const ROUTES_MAX: usize = 1000;
 /// length.
 pub(super) const BODY_BYTES_MIN: u64 = 1024;
 
+/// Only tasks whose input is smaller than 2 to this power can be light.
+const LIGHT_SIZE_BITS: usize = 23;
+
+/// What a class expects of its next task, for [light](super::light) attempts. It exists only if that task is likely to need nothing
+/// but heap of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Outlook(u16);
+
+impl Outlook {
+    /// Set in every outlook, so that 0 means none.
+    const EXISTS: u16 = 1;
+    const MAY_AWAIT: u16 = 1 << 1;
+    const IS_BRIEF: u16 = 1 << 2;
+    const STEPS_SHIFT: u32 = 3;
+
+    fn new(bytes: u64, may_await: bool, is_brief: bool) -> Option<Self> {
+        let steps = u16::try_from((bytes / STEP_BYTES) << Self::STEPS_SHIFT).ok()?;
+        let flag = |flag, is_set| if is_set { flag } else { 0 };
+        Some(Self(
+            steps
+                | Self::EXISTS
+                | flag(Self::MAY_AWAIT, may_await)
+                | flag(Self::IS_BRIEF, is_brief),
+        ))
+    }
+
+    /// The peak of the task's heap, in whole steps.
+    pub(super) fn steps(self) -> u16 {
+        self.0 >> Self::STEPS_SHIFT
+    }
+
+    /// Whether it is known what a task needs that awaits something.
+    pub(super) fn may_await(self) -> bool {
+        self.0 & Self::MAY_AWAIT != 0
+    }
+
+    /// Whether the task takes so little processor time that a wait for an idle processor would not be worth its cost.
+    #[cfg(feature = "tower")]
+    pub(crate) fn is_brief(self) -> bool {
+        self.0 & Self::IS_BRIEF != 0
+    }
+}
+
+/// The part of a class that every start and poll reads. Only full attempts write it.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+struct Published {
+    /// The outlook for each magnitude of the input, beginning with that for no input.
+    outlooks: [AtomicU16; LIGHT_SIZE_BITS + 1],
+    /// When the next attempt has to be a full one.
+    sample_ns: AtomicU64,
+    /// How often the forecasts have changed.
+    version: AtomicU64,
+}
+
 #[derive(Debug)]
 pub(crate) struct Class {
+    published: Published,
     pub(crate) total: Arc<HeapTotal>,
     /// Whether the process fills half of the room for native memory. The meter sets this for all classes.
     pub(super) is_half_full: Arc<AtomicBool>,
@@ -43,6 +100,28 @@ pub(crate) struct Forecasts {
     pub(super) ended: u64,
     /// The highest heap that a task has had in its first poll.
     pub(super) first_poll_bytes: u64,
+    /// How many tasks that await something have to end without a [handoff](super::handoff) before the class has an outlook again.
+    /// A light attempt cannot measure the work that it hands off.
+    pub(super) handoff_doubts: u32,
+    /// Whether each of the last two tasks was brief. One slow task proves nothing, because its thread may have lost the processor.
+    pub(super) were_brief: [bool; 2],
+}
+
+impl Forecasts {
+    /// The outlook for all inputs of the magnitude of `size_bytes`.
+    fn outlook(&self, size_bytes: u64) -> Option<Outlook> {
+        let may_await = self.work.has_awaited(size_bytes)?;
+        let largest_bytes = u64::MAX.checked_shr(size_bytes.leading_zeros()).unwrap_or(0);
+        let [work, sending] = [&self.work, &self.sending].map(|it| it.need(largest_bytes));
+        let is_alone = work.outside_bytes.max(sending.outside_bytes) < STEP_BYTES && !work.spawns;
+        let bytes = work.own_bytes.max(sending.own_bytes);
+        Outlook::new(bytes, may_await, self.were_brief.contains(&true))
+            .filter(|_| work.is_known && is_alone && self.handoff_doubts == 0)
+    }
+}
+
+fn magnitude(size_bytes: u64) -> usize {
+    (u64::BITS - size_bytes.leading_zeros()) as usize
 }
 
 /// The class of each route, with the number of requests that the route has had.
@@ -52,6 +131,7 @@ impl Class {
     /// Creates a class whose heap is a part of `whole`.
     pub(super) fn within(whole: &Arc<HeapTotal>, is_half_full: &Arc<AtomicBool>) -> Arc<Self> {
         Arc::new(Self {
+            published: Published::default(),
             total: whole.part(),
             is_half_full: Arc::clone(is_half_full),
             members: AtomicU64::new(0),
@@ -64,6 +144,50 @@ impl Class {
 
     pub(crate) fn forecasts(&self) -> MutexGuard<'_, Forecasts> {
         lock(&self.forecasts)
+    }
+
+    /// Changes the forecasts by what a task with an input of `size_bytes` has shown, and publishes the result. `matters` says
+    /// whether a forecast of native memory is large enough to count.
+    pub(super) fn learn<R>(
+        &self,
+        size_bytes: u64,
+        matters: impl FnOnce(u64) -> bool,
+        change: impl FnOnce(&mut Forecasts) -> R,
+    ) -> R {
+        let mut forecasts = self.forecasts();
+        let result = change(&mut forecasts);
+        let Published { outlooks, version, .. } = &self.published;
+        version.store(version.load(Relaxed) + 1, Relaxed);
+        if matters(forecasts.native_bytes) || forecasts.handoff_doubts > 0 {
+            outlooks.iter().for_each(|outlook| outlook.store(0, Relaxed));
+        } else if let Some(outlook) = outlooks.get(magnitude(size_bytes)) {
+            outlook.store(forecasts.outlook(size_bytes).map_or(0, |it| it.0), Relaxed);
+        }
+        result
+    }
+
+    /// A number that changes whenever the class [learns](Self::learn).
+    pub(super) fn version(&self) -> u64 {
+        self.published.version.load(Relaxed)
+    }
+
+    #[inline]
+    pub(crate) fn outlook(&self, size_bytes: u64) -> Option<Outlook> {
+        let bits = self.published.outlooks.get(magnitude(size_bytes))?.load(Relaxed);
+        (bits != 0).then_some(Outlook(bits))
+    }
+
+    /// Returns true for one caller in each `interval_ns`.
+    #[inline]
+    pub(super) fn take_sample(&self, now_ns: u64, interval_ns: u64) -> bool {
+        let next = |due_ns| (now_ns >= due_ns).then_some(now_ns + interval_ns);
+        self.published.sample_ns.fetch_update(Relaxed, Relaxed, next).is_ok()
+    }
+
+    /// The class of a route of this kind, if the route has had a request.
+    #[cfg(feature = "tower")]
+    pub(crate) fn find_route(&self, name: &str) -> Option<Arc<Self>> {
+        lock(&self.routes).get(name).map(|(route, _)| Arc::clone(route))
     }
 
     /// Finds or creates the class of a route of this kind.

@@ -67,6 +67,10 @@ pub(super) struct Progress {
 }
 
 impl Progress {
+    pub(super) fn has_handoffs(self) -> bool {
+        self.handoffs > 0
+    }
+
     pub(super) fn next(self, is_handoff: bool) -> Self {
         match is_handoff {
             true => Self { handoffs: self.handoffs + 1, polls: 0 },
@@ -206,6 +210,12 @@ impl Forecast {
     pub(super) fn raise_outside(&mut self, size_bytes: u64, bytes: u64) {
         let entry = self.0.entry(size_bytes.checked_ilog2()).or_default();
         entry.tried_outside = entry.tried_outside.max(bytes as f64 / size_bytes.max(1) as f64);
+    }
+
+    /// Whether a task with an input of this magnitude has ended after it had awaited something; `None` if none has ended at all.
+    pub(super) fn has_awaited(&self, size_bytes: u64) -> Option<bool> {
+        let entry = self.0.get(&size_bytes.checked_ilog2())?;
+        entry.own.values.map(|_| entry.outside.values.is_some())
     }
 
     /// The first step that no task has completed.

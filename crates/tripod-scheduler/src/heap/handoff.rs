@@ -63,6 +63,7 @@ impl Handoffs {
     }
 
     /// Runs a poll, and also returns whether it is pending after a handoff. A watch that `is_thorough` uses both signs.
+    #[inline]
     pub(super) fn watch<R>(
         &self,
         is_thorough: bool,

@@ -3,15 +3,16 @@
 //! The kernel does not say which task has touched a page. But a task grows only while it is polled, or awaits a
 //! [handoff](super::handoff). So these attempts share each change, and keep the sum as their [`Share`](super::share::Share).
 //! The result is exact for a task that works alone, as a trial does, and a mean for similar tasks that work together.
+//!
+//! Each thread lists its polls in a shard of its own. Lock order: the handoffs, then a shard, then the state of an attempt.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex};
 
 use tripod_memory::heap::uncounted;
-use tripod_os::fast_clock;
+use tripod_os::{fast_clock, own_threads};
 
 use super::attempt::Status;
 use super::rule::{LITTLE_PARTS, SETTLE_NS, Seniority};
@@ -24,6 +25,9 @@ const READ_EVERY_NS: u64 = 1_000_000;
 #[derive(Debug)]
 pub(super) struct Meter {
     workers: Mutex<Workers>,
+    polls: Box<[Polls]>,
+    /// When the next reading is due, on the real clock.
+    due_ns: AtomicU64,
     /// The last reading.
     resident_bytes: AtomicU64,
     /// What the container and the machine can hold; `u64::MAX` if that is unknown.
@@ -33,9 +37,9 @@ pub(super) struct Meter {
 
 #[derive(Debug, Default)]
 struct Workers {
-    attempts: BTreeMap<Seniority, Worker>,
+    /// The attempts that await a handoff.
+    handoffs: BTreeMap<Seniority, Worker>,
     last: Option<Size>,
-    due_ns: u64,
     capacity_due_ns: u64,
 }
 
@@ -43,16 +47,52 @@ struct Workers {
 #[derive(Debug)]
 struct Worker {
     attempt: Arc<Attempt>,
-    /// Whether the attempt is being polled. Otherwise it awaits a handoff.
-    is_polled: bool,
     /// Whether the attempt has got a part of a change during this poll or handoff.
-    has_changed: Cell<bool>,
+    has_changed: bool,
+}
+
+/// The attempts that one or a few threads are polling.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+struct Polls {
+    attempts: Mutex<Vec<Worker>>,
+    /// The length of that list.
+    count: AtomicUsize,
+}
+
+/// A poll that the meter knows of, until this is dropped.
+pub(super) struct MeteredPoll<'a> {
+    heap: &'a Heap,
+    polls: &'a Polls,
+    attempt: &'a Arc<Attempt>,
+}
+
+impl MeteredPoll<'_> {
+    /// An attempt that was seen to grow may have freed that memory since, so its poll ends with a reading.
+    pub(super) fn end(self, now_ns: u64) {
+        let is_own = |worker: &&Worker| Arc::ptr_eq(&worker.attempt, self.attempt);
+        let has_changed =
+            lock(&self.polls.attempts).iter().find(is_own).is_some_and(|it| it.has_changed);
+        if has_changed || self.heap.meter.is_due() {
+            self.heap.read_then(now_ns, |_| has_changed, |_| ());
+        }
+    }
+}
+
+impl Drop for MeteredPoll<'_> {
+    fn drop(&mut self) {
+        let mut attempts = lock(&self.polls.attempts);
+        attempts.retain(|worker| !Arc::ptr_eq(&worker.attempt, self.attempt));
+        self.polls.count.store(attempts.len(), Relaxed);
+    }
 }
 
 impl Meter {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(shards: usize) -> Self {
         Self {
             workers: Mutex::default(),
+            polls: (0..shards).map(|_| Polls::default()).collect(),
+            due_ns: AtomicU64::new(0),
             resident_bytes: AtomicU64::new(0),
             capacity_bytes: AtomicU64::new(u64::MAX),
             is_half_full: Arc::default(),
@@ -62,70 +102,87 @@ impl Meter {
     pub(super) fn capacity_bytes(&self) -> u64 {
         self.capacity_bytes.load(Relaxed)
     }
-}
 
-impl Workers {
+    fn is_due(&self) -> bool {
+        fast_clock::now_ns() >= self.due_ns.load(Relaxed)
+    }
+
     /// Divides a change among the attempts at work, and returns those that get a part.
     ///
     /// A poll certainly runs, whereas handed off work may be asleep. So the polls share the whole change, and the handoffs share
     /// what would remain for them beside the polls. A trial is the likeliest cause, so trials share the whole change too. That
     /// counts some growth twice, which only makes forecasts higher.
-    fn divide(&self, change: Size, processors: usize) -> Vec<Arc<Attempt>> {
-        let (polls, handoffs): (Vec<_>, Vec<_>) =
-            self.attempts.values().partition(|worker| worker.is_polled);
+    fn divide(&self, workers: &mut Workers, change: Size, processors: usize) -> Vec<Arc<Attempt>> {
+        let mark = |worker: &mut Worker| {
+            worker.has_changed = true;
+            Arc::clone(&worker.attempt)
+        };
+        let handoffs = Vec::from_iter(workers.handoffs.values_mut().map(mark));
+        let mut polls = Vec::new();
+        self.polls.iter().for_each(|it| polls.extend(lock(&it.attempts).iter_mut().map(mark)));
         let running_handoffs = handoffs.len().min(processors) as f64;
         let of_handoffs = running_handoffs / (polls.len() as f64 + running_handoffs);
         let (trials, others): (Vec<_>, Vec<_>) =
-            polls.iter().copied().partition(|worker| worker.attempt.state().is_trial());
-        for (workers, fraction) in [
+            polls.iter().cloned().partition(|attempt| attempt.state().is_trial());
+        for (attempts, fraction) in [
             (&trials, 1.0 / trials.len() as f64),
             (&others, 1.0 / polls.len() as f64),
             (&handoffs, of_handoffs / handoffs.len() as f64),
         ] {
             let part = |bytes| (bytes as f64 * fraction) as i64;
-            for worker in workers {
-                worker.has_changed.set(true);
-                worker.attempt.state().share.add(Size {
+            for attempt in attempts {
+                attempt.state().share.add(Size {
                     resident_bytes: part(change.resident_bytes),
                     uncounted_bytes: part(change.uncounted_bytes),
                 });
             }
         }
-        polls.iter().chain(&handoffs).map(|worker| Arc::clone(&worker.attempt)).collect()
+        [polls, handoffs].concat()
     }
 }
 
 impl Heap {
-    /// Notes that an attempt is being polled or awaits a handoff from now on, or with `None` that it rests.
-    pub(super) fn note_work(&self, attempt: &Arc<Attempt>, is_polled: Option<bool>, now_ns: u64) {
-        // An attempt that was seen to grow may have freed that memory since, so its work ends with a reading.
+    /// Notes that this thread polls an attempt from now on.
+    pub(super) fn note_poll<'a>(
+        &'a self,
+        attempt: &'a Arc<Attempt>,
+        now_ns: u64,
+    ) -> MeteredPoll<'a> {
+        self.read_meter(now_ns);
+        let polls = &self.meter.polls[own_threads::number() % self.meter.polls.len()];
+        let mut attempts = lock(&polls.attempts);
+        attempts.push(Worker { attempt: Arc::clone(attempt), has_changed: false });
+        polls.count.store(attempts.len(), Relaxed);
+        MeteredPoll { heap: self, polls, attempt }
+    }
+
+    /// Notes whether an attempt awaits a handoff from now on. Like a poll, a handoff that was seen to grow ends with a reading.
+    pub(super) fn note_handoff(&self, attempt: &Arc<Attempt>, awaits: bool, now_ns: u64) {
         let has_changed = |workers: &Workers| {
-            workers.attempts.get(&attempt.seniority).is_some_and(|it| it.has_changed.get())
+            workers.handoffs.get(&attempt.seniority).is_some_and(|it| it.has_changed)
         };
-        self.read_then(now_ns, has_changed, |workers| match is_polled {
+        self.read_then(now_ns, has_changed, |workers| {
             // The task of a request can end on another thread during its poll.
-            Some(is_polled) if attempt.state().status != Status::Ended => {
-                let worker = Worker {
-                    attempt: Arc::clone(attempt),
-                    is_polled,
-                    has_changed: Cell::new(false),
-                };
-                workers.attempts.insert(attempt.seniority, worker);
+            if awaits && attempt.state().status != Status::Ended {
+                let worker = Worker { attempt: Arc::clone(attempt), has_changed: false };
+                workers.handoffs.insert(attempt.seniority, worker);
+            } else {
+                workers.handoffs.remove(&attempt.seniority);
             }
-            _ => drop(workers.attempts.remove(&attempt.seniority)),
         });
     }
 
     /// Reads the size of the process if that is due, so that long polls and handoffs are measured while they last. Returns
     /// whether attempts were at work while the size has changed.
     pub(crate) fn read_meter(&self, now_ns: u64) -> bool {
-        self.is_limited() && self.read_then(now_ns, |_| false, |_| ())
+        self.is_limited() && self.meter.is_due() && self.read_then(now_ns, |_| false, |_| ())
     }
 
     /// How many attempts are being polled, or await a handoff that has not woken them yet.
     pub(crate) fn working(&self) -> usize {
+        let polls: usize = self.meter.polls.iter().map(|polls| polls.count.load(Relaxed)).sum();
         let workers = lock(&self.meter.workers);
-        workers.attempts.values().filter(|it| it.is_polled || !it.attempt.probe.is_due()).count()
+        polls + workers.handoffs.values().filter(|it| !it.attempt.probe.is_due()).count()
     }
 
     /// The resident memory of the process; 0 if that is unknown.
@@ -160,9 +217,9 @@ impl Heap {
         let mut workers = lock(&self.meter.workers);
         let real_ns = fast_clock::now_ns();
         let mut changed = Vec::new();
-        if real_ns >= workers.due_ns || is_urgent(&workers) {
+        if real_ns >= self.meter.due_ns.load(Relaxed) || is_urgent(&workers) {
             changed = uncounted(|| self.read(&mut workers, real_ns, now_ns)).unwrap_or_default();
-            workers.due_ns = real_ns + READ_EVERY_NS;
+            self.meter.due_ns.store(real_ns + READ_EVERY_NS, Relaxed);
         }
         then(&mut workers);
         drop(workers);
@@ -202,7 +259,7 @@ impl Heap {
         if changes != [None, None] {
             workers.last = Some(size);
         }
-        let divide = |change| workers.divide(change, self.processors);
+        let divide = |change| self.meter.divide(workers, change, self.processors);
         changes.into_iter().flatten().map(divide).last()
     }
 }

@@ -19,6 +19,11 @@ thread_local! {
     static POLLS_TASKS: Cell<bool> = const { Cell::new(false) };
 }
 
+#[inline]
+pub(super) fn note_polling_thread() {
+    POLLS_TASKS.set(true);
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Probe {
     waker: Mutex<Option<Arc<Waker>>>,
@@ -60,7 +65,7 @@ impl Probe {
         poll: impl FnOnce(&mut Context<'_>) -> Poll<R>,
     ) -> Poll<R> {
         self.is_asleep.store(true, SeqCst);
-        POLLS_TASKS.set(true);
+        note_polling_thread();
         take_outside_changes();
         let result = poll(&mut Context::from_waker(&Waker::from(Arc::clone(self))));
         self.note(take_outside_changes().0);

@@ -9,6 +9,10 @@ use super::explain::mib;
 use super::overload::Overload;
 use super::{Attempt, Class, Ending, Heap, lock};
 
+/// A handler that returns at its first poll and within this time counts as instant. Routes with instant handlers that
+/// need almost no memory are treated like health checks: their requests may use an emergency slot.
+const INSTANT_NS: u64 = 1_000_000;
+
 impl Class {
     /// Whether a request of this route needs almost no memory and time, as a health check does.
     pub(crate) fn is_trivial(&self, body_bytes: u64) -> bool {
@@ -64,6 +68,8 @@ impl Heap {
     /// reserved memory except the amount that sending the body is expected to need.
     pub(crate) fn note_response(&self, attempt: &Arc<Attempt>, ending: Ending, now_ns: u64) {
         let mut state = attempt.state();
+        let ending =
+            Ending { is_instant: ending.is_instant && state.busy_ns < INSTANT_NS, ..ending };
         attempt.begin_sending(&mut state, ending);
         self.report(attempt, state, Some(now_ns));
     }

@@ -10,7 +10,7 @@ use super::level::QueuePosition;
 use super::limiter::{BlockedBy, Candidate, Limit, LimiterIds, Rate};
 use super::slots::{List, TaskId};
 use super::wheel::Timer;
-use super::{Cause, Effect, Queue};
+use super::{Cause, Effect, Queue, Start};
 use crate::queue::lifecycle::{Event, State};
 
 /// The bit that marks a timer's key as the number of a limiter. Keys without this bit are the slots of tasks.
@@ -354,6 +354,26 @@ impl<P: Copy> Queue<P> {
         effects: &mut Vec<Effect<P>>,
     ) -> bool {
         self.take_start_back(now, id, Hold::Heap, effects)
+    }
+
+    /// Undoes a start, so that the task is the next one of its priority again. Returns false if the task was told to stop in the
+    /// meantime.
+    pub(crate) fn put_back(
+        &mut self,
+        now: u64,
+        start: &Start<P>,
+        effects: &mut Vec<Effect<P>>,
+    ) -> bool {
+        let is_back = self.return_for_heap(now, start.id, effects);
+        if let Some(slot) = self.find_held(start.id, Hold::Heap) {
+            self.got_heap(now, start.id);
+            self.slots[slot].cold.get_or_insert_default().has_memory = start.memory_bytes == 0;
+            if self.slots[slot].state == State::Queued {
+                let ready = &mut self.executors[self.slots[slot].executor as usize].ready;
+                ready.move_to_front(&mut self.slots, slot);
+            }
+        }
+        is_back
     }
 
     fn take_start_back(

@@ -393,6 +393,12 @@ impl Level {
         self.common.remove(slots, slot);
     }
 
+    /// Moves a task whose position is [`QueuePosition::First`] before all others with that position.
+    pub(super) fn move_to_front<P>(&mut self, slots: &mut Slots<P>, slot: u32) {
+        self.first.remove(slots, slot);
+        self.first.push_front(slots, slot);
+    }
+
     fn remove_of_tenant<P>(&mut self, slots: &mut Slots<P>, slot: u32, tenant: &Arc<str>) {
         let Some(tenants) = &mut self.tenants else { return };
         tenants.remove(slots, slot, tenant, self.round);

@@ -188,6 +188,11 @@ impl PriorityQueue {
         self.change(priority, |level| level.pop_due(slots))
     }
 
+    /// See [`Level::move_to_front`].
+    pub(super) fn move_to_front<P>(&mut self, slots: &mut Slots<P>, slot: u32) {
+        self.change(slots[slot].priority, |level| level.move_to_front(slots, slot));
+    }
+
     #[inline]
     fn change<R>(&mut self, priority: Priority, change: impl FnOnce(&mut Level) -> R) -> R {
         let level = self.levels[priority.index()].get_or_insert_default();

@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::ops::{Index, IndexMut};
+use std::sync::Arc;
 
 use tripod_model::Priority;
 
@@ -307,6 +308,22 @@ impl<P> Slots<P> {
             // Prefetch the entry. It has left the caches, and will be used soon if more tasks arrive.
             self.prefetch(slot);
         }
+    }
+
+    /// If the history is full, and the task that it forgets next has nothing but this kind to show, takes that task's fields for
+    /// reuse.
+    #[inline]
+    pub(super) fn take_oldest_fields(
+        &mut self,
+        count: usize,
+        kind: &Arc<str>,
+    ) -> Option<Box<ColdFields>> {
+        let slot = self.past.front().filter(|_| self.past.len() >= count)?.slot;
+        self[slot].cold.take_if(|cold| {
+            cold.kind_name.as_ref().is_some_and(|name| Arc::ptr_eq(name, kind))
+                && cold.error.is_none()
+                && cold.labels.is_empty()
+        })
     }
 
     /// Makes the ID of a remembered task invalid.

@@ -24,6 +24,8 @@ async fn an_upload_counts_for_its_request_and_a_stream_keeps_no_learned_reservat
     sleep(MS).await;
     assert_eq!(heap_mib(&scheduler), 1);
     upload.abort();
+    assert!(upload.await.is_err());
+    sleep(MS).await;
     drop(call("/report", Body::empty()).await);
     let streams =
         tokio::time::timeout(MS, join_all((0..5).map(|_| call("/events", Body::empty()))))

@@ -2,8 +2,9 @@
 
 use std::fmt;
 use std::future::poll_fn;
-use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,16 +13,16 @@ use http::{HeaderValue, Request, Response, Version};
 use http_body::Body;
 use tower_layer::Layer;
 use tower_service::Service;
+use tripod_memory::heap::uncounted;
 use tripod_model::Priority;
 
+use super::SchedulerLayer;
+use super::entrance::Entrance;
 use super::failure;
 use super::patience::StallWatch;
 use super::read_ahead::{Allowance, ReadAhead, Source};
 use super::request_body::CountedBody;
 use super::response::{Running, ScheduledBody, failed};
-use super::{SchedulerLayer, route};
-use crate::adaptive::TaskProfile;
-use crate::api::placeholder;
 #[cfg(doc)]
 use crate::reports::error::{SubmitError, TaskError};
 
@@ -68,16 +69,12 @@ impl<B> SchedulerLayer<Request<B>> {
             self.scheduler.shared().admission.budget.as_ref().map(|budget| budget.limit_bytes());
         let bytes =
             budget.filter(|bytes| *bytes < u64::MAX).map_or(READ_AHEAD_BYTES, |bytes| bytes / 4);
-        HttpSchedulerLayer { tasks: self, allowance: Allowance::new(bytes), stall_timeout: None }
+        HttpSchedulerLayer(Entrance::new(self, Allowance::new(bytes), None))
     }
 }
 
 /// A layer for HTTP; made by [`SchedulerLayer::http`].
-pub struct HttpSchedulerLayer<B> {
-    tasks: SchedulerLayer<Request<B>>,
-    allowance: Allowance,
-    stall_timeout: Option<Duration>,
-}
+pub struct HttpSchedulerLayer<B>(Arc<Entrance<B>>);
 
 impl<B> HttpSchedulerLayer<B> {
     /// Sets how many bytes the bodies of all waiting or paused HTTP/2 requests may take, beside the budget; default: a quarter of the
@@ -99,7 +96,7 @@ impl<B> HttpSchedulerLayer<B> {
     /// ```
     #[must_use]
     pub fn read_ahead_bytes(self, bytes: u64) -> Self {
-        Self { allowance: Allowance::new(bytes), ..self }
+        Self(Entrance::new(self.0.tasks.clone(), Allowance::new(bytes), self.0.stall_timeout))
     }
 
     /// Sets after how long a request gets the status 503, with [`SubmitError::Overloaded`], if the queue in which it waits
@@ -121,23 +118,19 @@ impl<B> HttpSchedulerLayer<B> {
     /// ```
     #[must_use]
     pub fn stall_timeout(self, timeout: Duration) -> Self {
-        Self { stall_timeout: Some(timeout), ..self }
+        Self(Entrance::new(self.0.tasks.clone(), self.0.allowance.clone(), Some(timeout)))
     }
 }
 
 impl<B> Clone for HttpSchedulerLayer<B> {
     fn clone(&self) -> Self {
-        Self {
-            tasks: self.tasks.clone(),
-            allowance: self.allowance.clone(),
-            stall_timeout: self.stall_timeout,
-        }
+        Self(Arc::clone(&self.0))
     }
 }
 
 impl<B> fmt::Debug for HttpSchedulerLayer<B> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("HttpSchedulerLayer").field(&self.tasks).finish()
+        f.debug_tuple("HttpSchedulerLayer").field(&self.0.tasks).finish()
     }
 }
 
@@ -180,66 +173,87 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        let layer = &self.layer.tasks;
+        let layer = &*self.layer.0;
         let mut service = self.service.clone();
-        let (task, queued) = placeholder::task();
-        let mut task = layer.with_own(task, (layer.priority)(&request));
-        if let Some(bytes) = request.body().size_hint().exact() {
-            task = task.profile(TaskProfile::default().size_bytes(bytes));
-        }
-        task = layer.with_options(&request, task);
         let is_grpc = failure::is_grpc(request.headers());
-        let is_counted = layer.scheduler.shared().admission.counted_heap().is_some();
         let has_effects = is_grpc || !request.method().is_safe();
-        if is_counted || layer.scheduler.shared().allows_extra() {
-            task = task.on_route(route::of(&request, is_grpc), has_effects);
-        }
-        let stall_timeout = self.layer.stall_timeout;
-        let mut allowance = self.layer.allowance.clone();
-        if task.own_priority() > Priority::Normal {
-            allowance.limit_bytes = allowance.limit_bytes.saturating_mul(2);
-        }
+        let (submitted, priority) = uncounted(|| layer.begin(&request, is_grpc, has_effects));
+        let is_multiplexed = request.version() >= Version::HTTP_2;
+        let allowance = is_multiplexed.then(|| {
+            let mut allowance = layer.allowance.clone();
+            if priority > Priority::Normal {
+                allowance.limit_bytes = allowance.limit_bytes.saturating_mul(2);
+            }
+            allowance
+        });
+        let is_counted = layer.tasks.scheduler.shared().admission.counted_heap().is_some();
         let request =
             request.map(|body| CountedBody::new(Source::new(body, allowance), is_counted));
-        let is_multiplexed = request.version() >= Version::HTTP_2;
+        let stall_timeout = layer.stall_timeout;
         let ahead = if is_multiplexed {
             ReadAhead::of(&request.body().source)
         } else {
             ReadAhead::default()
         };
-        let submitted =
-            layer.submit(task).map(|handle| (handle.task().clone(), queued.start(handle)));
-        let serve = async move {
-            poll_fn(|cx| service.poll_ready(cx)).await?;
-            service.call(request).await
-        };
+        let mut request = Some(request);
         Box::pin(async move {
-            let (mut patience, started) = match submitted {
-                Ok((task, started)) => (StallWatch::new(task, stall_timeout), started),
+            let mut placeholder = match submitted {
+                Ok(placeholder) => placeholder,
                 Err(error) => return Ok(failed(error, is_grpc)),
             };
-            let started = tokio::select! {
-                biased;
-                started = started => started.map_err(|error| failed(error, is_grpc)),
-                error = poll_fn(|cx| ahead.poll(cx)) => Err(failed(error, is_grpc)),
-                error = poll_fn(|cx| patience.poll(cx)) => Err(failed(error, is_grpc)),
-            };
-            let response = match started {
-                Ok(placeholder) => {
-                    Running::new(placeholder, ahead, is_grpc, has_effects)
-                        .respond(serve, &mut patience)
-                        .await
+            let mut patience = StallWatch::new(placeholder.task().clone(), stall_timeout);
+            let started = poll_fn(|cx| {
+                if let Poll::Ready(started) = placeholder.poll_start(cx) {
+                    return Poll::Ready(started.map_err(|error| failed(error, is_grpc)));
                 }
-                Err(mut refusal) => {
-                    if !is_multiplexed && patience.is_near_limit() {
-                        // An idle connection would keep its buffers.
-                        refusal.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-                    }
-                    Ok(refusal)
+                let refusal = match ahead.poll(cx) {
+                    Poll::Pending => patience.poll(cx),
+                    refusal => refusal,
+                };
+                refusal.map(|error| Err(failed(error, is_grpc)))
+            });
+            if let Err(mut refusal) = started.await {
+                if !is_multiplexed && patience.is_near_limit() {
+                    // An idle connection would keep its buffers.
+                    refusal.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
                 }
-            };
+                patience.end();
+                return Ok(refusal);
+            }
+            let mut running = Running::new(placeholder, ahead, is_grpc, has_effects);
+            let mut response = None;
+            {
+                let mut handler = pin!(None);
+                let mut serve = |cx: &mut Context<'_>| {
+                    poll_service(&mut service, &mut request, handler.as_mut(), cx)
+                        .map(|it| response = Some(it))
+                };
+                poll_fn(|cx| running.poll_handler(cx, &mut patience, &mut serve)).await;
+            }
             patience.end();
-            response
+            match response {
+                Some(response) => running.respond(response),
+                None => Ok(running.fail().await),
+            }
         })
     }
+}
+
+/// Passes `request` to the service once that is ready, and then polls its `handler`. An `async` block would hold two copies of the
+/// request, and each poll would move the response.
+#[inline]
+fn poll_service<S: Service<R>, R>(
+    service: &mut S,
+    request: &mut Option<R>,
+    mut handler: Pin<&mut Option<S::Future>>,
+    cx: &mut Context<'_>,
+) -> Poll<Result<S::Response, S::Error>> {
+    if request.is_some() {
+        ready!(service.poll_ready(cx))?;
+        handler.set(request.take().map(|request| service.call(request)));
+    }
+    let response = ready!(handler.as_mut().as_pin_mut().expect("it has not returned").poll(cx));
+    // So the task itself frees what its handler has allocated.
+    handler.set(None);
+    Poll::Ready(response)
 }

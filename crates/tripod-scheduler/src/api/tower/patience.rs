@@ -9,7 +9,9 @@ use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep};
 use tripod_model::Priority;
 
+use crate::admission::{Applicant, TaskHeap};
 use crate::engine::cell::TaskRef;
+use crate::engine::credit::Place;
 use crate::engine::panics::catch;
 use crate::heap::{Class, Heap, SETTLE_NS, STALL_NS};
 use crate::queue::{Executor, Line, nanos};
@@ -24,8 +26,11 @@ pub(super) struct StallWatch {
     task: TaskRef,
     /// The `stall_timeout` that the user has set.
     timeout_ns: Option<u64>,
-    /// The timer for the next check; `None` if the request is never refused.
+    /// The timer for the next check; `None` as long as nothing can hold the request up.
     next_look: Option<Pin<Box<Sleep>>>,
+    /// Whether the request can be refused, and has no timer yet.
+    lacks_timer: bool,
+    /// When the timer was set.
     arrival_ns: u64,
     /// The line that the request waited in at the last check and the number of times that line had moved, with the
     /// time since which both are unchanged.
@@ -39,13 +44,11 @@ pub(super) struct StallWatch {
 impl StallWatch {
     pub(super) fn new(task: TaskRef, timeout: Option<Duration>) -> Self {
         raise_if_trivial(&task);
-        let is_watched = timeout.is_some() || task.shared().admission.limits_heap();
-        // tokio panics here if the runtime was built without timers.
-        let first_look = || catch(|| Box::pin(sleep(Duration::from_nanos(FIRST_LOOK_NS)))).ok();
         Self {
             timeout_ns: timeout.map(nanos),
-            next_look: is_watched.then(first_look).flatten(),
-            arrival_ns: task.shared().clock.now_ns(),
+            next_look: None,
+            lacks_timer: timeout.is_some() || task.shared().admission.limits_heap(),
+            arrival_ns: 0,
             seen: None,
             crowded_route: None,
             has_started: false,
@@ -71,7 +74,20 @@ impl StallWatch {
     }
 
     /// Returns `Ready` with the error when the request has to be refused.
+    #[inline]
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<SubmitError> {
+        if self.next_look.is_none() && !(self.lacks_timer && self.can_stall()) {
+            return Poll::Pending;
+        }
+        self.poll_timer(cx)
+    }
+
+    fn poll_timer(&mut self, cx: &mut Context<'_>) -> Poll<SubmitError> {
+        if self.lacks_timer {
+            (self.lacks_timer, self.arrival_ns) = (false, self.task.shared().clock.now_ns());
+            // tokio panics here if the runtime was built without timers.
+            self.next_look = catch(|| Box::pin(sleep(Duration::from_nanos(FIRST_LOOK_NS)))).ok();
+        }
         while let Some(next_look) = &mut self.next_look {
             ready!(next_look.as_mut().poll(cx));
             let looked = self.look();
@@ -89,6 +105,15 @@ impl StallWatch {
             }
         }
         Poll::Pending
+    }
+
+    /// A light request waits in no line, and is polled again before it can be paused. But its client may keep it from using its
+    /// permit.
+    #[inline]
+    fn can_stall(&self) -> bool {
+        let light = self.task.light();
+        !light.is_on()
+            || (light.waits_for_sender() && !self.task.task_heap().is_some_and(TaskHeap::is_extra))
     }
 
     /// Returns the time within which to look again, or the cause of a refusal.
@@ -141,16 +166,18 @@ impl StallWatch {
     fn line(&self) -> Option<(Line, u64)> {
         let shared = self.task.shared();
         let attempt = self.task.extra().and_then(|extra| extra.holdings.attempt());
+        let is_held_up = self.task.light().waits_for_sender()
+            || attempt.as_ref().is_some_and(|it| it.waits_for_sender() || it.is_paused());
+        if is_held_up && self.age_ns() >= SETTLE_NS {
+            shared.free_permit(&self.task);
+        }
         if let (Some(heap), Some(attempt)) = (&shared.admission.heap, attempt) {
             heap.log_excess(shared.clock.now_ns());
-            if self.age_ns() >= SETTLE_NS && (attempt.waits_for_sender() || attempt.is_paused()) {
-                shared.free_permit(self.task.id());
-            }
             if let Some(moves) = heap.moves_for(&attempt) {
                 return Some((Line::Heap, moves));
             }
         }
-        shared.state().queue.line_of(self.task.id())
+        shared.state_without_recall().queue.line_of(self.task.id())
     }
 
     /// How much longer the request may wait to start, if its route is overloaded.
@@ -189,7 +216,7 @@ impl Drop for StallWatch {
 fn route_of(task: &TaskRef) -> Option<Arc<Class>> {
     let extra = task.extra()?;
     let kind = extra.kind.as_ref()?.heap.as_ref()?;
-    Some(kind.route(extra.holdings.heap.as_ref()?.route.as_ref()?))
+    Some(kind.route(extra.holdings.heap.as_ref()?.route.as_ref()?.name.as_str()))
 }
 
 /// While permits are scarce, raises a request that is known to be very short to `Emergency`, so that it can use an
@@ -198,6 +225,7 @@ fn raise_if_trivial(task: &TaskRef) {
     let shared = task.shared();
     let is_trivial = || Some(route_of(task)?.is_trivial(task.extra()?.input_bytes()?));
     if shared.is_scarce()
+        && task.place() == Place::NONE
         && shared.admission.limits_heap()
         && task.priority() >= Priority::Normal
         && shared.state().queue.saturation(Executor::Driver) >= 1.0

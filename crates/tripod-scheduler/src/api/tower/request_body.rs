@@ -10,6 +10,7 @@ use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
 
 use super::read_ahead::{Next, Source, copy, lock};
+use crate::admission::{Applicant, Holdings};
 use crate::engine::current;
 
 /// The body of a request. The server allocates its data outside of any task, so if the heap is counted, the task that reads
@@ -37,22 +38,27 @@ impl<B: Body<Data = Bytes>> Body for CountedBody<B> {
             return Poll::Ready(Some(Ok(Frame::trailers(trailers))));
         }
         let next = lock(&self.source).poll_next(cx);
-        let attempt =
-            self.is_counted.then(|| current::task()?.extra()?.holdings.attempt()).flatten();
-        let Some(attempt) = attempt else { return next };
+        let Some(task) = self.is_counted.then(current::task).flatten() else { return next };
+        task.light().note_input(next.is_ready());
+        let is_light = task.light().is_on();
+        let attempt = if is_light { None } else { task.holdings().and_then(Holdings::attempt) };
+        if !is_light && attempt.is_none() {
+            return next;
+        }
+        let note_input = |bytes| attempt.as_ref().inspect(|attempt| attempt.note_input(bytes));
         let Poll::Ready(next) = next else {
-            attempt.note_input(None);
+            note_input(None);
             return Poll::Pending;
         };
         let data = next.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
-        attempt.note_input(Some(data.map_or(0, Bytes::len) as u64));
+        note_input(Some(data.map_or(0, Bytes::len) as u64));
         self.is_counted = data.is_some();
         match next {
             Some(Ok(frame)) if frame.is_data() => Poll::Ready(Some(Ok(copy(frame)))),
             Some(Err(error)) => Poll::Ready(Some(Err(error))),
             // Yield before the end of the body. The handler would otherwise start parsing in this same poll, and a task can
             // be paused only between two polls.
-            end if attempt.lacks_room_for_input() => {
+            end if attempt.is_some_and(|attempt| attempt.lacks_room_for_input()) => {
                 self.trailers = end.and_then(|frame| frame.ok()?.into_trailers().ok());
                 cx.waker().wake_by_ref();
                 Poll::Pending

@@ -1,8 +1,7 @@
 //! Runs a request that has started: first its handler, and then the body of its response.
 
 use std::fmt;
-use std::future::poll_fn;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
@@ -23,16 +22,13 @@ use crate::reports::error::{SubmitError, TaskError};
 /// so the task lasts until nearly all its data is sent.
 const FRAME_BYTES_MAX: usize = 256 << 10;
 
-/// A handler that returns at its first poll and within this time counts as instant. Routes with instant handlers that
-/// need almost no memory are treated like health checks: their requests may use an emergency slot.
-const INSTANT_NS: u64 = 1_000_000;
-
 /// A request that has started.
 pub(super) struct Running {
     placeholder: Placeholder,
     ahead: ReadAhead,
     /// Why the request was cancelled, if the layer cancelled it.
-    refusal: Option<SubmitError>,
+    refusal: Option<Box<SubmitError>>,
+    ending: Ending,
     is_grpc: bool,
     /// Whether the handler may change something, so that it must not be dropped half way.
     has_effects: bool,
@@ -53,6 +49,7 @@ impl Running {
             placeholder,
             ahead,
             refusal: None,
+            ending: Ending { has_spawned: false, is_instant: true },
             is_grpc,
             has_effects,
             has_begun: false,
@@ -60,61 +57,63 @@ impl Running {
         }
     }
 
-    /// Runs the handler.
-    pub(super) async fn respond<R, E>(
-        mut self,
-        serve: impl Future<Output = Result<Response<R>, E>>,
+    /// Polls the handler, until it has returned or the task has ended.
+    pub(super) fn poll_handler(
+        &mut self,
+        cx: &mut Context<'_>,
         patience: &mut StallWatch,
+        serve: &mut dyn FnMut(&mut Context<'_>) -> Poll<()>,
+    ) -> Poll<()> {
+        let tasks = self.alive_tasks();
+        let polled = self.poll(cx, serve);
+        self.ending.is_instant &= polled.is_ready();
+        if self.has_begun {
+            patience.note_start(!self.has_effects);
+        }
+        if polled.is_ready() {
+            self.ending.has_spawned = self.alive_tasks() > tasks;
+        } else if self.refusal.is_none() {
+            self.refuse(ready!(patience.poll(cx)));
+        }
+        polled
+    }
+
+    /// Passes the task on to the body of the handler's response.
+    pub(super) fn respond<R, E>(
+        self,
+        response: Result<Response<R>, E>,
     ) -> Result<Response<ScheduledBody<R>>, E> {
-        let runtime = self.placeholder.task().shared().runtime.metrics();
-        let began_ns = self.placeholder.task().shared().clock.now_ns();
-        let mut ending = Ending { has_spawned: false, is_instant: true };
-        let response = {
-            let mut serve = pin!(serve);
-            poll_fn(|cx| {
-                let tasks = runtime.num_alive_tasks();
-                let polled = self.poll(cx, |cx| serve.as_mut().poll(cx));
-                ending.is_instant &= polled.is_ready();
-                ending.has_spawned = runtime.num_alive_tasks() > tasks;
-                if self.has_begun {
-                    patience.note_start(!self.has_effects);
-                }
-                if polled.is_pending() && self.refusal.is_none() {
-                    self.refuse(ready!(patience.poll(cx)));
-                }
-                polled
-            })
-            .await
-        };
-        let Some(response) = response else {
-            let error = self.placeholder.finish(None).await.err().unwrap_or(TaskError::Cancelled);
-            return Ok(match self.refusal {
-                Some(refusal) => failed(refusal, self.is_grpc),
-                None => failed(error, self.is_grpc),
-            });
-        };
+        self.note_response();
+        let (rest, running) = (Bytes::new(), self);
+        Ok(response?
+            .map(|body| ScheduledBody(Stage::Sending { rest, body: Box::pin(body), running })))
+    }
+
+    fn note_response(&self) {
+        self.placeholder.task().light().note_response();
         let shared = self.placeholder.task().shared();
         if let Some((heap, attempt)) = shared.admission.heap.as_ref().zip(self.attempt()) {
-            let now_ns = shared.clock.now_ns();
-            ending.is_instant &= now_ns < began_ns + INSTANT_NS;
-            heap.note_response(&attempt, ending, now_ns);
+            heap.note_response(&attempt, self.ending, shared.clock.now_ns());
         }
-        Ok(response?.map(|body| {
-            ScheduledBody(Stage::Sending {
-                rest: Bytes::new(),
-                body: Box::pin(body),
-                running: self,
-            })
-        }))
+    }
+
+    /// The response to a request whose task has ended before its handler.
+    pub(super) async fn fail<R>(self) -> Response<ScheduledBody<R>> {
+        let error = self.placeholder.finish(None).await.err().unwrap_or(TaskError::Cancelled);
+        match self.refusal {
+            Some(refusal) => failed(*refusal, self.is_grpc),
+            None => failed(error, self.is_grpc),
+        }
     }
 
     /// Polls a future as a part of the request's task, like [`Placeholder::poll`]. While the task is paused, it keeps
     /// reading the request's body.
-    fn poll<R>(
+    #[inline]
+    fn poll(
         &mut self,
         cx: &mut Context<'_>,
-        poll: impl FnOnce(&mut Context<'_>) -> Poll<R>,
-    ) -> Poll<Option<R>> {
+        poll: &mut dyn FnMut(&mut Context<'_>) -> Poll<()>,
+    ) -> Poll<()> {
         let mut is_paused = true;
         let polled = self.placeholder.poll(cx, |cx| {
             is_paused = false;
@@ -131,25 +130,51 @@ impl Running {
         polled
     }
 
+    /// Polls the body of the response, until it has a frame or has ended, or the task has ended.
+    fn poll_body(
+        &mut self,
+        cx: &mut Context<'_>,
+        poll: &mut dyn FnMut(&mut Context<'_>) -> Poll<()>,
+    ) -> Poll<()> {
+        let attempt = self.attempt();
+        self.poll(cx, &mut |cx| {
+            poll(cx).map(|()| _ = attempt.as_ref().inspect(|it| it.note_output()))
+        })
+    }
+
     fn refuse(&mut self, error: SubmitError) {
-        self.refusal = Some(error);
+        self.refusal = Some(Box::new(error));
         self.placeholder.cancel();
     }
 
+    /// How many tokio tasks the runtime has.
+    fn alive_tasks(&self) -> usize {
+        self.placeholder.task().shared().drivers.runtime_metrics().num_alive_tasks()
+    }
+
+    /// The attempt of the request, unless that is light.
+    #[inline]
     fn attempt(&self) -> Option<Arc<Attempt>> {
-        self.placeholder.task().extra()?.holdings.attempt()
+        Some(self.placeholder.task())
+            .filter(|task| !task.light().is_on())?
+            .extra()?
+            .holdings
+            .attempt()
     }
 
     /// Notes that the response body is being sent, and frees the permit if the body may be large. `length` is the length
     /// of the body, if known.
     fn begin_sending(&mut self, length: Option<u64>) {
         self.is_sending = true;
+        if length.is_some() {
+            self.placeholder.task().light().note_whole();
+        }
         if let Some((attempt, bytes)) = self.attempt().zip(length) {
             attempt.note_length(bytes);
         }
         if length.is_none_or(|bytes| bytes > FRAME_BYTES_MAX as u64) {
             let task = self.placeholder.task();
-            task.shared().free_permit(task.id());
+            task.shared().free_permit(task);
         }
     }
 }
@@ -214,17 +239,21 @@ impl<R: Body<Data = Bytes, Error: Into<BoxError>>> Body for ScheduledBody<R> {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        if matches!(&self.0, Stage::Sending { running, .. } if running.is_sending)
+            && self.is_end_stream()
+        {
+            self.finish(false);
+        }
         if let Stage::Sending { rest, body, running } = &mut self.0 {
             if !running.is_sending {
                 running.begin_sending(body.size_hint().exact());
             }
-            let attempt = running.attempt();
-            let next = |cx: &mut Context<'_>| {
-                let frame = ready!(next_frame(rest, body.as_mut(), cx));
-                attempt.inspect(|attempt| attempt.note_output());
-                Poll::Ready(frame)
+            let mut next = None;
+            let mut poll = |cx: &mut Context<'_>| {
+                next_frame(rest, body.as_mut(), cx).map(|frame| next = Some(frame))
             };
-            match ready!(running.poll(cx, next)) {
+            ready!(running.poll_body(cx, &mut poll));
+            match next {
                 Some(Some(frame)) => return Poll::Ready(Some(frame)),
                 end => self.finish(end.is_none()),
             }

@@ -24,32 +24,46 @@ impl<T> HandleRef<T> {
     }
 
     /// Takes the result if it is ready. Otherwise registers the waker of `cx`.
-    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<T, TaskError>> {
+    pub(crate) fn poll(&mut self, cx: &Context<'_>) -> Poll<Result<T, TaskError>> {
+        if self.is_finalized(cx) { self.take() } else { Poll::Pending }
+    }
+
+    /// Whether the result is ready. If not, registers the waker of `cx`.
+    #[inline]
+    pub(crate) fn is_finalized(&mut self, cx: &Context<'_>) -> bool {
         let header = self.task.header();
         let now = header.state.load(Ordering::Acquire);
-        if now & FINALIZED == 0 {
-            if now & WAITER != 0 {
-                // SAFETY: `WAITER` is set, so the waker is initialised and not being written.
-                let waiter = unsafe { (*self.task.waiter().read()).assume_init_ref() };
-                let is_same = waiter.will_wake(cx.waker());
-                if is_same || !self.withdraw() {
-                    return self.look_again();
-                }
-            }
-            self.wait(cx.waker().clone());
-            return self.look_again();
+        if now & FINALIZED != 0 {
+            return true;
         }
-        self.take()
+        if now & WAITER != 0 {
+            // SAFETY: `WAITER` is set, so the waker is initialised and not being written.
+            let waiter = unsafe { (*self.task.waiter().read()).assume_init_ref() };
+            let is_same = waiter.will_wake(cx.waker());
+            if is_same || !self.withdraw() {
+                return self.look_again();
+            }
+        }
+        self.wait(cx.waker().clone());
+        self.look_again()
     }
 
     /// Checks for the result once more. If the task has ended, finalizes it here, because its driver may be busy with
     /// a long poll.
-    fn look_again(&mut self) -> Poll<Result<T, TaskError>> {
+    fn look_again(&self) -> bool {
         let state = &self.task.header().state;
         if state.load(Ordering::SeqCst) & (ENDED | FINALIZED) == ENDED {
             self.task.shared().finalize_all();
         }
-        if state.load(Ordering::Acquire) & FINALIZED != 0 { self.take() } else { Poll::Pending }
+        state.load(Ordering::Acquire) & FINALIZED != 0
+    }
+
+    /// Keeps the end of the task from waking the registered waker.
+    #[inline]
+    pub(crate) fn stop_waiting(&mut self) {
+        if self.task.header().state.load(Ordering::Relaxed) & WAITER != 0 {
+            self.withdraw();
+        }
     }
 
     /// Clears `WAITER`, so that the handle may replace its stored waker. Returns false if the task was finalized in the

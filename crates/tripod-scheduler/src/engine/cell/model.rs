@@ -26,7 +26,7 @@ fn drive(shared: &Shared, task: &TaskRef, first: Option<Token>) -> bool {
             PollOutcome::Woken(token) => Some(token),
             PollOutcome::Postponed(..) => unreachable!("it never asks for that"),
             PollOutcome::Ended(ended, _) => {
-                shared.finalize_one(ended);
+                shared.finalize_one(ended, 0);
                 return true;
             }
         };
@@ -67,7 +67,7 @@ fn a_waker_that_races_with_the_end_of_a_poll_is_heard_and_nobody_polls_twice_at_
 }
 
 fn poll<T>(handle: &mut super::HandleRef<T>) -> Poll<Result<T, TaskError>> {
-    handle.poll(&mut Context::from_waker(std::task::Waker::noop()))
+    handle.poll(&Context::from_waker(std::task::Waker::noop()))
 }
 
 /// Fails if `request_stop` returns true for an ended task, or if `end` reads `STOP` before the step that sets
@@ -116,7 +116,7 @@ fn a_handle_dropped_while_its_task_ends_leaves_nothing_behind() {
             panic!("it ends at once")
         };
         drop(watch);
-        shared.finalize_one(ended);
+        shared.finalize_one(ended, 0);
         dropper.join().unwrap();
         assert_eq!(drops.load(Ordering::SeqCst), 1);
         assert_eq!(Arc::strong_count(&shared), 1, "the cell is still there");
@@ -136,12 +136,12 @@ fn a_handle_that_moves_to_another_waker_while_its_task_ends_is_woken_there() {
             let ((test_waker, second), mut cx) = (TestWaker::new(), Context::from_waker(&first));
             let mut now = handle.poll(&mut cx);
             if now.is_pending() {
-                now = handle.poll(&mut Context::from_waker(&second));
+                now = handle.poll(&Context::from_waker(&second));
             }
             (handle, test_waker, now)
         });
         let PollOutcome::Ended(ended, _) = token.run(|_, _| {}) else { panic!("it ends at once") };
-        shared.finalize_one(ended);
+        shared.finalize_one(ended, 0);
         let (mut handle, test_waker, now) = awaiter.join().unwrap();
         if now.is_pending() {
             assert!(test_waker.is_woken(), "a lost wake-up");

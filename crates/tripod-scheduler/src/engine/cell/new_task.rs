@@ -8,11 +8,13 @@ use std::sync::Arc;
 use tripod_model::Priority;
 
 use super::{
-    Cell, HANDLE, HandleRef, Header, REFERENCE, Returns, SCHEDULED, Stage, TaskPtr, TaskRef,
-    Timeout,
+    Cell, HANDLE, HandleRef, Header, LateExtra, REFERENCE, Returns, SCHEDULED, Stage, TaskPtr,
+    TaskRef, Timeout,
 };
+use crate::engine::credit::Place;
 use crate::engine::extra::Extra;
 use crate::engine::shared::Shared;
+use crate::heap::Light;
 use crate::queue::{ColdFields, TaskId};
 use crate::sync::{AtomicBool, AtomicU8, AtomicU64, Ordering, UnsafeCell};
 
@@ -35,9 +37,11 @@ impl<T> NewTask<T> {
             vtable: &Cell::<F>::VTABLE,
             id: UnsafeCell::new(TaskId::NONE),
             shared: UnsafeCell::new(None),
-            extra: UnsafeCell::new(None),
+            extra: UnsafeCell::new(LateExtra::default()),
             location: UnsafeCell::new(location),
             timeout: UnsafeCell::new(Timeout::NONE),
+            place: UnsafeCell::new(Place::NONE),
+            light: Light::default(),
             is_timed: UnsafeCell::new(false),
             priority: AtomicU8::new(Priority::default().index() as u8),
             is_long: AtomicBool::new(false),
@@ -79,16 +83,17 @@ impl<T> NewTask<T> {
     }
 
     /// Returns the fields that few tasks need, and creates them on first use.
+    #[inline]
     pub(crate) fn extra_mut(&mut self) -> &mut Extra {
         // SAFETY: no other thread has the cell.
-        unsafe { &mut *self.task.header().extra.get() }.get_or_insert_default()
+        unsafe { &mut *self.task.header().extra.get() }.get_mut_or_default()
     }
 
     /// Takes the options that the queue needs, if there are any.
     pub(crate) fn take_cold_fields(&mut self) -> Option<Box<ColdFields>> {
         // SAFETY: no other thread has the cell.
         let extra = unsafe { &mut *self.task.header().extra.get() };
-        extra.as_mut().and_then(|extra| extra.cold.take())
+        extra.get_mut().and_then(|extra| extra.cold.take())
     }
 
     /// Takes over the options of another task.
@@ -98,7 +103,7 @@ impl<T> NewTask<T> {
         // SAFETY: no other thread has one of the two cells.
         unsafe {
             *self.task.header().timeout.get() = *other.task.header().timeout.get();
-            *self.task.header().extra.get() = (*other.task.header().extra.get()).take();
+            *self.task.header().extra.get() = std::mem::take(&mut *other.task.header().extra.get());
         }
     }
 

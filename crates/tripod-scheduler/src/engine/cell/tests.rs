@@ -8,7 +8,7 @@ use crate::engine::shared::IfFull;
 use crate::queue::Executor;
 
 fn poll<T>(handle: &mut HandleRef<T>) -> Poll<Result<T, TaskError>> {
-    handle.poll(&mut Context::from_waker(Waker::noop()))
+    handle.poll(&Context::from_waker(Waker::noop()))
 }
 
 fn end(token: Token) -> Ended {
@@ -35,7 +35,7 @@ fn a_result_that_borrows_from_nobody_comes_out_as_it_went_in() {
     let text = String::from("a result");
     let mut handle = submit(&shared, async move { (text, [7_u128; 9]) });
     assert!(poll(&mut handle).is_pending());
-    shared.finalize_one(end(start(&shared).unwrap()));
+    shared.finalize_one(end(start(&shared).unwrap()), 0);
     assert_eq!(poll(&mut handle), Poll::Ready(Ok(("a result".to_owned(), [7; 9]))));
 }
 
@@ -56,7 +56,7 @@ fn a_future_that_refers_to_itself_stays_where_it_is() {
     let PollOutcome::Woken(token) = start(&shared).unwrap().run(|_, _| {}) else {
         panic!("it was woken")
     };
-    shared.finalize_one(end(token));
+    shared.finalize_one(end(token), 0);
     assert_eq!(poll(&mut handle), Poll::Ready(Ok(4)));
 }
 
@@ -72,7 +72,7 @@ fn wakers_keep_an_ended_task_and_do_nothing() {
             Poll::Ready(())
         }),
     );
-    shared.finalize_one(end(start(&shared).unwrap()));
+    shared.finalize_one(end(start(&shared).unwrap()), 0);
     drop(handle);
     let mut kept = std::mem::take(&mut *kept.lock().unwrap());
     kept.pop().unwrap().wake();
@@ -101,7 +101,7 @@ fn destructors_that_panic_end_nothing_else_and_run_once() {
             .unwrap_or_else(|_| panic!("there is room")),
     );
     while let Some(token) = start(&shared) {
-        shared.finalize_one(end(token));
+        shared.finalize_one(end(token), 0);
     }
     assert_eq!(drops.load(Ordering::SeqCst), 2);
     assert_eq!(Arc::strong_count(&shared), 1);
@@ -129,7 +129,7 @@ fn a_cancelled_task_drops_its_future_before_its_handle_resolves() {
     let token = shared.woken.take_task(handle.task().priority().index(), handle.task().ptr());
     let ended = end(token.unwrap());
     assert_eq!(drops.load(Ordering::SeqCst), 1);
-    shared.finalize_one(ended);
+    shared.finalize_one(ended, 0);
     assert_eq!(poll(&mut handle), Poll::Ready(Err(TaskError::Cancelled)));
 }
 

@@ -1,4 +1,4 @@
-//! A time limit in four bytes, so that a small task fits into a cache line.
+//! A time limit in four bytes, so that a small task stays small.
 
 use crate::queue::NEVER;
 

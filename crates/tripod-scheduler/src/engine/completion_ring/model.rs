@@ -46,7 +46,7 @@ fn completed_tasks_are_taken_once_and_in_order() {
         let wanted = tasks.iter().zip(0..).map(|(task, at)| (task.task().ptr(), at));
         assert!(found.eq(wanted));
         for (ended, _) in taken {
-            shared.finalize_one(ended);
+            shared.finalize_one(ended, 0);
         }
     });
 }

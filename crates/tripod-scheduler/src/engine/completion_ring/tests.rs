@@ -18,7 +18,7 @@ fn a_full_ring_is_reused_from_its_first_slot() {
             completed.put(ended, round * 100 + each);
         }
         completed.take_all(|ended, at| {
-            shared.finalize_one(ended);
+            shared.finalize_one(ended, 0);
             times.push(at);
         });
         assert!(completed.is_empty());

@@ -21,7 +21,7 @@ fn a_handle_polled_while_its_task_ends_gets_the_result_from_either_side() {
         let token = start(&shared).unwrap();
         let awaiter = spawn(move || {
             let (test_waker, waker) = TestWaker::new();
-            let now = handle.poll(&mut Context::from_waker(&waker));
+            let now = handle.poll(&Context::from_waker(&waker));
             (handle, test_waker, now)
         });
         let mut driver = driver(&shared, 0);
@@ -32,7 +32,7 @@ fn a_handle_polled_while_its_task_ends_gets_the_result_from_either_side() {
             Poll::Ready(result) => result,
             Poll::Pending => {
                 assert!(test_waker.is_woken(), "a lost wake-up");
-                match handle.poll(&mut Context::from_waker(Waker::noop())) {
+                match handle.poll(&Context::from_waker(Waker::noop())) {
                     Poll::Ready(result) => result,
                     Poll::Pending => panic!("woken for nothing"),
                 }
@@ -83,7 +83,7 @@ fn a_task_that_is_woken_while_its_runtime_ends_ends_with_it() {
         });
         drop(driver);
         waker.join().unwrap();
-        let now = handle.poll(&mut Context::from_waker(Waker::noop()));
+        let now = handle.poll(&Context::from_waker(Waker::noop()));
         assert_eq!(now, Poll::Ready(Err(TaskError::Cancelled)));
     });
 }
@@ -100,7 +100,7 @@ fn a_task_that_is_polled_while_another_driver_goes_ends_with_its_own() {
         polling.run(token);
         drop(polling);
         other.join().unwrap();
-        let now = handle.poll(&mut Context::from_waker(Waker::noop()));
+        let now = handle.poll(&Context::from_waker(Waker::noop()));
         assert_eq!(now, Poll::Ready(Err(TaskError::Cancelled)));
     });
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use tripod_model::Priority;
 
-use crate::engine::cell::{PollOutcome, Token};
+use crate::engine::cell::Token;
 use crate::engine::shared::Shared;
 
 pub(crate) fn stand_in(shared: &Shared) {
@@ -15,16 +15,8 @@ pub(crate) fn stand_in(shared: &Shared) {
     shared.wake_for_work();
     let Some(token) = token else { return };
     let poll = |current: &_| super::poll(shared, current, token, shared.clock.now_ns());
-    match shared.watchdog.watch(poll) {
-        (PollOutcome::Pending, _) => {}
-        (PollOutcome::Woken(token), _) => shared.wake(token),
-        (PollOutcome::Postponed(token, delay_ns), now) => {
-            if let Some(token) = shared.postpone(token, now, delay_ns) {
-                shared.wake(token);
-            }
-        }
-        (PollOutcome::Ended(ended, _), _) => shared.finalize_one(ended),
-    }
+    let (outcome, now) = shared.watchdog.watch(poll);
+    shared.follow_up(outcome, now);
 }
 
 /// Takes the most urgent task. It may be a task that a blocked driver has left in its run queue, a woken task, or a new

@@ -41,7 +41,7 @@ fn owner_and_thief_take_each_token_once() {
             let PollOutcome::Ended(ended, _) = token.run(|_, _| {}) else {
                 panic!("it ends at once")
             };
-            shared.finalize_one(ended);
+            shared.finalize_one(ended, 0);
         }
     });
 }

@@ -26,6 +26,6 @@ fn a_thief_takes_from_the_highest_row_and_the_owner_continues_after_it() {
     assert_eq!(order, [4, 1, 3, 2, 0]);
     for token in taken {
         let PollOutcome::Ended(ended, _) = token.run(|_, _| {}) else { panic!("it ends at once") };
-        shared.finalize_one(ended);
+        shared.finalize_one(ended, 0);
     }
 }

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use super::{SchedulerState, Shared};
 use crate::admission::Applicant;
 use crate::engine::cell::TaskRef;
+use crate::engine::credit::Place;
 use crate::heap::Heap;
 
 #[derive(Debug, Default)]
@@ -68,20 +69,21 @@ impl Shared {
         if let Some(task) = self.live_task(start.id) {
             task.holdings().and_then(|it| it.heap.as_ref()).inspect(|heap| heap.set_extra());
         }
-        if let Some(token) = self.begin(&start) {
+        if let Some(token) = self.begin(&start, self.clock.now_ns()) {
             self.wake(token);
         }
     }
 
     /// Whether a request waits only for the default concurrency.
     pub(crate) fn has_extra_request(&self) -> bool {
-        self.is_scarce() && self.state().queue.has_extra()
+        self.is_scarce() && self.state_without_recall().queue.has_extra()
     }
 
-    /// Notes that a task has started.
+    /// Notes that a task has started. A request on credit has not waited, so no other waits for its first poll.
     pub(super) fn note_unpolled(&self, task: &TaskRef) {
         if let Some(heap) = task.holdings().and_then(|it| it.heap.as_ref())
             && heap.may_be_extra
+            && task.place() == Place::NONE
             && !heap.is_unpolled.swap(true, Relaxed)
         {
             self.extra_requests.unpolled.fetch_add(1, Relaxed);
@@ -92,7 +94,7 @@ impl Shared {
     #[inline]
     pub(super) fn note_polled(&self, task: &TaskRef) {
         if let Some(heap) = task.holdings().and_then(|it| it.heap.as_ref())
-            && heap.may_be_extra
+            && heap.is_unpolled.load(Relaxed)
             && heap.is_unpolled.swap(false, Relaxed)
         {
             self.extra_requests.unpolled.fetch_sub(1, Relaxed);

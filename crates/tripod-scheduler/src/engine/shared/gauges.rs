@@ -9,6 +9,7 @@ use tripod_metrics::{Family, Gauge, MetricsCollector};
 use tripod_model::Priority;
 
 use super::Shared;
+use crate::admission::Applicant;
 use crate::queue::TaskId;
 use crate::reports::error::TelemetryError;
 
@@ -109,14 +110,14 @@ impl Shared {
                 polls.find_map(|(task, time)| (task == id).then_some(time.as_secs_f64()))
             },
         );
-        let mut large = self.admission.largest_tasks();
+        let mut large = self.admission.largest_tasks(&**self);
         large.retain(|task| task.bytes >= NAMED_HEAP_BYTES_MIN);
         let since = |id| named.large_since.get(&id).copied().unwrap_or_else(Instant::now);
         named.large_since = large.iter().map(|task| (task.id, since(task.id))).collect();
         large.retain(|task| named.large_since[&task.id].elapsed() >= NAMED_AFTER);
         let tasks = large.into_iter().map(|it| (it.id, it.kind, it.location));
         self.renew(&self.telemetry.task_heap_bytes, &mut named.largest, tasks, |shared, id| {
-            Some(shared.live_task(id)?.extra()?.holdings.heap.as_ref()?.bytes()? as f64)
+            Some(shared.live_task(id)?.heap_bytes()? as f64)
         });
     }
 

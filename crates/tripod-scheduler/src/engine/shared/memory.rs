@@ -6,13 +6,15 @@ use std::task::{Context, Poll};
 use std::time::Instant;
 
 use tripod_memory::watch::{Ticket, Watcher};
+use tripod_model::Priority;
 
 use super::{SchedulerState, Shared};
-use crate::admission::{Applicant, Engine, Holdings};
+use crate::admission::{Applicant, Engine, Holdings, TaskHeap};
 use crate::engine::cell::{TaskPtr, TaskRef};
 use crate::engine::current;
+use crate::engine::extra::Extra;
 use crate::engine::panics::catch;
-use crate::heap::{Attempt, Class};
+use crate::heap::{Attempt, Class, Light};
 use crate::queue::{Effect, Executor, NEVER, Queue, TaskId};
 
 impl Shared {
@@ -22,7 +24,7 @@ impl Shared {
         &self,
         task: &TaskRef,
         cx: &mut Context<'_>,
-        poll: impl FnOnce(&mut Context<'_>) -> Poll<R>,
+        mut poll: impl FnMut(&mut Context<'_>) -> Poll<R>,
     ) -> Poll<R> {
         let is_item = is_of_batch(task);
         if is_item && self.waits_for_turn(task, cx) {
@@ -110,7 +112,7 @@ impl Engine for Shared {
     }
 
     fn review_at(&self, due_ns: u64) {
-        self.change(|state, _| state.review_ns = due_ns);
+        self.change_without_recall(|state, _| state.review_ns = due_ns);
         // The review may have given a request its memory, but no permit.
         self.start_extra_request();
     }
@@ -143,6 +145,24 @@ impl Applicant for TaskRef {
         self.extra().map(|extra| &extra.holdings)
     }
 
+    fn task_heap_or_new(&self) -> &TaskHeap {
+        let extra = self.extra_or(|| Extra::of_counted_task(self.light().is_unused()));
+        extra
+            .holdings
+            .heap
+            .as_ref()
+            .expect("a counted task with options has got it at its submission")
+    }
+
+    #[inline]
+    fn light(&self) -> &Light {
+        Self::light(self)
+    }
+
+    fn priority(&self) -> Priority {
+        Self::priority(self)
+    }
+
     #[inline]
     fn is_stopping(&self) -> bool {
         self.stop().is_some()
@@ -152,10 +172,12 @@ impl Applicant for TaskRef {
         Self::location(self)
     }
 
+    #[inline]
     fn kind_and_class(&self) -> Option<(&Arc<str>, Option<&Arc<Class>>)> {
         self.kind().map(|kind| (kind.shared_name(), kind.heap.as_ref()))
     }
 
+    #[inline]
     fn input_bytes(&self) -> Option<u64> {
         self.extra()?.input_bytes()
     }

@@ -31,14 +31,14 @@ impl Shared {
             return None;
         }
         self.report_permits();
-        let due_ns = self.state().permit_watch.due_ns();
+        let due_ns = self.state_without_recall().permit_watch.due_ns();
         (due_ns != NEVER).then(|| Duration::from_nanos(due_ns.saturating_sub(self.clock.now_ns())))
     }
 
     /// Logs the warning if it is due.
     pub(super) fn report_permits(&self) {
         self.report_needless_line();
-        let mut state = self.state();
+        let mut state = self.state_without_recall();
         let Some(stood) = state.permit_watch.take_due(self.clock.now_ns()) else { return };
         let limit = state.queue.concurrency();
         let holders = Vec::from_iter(state.queue.permit_holders().take(HOLDERS_MAX));
@@ -57,7 +57,7 @@ impl Shared {
     /// Names the remedy if tasks wait long for the default concurrency while processors are idle.
     fn report_needless_line(&self) {
         let now_ns = self.clock.now_ns();
-        let mut state = self.state();
+        let mut state = self.state_without_recall();
         if !state.permit_watch.take_check(now_ns) {
             return;
         }
@@ -69,7 +69,7 @@ impl Shared {
         drop(state);
         let waited_ns = since_ns.map_or(0, |since_ns| now_ns.saturating_sub(since_ns));
         if waited_ns >= LONG_WAIT_NS && self.has_idle_processor() {
-            self.state().permit_watch.end_checks();
+            self.state_without_recall().permit_watch.end_checks();
             tracing::warn!(
                 target: "tripod_scheduler::concurrency",
                 "tasks have waited for {} s while processors are idle, because by default only {limit} run at once, one for \

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tripod_model::Priority;
 
 use super::{SchedulerState, Shared};
+use crate::admission::Applicant;
 use crate::engine::cell::{TaskPtr, TaskRef};
 use crate::engine::extra::Extra;
 use crate::queue::{Executor, Search, TaskId, TaskSnapshot, WaitReason};
@@ -36,7 +37,7 @@ impl Shared {
         (stats.blocking, stats.longest_poll) = (self.blocking_tasks(), self.watchdog.longest());
         let classes =
             kinds.iter().filter_map(|kind| Some((kind.shared_name(), kind.heap.as_deref()?)));
-        stats.heap = self.admission.heap_stats(classes);
+        stats.heap = self.admission.heap_stats(self, classes);
         stats
     }
 
@@ -123,7 +124,7 @@ impl Shared {
             labels: seen.labels,
             priority: seen.priority,
             queued_at: self.clock.instant(seen.queued_ns),
-            heap_bytes: extra.and_then(|extra| extra.holdings.heap.as_ref()?.bytes()),
+            heap_bytes: task.as_ref().and_then(Applicant::heap_bytes),
         }
     }
 
@@ -200,7 +201,7 @@ impl Shared {
 
     /// Wakes the next caller of `submit_when_free` that waits, if the queue still has room.
     pub(crate) fn notify_next_waiter(&self) {
-        if self.capacity_waiters.is_wanted() && self.has_room(&self.state()) {
+        if self.capacity_waiters.is_wanted() && self.has_room(&self.state_without_recall()) {
             self.capacity_waiters.notify();
         }
     }

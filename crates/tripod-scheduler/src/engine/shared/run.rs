@@ -23,10 +23,10 @@ use crate::sync::Ordering;
 impl Shared {
     /// Prepares a task that the queue has started, and returns its token. Returns `None` if the task's memory is not free;
     /// the task then waits for the memory.
-    pub(crate) fn begin(&self, start: &Start<TaskPtr>) -> Option<Token> {
+    pub(crate) fn begin(&self, start: &Start<TaskPtr>, now: u64) -> Option<Token> {
         // SAFETY: this is the only token of this start.
         let token = unsafe { start.payload.token() };
-        if !self.admission.admit(self, start, token.task()) {
+        if !self.admission.admit(self, start, token.task(), now) {
             token.leave_to_queue();
             self.telemetry.waited_for_memory();
             return None;
@@ -40,7 +40,7 @@ impl Shared {
                 self.watchdog.wake();
             }
             if let Some(kind) = &extra.kind {
-                kind.note_start(self.clock.now_ns(), extra.attempt(), start.waited_ns);
+                kind.note_start(now, extra.attempt(), start.waited_ns);
             }
             if let Some(batch) = extra.holdings.take_batch()
                 && let Err(panic) = catch(|| batch.send(start.id))
@@ -93,6 +93,39 @@ impl Shared {
         Some(token)
     }
 
+    /// Does what follows from a poll of an async task on a thread that is not its driver.
+    #[inline]
+    pub(crate) fn follow_up(&self, outcome: PollOutcome, now: u64) {
+        match outcome {
+            PollOutcome::Pending => {}
+            PollOutcome::Woken(token) => self.wake(token),
+            PollOutcome::Postponed(token, delay_ns) => {
+                if let Some(token) = self.postpone(token, now, delay_ns) {
+                    self.wake(token);
+                }
+            }
+            PollOutcome::Ended(ended, _) => self.finalize_one(ended, now),
+        }
+    }
+
+    /// Polls a task that has a [caller](crate::engine::caller) on this thread. Such a poll runs no user code, so it needs no driver.
+    pub(crate) fn poll_here(&self, token: Token, now: u64) {
+        let outcome = token.run(|task, is_timed| self.start_timeout(task, is_timed, now));
+        if let PollOutcome::Ended(ended, _) = &outcome {
+            self.end_attempt(ended.task());
+        }
+        self.follow_up(outcome, now);
+    }
+
+    /// Starts the timeout of a task that was first polled at `begin_ns`, unless it `is_timed` already.
+    #[inline]
+    pub(crate) fn start_timeout(&self, task: &TaskRef, is_timed: &mut bool, begin_ns: u64) {
+        if !*is_timed && task.timeout_ns() != NEVER {
+            *is_timed = true;
+            self.limit_run(task, begin_ns.saturating_add(task.timeout_ns()));
+        }
+    }
+
     /// The main loop of a thread of the blocking pool.
     pub(crate) fn run_blocking_tasks(&self) {
         let _runtime = self.runtime.enter();
@@ -120,8 +153,9 @@ impl Shared {
     }
 
     fn hold_clock(&self) {
-        self.clock_hold
-            .hold(|| self.blocking_pool.has_started() || self.state().has_work_for_pools());
+        self.clock_hold.hold(|| {
+            self.blocking_pool.has_started() || self.state_without_recall().has_work_for_pools()
+        });
     }
 
     /// Runs compute tasks on this thread, until none can start.
@@ -135,7 +169,7 @@ impl Shared {
     fn run_at(&self, executor: Executor) -> bool {
         let _work = self.clock_hold.work();
         let mut starts = Vec::new();
-        self.change(|state, now| {
+        self.change_without_recall(|state, now| {
             let super::SchedulerState { queue, effects, .. } = state;
             let startable = queue.startable(executor);
             if startable != 0 {
@@ -144,7 +178,7 @@ impl Shared {
             }
         });
         let Some(start) = starts.pop() else { return false };
-        if let Some(token) = self.begin(&start) {
+        if let Some(token) = self.begin(&start, self.clock.now_ns()) {
             self.call(token);
         }
         true
@@ -152,17 +186,16 @@ impl Shared {
 
     /// Runs one attempt of a blocking or compute task on this thread.
     fn call(&self, token: Token) {
-        let id = token.task().id();
         let timeout_ns = token.task().timeout_ns();
         if timeout_ns != NEVER {
-            self.limit_run(id, self.clock.now_ns().saturating_add(timeout_ns));
+            self.limit_run(token.task(), self.clock.now_ns().saturating_add(timeout_ns));
         }
         let mut next = Some(token);
         while let Some(token) = next {
             next = match token.run(|_, _| {}) {
                 PollOutcome::Ended(ended, _) => {
                     self.end_attempt(ended.task());
-                    self.finalize_one(ended);
+                    self.finalize_one(ended, self.clock.now_ns());
                     None
                 }
                 PollOutcome::Postponed(token, delay_ns) => {
@@ -198,8 +231,8 @@ impl Shared {
 
     /// Turns the alarm off if no timer is left, so that it does not wake up for nothing.
     pub(crate) fn clear_alarm(&self) {
-        let mut state = self.state();
-        if state.alarm_ns != NEVER && state.next_tick_ns() == NEVER {
+        let mut state = self.state_without_recall();
+        if state.alarm_ns != NEVER && self.next_tick_ns(&state) == NEVER {
             state.alarm_ns = NEVER;
             drop(state);
             self.alarm.notify_one();
@@ -254,6 +287,7 @@ impl Shared {
     pub(crate) fn cancel_family(&self, family: Family) -> usize {
         let now = self.clock.now_ns();
         let mut state = self.state_with_submissions();
+        self.recall(&mut state);
         let super::SchedulerState { queue, effects, .. } = &mut *state;
         let stopped = queue.stop_family(now, family, effects);
         stopped.saturating_sub(self.conclude(state, now).len())
@@ -328,7 +362,7 @@ impl Shared {
         token.task().abort();
         if let PollOutcome::Ended(ended, _) = token.run(|_, _| {}) {
             self.end_attempt(ended.task());
-            self.finalize_one(ended);
+            self.finalize_one(ended, self.clock.now_ns());
         }
     }
 

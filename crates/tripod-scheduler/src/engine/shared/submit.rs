@@ -45,9 +45,9 @@ impl SchedulerState {
 
 impl Shared {
     /// Locks the state, and moves all tasks from the inbox into the queue. The caller must [`apply`](Self::apply) the
-    /// change.
+    /// change. This does not recall the credit.
     pub(crate) fn state_with_submissions(&self) -> MutexGuard<'_, SchedulerState> {
-        let mut state = self.state();
+        let mut state = self.state_without_recall();
         if self.inbox.arrived(Ordering::Relaxed) != 0 {
             self.enter_submissions(&mut state, IDS_PER_SHARD);
         }
@@ -56,6 +56,10 @@ impl Shared {
 
     /// Moves all tasks from the inbox into the queue, and reserves up to `ids` IDs for each shard that is running low.
     fn enter_submissions(&self, state: &mut SchedulerState, ids: usize) {
+        // Keeps later tasks from starting on credit before these.
+        if !self.has_queued.load(Ordering::Relaxed) {
+            self.has_queued.store(true, Ordering::SeqCst);
+        }
         let SchedulerState { queue, submissions, new_ids, .. } = state;
         self.inbox.take_all(submissions, |shard, missing| {
             queue.reserve_ids(new_ids, missing.min(ids));
@@ -81,6 +85,9 @@ impl Shared {
     /// Empties the inbox, and gives its unused IDs back to the queue. Without IDs, new tasks go directly to the queue,
     /// which can refuse them.
     pub(crate) fn return_unused_ids(&self, state: &mut SchedulerState) {
+        // The IDs of tasks on credit count as reserved until the queue knows these tasks.
+        self.recall(state);
+        self.return_credit_ids(state);
         self.inbox.take_ids(|id| state.queue.return_id(id));
         self.enter_submissions(state, 0);
     }
@@ -98,12 +105,24 @@ impl Shared {
         // With listeners the inbox is skipped, because they get an event for each task as soon as it is in the queue.
         let is_plain = cold.is_none() && executor == Executor::Driver && self.learner.is_none();
         if is_plain && !self.events.has_listeners() {
-            new_task = match self.submit_to_inbox(now, new_task) {
+            let with_new_ids = |new_task| {
+                self.reserve_inbox_ids();
+                self.submit_to_inbox(now, new_task)
+            };
+            new_task = match self.submit_to_inbox(now, new_task).or_else(with_new_ids) {
                 Ok(handle) => return Ok(handle),
                 Err(new_task) => new_task,
             };
         }
         self.submit_now(now, new_task, executor, cold, if_full)
+    }
+
+    #[cold]
+    fn reserve_inbox_ids(&self) {
+        let mut state = self.state_without_recall();
+        let SchedulerState { queue, new_ids, .. } = &mut *state;
+        queue.reserve_ids(new_ids, IDS_PER_SHARD);
+        self.inbox.supply_ids(inbox::own_shard(), |ids| ids.append(new_ids));
     }
 
     /// Puts a task into the inbox, if an ID is reserved for it.
@@ -140,7 +159,6 @@ impl Shared {
         cold: Option<Box<ColdFields>>,
         if_full: IfFull,
     ) -> Result<HandleRef<T>, (Refusal, NewTask<T>)> {
-        let is_plain = cold.is_none() && executor == Executor::Driver && self.learner.is_none();
         let priority = new_task.priority();
         if executor != Executor::Driver {
             self.notice_paused_clock();
@@ -148,6 +166,9 @@ impl Shared {
         // SAFETY: the task is accepted or refused below.
         unsafe { new_task.offer(self) };
         let mut state = self.state_with_submissions();
+        if cold.as_ref().is_some_and(|cold| !cold.after.is_empty()) {
+            self.recall(&mut state);
+        }
         if state.queue.is_full() {
             self.return_unused_ids(&mut state);
         }
@@ -162,13 +183,7 @@ impl Shared {
             Ok(id) => {
                 // SAFETY: called once after the offer, and the lock is held.
                 let handle = unsafe { new_task.accepted(id) };
-                let mut counts = [0; Priority::COUNT];
-                counts[priority.index()] = 1;
-                self.telemetry.submitted(counts);
-                if is_plain {
-                    let shard = inbox::own_shard();
-                    self.inbox.supply_ids(shard, |ids| state.queue.reserve_ids(ids, IDS_PER_SHARD));
-                }
+                self.telemetry.submitted_one(priority);
                 self.conclude(state, now);
                 self.notify_listeners(handle.task().id());
                 Ok(handle)

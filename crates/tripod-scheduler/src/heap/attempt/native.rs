@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use tripod_memory::heap::STEP_BYTES;
 
+use super::need::Reading;
 use super::{Attempt, AttemptState, Sort, Status};
-use crate::heap::class::Forecasts;
 use crate::heap::forecast::faded;
 
 /// Native memory counts in whole steps of the room for it divided by this number.
@@ -24,8 +24,8 @@ impl Attempt {
     /// The native memory that the attempt is expected to need. An encoder takes as much for a small input as for a large one, so the
     /// peak of the class is never scaled down. It is scaled up for an input that is larger than all before, unless that is a
     /// request, which may claim any length.
-    pub(super) fn native_need(&self, forecasts: &Forecasts) -> u64 {
-        let Forecasts { native_bytes, largest_input_bytes, .. } = *forecasts;
+    pub(super) fn native_need(&self, reading: &Reading) -> u64 {
+        let Reading { native_bytes, largest_input_bytes, .. } = *reading;
         let bytes = match self.task.size_bytes.filter(|_| self.task.sort != Sort::Request) {
             Some(bytes) if (1..bytes).contains(&largest_input_bytes) => {
                 let scaled_bytes = native_bytes as f64 * bytes as f64 / largest_input_bytes as f64;
@@ -33,8 +33,11 @@ impl Attempt {
             }
             _ => native_bytes,
         };
-        let is_doubtful = bytes < self.limits.native_bytes / STEPS_PER_ROOM * DOUBTFUL_STEPS;
-        if is_doubtful && !self.class.is_half_full.load(Relaxed) { 0 } else { bytes }
+        if self.is_doubtful(bytes) && !self.class.is_half_full.load(Relaxed) { 0 } else { bytes }
+    }
+
+    pub(super) fn is_doubtful(&self, native_bytes: u64) -> bool {
+        native_bytes < self.limits.native_bytes / STEPS_PER_ROOM * DOUBTFUL_STEPS
     }
 
     /// The attempt's native memory now and at its peak.
@@ -56,8 +59,7 @@ impl Attempt {
             (state.native_peak_bytes, state.moved_ns) = (peak_bytes, now_ns);
             state.has_outgrown_native =
                 peak_bytes > state.reserved.native_bytes && !self.task.is_given;
-            let mut forecasts = self.class.forecasts();
-            forecasts.native_bytes = forecasts.native_bytes.max(peak_bytes);
+            self.change_forecasts(state, |it| it.native_bytes = it.native_bytes.max(peak_bytes));
         }
         std::mem::replace(&mut state.native_bytes, bytes) != bytes
     }
@@ -80,14 +82,17 @@ impl Attempt {
     ) {
         let peak_bytes = state.native_peak_bytes.saturating_sub(lasting_bytes);
         if lasting_bytes > 0 {
-            self.class.forecasts().native_bytes = peak_bytes;
+            self.change_forecasts(state, |it| it.native_bytes = peak_bytes);
         } else if let Some(touched_bytes) = touched_bytes {
             let unseen_bytes =
                 state.share.unexplained_bytes(touched_bytes, self.usage().peak_bytes);
-            let bytes = &mut self.class.forecasts().native_bytes;
-            let is_large = *bytes > self.limits.native_bytes / 8;
-            let peak_bytes = peak_bytes.max(if is_large { unseen_bytes.min(*bytes) } else { 0 });
-            *bytes = faded(*bytes as f64, peak_bytes as f64) as u64 / STEP_BYTES * STEP_BYTES;
+            self.change_forecasts(state, |forecasts| {
+                let bytes = &mut forecasts.native_bytes;
+                let is_large = *bytes > self.limits.native_bytes / 8;
+                let peak_bytes =
+                    peak_bytes.max(if is_large { unseen_bytes.min(*bytes) } else { 0 });
+                *bytes = faded(*bytes as f64, peak_bytes as f64) as u64 / STEP_BYTES * STEP_BYTES;
+            });
         }
     }
 }

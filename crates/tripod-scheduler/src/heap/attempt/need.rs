@@ -3,7 +3,6 @@
 use tripod_memory::heap::STEP_BYTES;
 
 use super::{Attempt, AttemptState, Sort, Status, in_steps};
-use crate::heap::class::Forecasts;
 use crate::heap::forecast::{Ending, Need, Sample, with_tolerance};
 use crate::heap::rule::SMALL_PARTS;
 
@@ -11,7 +10,43 @@ use crate::heap::rule::SMALL_PARTS;
 /// JSON takes up to ninety times the size of its text, and a task cannot be paused while it parses.
 const GUESS_FACTOR: u64 = 128;
 
+/// After a handoff, this many tasks that await something have to end without one, before attempts can be light again. By then
+/// the forecast for the work of that handoff has faded too.
+const HANDOFF_DOUBTS: u32 = 64;
+/// A task is *brief* if its polls take no more than this time in all, which is about ten times what it costs to queue a request.
+const BRIEF_NS: u64 = 200_000;
+
+/// What the forecasts of a class say about an input of one size.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Reading {
+    /// The version of the class, and the size.
+    key: (u64, u64),
+    work: Need,
+    sending: Need,
+    pub(super) native_bytes: u64,
+    pub(super) largest_input_bytes: u64,
+    ended: u64,
+}
+
 impl Attempt {
+    fn read_forecasts(&self, state: &AttemptState) -> Reading {
+        let size_bytes = self.size_bytes(state);
+        let key = (self.class.version(), size_bytes);
+        state.reading.get().filter(|reading| reading.key == key).unwrap_or_else(|| {
+            let forecasts = self.class.forecasts();
+            let reading = Reading {
+                key,
+                work: forecasts.work.need(size_bytes),
+                sending: forecasts.sending.need(size_bytes),
+                native_bytes: forecasts.native_bytes,
+                largest_input_bytes: forecasts.largest_input_bytes,
+                ended: forecasts.ended,
+            };
+            state.reading.set(Some(reading));
+            reading
+        })
+    }
+
     /// The memory that the attempt is expected to need from now until its end.
     pub(in crate::heap) fn need(&self, state: &AttemptState) -> Need {
         if self.task.is_given
@@ -20,20 +55,17 @@ impl Attempt {
         {
             return Need { is_known: true, ..Need::default() };
         }
-        let forecasts = self.class.forecasts();
-        let size_bytes = self.size_bytes(state);
-        let sending = match forecasts.sending.need(size_bytes) {
+        let reading = self.read_forecasts(state);
+        let sending = match reading.sending {
             need if need.is_known => need,
             need => Need { is_known: true, leap_bytes: need.own_bytes, ..need },
         };
-        let mut work =
-            if state.exchange.is_sending { sending } else { forecasts.work.need(size_bytes) };
+        let mut work = if state.exchange.is_sending { sending } else { reading.work };
         let has_usual = work.is_known;
-        work.is_known &= !self.is_of_new_batch(&forecasts);
+        work.is_known &= !self.is_of_new_batch(reading.ended);
         let has_forecast = work.is_known;
-        work.is_known &= !self.is_of_new_magnitude(&forecasts);
-        let native_bytes = if state.exchange.is_sending { 0 } else { self.native_need(&forecasts) };
-        drop(forecasts);
+        work.is_known &= !self.is_of_new_magnitude(&reading);
+        let native_bytes = if state.exchange.is_sending { 0 } else { self.native_need(&reading) };
         let own_bytes = match has_forecast {
             _ if self.is_async_without_kind() => work.usual_bytes,
             // Until a request proves to be an outlier, it needs room only for the poll that would prove it.
@@ -68,18 +100,18 @@ impl Attempt {
     }
 
     /// A batch is new until two items have ended, because the first to end is often one that has failed early.
-    fn is_of_new_batch(&self, forecasts: &Forecasts) -> bool {
-        self.task.batch.is_some() && forecasts.ended < 2
+    fn is_of_new_batch(&self, ended: u64) -> bool {
+        self.task.batch.is_some() && ended < 2
     }
 
     /// Whether this is an async item whose input is of a higher power of two than all before. Libraries change their strategy with
     /// the size, so such an item tries its polls first, as it would compute alone under `buffer_unordered`.
-    fn is_of_new_magnitude(&self, forecasts: &Forecasts) -> bool {
+    fn is_of_new_magnitude(&self, reading: &Reading) -> bool {
         let magnitude = self.task.size_bytes.and_then(u64::checked_ilog2);
         self.task.batch.is_some()
             && self.task.sort == Sort::Async
             && self.limits.is_counted
-            && magnitude > forecasts.largest_input_bytes.checked_ilog2()
+            && magnitude > reading.largest_input_bytes.checked_ilog2()
     }
 
     fn may_become_outlier(&self, state: &AttemptState) -> bool {
@@ -89,7 +121,7 @@ impl Attempt {
     /// How much more an attempt that has outgrown its reservation may need: up to the usual peak of its class, and beyond
     /// that, half of the budget.
     pub(super) fn unforeseen_bytes(&self, state: &AttemptState) -> u64 {
-        let need = self.class.forecasts().work.need(self.size_bytes(state));
+        let need = self.read_forecasts(state).work;
         let left_bytes = (need.usual_bytes + STEP_BYTES / 2).checked_sub(state.used_bytes);
         left_bytes.filter(|_| !state.is_producer).map_or(self.limits.budget_bytes / 2, in_steps)
     }
@@ -97,9 +129,8 @@ impl Attempt {
     /// The expected size of the response body: the memory that the handler allocates and the response keeps. Memory
     /// that a stream allocates later does not count, because it belongs to work that ends by itself.
     pub(super) fn body_bytes(&self, state: &AttemptState) -> u64 {
-        let forecasts = self.class.forecasts();
-        let size_bytes = self.size_bytes(state);
-        forecasts.work.need(size_bytes).bytes().min(forecasts.sending.need(size_bytes).bytes())
+        let Reading { work, sending, .. } = self.read_forecasts(state);
+        work.bytes().min(sending.bytes())
     }
 
     /// Guesses the need from the size of the input. A request may claim any length, or process its body as it arrives.
@@ -123,18 +154,24 @@ impl Attempt {
         is_first_poll: bool,
     ) {
         let size_bytes = self.size_bytes(state);
-        let mut forecasts = self.class.forecasts();
-        if is_first_poll {
-            forecasts.first_poll_bytes = forecasts.first_poll_bytes.max(peak_bytes);
-        }
-        let forecast =
-            if state.exchange.is_sending { &mut forecasts.sending } else { &mut forecasts.work };
-        let usual_bytes = forecast.need(size_bytes).usual_bytes;
-        if self.may_become_outlier(state) && peak_bytes >= with_tolerance(usual_bytes) + STEP_BYTES
-        {
-            state.is_outlier = peak_bytes > self.limits.budget_bytes / SMALL_PARTS;
-            forecast.note_leap(size_bytes, peak_bytes);
-        }
+        let has_leapt = self.change_forecasts(state, |forecasts| {
+            if is_first_poll {
+                forecasts.first_poll_bytes = forecasts.first_poll_bytes.max(peak_bytes);
+            }
+            let forecast = if state.exchange.is_sending {
+                &mut forecasts.sending
+            } else {
+                &mut forecasts.work
+            };
+            let usual_bytes = forecast.need(size_bytes).usual_bytes;
+            let has_leapt = self.may_become_outlier(state)
+                && peak_bytes >= with_tolerance(usual_bytes) + STEP_BYTES;
+            if has_leapt {
+                forecast.note_leap(size_bytes, peak_bytes);
+            }
+            has_leapt
+        });
+        state.is_outlier |= has_leapt && peak_bytes > self.limits.budget_bytes / SMALL_PARTS;
     }
 
     /// Reports the peak of the current stage to the attempt's class. A request has two stages, its handler and the
@@ -142,38 +179,54 @@ impl Attempt {
     pub(in crate::heap) fn teach(&self, state: &AttemptState, ending: Option<Ending>) {
         let own_bytes = self.usage().stage_peak_bytes;
         let size_bytes = self.size_bytes(state);
-        let mut forecasts = self.class.forecasts();
-        // The first items of a batch run nearly alone, so their probes measure only their own work.
-        let sure_bytes =
-            if self.is_of_new_batch(&forecasts) { u64::MAX } else { self.probe.sure_bytes() };
-        // While sending, ignore the probe. A stream is woken so often that its probe would measure the work of other
-        // tasks.
-        let (forecast, outside_bytes) = match state.exchange.is_sending {
-            true => (&mut forecasts.sending, Some(state.exchange.body_outside_bytes)),
-            false => (&mut forecasts.work, state.has_awaited.then(|| self.probe.peak_bytes())),
-        };
-        let sure_outside_bytes = sure_bytes.min(outside_bytes.unwrap_or(0));
-        match ending {
-            Some(ending) => forecast
-                .learn(size_bytes, Sample { own_bytes, outside_bytes, sure_outside_bytes, ending }),
-            None => forecast.raise(size_bytes, own_bytes),
-        }
+        self.change_forecasts(state, |forecasts| {
+            // The first items of a batch run nearly alone, so their probes measure only their own work.
+            let sure_bytes = if self.is_of_new_batch(forecasts.ended) {
+                u64::MAX
+            } else {
+                self.probe.sure_bytes()
+            };
+            // While sending, ignore the probe. A stream is woken so often that its probe would measure the work of other
+            // tasks.
+            let (forecast, outside_bytes) = match state.exchange.is_sending {
+                true => (&mut forecasts.sending, Some(state.exchange.body_outside_bytes)),
+                false => (&mut forecasts.work, state.has_awaited.then(|| self.probe.peak_bytes())),
+            };
+            let sure_outside_bytes = sure_bytes.min(outside_bytes.unwrap_or(0));
+            match ending {
+                Some(ending) => forecast.learn(
+                    size_bytes,
+                    Sample { own_bytes, outside_bytes, sure_outside_bytes, ending },
+                ),
+                None => forecast.raise(size_bytes, own_bytes),
+            }
+        });
     }
 
     /// Counts the attempt as ended. If the first task of a class leaves much memory behind, it may have loaded a model for
     /// all. Its peak would never fit beside that model, so no later task could correct the forecast.
     pub(in crate::heap) fn teach_end(&self, state: &AttemptState) {
         let left_bytes = self.usage().bytes.saturating_sub(state.exchange.whole_bytes.unwrap_or(0));
-        let mut forecasts = self.class.forecasts();
-        forecasts.ended += 1;
-        forecasts.largest_input_bytes =
-            forecasts.largest_input_bytes.max(self.task.size_bytes.unwrap_or(0));
-        if forecasts.ended == 1
-            && left_bytes > self.limits.budget_bytes / 4
-            && !self.is_async_without_kind()
-        {
-            forecasts.work.discount(self.size_bytes(state), left_bytes);
-            forecasts.sending.discount(self.size_bytes(state), left_bytes);
-        }
+        self.change_forecasts(state, |forecasts| {
+            forecasts.ended += 1;
+            forecasts.were_brief = [state.busy_ns <= BRIEF_NS, forecasts.were_brief[0]];
+            if state.has_awaited && !state.progress.has_handoffs() {
+                forecasts.handoff_doubts = forecasts.handoff_doubts.saturating_sub(1);
+            }
+            forecasts.largest_input_bytes =
+                forecasts.largest_input_bytes.max(self.task.size_bytes.unwrap_or(0));
+            if forecasts.ended == 1
+                && left_bytes > self.limits.budget_bytes / 4
+                && !self.is_async_without_kind()
+            {
+                forecasts.work.discount(self.size_bytes(state), left_bytes);
+                forecasts.sending.discount(self.size_bytes(state), left_bytes);
+            }
+        });
+    }
+
+    /// Reports that the attempt hands off work.
+    pub(super) fn teach_handoff(&self, state: &AttemptState) {
+        self.change_forecasts(state, |forecasts| forecasts.handoff_doubts = HANDOFF_DOUBTS);
     }
 }

@@ -11,6 +11,7 @@ use tripod_memory::heap::outside_bytes;
 use tripod_model::Priority;
 
 use super::{Attempt, AttemptState, Sort};
+use crate::heap::class::Forecasts;
 use crate::heap::forecast::Need;
 use crate::heap::rule::{LITTLE_PARTS, STALL_NS, Trial};
 
@@ -67,11 +68,15 @@ impl Attempt {
     pub(in crate::heap) fn note_progress(&self, state: &mut AttemptState, is_handoff: bool) {
         let before = state.progress;
         (state.progress, state.awaits_work) = (before.next(is_handoff), is_handoff);
+        if is_handoff && !before.has_handoffs() {
+            self.teach_handoff(state);
+        }
         if self.is_new(state, self.need(state)) {
             let size_bytes = self.size_bytes(state);
-            let work = &mut self.class.forecasts().work;
-            work.note_tried(size_bytes, before, is_handoff);
-            work.raise_outside(size_bytes, self.probe.peak_bytes());
+            self.change_forecasts(state, |Forecasts { work, .. }| {
+                work.note_tried(size_bytes, before, is_handoff);
+                work.raise_outside(size_bytes, self.probe.peak_bytes());
+            });
         }
     }
 

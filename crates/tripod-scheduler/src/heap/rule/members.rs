@@ -197,6 +197,11 @@ impl<T: Claimant> Gate<T> {
         self.waiters.values().map(|waiter| &waiter.task)
     }
 
+    /// What the holders have reserved for their work outside of tasks, and for native memory that is not resident yet.
+    pub(crate) fn reserved_beside_tasks(&self) -> (u64, u64) {
+        (self.outside_bytes, self.coming_native_bytes)
+    }
+
     pub(crate) fn has_waiters(&self) -> bool {
         !self.waiters.is_empty()
     }

@@ -1,0 +1,95 @@
+//! Starts, polls and promotes the [light](crate::heap::Light) attempts of tasks.
+
+use std::task::Poll;
+
+use tripod_memory::heap::uncounted;
+use tripod_model::Priority;
+
+use super::{Admission, Applicant, Engine, measure, open_attempt};
+use crate::heap::{Class, Heap, Sort};
+
+/// The class of a task that has a route or a kind, and the size by which that class learns. The class is `None` if the task cannot
+/// be light.
+#[inline]
+fn named_class(task: &impl Applicant) -> Option<(Option<&Class>, u64)> {
+    let of_task = task.task_heap()?;
+    let Some(route) = &of_task.route else {
+        let (_, class) = task.kind_and_class()?;
+        return Some((class.map(|class| &**class), task.input_bytes().unwrap_or(0)));
+    };
+    // The need of a request without a length is known only as its body arrives.
+    let size_bytes = task.input_bytes().map(|bytes| Sort::Request.learned_size(bytes));
+    Some((route.class.as_deref().filter(|_| size_bytes.is_some()), size_bytes.unwrap_or(0)))
+}
+
+/// Starts the attempt of a task as a light one, if it can be.
+#[inline]
+pub(super) fn start(heap: &Heap, task: &impl Applicant, priority: Priority, now_ns: u64) -> bool {
+    let needs_more = task.holdings().is_some_and(|holdings| {
+        holdings.batch_place().is_some()
+            || holdings.heap.as_ref().is_some_and(|it| !it.may_be_light())
+    });
+    if needs_more || !task.light().is_unused() {
+        return false;
+    }
+    let start = |class: &Class, size_bytes| {
+        heap.start_light(task.light(), task.id(), class, size_bytes, now_ns)
+    };
+    match named_class(task) {
+        Some((class, size_bytes)) => class.is_some_and(|class| start(class, size_bytes)),
+        None => heap.with_class_of(task.location(), priority, |class| {
+            start(class, task.input_bytes().unwrap_or(0))
+        }),
+    }
+}
+
+/// Polls a future as a part of a light attempt. Returns `None` without a poll if the attempt is a full one from now on.
+#[inline]
+pub(super) fn poll<E: Engine, R>(
+    engine: &E,
+    heap: &Heap,
+    task: &E::Task,
+    poll: impl FnOnce() -> Poll<R>,
+) -> Option<Poll<R>> {
+    let outlook = named_class(task).map(|(class, size_bytes)| class?.outlook(size_bytes));
+    let Some((result, surprise)) = heap.poll_light(task.light(), outlook, poll) else {
+        promote(engine, heap, task);
+        return None;
+    };
+    if let Some(surprise) = surprise {
+        promote(engine, heap, task);
+        if let Some(attempt) = task.holdings().and_then(|holdings| holdings.attempt()) {
+            uncounted(|| heap.note_surprise(&attempt, surprise, engine.now_ns()));
+            measure(engine, heap, task, &attempt, result.is_pending());
+        }
+    }
+    Some(result)
+}
+
+/// Turns a light attempt into a full one. Any thread may do so, even during a poll of the task or at its end.
+#[cold]
+fn promote<E: Engine>(engine: &E, heap: &Heap, task: &E::Task) {
+    uncounted(|| {
+        let of_task = task.task_heap_or_new();
+        let now_ns = engine.now_ns();
+        of_task.begin_with(|| {
+            let light = task.light().take()?;
+            let account = task.light().account();
+            let attempt = open_attempt(heap, task, task.priority(), of_task, account, 0, now_ns);
+            heap.take_over(&attempt, light, now_ns);
+            Some(attempt)
+        });
+    });
+}
+
+impl Admission {
+    /// If a task waits for room, promotes the light attempts that have credit, so that the gate knows who holds that memory.
+    pub(super) fn recall_credit(&self, engine: &impl Engine) {
+        let Some(heap) = self.counted_heap() else { return };
+        let holders = heap.credit_holders();
+        if !holders.is_empty() && heap.has_waiters() {
+            let tasks = holders.into_iter().filter_map(|id| engine.task(id));
+            tasks.for_each(|task| promote(engine, heap, &task));
+        }
+    }
+}

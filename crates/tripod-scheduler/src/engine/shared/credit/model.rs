@@ -1,0 +1,147 @@
+//! Loom models of tasks that start and end on credit while another thread recalls it; see [`crate::engine::model`].
+
+use std::future::pending;
+use std::sync::Arc;
+
+use crate::engine::cell::{HandleRef, NewTask, Token};
+use crate::engine::fixture::{shared, start, submit};
+use crate::engine::model::{check, result, spawn};
+use crate::engine::shared::Shared;
+use crate::queue::CreditPermit;
+use crate::queue::drain::Drain;
+use crate::reports::error::TaskError;
+
+fn start_in_place<F>(shared: &Arc<Shared>, future: F) -> Option<(HandleRef<F::Output>, Token)>
+where
+    F: Future + Send + 'static,
+{
+    let (handle, start) =
+        shared.start_in_place(0, NewTask::new(future), CreditPermit::Held).ok()?;
+    Some((handle, shared.begin(&start, 0)?))
+}
+
+/// A scheduler of which the one shard has drawn half of the permits.
+fn with_credit(permits: u32) -> Arc<Shared> {
+    let shared = shared(1, permits);
+    shared.draw(0);
+    shared
+}
+
+/// Starts one task as a driver does.
+fn drive(shared: &Shared) -> Option<Token> {
+    let mut starts = Vec::new();
+    match shared.start_on_credit(0, 1, &mut starts) {
+        true => shared.begin(&starts[0], 0),
+        false => start(shared),
+    }
+}
+
+/// Fails if the queue does not recall the credit before a task waits, or if a recall loses the permit of a running task.
+#[test]
+fn all_permits_are_used_and_no_more_while_a_request_races_with_the_queue() {
+    check(3, || {
+        let shared = with_credit(2);
+        let server = {
+            let shared = Arc::clone(&shared);
+            spawn(move || start_in_place(&shared, pending::<()>()))
+        };
+        let _handles = [(); 2].map(|()| submit(&shared, pending::<()>()));
+        shared.change_without_recall(|_, _| {});
+        let request = server.join().unwrap();
+        let tokens = Vec::from_iter(std::iter::from_fn(|| start(&shared)));
+        assert_eq!(tokens.len() + usize::from(request.is_some()), 2);
+        assert_eq!(shared.state().queue.running(), 2);
+    });
+}
+
+/// Fails if a driver starts tasks on credit while earlier ones are on their way from the inbox into the queue.
+#[test]
+fn no_task_starts_on_credit_before_an_earlier_one() {
+    check(3, || {
+        let shared = with_credit(2);
+        let first = submit(&shared, pending::<()>());
+        let mover = {
+            let shared = Arc::clone(&shared);
+            spawn(move || shared.change_without_recall(|_, _| {}))
+        };
+        let _second = submit(&shared, pending::<()>());
+        assert_eq!(drive(&shared).map(|token| token.task().id()), Some(first.task().id()));
+        mover.join().unwrap();
+    });
+}
+
+/// Fails if a recall does not wait for a driver that moves a task from the inbox to its shard.
+#[test]
+fn a_task_is_found_wherever_it_is_on_its_way() {
+    check(3, || {
+        let shared = with_credit(2);
+        let handle = submit(&shared, async { 7 });
+        let driver = {
+            let shared = Arc::clone(&shared);
+            spawn(move || shared.poll_here(drive(&shared).unwrap(), 0))
+        };
+        assert!(shared.status(handle.task().id()).is_some());
+        driver.join().unwrap();
+        assert!(shared.status(handle.task().id()).is_some_and(|status| status.is_final()));
+        assert_eq!(shared.tally().0.finished, 1);
+    });
+}
+
+/// Fails if a task can end on credit although the queue has adopted it.
+#[test]
+fn a_task_that_ends_while_it_is_cancelled_ends_once_and_as_the_canceller_was_told() {
+    check(3, || {
+        let shared = with_credit(2);
+        let (mut handle, token) = start_in_place(&shared, async { 7 }).unwrap();
+        let poller = {
+            let shared = Arc::clone(&shared);
+            spawn(move || shared.poll_here(token, 0))
+        };
+        let is_cancelled = shared.cancel(handle.task().id());
+        poller.join().unwrap();
+        assert_eq!(
+            result(&mut handle),
+            if is_cancelled { Err(TaskError::Cancelled) } else { Ok(7) }
+        );
+        let (tally, live) = shared.tally();
+        assert_eq!((tally.finished + tally.aborted, live), (1, 0));
+    });
+}
+
+/// Fails if a shard stays open after a recall.
+#[test]
+fn a_shutdown_either_refuses_a_request_or_waits_for_it() {
+    check(3, || {
+        let shared = with_credit(4);
+        let server = {
+            let shared = Arc::clone(&shared);
+            let start = move |permit| {
+                shared.start_in_place(0, NewTask::new(pending::<()>()), permit).is_ok()
+            };
+            spawn(move || [CreditPermit::Held, CreditPermit::Needless].map(start))
+        };
+        let live = shared.close(Drain::Finish, false);
+        let started = server.join().unwrap().into_iter().filter(|is_started| *is_started).count();
+        assert_eq!((live, shared.termination.is_over()), (started, started == 0));
+    });
+}
+
+/// Fails if a recall leaves the time of the next recall in place, on which later tasks then rely in vain.
+#[test]
+fn the_alarm_is_set_for_a_timeout_on_credit_whenever_the_recall_comes() {
+    check(3, || {
+        let shared = with_credit(4);
+        let (first, token) = start_in_place(&shared, async {}).unwrap();
+        shared.limit_run(first.task(), 0);
+        shared.poll_here(token, 0);
+        let alarm = {
+            let shared = Arc::clone(&shared);
+            spawn(move || shared.tick())
+        };
+        let second = start_in_place(&shared, pending::<()>());
+        second.as_ref().inspect(|(handle, _)| shared.limit_run(handle.task(), 1 << 30));
+        alarm.join().unwrap();
+        let alarm_ns = shared.state_without_recall().alarm_ns;
+        assert!(second.is_none() || (1..=2 << 30).contains(&alarm_ns), "{alarm_ns}");
+    });
+}

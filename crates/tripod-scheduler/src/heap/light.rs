@@ -1,0 +1,280 @@
+//! *Light* attempts, which do not ask the gate.
+//!
+//! While the heap is [calm](super::calm), the gate would let every small task through. So an attempt starts light if similar
+//! attempts have needed little, as the [`Outlook`] of its class says. Such an attempt has an account and nothing else, and its
+//! polls write nothing that other threads share. If it is expected to need a [step](STEP_BYTES) or more, it takes these bytes
+//! from its thread's part of a *credit*, which the gate counts as reserved.
+//!
+//! A light attempt is *promoted* to a full [`Attempt`] as soon as it surprises: it outgrows the outlook, hands off work, or
+//! finds the calm gone. Only full attempts teach their class, so one attempt in each [`SAMPLE_NS`] is full from the start.
+
+use std::collections::BTreeMap;
+use std::panic::Location;
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::task::Poll;
+
+use tripod_memory::heap::{HeapAccount, HeapUsage, STEP_BYTES, note_async_thread, uncounted};
+use tripod_model::Priority;
+use tripod_os::own_threads;
+
+use super::class::Outlook;
+use super::rule::LITTLE_PARTS;
+use super::{Attempt, Class, Heap, lock};
+use crate::queue::TaskId;
+
+/// A class that has fewer tasks than one in this time has no light ones. A full attempt takes about a thousandth of this time.
+const SAMPLE_NS: u64 = 10_000_000;
+
+/// The bits of [`Light::state`]. The steps of credit follow in the upper half, and the number of the shard below them.
+const ON: u32 = 1;
+const HAS_AWAITED: u32 = 1 << 1;
+const WAITS_FOR_SENDER: u32 = 1 << 2;
+const IS_SENDING: u32 = 1 << 3;
+const IS_WHOLE: u32 = 1 << 4;
+const SHARD_SHIFT: u32 = 8;
+const STEPS_SHIFT: u32 = 16;
+
+/// The part of a task that holds its first attempt, while that attempt is light.
+#[derive(Debug, Default)]
+pub(crate) struct Light {
+    /// The account stays here after the attempt, because the task of a request can end on another thread during its poll.
+    account: OnceLock<HeapAccount>,
+    state: AtomicU32,
+}
+
+/// The state of a light attempt at one moment.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LightState(u32);
+
+/// How a poll of a light attempt has surprised.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Surprise {
+    is_handoff: bool,
+}
+
+/// What a thread needs to start light attempts.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+pub(super) struct Shard {
+    /// The classes of tasks without a kind, by the address of their location. This is a copy of a part of [`Heap::places`].
+    places: Mutex<BTreeMap<(usize, Priority), Arc<Class>>>,
+    /// The light attempts that have credit. `credit_bytes` is its sum, and changes only under this lock.
+    holders: Mutex<Vec<TaskId>>,
+    credit_bytes: AtomicU64,
+}
+
+impl LightState {
+    fn has(self, flag: u32) -> bool {
+        self.0 & flag != 0
+    }
+
+    fn credit_bytes(self) -> u64 {
+        u64::from(self.0 >> STEPS_SHIFT) * STEP_BYTES
+    }
+}
+
+impl Light {
+    #[inline]
+    fn state(&self) -> Option<LightState> {
+        Some(LightState(self.state.load(Acquire))).filter(|state| state.has(ON))
+    }
+
+    /// Whether the task's attempt is light.
+    #[inline]
+    pub(crate) fn is_on(&self) -> bool {
+        self.state().is_some()
+    }
+
+    /// Whether no attempt of the task has been light.
+    #[inline]
+    pub(crate) fn is_unused(&self) -> bool {
+        self.account.get().is_none()
+    }
+
+    /// The heap of the attempt that is or was light.
+    pub(crate) fn usage(&self) -> Option<HeapUsage> {
+        self.account.get().map(HeapAccount::usage)
+    }
+
+    /// The account with which a promoted attempt goes on.
+    pub(crate) fn account(&self) -> Option<HeapAccount> {
+        self.account.get().cloned()
+    }
+
+    /// Returns the state to the one caller that ends or promotes the attempt.
+    #[inline]
+    pub(crate) fn take(&self) -> Option<LightState> {
+        self.state()?;
+        Some(LightState(self.state.fetch_and(!ON, AcqRel))).filter(|state| state.has(ON))
+    }
+
+    #[inline]
+    fn set(&self, flag: u32, is_set: bool) {
+        match (self.state.load(Relaxed) & flag != 0, is_set) {
+            (false, true) => _ = self.state.fetch_or(flag, Relaxed),
+            (true, false) => _ = self.state.fetch_and(!flag, Relaxed),
+            _ => {}
+        }
+    }
+}
+
+/// What the HTTP layer says about a light request, for the case that it is promoted.
+#[cfg(feature = "tower")]
+impl Light {
+    pub(crate) fn note_input(&self, has_arrived: bool) {
+        self.set(WAITS_FOR_SENDER, !has_arrived);
+    }
+
+    pub(crate) fn waits_for_sender(&self) -> bool {
+        self.state().is_some_and(|state| state.has(WAITS_FOR_SENDER))
+    }
+
+    pub(crate) fn note_response(&self) {
+        self.set(IS_SENDING, true);
+    }
+
+    /// Notes that the body of the response is complete in memory.
+    pub(crate) fn note_whole(&self) {
+        self.set(IS_WHOLE, true);
+    }
+}
+
+impl Heap {
+    /// Calls `with` with the class of the tasks without a kind that come from one place in the source.
+    #[inline]
+    pub(crate) fn with_class_of<R>(
+        &self,
+        location: &'static Location<'static>,
+        priority: Priority,
+        with: impl FnOnce(&Class) -> R,
+    ) -> R {
+        let mut places = lock(&self.shards[own_threads::number() % self.shards.len()].places);
+        let key = (std::ptr::from_ref(location).addr(), priority);
+        match places.get(&key) {
+            Some(class) => with(class),
+            None => {
+                with(uncounted(|| places.entry(key).or_insert(self.class_of(location, priority))))
+            }
+        }
+    }
+
+    /// Starts a light attempt; false if the attempt has to be a full one. `size_bytes` is the size by which the class has learned.
+    #[inline]
+    pub(crate) fn start_light(
+        &self,
+        light: &Light,
+        id: TaskId,
+        class: &Class,
+        size_bytes: u64,
+        now_ns: u64,
+    ) -> bool {
+        let Some(outlook) = class.outlook(size_bytes).filter(|_| self.is_calm()) else {
+            return false;
+        };
+        if class.take_sample(now_ns, SAMPLE_NS) {
+            return false;
+        }
+        let mut state = ON;
+        if outlook.steps() > 0 {
+            let shard = own_threads::number() % self.shards.len();
+            state |= u32::from(outlook.steps()) << STEPS_SHIFT | (shard as u32) << SHARD_SHIFT;
+            if !self.take_credit(&self.shards[shard], id, LightState(state).credit_bytes()) {
+                return false;
+            }
+        }
+        light.account.get_or_init(|| HeapAccount::open(&class.total));
+        light.state.store(state, Release);
+        true
+    }
+
+    /// All threads together have a little of the budget as credit. A strict budget gives none.
+    fn take_credit(&self, shard: &Shard, id: TaskId, bytes: u64) -> bool {
+        let bytes_max = self.limit_bytes() / LITTLE_PARTS / self.shards.len() as u64;
+        let mut holders = lock(&shard.holders);
+        let bytes = shard.credit_bytes.load(Relaxed) + bytes;
+        let fits = bytes <= bytes_max && !self.options.is_strict;
+        if fits {
+            uncounted(|| holders.push(id));
+            shard.credit_bytes.store(bytes, Relaxed);
+        }
+        fits
+    }
+
+    /// Gives back the credit of a light attempt that has ended, or is promoted.
+    #[inline]
+    pub(crate) fn end_light(&self, id: TaskId, state: LightState) {
+        if state.credit_bytes() > 0 {
+            let shard = &self.shards[usize::from((state.0 >> SHARD_SHIFT) as u8)];
+            let mut holders = lock(&shard.holders);
+            if let Some(index) = holders.iter().rposition(|holder| *holder == id) {
+                holders.swap_remove(index);
+            }
+            shard.credit_bytes.fetch_sub(state.credit_bytes(), Relaxed);
+        }
+    }
+
+    /// The credit that light attempts have taken.
+    pub(super) fn credit_bytes(&self) -> u64 {
+        self.shards.iter().map(|shard| shard.credit_bytes.load(Relaxed)).sum()
+    }
+
+    /// The tasks whose light attempts have credit.
+    pub(crate) fn credit_holders(&self) -> Vec<TaskId> {
+        self.shards.iter().flat_map(|shard| lock(&shard.holders).clone()).collect()
+    }
+
+    /// Polls a future as a part of a light attempt. `outlook` is the current one of its class; it is `None` for an async task without
+    /// a kind, whose forecast only decides about its start. Returns `None` without a poll if the attempt has to be promoted first.
+    #[inline]
+    pub(crate) fn poll_light<R>(
+        &self,
+        light: &Light,
+        outlook: Option<Option<Outlook>>,
+        poll: impl FnOnce() -> Poll<R>,
+    ) -> Option<(Poll<R>, Option<Surprise>)> {
+        let (state, account) = light.state().zip(light.account.get())?;
+        let is_covered =
+            |outlook: Outlook| u64::from(outlook.steps()) * STEP_BYTES <= state.credit_bytes();
+        if !self.is_calm() || outlook.is_some_and(|outlook| !outlook.is_some_and(is_covered)) {
+            return None;
+        }
+        note_async_thread();
+        super::probe::note_polling_thread();
+        let ((result, is_handoff), peak_bytes) =
+            account.count_with_peak(|| self.handoffs.watch(false, poll));
+        let after = LightState(light.state.load(Relaxed));
+        let awaits = result.is_pending() && !after.has(WAITS_FOR_SENDER | IS_SENDING);
+        let is_surprise = is_handoff
+            || (awaits && outlook.flatten().is_some_and(|outlook| !outlook.may_await()))
+            || peak_bytes >= state.credit_bytes() + STEP_BYTES;
+        if awaits && !is_surprise {
+            light.set(HAS_AWAITED, true);
+        }
+        Some((result, is_surprise.then_some(Surprise { is_handoff })))
+    }
+
+    /// Lets a new attempt go on where a light one has left off. The attempt keeps the credit as its reservation.
+    pub(crate) fn take_over(&self, attempt: &Arc<Attempt>, light: LightState, now_ns: u64) {
+        let mut state = attempt.state();
+        attempt.take_over(&mut state, light.credit_bytes(), light.has(HAS_AWAITED), now_ns);
+        let exchange = &mut state.exchange;
+        exchange.waits_for_sender = light.has(WAITS_FOR_SENDER);
+        exchange.is_sending = light.has(IS_SENDING);
+        exchange.waits_for_reader = exchange.is_sending;
+        exchange.whole_bytes = light.has(IS_WHOLE).then(|| attempt.usage().bytes);
+        self.report(attempt, state, None);
+        self.end_light(attempt.task.id, light);
+    }
+
+    /// Tells a promoted attempt about the poll that has surprised. The caller must then [`measure`](Self::measure) it.
+    pub(crate) fn note_surprise(&self, attempt: &Arc<Attempt>, surprise: Surprise, now_ns: u64) {
+        if surprise.is_handoff && self.is_limited() {
+            let mut state = attempt.state();
+            attempt.note_progress(&mut state, true);
+            drop(state);
+            self.note_handoff(attempt, true, now_ns);
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! Permits that threads draw in advance, and the tasks that they start with these permits.
+//!
+//! Drawn permits count as running tasks, so no limit is exceeded whether or not they are in use. A task *on credit* has a
+//! [reserved ID](super::reserved_ids). The queue learns of it later: it adopts the task while that runs, or records its end.
+//! The caller has to [return](Queue::return_credit) all credit as soon as the queue [needs](Queue::needs_credit) it.
+
+use std::sync::Arc;
+
+use tripod_model::Priority;
+
+use super::lifecycle::{Outcome, State};
+use super::{ColdFields, Executor, NEVER, Queue, TaskId};
+
+/// A running task that the queue does not know.
+#[derive(Debug)]
+pub(crate) struct StartedOnCredit<P> {
+    pub(crate) id: TaskId,
+    pub(crate) payload: P,
+    pub(crate) priority: Priority,
+    pub(crate) queued_ns: u64,
+    pub(crate) started_ns: u64,
+    /// When the task times out.
+    pub(crate) due_ns: u64,
+    pub(crate) permit: CreditPermit,
+    /// The task's options, which are [unconditional](ColdFields::is_unconditional).
+    pub(crate) cold: Option<Box<ColdFields>>,
+}
+
+/// Whether a task on credit has one of the drawn permits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(
+    not(feature = "tower"),
+    expect(dead_code, reason = "only requests run without a permit")
+)]
+pub(crate) enum CreditPermit {
+    Held,
+    /// The task is an [extra](super::extra) request.
+    Needless,
+    /// The task is a request that has [given up](Queue::free_permit) its permit.
+    Freed,
+}
+
+/// A task that has succeeded without ever being known to the queue.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct EndedOnCredit {
+    pub(crate) id: TaskId,
+    pub(crate) priority: Priority,
+    pub(crate) queued_ns: u64,
+    pub(crate) ended_ns: u64,
+}
+
+impl ColdFields {
+    /// Whether these options let a task start at once if a permit is free, and leave only its kind in the history.
+    #[cfg(feature = "tower")]
+    pub(crate) fn is_unconditional(&self) -> bool {
+        (self.memory_bytes, self.run_at_ns) == (0, 0)
+            && [self.deadline_ns, self.expires_ns, self.end_ns] == [NEVER; 3]
+            && self.key.is_none()
+            && self.after.is_empty()
+            && self.families.is_empty()
+            && self.labels.is_empty()
+    }
+}
+
+impl<P: Copy> Queue<P> {
+    /// The permits that remain once all queued async tasks have started; `None` if there are too few for these tasks.
+    fn spare_permits(&self) -> Option<u32> {
+        let drivers = &self.executors[Executor::Driver as usize];
+        let taken = drivers.running - drivers.urgent.min(drivers.reserve);
+        let levels = Priority::ALL.into_iter().filter_map(|it| drivers.ready.level(it));
+        let queued: usize = levels.map(|level| level.len()).sum();
+        drivers.permits.saturating_sub(taken).checked_sub(u32::try_from(queued).ok()?)
+    }
+
+    /// Whether tasks may start without the queue. An order that learns has to see every start.
+    pub(crate) fn allows_credit(&self) -> bool {
+        !self.is_closed() && !self.rules.discipline.learns()
+    }
+
+    /// Whether [`draw_credit`](Self::draw_credit) would give a permit.
+    pub(crate) fn can_spare_credit(&self) -> bool {
+        self.spare_permits() >= Some(2)
+    }
+
+    /// Draws up to `wanted` permits. At most half of the spare ones are given, so that some remain for other threads.
+    pub(crate) fn draw_credit(&mut self, wanted: u32) -> u32 {
+        let permits = wanted.min(self.spare_permits().unwrap_or(0) / 2);
+        self.credit += permits;
+        self.executors[Executor::Driver as usize].running += permits;
+        permits
+    }
+
+    /// Takes drawn permits back. The tasks that run with them have to be [adopted](Self::adopt) afterwards.
+    pub(crate) fn return_credit(&mut self, permits: u32) {
+        self.credit -= permits;
+        self.executors[Executor::Driver as usize].running -= permits;
+    }
+
+    /// Whether a queued task would have to wait, while permits are drawn.
+    #[inline]
+    pub(crate) fn needs_credit(&self) -> bool {
+        self.credit > 0 && self.has_queued() && self.spare_permits().is_none()
+    }
+
+    /// Whether an async task could start if it had a permit.
+    #[inline]
+    pub(crate) fn has_queued(&self) -> bool {
+        self.executors[Executor::Driver as usize].ready.occupied() != 0
+    }
+
+    /// Enters a running task as if the queue had started it.
+    pub(crate) fn adopt(&mut self, task: StartedOnCredit<P>) {
+        let slot = self.enter_started(task.id, task.priority, task.queued_ns);
+        let entry = &mut self.slots[slot];
+        (entry.state, entry.changed_at) = (State::Running, task.started_ns);
+        (entry.payload, entry.cold) = (Some(task.payload), task.cold);
+        self.limiters.for_each(entry.limiter_ids(), |limit| limit.enter(task.started_ns));
+        self.executors[Executor::Driver as usize].enter(task.priority);
+        if task.due_ns != NEVER {
+            self.set_timer(slot, task.due_ns);
+        }
+        if task.permit != CreditPermit::Held {
+            self.free_permit(task.id);
+        }
+        if task.permit == CreditPermit::Needless {
+            self.extras.insert(task.id);
+        }
+    }
+
+    /// Adds a task to the history.
+    #[inline]
+    pub(crate) fn record(&mut self, task: EndedOnCredit, kind: Option<&Arc<str>>) {
+        let slot = self.enter_started(task.id, task.priority, task.queued_ns);
+        let cold = kind.map(|kind| {
+            let spare = self.slots.take_oldest_fields(self.rules.history_max as usize, kind);
+            let new = || ColdFields { kind_name: Some(Arc::clone(kind)), ..ColdFields::default() };
+            spare.unwrap_or_else(|| Box::new(new()))
+        });
+        let entry = &mut self.slots[slot];
+        (entry.state, entry.changed_at) = (State::Ended(Outcome::Succeeded), task.ended_ns);
+        entry.cold = cold;
+        let (count, time_ns) = (self.rules.history_max as usize, self.rules.history_ns);
+        self.slots.remember(task.ended_ns, slot, count, time_ns);
+    }
+
+    #[inline]
+    fn enter_started(&mut self, id: TaskId, priority: Priority, queued_ns: u64) -> u32 {
+        self.reserved -= 1;
+        let entry = &mut self.slots[id.slot()];
+        (entry.priority, entry.queued_at, entry.attempt) = (priority, queued_ns, 1);
+        entry.started_before = self.started[priority.index()];
+        self.count_start(priority);
+        id.slot()
+    }
+}
