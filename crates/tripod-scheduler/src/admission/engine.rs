@@ -61,7 +61,7 @@ pub(crate) trait Applicant {
 
     #[inline]
     fn task_heap(&self) -> Option<&TaskHeap> {
-        self.holdings()?.heap.as_deref()
+        self.holdings()?.heap.as_ref()
     }
 
     /// The accounting of a task whose heap is counted. A task without options gets it on first use.

@@ -13,7 +13,7 @@ use crate::sync::{Mutex, lock};
 #[derive(Debug)]
 pub(crate) struct Holdings {
     /// The task's heap accounting; `None` if its memory is not measured.
-    pub(crate) heap: Option<Box<TaskHeap>>,
+    pub(crate) heap: Option<TaskHeap>,
     reservation: Mutex<Option<Arc<Reservation>>>,
     batch: Option<Box<BatchItem>>,
 }

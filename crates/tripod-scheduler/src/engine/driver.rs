@@ -261,8 +261,8 @@ impl Driver {
         // If there are few tasks of this priority, tasks of lower priorities are taken too. The run queue keeps the
         // priorities apart.
         let room_at = |level, taken: usize| room.min(taken + remote.run_queue.room(cursor, level));
-        let room_at_all = (0..Priority::COUNT).map(|level| room_at(level, 0)).min().unwrap_or(0);
-        if !shared.start_on_credit(self.now, room_at_all, starts) {
+        let room_at_all = || (0..Priority::COUNT).map(|level| room_at(level, 0)).min().unwrap_or(0);
+        if shared.has_queued() || !shared.start_on_credit(self.now, room_at_all(), starts) {
             shared.exchange(self.now, &remote.completed, priority, room_at, starts, deferred);
         }
         self.last_started = starts.len();

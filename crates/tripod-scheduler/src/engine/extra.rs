@@ -88,7 +88,7 @@ impl Extra {
     /// The fields for a task without options that needs a full attempt. The task `is_new` if it has not started yet.
     pub(crate) fn of_counted_task(is_new: bool) -> Self {
         let mut extra = Self { attempt: AtomicU32::new(u32::from(!is_new)), ..Self::default() };
-        extra.holdings.heap = Some(Box::new(TaskHeap::counted()));
+        extra.holdings.heap = Some(TaskHeap::counted());
         extra
     }
 

@@ -332,7 +332,7 @@ impl Shared {
     }
 
     #[inline]
-    fn has_queued(&self) -> bool {
+    pub(crate) fn has_queued(&self) -> bool {
         self.has_queued.load(Ordering::SeqCst)
     }
 

@@ -315,19 +315,28 @@ impl HeapTotal {
         self.common.consumed_bytes.bytes()
     }
 
-    #[inline]
+    #[inline(always)]
     fn replace(&self, shard: Shard, old: Amounts, new: Amounts) {
         let common = &*self.common;
         if new.bytes != old.bytes {
-            let totals = std::iter::successors(Some(self), |total| total.whole.as_deref());
-            totals.for_each(|total| total.bytes.add(shard, new.bytes - old.bytes));
+            let mut next = Some(self);
+            while let Some(total) = next {
+                total.bytes.add(shard, new.bytes - old.bytes);
+                next = total.whole.as_deref();
+            }
         }
         if old.covered_bytes | old.expected_bytes | new.covered_bytes | new.expected_bytes == 0 {
             return common.excess_bytes.add(shard, new.bytes.max(0) - old.bytes.max(0));
         }
-        let (old, new) = (old.figures(), new.figures());
-        common.excess_bytes.add(shard, new[0] - old[0]);
-        for (figure, sum) in [(1, &common.unallocated_bytes), (2, &common.expected_bytes)] {
+        common.replace(shard, old.figures(), new.figures());
+    }
+}
+
+impl CommonSums {
+    #[cold]
+    fn replace(&self, shard: Shard, old: [i64; 3], new: [i64; 3]) {
+        self.excess_bytes.add(shard, new[0] - old[0]);
+        for (figure, sum) in [(1, &self.unallocated_bytes), (2, &self.expected_bytes)] {
             if new[figure] != old[figure] {
                 sum.fetch_add(new[figure] - old[figure], Ordering::Relaxed);
             }
