@@ -46,7 +46,9 @@ use tripod_model::Priority;
 
 pub(crate) use attempt::{Attempt, BatchPlace, Sort, TaskFacts};
 use attempt::{AttemptState, Limits, Status};
-pub(crate) use class::{Class, Forecasts, Outlook};
+#[cfg(feature = "tower")]
+pub(crate) use class::Outlook;
+pub(crate) use class::{Class, Forecasts};
 pub(crate) use forecast::Ending;
 pub(crate) use light::Light;
 pub(crate) use rule::{Awaits, SETTLE_NS, STALL_NS, Seniority};
@@ -383,7 +385,7 @@ impl Heap {
                 && attempt.task.sort == Sort::Async
                 && attempt.task.batch.is_none()
                 && gate.had_room(attempt.seniority);
-            attempt.state().keeps_permits = keeps_permits;
+            attempt.state().keeps_permits |= keeps_permits;
             self.calm.end();
             self.unlock(gate);
             return keeps_permits;

@@ -184,7 +184,6 @@ impl Engine {
             state = self.evict(state, wanted);
         }
         self.publish_waits(&mut state.waiting);
-        self.housekeeping.heaps.note_ledger(state.ledger.charged(ROOT));
         let notices = std::mem::take(&mut state.waiting.notices);
         let is_newly_overdrawn = state.publish_overdrafts();
         let last = state.take_self_reference_if_unused();

@@ -2,7 +2,8 @@
 //!
 //! The heap is *calm* while no task waits for room, and half of the budget, the container and the machine are free. Finding that
 //! out takes locks and system calls. So a review turns the room that is left into a mark for the
-//! [level](tripod_memory::heap::HeapLoad::rough_level_bytes) of memory, with which each poll can compare at no cost.
+//! [level](tripod_memory::heap::HeapLoad::rough_level_bytes) of the heap, with which each poll can compare at no cost. Buffers, reservations
+//! and native memory count from the next review on. Until then, only tasks start that would skip the line in any case.
 //!
 //! The atomics here synchronise no other memory, so all accesses are Relaxed.
 

@@ -33,6 +33,7 @@ const HAS_AWAITED: u32 = 1 << 1;
 const WAITS_FOR_SENDER: u32 = 1 << 2;
 const IS_SENDING: u32 = 1 << 3;
 const IS_WHOLE: u32 = 1 << 4;
+const HAS_BEGUN: u32 = 1 << 5;
 const SHARD_SHIFT: u32 = 8;
 const STEPS_SHIFT: u32 = 16;
 
@@ -240,6 +241,10 @@ impl Heap {
         if !self.is_calm() || outlook.is_some_and(|outlook| !outlook.is_some_and(is_covered)) {
             return None;
         }
+        // Another thread may promote the attempt at any time, and has to know whether it can still be kept from beginning.
+        if !state.has(HAS_BEGUN) && light.state.fetch_or(HAS_BEGUN, Acquire) & ON == 0 {
+            return None;
+        }
         note_async_thread();
         super::probe::note_polling_thread();
         let ((result, is_handoff), peak_bytes) =
@@ -255,9 +260,17 @@ impl Heap {
         Some((result, is_surprise.then_some(Surprise { is_handoff })))
     }
 
-    /// Lets a new attempt go on where a light one has left off. The attempt keeps the credit as its reservation.
+    /// Lets a new attempt go on where a light one has left off. The attempt keeps the credit as its reservation. If the task has not been polled
+    /// yet, it asks the gate as for a start instead, and keeps its permits while it waits.
     pub(crate) fn take_over(&self, attempt: &Arc<Attempt>, light: LightState, now_ns: u64) {
         let mut state = attempt.state();
+        if !light.has(HAS_BEGUN) {
+            state.keeps_permits = true;
+            drop(state);
+            self.end_light(attempt.task.id, light);
+            self.may_start(attempt, 0, now_ns);
+            return;
+        }
         attempt.take_over(&mut state, light.credit_bytes(), light.has(HAS_AWAITED), now_ns);
         let exchange = &mut state.exchange;
         exchange.waits_for_sender = light.has(WAITS_FOR_SENDER);

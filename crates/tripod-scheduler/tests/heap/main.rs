@@ -13,6 +13,8 @@ mod batches;
 #[cfg(feature = "tower")]
 mod extra_requests;
 mod host;
+#[cfg(feature = "tower")]
+mod light;
 mod loans;
 mod native;
 mod random;

@@ -8,6 +8,8 @@ mod blocking;
 mod callbacks;
 mod chains;
 mod container;
+#[cfg(feature = "tower")]
+mod credit;
 mod dependencies;
 mod events;
 mod failures;

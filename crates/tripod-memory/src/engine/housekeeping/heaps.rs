@@ -13,9 +13,6 @@ use crate::accounting::ledger::{NodeId, ROOT};
 use crate::engine::limits::LimitStatus;
 use crate::engine::{Engine, collector};
 
-/// Schedulers learn of a change of the ledger once it is this large.
-const LEDGER_STEP_BYTES: u64 = 64 << 10;
-
 type Measure = Box<dyn Fn() -> u64 + Send + Sync>;
 
 /// The heap of one scheduler. Its atomics synchronise no other memory, so all accesses are Relaxed.
@@ -43,14 +40,7 @@ pub(crate) struct Heaps {
     all: Mutex<Vec<Weak<CountedHeap>>>,
     /// Whether a heap was ever registered. Programs that count no heap thereby avoid the lock.
     is_used: AtomicBool,
-    /// What the ledger had charged to the root after its last change, for schedulers that must not take the engine's lock.
-    ledger_bytes: PaddedBytes,
 }
-
-/// A figure with cache lines of its own.
-#[derive(Debug, Default)]
-#[repr(align(128))]
-struct PaddedBytes(AtomicU64);
 
 impl CountedHeap {
     /// The scheduler's budget and the budgets above it, each with its limit.
@@ -66,19 +56,6 @@ impl fmt::Debug for CountedHeap {
 }
 
 impl Heaps {
-    /// Publishes what the ledger has charged to the root, unless that has hardly changed. Called under the engine's lock.
-    #[inline]
-    pub(crate) fn note_ledger(&self, bytes: u64) {
-        if self.ledger_bytes().abs_diff(bytes) >= LEDGER_STEP_BYTES {
-            self.ledger_bytes.0.store(bytes, Relaxed);
-        }
-    }
-
-    #[inline]
-    pub(crate) fn ledger_bytes(&self) -> u64 {
-        self.ledger_bytes.0.load(Relaxed)
-    }
-
     /// The heaps that count at `node`. A scheduler's heap counts there if the scheduler's budget is `node` or below it.
     fn within(&self, node: NodeId) -> Vec<Arc<CountedHeap>> {
         if !self.is_used.load(Relaxed) {

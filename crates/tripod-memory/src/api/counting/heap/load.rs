@@ -59,14 +59,13 @@ impl HeapLoad {
         self.budget.limit_bytes()
     }
 
-    /// A figure that rises as much as the used bytes do, give or take a few [`STEP_BYTES`] for each thread. It also rises for other
-    /// budgets and schedulers, so only its changes mean something. It takes no lock, and reads only cache lines that rarely change.
+    /// The heap of the process, and what this scheduler's tasks have reserved by forecast, give or take a few [`STEP_BYTES`] for each
+    /// thread. Some bytes count twice, so only its changes mean something. It takes no lock, and reads only cache lines that rarely
+    /// change.
     #[inline]
     pub fn rough_level_bytes(&self) -> i64 {
-        let of_ledger = self.budget.engine().housekeeping.heaps.ledger_bytes();
-        let of_heap = super::OF_ALL_TASKS.rough_bytes() + outside::rough_bytes();
-        (of_heap + self.total.common.expected_bytes.load(Relaxed))
-            .saturating_add_unsigned(of_ledger)
+        let expected_bytes = self.total.common.expected_bytes.load(Relaxed);
+        super::OF_ALL_TASKS.rough_bytes() + outside::rough_bytes() + expected_bytes
     }
 
     /// Measures the budget and those above it.
