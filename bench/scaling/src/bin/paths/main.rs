@@ -1,6 +1,8 @@
-//! `paths NAME ROUNDS THREADS` repeats a hot path under valgrind, for `paths.py`. It runs only on Linux.
+//! `paths NAME ROUNDS THREADS BATCH` repeats a hot path under valgrind, for `paths.py`. It runs only on Linux.
 //!
-//! The threads take turns, and each runs [`BATCH`] operations in a turn. So all counts are the same in every run.
+//! The threads take turns, and run `BATCH` operations in a round. So all counts are the same in every run.
+
+mod requests;
 
 use std::cell::Cell;
 use std::error::Error;
@@ -12,14 +14,16 @@ use std::task::Poll;
 use std::time::Duration;
 use std::{env, thread};
 
-use tripod_memory::MemoryManager;
+use tripod_memory::{CountingAllocator, MemoryManager};
 use tripod_metrics::MetricsCollector;
 use tripod_queue::{Durability, DurableQueue, LeaseRequest, NewTask};
 use tripod_scheduler::{Task, TaskScheduler};
 
-const BATCH: usize = 64;
-/// Rounds that fill the caches, and are not marked.
-const WARM_UP: usize = 40;
+/// How many operations fill the caches, in rounds that are not marked.
+const WARM_UP: usize = 1024;
+
+#[global_allocator]
+static ALLOCATOR: CountingAllocator = CountingAllocator::new();
 
 /// Written at the start and at the end of each turn that counts.
 #[allow(unsafe_code, reason = "the script finds it by its name")]
@@ -44,16 +48,23 @@ extern "C" fn clock_gettime(
 struct Plan {
     rounds: usize,
     threads: usize,
+    batch: usize,
 }
 
 impl Plan {
+    /// How many operations a turn has, if all threads do the same.
+    fn each(self) -> usize {
+        self.batch / self.threads
+    }
+
     /// Calls `turn` with the number of its thread.
     fn take_turns(self, turn: impl Fn(usize) + Sync) {
         let barrier = Barrier::new(self.threads);
+        let warm_up = WARM_UP / self.batch;
         let work = |own| {
-            for number in 0..(WARM_UP + self.rounds) * self.threads {
+            for number in 0..(warm_up + self.rounds) * self.threads {
                 let mark = || {
-                    if number >= WARM_UP * self.threads {
+                    if number >= warm_up * self.threads {
                         TURN_MARK.store(true, Ordering::Relaxed);
                     }
                 };
@@ -75,14 +86,14 @@ impl Plan {
 
     /// All threads repeat an operation on the same `object`.
     fn repeat<T: Sync>(self, object: T, operation: impl Fn(&T) + Sync) {
-        self.take_turns(|_| (0..BATCH / self.threads).for_each(|_| operation(black_box(&object))));
+        self.take_turns(|_| (0..self.each()).for_each(|_| operation(black_box(&object))));
     }
 
     /// The first thread begins operations, and the last one ends them.
     fn hand_over(self, begin: impl Fn() + Sync, end: impl Fn() + Sync) {
         self.take_turns(|own| {
             if own == 0 {
-                (0..BATCH).for_each(|_| begin());
+                (0..self.batch).for_each(|_| begin());
             }
             if own == self.threads - 1 {
                 end();
@@ -92,10 +103,10 @@ impl Plan {
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let [_, name, rounds, threads] = &Vec::from_iter(env::args())[..] else {
-        return Err("usage: paths NAME ROUNDS THREADS".into());
+    let [_, name, rounds, threads, batch] = &Vec::from_iter(env::args())[..] else {
+        return Err("usage: paths NAME ROUNDS THREADS BATCH".into());
     };
-    let plan = Plan { rounds: rounds.parse()?, threads: threads.parse()? };
+    let plan = Plan { rounds: rounds.parse()?, threads: threads.parse()?, batch: batch.parse()? };
     // With one write, or the trace would come in between.
     let line = format!("mark {:p}\n", &TURN_MARK);
     eprint!("{line}");
@@ -132,15 +143,25 @@ fn main() -> Result<(), Box<dyn Error>> {
         "shared-counter" => {
             plan.repeat(Mutex::new(0), |it| *it.lock().expect("nobody panics") += 1)
         }
-        _ => tasks(name, plan, &metrics)?,
+        "http" | "http-default" | "http-large" | "semaphore" => {
+            requests::serve(name, plan, &metrics, &memory)?
+        }
+        _ => tasks(name, plan, &metrics, &memory)?,
     }
     Ok(())
 }
 
-fn tasks(name: &str, plan: Plan, metrics: &MetricsCollector) -> Result<(), Box<dyn Error>> {
+fn tasks(
+    name: &str,
+    plan: Plan,
+    metrics: &MetricsCollector,
+    memory: &MemoryManager,
+) -> Result<(), Box<dyn Error>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
     let concurrency = if name == "limited" { 2 } else { 1_000 };
     let scheduler = TaskScheduler::builder().metrics(metrics).concurrency(concurrency.try_into()?);
+    let is_counted = matches!(name, "counted" | "wake");
+    let scheduler = if is_counted { scheduler.memory(memory) } else { scheduler.count_heap(false) };
     let scheduler = runtime.block_on(async { scheduler.build() })?;
     let submit = || {
         scheduler
@@ -152,15 +173,15 @@ fn tasks(name: &str, plan: Plan, metrics: &MetricsCollector) -> Result<(), Box<d
     };
     match name {
         "task" | "limited" => plan.hand_over(|| drop(submit()), || runtime.block_on(run_all())),
-        "awaited" => plan.take_turns(|_| {
+        "awaited" | "counted" => plan.take_turns(|_| {
             runtime.block_on(async {
-                for handle in [(); BATCH].map(|()| submit()) {
+                for handle in Vec::from_iter((0..plan.each()).map(|_| submit())) {
                     handle.await.expect("it succeeds");
                 }
             });
         }),
         "wake" => plan.take_turns(|_| {
-            let mut wakes = 0..BATCH;
+            let mut wakes = 0..plan.each();
             let task = scheduler.submit(Task::new(poll_fn(move |context| {
                 context.waker().wake_by_ref();
                 wakes.next().map_or(Poll::Ready(()), |_| Poll::Pending)
@@ -170,16 +191,16 @@ fn tasks(name: &str, plan: Plan, metrics: &MetricsCollector) -> Result<(), Box<d
         "durable" => {
             let queue = DurableQueue::open("queue")?.with(Durability::Written);
             let wanted = LeaseRequest::new(["default"], "a", Duration::from_secs(60))
-                .tasks_max(BATCH as u32);
+                .tasks_max(plan.batch as u32);
             let lives = async || {
-                queue.enqueue_all(vec![NewTask::new("default", [0; 200]); BATCH]).await?;
+                queue.enqueue_all(vec![NewTask::new("default", [0; 200]); plan.batch]).await?;
                 let leases = queue.try_lease(&wanted).await?;
                 queue
                     .complete_all(leases.iter().map(|lease| (lease.claim, Vec::new())).collect())
                     .await
             };
             plan.take_turns(|_| {
-                assert_eq!(runtime.block_on(lives()).map(|all| all.len()).ok(), Some(BATCH))
+                assert_eq!(runtime.block_on(lives()).map(|all| all.len()).ok(), Some(plan.batch))
             });
             // Closing would write a snapshot.
             std::process::exit(0);
