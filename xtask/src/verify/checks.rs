@@ -52,6 +52,7 @@ const MIRI_TESTS: [(&str, &[&str], &[&str]); 4] = [
             "engine::driver_pool::",
             "engine::inbox::",
             "engine::run_queue::",
+            "engine::shared::credit::",
         ],
     ),
 ];
@@ -61,7 +62,7 @@ const MIRI_TESTS: [(&str, &[&str], &[&str]); 4] = [
 const THREAD_SANITIZER_TESTS: [(&str, &[&str], &[&str]); 3] = [
     ("tripod-metrics", &["--lib"], &["cells::", "series::", "counter::", "gauge::", "histogram::"]),
     ("tripod-memory", &["--lib", "--test=it"], &[]),
-    ("tripod-scheduler", &["--lib", "--test=it"], &[]),
+    ("tripod-scheduler", &["--features=tower", "--lib", "--test=it"], &[]),
 ];
 
 /// Tests that read the memory or the page faults of their process, which a sanitizer adds its own to. It also
@@ -129,6 +130,7 @@ pub(super) fn all(root: &Path, fuzz_seconds: u32) -> Result<Vec<Check>, TaskErro
     );
     checks.extend(RELEASES.map(released_library));
     checks.extend([
+        thread_sanitizer_of_light_tasks(),
         address_sanitizer("tripod-memory"),
         optimised("tripod-memory"),
         of_bench("lints", &["clippy", "--all-targets"], &["--", "-D", "warnings"]),
@@ -363,6 +365,15 @@ fn thread_sanitizer(package: &str, targets: &[&str], tests: &[&str]) -> Check {
         }),
         variables: vec![("RUSTFLAGS", "-Zsanitizer=thread -Cunsafe-allow-abi-mismatch=sanitizer")],
         ..Check::new(&format!("thread-sanitizer-{package}"), Load::Machine, command)
+    }
+}
+
+/// The other tests of the heap read the resident memory, to which a sanitizer adds its own.
+fn thread_sanitizer_of_light_tasks() -> Check {
+    let targets = ["--features=tower", "--test=heap"];
+    Check {
+        name: "thread-sanitizer-light-tasks".to_owned(),
+        ..thread_sanitizer("tripod-scheduler", &targets, &["light::on_threads"])
     }
 }
 

@@ -33,12 +33,12 @@ pub(crate) struct CurrentPoll {
 /// A record that a thread without a driver keeps between its polls.
 struct OwnRecord {
     watchdog: u64,
-    /// A poll takes a reference, and that of an `Rc` costs no atomic operation.
-    current: Rc<Arc<CurrentPoll>>,
+    current: Arc<CurrentPoll>,
 }
 
 thread_local! {
-    static OWN_RECORDS: RefCell<Vec<OwnRecord>> = const { RefCell::new(Vec::new()) };
+    /// Each poll takes a reference to its record, and that of an `Rc` costs no atomic operation.
+    static OWN_RECORDS: RefCell<Vec<Rc<OwnRecord>>> = const { RefCell::new(Vec::new()) };
 }
 
 impl CurrentPoll {
@@ -144,32 +144,32 @@ impl Watchdog {
                 self.0.is_lent.store(false, Relaxed);
             }
         }
-        let find = |records: &RefCell<Vec<OwnRecord>>| {
-            let is_free = |own: &&OwnRecord| {
+        let find = |records: &RefCell<Vec<Rc<OwnRecord>>>| {
+            let is_free = |own: &&Rc<OwnRecord>| {
                 own.watchdog == self.number && !own.current.is_lent.load(Relaxed)
             };
-            records.borrow().iter().find(is_free).map(|own| Rc::clone(&own.current))
+            records.borrow().iter().find(is_free).cloned()
         };
-        let current =
+        let own =
             OWN_RECORDS.try_with(find).ok().flatten().unwrap_or_else(|| self.add_own_record());
-        let lent = Lent(&current);
+        let lent = Lent(&own.current);
         lent.0.is_lent.store(true, SeqCst);
         self.wake();
         poll(lent.0)
     }
 
     #[cold]
-    fn add_own_record(&self) -> Rc<Arc<CurrentPoll>> {
+    fn add_own_record(&self) -> Rc<OwnRecord> {
         // Forget the records of threads and of watchdogs that have ended.
         self.lock().watched.retain(|watched| Arc::strong_count(&watched.current) > 1);
-        let current = Rc::new(self.add());
+        let own = Rc::new(OwnRecord { watchdog: self.number, current: self.add() });
         // This fails on a thread that is ending, which then uses the record only once.
         let _ = OWN_RECORDS.try_with(|records| {
             let mut records = records.borrow_mut();
             records.retain(|own| Arc::strong_count(&own.current) > 1);
-            records.push(OwnRecord { watchdog: self.number, current: Rc::clone(&current) });
+            records.push(Rc::clone(&own));
         });
-        current
+        own
     }
 
     /// Wakes the watchdog's thread if it sleeps. Call this after a change that gives the thread work. The change must be

@@ -54,7 +54,7 @@ fn learned_mib(scheduler: &TaskScheduler) -> u64 {
 #[tokio::test(start_paused = true)]
 async fn by_default_a_brief_request_starts_in_place_whoever_holds_the_permits() {
     run_alone();
-    let scheduler = TaskScheduler::builder().memory(&support::memory(256 * MIB)).build().unwrap();
+    let scheduler = TaskScheduler::builder().memory(support::memory(256 * MIB)).build().unwrap();
     let service = Router::new().route("/", any("ok")).layer(SchedulerLayer::new(&scheduler).http());
     let processors = std::thread::available_parallelism().unwrap().get();
     let _tasks =
@@ -253,7 +253,8 @@ async fn light_requests_give_up_their_permits_for_slow_uploads_and_for_streams()
     let listen = async || {
         let response =
             service.clone().oneshot(Request::get("/events").body(Body::empty()).unwrap());
-        tokio::spawn(axum::body::to_bytes(response.await.unwrap().into_body(), usize::MAX))
+        let body = response.await.unwrap().into_body();
+        tokio::spawn(axum::body::to_bytes(body, usize::MAX)).abort_handle()
     };
     warm_up(async || {
         upload(true).await;

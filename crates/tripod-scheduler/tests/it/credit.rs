@@ -146,20 +146,20 @@ async fn a_task_on_credit_can_be_depended_on_watched_and_cancelled() {
     let (scheduler, gate) = (scheduler(100), Gate::new());
     let start = async |task| {
         draw_credit(&scheduler).await;
-        let handle = scheduler.submit(task).unwrap();
+        let submitted = scheduler.submit(task);
         settle().await;
-        handle
+        submitted
     };
-    let first = start(gate.task()).await;
+    let first = start(gate.task()).await.unwrap();
     let dependent = scheduler.submit(Task::new(async {}).after(first.id())).unwrap();
     gate.open(1);
     soon(dependent).await.unwrap();
 
-    let cancelled = start(Task::new(pending())).await;
+    let cancelled = start(Task::new(pending())).await.unwrap();
     assert!(scheduler.cancel(cancelled.id()));
     assert_eq!(soon(cancelled).await, Err(TaskError::Cancelled));
 
-    let watched = start(gate.task()).await;
+    let watched = start(gate.task()).await.unwrap();
     let mut events = scheduler.events();
     gate.open(1);
     let event = soon(events.next()).await.unwrap();

@@ -315,6 +315,15 @@ impl HeapTotal {
         self.common.consumed_bytes.bytes()
     }
 
+    /// How many accounts of this total are open or still have memory.
+    #[cfg(test)]
+    pub(super) fn accounts(self: &Arc<Self>) -> usize {
+        let is_own =
+            |account: &Account| account.total.as_ref().is_some_and(|it| Arc::ptr_eq(it, self));
+        let accounts = (0..).map_while(|tag| ACCOUNTS.get(tag)).map(|slot| lock(&slot.0));
+        accounts.filter(|account| is_own(account) && !account.is_free()).count()
+    }
+
     #[inline(always)]
     fn replace(&self, shard: Shard, old: Amounts, new: Amounts) {
         let common = &*self.common;

@@ -267,10 +267,10 @@ fn the_memory_of_a_task_counts_until_any_thread_frees_it() {
     pieces[0].resize(150);
     assert_eq!(total.bytes(), 350);
     other.count(|| pieces[1].resize(1000));
-    assert_eq!((total.bytes(), other_total.bytes()), (250, 1000));
+    assert_eq!((total.bytes(), other_total.bytes(), total.accounts()), (250, 1000, 1));
     // The thread reports so few bytes only when it ends.
     std::thread::spawn(move || drop(pieces)).join().unwrap();
-    assert_eq!((total.bytes(), other_total.bytes(), Arc::strong_count(&total)), (0, 0, 1));
+    assert_eq!((total.bytes(), other_total.bytes(), total.accounts()), (0, 0, 0));
 }
 
 #[test]
@@ -317,5 +317,5 @@ fn tasks_that_pass_memory_to_each_other_leave_nothing_behind() {
         }
     });
     drop(passed);
-    assert_eq!((total.bytes(), Arc::strong_count(&total)), (0, 1));
+    assert_eq!((total.bytes(), total.accounts()), (0, 0));
 }

@@ -202,17 +202,17 @@ where
                 Err(error) => return Ok(failed(error, is_grpc)),
             };
             let mut patience = StallWatch::new(placeholder.task().clone(), stall_timeout);
-            let started = poll_fn(|cx| {
+            let refused = poll_fn(|cx| {
                 if let Poll::Ready(started) = placeholder.poll_start(cx) {
-                    return Poll::Ready(started.map_err(|error| failed(error, is_grpc)));
+                    return Poll::Ready(started.err().map(|error| failed(error, is_grpc)));
                 }
                 let refusal = match ahead.poll(cx) {
                     Poll::Pending => patience.poll(cx),
                     refusal => refusal,
                 };
-                refusal.map(|error| Err(failed(error, is_grpc)))
+                refusal.map(|error| Some(failed(error, is_grpc)))
             });
-            if let Err(mut refusal) = started.await {
+            if let Some(mut refusal) = refused.await {
                 if !is_multiplexed && patience.is_near_limit() {
                     // An idle connection would keep its buffers.
                     refusal.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));

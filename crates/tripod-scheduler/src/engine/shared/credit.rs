@@ -7,10 +7,12 @@
 //!
 //! Credit is drawn only under the lock of the state. So no task starts on credit while a thread holds that lock after a recall.
 
-#[cfg(any(feature = "tower", all(test, loom)))]
+#[cfg(any(feature = "tower", test))]
 mod in_place;
 #[cfg(all(test, loom))]
 mod model;
+#[cfg(all(test, not(loom)))]
+mod tests;
 
 use tripod_model::Priority;
 
