@@ -8,7 +8,7 @@ use std::env;
 use std::io::Write;
 use std::process::{Child, Command, Stdio};
 
-use crate::allocator::Malloc;
+use crate::allocator::Allocator;
 use crate::error::BenchError;
 
 /// A running child process.
@@ -18,25 +18,28 @@ pub(crate) struct Alone {
     child: Child,
 }
 
-/// Starts a child process that uses the allocator `malloc`.
+/// Starts a child process that uses `allocator`.
 ///
 /// # Errors
 /// If it cannot be started.
-pub(crate) fn start(words: &[String], malloc: Malloc) -> Result<Alone, BenchError> {
-    start_with(words, malloc, Stdio::null())
+pub(crate) fn start(
+    words: &[String],
+    allocator: impl Into<Allocator>,
+) -> Result<Alone, BenchError> {
+    start_with(words, allocator, Stdio::null())
 }
 
 /// Like [`start`], with a standard input.
 pub(crate) fn start_with(
     words: &[String],
-    malloc: Malloc,
+    allocator: impl Into<Allocator>,
     input: Stdio,
 ) -> Result<Alone, BenchError> {
     let command = format!("tripod-bench alone {}", words.join(" "));
     let spawn = || {
         let mut child = Command::new(env::current_exe()?);
         child.arg("alone").args(words).stdin(input);
-        malloc.choose_for(&mut child);
+        allocator.into().choose_for(&mut child);
         child.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()
     };
     match spawn() {

@@ -22,7 +22,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::allocator::{self, Malloc};
+use crate::allocator::{self, Allocator, Malloc};
 use crate::error::BenchError;
 use crate::target::Target;
 use crate::{machine, map};
@@ -150,7 +150,7 @@ fn take_mimalloc() -> Result<(), BenchError> {
     let own = env::current_exe().map_err(BenchError::prepare("find this program"))?;
     let mut command = Command::new(own);
     command.args(env::args_os().skip(1));
-    Malloc::Mimalloc.choose_for(&mut command);
+    Allocator::from(Malloc::Mimalloc).choose_for(&mut command);
     Err(BenchError::prepare("begin anew with mimalloc")(command.exec()))
 }
 

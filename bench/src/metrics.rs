@@ -16,7 +16,9 @@ use crate::error::BenchError;
 use crate::row::{self, Row, Unit};
 use crate::target::Target;
 use crate::{cpu, machine};
-use competitors::{measured, metrics_exporter, opentelemetry, prometheus, prometheus_client};
+use competitors::{
+    fast_telemetry, measured, metrics_exporter, opentelemetry, prometheus, prometheus_client,
+};
 use page::MakePage;
 
 mod competitors;
@@ -28,8 +30,8 @@ mod stream;
 mod tripod;
 mod workload;
 
-/// Compare `tripod-metrics` with prometheus, prometheus-client, metrics, measured and
-/// opentelemetry_sdk
+/// Compare `tripod-metrics` with prometheus, prometheus-client, metrics, measured,
+/// fast-telemetry and opentelemetry_sdk
 #[derive(Debug, Args)]
 pub(crate) struct MetricsArgs {
     /// Run fewer and shorter rounds, for a quick check; the results are not reliable
@@ -97,7 +99,7 @@ pub(crate) fn run(args: &MetricsArgs, out: &mut impl Write) -> Result<Vec<Target
 /// The versions in Cargo.lock.
 const VERSIONS: &str = "prometheus 0.14, prometheus-client 0.26, metrics 0.24 with \
      metrics-exporter-prometheus 0.18,\n          measured 0.0.25, opentelemetry_sdk 0.33 with \
-     opentelemetry-prometheus 0.33";
+     opentelemetry-prometheus 0.33, fast-telemetry 0.10";
 
 fn print(out: &mut impl Write, text: &str) -> Result<(), BenchError> {
     out.write_all(text.as_bytes()).and_then(|()| out.flush()).map_err(BenchError::Output)
@@ -118,6 +120,7 @@ fn counter() -> Row {
             prometheus_client::counter(),
             metrics_exporter::counter(),
             measured::counter(),
+            fast_telemetry::counter(),
             opentelemetry::counter(),
             opentelemetry::bound_counter(),
             floors::atomic(),
@@ -138,6 +141,7 @@ fn typed_labels() -> Row {
             prometheus_client::typed_labels(),
             metrics_exporter::static_labels(),
             measured::typed_labels(),
+            fast_telemetry::typed_labels(),
             opentelemetry::static_labels(),
             floors::label_values(),
         ],
@@ -156,6 +160,7 @@ fn text_labels() -> Row {
             prometheus_client::text_labels(),
             metrics_exporter::text_labels(),
             measured::text_labels(),
+            fast_telemetry::text_labels(),
             opentelemetry::text_labels(),
             floors::label_values(),
         ],
@@ -174,6 +179,7 @@ fn histogram() -> Row {
             prometheus_client::histogram(),
             metrics_exporter::histogram(),
             measured::histogram(),
+            fast_telemetry::histogram(),
             opentelemetry::histogram(),
             opentelemetry::bound_histogram(),
             floors::observations(),
@@ -183,7 +189,7 @@ fn histogram() -> Row {
     }
 }
 
-/// Only one competitor, `metrics`, has summaries.
+/// Only one competitor, `metrics`, has summaries. The `Distribution` of fast-telemetry has no quantiles.
 fn summary() -> Row {
     Row {
         title: "summary observe",
@@ -202,6 +208,7 @@ fn timer() -> Row {
             tripod::timer(),
             prometheus::timer(),
             measured::timer(),
+            fast_telemetry::timer(),
             prometheus_client::timer_by_hand(),
             metrics_exporter::timer_by_hand(),
             floors::two_clock_reads(),
@@ -211,13 +218,14 @@ fn timer() -> Row {
     }
 }
 
-fn pages() -> [MakePage; 6] {
+fn pages() -> [MakePage; 7] {
     [
         tripod::page,
         prometheus::page,
         prometheus_client::page,
         metrics_exporter::page,
         measured::page,
+        fast_telemetry::page,
         opentelemetry::page,
     ]
 }

@@ -2,8 +2,9 @@
 //! queue.
 //!
 //! Each sample is taken in a separate process, and the contenders alternate. Measurements that
-//! depend on the allocator use the system's and mimalloc. Tripod has its features enabled: five
-//! priorities, a limit, a timeout on each task, status and metrics. The competitors have the
+//! depend on the allocator use the system's and mimalloc. Tripod is set up as in the README, with
+//! `CountingAllocator` and a memory budget, and has its features enabled: five priorities, a limit,
+//! a timeout on each task, status and metrics. The competitors have the bare allocator, and the
 //! features in their names. All tasks are counted, and a lost one aborts the comparison.
 
 use std::io::Write;
@@ -18,6 +19,7 @@ use crate::target::Target;
 pub(crate) use alone::Task;
 
 mod alone;
+mod calls;
 mod cancel;
 mod competitors;
 mod done;
@@ -27,6 +29,7 @@ mod idle;
 mod noop;
 mod pending;
 mod probe;
+mod sample;
 mod tripod;
 mod waiting;
 mod way;
@@ -103,7 +106,9 @@ const VERSIONS: &str = "tokio 1.54, async-executor 1.14, async-runtime 0.3.6, ap
 /// Runs one measurement; returns a table and the targets.
 type Measure = fn(Amounts) -> Result<(String, Vec<Target>), BenchError>;
 
-const MEASURES: [(&str, Measure); 6] = [
+const MEASURES: [(&str, Measure); 8] = [
+    (calls::REQUESTS, calls::measure_requests),
+    (calls::TASKS, calls::measure_tasks),
     (probe::TITLE, probe::measure),
     (pending::TITLE, pending::measure),
     (waiting::TITLE, waiting::measure),

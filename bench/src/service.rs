@@ -3,7 +3,7 @@
 //!
 //! Each request takes a buffer, fills it, waits for something else and answers with a sum. Both services have the same
 //! budget, for about a quarter of the requests at a time, so that the others have to wait. The clients run in the same
-//! process.
+//! process. Tripod's services have `CountingAllocator`, as in the README, and the others have the bare allocator.
 //!
 //! A buffer is as large as its size class, in a pool as in jemalloc. Tripod's budget counts those bytes. The usual
 //! semaphore counts only the bytes that were asked for, so it also runs counting what Tripod counts.
@@ -101,7 +101,8 @@ pub(crate) fn run(args: &ServiceArgs, out: &mut impl Write) -> Result<Vec<Target
     let measure = |index: usize| {
         let words =
             ["service", "serve", services[index].0, &requests.to_string()].map(str::to_owned);
-        alone::start(&words, Malloc::System)?.figures::<5>()
+        alone::start(&words, Malloc::System.counted_if(services[index].1.contains("tripod")))?
+            .figures::<5>()
     };
     let (taken, targets) = until_decided(services.len(), rounds, measure, targets)?;
     let rounds = rounds_of(&taken);

@@ -28,7 +28,7 @@ pub fn serve(limit: &str, number: u32) -> Result<()> {
     // The caller first moves this process into its control group.
     std::io::stdin().read_line(&mut String::new())?;
     // Allocators keep memory for each thread.
-    let workers = if limit == "tripod-32-workers" { 32 } else { 2 };
+    let workers = if limit.ends_with("-32-workers") { 32 } else { 2 };
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(workers)
         .enable_all()

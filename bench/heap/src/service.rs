@@ -59,11 +59,16 @@ impl Lab {
         let competitors = [
             ("weighted", self.largest("weighted", 5120)?),
             ("tripod", budget_mib),
+            ("weighted-32-workers", self.largest("weighted-32-workers", 2560)?),
             ("tripod-32-workers", budget_mib),
         ];
         let measure = |index: usize| self.run(competitors[index].0, competitors[index].1);
         let judge = |taken: &[Vec<Outcome>]| {
-            Vec::from_iter(target("requests/s, tripod / weighted", &taken[1], &taken[0]))
+            let targets = [
+                target("requests/s, tripod / weighted", &taken[1], &taken[0]),
+                target("requests/s with 32 workers, tripod / weighted", &taken[3], &taken[2]),
+            ];
+            targets.into_iter().flatten().collect()
         };
         let (taken, targets) = until_decided(competitors.len(), rounds, measure, judge)?;
         for target in targets {

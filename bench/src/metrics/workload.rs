@@ -31,6 +31,10 @@ impl<T> Around<T> {
         Self(Box::new(array::from_fn(pair)))
     }
 
+    pub(crate) fn map<U>(self, convert: impl FnMut(T) -> U) -> Around<U> {
+        Around(Box::new(self.0.map(convert)))
+    }
+
     #[inline]
     pub(crate) fn get(&self, number: usize) -> &T {
         &self.0[number % AROUND]

@@ -10,9 +10,9 @@ use tokio::task::JoinHandle;
 use super::alone::{self, Task};
 use super::gate::Gate;
 use super::tripod::Tripod;
+use super::waiting::Where;
 use super::way::LIMIT;
 use super::{Amounts, competitors, done};
-use crate::allocator::Malloc;
 use crate::error::BenchError;
 use crate::report::{self, thousands};
 use crate::series::{Series, until_decided};
@@ -21,14 +21,17 @@ use crate::target::Target;
 pub(crate) const TITLE: &str = "cancelling";
 const TASKS: u64 = 100_000;
 
-/// Runs each round in a separate process; returns a table and the targets.
+/// Runs each sample in a separate process; returns a table and the targets.
 ///
 /// # Errors
 /// If a child fails.
 pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchError> {
-    let measure = |_| alone::start(Task::Cancel { tasks: TASKS }, Malloc::System)?.figures::<4>();
-    let judge = |taken: &[Vec<[f64; 4]>]| {
-        let [call, all, abort, aborted] = Series::each(&taken[0]);
+    let measure = |index: usize| {
+        let at = [Where::Tripod, Where::Tokio][index];
+        alone::start(Task::Cancel { at, tasks: TASKS }, at.allocator())?.figures::<2>()
+    };
+    let judge = |taken: &[Vec<[f64; 2]>]| {
+        let ([call, all], [abort, aborted]) = (Series::each(&taken[0]), Series::each(&taken[1]));
         vec![
             Target::at_most(format!("{TITLE}: a call, tripod / tokio"), call.over(&abort), 1.0),
             Target::at_most(
@@ -38,8 +41,8 @@ pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchEr
             ),
         ]
     };
-    let (taken, targets) = until_decided(1, amounts.rounds, measure, judge)?;
-    let [call, all, abort, aborted] = Series::each(&taken[0]);
+    let (taken, targets) = until_decided(2, amounts.rounds, measure, judge)?;
+    let ([call, all], [abort, aborted]) = (Series::each(&taken[0]), Series::each(&taken[1]));
     let row = |name: &str, series| {
         std::iter::once(name.to_owned()).chain(report::cells(series, 3)).collect()
     };
@@ -59,11 +62,19 @@ pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchEr
     Ok((text, targets))
 }
 
-/// Returns the microseconds per task: for the call, until the end of the scheduler, and both for tokio.
+/// Returns the microseconds per task: for the call, and until the scheduler has forgotten the tasks.
 ///
 /// # Errors
 /// If a task could not be cancelled, or ran.
-pub(crate) fn run(tasks: u64) -> Result<[f64; 4], BenchError> {
+pub(crate) fn run(at: Where, tasks: u64) -> Result<[f64; 2], BenchError> {
+    let times = match at {
+        Where::Tripod => cancel(tasks)?,
+        Where::Tokio => abort(tasks)?,
+    };
+    Ok(times.map(|time| time.as_secs_f64() * 1e6 / tasks as f64))
+}
+
+fn cancel(tasks: u64) -> Result<[Duration; 2], BenchError> {
     let tripod = Tripod::start(LIMIT)?;
     let gate = Gate::close(tripod.runtime.handle());
     let submit = |number| tripod.tasks.mixed(number, async { done::count() });
@@ -79,8 +90,7 @@ pub(crate) fn run(tasks: u64) -> Result<[f64; 4], BenchError> {
         let how = format!("of {tasks} tasks it cancelled {cancelled} and ran {}", done::total());
         return Err(BenchError::Differs { command: "tripod".to_owned(), how });
     }
-    let [abort, aborted] = abort(tasks)?;
-    Ok([call, all, abort, aborted].map(|time| time.as_secs_f64() * 1e6 / tasks as f64))
+    Ok([call, all])
 }
 
 fn abort(tasks: u64) -> Result<[Duration; 2], BenchError> {

@@ -24,7 +24,12 @@ pub(crate) mod smol;
 /// # Errors
 /// If its threads cannot be started.
 pub(crate) fn runtime() -> Result<Runtime, BenchError> {
-    let runtime = Builder::new_multi_thread().worker_threads(WORKERS).enable_all().build();
+    runtime_with(WORKERS)
+}
+
+/// Like [`runtime`], with this many workers.
+pub(crate) fn runtime_with(workers: usize) -> Result<Runtime, BenchError> {
+    let runtime = Builder::new_multi_thread().worker_threads(workers).enable_all().build();
     runtime.map_err(BenchError::prepare("start a runtime"))
 }
 

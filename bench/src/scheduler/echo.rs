@@ -18,6 +18,7 @@ use tokio::task;
 
 use super::alone::{self, Task};
 use super::tripod::{Tasks, Tripod};
+use super::way::UNCOUNTED;
 use super::{Amounts, competitors, done};
 use crate::allocator::Malloc;
 use crate::alone::Alone;
@@ -41,7 +42,7 @@ const BLOCKING: Duration = Duration::from_micros(50);
 const SPEED_MIN: f64 = 0.99;
 /// The second runner of each is the one to compare with.
 const VARIANTS: [(Work, &[Runner]); 2] = [
-    (Work::None, &[Runner::Tripod, Runner::Tokio, Runner::TokioInTripod]),
+    (Work::None, &[Runner::Tripod, Runner::Tokio, Runner::TokioInTripod, Runner::TripodUncounted]),
     (Work::Blocking, &[Runner::Tripod, Runner::Tokio]),
 ];
 
@@ -62,6 +63,7 @@ pub(crate) enum Runner {
     /// Each task of Tripod awaits one of tokio, so priorities apply only to its start.
     TokioInTripod,
     Tokio,
+    TripodUncounted,
 }
 
 /// Measures both variants, alternating; returns a table and the targets.
@@ -83,6 +85,7 @@ pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchEr
                 Runner::Tripod => "tripod",
                 Runner::TokioInTripod => "tripod, polled by tokio",
                 Runner::Tokio => "tokio::spawn",
+                Runner::TripodUncounted => UNCOUNTED,
             };
             let mixed = if work == Work::Blocking { ", mixed with blocking work" } else { "" };
             let cells = report::cells(&wall, 2).into_iter().chain(report::cells(&cpu, 2));
@@ -106,7 +109,7 @@ fn take_turns(work: Work, runners: &[Runner], connections: u64) -> Result<Round,
         let input = turns.add().map_err(BenchError::prepare("create a socket"))?;
         servers.push(alone::start_with(
             Task::Echo { at, work, connections },
-            Malloc::System,
+            Malloc::System.counted_if(matches!(at, Runner::Tripod | Runner::TokioInTripod)),
             input,
         )?);
     }
@@ -140,7 +143,7 @@ fn targets(taken: &[Vec<Round>]) -> Vec<Target> {
 pub(crate) fn run(at: Runner, work: Work, connections: u64) -> Result<[f64; 2], BenchError> {
     client::allow_files(connections)?;
     match at {
-        Runner::Tripod => {
+        Runner::Tripod | Runner::TripodUncounted => {
             let tripod = Tripod::start(connections as usize)?;
             tripod.runtime.block_on(serve(&tripod.tasks, work, connections))
         }

@@ -11,7 +11,6 @@ use super::tripod::Tripod;
 use super::waiting::Where;
 use super::way::LIMIT;
 use super::{Amounts, competitors, done};
-use crate::allocator::Malloc;
 use crate::cpu;
 use crate::error::BenchError;
 use crate::report;
@@ -31,10 +30,9 @@ const PERCENT_MAX: f64 = 1.0;
 /// If a child fails.
 pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchError> {
     let wait_ms = amounts.idle.as_millis() as u64;
-    let start = |task| alone::start(task, Malloc::System);
-    let idle = start(Task::Idle { wait_ms })?;
-    let tripod = start(Task::Trickle { at: Where::Tripod, wait_ms })?;
-    let tokio = start(Task::Trickle { at: Where::Tokio, wait_ms })?;
+    let trickle = |at: Where| alone::start(Task::Trickle { at, wait_ms }, at.allocator());
+    let idle = alone::start(Task::Idle { wait_ms }, Where::Tripod.allocator())?;
+    let (tripod, tokio) = (trickle(Where::Tripod)?, trickle(Where::Tokio)?);
     let ([switches], [tripod], [tokio]) = (idle.figures()?, tripod.figures()?, tokio.figures()?);
     let text = format!(
         "{TITLE}: for {} s\n{}\n",

@@ -1,18 +1,14 @@
 //! No-op tasks, submitted continuously until all are done: the overhead of a scheduler.
 
-use std::time::Instant;
-
 use super::Amounts;
-use super::alone::{self, Task};
-use super::done;
+use super::alone::Task;
+use super::sample::{self, Sample, remark};
 use super::way::Way;
 use crate::allocator::Malloc;
-use crate::burst::{Trial, repeat_until_undisturbed};
 use crate::error::BenchError;
 use crate::report::{self, note, thousands};
 use crate::series::{Series, rounds_of, until_decided};
 use crate::target::Target;
-use crate::{cpu, machine};
 
 /// The contenders of a comparison. The first is Tripod.
 #[derive(Debug)]
@@ -42,14 +38,22 @@ pub(crate) const ROWS: [Row; 4] = [
             Way::Heap,
             Way::Rayon,
             Way::TripodAtOnce,
+            Way::TripodUncounted,
         ],
-        competitors: &[Way::JoinSet, Way::PermitFirst, Way::PermitWithin],
+        competitors: &[
+            Way::JoinSet,
+            Way::PermitFirst,
+            Way::PermitWithin,
+            Way::AsyncExecutor,
+            Way::AsyncRuntime,
+            Way::Apalis,
+        ],
         speed_min: 1.0,
         cpu_max: Some(1.0),
     },
     Row {
         title: "awaited",
-        ways: &[Way::TripodResults, Way::Results],
+        ways: &[Way::TripodResults, Way::Results, Way::TripodResultsUncounted],
         competitors: &[Way::Results],
         speed_min: 1.1,
         cpu_max: None,
@@ -61,6 +65,7 @@ pub(crate) const ROWS: [Row; 4] = [
             Way::Outside,
             Way::TripodOutsideWaiting,
             Way::TripodOutsidePlain,
+            Way::TripodOutsideUncounted,
         ],
         competitors: &[Way::Outside],
         speed_min: 1.0,
@@ -75,29 +80,6 @@ pub(crate) const ROWS: [Row; 4] = [
     },
 ];
 
-/// The result of one process.
-#[derive(Debug, Clone, Copy, PartialEq)]
-struct Sample {
-    /// The wall and CPU time per task.
-    wall_ns: f64,
-    cpu_ns: f64,
-    /// The share of all processors that other processes used.
-    others: f64,
-}
-
-/// The maximum share for an undisturbed sample.
-const OTHERS_MAX: f64 = 0.1;
-
-impl Trial for Sample {
-    fn disturbance(&self) -> f64 {
-        self.others
-    }
-
-    fn is_disturbed(&self) -> bool {
-        self.others > OTHERS_MAX
-    }
-}
-
 impl Row {
     /// Measures all contenders, alternating; returns a table for each allocator and the targets.
     ///
@@ -109,7 +91,11 @@ impl Row {
             .flat_map(|malloc| self.ways.iter().map(move |way| (malloc, *way)))
             .collect();
         note(&format!("{}, {} rounds", self.title, amounts.rounds));
-        let measure = |index: usize| sample(cases[index].1, cases[index].0, amounts);
+        let measure = |index: usize| {
+            let (malloc, way) = cases[index];
+            let task = Task::Noop { way, tasks: amounts.tasks };
+            Sample::take(task, malloc.counted_if(way.is_counted()), amounts)
+        };
         let judge = |taken: &[_]| {
             self.figures(taken).flat_map(|(malloc, own)| self.targets(malloc, &own)).collect()
         };
@@ -145,27 +131,6 @@ impl Row {
             targets.push(Target::at_most(format!("{what}: CPU, tripod / {name}"), cpu, cpu_max));
         }
         targets
-    }
-}
-
-fn sample(way: Way, malloc: Malloc, amounts: Amounts) -> Result<Sample, BenchError> {
-    let take = || {
-        let task = Task::Noop { way, tasks: amounts.tasks };
-        let [wall_ns, cpu_ns, others] = alone::start(task, malloc)?.figures()?;
-        Ok(Sample { wall_ns, cpu_ns, others })
-    };
-    repeat_until_undisturbed(amounts.again, take).map(|(sample, _)| sample)
-}
-
-/// Describes how many samples remained disturbed after all repetitions.
-fn remark(taken: &[Vec<Sample>]) -> String {
-    let samples = taken.iter().flatten();
-    match samples.clone().filter(|sample| sample.is_disturbed()).count() {
-        0 => String::new(),
-        disturbed => format!(
-            "   in {disturbed} of {} samples other processes had more than a tenth of the machine\n",
-            samples.count()
-        ),
     }
 }
 
@@ -212,30 +177,12 @@ impl Figures {
     }
 }
 
-/// Returns the nanoseconds of wall and CPU time per task, and the share of the machine that other
-/// processes used.
+/// Returns the figures of a [`Sample`].
 ///
 /// # Errors
 /// If not every task ran, or one ran twice.
 pub(crate) fn run(way: Way, tasks: u64) -> Result<[f64; 3], BenchError> {
-    let submit = way.start()?;
-    let until_done = |tasks| {
-        let before = done::total();
-        submit(tasks);
-        done::wait(before, tasks)
-    };
-    // A warm-up that starts threads, fills caches, and grows heaps and queues.
-    until_done(tasks / 10)?;
-    let begin = Instant::now();
-    let cpu = cpu::process_time();
-    let busy = machine::busy_time();
-    until_done(tasks)?;
-    let wall = begin.elapsed();
-    let cpu = cpu::process_time() - cpu;
-    let others = (machine::busy_time() - busy).saturating_sub(cpu);
-    let all = wall.as_secs_f64() * machine::processors().get() as f64;
-    let each = |time: std::time::Duration| time.as_secs_f64() * 1e9 / tasks as f64;
-    Ok([each(wall), each(cpu), others.as_secs_f64() / all])
+    sample::measure(&way.start()?, tasks)
 }
 
 #[cfg(test)]
@@ -253,7 +200,10 @@ mod tests {
             sample(500.0, 400.0),
             sample(400.0, 600.0),
             sample(600.0, 600.0),
-            // Not one of the relevant competitors.
+            sample(700.0, 700.0),
+            sample(800.0, 800.0),
+            sample(900.0, 900.0),
+            // A row in brackets is no competitor.
             sample(9.0, 9.0),
         ];
         let figures = Figures::new(ROWS[0].ways, &taken);
@@ -271,13 +221,5 @@ mod tests {
             ),
         ];
         assert_eq!(targets, expected);
-    }
-
-    #[test]
-    fn disturbed_samples_are_told() {
-        let mut taken = vec![sample(1.0, 1.0), sample(1.0, 1.0)];
-        assert_eq!(remark(&taken), "");
-        taken[1][0].others = 0.2;
-        assert!(remark(&taken).contains("in 1 of 2 samples"), "{}", remark(&taken));
     }
 }

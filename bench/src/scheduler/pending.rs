@@ -20,7 +20,7 @@ use super::alone::{self, Task};
 use super::competitors::{self, heap, smol};
 use super::gate::Gate;
 use super::tripod::{TIMEOUT, Tripod};
-use super::way::{LIMIT, WORKERS};
+use super::way::{LIMIT, UNCOUNTED, WORKERS};
 use super::{Amounts, done};
 use crate::allocator::{self, Malloc};
 use crate::error::BenchError;
@@ -45,6 +45,7 @@ pub(crate) enum Whose {
     Apalis,
     Heap,
     Rayon,
+    TripodUncounted,
 }
 
 impl Whose {
@@ -60,6 +61,7 @@ impl Whose {
             Self::Apalis => "apalis in memory",
             Self::Heap => "(a heap before tokio::spawn)",
             Self::Rayon => "(rayon)",
+            Self::TripodUncounted => UNCOUNTED,
         }
     }
 }
@@ -74,7 +76,9 @@ pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchEr
     let mut targets = Vec::new();
     for whose in Whose::value_variants() {
         let task = Task::Pending { whose: *whose, tasks: amounts.waiting };
-        let [heap, allocations, resident] = alone::start(task, Malloc::System)?.figures()?;
+        let allocator =
+            Malloc::System.counted_if(matches!(whose, Whose::Tripod | Whose::TripodHandle));
+        let [heap, allocations, resident] = alone::start(task, allocator)?.figures()?;
         let figures = [format!("{heap:.1}"), format!("{allocations:.2}"), format!("{resident:.1}")];
         rows.push(std::iter::once(whose.name().to_owned()).chain(figures).collect());
         if *whose == Whose::Tripod {
@@ -98,7 +102,7 @@ pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchEr
 /// If the threads cannot be started.
 pub(crate) fn run(whose: Whose, tasks: u64) -> Result<[f64; 3], BenchError> {
     match whose {
-        Whose::Tripod | Whose::TripodHandle => tripod(whose, tasks),
+        Whose::Tripod | Whose::TripodHandle | Whose::TripodUncounted => tripod(whose, tasks),
         Whose::JoinSet | Whose::Permit | Whose::Timeout => tokio(whose, tasks),
         Whose::AsyncExecutor => {
             let executor = Executor::new();

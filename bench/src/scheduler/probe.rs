@@ -18,7 +18,7 @@ use tokio::runtime::Handle;
 use super::alone::{self, Task};
 use super::competitors::{self, heap, smol};
 use super::tripod::{Tasks, Tripod};
-use super::way::LIMIT;
+use super::way::{LIMIT, UNCOUNTED};
 use super::{Amounts, done};
 use crate::allocator::Malloc;
 use crate::error::BenchError;
@@ -43,10 +43,16 @@ pub(crate) enum Before {
     Tokio,
     Heap,
     AsyncRuntime,
+    TripodUncounted,
 }
 
 impl Before {
-    const ALL: [Self; 4] = [Self::Tripod, Self::Tokio, Self::Heap, Self::AsyncRuntime];
+    const ALL: [Self; 5] =
+        [Self::Tripod, Self::Tokio, Self::Heap, Self::AsyncRuntime, Self::TripodUncounted];
+
+    fn is_rival(self) -> bool {
+        !matches!(self, Self::Tripod | Self::TripodUncounted)
+    }
 
     fn name(self) -> &'static str {
         match self {
@@ -54,6 +60,7 @@ impl Before {
             Self::Tokio => "tokio::spawn",
             Self::Heap => "a heap before tokio::spawn",
             Self::AsyncRuntime => "async-runtime, High",
+            Self::TripodUncounted => UNCOUNTED,
         }
     }
 }
@@ -64,8 +71,9 @@ impl Before {
 /// If a child fails.
 pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchError> {
     let measure = |index: usize| {
-        let task = Task::Probe { of: Before::ALL[index], probes: amounts.probes };
-        alone::start(task, Malloc::System)?.all_figures()
+        let of = Before::ALL[index];
+        let task = Task::Probe { of, probes: amounts.probes };
+        alone::start(task, Malloc::System.counted_if(of == Before::Tripod))?.all_figures()
     };
     let (taken, targets) =
         until_decided(Before::ALL.len(), amounts.probe_rounds, measure, targets)?;
@@ -91,7 +99,8 @@ fn targets(taken: &[Vec<Vec<f64>>]) -> Vec<Target> {
         let by_round = |rounds: &Vec<Vec<f64>>| {
             Series::new(rounds.iter().map(|probes| Series::new(probes.clone()).percentile(share)))
         };
-        let peers = Before::ALL.into_iter().zip(taken.iter().map(by_round)).skip(1);
+        let peers =
+            Before::ALL.into_iter().zip(taken.iter().map(by_round)).filter(|(of, _)| of.is_rival());
         let best = peers.min_by(|(_, one), (_, other)| one.median().total_cmp(&other.median()));
         let (peer, best) = best.expect("there are peers");
         let what = format!("{TITLE}: {name}, tripod / {}", peer.name());
@@ -106,7 +115,7 @@ fn targets(taken: &[Vec<Vec<f64>>]) -> Vec<Target> {
 /// If the runtime cannot be created, or the other tasks have stopped running.
 pub(crate) fn run(of: Before, probes: u32) -> Result<Vec<f64>, BenchError> {
     match of {
-        Before::Tripod => {
+        Before::Tripod | Before::TripodUncounted => {
             let tripod = Tripod::start(LIMIT)?;
             probe(&tripod.tasks, probes)
         }
@@ -222,7 +231,7 @@ mod tests {
 
     #[test]
     fn median_and_tail_are_each_held_to_their_best_peer() {
-        let probes = [[10.0, 50.0], [9e4, 9e4], [5.0, 2e4], [20.0, 100.0]];
+        let probes = [[10.0, 50.0], [9e4, 9e4], [5.0, 2e4], [20.0, 100.0], [1.0, 1.0]];
         let targets = targets(&probes.map(|own| vec![own.to_vec()]));
         let expected = [
             ("emergency: p50, tripod / a heap before tokio::spawn", 2.0),

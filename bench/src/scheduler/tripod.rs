@@ -2,6 +2,9 @@
 //!
 //! Unless a function says otherwise, each task has one of five priorities and a timeout of a second.
 //! The number of running tasks is limited, and status and metrics are enabled.
+//!
+//! In a process with `CountingAllocator`, the scheduler is set up as in the README, with a memory
+//! budget. Only the rows "without counting" run in other processes, and have no budget.
 
 use std::future::Future;
 use std::num::NonZeroUsize;
@@ -9,15 +12,20 @@ use std::time::Duration;
 
 use tokio::runtime::Runtime;
 use tripod_metrics::MetricsCollector;
-use tripod_scheduler::{Drain, Priority, SubmitError, Task, TaskHandle, TaskScheduler};
+use tripod_scheduler::{
+    Drain, Priority, SubmitError, Task, TaskHandle, TaskScheduler, TaskSchedulerBuilder,
+};
 
 use super::competitors;
 use super::done;
 use super::way::{Batch, LIMIT, Submit};
+use crate::allocator;
 use crate::error::BenchError;
 
 /// More than any row submits at once.
 const QUEUE_LIMIT: usize = 4_000_000;
+/// Far more than any row needs.
+const BUDGET_BYTES: u64 = 8 << 30;
 /// For every task except connections.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -42,16 +50,31 @@ impl Tripod {
 
     fn start_with_queue(limit: usize, queue_limit: usize) -> Result<Self, BenchError> {
         let runtime = competitors::runtime()?;
-        let within = runtime.enter();
-        let scheduler = TaskScheduler::builder()
+        let builder = TaskScheduler::builder()
             .concurrency(NonZeroUsize::new(limit).expect("a limit is not zero"))
-            .queue_limit(queue_limit)
-            .metrics(&MetricsCollector::new())
-            .build()
-            .map_err(|error| BenchError::prepare("start tripod")(std::io::Error::other(error)))?;
-        drop(within);
+            .queue_limit(queue_limit);
+        let scheduler = build(builder, &runtime)?;
         Ok(Self { runtime, tasks: Tasks(scheduler) })
     }
+}
+
+/// Builds a scheduler on `runtime`, with metrics, and with a budget if this process counts its heap.
+///
+/// # Errors
+/// If the scheduler or its memory manager cannot be created.
+pub(crate) fn build(
+    builder: TaskSchedulerBuilder,
+    runtime: &Runtime,
+) -> Result<TaskScheduler, BenchError> {
+    let _within = runtime.enter();
+    let built = if allocator::is_counted() {
+        let tripod =
+            ::tripod::Tripod::builder().scheduler(builder).memory_budget_bytes(BUDGET_BYTES);
+        tripod.build().map(|tripod| tripod.scheduler().clone()).map_err(std::io::Error::other)
+    } else {
+        builder.metrics(&MetricsCollector::new()).build().map_err(std::io::Error::other)
+    };
+    built.map_err(BenchError::prepare("start tripod"))
 }
 
 impl Tasks {

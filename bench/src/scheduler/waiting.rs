@@ -17,7 +17,7 @@ use super::gate::Gate;
 use super::tripod::{Tasks, Tripod};
 use super::way::LIMIT;
 use super::{Amounts, competitors, done};
-use crate::allocator::Malloc;
+use crate::allocator::{Allocator, Malloc};
 use crate::error::BenchError;
 use crate::report::{self, thousands};
 use crate::series::{Series, rounds_of, until_decided};
@@ -34,6 +34,12 @@ pub(crate) enum Where {
     Tokio,
 }
 
+impl Where {
+    pub(crate) fn allocator(self) -> Allocator {
+        Malloc::System.counted_if(self == Self::Tripod)
+    }
+}
+
 /// Measures all contenders, alternating; returns a table and the target.
 ///
 /// # Errors
@@ -45,7 +51,7 @@ pub(crate) fn measure(amounts: Amounts) -> Result<(String, Vec<Target>), BenchEr
     let measure = |index: usize| {
         let (at, waiting) = cases[index];
         let task = Task::Waiting { at, waiting, tasks: amounts.tasks };
-        alone::start(task, Malloc::System)?.figures::<1>()
+        alone::start(task, at.allocator())?.figures::<1>()
     };
     let what =
         format!("{TITLE}: time per dispatch, {} waiting / {}", thousands(many), thousands(FEW));

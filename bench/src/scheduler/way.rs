@@ -13,6 +13,8 @@ use crate::error::BenchError;
 pub(crate) const WORKERS: usize = 2;
 /// The maximum number of running tasks.
 pub(crate) const LIMIT: usize = 1_000;
+/// The name of Tripod without `CountingAllocator` and without a budget.
+pub(crate) const UNCOUNTED: &str = "(tripod, without counting)";
 /// The number of results that are awaited together.
 const BATCH: usize = 10_000;
 
@@ -24,9 +26,12 @@ pub(crate) type Submit = Box<dyn Fn(u64)>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Way {
     Tripod,
+    TripodUncounted,
     TripodAtOnce,
     TripodResults,
+    TripodResultsUncounted,
     TripodOutside,
+    TripodOutsideUncounted,
     TripodOutsideWaiting,
     TripodOutsidePlain,
     JoinSet,
@@ -46,6 +51,9 @@ impl Way {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Tripod | Self::TripodResults | Self::TripodOutside => "tripod",
+            Self::TripodUncounted | Self::TripodResultsUncounted | Self::TripodOutsideUncounted => {
+                UNCOUNTED
+            }
             Self::TripodAtOnce => "(tripod, all queued at once)",
             Self::TripodOutsideWaiting => "(tripod, waiting for room)",
             Self::TripodOutsidePlain => "(tripod, no priorities or timeouts)",
@@ -62,16 +70,29 @@ impl Way {
         }
     }
 
+    /// Whether its process has `CountingAllocator`.
+    pub(crate) fn is_counted(self) -> bool {
+        matches!(
+            self,
+            Self::Tripod
+                | Self::TripodAtOnce
+                | Self::TripodResults
+                | Self::TripodOutside
+                | Self::TripodOutsideWaiting
+                | Self::TripodOutsidePlain
+        )
+    }
+
     /// Starts the scheduler.
     ///
     /// # Errors
     /// If its threads cannot be started.
     pub(crate) fn start(self) -> Result<Submit, BenchError> {
         match self {
-            Self::Tripod => tripod::detached(),
+            Self::Tripod | Self::TripodUncounted => tripod::detached(),
             Self::TripodAtOnce => tripod::at_once(),
-            Self::TripodResults => tripod::results(),
-            Self::TripodOutside => tripod::outside(),
+            Self::TripodResults | Self::TripodResultsUncounted => tripod::results(),
+            Self::TripodOutside | Self::TripodOutsideUncounted => tripod::outside(),
             Self::TripodOutsideWaiting => tripod::outside_waiting(),
             Self::TripodOutsidePlain => tripod::outside_plain(),
             Self::JoinSet => competitors::inside(competitors::join_set),
@@ -82,11 +103,16 @@ impl Way {
             Self::OutsidePermit => competitors::outside_permit(),
             Self::AsyncExecutor => smol::executor(),
             Self::AsyncRuntime => smol::runtime(),
-            Self::Apalis => apalis::worker(),
+            Self::Apalis => apalis::workers(),
             Self::Heap => heap::detached(),
             Self::Rayon => rayon::scope(),
         }
     }
+}
+
+/// Divides `tasks` into this many parts, which differ by at most one.
+pub(crate) fn shares(tasks: u64, parts: u64) -> impl Iterator<Item = u64> {
+    (0..parts).map(move |part| (tasks + part) / parts)
 }
 
 /// Awaits the results of many tasks in batches of ten thousand. At the end, it checks that all have

@@ -42,16 +42,17 @@ impl Built {
     }
 
     async fn sum(&self, bytes: usize) -> Option<u64> {
-        let memory = self.tripod.memory().clone();
-        let is_pooled = self.is_pooled;
-        let task = Task::new(async move {
-            if !is_pooled {
-                let _reservation = memory.reserve(bytes as u64).await.ok()?;
-                return Some(work(&mut vec![0; bytes]).await);
-            }
-            let mut buffer = memory.acquire_when_free(bytes).await.ok()?;
-            Some(work(&mut buffer).await)
-        });
+        let task = if self.is_pooled {
+            let memory = self.tripod.memory().clone();
+            Task::new(async move {
+                let mut buffer = memory.acquire_when_free(bytes).await.ok()?;
+                Some(work(&mut buffer).await)
+            })
+        } else {
+            // A reservation within the task would count twice: as itself, and as the task's heap.
+            Task::new(async move { Some(work(&mut vec![0; bytes]).await) })
+                .memory_bytes(bytes as u64)
+        };
         self.tripod.submit(task.timeout(TIMEOUT)).ok()?.cancel_on_drop().await.ok()?
     }
 }
