@@ -137,6 +137,8 @@ pub(super) struct AttemptState {
     polled_age_ns: u64,
     /// Whether any poll was pending for a reason other than waiting for the request's body.
     has_awaited: bool,
+    /// Whether the attempt has been polled as a [light](super::light) one. Its probe has then missed the work that it awaited.
+    was_light: bool,
     /// Whether the attempt waits for the trials of its class with its permits, so that the scheduler counts it as started.
     pub(super) keeps_permits: bool,
     /// When the attempt was first polled. Each pause moves this time on by its length.
@@ -332,7 +334,7 @@ impl Attempt {
         now_ns: u64,
     ) {
         (state.status, state.began_ns, state.moved_ns) = (Status::Running, Some(now_ns), now_ns);
-        (state.has_awaited, state.polled_ns) = (has_awaited, now_ns);
+        (state.was_light, state.has_awaited, state.polled_ns) = (true, has_awaited, now_ns);
         state.kept_bytes = if self.is_async_without_kind() { 0 } else { credit_bytes };
         state.used_bytes = self.usage().bytes;
         self.reserve(state, state.kept_bytes);

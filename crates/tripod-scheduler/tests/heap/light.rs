@@ -213,6 +213,25 @@ async fn a_light_route_that_hands_off_work_has_that_work_measured_from_the_next_
     assert_eq!(learned_mib(&scheduler), 40);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_burst_that_hands_off_work_waits_for_a_measured_trial_although_its_kind_was_light() {
+    let (scheduler, _memory) = within(100);
+    warm_up(async || job(&scheduler, KIB, async {}).await.unwrap()).await;
+    let (running, most) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let hand_off = || {
+        let (running, most) = (Arc::clone(&running), Arc::clone(&most));
+        let work = async move {
+            let _rows = rows(10);
+            most.fetch_max(running.fetch_add(1, Ordering::Relaxed) + 1, Ordering::Relaxed);
+            sleep(50 * MS).await;
+            running.fetch_sub(1, Ordering::Relaxed);
+        };
+        job(&scheduler, KIB, async { tokio::spawn(work).await.unwrap() })
+    };
+    assert!(join_all((0..60).map(|_| hand_off())).await.iter().all(Result::is_ok));
+    assert!((8..=10).contains(&most.load(Ordering::Relaxed)), "{most:?} at once");
+}
+
 /// A body that announces two bytes, and sends them only if it `arrives`.
 struct Upload {
     arrives: bool,

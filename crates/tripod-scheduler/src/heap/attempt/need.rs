@@ -179,6 +179,8 @@ impl Attempt {
     pub(in crate::heap) fn teach(&self, state: &AttemptState, ending: Option<Ending>) {
         let own_bytes = self.usage().stage_peak_bytes;
         let size_bytes = self.size_bytes(state);
+        let awaited_bytes = Some(self.probe.peak_bytes())
+            .filter(|bytes| state.has_awaited && (!state.was_light || *bytes >= STEP_BYTES));
         self.change_forecasts(state, |forecasts| {
             // The first items of a batch run nearly alone, so their probes measure only their own work.
             let sure_bytes = if self.is_of_new_batch(forecasts.ended) {
@@ -190,7 +192,7 @@ impl Attempt {
             // tasks.
             let (forecast, outside_bytes) = match state.exchange.is_sending {
                 true => (&mut forecasts.sending, Some(state.exchange.body_outside_bytes)),
-                false => (&mut forecasts.work, state.has_awaited.then(|| self.probe.peak_bytes())),
+                false => (&mut forecasts.work, awaited_bytes),
             };
             let sure_outside_bytes = sure_bytes.min(outside_bytes.unwrap_or(0));
             match ending {

@@ -71,7 +71,7 @@ impl Attempt {
         if is_handoff && !before.has_handoffs() {
             self.teach_handoff(state);
         }
-        if self.is_new(state, self.need(state)) {
+        if !state.was_light && self.is_new(state, self.need(state)) {
             let size_bytes = self.size_bytes(state);
             self.change_forecasts(state, |Forecasts { work, .. }| {
                 work.note_tried(size_bytes, before, is_handoff);
