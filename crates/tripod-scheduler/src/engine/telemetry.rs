@@ -89,7 +89,7 @@ impl Telemetry {
             )?,
             dispatches: count(
                 "tripod_scheduler_dispatches_total",
-                "Tasks that drivers have taken from the queue.",
+                "Tasks that drivers have taken from the queue, and requests that have started without a driver.",
             )
             .map_err(TelemetryError::Register)?,
             dispatch_seconds: metrics
@@ -181,6 +181,14 @@ impl Telemetry {
     #[inline]
     pub(crate) fn submitted_one(&self, priority: Priority) {
         self.submitted[priority.index()].inc();
+    }
+
+    /// Counts a request that starts in place. That takes no driver's time.
+    #[cfg(any(feature = "tower", test))]
+    #[inline]
+    pub(crate) fn started_in_place(&self, priority: Priority) {
+        self.submitted_one(priority);
+        self.dispatches.inc();
     }
 
     #[inline]

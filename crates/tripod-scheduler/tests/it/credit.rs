@@ -16,6 +16,7 @@ use futures_util::future::join_all;
 use tokio::task::coop::unconstrained;
 use tokio::time::sleep;
 use tower::ServiceExt;
+use tripod_metrics::MetricsCollector;
 use tripod_scheduler::{
     Drain, KindLimits, Priority, SchedulerLayer, Task, TaskError, TaskFilter, TaskScheduler,
     TaskStatus,
@@ -48,7 +49,9 @@ async fn draw_credit(scheduler: &TaskScheduler) {
 
 #[tokio::test(start_paused = true)]
 async fn requests_need_no_driver_and_all_are_in_the_statistics_and_the_history() {
-    let scheduler = scheduler(100);
+    let metrics = MetricsCollector::new();
+    let scheduler =
+        TaskScheduler::builder().concurrency(tasks(100)).metrics(&metrics).build().unwrap();
     let service = service(&scheduler, Router::new());
     for _ in 0..300 {
         assert_eq!(unconstrained(call(&service, "/")).now_or_never(), Some(200));
@@ -58,6 +61,7 @@ async fn requests_need_no_driver_and_all_are_in_the_statistics_and_the_history()
         (stats.submitted, stats.succeeded, stats.running, stats.saturation),
         (300, 300, 0, 0.0)
     );
+    assert!(metrics.encode_text().contains("tripod_scheduler_dispatches_total 300\n"));
     let history = scheduler.tasks(&TaskFilter::new().kind("request"));
     assert_eq!(history.iter().filter(|task| task.status == TaskStatus::Succeeded).count(), 300);
     assert_eq!(scheduler.shutdown(Drain::Finish).await.finished, 300);

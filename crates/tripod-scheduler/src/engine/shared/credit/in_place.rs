@@ -64,7 +64,7 @@ impl Shared {
             start.payload.set_place(credit.start(record));
             new_task.accepted(id)
         };
-        self.telemetry.submitted_one(priority);
+        self.telemetry.started_in_place(priority);
         Ok((handle, start))
     }
 }
