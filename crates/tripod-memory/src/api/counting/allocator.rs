@@ -147,6 +147,32 @@ unsafe fn read_tag(memory: *mut u8, size: usize) -> u32 {
     unsafe { memory.wrapping_add(size).cast::<u32>().read_unaligned() }
 }
 
+impl<A: GlobalAlloc> CountingAllocator<A> {
+    /// Like `realloc` of the allocator below, and gives the pages of the old block back to the system.
+    ///
+    /// # Safety
+    /// `below` has returned `memory` for the layout `old`. `new` is larger, and has the same alignment.
+    #[cold]
+    pub(super) unsafe fn move_and_discard(
+        &self,
+        memory: *mut u8,
+        old: Layout,
+        new: Layout,
+    ) -> *mut u8 {
+        // SAFETY: `new` is larger than another layout, so its size is not zero.
+        let moved = unsafe { self.below.alloc(new) };
+        if !moved.is_null() {
+            // SAFETY: both blocks have at least this size, and the old one is not used again.
+            unsafe {
+                moved.copy_from_nonoverlapping(memory, old.size());
+                tripod_os::memory::discard_block(memory, old.size());
+                self.below.dealloc(memory, old);
+            }
+        }
+        moved
+    }
+}
+
 // SAFETY: memory comes from `below` with the same alignment and a larger size, and is returned to it with that layout.
 // Counting does not panic, and allocates and frees nothing while it holds a lock.
 unsafe impl<A: GlobalAlloc> GlobalAlloc for CountingAllocator<A> {
@@ -196,7 +222,12 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for CountingAllocator<A> {
         let outer = unsafe { allocated(layout) };
         // SAFETY: `below` returned this memory for this layout. The new size includes the tag, so it is not zero, and is
         // a valid layout with the same alignment.
-        let moved = unsafe { self.below.realloc(memory, outer, new_outer.size()) };
+        let moved = unsafe {
+            match super::pages::is_discarded_on_growth(layout.size(), new_size) {
+                true => self.move_and_discard(memory, outer, new_outer),
+                false => self.below.realloc(memory, outer, new_outer.size()),
+            }
+        };
         // SAFETY: `below` has just returned this memory.
         unsafe { tagged(moved, new_size, || thread::resize(tag, layout.size(), new_size)) }
     }

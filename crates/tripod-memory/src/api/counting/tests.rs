@@ -249,6 +249,19 @@ fn failures_of_the_inner_allocator_are_not_counted() {
 }
 
 #[test]
+fn a_block_that_moves_without_its_pages_keeps_its_contents() {
+    let (old, new) = (layout(20_000, 8), layout(40_000, 8));
+    // SAFETY: `System` is the allocator below, each block is used within its layout, and only the moved one is freed.
+    unsafe {
+        let memory = System.alloc(old);
+        memory.write_bytes(7, old.size());
+        let moved = ALLOCATOR.move_and_discard(memory, old, new);
+        assert_eq!(std::slice::from_raw_parts(moved, old.size()), vec![7; old.size()]);
+        System.dealloc(moved, new);
+    }
+}
+
+#[test]
 fn the_memory_of_a_task_counts_until_any_thread_frees_it() {
     let total = Arc::new(HeapTotal::default());
     let account = HeapAccount::open(&total);
