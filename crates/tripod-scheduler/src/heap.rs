@@ -500,6 +500,13 @@ impl Heap {
         load.used_bytes.saturating_sub(self.total.unallocated_bytes()) + load.outside_bytes
     }
 
+    /// Whether buffers and the counted heap fit into the budget.
+    pub(crate) fn is_within_budget(&self) -> bool {
+        self.budget
+            .as_ref()
+            .is_none_or(|(load, _)| self.allocated_bytes(&load.now()) <= load.limit_bytes())
+    }
+
     /// Whether the budget, the container and the machine all have room for as much again as is in use. Without a counting
     /// allocator, the budget holds the growth of the process beyond `initial_resident_bytes`.
     pub(crate) fn is_half_empty(&self, initial_resident_bytes: u64, now_ns: u64) -> bool {

@@ -184,8 +184,14 @@ impl Class {
         self.published.sample_ns.fetch_update(Relaxed, Relaxed, next).is_ok()
     }
 
+    /// Whether recent tasks have handed off work, and the work for an input of `size_bytes` has needed less than a step.
+    pub(crate) fn hands_off_little(&self, size_bytes: u64) -> bool {
+        let forecasts = self.forecasts();
+        let need = forecasts.work.need(size_bytes);
+        forecasts.handoff_doubts > 0 && need.is_known && need.outside_bytes < STEP_BYTES
+    }
+
     /// The class of a route of this kind, if the route has had a request.
-    #[cfg(feature = "tower")]
     pub(crate) fn find_route(&self, name: &str) -> Option<Arc<Self>> {
         lock(&self.routes).get(name).map(|(route, _)| Arc::clone(route))
     }

@@ -48,12 +48,12 @@ impl<P: Copy> Queue<P> {
         self.has_default_concurrency() && running >= drivers.permits as usize
     }
 
-    /// Whether a request waits only for the default concurrency.
-    pub(crate) fn has_extra(&mut self) -> bool {
-        self.next_extra().is_some()
+    /// The most urgent request that waits only for the default concurrency.
+    pub(crate) fn first_extra(&mut self) -> Option<TaskId> {
+        self.next_extra().map(|slot| self.slots.id(slot))
     }
 
-    /// Starts the most urgent of these requests.
+    /// Starts that request.
     pub(crate) fn start_extra(
         &mut self,
         now: u64,

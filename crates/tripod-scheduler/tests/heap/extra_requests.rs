@@ -89,6 +89,22 @@ async fn a_request_that_would_have_waited_for_a_permit_is_not_refused_for_memory
     assert!(peak.take() <= 256);
 }
 
+#[tokio::test(start_paused = true)]
+async fn spawned_work_that_outgrows_its_forecast_stops_extra_requests_at_the_budget() {
+    let (scheduler, peak) = (with_defaults(&support::memory(100 * MIB)), Peak::default());
+    let of_route = peak.clone();
+    let handler = async move |request: Request| {
+        let mib = if request.uri().query().is_some() { 1 } else { 0 };
+        tokio::spawn(async move { drop((of_route.rows(mib), sleep(SECOND).await)) }).await.unwrap();
+    };
+    let service = scheduled(&scheduler, Router::new().route("/work", any(handler)));
+    burst(&service, "/work", 3).await;
+    assert_eq!(burst(&service, "/work", 500).await, (500, SECOND));
+    assert_eq!(burst(&service, "/work?large", 500).await.0, 500);
+    let peak_mib = peak.take();
+    assert!(peak_mib <= 100 + 2 * processors() as u64, "{peak_mib} MiB");
+}
+
 #[test]
 #[cfg(target_os = "linux")]
 fn while_the_processors_are_busy_the_default_holds() {

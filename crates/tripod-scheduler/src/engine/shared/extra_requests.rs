@@ -13,7 +13,8 @@ use super::{SchedulerState, Shared};
 use crate::admission::Applicant;
 use crate::engine::cell::TaskRef;
 use crate::engine::credit::Place;
-use crate::heap::Heap;
+use crate::heap::{Heap, Sort};
+use crate::queue::TaskId;
 
 #[derive(Debug, Default)]
 pub(super) struct ExtraRequests {
@@ -47,18 +48,20 @@ impl Shared {
 
     /// Starts a request that waits only for the default concurrency, if there is one and it may start.
     pub(crate) fn start_extra_request(&self) {
-        let Some(heap) = self.admission.limited_heap().filter(|_| self.has_extra_request()) else {
-            return;
-        };
+        let Some(heap) = self.admission.limited_heap() else { return };
+        let Some(id) = self.first_extra_request() else { return };
         // With a counting allocator, the rule for the heap decides about every request. Without one, it sees only the extra
         // ones, so these leave room for the others.
         let has_room = || {
+            if heap.is_counted {
+                return heap.is_within_budget() || !self.hands_off_unchecked(id);
+            }
             let now_ns = self.clock.now_ns();
             let initial = &self.extra_requests.initial_resident_bytes;
             heap.is_half_empty(*initial.get_or_init(|| heap.resident_bytes(now_ns)), now_ns)
         };
         let may_start = self.extra_requests.unpolled.load(Relaxed) < self.processors.count()
-            && (heap.is_counted || has_room())
+            && has_room()
             && self.has_idle_processor();
         if !may_start {
             return self.watchdog.wake();
@@ -76,7 +79,24 @@ impl Shared {
 
     /// Whether a request waits only for the default concurrency.
     pub(crate) fn has_extra_request(&self) -> bool {
-        self.is_scarce() && self.state_without_recall().queue.has_extra()
+        self.first_extra_request().is_some()
+    }
+
+    fn first_extra_request(&self) -> Option<TaskId> {
+        self.is_scarce().then(|| self.state_without_recall().queue.first_extra())?
+    }
+
+    /// Whether a request is expected to hand off so little work that the rule for the heap lets it start in any case. If that
+    /// forecast is wrong, no pause helps, and only the default concurrency bounds the excess.
+    fn hands_off_unchecked(&self, id: TaskId) -> bool {
+        let hands_off = |task: TaskRef| {
+            let route = task.task_heap()?.route.as_ref()?;
+            let class = task.kind_and_class()?.1?.find_route(&route.name)?;
+            Some(
+                class.hands_off_little(Sort::Request.learned_size(task.input_bytes().unwrap_or(0))),
+            )
+        };
+        self.live_task(id).and_then(hands_off) == Some(true)
     }
 
     /// Notes that a task has started. A request on credit has not waited, so no other waits for its first poll.
