@@ -64,6 +64,8 @@ pub(crate) struct Driver {
     last_started: usize,
     /// How many tasks may start at once while the heap is limited. It doubles as long as all of them are [light](crate::heap::Light).
     light_room: usize,
+    /// A bit for each row of the run queue into which this driver has [put a task back](Self::requeue).
+    requeued_rows: u8,
     search_policy: SearchPolicy,
     /// Whether a completed task has to be reported soon. Other completed tasks can wait, since a thread that asks about a
     /// task finalizes it anyway.
@@ -121,6 +123,7 @@ impl Driver {
             last_visit: 0,
             last_started: 0,
             light_room: 1,
+            requeued_rows: 0,
             search_policy: SearchPolicy { is_possible: may_search, credit: CREDIT_MAX, sleeps: 0 },
             must_report: false,
             starts: Vec::with_capacity(BATCH_MAX),
@@ -318,11 +321,14 @@ impl Driver {
         }
     }
 
-    /// Moves the tasks that more urgent ones keep waiting from the run queue to the woken tasks, where they can become overdue.
+    /// Moves the requeued tasks that more urgent ones keep waiting to the woken tasks, where they can become overdue. Rows with only
+    /// new tasks stay. Otherwise the driver would start further tasks of their priority, until these hold all permits.
     fn give_up_passed_tasks(&mut self) {
-        let Self { shared, cursor, number, .. } = self;
+        let Self { shared, cursor, number, requeued_rows, .. } = self;
+        *requeued_rows &= cursor.rows;
         let levels = (cursor.rows | shared.work(Ordering::Relaxed)) & !(1 << OVERDUE);
-        for level in 0..levels.checked_ilog2().unwrap_or(0) as usize {
+        let passed = 0..levels.checked_ilog2().unwrap_or(0) as usize;
+        for level in passed.filter(|level| *requeued_rows & 1 << level != 0) {
             while let Some(token) = shared.drivers.remotes()[*number].run_queue.next(cursor, level)
             {
                 shared.woken.push(token);
@@ -370,6 +376,7 @@ impl Driver {
             self.shared.woken.push(token);
         } else {
             run_queue.put(&mut self.cursor, level, token);
+            self.requeued_rows |= 1 << level;
             // As in `refill`.
             fence(Ordering::SeqCst);
         }

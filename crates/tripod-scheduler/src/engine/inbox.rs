@@ -202,6 +202,11 @@ impl<P> Inbox<P> {
         })
     }
 
+    /// How many tasks wait in a shard.
+    pub(crate) fn waiting_in(&self, shard: usize) -> usize {
+        lock(&self.shards[shard].0).submissions.len()
+    }
+
     /// Calls `supply` with the reserved IDs of a shard, so that it can add more.
     pub(crate) fn supply_ids(&self, shard: usize, supply: impl FnOnce(&mut VecDeque<TaskId>)) {
         supply(&mut lock(&self.shards[shard].0).ids);

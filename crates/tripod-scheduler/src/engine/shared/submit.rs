@@ -14,6 +14,8 @@ use crate::sync::{MutexGuard, Ordering};
 
 /// How many tasks ahead the processor prefetches.
 const AHEAD: usize = 4;
+/// Once so many tasks wait in a shard of the inbox, their submitter moves them into the queue, where they take less memory.
+const BACKLOG_MAX: usize = 4 * IDS_PER_SHARD;
 
 /// What happens to a task that finds the queue full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,6 +108,9 @@ impl Shared {
         let is_plain = cold.is_none() && executor == Executor::Driver && self.learner.is_none();
         if is_plain && !self.events.has_listeners() {
             let with_new_ids = |new_task| {
+                if self.inbox.waiting_in(inbox::own_shard()) >= BACKLOG_MAX {
+                    return Err(new_task);
+                }
                 self.reserve_inbox_ids();
                 self.submit_to_inbox(now, new_task)
             };
