@@ -142,7 +142,8 @@ mod tests {
     #[test]
     fn the_guide_shows_this_cache() {
         let guide = include_str!("../../../docs/guide/pools.md");
-        let example = guide.split("```").find_map(|block| block.strip_prefix("rust,ignore\n")).unwrap();
+        let example =
+            guide.split("```").find_map(|block| block.strip_prefix("rust,ignore\n")).unwrap();
         assert!(include_str!("shop.rs").contains(example));
     }
 }
