@@ -3,6 +3,7 @@
 use std::num::NonZeroUsize;
 use std::time::Instant;
 
+use tripod::memory::Budget;
 use tripod::metrics::{Counter, Family, Histogram};
 use tripod::{MemoryManager, MetricsCollector, Task, Tripod};
 
@@ -10,9 +11,14 @@ use super::server::{Service, TIMEOUT, work};
 use super::{BUDGET_BYTES, BYTES_MAX, By, CONNECTIONS};
 use crate::error::BenchError;
 
+/// The budget of the whole process, which also has the heap of the clients and their connections.
+const PROCESS_BYTES: u64 = 1 << 30;
+
 /// The service: a task for each request.
 pub(super) struct Built {
     tripod: Tripod,
+    /// The part of the budget for the buffers of requests, which is all that the rival's semaphore counts.
+    buffers: Budget,
     /// Whether buffers come from its pools, and not from the allocator.
     is_pooled: bool,
     requests: Family<Counter>,
@@ -23,7 +29,7 @@ impl Built {
     pub(super) fn new(by: By) -> Result<Self, BenchError> {
         let concurrency = NonZeroUsize::new(CONNECTIONS).expect("there are connections");
         let metrics = MetricsCollector::new();
-        let mut memory = MemoryManager::builder().metrics(&metrics).budget_bytes(BUDGET_BYTES);
+        let mut memory = MemoryManager::builder().metrics(&metrics).budget_bytes(PROCESS_BYTES);
         if by == By::Paged {
             memory =
                 memory.size_classes((4096..=BYTES_MAX as usize).step_by(4096)).map_err(refused)?;
@@ -33,26 +39,31 @@ impl Built {
             .memory(memory.build().map_err(refused)?)
             .concurrency(concurrency);
         let tripod = tripod.build().map_err(refused)?;
+        let buffers = tripod
+            .memory()
+            .budget("buffers")
+            .limit_bytes(BUDGET_BYTES)
+            .create()
+            .map_err(refused)?;
         let metrics = tripod.metrics();
         let requests = metrics.counter("requests_total", "Requests.").labels(["status"]).register();
         let seconds = metrics.histogram("request_seconds", "Times.").register();
         let requests = requests.map_err(refused)?;
         let seconds = seconds.map_err(refused)?.plain();
-        Ok(Self { tripod, is_pooled: by != By::Reserved, requests, seconds })
+        Ok(Self { tripod, buffers, is_pooled: by != By::Reserved, requests, seconds })
     }
 
     async fn sum(&self, bytes: usize) -> Option<u64> {
-        let task = if self.is_pooled {
-            let memory = self.tripod.memory().clone();
-            Task::new(async move {
-                let mut buffer = memory.acquire_when_free(bytes).await.ok()?;
-                Some(work(&mut buffer).await)
-            })
-        } else {
-            // A reservation within the task would count twice: as itself, and as the task's heap.
-            Task::new(async move { Some(work(&mut vec![0; bytes]).await) })
-                .memory_bytes(bytes as u64)
-        };
+        let budget = self.buffers.clone();
+        let is_pooled = self.is_pooled;
+        let task = Task::new(async move {
+            if !is_pooled {
+                let _reservation = budget.reserve(bytes as u64).await.ok()?;
+                return Some(work(&mut vec![0; bytes]).await);
+            }
+            let mut buffer = budget.acquire_when_free(bytes).await.ok()?;
+            Some(work(&mut buffer).await)
+        });
         self.tripod.submit(task.timeout(TIMEOUT)).ok()?.cancel_on_drop().await.ok()?
     }
 }
@@ -73,6 +84,6 @@ impl Service for Built {
     }
 
     fn peak_bytes(&self) -> u64 {
-        self.tripod.memory().stats().peak_bytes
+        self.buffers.stats().peak_bytes
     }
 }
