@@ -95,9 +95,12 @@ async fn the_heap_of_a_light_task_is_shown_like_any_other() {
 async fn a_light_task_that_outgrows_its_kind_teaches_it_at_once() {
     let (scheduler, _memory) = within(100);
     warm_up(async || job(&scheduler, KIB, poll_again()).await.unwrap()).await;
-    let _large = Vec::from_iter((0..5).map(|_| job(&scheduler, 30 * MIB, pending())));
+    let _first = job(&scheduler, 30 * MIB, pending());
     settle().await;
-    assert_eq!((learned_mib(&scheduler), heap_mib(&scheduler)), (30, 90));
+    assert_eq!(learned_mib(&scheduler), 30);
+    let _later = Vec::from_iter((0..4).map(|_| job(&scheduler, 30 * MIB, pending())));
+    settle().await;
+    assert_eq!(heap_mib(&scheduler), 90);
 }
 
 #[tokio::test(start_paused = true)]

@@ -36,7 +36,7 @@ fn drive(shared: &Shared) -> Option<Token> {
     }
 }
 
-/// Fails if the queue does not recall the credit before a task waits, or if a recall loses the permit of a running task.
+/// Fails if a recall loses the permit of a running task.
 #[test]
 fn all_permits_are_used_and_no_more_while_a_request_races_with_the_queue() {
     check(3, || {
@@ -51,6 +51,22 @@ fn all_permits_are_used_and_no_more_while_a_request_races_with_the_queue() {
         let tokens = Vec::from_iter(std::iter::from_fn(|| start(&shared)));
         assert_eq!(tokens.len() + usize::from(request.is_some()), 2);
         assert_eq!(shared.state().queue.running(), 2);
+    });
+}
+
+/// Fails if the queue does not recall the credit before a task waits.
+#[test]
+fn no_task_waits_for_a_permit_that_another_thread_draws_and_leaves_unused() {
+    check(3, || {
+        let shared = shared(1, 2);
+        let drawer = {
+            let shared = Arc::clone(&shared);
+            spawn(move || shared.draw(0))
+        };
+        let _handles = [(); 2].map(|()| submit(&shared, pending::<()>()));
+        let tokens = Vec::from_iter(std::iter::from_fn(|| start(&shared)));
+        drawer.join().unwrap();
+        assert_eq!(tokens.len(), 2);
     });
 }
 
@@ -84,6 +100,21 @@ fn a_task_is_found_wherever_it_is_on_its_way() {
         driver.join().unwrap();
         assert!(shared.status(handle.task().id()).is_some_and(|status| status.is_final()));
         assert_eq!(shared.tally().0.finished, 1);
+    });
+}
+
+/// Fails if cancelling does not recall the credit.
+#[test]
+fn a_task_can_be_cancelled_wherever_it_is_on_its_way() {
+    check(3, || {
+        let shared = with_credit(2);
+        let handle = submit(&shared, pending::<()>());
+        let driver = {
+            let shared = Arc::clone(&shared);
+            spawn(move || drive(&shared))
+        };
+        assert!(shared.cancel(handle.task().id()));
+        driver.join().unwrap();
     });
 }
 
