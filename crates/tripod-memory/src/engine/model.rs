@@ -219,14 +219,14 @@ fn an_acquire_that_waits_for_a_busy_thread_is_not_forgotten_by_a_collection() {
         let acquire = |count| -> Vec<_> { (0..count).map(|_| memory.acquire(PAGE)).collect() };
         drop(acquire(3));
         let start = Instant::now();
-        memory.collect(start + TTL, Duration::from_secs(1));
+        memory.collect(start + TTL, Duration::MAX);
         // Of the two older buffers, one is needed and one is not.
         drop(acquire(2));
         let other = memory.clone();
         let taker = thread::spawn(move || other.acquire(3 * PAGE).map(|buffer| buffer.len()));
         let other = memory.clone();
         let collector = thread::spawn(move || {
-            other.collect(start + 2 * TTL, Duration::from_secs(1));
+            other.collect(start + 2 * TTL, Duration::MAX);
         });
         // At most one page is in use, which leaves three; or three are, which leaves one.
         drop(memory.acquire(PAGE).unwrap());
