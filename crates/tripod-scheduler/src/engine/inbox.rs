@@ -170,28 +170,29 @@ impl<P> Inbox<P> {
             return;
         }
         let count: usize = open.iter().flatten().map(|it| it.submissions.len()).sum();
-        let mut shards = open.iter_mut().flatten().map(|contents| &mut contents.submissions);
-        let Some(first) = shards.next() else { return };
-        if count <= room {
-            if self
-                .arrived
-                .0
-                .compare_exchange(arrived, 0, Ordering::SeqCst, Ordering::SeqCst)
-                .is_err()
-            {
-                return;
-            }
-            if locked.count_ones() > 1 {
-                shards.for_each(|other| first.append(other));
-                first.sort_by_key(|submission| submission.at_ns);
-            }
-            first.drain(..).for_each(each);
-        } else if locked.count_ones() == 1 {
-            let is_top = |it: &Submission<P>| arrived as u8 >> it.priority.index() <= 1;
-            if first[..room].iter().all(is_top) {
-                first.drain(..room).for_each(each);
-            }
+        let is_all = count <= room;
+        let shares = match is_all {
+            true => open.each_ref().map(|it| it.as_ref().map_or(0, |it| it.submissions.len())),
+            false => oldest_shares(&open, room),
+        };
+        let shares_of =
+            open.iter().zip(shares).filter_map(|(it, share)| Some((it.as_ref()?, share)));
+        let mut taken = shares_of.flat_map(|(contents, share)| &contents.submissions[..share]);
+        let is_top = |it: &Submission<P>| arrived as u8 >> it.priority.index() <= 1;
+        let clear =
+            || self.arrived.0.compare_exchange(arrived, 0, Ordering::SeqCst, Ordering::SeqCst);
+        if !(if is_all { clear().is_ok() } else { taken.all(is_top) }) {
+            return;
         }
+        let shards = open.iter_mut().zip(shares).filter(|(_, share)| *share > 0);
+        let parts = shards.filter_map(|(it, share)| Some(it.as_mut()?.submissions.drain(..share)));
+        if locked.count_ones() == 1 {
+            return parts.flatten().for_each(each);
+        }
+        let mut merged = Vec::with_capacity(count.min(room));
+        parts.for_each(|part| merged.extend(part));
+        merged.sort_by_key(|submission| submission.at_ns);
+        merged.into_iter().for_each(each);
     }
 
     /// Locks the shards that have a bit in `arrived`. Several threads may do so at once, so the order is that of the numbers.
@@ -218,6 +219,24 @@ impl<P> Inbox<P> {
             lock(&shard.0).ids.drain(..).for_each(&mut each);
         }
     }
+}
+
+/// How many of the `count` oldest tasks are in each shard.
+fn oldest_shares<P>(open: &OpenShards<'_, P>, count: usize) -> [usize; SHARDS] {
+    let mut shares = [0; SHARDS];
+    let tasks = open.each_ref().map(|it| it.as_ref().map_or(&[][..], |it| &it.submissions));
+    let mut used = (0..SHARDS).filter(|shard| !tasks[*shard].is_empty());
+    if let (Some(only), None) = (used.next(), used.next()) {
+        shares[only] = count;
+        return shares;
+    }
+    for _ in 0..count {
+        let next = |shard: usize| Some((tasks[shard].get(shares[shard])?.at_ns, shard));
+        if let Some((_, shard)) = (0..SHARDS).filter_map(next).min() {
+            shares[shard] += 1;
+        }
+    }
+    shares
 }
 
 /// Returns the shard of this thread.

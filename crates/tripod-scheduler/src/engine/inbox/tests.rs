@@ -32,6 +32,23 @@ fn tasks_come_out_in_the_order_in_which_they_came_whatever_their_shards() {
 }
 
 #[test]
+fn a_driver_takes_the_oldest_tasks_of_all_shards_unless_a_later_one_is_more_urgent() {
+    let inbox = inbox(9);
+    let next = |room| {
+        let mut taken = Vec::new();
+        inbox.take_next(room, || true, |submission| taken.push(submission.payload));
+        taken
+    };
+    for (shard, at_ns) in [(0, 1), (1, 2), (1, 3), (0, 4), (0, 5), (0, 6), (0, 7)] {
+        leave(&inbox, shard, Normal, at_ns).unwrap();
+    }
+    assert_eq!([next(2), next(2), next(1)], [vec![1, 2], vec![3, 4], vec![5]]);
+    leave(&inbox, 1, High, 8).unwrap();
+    assert_eq!([next(2), next(3)], [vec![], vec![6, 7, 8]]);
+    assert_eq!(inbox.arrived(Ordering::Relaxed), 0);
+}
+
+#[test]
 fn a_driver_is_to_be_woken_for_what_is_more_urgent_than_all_that_is_there() {
     let inbox = inbox(9);
     let told = [(0, Normal), (0, Normal), (1, Low), (1, High), (0, Normal)]
