@@ -148,7 +148,7 @@ def read_trace(lines: Iterable[str], steps: dict[int, Step]) -> dict[str, float]
 def bound(counts: dict[str, float], processors: int) -> float:
     """The most operations in a microsecond that the counts allow. A lock or a cache line serves one processor at a time."""
     operation_ns = counts["instructions"] * INSTRUCTION_NS
-    lock_ns = operation_ns * counts["locked_share"] + counts["shared_locks"] * MOVE_NS
+    lock_ns = operation_ns * counts["locked_share"]
     return 1000 / max(operation_ns / processors, lock_ns, counts["busiest_line"] * MOVE_NS)
 
 
