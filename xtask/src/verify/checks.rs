@@ -67,7 +67,7 @@ const THREAD_SANITIZER_TESTS: [(&str, &[&str], &[&str]); 3] = [
 
 /// Tests that read the memory or the page faults of their process, which a sanitizer adds its own to. It also
 /// spreads what is on the stack, and lets nobody lock pages.
-const OF_THE_PROCESS: [&str; 16] = [
+const OF_THE_PROCESS: [&str; 17] = [
     "limits::a_thread_whose_heap_is_exhausted_gets_an_error_and_later_a_buffer",
     "limits::an_observer_never_sees_more_than_the_limit_committed_or_resident",
     "pitfalls::a_hit_costs_no_page_fault_and_a_miss_no_more_than_its_span",
@@ -84,6 +84,7 @@ const OF_THE_PROCESS: [&str; 16] = [
     "sealed::with_nothing_to_be_locked_a_vault_is_refused_or_says_that_it_is_exposed",
     "sealed::without_memfd_secret_pages_are_locked_and_the_posture_says_so",
     "sealed::secret::residue::tests::a_careless_copy_is_found_unless_the_stack_is_wiped",
+    "uncounted::an_input_that_is_larger_than_all_before_is_expected_to_need_more",
 ];
 
 /// The test that reads files which are not in the repository.
