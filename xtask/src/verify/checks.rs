@@ -774,12 +774,16 @@ mod tests {
 
     #[test]
     fn what_the_sanitizers_leave_out_is_there() {
-        let package = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/tripod-memory");
+        let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates");
+        let folders: Vec<_> = THREAD_SANITIZER_TESTS
+            .iter()
+            .flat_map(|(package, ..)| ["src", "tests/it"].map(|it| crates.join(package).join(it)))
+            .collect();
         for test in OF_THE_PROCESS {
             let (module, name) = test.rsplit_once("::").unwrap();
             let file = module.replace("::", "/") + ".rs";
-            let is_there = ["src", "tests/it"].iter().any(|folder| {
-                fs::read_to_string(package.join(folder).join(&file))
+            let is_there = folders.iter().any(|folder| {
+                fs::read_to_string(folder.join(&file))
                     .is_ok_and(|text| text.contains(&format!("fn {name}(")))
             });
             assert!(is_there, "no test is called {test}");
