@@ -229,7 +229,7 @@ impl Heap {
         let need = self.is_limited().then(|| attempt.need(&state));
         let is_thorough = attempt.task.sort != Sort::Blocking
             && need.is_some_and(|need| !self.is_counted || attempt.is_new(&state, need));
-        let asks = state.status == Status::Running
+        let asks = matches!(state.status, Status::Running | Status::Resumed)
             && need.is_some_and(|need| attempt.must_ask(&state, need));
         if (asks || state.is_paused()) && !is_stopping {
             drop(state);
@@ -306,7 +306,7 @@ impl Heap {
 
     /// Ends an attempt. Memory that the attempt leaves on the heap still counts afterwards.
     pub(crate) fn close(&self, attempt: &Arc<Attempt>, is_complete: bool, now_ns: u64) {
-        let has_native = attempt.class.forecasts().native_bytes > 0;
+        let has_native = attempt.native_forecast_bytes() > 0;
         let is_short = has_native && self.gate().has_waiters();
         let mut state = attempt.state();
         let status = std::mem::replace(&mut state.status, Status::Ended);

@@ -195,6 +195,12 @@ impl AttemptState {
         self.status == Status::Paused || (self.status == Status::Unstarted && self.keeps_permits)
     }
 
+    /// Whether a forecast exceeds the heap or the native memory that the attempt has or has reserved.
+    fn lacks_memory_for(&self, need: Need) -> bool {
+        need.own_bytes > with_tolerance(self.reserved.own_bytes.max(self.used_bytes))
+            || need.native_bytes > with_tolerance(self.reserved.native_bytes.max(self.native_bytes))
+    }
+
     /// How long the attempt has run, without its pauses.
     pub(super) fn age_ns(&self, now_ns: u64) -> u64 {
         self.began_ns.map_or(0, |began_ns| now_ns.saturating_sub(began_ns))
@@ -275,18 +281,19 @@ impl Attempt {
         if state.exchange.whole_bytes.is_some() || self.task.sort == Sort::Blocking {
             return false;
         }
+        // The tasks that were resumed together with this one may have raised the forecast before its turn has come.
+        if state.status == Status::Resumed {
+            return state.lacks_memory_for(need);
+        }
         self.may_grow(state, need) || (state.trial.is_none() && self.is_untried(state, need))
     }
 
     /// Whether the next poll of a started attempt is expected to take memory that the gate has not granted.
     fn may_grow(&self, state: &AttemptState, need: Need) -> bool {
-        let held_bytes = state.reserved.own_bytes.max(state.used_bytes);
         state.has_outgrown
             || state.has_outgrown_native
-            || need.native_bytes
-                > with_tolerance(state.reserved.native_bytes.max(state.native_bytes))
+            || state.lacks_memory_for(need)
             || (state.exchange.waits_for_sender && !self.task.is_given && !self.is_tiny(state))
-            || need.own_bytes > with_tolerance(held_bytes)
             || (state.is_unforeseen
                 && state.trial.is_none()
                 && need.outside_bytes > with_tolerance(state.reserved.outside_bytes))

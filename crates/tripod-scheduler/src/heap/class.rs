@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use tripod_memory::heap::{HeapTotal, STEP_BYTES};
 
-use super::forecast::{Forecast, RunTime};
+use super::forecast::{Forecast, NativeForecast, RunTime};
 use super::lock;
 
 /// A kind has at most this many routes. Further routes share the forecast of the kind.
@@ -93,8 +93,8 @@ pub(crate) struct Forecasts {
     /// The forecast for a request while its response body is sent.
     pub(super) sending: Forecast,
     pub(super) run_time: RunTime,
-    /// The peak of [native](super::share) memory, and the largest input of a task that has ended.
-    pub(super) native_bytes: u64,
+    pub(super) native: NativeForecast,
+    /// The largest input of a task that has ended.
     pub(super) largest_input_bytes: u64,
     /// How many tasks have done their work.
     pub(super) ended: u64,
@@ -158,7 +158,7 @@ impl Class {
         let result = change(&mut forecasts);
         let Published { outlooks, version, .. } = &self.published;
         version.store(version.load(Relaxed) + 1, Relaxed);
-        if matters(forecasts.native_bytes) || forecasts.handoff_doubts > 0 {
+        if matters(forecasts.native.bytes(size_bytes)) || forecasts.handoff_doubts > 0 {
             outlooks.iter().for_each(|outlook| outlook.store(0, Relaxed));
         } else if let Some(outlook) = outlooks.get(magnitude(size_bytes)) {
             outlook.store(forecasts.outlook(size_bytes).map_or(0, |it| it.0), Relaxed);

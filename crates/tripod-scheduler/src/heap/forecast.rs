@@ -110,6 +110,29 @@ struct Recent {
     is_provisional: bool,
 }
 
+/// The peak of the [native](super::share) memory of a class.
+///
+/// An encoder may take as much for a small input as for a large one, so a peak counts for inputs of all sizes. But a small
+/// input that takes little says nothing about large ones, so each magnitude also has a peak that only its own tasks lower.
+#[derive(Debug, Default)]
+pub(super) struct NativeForecast {
+    peak_bytes: u64,
+    by_magnitude: BTreeMap<Option<u32>, u64>,
+}
+
+impl NativeForecast {
+    pub(super) fn bytes(&self, size_bytes: u64) -> u64 {
+        let of_magnitude = self.by_magnitude.get(&size_bytes.checked_ilog2());
+        self.peak_bytes.max(of_magnitude.copied().unwrap_or(0))
+    }
+
+    /// Replaces the two peaks that a task with an input of `size_bytes` has a say in.
+    pub(super) fn update(&mut self, size_bytes: u64, new_peak: impl Fn(u64) -> u64) {
+        let of_magnitude = self.by_magnitude.entry(size_bytes.checked_ilog2()).or_default();
+        (self.peak_bytes, *of_magnitude) = (new_peak(self.peak_bytes), new_peak(*of_magnitude));
+    }
+}
+
 /// How long the tasks of a class run, without their pauses.
 #[derive(Debug, Default)]
 pub(super) struct RunTime {

@@ -17,8 +17,9 @@ impl Class {
     /// Whether a request of this route needs almost no memory and time, as a health check does.
     pub(crate) fn is_trivial(&self, body_bytes: u64) -> bool {
         let forecasts = self.forecasts();
-        let need = forecasts.work.need(body_bytes.max(BODY_BYTES_MIN));
-        let bytes = need.bytes() + forecasts.native_bytes;
+        let size_bytes = body_bytes.max(BODY_BYTES_MIN);
+        let need = forecasts.work.need(size_bytes);
+        let bytes = need.bytes() + forecasts.native.bytes(size_bytes);
         need.is_known && need.is_instant && !need.spawns && bytes < STEP_BYTES
     }
 

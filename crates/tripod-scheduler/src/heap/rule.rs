@@ -77,6 +77,8 @@ struct Waiter<T> {
     since_ns: u64,
     /// The memory that the task has already reserved in the budget for its start.
     given_bytes: u64,
+    /// The memory that a paused task held when its pause began.
+    held_bytes: u64,
     /// The number of the last task that arrived before this wait began.
     last_arrival: u64,
     /// Whether the task fitted when it arrived, and began to wait only for the trials of its class.
@@ -86,6 +88,8 @@ struct Waiter<T> {
 #[derive(Debug, Default)]
 struct Line {
     keys: BTreeSet<Seniority>,
+    /// The paused tasks by priority, then by the memory that they hold with the most first, then by arrival.
+    paused_by_hold: BTreeSet<(Reverse<Priority>, Reverse<u64>, u64)>,
     /// When the line last moved. It moves when its first task, or any task that arrived earlier, starts or finishes its
     /// work.
     moved_ns: u64,

@@ -321,3 +321,36 @@ async fn a_pause_may_be_longer_than_the_whole_timeout() {
     assert_eq!(soon(scheduler.submit(task).unwrap()).await, Ok(()));
     assert!(began.elapsed() > 10 * SECOND, "{:?}", began.elapsed());
 }
+
+/// Downloads, parses into `mib`, and keeps the result during a second request.
+async fn parse_after(peak: Peak, download: Duration, mib: u64) {
+    sleep(download).await;
+    let _document = peak.rows(mib);
+    sleep(2 * SECOND).await;
+    sleep(MS).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_loan_goes_to_the_paused_task_that_has_come_furthest() {
+    let ((scheduler, _memory), peak) = (within(256), Peak::default());
+    let task = |(download, mib)| Task::new(parse_after(peak.clone(), download, mib)).kind("parse");
+    peak.of(&scheduler, [task((MS, 30))].into_iter()).await;
+    // The last task raises the forecast so far that no task fits. The first has allocated nothing by then.
+    let tasks = [(SECOND, 100), (MS, 25), (MS, 25), (MS, 25), (MS, 25), (2 * MS, 130)];
+    assert_eq!(peak.of(&scheduler, tasks.map(task).into_iter()).await, 230);
+}
+
+#[tokio::test(start_paused = true)]
+async fn tasks_that_are_resumed_together_heed_what_the_first_of_them_needs() {
+    let ((scheduler, memory), peak) = (within(256), Peak::default());
+    let task = |(download, mib)| Task::new(parse_after(peak.clone(), download, mib)).kind("parse");
+    peak.of(&scheduler, [task((MS, 1))].into_iter()).await;
+    // The first task raises the forecast a little, so the others pause while the reservation fills the budget.
+    let tasks = std::iter::once((2 * MS, 8)).chain([(SECOND, 100); 10]).map(task);
+    let fill = async {
+        sleep(MS).await;
+        let _reservation = memory.reserve(240 * MIB).await.unwrap();
+        sleep(3 * SECOND / 2).await;
+    };
+    assert_eq!(tokio::join!(peak.of(&scheduler, tasks), fill).0, 200);
+}

@@ -175,3 +175,21 @@ async fn a_little_native_memory_holds_tasks_back_only_if_they_all_take_it() {
         assert!(container.take_peak_mib() <= 224 && (takers > 1 || began.elapsed() == SECOND));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn small_inputs_that_take_little_do_not_lower_the_forecast_for_large_ones() {
+    let (container, scheduler) = contained(200);
+    let task = |(input_bytes, mib)| {
+        let container = container.clone();
+        let work = async move { drop((container.malloc(mib), sleep(SECOND).await)) };
+        Task::new(work).kind("compress").input_bytes(input_bytes)
+    };
+    let (large, small) = ((1000, 120), (10, 0));
+    Peak::default().of(&scheduler, [task(large)].into_iter()).await;
+    Peak::default().of(&scheduler, [small; 100].map(task).into_iter()).await;
+    let gate = Gate::new();
+    let later = || holding(0, &gate).kind("compress").input_bytes(large.0);
+    let later = [(); 2].map(|()| scheduler.submit(later()).unwrap());
+    sleep(SECOND).await;
+    assert_eq!(later.map(|task| task.status() == WAITS), [false, true]);
+}

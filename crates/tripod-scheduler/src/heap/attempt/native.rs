@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use tripod_memory::heap::STEP_BYTES;
 
 use super::need::Reading;
-use super::{Attempt, AttemptState, Sort, Status};
-use crate::heap::forecast::faded;
+use super::{Attempt, AttemptState, Sort, Status, in_steps};
+use crate::heap::forecast::{NativeForecast, faded};
 
 /// Native memory counts in whole steps of the room for it divided by this number.
 const STEPS_PER_ROOM: u64 = 1024;
@@ -36,6 +36,11 @@ impl Attempt {
         if self.is_doubtful(bytes) && !self.class.is_half_full.load(Relaxed) { 0 } else { bytes }
     }
 
+    /// The peak that similar attempts have had, even if it is too small to count.
+    pub(in crate::heap) fn native_forecast_bytes(&self) -> u64 {
+        self.read_forecasts(&self.state()).native_bytes
+    }
+
     pub(super) fn is_doubtful(&self, native_bytes: u64) -> bool {
         native_bytes < self.limits.native_bytes / STEPS_PER_ROOM * DOUBTFUL_STEPS
     }
@@ -59,7 +64,7 @@ impl Attempt {
             (state.native_peak_bytes, state.moved_ns) = (peak_bytes, now_ns);
             state.has_outgrown_native =
                 peak_bytes > state.reserved.native_bytes && !self.task.is_given;
-            self.change_forecasts(state, |it| it.native_bytes = it.native_bytes.max(peak_bytes));
+            self.update_native_forecast(state, |bytes| bytes.max(peak_bytes));
         }
         std::mem::replace(&mut state.native_bytes, bytes) != bytes
     }
@@ -82,17 +87,20 @@ impl Attempt {
     ) {
         let peak_bytes = state.native_peak_bytes.saturating_sub(lasting_bytes);
         if lasting_bytes > 0 {
-            self.change_forecasts(state, |it| it.native_bytes = peak_bytes);
+            self.change_forecasts(state, |it| it.native = NativeForecast::default());
+            self.update_native_forecast(state, |_| peak_bytes);
         } else if let Some(touched_bytes) = touched_bytes {
             let unseen_bytes =
                 state.share.unexplained_bytes(touched_bytes, self.usage().peak_bytes);
-            self.change_forecasts(state, |forecasts| {
-                let bytes = &mut forecasts.native_bytes;
-                let is_large = *bytes > self.limits.native_bytes / 8;
-                let peak_bytes =
-                    peak_bytes.max(if is_large { unseen_bytes.min(*bytes) } else { 0 });
-                *bytes = faded(*bytes as f64, peak_bytes as f64) as u64 / STEP_BYTES * STEP_BYTES;
+            self.update_native_forecast(state, |bytes| {
+                let is_large = bytes > self.limits.native_bytes / 8;
+                let peak_bytes = peak_bytes.max(if is_large { unseen_bytes.min(bytes) } else { 0 });
+                in_steps(faded(bytes as f64, peak_bytes as f64) as u64)
             });
         }
+    }
+
+    fn update_native_forecast(&self, state: &AttemptState, new_peak: impl Fn(u64) -> u64) {
+        self.change_forecasts(state, |it| it.native.update(self.size_bytes(state), new_peak));
     }
 }

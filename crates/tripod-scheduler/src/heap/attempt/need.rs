@@ -29,7 +29,7 @@ pub(super) struct Reading {
 }
 
 impl Attempt {
-    fn read_forecasts(&self, state: &AttemptState) -> Reading {
+    pub(super) fn read_forecasts(&self, state: &AttemptState) -> Reading {
         let size_bytes = self.size_bytes(state);
         let key = (self.class.version(), size_bytes);
         state.reading.get().filter(|reading| reading.key == key).unwrap_or_else(|| {
@@ -38,7 +38,7 @@ impl Attempt {
                 key,
                 work: forecasts.work.need(size_bytes),
                 sending: forecasts.sending.need(size_bytes),
-                native_bytes: forecasts.native_bytes,
+                native_bytes: forecasts.native.bytes(size_bytes),
                 largest_input_bytes: forecasts.largest_input_bytes,
                 ended: forecasts.ended,
             };

@@ -80,12 +80,12 @@ impl<T: Claimant> Gate<T> {
         heads.iter().copied().find(may_borrow)
     }
 
-    /// The paused tasks that the limits of their class let proceed: the borrower, the leaders, and then all by seniority. If
-    /// one is held back, so are those behind it in its line.
+    /// The paused tasks that the limits of their class let proceed: the borrower, the leaders, the
+    /// [furthest](Self::furthest_paused), and then all by seniority. If one is held back, so are those behind it in its line.
     pub(super) fn eligible_paused(&self, at: &Situation<'_>) -> impl Iterator<Item = Candidate> {
         let leaders = self.classes.values().filter_map(|class| Some(class.lead?.key));
-        let first =
-            self.borrower.into_iter().chain(leaders).filter(|key| self.paused.contains(key));
+        let first = self.borrower.into_iter().chain(leaders).chain(self.furthest_paused());
+        let first = first.filter(|key| self.paused.contains(key));
         let eligible =
             move |key| Some(self.candidate(key, at)).filter(|it| self.is_eligible(it, at));
         let mut held_lines = BTreeSet::new();
@@ -97,6 +97,13 @@ impl<T: Claimant> Gate<T> {
             }
             candidate
         }))
+    }
+
+    /// The paused task that holds most in the line of the most senior one. The tasks of a line have the same forecast, so this
+    /// task needs the smallest loan, and frees the most when it ends.
+    fn furthest_paused(&self) -> Option<Seniority> {
+        let line = &self.lines[&self.waiters[self.paused.first()?].line];
+        line.paused_by_hold.first().map(|&(priority, _, arrival)| (priority, arrival))
     }
 
     pub(super) fn obstacle(

@@ -1,5 +1,7 @@
 //! The bookkeeping of the gate: which tasks wait, how much each task holds, and the totals of these amounts.
 
+use std::cmp::Reverse;
+
 use tripod_memory::heap::STEP_BYTES;
 
 use super::{Candidate, Claimant, Gate, Grant, Hold, Holder, Seniority, Situation, Waiter};
@@ -12,11 +14,14 @@ impl<T: Claimant> Gate<T> {
         given_bytes: Option<u64>,
         at: &Situation<'_>,
     ) {
-        if given_bytes.is_none() {
-            self.paused.insert(key);
-        }
         let claim = task.claim();
         let line = (task.class(), claim.size_bytes.checked_ilog2(), claim.is_outlier);
+        let held_bytes = self.holders.get(&key).map_or(0, |holder| holder.hold.own_bytes);
+        if given_bytes.is_none() {
+            self.paused.insert(key);
+            let place = (key.0, Reverse(held_bytes), key.1);
+            self.lines.entry(line).or_default().paused_by_hold.insert(place);
+        }
         let given_bytes = given_bytes.unwrap_or(0);
         self.last_arrival = self.last_arrival.max(key.1);
         self.changed_ns = at.now_ns;
@@ -25,6 +30,7 @@ impl<T: Claimant> Gate<T> {
             line,
             since_ns: at.now_ns,
             given_bytes,
+            held_bytes,
             last_arrival: self.last_arrival,
             had_room: false,
         };
@@ -38,12 +44,12 @@ impl<T: Claimant> Gate<T> {
         let waiter = self.waiters.remove(&key)?;
         self.paused.remove(&key);
         self.given_bytes -= waiter.given_bytes;
-        if self
-            .lines
-            .get_mut(&waiter.line)
-            .is_some_and(|line| line.keys.remove(&key) && line.keys.is_empty())
-        {
-            self.lines.remove(&waiter.line);
+        if let Some(line) = self.lines.get_mut(&waiter.line) {
+            line.paused_by_hold.remove(&(key.0, Reverse(waiter.held_bytes), key.1));
+            line.keys.remove(&key);
+            if line.keys.is_empty() {
+                self.lines.remove(&waiter.line);
+            }
         }
         self.leave_class(waiter.line.0);
         Some(waiter.task)
