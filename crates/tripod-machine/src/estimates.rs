@@ -186,7 +186,7 @@ impl Learning {
     }
 
     /// Describes the estimates for `kind`, if there are enough results. For example:
-    /// `xz: 0.1 s + 1.3 s/MiB, 48 MiB + 11 MiB/MiB`.
+    /// `xz: 0.1 s + 1.3 s/MiB, 48 MiB + 11.0 MiB/MiB, and up to 5 MiB more`.
     pub fn describe(&self, kind: &Kind) -> Option<String> {
         let growth = self.learner.growth(&kind.text);
         let forecast =
@@ -195,13 +195,10 @@ impl Learning {
             Some(Slope { at_zero, per_mib }) => format!("{}{per_mib:.2} s/MiB", base(at_zero, "s")),
             None => format!("{}, 95 % in {}", Elapsed(forecast.duration), Elapsed(forecast.p95)),
         };
-        let memory = match (growth.memory_mib, forecast.memory_peak_bytes) {
-            (Some(Slope { at_zero, per_mib }), _) => {
-                format!(", {}{per_mib:.1} MiB/MiB", base(at_zero, "MiB"))
-            }
-            (None, Some(bytes)) => format!(", up to {}", Size(bytes)),
-            (None, None) => String::new(),
-        };
+        // As for a command that starts, the highest peak counts only for a kind whose single peaks are not stored.
+        let highest = forecast.memory_peak_bytes.map(|bytes| format!("up to {}", Size(bytes)));
+        let memory = self.stored_peaks().describe(hash(kind.text.as_bytes())).or(highest);
+        let memory = memory.map(|text| format!(", {text}")).unwrap_or_default();
         Some(format!("{}: {duration}{memory}", kind.program))
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
+use tripod_text::units::Size;
 
 use super::{Estimate, Prior};
 use crate::tuning;
@@ -85,9 +86,15 @@ impl Peaks {
             let claim_bytes = tuning::with_room_for_noise(latest.max(earlier));
             return Some(Prior::Repeated(Estimate { expected_bytes: latest, claim_bytes }));
         }
-        kind.points.front()?;
-        let line = kind.line.get_or_insert_with(|| Line::through(&kind.points));
-        Some(line.prior(features.input_bytes as f64))
+        Some(kind.line()?.prior(features.input_bytes as f64))
+    }
+
+    /// The [prior](Self::prior) for a new command of `kind` in words: its expected size, and how much more it claims.
+    pub(super) fn describe(&mut self, kind: u64) -> Option<String> {
+        let Line { at_zero, slope, excess, .. } = self.kind(kind).line()?;
+        let per_input = if slope > 0.0 { format!(" + {slope:.1} MiB/MiB") } else { String::new() };
+        let [at_zero, excess] = [at_zero, excess].map(|bytes| Size(bytes.round() as u64));
+        Some(format!("{at_zero}{per_input}, and up to {excess} more"))
     }
 
     /// Takes the peaks that were added since the last call. Kinds that never use much memory are left out.
@@ -118,6 +125,11 @@ impl KindOfPeaks {
         }
         self.points.push_back((features.input_bytes as f64, bytes as f64));
         self.line = None;
+    }
+
+    fn line(&mut self) -> Option<Line> {
+        self.points.front()?;
+        Some(*self.line.get_or_insert_with(|| Line::through(&self.points)))
     }
 }
 

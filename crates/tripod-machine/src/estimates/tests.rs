@@ -115,3 +115,11 @@ fn a_run_that_only_confirms_a_brief_kind_saves_nothing() {
     };
     assert_eq!([2, 2, 2, 2, 2, 9, 900, 2].map(stored_runs_after), [1, 2, 3, 4, 4, 4, 5, 6]);
 }
+
+#[test]
+fn the_description_of_a_kind_is_the_estimate_that_a_new_command_gets() {
+    let mut growing = peaks(&[(10 * MIB, 70), (20 * MIB, 96), (30 * MIB, 110)]);
+    assert_eq!(growing.describe(1).unwrap(), "52 MiB + 2.0 MiB/MiB, and up to 4 MiB more");
+    assert_eq!(growing.prior(features(9, 40 * MIB)), Some(Prior::Similar(mib(132, 136))));
+    assert_eq!(peaks(&[(0, 30), (0, 50)]).describe(1).unwrap(), "40 MiB, and up to 10 MiB more");
+}
