@@ -19,7 +19,7 @@ use tripod_os::process::terminal::Terminal;
 use tripod_os::signal::{self, SIGINT, SIGSTOP, SIGTSTP};
 use tripod_runner::command::Outcome;
 use tripod_runner::signals::Signals;
-use tripod_runner::{CommandError, Limits, NoResult, RetryReason, Runner, Setup};
+use tripod_runner::{CommandError, Limits, NoResult, Notice, RetryReason, Runner, Setup};
 use tripod_text::console::ignore_broken_pipe;
 use tripod_text::printable;
 use tripod_text::units::{Elapsed, whole_ms};
@@ -269,14 +269,6 @@ impl<'a> Engine<'a> {
             if self.is_over() {
                 return self.reporter.show_rest();
             }
-            // The submitted commands have not started yet: the scheduler runs when this loop waits.
-            if let Some(shortage) = self.executor.runner.sample_machine() {
-                // This is printed once per run. After that, the progress display shows a shortage.
-                self.stderr.line(format!(
-                    "tripod: system memory is low; no new commands start {shortage}"
-                ));
-            }
-            self.print_runner_messages();
             self.handle_event().await;
         }
     }
@@ -310,16 +302,16 @@ impl<'a> Engine<'a> {
         tokio::select! {
             biased;
             signal = next_signal(&mut self.signals) => self.on_signal(signal),
-            () = self.executor.wait() => {}
+            notices = self.executor.drive() => self.print_notices(notices),
             Some(ended) = self.attempts.next() => {
-                // The run may be over before the loop prints the runner's messages again.
-                self.print_runner_messages();
+                let notices = self.executor.runner.take_notices();
+                self.print_notices(notices);
                 let had_terminal = self.attempts.terminal.is_some();
                 if let Some(ended) = self.signalled.hold_if_signalled(ended, had_terminal) {
                     self.on_ended(ended);
                 }
-                if let Some(message) = self.executor.runner.take_message_after_output() {
-                    self.reporter.printer.say(format!("tripod: {message}"));
+                if let Some(notice) = self.executor.runner.take_notice_after_output() {
+                    self.reporter.printer.say(format!("tripod: {}", notice.text));
                 }
             }
             () = self.graph.wait(), if is_graph_waiting => {}
@@ -339,9 +331,9 @@ impl<'a> Engine<'a> {
             && self.signalled.is_empty()
     }
 
-    fn print_runner_messages(&self) {
-        for message in self.executor.runner.take_messages() {
-            self.stderr.line(format!("tripod: {message}"));
+    fn print_notices(&self, notices: Vec<Notice>) {
+        for notice in notices {
+            self.stderr.line(format!("tripod: {}", notice.text));
         }
     }
 

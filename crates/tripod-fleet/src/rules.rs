@@ -151,6 +151,8 @@ pub(crate) struct Worker {
     pub(crate) reserved_bytes: u64,
     health: Health,
     is_named_too_small: bool,
+    /// How many jobs were taken from the offer because commands could not start. Each command that ends gives one back.
+    withheld_jobs: usize,
     /// Whether the worker has been sent a command since its last command ended.
     is_being_refilled: bool,
 }

@@ -2,13 +2,15 @@
 //! workers of `--on`.
 //!
 //! The [`Runner`] starts, pauses and kills commands as [the rule](tripod_machine::rules::bank) says, and decides whether
-//! to rerun them. The caller chooses the commands, handles retries and reports results. A command passes these modules:
+//! to rerun them. The caller chooses the commands, polls [the runner's loop](Runner::drive), handles retries and
+//! reports results. A command passes these modules:
 //!
 //! | module | job |
 //! |---|---|
 //! | `need` | keeps what is known of its memory |
 //! | [`monitor`] | holds its task in the scheduler until the rule has a job and memory for it |
 //! | `sharing` | asks the ledger of the machine |
+//! | `throttle` | holds it back while the system is short of processes or file descriptors |
 //! | [`gate`], [`slots`] | space out the starts, and number the commands that run at once |
 //! | [`command`], [`child`] | start its process, read its output, and wait for its end |
 //! | [`monitor`] | measures it, and carries out what the rule decides |
@@ -27,13 +29,12 @@
     reason = "a part of the program `tripod`, without a stable API"
 )]
 
-use std::cell::Cell;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use tripod_machine::estimates::{Learning, Measurement, Peaks, UnsavedEstimates};
-use tripod_machine::{ledger, tuning};
+use tripod_machine::ledger;
 use tripod_memory::{MemoryManager, Reservation};
 use tripod_metrics::MetricsCollector;
 use tripod_os::capacity::Memory;
@@ -44,25 +45,27 @@ use tripod_scheduler::adaptive::Forecast;
 use tripod_scheduler::{
     Drain, KindLimits, SubmitError, Task, TaskError, TaskScheduler, TaskStatus,
 };
-use tripod_text::units::Size;
 
 use attempt::Attempt;
 pub use attempt::Start;
 use command::{Finished, Outcome, Output, RunnerContext, Spec};
+pub use drive::Notice;
 pub use error::CommandError;
 use gate::Gate;
 pub use limits::{Cap, Limits};
-use monitor::{MemoryMonitor, Shortage, Ticket};
+use monitor::{MemoryMonitor, Ticket};
 pub use need::{Demand, Need};
 use sharing::Sharing;
 use slots::Slots;
 use submitted::{Submitted, SubmittedCommand};
 use telemetry::Telemetry;
+use throttle::Throttle;
 pub use warm::SMALL_BYTES;
 
 mod attempt;
 pub mod child;
 pub mod command;
+mod drive;
 mod error;
 pub mod eta;
 pub mod gate;
@@ -77,6 +80,7 @@ pub mod signals;
 pub mod slots;
 mod submitted;
 mod telemetry;
+mod throttle;
 pub mod warm;
 mod workload;
 
@@ -161,9 +165,7 @@ pub struct Runner {
     telemetry: Telemetry,
     learning: Learning,
     submitted: Submitted,
-    /// The maximum number of submitted commands. A shortage, such as of file descriptors, lowers
-    /// it.
-    submitted_max_now: usize,
+    throttle: Throttle,
     /// The maximum number of submitted commands without a shortage.
     submitted_max: usize,
     /// Whether commands were submitted since the monitor was last asked to start the waiting commands that fit.
@@ -171,9 +173,9 @@ pub struct Runner {
     /// Whether the message about low system memory was given. It is given only once, as is the message about an exceeded
     /// budget.
     has_told_shortage: bool,
-    has_told_excess: Cell<bool>,
+    has_told_excess: bool,
     /// When to take the next turn in the ledger.
-    sample_due: Instant,
+    turn_due: Instant,
     is_stopping: bool,
     /// Since when all commands have been waiting for resources that services hold.
     stuck_since: Option<Instant>,
@@ -254,12 +256,12 @@ impl Runner {
             telemetry,
             learning,
             submitted: Submitted::default(),
-            submitted_max_now: submitted_max,
+            throttle: Throttle::default(),
             submitted_max,
             has_new_commands: false,
             has_told_shortage: false,
-            has_told_excess: Cell::new(false),
-            sample_due: Instant::now(),
+            has_told_excess: false,
+            turn_due: Instant::now(),
             is_stopping: false,
             stuck_since: None,
             last_request: None,
@@ -270,7 +272,7 @@ impl Runner {
 
     /// Whether another command can be submitted.
     pub fn has_room(&self) -> bool {
-        self.submitted.jobs() < self.submitted_max_now
+        self.submitted.jobs() < self.throttle.jobs().unwrap_or(self.submitted_max)
     }
 
     /// Whether this command can be submitted. A long command is submitted only shortly before it can
@@ -295,8 +297,8 @@ impl Runner {
         need.set_prior(self.monitor().with_peaks(|peaks| peaks.prior(need.features)));
     }
 
-    /// Submits a command, which starts when the budget has room for it. Its output goes to `output`. Call
-    /// [`sample_machine`](Self::sample_machine) after submitting several commands, so that they start by priority.
+    /// Submits a command, which starts when the budget has room for it. Its output goes to `output`. Commands that are
+    /// submitted between two polls of [`drive`](Self::drive) start by priority.
     ///
     /// The future completes when the command and all processes that it started have ended. The
     /// command runs even if the future is not polled. Pass the result to [`ended`](Self::ended) or
@@ -402,20 +404,11 @@ impl Runner {
                 )
                 .then_some(RetryReason::OutOfMemory),
             Outcome::Starved(_) if self.submitted.jobs() > 0 && !self.is_stopping => {
-                // The running commands will release the missing resource; until then, run no more
-                // of them at once.
-                let running = self.monitor().running().len();
-                self.submitted_max_now = self.submitted_max_now.min(running.max(1));
+                self.throttle.lower(Instant::now(), self.monitor().running().len());
                 Some(RetryReason::Starved)
             }
             _ => None,
         }
-    }
-
-    /// Raises the limit on submitted commands by one, up to its normal value. A shortage of something other than memory,
-    /// such as file descriptors, has lowered that limit and may be over.
-    pub fn allow_one_more(&mut self) {
-        self.submitted_max_now = self.submitted_max_now.saturating_add(1).min(self.submitted_max);
     }
 
     /// Terminates a command, or prevents its start. Returns false if it has already ended.
@@ -479,79 +472,7 @@ impl Runner {
         let fitting =
             usize::try_from(monitor.totals().budget_bytes / typical_bytes).unwrap_or(usize::MAX);
         let by_memory = if monitor.blocked().is_some() { running } else { fitting.max(running) };
-        by_memory.min(self.limits.jobs.get()).min(self.submitted_max_now)
-    }
-
-    /// Waits until the next [sample](Self::sample_machine) is due; forever while there is nothing
-    /// to run. Cancel-safe.
-    pub fn until_sample_due(&self) -> impl Future<Output = ()> + use<> {
-        let due = (!self.submitted.is_empty()).then_some(self.sample_due);
-        async move {
-            match due {
-                Some(due) => tokio::time::sleep_until(due.into()).await,
-                None => std::future::pending().await,
-            }
-        }
-    }
-
-    /// Starts new commands, and takes a turn in the ledger if that is due. The first time that a shortage of system
-    /// memory delays a command, returns that shortage.
-    pub fn sample_machine(&mut self) -> Option<Shortage> {
-        let now = Instant::now();
-        let is_due = !self.submitted.is_empty() && now >= self.sample_due;
-        if is_due {
-            self.sample_due = now + SAMPLE_EVERY;
-            self.environment.groups.iter().for_each(CommandGroups::renew_limits);
-            self.is_pressed =
-                self.environment.sharing.take_turn(self.monitor(), self.limits.cap == Cap::Strict);
-        }
-        if !std::mem::take(&mut self.has_new_commands) && !is_due {
-            return None;
-        }
-        self.monitor().start_what_fits();
-        self.mirror_reservations();
-        self.monitor().shortage().filter(|_| !std::mem::replace(&mut self.has_told_shortage, true))
-    }
-
-    fn mirror_reservations(&self) {
-        let bytes_max =
-            self.limits.budget_bytes - tuning::output_bytes_max(self.limits.budget_bytes);
-        let bytes = self.monitor().reserved_bytes().min(bytes_max);
-        self.reserved.shrink(self.reserved.bytes().saturating_sub(bytes));
-        // Buffered output may hold this memory. The failure is ignored, because no command waits for this reservation.
-        let _ = self.reserved.try_grow(bytes - self.reserved.bytes());
-    }
-
-    /// The new messages for the user: about other members of the ledger, and about processes that commands have left
-    /// behind.
-    pub fn take_messages(&self) -> Vec<String> {
-        let RunnerContext { sharing, leftovers, monitor, groups, .. } = &*self.environment;
-        let left_bytes = groups.as_ref().map_or(0, CommandGroups::left_bytes);
-        if left_bytes > self.limits.budget_bytes / 4 {
-            leftovers.left_files(left_bytes);
-        }
-        monitor.take_killed_stray().iter().for_each(|name| leftovers.stopped_stray(name));
-        let beyond = monitor
-            .first_beyond_budget()
-            .filter(|_| self.limits.cap != Cap::Strict && !self.has_told_excess.replace(true));
-        let excess = beyond.map(|number| {
-            let budget = Size(monitor.totals().budget_bytes);
-            format!("pausing is not enough, so the command for `{}` goes on beyond the memory budget of {budget}", self.label(number))
-        });
-        let doubts = monitor.take_doubted().into_iter().map(|label| {
-            format!("the kernel has killed an unknown process for memory, probably of another program; check the result for `{label}`")
-        });
-        excess
-            .into_iter()
-            .chain(doubts)
-            .chain(sharing.take_messages())
-            .chain(leftovers.take())
-            .collect()
-    }
-
-    /// The message that belongs after the output of a command that has just ended, if there is one.
-    pub fn take_message_after_output(&self) -> Option<String> {
-        self.environment.leftovers.take_after_output()
+        by_memory.min(self.throttle.jobs().unwrap_or(self.limits.jobs.get()))
     }
 
     /// Accepts no more commands, and ends the submitted ones according to `drain`.

@@ -34,8 +34,12 @@ impl Runner {
 
     fn limit(&self, running: &[Running], has_more: bool) -> Option<String> {
         let jobs = self.limits.jobs.get();
-        let by_jobs =
-            (running.len() >= jobs).then(|| format!("the limit is {jobs} at once (--jobs)"));
+        let by_jobs = match self.throttle.jobs().filter(|lowered| *lowered < jobs) {
+            Some(_) => Some("the system is short of processes or file descriptors".to_owned()),
+            None => {
+                (running.len() >= jobs).then(|| format!("the limit is {jobs} at once (--jobs)"))
+            }
+        };
         let by_jobs = by_jobs.filter(|_| has_more || self.submitted.len() > running.len());
         let by_memory = self.monitor().blocked().map(|(bytes, bound)| {
             match (bound, self.monitor().shortage()) {

@@ -15,7 +15,7 @@ use tripod_api::work::Lease;
 use tripod_os::process::table;
 use tripod_os::signal::SIGTSTP;
 use tripod_runner::signals::Signals;
-use tripod_runner::{Runner, Setup};
+use tripod_runner::{Notice, Runner, Setup};
 use tripod_text::units::Elapsed;
 
 use crate::estimates::{Estimates, TaskFacts};
@@ -95,7 +95,8 @@ pub async fn run(options: Options, signals: OwnedFd) -> Result<(), WorkError> {
                 has_supervisor = signal.is_some();
                 worker.on_signal(signal);
             }
-            _ = ticks.tick() => worker.watch_machine(),
+            notices = worker.runner.drive() => notices.into_iter().for_each(Notice::log),
+            _ = ticks.tick() => worker.on_tick(),
         }
     }
     table::kill_all_descendants();
@@ -188,13 +189,7 @@ impl Worker {
         });
     }
 
-    fn watch_machine(&mut self) {
-        if let Some(shortage) = self.runner.sample_machine() {
-            tracing::warn!("system memory is low; no new processes start {shortage}");
-        }
-        for message in self.runner.take_messages() {
-            tracing::info!("{message}");
-        }
+    fn on_tick(&mut self) {
         self.runner.watch_turn();
         self.watch_starts();
         self.tell_killed();

@@ -11,7 +11,7 @@ use tripod_api::{RunningCommand, Workload};
 use tripod_fleet::client::{EarlierWorkers, Event, Fleet, SharedDirectory, Surroundings, Totals};
 use tripod_runner::command::Outcome;
 use tripod_runner::eta::Eta;
-use tripod_runner::{Need, RetryDecision, RetryReason, Runner};
+use tripod_runner::{Need, Notice, RetryDecision, RetryReason, Runner};
 use tripod_scheduler::Drain;
 use tripod_scheduler::adaptive::Forecast;
 use tripod_text::units::whole_ms;
@@ -90,12 +90,11 @@ impl Executor {
         })
     }
 
-    /// Waits until a sample is due, or the fleet has new events. Cancel-safe.
-    pub(super) async fn wait(&self) {
-        match &self.fleet {
-            Some(fleet) => fleet.changed().await,
-            None => self.runner.until_sample_due().await,
-        }
+    /// [Drives](Runner::drive) the local runner, or waits until the fleet has new events. Cancel-safe.
+    pub(super) async fn drive(&mut self) -> Vec<Notice> {
+        let Some(fleet) = &self.fleet else { return self.runner.drive().await };
+        fleet.changed().await;
+        Vec::new()
     }
 
     /// Takes the new events of the fleet. `backlog` is the number of commands that are still to be submitted.

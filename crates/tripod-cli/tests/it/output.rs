@@ -236,6 +236,24 @@ fn few_file_descriptors_slow_a_run_down_and_fail_nothing() {
 }
 
 #[test]
+fn all_jobs_are_used_again_after_a_shortage_of_file_descriptors() {
+    if crate::harness::lacks_linux() || !tripod_testing::is_installed("prlimit") {
+        return;
+    }
+    // The first command takes the descriptors away until a start has failed. All others wait until there are four.
+    let script = r#"
+        echo 'case $1 in
+            1) prlimit -p $RUNNER --nofile=3:; echo 2 > input
+               until grep -q "open files" .tripod/runs/1/events.jsonl; do sleep 0.01; done
+               prlimit -p $RUNNER --nofile=500:; seq 3 4 > input;;
+            esac; : > here$1; until [ $(ls here* | wc -l) = 4 ]; do sleep 0.01; done' > job
+        mkfifo input
+        { echo 1; cat input; cat input; } | timeout 60 tripod map -q -j4 'RUNNER=$PPID sh job {}'; echo $?"#;
+    let output = crate::seal::shell(&Bench::new(), script);
+    assert_eq!(stdout(&output), "0\n", "{}", stderr(&output));
+}
+
+#[test]
 fn fail_fast_starts_nothing_more() {
     let bench = Bench::new();
     let input: String = (0..1000).map(|i| format!("{i}\n")).collect();

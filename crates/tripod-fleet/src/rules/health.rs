@@ -86,6 +86,13 @@ impl Worker {
     pub(crate) fn is_set_aside(&self) -> bool {
         self.health.is_set_aside() || self.health.awaits_verdict()
     }
+
+    /// Uses this many of the jobs that the worker has offered, or all if it has offered fewer.
+    fn limit_jobs(&mut self, jobs: usize) {
+        let offered = self.offer.jobs + self.withheld_jobs;
+        self.offer.jobs = jobs.min(offered);
+        self.withheld_jobs = offered - self.offer.jobs;
+    }
 }
 
 impl Rules {
@@ -94,6 +101,9 @@ impl Rules {
     pub(crate) fn ended(&mut self, now: Duration, id: WorkerId, ticket: Ticket, ending: Ending) {
         let Some(placed) = self.take(now, id, ticket) else { return };
         let number = placed.command.number;
+        if !matches!(ending, Ending::Refusal | Ending::Shortage) {
+            self.change(id, |worker| worker.limit_jobs(worker.offer.jobs + 1));
+        }
         let worker = self.workers.get_mut(&id).expect("it had the command");
         let history = self.histories.get(&number);
         let (blamed, is_second_failure) =
@@ -123,7 +133,7 @@ impl Rules {
             }
             Ending::Shortage if running() > 0 => {
                 let jobs = running();
-                self.change(id, |worker| worker.offer.jobs = worker.offer.jobs.min(jobs));
+                self.change(id, |worker| worker.limit_jobs(worker.offer.jobs.min(jobs)));
                 self.conclude(number, Fate::Doubted);
             }
             Ending::Refusal | Ending::Shortage => {

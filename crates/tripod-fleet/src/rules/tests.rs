@@ -241,6 +241,21 @@ fn commands_that_fail_everywhere_run_once_and_name_no_machine() {
     }
 }
 
+#[test]
+fn a_worker_gets_its_jobs_back_after_a_shortage() {
+    let mut run = Run::new(&[(4, 100)]);
+    run.submit([of_gib(1); 20]);
+    run.start_all();
+    run.end(4, Ending::Shortage);
+    run.end(3, Ending::Shortage);
+    let jobs = [(); 4].map(|()| {
+        let jobs = run.rules.worker(0).unwrap().offer.jobs;
+        run.end(run.on(0)[0], Ending::Success);
+        jobs
+    });
+    assert_eq!(jobs, [2, 3, 4, 4]);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..Default::default() })]
     #[test]

@@ -18,7 +18,7 @@ use tripod_os::process::{self, SIGNAL_PATIENCE, supervisor, table};
 use tripod_os::signal::{SIGTERM, SIGTSTP};
 use tripod_runner::command::{Finished, Outcome, Spec};
 use tripod_runner::signals::Signals;
-use tripod_runner::{Need, NoResult, Runner, Start};
+use tripod_runner::{Need, NoResult, Notice, Runner, Start};
 use tripod_scheduler::{Drain, Priority};
 
 use super::attempt::{self, Forwarder, ReceivedInputs, Workspace, brief};
@@ -174,11 +174,6 @@ impl Session {
                 Err(error) => break error.to_string(),
             }
             connection.confirm(CONFIRM_EVERY_BYTES);
-            if let Some(shortage) = self.runner.sample_machine() {
-                self.outbox.send(&FromWorker::Note(format!(
-                    "system memory is low; no new commands start {shortage}"
-                )));
-            }
             tokio::select! {
                 biased;
                 signal = signals.next() => match signal {
@@ -186,13 +181,16 @@ impl Session {
                     Some(signal) => break format!("it has received signal {signal}"),
                     None => break "its supervisor was killed".to_owned(),
                 },
+                notices = self.runner.drive() => self.pass_on(notices),
                 _ = pings.tick() => if connection.is_attached() {
                     connection.confirm(0);
                     self.ping();
                 },
-                Some((ticket, result)) = self.ends.1.recv() => self.on_end(ticket, result),
+                Some((ticket, result)) = self.ends.1.recv() => {
+                    self.on_end(ticket, result);
+                    self.pass_on_last_notices();
+                }
                 Some(Ok(ticket)) = self.reports.join_next() => drop(self.transfers.remove(&ticket)),
-                () = self.runner.until_sample_due() => {}
                 change = connection.next_change() => match change {
                     ConnectionEvent::Read => {}
                     ConnectionEvent::Attached => self.ping(),
@@ -241,7 +239,7 @@ impl Session {
         if had_commands || !process::spares_leftovers() {
             table::kill_all_descendants();
         }
-        self.pass_on_messages();
+        self.pass_on_last_notices();
         // Remove the files first, since the client may end the carrier as soon as it has the last frame.
         drop((self.submitted, self.common, self.inputs, self.scratch));
         if is_sure {
@@ -250,7 +248,6 @@ impl Session {
     }
 
     fn ping(&self) {
-        self.pass_on_messages();
         if self.is_suspended && self.outbox.is_full() {
             return;
         }
@@ -271,12 +268,16 @@ impl Session {
         });
     }
 
-    fn pass_on_messages(&self) {
-        for message in
-            self.runner.take_messages().into_iter().chain(self.runner.take_message_after_output())
-        {
-            self.outbox.send(&FromWorker::Note(brief(&message)));
+    fn pass_on(&self, notices: impl IntoIterator<Item = Notice>) {
+        for notice in notices {
+            self.outbox.send(&FromWorker::Note(brief(&notice.text)));
         }
+    }
+
+    /// Passes on what the runner has to say about commands that have ended.
+    fn pass_on_last_notices(&mut self) {
+        let notices = self.runner.take_notices().into_iter();
+        self.pass_on(notices.chain(self.runner.take_notice_after_output()));
     }
 
     fn on_frame(&mut self, frame: FromClient, payload: &[u8]) {

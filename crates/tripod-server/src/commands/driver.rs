@@ -18,7 +18,7 @@ use tripod_os::process::table;
 use tripod_runner::command::{Finished, Outcome};
 use tripod_runner::eta::RemainingWork;
 use tripod_runner::partial_files;
-use tripod_runner::{Need, NoResult, RESERVATION_BYTES_MIN, Runner, Setup};
+use tripod_runner::{Need, NoResult, Notice, RESERVATION_BYTES_MIN, Runner, Setup};
 
 use super::output_log::{self, OutputLog};
 use super::{CommandEnd, CommandSettings, CommandTask, Ending, Load, TaskAttempt};
@@ -127,23 +127,13 @@ impl Driver {
     async fn drive(mut self) {
         loop {
             self.submit_waiting();
-            if let Some(shortage) = self.runner.sample_machine() {
-                tracing::warn!("system memory is low; no new commands start {shortage}");
-            }
-            for message in self
-                .runner
-                .take_messages()
-                .into_iter()
-                .chain(self.runner.take_message_after_output())
-            {
-                tracing::info!("{message}");
-            }
             self.report_load();
             if self.is_stopping && self.pending.is_empty() {
                 break;
             }
             tokio::select! {
                 biased;
+                notices = self.runner.drive() => notices.into_iter().for_each(Notice::log),
                 Some(ended) = self.in_flight.next() => self.on_ended(ended),
                 request = self.requests.recv(), if self.is_connected => match request {
                     Some(request) => request(&mut self),
@@ -152,7 +142,6 @@ impl Driver {
                         self.stop(Duration::ZERO);
                     }
                 },
-                () = self.runner.until_sample_due() => {}
                 () = until(self.stop_due) => self.stop_running(),
                 () = until(Some(self.save_due)) => {
                     self.save_due = Instant::now() + SAVE_EVERY;
@@ -302,6 +291,8 @@ impl Driver {
     }
 
     fn on_ended(&mut self, (number, result): EndedRun) {
+        let notices = self.runner.take_notices().into_iter();
+        notices.chain(self.runner.take_notice_after_output()).for_each(Notice::log);
         let Some(pending) = self.pending.get_mut(&number) else { return };
         let finished = match result {
             Ok(finished) => finished,
@@ -315,9 +306,6 @@ impl Driver {
         if let Some(files) = &finished.partial_files {
             let id = pending.command.attempt.id;
             partial_files::save(&output_log::partial_list(&self.settings.folder, id), files);
-        }
-        if matches!(finished.outcome, Outcome::Exited(_)) {
-            self.runner.allow_one_more();
         }
         if finished.outcome == Outcome::OutOfMemory {
             let CommandTask { attempt, kind, .. } = &pending.command;
