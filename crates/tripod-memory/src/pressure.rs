@@ -31,7 +31,8 @@ pub use self::system::SystemMemory;
 /// | `Critical` | 95 % (90 %) | all of them 10 % of the time (5 %), or some 40 % (20 %) |
 ///
 /// Stalls are 10-second averages of [PSI], for the process's cgroup if the kernel provides them, otherwise for the
-/// whole machine.
+/// whole machine. The stalls of the machine may be those of another container, so they do not count while the machine and
+/// this process's cgroups have a fifth of their memory, or 4 GiB, to spare.
 ///
 /// [PSI]: https://docs.kernel.org/accounting/psi.html
 ///
@@ -136,4 +137,6 @@ pub struct Readings {
     /// Used bytes of the cgroup to which `cgroup_limit_bytes` belongs, or of the process's own cgroup if there is no
     /// limit. Cached files are not included, because the kernel drops them on demand.
     pub cgroup_used_bytes: Option<u64>,
+    /// Whether the stalls are those of other programs, so that they do not raise the level.
+    are_stalls_foreign: bool,
 }

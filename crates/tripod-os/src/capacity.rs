@@ -14,7 +14,7 @@ use rustix::process::{Resource, geteuid, getrlimit};
 use self::levels::Level;
 use self::reader::Reader;
 use crate::cgroup::{Cgroup, CgroupPath, Limits, Psi, RUN_PREFIX, Version};
-use crate::headroom::MachineMemory;
+use crate::headroom::{self, MachineMemory};
 use crate::kernel_file;
 
 /// The default budget, as a share of the available memory. The rest is for the page cache and for
@@ -50,6 +50,7 @@ pub fn machine() -> Option<MachineMemory> {
     };
     Some(MachineMemory {
         kernel_cache_bytes: 0,
+        mapped_bytes: 0,
         total_bytes: system.total_memory(),
         available_bytes: unused_bytes(&system),
         free_swap_bytes,
@@ -100,9 +101,11 @@ pub struct Memory {
     levels: Vec<Level>,
     /// The inode of the control group with the lowest limit.
     tightest: Option<u64>,
-    /// The control groups (version 2) whose memory stalls are watched. If it is empty, the stalls of the whole machine
-    /// are watched.
-    watched: Vec<Cgroup>,
+    /// The control groups (version 2) that this process may share with other programs, and whose stalls are watched. If it
+    /// is empty, the stalls of the whole machine are watched.
+    shared: Vec<Cgroup>,
+    /// The control groups that hold only commands of this process.
+    own: Vec<Cgroup>,
 }
 
 impl Memory {
@@ -114,10 +117,10 @@ impl Memory {
         let is_of_user = |group: &Cgroup| {
             group.directory.ends_with(format!("user-{}.slice", geteuid().as_raw()))
         };
-        let watched = unified
+        let shared = unified
             .into_iter()
             .flat_map(|path| path.levels().take(1).chain(path.levels().find(is_of_user)));
-        let watched = watched.collect();
+        let shared = shared.collect();
         let limits = Vec::from_iter(paths.iter().map(tightest));
         let limited = paths.iter().zip(&limits).filter(|(path, limit)| {
             limit.is_some() || path.levels().any(|group| is_common_slice(&group.directory))
@@ -126,7 +129,8 @@ impl Memory {
         Self {
             levels,
             tightest: limits.into_iter().flatten().min().map(|(_, inode)| inode),
-            watched,
+            shared,
+            own: Vec::new(),
         }
     }
 
@@ -139,7 +143,7 @@ impl Memory {
             self.levels.extend(entered);
         }
         let directory = directory.to_owned();
-        self.watched.push(Cgroup { version: Version::V2, directory, hides_ancestors: false });
+        self.own.push(Cgroup { version: Version::V2, directory, hides_ancestors: false });
     }
 
     fn groups(&self) -> impl Iterator<Item = &Cgroup> {
@@ -166,10 +170,27 @@ impl Memory {
     }
 
     /// The percentage of the last 10 seconds in which all processes were stalled on memory; 0 if the kernel does not
-    /// report it.
+    /// report it. Stalls that may be those of other programs count only while the memory of this process is short too.
     pub fn stalled_percent(&self) -> u8 {
-        let of = |group| Psi::read(Path::new("/"), group).full_avg10.unwrap_or(0.0) as u8;
-        self.watched.iter().map(Some).map(of).max().unwrap_or_else(|| of(None))
+        self.stalled_percent_at(Path::new("/"))
+    }
+
+    fn stalled_percent_at(&self, root: &Path) -> u8 {
+        let worst = |groups: &[Cgroup]| groups.iter().filter_map(Psi::of_group).map(percent).max();
+        let of_shared = worst(&self.shared).unwrap_or_else(|| percent(Psi::of_machine(root)));
+        let of_own = worst(&self.own).unwrap_or(0);
+        if of_shared > of_own && !self.is_ample_at(root) { of_shared } else { of_own }
+    }
+
+    /// See [`headroom::is_ample`].
+    pub fn is_ample(&self) -> bool {
+        self.is_ample_at(Path::new("/"))
+    }
+
+    fn is_ample_at(&self, root: &Path) -> bool {
+        // The first shared group is this process's own. In a container of version 2, it says that limits may be hidden.
+        let has_own_limits = |group: &&Cgroup| !is_of_command(group);
+        headroom::is_ample(root, self.groups().chain(self.shared.first()).filter(has_own_limits))
     }
 
     /// The memory in bytes that is available now without swapping: the machine's available memory, or less if a control
@@ -186,6 +207,10 @@ impl Memory {
     fn available_of(&self, machine: MachineMemory) -> u64 {
         levels::least_free_bytes(&self.levels, machine.available_bytes, Instant::now())
     }
+}
+
+fn percent(stalls: Psi) -> u8 {
+    stalls.full_avg10.unwrap_or(0.0) as u8
 }
 
 /// Whether a control group that this process cannot see may limit its memory. Version 2 does not tell such a limit.
@@ -237,9 +262,16 @@ pub(crate) fn is_common_slice(group: &Path) -> bool {
 /// The limits of `group`. The group of a Tripod command counts as unlimited: its limits follow its current use, so they
 /// do not show how much it can get.
 fn limits(group: &Cgroup) -> Limits {
+    if is_of_command(group) {
+        Limits { hard_bytes: None, soft_bytes: None }
+    } else {
+        group.limits()
+    }
+}
+
+fn is_of_command(group: &Cgroup) -> bool {
     let parent = group.directory.parent().and_then(|parent| parent.file_name()?.to_str());
-    let is_command = parent.is_some_and(|name| name.starts_with(RUN_PREFIX));
-    if is_command { Limits { hard_bytes: None, soft_bytes: None } } else { group.limits() }
+    parent.is_some_and(|name| name.starts_with(RUN_PREFIX))
 }
 
 /// The lowest limit among a group and its ancestors, and the inode of the outermost group that sets this limit.
@@ -258,16 +290,46 @@ mod tests {
 
     use super::*;
 
+    fn unlimited() -> Memory {
+        Memory { levels: Vec::new(), tightest: None, shared: Vec::new(), own: Vec::new() }
+    }
+
+    #[test]
+    fn the_stalls_of_the_machine_count_only_while_the_memory_of_this_process_is_short() {
+        let root = tempfile::tempdir().unwrap();
+        let write = |name: &str, text: &str| fs::write(root.path().join(name), text).unwrap();
+        fs::create_dir_all(root.path().join("proc/pressure")).unwrap();
+        write("proc/pressure/memory", "full avg10=40.00\n");
+        let group =
+            Cgroup { version: Version::V2, directory: root.path().into(), hides_ancestors: false };
+        let memory = Memory { levels: vec![Level::new(group)], ..unlimited() };
+        let percent_with = |available_kib: u64, mapped_kib: u64| {
+            let rows = format!("MemAvailable: {available_kib} kB\nMapped: {mapped_kib} kB\n");
+            write("proc/meminfo", &format!("MemTotal: 1000 kB\n{rows}"));
+            memory.stalled_percent_at(root.path())
+        };
+        assert_eq!(
+            [percent_with(700, 0), percent_with(150, 0), percent_with(700, 600)],
+            [0, 40, 40]
+        );
+        write("memory.max", "1000");
+        write("memory.current", "1000");
+        write("memory.stat", "inactive_file 500\nfile_mapped 10\n");
+        assert_eq!(percent_with(700, 0), 0);
+        write("memory.stat", "inactive_file 500\nfile_mapped 450\n");
+        assert_eq!(percent_with(700, 0), 40);
+    }
+
     #[test]
     fn only_stalls_of_all_processes_count_and_the_worst_group_decides() {
-        let mut memory = Memory { levels: Vec::new(), tightest: None, watched: Vec::new() };
+        let mut memory = unlimited();
         let groups = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
         for (group, full) in groups.iter().zip(["3.00", "12.94"]) {
             let pressure = format!("some avg10=55.00 avg60=1.00\nfull avg10={full} avg60=0.10\n");
             fs::write(group.path().join("memory.pressure"), pressure).unwrap();
             memory.watch(group.path());
         }
-        assert_eq!(memory.stalled_percent(), 12);
+        assert_eq!(memory.stalled_percent_at(groups[0].path()), 12);
     }
 
     #[test]

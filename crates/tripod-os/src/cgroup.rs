@@ -151,7 +151,7 @@ impl Cgroup {
         Some(keys.iter().filter_map(|key| stat(&text, key)).fold(0, u64::saturating_add))
     }
 
-    fn statistics(&self) -> Option<String> {
+    pub(crate) fn statistics(&self) -> Option<String> {
         kernel_file::read(self.directory.join("memory.stat")).ok()
     }
 

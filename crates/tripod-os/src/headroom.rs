@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use crate::cgroup::{Cgroup, Version};
+use crate::cgroup::{Cgroup, Version, stat};
 use crate::kernel_file;
 
 /// The memory of a machine.
@@ -22,6 +22,8 @@ pub struct MachineMemory {
     pub program_bytes: Option<u64>,
     /// The kernel's own caches, above all those of names and inodes.
     pub(crate) kernel_cache_bytes: u64,
+    /// The files that programs have mapped.
+    pub(crate) mapped_bytes: u64,
 }
 
 impl MachineMemory {
@@ -57,6 +59,7 @@ impl MachineMemory {
             shared_bytes,
             program_bytes: field("AnonPages:").map(|bytes| bytes + other_bytes),
             kernel_cache_bytes: field("SReclaimable:").unwrap_or(0),
+            mapped_bytes: field("Mapped:").unwrap_or(0),
         })
     }
 
@@ -69,6 +72,22 @@ impl MachineMemory {
 /// The memory that gVisor itself has taken from the limit of its sandbox.
 fn gvisor_bytes(root: &Path) -> Option<u64> {
     kernel_file::kibibytes(&kernel_file::read(root.join("proc/sentry-meminfo")).ok()?, "Sys:")
+}
+
+/// Whether the machine and each of the `groups` are known to have memory to spare. A process in these groups then neither
+/// stalls nor is killed for memory, so the stalls and kills that the kernel reports for the whole machine are those of
+/// other programs, at limits of their own.
+pub fn is_ample<'a>(root: &Path, mut groups: impl Iterator<Item = &'a Cgroup>) -> bool {
+    let of_machine = MachineMemory::read(root).is_some_and(|machine| {
+        has_spare(machine.total_bytes, machine.available_bytes, machine.mapped_bytes)
+    });
+    of_machine && groups.all(|group| group.is_ample(root))
+}
+
+/// Whether a fifth of the memory, or 4 GiB, is available. Mapped files do not count as available here: the kernel can drop
+/// them, but programs then stall while they read the files again.
+fn has_spare(total_bytes: u64, available_bytes: u64, mapped_bytes: u64) -> bool {
+    available_bytes.saturating_sub(mapped_bytes) >= (total_bytes / 5).min(4 << 30)
 }
 
 /// The part of the cache of ZFS that shrinks on demand. Linux does not count it as available.
@@ -85,6 +104,17 @@ impl Cgroup {
     /// The memory of the group that the kernel cannot drop; `None` if the group has no memory controller.
     pub fn needed_bytes(&self, root: &Path) -> Option<u64> {
         Some(self.without_caches(self.charged_bytes()?, root))
+    }
+
+    fn is_ample(&self, root: &Path) -> bool {
+        let Some(limit_bytes) = self.limits().lowest_bytes() else {
+            // Version 2 does not tell the limits of hidden ancestors.
+            return !(self.hides_ancestors && self.version == Version::V2);
+        };
+        let key = if self.version == Version::V1 { "total_mapped_file" } else { "file_mapped" };
+        let mapped_bytes = self.statistics().and_then(|text| stat(&text, key)).unwrap_or(0);
+        let available_bytes = self.needed_bytes(root).map(|it| limit_bytes.saturating_sub(it));
+        available_bytes.is_some_and(|bytes| has_spare(limit_bytes, bytes, mapped_bytes))
     }
 
     /// The part of the group's `charged_bytes` that the kernel cannot drop.

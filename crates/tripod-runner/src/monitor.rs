@@ -231,7 +231,8 @@ impl MemoryMonitor {
         let now = Instant::now();
         let mut shared = self.lock();
         if shared.sample_due.is_none() {
-            shared.commands.kernel_kills.skip_past_kills(now);
+            let Commands { kernel_kills, surroundings, .. } = &mut shared.commands;
+            kernel_kills.skip_past_kills(surroundings.memory.as_ref(), now);
         }
         let number = command.entry.number;
         let id = shared.commands.add(command, now);

@@ -56,7 +56,7 @@ impl Member {
         &self.viewer
     }
 
-    /// Follows the commands into the control group in `directory`. Its memory stalls count as those of the whole machine.
+    /// Follows the commands into the control group in `directory`. Its memory stalls always count.
     pub fn watch_group(&mut self, directory: &std::path::Path) {
         self.viewer.memory.watch(directory);
     }

@@ -91,8 +91,8 @@ impl PressureClassifier {
 
 impl Thresholds {
     fn level(&self, share: f64, is_short: bool, readings: &Readings) -> PressureLevel {
-        let some = readings.psi_some_avg10.unwrap_or(0.0);
-        let full = readings.psi_full_avg10.unwrap_or(0.0);
+        let [some, full] = [readings.psi_some_avg10, readings.psi_full_avg10]
+            .map(|percent| percent.filter(|_| !readings.are_stalls_foreign).unwrap_or(0.0));
         let is_critical = share >= self.critical_share
             || some >= self.critical_some
             || full >= self.critical_full;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use tripod_os::cgroup::{self, CgroupPath, Psi};
-use tripod_os::headroom::MachineMemory;
+use tripod_os::headroom::{self, MachineMemory};
 
 use super::Readings;
 
@@ -78,14 +78,21 @@ impl SystemMemory {
     /// ```
     pub fn read(&mut self) -> Readings {
         let path = self.locate();
-        let group = path.as_ref().and_then(|path| path.levels().next());
-        let psi = Psi::read(&self.root, group.as_ref());
+        let groups = Vec::from_iter(path.iter().flat_map(CgroupPath::levels));
+        let of_group = groups.first().and_then(Psi::of_group);
+        let psi = of_group.unwrap_or_else(|| Psi::of_machine(&self.root));
+        let is_root = matches!(&groups[..], [group] if !group.hides_ancestors);
+        let is_of_machine = of_group.is_none() || is_root;
+        let has_stalls = psi.some_avg10.is_some_and(|percent| percent > 0.0);
         let level = path.as_ref().and_then(|path| tightest(&self.root, path));
         Readings {
             psi_some_avg10: psi.some_avg10,
             psi_full_avg10: psi.full_avg10,
             cgroup_limit_bytes: level.and_then(|level| level.limit),
             cgroup_used_bytes: level.map(|level| level.used),
+            are_stalls_foreign: has_stalls
+                && is_of_machine
+                && headroom::is_ample(&self.root, groups.iter()),
         }
     }
 

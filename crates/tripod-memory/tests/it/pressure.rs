@@ -278,3 +278,17 @@ async fn who_follows_is_told_of_the_end_even_while_a_buffer_is_out() {
     assert_eq!(followed.changed().await, Err(PressureError::Ended));
     drop(buffer);
 }
+
+#[test]
+fn the_stalls_of_the_machine_are_no_pressure_while_there_is_memory_to_spare() {
+    let levels = [700, 100].map(|available_kib| {
+        let tree = Tree::new(&[
+            ("/proc/pressure/memory", "some avg10=50.00\nfull avg10=30.00\n"),
+            ("/proc/meminfo", &format!("MemTotal: 1000 kB\nMemAvailable: {available_kib} kB\n")),
+        ]);
+        let memory = MemoryManager::builder().system_memory(tree.system()).build().unwrap();
+        assert_eq!(memory.pressure().readings.psi_full_avg10, Some(30.0));
+        memory.pressure().level
+    });
+    assert_eq!(levels, [PressureLevel::None, PressureLevel::Critical]);
+}

@@ -16,11 +16,13 @@ pub struct Psi {
 }
 
 impl Psi {
-    /// The stalls of `group`, or of the whole machine if the group reports none.
-    pub fn read(root: &Path, group: Option<&Cgroup>) -> Self {
-        let of_group = group.map(|group| group.directory.join("memory.pressure"));
-        let mut files = of_group.into_iter().chain([root.join("proc/pressure/memory")]);
-        Self::parse(&files.find_map(|file| kernel_file::read(file).ok()).unwrap_or_default())
+    /// The stalls of `group` and of the groups below it; `None` if the group reports none.
+    pub fn of_group(group: &Cgroup) -> Option<Self> {
+        Some(Self::parse(&kernel_file::read(group.directory.join("memory.pressure")).ok()?))
+    }
+
+    pub fn of_machine(root: &Path) -> Self {
+        Self::parse(&kernel_file::read(root.join("proc/pressure/memory")).unwrap_or_default())
     }
 
     /// Parses the known values and ignores the rest.

@@ -12,7 +12,8 @@ use crate::kernel_file;
 use crate::signal::SIGKILL;
 
 /// If a command dies of SIGKILL within this time after an OOM kill, the OOM killer is taken to be the cause.
-const KILL_BLAMED_WITHIN: Duration = Duration::from_secs(2);
+pub const KILL_BLAMED_WITHIN: Duration = Duration::from_secs(2);
+const OF_MACHINE: &str = "/proc/vmstat";
 
 /// How much sooner than an ordinary process the kernel chooses a command (proc_pid_oom_score_adj(5)).
 #[derive(Clone, Copy, Debug)]
@@ -100,21 +101,39 @@ pub struct KillCounter {
     file: PathBuf,
     kills: u64,
     last_kill: Option<Instant>,
+    counts_other_groups: bool,
 }
 
 impl KillCounter {
     pub fn open() -> Self {
-        let paths = CgroupPath::own();
-        // A group without the memory controller has no counter, and its kills count in the nearest group above it.
-        let of_group = paths.iter().flat_map(CgroupPath::levels).map(|group| {
-            let name =
-                if group.version == Version::V1 { "memory.oom_control" } else { "memory.events" };
-            group.directory.join(name)
+        Self::open_for(&CgroupPath::own())
+    }
+
+    fn open_for(paths: &[CgroupPath]) -> Self {
+        // A group without the memory controller has no counter, and its kills count in the nearest group above it. Only
+        // the local counter there leaves out the other groups below, such as containers. It exists from Linux 5.2 on.
+        let levels = paths.iter().flat_map(|path| path.levels().enumerate());
+        let of_group = levels.flat_map(|(level, group)| {
+            let names: &[&str] = match (group.version, level) {
+                (Version::V1, _) => &["memory.oom_control"],
+                (Version::V2, 0) => &["memory.events"],
+                (Version::V2, _) => &["memory.events.local", "memory.events"],
+            };
+            names.iter().map(move |name| group.directory.join(name))
         });
-        let found =
-            of_group.chain(["/proc/vmstat".into()]).find_map(|file| Some((read(&file)?, file)));
+        let found = of_group.chain([OF_MACHINE.into()]).find_map(|file| Some((read(&file)?, file)));
         let (kills, file) = found.unwrap_or_default();
-        Self { file, kills, last_kill: None }
+        let is_visible =
+            |path: &CgroupPath| path.mount.join(&path.below).join("cgroup.procs").exists();
+        let counts_other_groups =
+            file.as_os_str() == OF_MACHINE && paths.first().is_some_and(is_visible);
+        Self { file, kills, last_kill: None, counts_other_groups }
+    }
+
+    /// Whether the count is that of the whole machine, while this process can see its own limits. A kill at a time when
+    /// those limits were far away has then hit another program.
+    pub fn counts_other_groups(&self) -> bool {
+        self.counts_other_groups
     }
 
     /// Reads the count, and returns it. Call it about once a second, so that an old kill is not mistaken for the cause
@@ -151,9 +170,24 @@ mod tests {
     }
 
     #[test]
+    fn the_kills_in_a_neighbouring_group_are_not_counted() {
+        let mount = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(mount.path().join("slice/own")).unwrap();
+        std::fs::write(mount.path().join("slice/memory.events"), "oom_kill 7\n").unwrap();
+        std::fs::write(mount.path().join("slice/memory.events.local"), "oom_kill 2\n").unwrap();
+        let path = CgroupPath {
+            version: Version::V2,
+            mount: mount.path().into(),
+            below: "slice/own".into(),
+        };
+        assert_eq!(KillCounter::open_for(&[path]).update(Instant::now()), 2);
+    }
+
+    #[test]
     fn only_a_recent_kill_explains_an_end_by_sigkill() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let mut counter = KillCounter { file: file.path().to_owned(), kills: 3, last_kill: None };
+        let mut counter =
+            KillCounter { file: file.path().to_owned(), kills: 3, ..KillCounter::open_for(&[]) };
         let killed = ExitStatus::Signal(SIGKILL);
         let now = Instant::now();
         std::fs::write(&file, "oom_kill_disable 0\noom_kill 3\n").unwrap();

@@ -330,7 +330,7 @@ impl Commands {
     /// Terminates the commands of which the kernel has killed a process. What is left of them would give a wrong result,
     /// or wait for ever. A service stays, since servers replace their processes.
     fn end_commands_with_losses(&mut self, now: Instant) {
-        self.kernel_kills.examine(&mut self.all, now);
+        self.kernel_kills.examine(&mut self.all, self.surroundings.memory.as_ref(), now);
         for command in self.all.iter_mut().filter(|command| command.loss == Loss::Certain) {
             let account = &mut self.accounts[command.entry.number];
             if !account.request.is_service {

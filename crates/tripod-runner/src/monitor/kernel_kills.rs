@@ -3,6 +3,7 @@
 //! A command's own control group counts its kills. Without one, a counter only says that the kernel has killed some
 //! process nearby. The kernel chooses the largest, so each of the largest processes has a [`Witness`], which is asked
 //! when the counter rises. Where doubt remains, the command counts as killed: that costs a rerun, but never a result.
+//! A counter of the whole machine is ignored while the run's own memory is ample.
 //!
 //! The witnesses hold descriptors of the monitor's thread, so only that thread may call [`KernelKills::examine`].
 
@@ -11,8 +12,9 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use tripod_machine::tuning::NEGLIGIBLE_BYTES;
+use tripod_os::capacity::Memory;
 use tripod_os::process::fate::{Fate, Witness};
-use tripod_os::process::oom::KillCounter;
+use tripod_os::process::oom::{KILL_BLAMED_WITHIN, KillCounter};
 use tripod_os::process::reaper::{Exit, ExitStatus};
 
 use super::command::{MonitoredCommand, Phase};
@@ -34,9 +36,29 @@ pub(super) struct KernelKills {
     examined: u64,
     /// Whether the last examination has found too few victims. It may have come between the count and the signal.
     looks_again: bool,
+    ample: AmpleSpell,
     watched: BTreeMap<i32, Watched>,
     /// The labels of commands that have succeeded with a [`Loss::Possible`].
     pub(super) doubted: Vec<String>,
+}
+
+/// The first and the last of the measurements in a row that have found the run's memory ample.
+#[derive(Debug, Default)]
+struct AmpleSpell(Option<(Instant, Instant)>);
+
+impl AmpleSpell {
+    fn observe(&mut self, now: Instant, is_ample: bool) {
+        // A shortage may itself have kept the monitor from measuring.
+        let is_continued = |(_, last): &(_, Instant)| now < *last + KILL_BLAMED_WITHIN / 2;
+        let first = self.0.filter(is_continued).map_or(now, |(first, _)| first);
+        self.0 = is_ample.then_some((first, now));
+    }
+
+    /// Whether memory has been ample for as long as a kill is blamed on a command that began at `started`.
+    fn covers(&self, started: Instant, now: Instant) -> bool {
+        let is_long = |first| first <= started || now >= first + KILL_BLAMED_WITHIN;
+        self.0.is_some_and(|(first, _)| is_long(first))
+    }
 }
 
 #[derive(Debug)]
@@ -52,8 +74,14 @@ impl KernelKills {
     }
 
     /// Forgets the kills from a time in which no command ran.
-    pub(super) fn skip_past_kills(&mut self, now: Instant) {
+    pub(super) fn skip_past_kills(&mut self, memory: Option<&Memory>, now: Instant) {
         self.examined += self.unexamined(now);
+        self.observe(memory, now);
+    }
+
+    fn observe(&mut self, memory: Option<&Memory>, now: Instant) {
+        let matters = self.counter.as_ref().is_some_and(KillCounter::counts_other_groups);
+        self.ample.observe(now, matters && memory.is_some_and(Memory::is_ample));
     }
 
     /// How many processes the kernel has killed since the last examination.
@@ -63,14 +91,22 @@ impl KernelKills {
 
     /// Sets the `loss` of the commands. Call it after they are measured: the kernel counts a kill before it sends the
     /// signal, so a process that is missing by then was either counted or not killed.
-    pub(super) fn examine(&mut self, commands: &mut [MonitoredCommand], now: Instant) {
+    pub(super) fn examine(
+        &mut self,
+        commands: &mut [MonitoredCommand],
+        memory: Option<&Memory>,
+        now: Instant,
+    ) {
+        self.observe(memory, now);
         let largest = largest_processes(commands);
         for &(pid, bytes, command_id) in &largest {
             let new = || Watched { witness: Witness::of(pid), command_id, bytes };
             self.watched.entry(pid).or_insert_with(new).bytes = bytes;
         }
         let kills = self.unexamined(now);
-        if kills > 0 {
+        if commands.first().is_some_and(|oldest| self.ample.covers(oldest.started, now)) {
+            self.examined += kills;
+        } else if kills > 0 {
             let found = self.blame(kills, commands);
             self.looks_again = found < kills && !self.looks_again;
             self.examined += if self.looks_again { found } else { kills };
@@ -118,12 +154,14 @@ impl KernelKills {
         if let Some(has_hit) = command.tree.was_killed_for_memory() {
             return has_hit;
         }
+        let now = Instant::now();
         // A process can grow and die between two samples. Then only the kernel's figure for the peak shows it.
         let peak_bytes = command.tree.peak_bytes(exit.process_peak_bytes.unwrap_or(0));
         let has_unseen_peak = peak_bytes > command.tree.peak_bytes(0) + NEGLIGIBLE_BYTES;
         let has_hit = command.loss == Loss::Certain
             || (command.loss == Loss::Possible && has_unseen_peak)
-            || self.counter.as_mut().is_some_and(|it| it.explains(exit.status, Instant::now()));
+            || (!self.ample.covers(command.started, now)
+                && self.counter.as_mut().is_some_and(|it| it.explains(exit.status, now)));
         if !has_hit && command.loss == Loss::Possible && exit.status == ExitStatus::Code(0) {
             self.doubted.push(label.to_owned());
         }
@@ -161,7 +199,23 @@ fn victims(kills: u64, suspects: &[(Fate, u64)]) -> Vec<bool> {
 #[cfg(test)]
 mod tests {
     use super::Fate::{Killed, Spared, Unknown};
-    use super::victims;
+    use super::*;
+
+    #[test]
+    fn a_kill_is_foreign_only_if_no_recent_measurement_was_short_or_missed() {
+        let start = Instant::now();
+        let at = |tenths: u32| start + std::time::Duration::from_millis(100) * tenths;
+        let mut ample = AmpleSpell::default();
+        let mut is_foreign_after = |tenths: std::ops::RangeInclusive<u32>, is_ample| {
+            tenths.clone().for_each(|tenth| ample.observe(at(tenth), is_ample));
+            ample.covers(start, at(*tenths.end()))
+        };
+        assert!(is_foreign_after(0..=5, true));
+        assert!(!is_foreign_after(6..=6, false));
+        assert!(!is_foreign_after(7..=20, true));
+        assert!(is_foreign_after(21..=30, true));
+        assert!(!is_foreign_after(45..=46, true));
+    }
 
     #[test]
     fn a_known_victim_clears_all_other_processes() {
