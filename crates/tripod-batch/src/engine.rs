@@ -571,7 +571,7 @@ impl Engine<'_> {
         self.statistics.add_attempt(&finished);
         self.interventions.add_attempt(job.number, &finished);
         let attempt = job.attempt();
-        if self.prepare_retry(&mut job, &finished.outcome, decision.again) {
+        if self.prepare_retry(&mut job, &finished, decision.again) {
             self.journal.ended(attempt, &finished);
             return match self.retry_delay.filter(|_| !finished.outcome.is_shortage()) {
                 Some(delay) => self.backlog.add_later(job, delay, Instant::now()),
@@ -585,23 +585,28 @@ impl Engine<'_> {
         self.conclude_job(job, finished);
     }
 
-    /// Says that a command was killed for memory. Returns whether it may run again: under `tripod parallel` and `xargs`, a
-    /// command must not print anything twice, since it would not under the GNU programs.
+    /// Says that a command was killed for memory. Returns whether it may run again. Under `tripod parallel` and `xargs`, a
+    /// command must neither print anything twice nor write files twice unasked, since it would not under the GNU programs.
     fn announce_rerun(&self, job: &Job, finished: &Finished) -> bool {
         let has_printed = job.composed.as_ref().is_some_and(|composed| {
             composed.may_have_printed()
                 || (self.reporter.is_passed_through(job) && finished.output.has_received_any())
         });
-        let consequence = match (has_printed, job.need.is_service) {
-            (true, _) => "; it does not run again, since its output may have been passed on",
-            (false, true) => "",
-            (false, false) => "; it runs again",
+        let allows_retries = job.composed.is_none() || job.options.retries > 0;
+        let (runs_again, consequence) = match finished.has_written_files {
+            _ if has_printed => {
+                (false, "; it does not run again, since its output may have been passed on")
+            }
+            _ if job.need.is_service => (true, ""),
+            true if allows_retries => (true, "; it had written files, and it runs again"),
+            true => (false, "; it does not run again, since it had written files"),
+            false => (true, "; it runs again"),
         };
         let command = self.work.command_text(job.composed.as_deref(), &job.values, job.number);
         let reason = finished.reason(self.limits.budget_bytes);
         self.stderr
             .line(format!("tripod: {reason}{consequence}: {}", printable::label(&command, 200)));
-        !has_printed
+        runs_again
     }
 
     fn on_no_result(&mut self, mut job: Job, no_result: NoResult) {
@@ -623,16 +628,20 @@ impl Engine<'_> {
     fn prepare_retry(
         &mut self,
         job: &mut Job,
-        outcome: &Outcome,
+        finished: &Finished,
         reason: Option<RetryReason>,
     ) -> bool {
+        let outcome = &finished.outcome;
         if !self.graph.restart(job.number) {
             return false;
         }
         let has_failed =
             !outcome.is_success() && !matches!(outcome, Outcome::Killed | Outcome::OutOfMemory);
         match reason {
-            Some(RetryReason::OutOfMemory) => self.statistics.counts.memory_stops += 1,
+            Some(RetryReason::OutOfMemory) => {
+                self.statistics.counts.memory_stops += 1;
+                job.need.repeats_writes |= finished.has_written_files;
+            }
             Some(RetryReason::Starved) => job.attempts -= 1,
             None if has_failed && job.has_retries() && self.may_start() => {
                 self.statistics.counts.retries += 1;

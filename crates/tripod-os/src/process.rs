@@ -49,6 +49,7 @@ pub mod terminal;
 pub mod thread_priority;
 pub mod tree;
 pub mod trial;
+pub mod writes;
 
 /// When a signal is sent to both a command and this program, this program may receive it up to this much later.
 pub const SIGNAL_PATIENCE: Duration = Duration::from_millis(500);

@@ -21,7 +21,7 @@ use tripod_os::process::cgroup::{CommandGroup, CommandGroups};
 use tripod_os::process::launch::{Redirected, id_of};
 use tripod_os::process::reaper::{Exit, ExitStatus, Leftovers, Reaper};
 use tripod_os::process::terminal::Terminal;
-use tripod_os::process::{is_shortage, spares_leftovers, table};
+use tripod_os::process::{is_shortage, spares_leftovers, table, writes};
 use tripod_os::signal::Signal;
 use tripod_scheduler::{Priority, StopReason, TaskContext};
 
@@ -30,15 +30,15 @@ use super::gate::Gate;
 use super::leftovers::{self, Messages};
 pub use super::monitor::Paused;
 use super::monitor::{
-    MemoryMonitor, MonitorHandle, NewCommand, OUTER_MARKERS, marking, own_marker,
+    MemoryMonitor, MonitorHandle, NewCommand, OUTER_MARKERS, OutputPipes, marking, own_marker,
 };
 use super::partial_files::{Evidence, PartialFiles};
 use super::sharing::Sharing;
 use super::slots::{Slot, Slots};
 use super::{CommandError, STOP_GRACE};
 pub use outcome::{Finished, Outcome, Remote};
-use output::collect;
 pub use output::{Output, Stream};
+use output::{Sink, collect};
 pub use program::Program;
 
 mod outcome;
@@ -229,6 +229,7 @@ struct RunningProcess {
     monitor: MonitorHandle,
     out: pipe::Receiver,
     err: pipe::Receiver,
+    pipes: Arc<OutputPipes>,
     slot: Slot,
 }
 
@@ -265,7 +266,10 @@ async fn start(
         stderr: err_writer,
         group: group.as_ref().map(CommandGroup::entrance).transpose()?,
     };
-    let monitor = shared.monitor.add(NewCommand { entry, marker, group });
+    let names = [&out, &err].into_iter().filter_map(writes::name_of_pipe).collect();
+    let pipes = Arc::new(OutputPipes { names, ..OutputPipes::default() });
+    let monitor =
+        shared.monitor.add(NewCommand { entry, marker, group, output: Arc::clone(&pipes) });
     let in_order = shared.gate.start().await;
     let starter = spec.starter.clone();
     let terminal = spec.terminal.clone();
@@ -288,7 +292,7 @@ async fn start(
     };
     let child = Child::start(&shared.reaper, spawn, Leftovers::Spared, on_start, is_wanted).await?;
     drop(in_order);
-    Ok(RunningProcess { child, monitor, out, err, slot })
+    Ok(RunningProcess { child, monitor, out, err, pipes, slot })
 }
 
 fn spawn(
@@ -341,12 +345,12 @@ async fn supervise<O: Output>(
     finished: &mut Finished<O>,
     evidence: &mut Option<Evidence>,
 ) -> Outcome {
-    let RunningProcess { mut child, monitor, out, err, slot: _slot } = started;
+    let RunningProcess { mut child, monitor, out, err, pipes, slot: _slot } = started;
     let mut output_error = None;
     let has_ended = Notify::new();
     let end = {
-        let mut collected =
-            pin!(collect(out, err, &mut finished.output, &mut output_error, &has_ended));
+        let sink = Sink { output: &mut finished.output, failure: &mut output_error, pipes: &pipes };
+        let mut collected = pin!(collect(out, err, sink, &has_ended));
         let mut ended = pin!(async {
             let mut end = wait_or_stop(&mut child, &monitor, spec, context).await?;
             monitor.reaped(child.pid, end.exit.leaves_group);

@@ -30,6 +30,7 @@ use commands::Commands;
 pub(crate) use handle::MonitorHandle;
 pub(crate) use surroundings::Others;
 pub(crate) use ticket::Ticket;
+pub(crate) use writes::OutputPipes;
 
 mod command;
 mod commands;
@@ -44,6 +45,7 @@ mod surroundings;
 mod termination;
 mod ticket;
 mod warm;
+mod writes;
 
 /// The environment variable that identifies the command of a process, even if the process has lost
 /// its parent.
@@ -130,12 +132,13 @@ pub struct Usage {
 }
 
 /// A command that is about to start.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct NewCommand {
     pub(crate) entry: Entry,
     /// The value of [`MARKER`] in its environment, from [`own_marker`].
     pub(crate) marker: String,
     pub(crate) group: Option<CommandGroup>,
+    pub(crate) output: Arc<OutputPipes>,
 }
 
 impl MemoryMonitor {

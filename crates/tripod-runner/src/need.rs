@@ -32,6 +32,8 @@ pub struct Need {
     told_duration: Option<Duration>,
     /// How often the command was killed for memory and granted another attempt.
     pub memory_stops: u32,
+    /// Whether one of these attempts [had written files](Finished::has_written_files).
+    pub repeats_writes: bool,
     /// How much memory the command used when it was last killed for memory.
     killed_at_bytes: u64,
     /// Whether the last kill came from the system, and not from the rule.

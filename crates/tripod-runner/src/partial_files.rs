@@ -43,6 +43,8 @@ pub(crate) struct Evidence {
     pub(crate) outputs: BTreeSet<(PathBuf, Writer)>,
     /// Whether the rest of the attempt could go on for a moment after a kill, as it can after the kernel's.
     pub(crate) may_have_gone_on: bool,
+    /// Whether the attempt has written more to files than `written` explains.
+    pub(crate) has_written_files: bool,
 }
 
 #[derive(Debug)]

@@ -244,7 +244,7 @@ impl<'a> Attempts<'a> {
             let record =
                 job.record.take_if(|_| finished.outcome.is_success() && !finished.has_cut_work);
             if let Some((recorder, record)) = recorder.zip(record) {
-                recorder.save(*record).await;
+                recorder.save(*record, job.need.repeats_writes).await;
             }
             EndedAttempt { job, result: Ok(finished) }
         };

@@ -1,7 +1,7 @@
 //! Tells at the end of a run where its own kills and pauses may have affected a result.
 //!
-//! Even a quiet run says this. Tripod sees only the files that a killed attempt had open, and not, for example, the rows
-//! that the attempt has sent to a database server.
+//! Even a quiet run says this. Tripod sees that a killed attempt has written files, but not, for example, the rows that
+//! the attempt has sent to a database server.
 
 use std::collections::HashMap;
 use std::time::SystemTime;
@@ -45,7 +45,12 @@ impl Interventions {
             }
         } else if report.memory_stops > 0 {
             self.rerun_count += 1;
-            let files = files.map(|names| format!(" (it was writing {names})")).unwrap_or_default();
+            let files = match (report.repeats_writes, files) {
+                (true, Some(names)) => format!(" (it had written files, and was writing {names})"),
+                (true, None) => " (it had written files)".to_owned(),
+                (false, Some(names)) => format!(" (it was writing {names})"),
+                (false, None) => String::new(),
+            };
             self.reruns.push(format!("\n  {}{files}", label(&report.command, 200)));
             self.reruns.truncate(LISTED_MAX);
         }

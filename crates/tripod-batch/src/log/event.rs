@@ -194,6 +194,9 @@ pub struct Ended<'a> {
     /// Whether the command has failed because of such a file, so that a resumed run tries it again.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) has_obstacle: bool,
+    /// Whether the attempt was killed for memory after it had written other files too.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(crate) has_written_files: bool,
     /// Where the output is kept. It is set only for a final result with output.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stdout: Option<KeptOutput>,

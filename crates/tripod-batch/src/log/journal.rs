@@ -490,6 +490,7 @@ impl OpenLog {
             paused_for: finished.paused.map(|paused| paused.bound),
             partial_files: finished.partial_files.clone(),
             has_obstacle: finished.obstacle.is_some(),
+            has_written_files: finished.has_written_files,
             stdout: None,
             stderr: None,
             files: FileStamps::default(),

@@ -47,6 +47,8 @@ pub struct CommandReport {
     pub is_named: bool,
     pub attempts: u32,
     pub memory_stops: u32,
+    /// Whether an attempt had written files when it was killed for memory, and the command then ran again.
+    pub(crate) repeats_writes: bool,
     pub budget_bytes: u64,
     pub finished: Finished,
     /// The tag that begins each line of the command's output.
@@ -164,6 +166,9 @@ impl Serialize for CommandReport {
         }
         map.serialize_entry("attempts", &self.attempts)?;
         map.serialize_entry("memory_stops", &self.memory_stops)?;
+        if self.repeats_writes {
+            map.serialize_entry("rerun_after_writes", &true)?;
+        }
         map.serialize_entry("started_unix_ms", &unix_ms(finished.started))?;
         map.serialize_entry("wall_ms", &whole_ms(finished.wall_time))?;
         map.serialize_entry("user_ms", &whole_ms(finished.user_time))?;
@@ -283,6 +288,7 @@ mod tests {
             killed_for: None,
             partial_files: None,
             obstacle: None,
+            has_written_files: false,
             heap_advice: None,
             paused: None,
             has_cut_work: false,
@@ -296,6 +302,7 @@ mod tests {
             is_named: false,
             attempts: 2,
             memory_stops: 1,
+            repeats_writes: false,
             budget_bytes: 1 << 30,
             finished,
             tag: None,

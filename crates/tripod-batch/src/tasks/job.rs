@@ -55,6 +55,7 @@ impl Job {
             (argument.stdin.is_none() && !values.is_empty()).then_some(text.as_encoded_bytes());
         let mut need = Need::new(kind, arguments, argument.size_bytes, options.memory_bytes);
         need.memory_stops = history.memory_stops;
+        need.repeats_writes = history.repeats_writes;
         need.is_service = flags.service;
         need.runs_once = options.runs_once;
         need.partial_files =
@@ -84,7 +85,7 @@ impl Job {
     pub(crate) fn discard_history(&mut self) {
         self.is_resumed = false;
         if self.finished.take().is_some() {
-            (self.attempts, self.need.memory_stops) = (0, 0);
+            (self.attempts, self.need.memory_stops, self.need.repeats_writes) = (0, 0, false);
         }
     }
 

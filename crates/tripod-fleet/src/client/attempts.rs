@@ -283,6 +283,7 @@ impl<O: Output> Client<O> {
             partial_files,
             obstacle,
             heap_advice,
+            has_written_files,
         } = ended;
         let Some(RemoteAttempt { finished, .. }) = self.attempt(worker, ticket) else { return };
         [finished.wall_time, finished.user_time, finished.system_time] =
@@ -291,6 +292,7 @@ impl<O: Output> Client<O> {
         finished.memory_reserved_bytes = reserved_bytes.min(FIGURE_MAX);
         finished.paused = paused.map(|it| Paused { time: it.time.min(finished.wall_time), ..it });
         finished.partial_files = partial_files;
+        finished.has_written_files = has_written_files;
         finished.obstacle = obstacle.map(|text| in_one_line(text.lines()));
         finished.heap_advice = heap_advice.map(|text| in_one_line(text.lines()));
         let ending;

@@ -315,6 +315,7 @@ impl Session {
                         partial_files: None,
                         obstacle: None,
                         heap_advice: None,
+                        has_written_files: false,
                     };
                     self.outbox.send(&FromWorker::Ended(ended));
                 }

@@ -76,6 +76,18 @@ fn a_claim_rises_eight_times_as_fast_as_a_surprise_up_to_a_part_of_the_budget() 
 }
 
 #[test]
+fn an_unknown_command_that_has_written_files_keeps_its_claim_through_a_rest() {
+    let space = Space { budget_bytes: 1000 * MIB, is_strict: false, tightest_bytes: 1000 * MIB };
+    let after_rest = |has_written_files| {
+        let mut rested = history(&[200; 30], false);
+        rested.last.has_written_files = has_written_files;
+        let estimate = Prior::Unknown.estimate(0, &rested, &Peers::default(), space);
+        (estimate.claim_bytes / MIB, rested.activity(None))
+    };
+    assert_eq!([false, true].map(after_rest), [(250, Activity::Idle), (750, Activity::Working)]);
+}
+
+#[test]
 fn a_sleeping_command_becomes_idle_and_then_lasting_but_a_starved_one_works() {
     use Activity::{Idle, Lasting, Working};
     let after = |is_busy, usual| {

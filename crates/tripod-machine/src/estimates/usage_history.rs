@@ -32,6 +32,8 @@ pub struct Observation {
     pub waits_for_lock: bool,
     /// Whether the command has been seen to read its input file piece by piece.
     pub reads_in_pieces: bool,
+    /// Whether the command has written files that a rerun may write twice.
+    pub has_written_files: bool,
 }
 
 impl Observation {
@@ -95,10 +97,13 @@ impl UsageHistory {
         self.last.ran > tuning::settled_at(self.grew_until)
     }
 
-    /// Whether the command has not grown for so long that it is hardly just between two steps of its growth.
+    /// Whether the command has not grown for so long that it is hardly just between two steps of its growth. For a
+    /// command that has written files, a wrong guess costs more than time, so no rest is long enough.
     pub(crate) fn has_reached_size(&self) -> bool {
         let has_long_settled = self.last.ran > self.grew_until + tuning::IDLE_AFTER;
-        self.has_settled() && (has_long_settled || self.rested >= tuning::RESTED_AFTER)
+        !self.last.has_written_files
+            && self.has_settled()
+            && (has_long_settled || self.rested >= tuning::RESTED_AFTER)
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -114,7 +119,9 @@ impl UsageHistory {
             Activity::Working
         } else if self.rested >= tuning::LASTING_AFTER {
             Activity::Lasting
-        } else if self.is_idle() || ran >= self.grew_until + tuning::CLAIM_LASTS {
+        } else if (self.is_idle() && !self.last.has_written_files)
+            || ran >= self.grew_until + tuning::CLAIM_LASTS
+        {
             Activity::Idle
         } else {
             Activity::Working

@@ -157,6 +157,7 @@ impl Account {
             },
             may_pause,
             may_rerun: !is_service && !runs_once,
+            has_written_files: self.history.last.has_written_files,
             has_guessed_claim: self.began_unknown
                 || prior.known().is_none_or(|it| it.claim_bytes < self.used_bytes()),
             holds_wanted_lock: self.holds_wanted_lock,

@@ -46,6 +46,8 @@ pub struct Command {
     pub may_pause: bool,
     /// Whether the command can run again after a kill.
     pub may_rerun: bool,
+    /// Whether the command has written files that a rerun may write twice.
+    pub has_written_files: bool,
     /// Whether the command is a service. A service does not count against the number of jobs, and ends only after the
     /// commands that use it.
     pub is_service: bool,
@@ -283,21 +285,25 @@ impl Pool {
         let oldest = members().find(|(_, it)| it.activity != Activity::Lasting).map(|(at, _)| at);
         let oldest = oldest.or(members().next().map(|(index, _)| index));
         let is_promised = |it: &Command| self.bound < Bound::Machine && it.keeps_given_size;
-        let candidates = members().filter(|(_, it)| {
-            it.activity != Activity::Ending && (it.scope == Scope::Run || !is_urgent)
-        });
+        let candidates = || {
+            members().filter(|(_, it)| {
+                it.activity != Activity::Ending && (it.scope == Scope::Run || !is_urgent)
+            })
+        };
+        let standing = |it: &Command| (!it.may_rerun, it.priority, is_promised(it));
         // Among otherwise equal candidates, kill the largest. It frees the most memory, so fewer commands are killed.
-        let (index, victim) = candidates.min_by_key(|(index, it)| {
-            let is_oldest = Some(*index) == oldest;
-            (
-                !it.may_rerun,
-                it.priority,
-                is_promised(it),
-                is_oldest,
-                Reverse((it.used_bytes, *index)),
-            )
-        })?;
+        let rank = |&(index, it): &(usize, &Command)| {
+            (standing(it), Some(index) == oldest, Reverse((it.used_bytes, index)))
+        };
+        let (index, victim) = candidates().min_by_key(rank)?;
         let makes_way = victim.may_rerun && !is_promised(victim) && Some(index) != oldest;
+        // A command whose rerun is harmless takes the place of one that has written files. Only the run's own commands
+        // change places, so all callers still agree whose turn it is.
+        let harmless = candidates().filter(|(_, it)| {
+            it.scope == Scope::Run && !it.has_written_files && standing(it) == standing(victim)
+        });
+        let stand_in = harmless.min_by_key(rank).filter(|_| victim.has_written_files);
+        let index = stand_in.map_or(index, |(index, _)| index);
         match self.bound {
             Bound::Budget => never_fits
                 .map(|(index, _)| index)

@@ -46,6 +46,7 @@ impl LedgerView {
             estimate_of(entry, self.readings.now)
         };
         Command {
+            has_written_files: false,
             scope: if entry.counts_in(self.readings.group) { Scope::Group } else { Scope::Machine },
             priority: entry.priority,
             arrival: 0,

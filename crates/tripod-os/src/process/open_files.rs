@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use crate::kernel_file;
 
 /// How many descriptors of a process are read. A server may have thousands of sockets.
-const DESCRIPTORS_MAX: usize = 256;
+pub(super) const DESCRIPTORS_MAX: usize = 256;
 /// The byte that a writer of SQLite locks while it waits for the readers to leave ("The Lock-Byte Page" in SQLite's
 /// description of its file format).
 const SQLITE_PENDING_BYTE: &str = "1073741824";
@@ -90,7 +90,7 @@ pub fn target(pid: i32, descriptor: i32) -> Option<PathBuf> {
     fs::read_link(format!("/proc/{pid}/fd/{descriptor}")).ok()
 }
 
-fn is_of_user(path: &Path) -> bool {
+pub(super) fn is_of_user(path: &Path) -> bool {
     let is_of_kernel = ["/dev", "/proc", "/sys"].iter().any(|top| path.starts_with(top));
     let text = path.as_os_str().as_encoded_bytes();
     path.is_absolute()

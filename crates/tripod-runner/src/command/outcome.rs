@@ -98,6 +98,9 @@ pub struct Finished<O> {
     pub was_killed_by_system: bool,
     /// The memory limit for which the rule has killed the command, if it has.
     pub killed_for: Option<Bound>,
+    /// Whether the attempt was killed for memory after it had written files that are not among the `partial_files`. A
+    /// rerun may write them twice.
+    pub has_written_files: bool,
     /// The incomplete files of this attempt and earlier ones; `None` if this attempt changes nothing about them.
     pub partial_files: Option<PartialFiles>,
     /// Set if the command cannot succeed until the user has dealt with one of these files. It names the file and the
@@ -131,6 +134,7 @@ impl<O> Finished<O> {
             has_cut_work: false,
             was_killed_by_system: false,
             killed_for: None,
+            has_written_files: false,
             partial_files: None,
             obstacle: None,
             heap_advice: None,
@@ -149,6 +153,7 @@ impl<O> Finished<O> {
             }
             _ => return,
         };
+        self.has_written_files = end == End::Killed && evidence.has_written_files;
         let (files, obstacle) = earlier.review(end, evidence).await;
         if is_success && obstacle.is_some() {
             self.outcome = Outcome::OutOfMemory;

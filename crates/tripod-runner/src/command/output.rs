@@ -2,12 +2,14 @@
 
 use std::cell::RefCell;
 use std::io;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tokio::net::unix::pipe;
 use tokio::sync::Notify;
 
 use super::Outcome;
+use crate::monitor::OutputPipes;
 
 /// How long to wait for the output of an ended command if another process still holds its pipe. After this time, the pipes
 /// are emptied once more, and later output is not read.
@@ -46,6 +48,14 @@ pub trait Output: Send + 'static {
     fn ended(&mut self, _outcome: &Outcome) {}
 }
 
+/// Where the output of a command goes.
+pub(super) struct Sink<'a, O> {
+    pub(super) output: &'a mut O,
+    /// The first error. Later output is read and dropped, so that the command is not blocked.
+    pub(super) failure: &'a mut Option<io::Error>,
+    pub(super) pipes: &'a OutputPipes,
+}
+
 /// A pipe from a command to this process.
 pub(super) fn new_pipe() -> io::Result<(pipe::Receiver, io::PipeWriter)> {
     let (reader, writer) = io::pipe()?;
@@ -54,20 +64,19 @@ pub(super) fn new_pipe() -> io::Result<(pipe::Receiver, io::PipeWriter)> {
     Ok((pipe::Receiver::from_owned_fd_unchecked(reader.into())?, writer))
 }
 
-/// Reads both streams to their end, or for a while after the command `has_ended`. Time in which `output` is not
+/// Reads both streams to their end, or for a while after the command `has_ended`. Time in which the output is not
 /// ready does not count, since the pipes still hold the end of the command's output.
 pub(super) async fn collect(
     out: pipe::Receiver,
     err: pipe::Receiver,
-    output: &mut impl Output,
-    failure: &mut Option<io::Error>,
+    mut sink: Sink<'_, impl Output>,
     has_ended: &Notify,
 ) {
     let mut is_open = [true; 2];
     let mut deadline: Option<tokio::time::Instant> = None;
     while is_open.contains(&true) {
         let blocked = Instant::now();
-        output.ready().await;
+        sink.output.ready().await;
         deadline = deadline.map(|deadline| deadline + blocked.elapsed());
         let is_due = async {
             tokio::time::sleep_until(deadline?).await;
@@ -81,16 +90,16 @@ pub(super) async fn collect(
             Some(()) = is_due => {
                 // This thread may have stalled, with output still in the pipes.
                 for (pipe, stream) in [(&out, Stream::Out), (&err, Stream::Err)] {
-                    let mut has_more = || read_once(pipe, stream, output, failure).is_ok_and(|len| len > 0);
+                    let mut has_more = || read_once(pipe, stream, &mut sink).is_ok_and(|len| len > 0);
                     let _ = (0..LAST_READS_MAX).all(|_| has_more());
                 }
                 return;
             }
             ready = out.readable(), if is_open[Stream::Out as usize] => {
-                (Stream::Out, ready.and_then(|()| read_once(&out, Stream::Out, output, failure)))
+                (Stream::Out, ready.and_then(|()| read_once(&out, Stream::Out, &mut sink)))
             }
             ready = err.readable(), if is_open[Stream::Err as usize] => {
-                (Stream::Err, ready.and_then(|()| read_once(&err, Stream::Err, output, failure)))
+                (Stream::Err, ready.and_then(|()| read_once(&err, Stream::Err, &mut sink)))
             }
         };
         match read {
@@ -99,7 +108,7 @@ pub(super) async fn collect(
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             Err(error) => {
                 is_open[stream as usize] = false;
-                failure.get_or_insert(error);
+                sink.failure.get_or_insert(error);
             }
         }
     }
@@ -109,8 +118,7 @@ pub(super) async fn collect(
 fn read_once(
     pipe: &pipe::Receiver,
     stream: Stream,
-    output: &mut impl Output,
-    failure: &mut Option<io::Error>,
+    sink: &mut Sink<'_, impl Output>,
 ) -> io::Result<usize> {
     thread_local! {
         /// The read buffer, as large as a pipe is by default. All commands share it, because most of them write little.
@@ -118,9 +126,9 @@ fn read_once(
     }
     BYTES.with_borrow_mut(|bytes| {
         let len = pipe.try_read(bytes)?;
-        // After an error, keep reading and drop the output, so that the command is not blocked.
-        if len > 0 && failure.is_none() {
-            *failure = output.append(stream, &bytes[..len]).err();
+        sink.pipes.read_bytes.fetch_add(len as u64, Ordering::Relaxed);
+        if len > 0 && sink.failure.is_none() {
+            *sink.failure = sink.output.append(stream, &bytes[..len]).err();
         }
         Ok(len)
     })

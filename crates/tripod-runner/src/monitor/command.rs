@@ -73,7 +73,7 @@ pub(super) fn unknown_children(commands: &[MonitoredCommand]) -> io::Result<Vec<
 impl MonitoredCommand {
     /// A command that is about to start; `id` is its position in the order of starts.
     pub(super) fn new(id: u64, command: NewCommand, started: Instant) -> Self {
-        let NewCommand { entry, marker, group } = command;
+        let NewCommand { entry, marker, group, output } = command;
         let now = clock::now();
         Self {
             id,
@@ -89,7 +89,7 @@ impl MonitoredCommand {
             termination: None,
             killed_for: None,
             loss: Loss::None,
-            files: FileNotes::default(),
+            files: FileNotes::new(output),
             phase: Phase::Starting,
             began: started,
             paused: None,
@@ -169,6 +169,8 @@ impl MonitoredCommand {
             is_busy: self.tree.has_busy_process(),
             waits_for_lock: self.waits_for_lock || self.waits_at_server,
             reads_in_pieces: self.files.reads_in_pieces,
+            // The counts of a warm command include its earlier tasks.
+            has_written_files: !self.is_warm && self.files.has_written_files(),
         }
     }
 
@@ -272,7 +274,7 @@ pub(super) mod tests {
     /// A command whose marker belongs to no process.
     pub(crate) fn command(id: u64, phase: Phase) -> MonitoredCommand {
         let entry = Entry { number: id, ..Entry::default() };
-        let new = NewCommand { entry, marker: format!("marker-{id}"), group: None };
+        let new = NewCommand { entry, marker: format!("marker-{id}"), ..NewCommand::default() };
         let mut command = MonitoredCommand::new(id, new, Instant::now());
         if let Phase::Running(pid) = phase {
             command.set_running(pid);

@@ -434,7 +434,7 @@ mod tests {
         for number in 1..=count {
             commands.accounts.add(number, Request { may_pause: true, ..Request::default() });
             let entry = Entry { number, ..Entry::default() };
-            commands.add(NewCommand { entry, marker: String::new(), group: None }, Instant::now());
+            commands.add(NewCommand { entry, ..NewCommand::default() }, Instant::now());
         }
         commands
     }

@@ -8,12 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use std::sync::Arc;
 use tripod_machine::tuning::NEGLIGIBLE_BYTES;
 use tripod_os::process::open_files::{self, Access, OpenFile};
-use tripod_os::process::table;
 use tripod_os::process::tree::Tree;
+use tripod_os::process::{table, writes};
 
 use super::commands::SAMPLE_INTERVAL_MAX;
+use super::writes::{OutputPipes, WriteMeter, Writes};
 use crate::partial_files::{Evidence, Writer, Written};
 
 /// The longest time between two notes while all commands have room.
@@ -38,6 +40,7 @@ pub(super) struct FileNotes {
     /// The files to which standard output was appended at any time.
     appends: BTreeMap<PathBuf, Append>,
     outputs: BTreeSet<(PathBuf, Writer)>,
+    meter: WriteMeter,
 }
 
 #[derive(Debug, Default)]
@@ -45,6 +48,7 @@ struct Note {
     used_bytes: u64,
     /// The files of the largest process come first.
     files: Vec<Held>,
+    writes: Writes,
 }
 
 #[derive(Debug)]
@@ -68,7 +72,28 @@ struct Append {
     is_log: bool,
 }
 
+impl Held {
+    /// Whether a rerun may write this file again. It fills most files anew, and its standard streams are logs or judged by
+    /// themselves. But the rows that a program appends to a file of its own would be there twice.
+    fn may_be_written_again(&self) -> bool {
+        match self.file.access {
+            Access::Read => false,
+            Access::Append => self.gets_output || self.gets_errors,
+            Access::Write | Access::ReadAndWrite => true,
+        }
+    }
+}
+
 impl FileNotes {
+    pub(super) fn new(output: Arc<OutputPipes>) -> Self {
+        Self { meter: WriteMeter::new(output), ..Self::default() }
+    }
+
+    /// Whether the command has written files that a rerun may write twice, as of the last note.
+    pub(super) fn has_written_files(&self) -> bool {
+        self.latest.writes.are_unexplained()
+    }
+
     /// The open files, as of the last note.
     pub(super) fn open(&self) -> impl Iterator<Item = &OpenFile> {
         self.latest.files.iter().map(|held| &held.file)
@@ -92,13 +117,17 @@ impl FileNotes {
         let clean = self.appends.iter().filter(|(_, it)| it.clean_len.is_some() && !it.is_log);
         let lens = BTreeMap::from_iter(clean.map(|(path, _)| (path.clone(), len_of(path))));
         let pids = Vec::from_iter(processes.iter().take(PROCESSES_MAX).map(|(pid, _)| *pid));
-        let files = pids.iter().flat_map(|pid| held_by(*pid, &pids));
-        let note = Note { used_bytes: tree.used_bytes(), files: files.collect() };
+        let counts = Vec::from_iter(pids.iter().filter_map(|&it| Some((it, writes::counts(it)?))));
+        let files = Vec::from_iter(pids.iter().flat_map(|pid| held_by(*pid, &pids)));
         // A dying process shows no command line, and then no files. The note from its lifetime is the better one.
-        let has_files = note.files.iter().chain(&self.latest.files).any(|it| it.pid == pids[0]);
+        let has_files = files.iter().chain(&self.latest.files).any(|it| it.pid == pids[0]);
         if has_files && table::words(pids[0]).is_empty() {
             return;
         }
+        let repeatable = files.iter().filter(|held| held.may_be_written_again());
+        let open = Vec::from_iter(repeatable.map(|held| (held.pid, &held.file)));
+        let writes = self.meter.measure(&counts, &open);
+        let note = Note { used_bytes: tree.used_bytes(), files, writes };
         self.earlier = std::mem::replace(&mut self.latest, note);
         self.taken = Some(now);
         self.note_appends(&lens);
@@ -154,8 +183,12 @@ impl FileNotes {
         let mut notes = vec![self.latest];
         notes.extend((!is_exact).then_some(self.earlier));
         notes.sort_by_key(|note| Reverse(note.used_bytes));
-        let mut evidence =
-            Evidence { outputs: self.outputs, may_have_gone_on: !is_exact, ..Evidence::default() };
+        let mut evidence = Evidence {
+            outputs: self.outputs,
+            may_have_gone_on: !is_exact,
+            has_written_files: notes[0].writes.are_unexplained(),
+            ..Evidence::default()
+        };
         for note in notes {
             evidence.used_bytes = evidence.used_bytes.max(note.used_bytes);
             for Held { file, writer, .. } in note.files {

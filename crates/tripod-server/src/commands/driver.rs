@@ -310,7 +310,7 @@ impl Driver {
         if finished.outcome == Outcome::OutOfMemory {
             let CommandTask { attempt, kind, .. } = &pending.command;
             let reason = finished.reason(self.settings.limits.budget_bytes);
-            tracing::warn!(task = attempt.id, %kind, runs_again = decision.again.is_some(), "{reason}");
+            tracing::warn!(task = attempt.id, %kind, runs_again = decision.again.is_some(), has_written_files = finished.has_written_files, "{reason}");
         }
         let is_starved = matches!(finished.outcome, Outcome::Starved(_));
         if decision.again.is_some() || (is_starved && self.is_stopping) {

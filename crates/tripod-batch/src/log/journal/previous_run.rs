@@ -61,6 +61,8 @@ pub struct JobHistory {
     pub attempts: u32,
     /// How many attempts were killed for memory, not counting a kill that was the final result.
     pub memory_stops: u32,
+    /// Whether one of these attempts had written files.
+    pub(crate) repeats_writes: bool,
     /// The final result with its output, if there is one.
     pub finished: Option<Finished>,
     /// The position of the final result in the log.
@@ -115,6 +117,7 @@ struct PastCommand {
     ended_at: Option<NonZeroU64>,
     attempts: u32,
     memory_stops: u16,
+    repeats_writes: bool,
     is_output_lost: bool,
     state: PastState,
 }
@@ -335,6 +338,7 @@ impl PastEvents {
         record.attempts = ended.attempt.saturating_sub(u32::from(was_cut_short));
         let was_stopped = ended.outcome == "out_of_memory" && !ended.is_final;
         record.memory_stops = record.memory_stops.saturating_add(was_stopped.into());
+        record.repeats_writes |= was_stopped && ended.has_written_files;
         record.ended_at = NonZeroU64::new(offset).filter(|_| ended.is_final);
         let has_succeeded = ended.outcome == "succeeded";
         record.state = if has_succeeded { PastState::Succeeded } else { PastState::Unsuccessful };
@@ -397,13 +401,15 @@ impl PreviousRun {
         let Some(skipped) = equal.position(has_variables) else { return Ok(None) };
         commands[first..=first + skipped].rotate_right(1);
         commands[first].state = PastState::Taken;
-        let PastCommand { number, attempts, memory_stops, ended_at, .. } = commands[first];
+        let PastCommand { number, attempts, memory_stops, repeats_writes, ended_at, .. } =
+            commands[first];
         let (finished, files) = ended_at.map(|at| self.finished(at.get())).transpose()?.unzip();
         Ok(Some(JobHistory {
             entry: number,
             is_resumed: true,
             attempts,
             memory_stops: memory_stops.into(),
+            repeats_writes,
             finished,
             ended_at: ended_at.map_or(0, NonZeroU64::get),
             files: files.unwrap_or_default(),

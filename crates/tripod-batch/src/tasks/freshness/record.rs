@@ -46,6 +46,9 @@ pub(super) struct TaskRecord {
     /// Whether this record was converted from an old record without `after`, and the task has not run since.
     #[serde(default)]
     pub(super) migrated: bool,
+    /// Whether the success was a rerun after an attempt that had written files.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) rerun_after_writes: bool,
     pub(super) inputs: Digests,
     pub(super) outputs: Digests,
 }

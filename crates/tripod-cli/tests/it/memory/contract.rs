@@ -39,6 +39,8 @@ def meet(own, other):
 exec(sys.argv[1])
 END
 sed -i "1c#!$(python3 -c 'import sys; print(sys.executable)')" job; chmod +x job
+# Some file systems count the first read of a file as a write.
+./job 'subprocess.run("cat", input=b"")'
 anew() { echo 'oom_kill 0' > vmstat; rm -rf out .tripod; }; anew
 cat > alone <<'END'
 mount -t tmpfs none /sys/fs/cgroup && mount --bind vmstat /proc/vmstat && eval "$MOUNTED" && exec tripod "$@"
@@ -81,6 +83,59 @@ fn the_kill_of_another_program_costs_no_rerun() {
     let script = r#"t map "./job 'seen(); count_a_kill(); seen(); seen(); print(1)' >> {}" ::: out
         said 'killed an unknown process'"#;
     check(script, "0 1\n");
+}
+
+#[test]
+fn a_kill_elsewhere_on_a_machine_with_memory_to_spare_is_blamed_on_nobody() {
+    // This process is in the root group of version 2, which has no counter of its own.
+    let script = r#"
+        export MOUNTED='mount --bind meminfo /proc/meminfo && for it in $(awk "/ - cgroup/ { print \$5 }" /proc/self/mountinfo); do
+            for below in $(cut -d: -f3 /proc/self/cgroup); do mkdir -p $it/$below; : > $it/$below/cgroup.procs; : > $it/release_agent; done
+        done'
+        for available in 90000000 1000000; do
+            printf 'MemTotal: 100000000 kB\nMemAvailable: %s kB\n' $available > meminfo
+            anew; t map "./job 'seen(); count_a_kill(); seen(); seen()' {}" ::: a; grep -c 'killed an unknown' err
+        done; :"#;
+    check(script, "0\n0\n0\n1\n");
+}
+
+#[test]
+fn a_command_that_has_written_files_runs_again_only_where_reruns_are_expected() {
+    // The rows go to a page that is dirty already, and to a new file.
+    let script = r#"
+        for file in out '$$.part'; do
+            ROWS="exec ./job 'open(sys.argv[2], \"a\").write(40 * \"x\"); grow(20); work()' $file"
+            fresh() { anew; echo head > out; }
+            fresh; t parallel "$ROWS" ::: a | cut -c1; said 'does not run again, since it had written files'
+            fresh; t parallel --retries 2 "$ROWS" ::: a | cut -c1; said 'it had written files, and it runs again'
+            for on in '' '--on exec:env'; do
+                fresh; $ALONE map --json $on "$ROWS {}" ::: a 2> err | grep -c '"rerun_after_writes":true'
+                said '(it had written files)'
+            done
+        done"#;
+    check(script, &"1\n0\n1\n1\n".repeat(2));
+}
+
+#[test]
+fn temporary_files_and_output_do_not_count_as_written_files() {
+    let script = r#"
+        for writes in 'open("temp", "w").write(100000 * "x"); os.remove("temp")' 'print(100000 * "x")' \
+            'kept = open("temp", "w+"); os.remove("temp"); kept.write(100000 * "x"); kept.seek(0)' \
+            'kept = open("filled", "w"); kept.write(100000 * "x"); kept.flush()'; do
+            anew; t parallel "./job '$writes; work()'" ::: a; said '; it runs again'
+        done"#;
+    check(script, &"0\n".repeat(4));
+}
+
+#[test]
+fn a_task_that_may_have_written_twice_says_so_whenever_it_is_skipped() {
+    let script = r#"
+        cat > tasks.toml <<'END'
+task.rows = { command = """./job 'open("out", "a").write(40 * "x"); work()'""", inputs = [], outputs = ["out"] }
+END
+        notices() { t run rows "$@" | cut -c1; grep -c 'had written files' err; }
+        notices; notices; notices; rm out; notices; notices; :"#;
+    check(script, "0\n2\n0\n1\n0\n1\n0\n0\n0\n0\n");
 }
 
 #[test]

@@ -87,6 +87,20 @@ fn the_victim_has_the_lowest_priority_then_no_promise_and_then_the_most_memory()
 }
 
 #[test]
+fn a_command_that_has_written_files_is_killed_last() {
+    let [oldest, large, small] = [500, 400, 100].map(outgrown);
+    let written = |command| Command { has_written_files: true, ..command };
+    assert_eq!(verdicts(cap(1000), &[oldest, written(large), small]), [OVERRUN, PAUSE, KILL]);
+    let both_younger = [oldest, written(large), written(small)];
+    assert_eq!(verdicts(cap(1000), &both_younger), [KILL, PAUSE, PAUSE]);
+    let all = [oldest, large, small].map(written);
+    assert_eq!(verdicts(cap(1000), &all), [OVERRUN, KILL, PAUSE]);
+    let machine = Pool { bound: Bound::Machine, ..cap(1000) };
+    let both = [steady(600, 600, 600), written(steady(600, 600, 600))];
+    assert_eq!(verdicts(machine, &both), [Kill(Bound::Machine), RUN]);
+}
+
+#[test]
 fn a_budget_without_a_limit_kills_nothing() {
     let soft = Pool { limit_bytes: u64::MAX, ..cap(1000) };
     assert_eq!(verdicts(soft, &[2000, 400].map(outgrown)), [OVERRUN, PAUSE]);

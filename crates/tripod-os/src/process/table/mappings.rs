@@ -15,7 +15,7 @@ const STEP_BYTES: u64 = 1 << 20;
 /// A line of `maps`.
 #[derive(Debug)]
 pub(in crate::process) struct Mapping<'a> {
-    bytes: u64,
+    pub(in crate::process) bytes: u64,
     pub(in crate::process) is_shared: bool,
     pub(in crate::process) is_writable: bool,
     pub(in crate::process) inode: u64,

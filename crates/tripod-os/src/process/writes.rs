@@ -1,0 +1,76 @@
+//! How much a process has written (proc_pid_io(5)), and where it can write. Outside Linux, nothing is known.
+
+use std::fs;
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use super::open_files::{DESCRIPTORS_MAX, is_deleted, is_of_user};
+use super::table::{self, Mapping};
+use crate::{kernel_file, mounts};
+
+/// What a process and the children that it has reaped have written.
+#[derive(Debug, Clone, Copy)]
+pub struct Counts {
+    /// The bytes of all calls such as `write`, whether to a file, a pipe or a socket.
+    pub sent_bytes: u64,
+    /// The cached pages that were clean and then had to go to a disk. Some file systems add their own records, such as
+    /// the time of the last read. A tmpfs adds nothing.
+    pub dirtied_bytes: u64,
+    /// The pages that were dropped before they reached the disk, because their file was removed or cut.
+    pub cancelled_bytes: u64,
+}
+
+/// `None` if the kernel does not tell, or not to this user.
+pub fn counts(pid: i32) -> Option<Counts> {
+    if crate::portable::is_selected() {
+        return None;
+    }
+    let text = kernel_file::read(format!("/proc/{pid}/io")).ok()?;
+    let value = |key| crate::cgroup::stat(&text, key);
+    Some(Counts {
+        sent_bytes: value("wchar:")?,
+        dirtied_bytes: value("write_bytes:")?,
+        cancelled_bytes: value("cancelled_write_bytes:")?,
+    })
+}
+
+/// Rounds `bytes` up to whole pages.
+pub fn in_pages(bytes: u64) -> u64 {
+    bytes.next_multiple_of(rustix::param::page_size() as u64)
+}
+
+/// The name that /proc shows for `pipe`, such as `pipe:[4711]`.
+pub fn name_of_pipe(pipe: impl AsFd) -> Option<PathBuf> {
+    Some(format!("pipe:[{}]", rustix::fs::fstat(pipe).ok()?.st_ino).into())
+}
+
+/// Whether all that `pid` has sent can only have gone to named files and to these `pipes`: it has nothing else open for
+/// writing, and has reaped no child.
+pub fn sends_only_to_files_and(pid: i32, pipes: &[PathBuf]) -> bool {
+    writable(pid).all(|(_, target)| is_of_user(&target) || pipes.contains(&target))
+        && !table::has_reaped(pid)
+}
+
+/// The size of the files on disks that `pid` has removed and still has open.
+pub fn removed_open_bytes(pid: i32) -> u64 {
+    let removed = writable(pid).filter(|(_, it)| is_deleted(it) && !mounts::is_in_tmpfs(it));
+    removed.filter_map(|(link, _)| Some(link.metadata().ok()?.len())).sum()
+}
+
+/// The size of the files on disks that `pid` has mapped for writing, as each JVM does with its counters.
+pub fn mapped_bytes(pid: i32) -> u64 {
+    let text = kernel_file::read(format!("/proc/{pid}/maps")).unwrap_or_default();
+    let files = text.lines().filter_map(Mapping::parse).filter(Mapping::is_of_named_file);
+    let written = files.filter(|it| it.is_shared && it.is_writable);
+    written.filter(|it| !mounts::is_in_tmpfs(Path::new(it.name))).map(|it| it.bytes).sum()
+}
+
+/// The link in /proc and its target, for each descriptor of `pid` that is open for writing.
+fn writable(pid: i32) -> impl Iterator<Item = (PathBuf, PathBuf)> {
+    let links = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+    // The permissions of a link show how its file was opened (proc_pid_fd(5)).
+    let is_writable = |link: &fs::DirEntry| link.metadata().is_ok_and(|it| it.mode() & 0o200 != 0);
+    let links = links.take(DESCRIPTORS_MAX).filter(is_writable).map(|link| link.path());
+    links.filter_map(|link| fs::read_link(&link).ok().map(|target| (link, target)))
+}

@@ -1,0 +1,131 @@
+//! Finds out whether a command has written files that its open files do not explain, so that a rerun may write them twice.
+//!
+//! A file that is open only for a moment escapes the [notes](super::files), but not the kernel's [counts](Counts). Each
+//! count alone says too much: one includes pipes, and the other the records of the file system. So a process has written
+//! files if both counts exceed what is explained: its output, the files that it still writes, and temporary files.
+//!
+//! For example, `sort big | gzip > out` is explained: `sort` has dirtied no page, and `gzip` has sent no more than the
+//! position in `out`.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use tripod_os::process::open_files::OpenFile;
+use tripod_os::process::writes::{self, Counts};
+
+/// A runtime sends a few bytes to files of the kernel. So without a dirtied page, fewer bytes than this are no evidence.
+const SENT_BYTES_MIN: u64 = 32;
+
+/// The pipes through which the runner reads the output of a command.
+#[derive(Debug, Default)]
+pub(crate) struct OutputPipes {
+    pub(crate) names: Vec<PathBuf>,
+    pub(crate) read_bytes: AtomicU64,
+}
+
+/// What the processes of a command had written at one moment, beyond the files that they had open.
+#[derive(Debug, Default)]
+pub(super) struct Writes {
+    processes: Vec<ProcessWrites>,
+    /// How much of that was in files that are removed.
+    removed_bytes: u64,
+    output: Arc<OutputPipes>,
+}
+
+#[derive(Debug)]
+struct ProcessWrites {
+    sent_bytes: u64,
+    dirtied_bytes: u64,
+    /// Whether `sent_bytes` can only have gone to files and to the output. That finds the writes which dirty no page: to a
+    /// tmpfs, or to the end of a file to which other commands have just appended.
+    sends_only_to_files: bool,
+}
+
+/// The state that is kept from one measurement of the [`Writes`] to the next.
+#[derive(Debug, Default)]
+pub(super) struct WriteMeter {
+    output: Arc<OutputPipes>,
+    /// For each open file, the part before its position that the command cannot have written, as in an old log.
+    foreign_bytes: BTreeMap<PathBuf, u64>,
+    cancelled_bytes: u64,
+    removed_bytes: u64,
+}
+
+impl Writes {
+    pub(super) fn are_unexplained(&self) -> bool {
+        self.file_bytes() > self.removed_bytes
+    }
+
+    fn file_bytes(&self) -> u64 {
+        let output_bytes = self.output.read_bytes.load(Ordering::Relaxed);
+        let of = |process: &ProcessWrites| match process.sent_bytes.saturating_sub(output_bytes) {
+            bytes if process.sends_only_to_files && bytes >= SENT_BYTES_MIN => bytes,
+            bytes => bytes.min(process.dirtied_bytes),
+        };
+        self.processes.iter().map(of).sum()
+    }
+}
+
+impl WriteMeter {
+    pub(super) fn new(output: Arc<OutputPipes>) -> Self {
+        Self { output, ..Self::default() }
+    }
+
+    /// Subtracts the `open` files that a rerun may write again from the `counts` of their processes. Read the counts first,
+    /// so that a write in between is explained.
+    pub(super) fn measure(
+        &mut self,
+        counts: &[(i32, Counts)],
+        open: &[(i32, &OpenFile)],
+    ) -> Writes {
+        let all_sent_bytes: u64 = counts.iter().map(|(_, counts)| counts.sent_bytes).sum();
+        let foreign = |(_, file): &(i32, &OpenFile)| {
+            let known = self.foreign_bytes.get(&file.path).copied();
+            let bytes = known.unwrap_or(file.position.saturating_sub(all_sent_bytes));
+            // A file that is open for appending has no position before the first write.
+            (file.position > 0).then(|| (file.path.clone(), bytes))
+        };
+        self.foreign_bytes = open.iter().filter_map(foreign).collect();
+        let processes = counts.iter().map(|(pid, counts)| self.beyond_open(*pid, *counts, open));
+        let (processes, output) = (processes.collect(), Arc::clone(&self.output));
+        let mut writes = Writes { processes, removed_bytes: 0, output };
+        self.note_removals(counts.iter().map(|(_, it)| it.cancelled_bytes).sum(), &mut writes);
+        writes
+    }
+
+    fn beyond_open(&self, pid: i32, counts: Counts, open: &[(i32, &OpenFile)]) -> ProcessWrites {
+        let own_part = |(_, file): &(i32, &OpenFile)| {
+            Some((
+                file.path.clone(),
+                file.position.saturating_sub(*self.foreign_bytes.get(&file.path)?),
+            ))
+        };
+        // Standard output and standard error may be one file.
+        let parts = BTreeMap::from_iter(open.iter().filter(|it| it.0 == pid).filter_map(own_part));
+        let mut sent_bytes = counts.sent_bytes.saturating_sub(parts.values().sum());
+        let paged_bytes = parts.into_values().map(writes::in_pages).sum();
+        let mut dirtied_bytes = counts.dirtied_bytes.saturating_sub(paged_bytes);
+        // The further questions cost more, so they are asked only where they can change the answer.
+        let output_bytes = self.output.read_bytes.load(Ordering::Relaxed);
+        if sent_bytes > output_bytes && dirtied_bytes > 0 {
+            let unnamed_bytes = writes::removed_open_bytes(pid);
+            sent_bytes = sent_bytes.saturating_sub(unnamed_bytes);
+            dirtied_bytes = dirtied_bytes
+                .saturating_sub(writes::in_pages(unnamed_bytes) + writes::mapped_bytes(pid));
+        }
+        let sends_only_to_files = dirtied_bytes == 0
+            && sent_bytes >= output_bytes + SENT_BYTES_MIN
+            && writes::sends_only_to_files_and(pid, &self.output.names);
+        ProcessWrites { sent_bytes, dirtied_bytes, sends_only_to_files }
+    }
+
+    /// The kernel cancels whole pages. What a removal cancels beyond the bytes written so far must not hide later writes.
+    fn note_removals(&mut self, cancelled_bytes: u64, writes: &mut Writes) {
+        let earlier_bytes = std::mem::replace(&mut self.cancelled_bytes, cancelled_bytes);
+        let kept_bytes = writes.file_bytes().saturating_sub(self.removed_bytes);
+        self.removed_bytes += cancelled_bytes.saturating_sub(earlier_bytes).min(kept_bytes);
+        writes.removed_bytes = self.removed_bytes;
+    }
+}
