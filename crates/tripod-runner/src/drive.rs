@@ -91,11 +91,12 @@ impl Runner {
         }
         monitor.take_killed_stray().iter().for_each(|name| leftovers.stopped_stray(name));
         let beyond = monitor.first_beyond_budget().filter(|_| {
-            self.limits.cap != Cap::Strict && !std::mem::replace(&mut self.has_told_excess, true)
+            // Exceeding a budget that the user has not chosen is a normal part of the rule.
+            self.limits.cap == Cap::Soft && !std::mem::replace(&mut self.has_told_excess, true)
         });
         let excess = beyond.map(|number| {
             let budget = Size(monitor.totals().budget_bytes);
-            format!("pausing is not enough, so the command for `{}` goes on beyond the memory budget of {budget}", self.label(number))
+            format!("the command for `{}` may use more than the memory budget of {budget}, so that it can finish", self.label(number))
         });
         let doubts = monitor.take_doubted().into_iter().map(|label| {
             format!("the kernel has killed an unknown process for memory, probably of another program; check the result for `{label}`")

@@ -238,7 +238,8 @@ impl ProgressSnapshot {
         }
         let used = Size(self.memory_used_bytes);
         let budget = Size(self.memory_budget_bytes);
-        parts.push(format!("memory {used} of {budget}"));
+        let of_budget = if used.0 > budget.0 { String::new() } else { format!(" of {budget}") };
+        parts.push(format!("memory {used}{of_budget}"));
         parts
     }
 

@@ -76,6 +76,8 @@ impl fmt::Display for Summary {
         match self.memory_peak_bytes {
             // Every command was too small and too short to measure.
             0 => write!(f, "; {wall_time}; memory budget {budget}")?,
+            // The oldest command may exceed a budget that is not strict.
+            peak if peak > budget.0 => write!(f, "; {wall_time}; peak memory {}", Size(peak))?,
             peak => write!(f, "; {wall_time}; peak memory {} of {budget}", Size(peak))?,
         }
         for (count, what) in [

@@ -142,7 +142,7 @@ fn the_oldest_command_goes_on_beyond_the_budget_with_a_message() {
             &[verb, "--mem", "40M", "-P3", "-n1", hog.to_str().unwrap()],
             b"100\n100\n100\n",
         );
-        let said = "tripod: pausing is not enough, so the command for `100` goes on beyond the memory budget of 40 MiB\n";
+        let said = "tripod: the command for `100` may use more than the memory budget of 40 MiB, so that it can finish\n";
         assert_eq!(stderr(&output), said, "{verb}");
         assert_eq!((output.status.code(), &output.stdout[..]), (Some(0), &b"100\n100\n100\n"[..]));
     }

@@ -235,7 +235,11 @@ fn a_default_budget_kills_no_command_that_exceeds_it() {
     let program = format!("{} {{}}", hog().display());
     let Some(output) = run_on_machine(20_000, &[&program, ":::", "150"]) else { return };
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
-    assert!(stderr(&output).contains("goes on beyond the memory budget"), "{}", stderr(&output));
+    let said = stderr(&output);
+    assert!(
+        said.lines().count() == 1 && said.ends_with(" MiB\n") && !said.contains(" of "),
+        "{said}"
+    );
 }
 
 #[test]
