@@ -113,6 +113,8 @@ pub fn run(
         let mut engine = Engine::start(work, reporting, plan, signals).await?;
         engine.run_jobs().await;
         engine.executor.finish().await;
+        let notices = engine.executor.runner.take_notices();
+        engine.print_notices(notices);
         engine.on_fleet_events();
         engine.write_results().await;
         Ok(engine.conclude().await)

@@ -8,8 +8,10 @@ use tripod_machine::tuning::SHORTAGE_LASTS;
 use tripod_scheduler::TaskContext;
 
 use crate::command::{self, Finished, Outcome, Output, RunnerContext, Spec};
-use crate::monitor::{MemoryMonitor, Ticket};
+use crate::monitor::{DOUBT_MAX, MemoryMonitor, Ticket};
 use crate::{Need, SAMPLE_EVERY};
+
+const SERVER_POLL_EVERY: Duration = Duration::from_millis(2);
 
 /// The memory that a command started with, and how long the command waited for it.
 #[derive(Debug, Default, Clone, Copy)]
@@ -58,9 +60,19 @@ impl Attempt {
             () = environment.gate.until_closed() => return None,
             () = context.cancelled() => return None,
         };
-        let waited_for_others = asked.elapsed();
-        if !environment.gate.enter().await || context.is_cancelled() {
-            return None;
+        let mut waited_for_others = asked.elapsed();
+        loop {
+            if !environment.gate.enter().await || context.is_cancelled() {
+                return None;
+            }
+            if ticket.begin() {
+                break;
+            }
+            tokio::select! {
+                waited = wait_for_servers(&environment) => waited_for_others += waited,
+                () = environment.gate.until_closed() => return None,
+                () = context.cancelled() => return None,
+            }
         }
         on_start(Start {
             reserved_bytes: estimate.expected_bytes,
@@ -80,6 +92,18 @@ impl Attempt {
         }
         Some(finished)
     }
+}
+
+/// Waits until each server that an earlier command has left is gone, or stays for good. Returns how long that took.
+async fn wait_for_servers(environment: &RunnerContext) -> Duration {
+    let began = Instant::now();
+    while let Some(name) = environment.monitor.awaited_server() {
+        if began.elapsed() >= DOUBT_MAX / 5 {
+            environment.leftovers.doubted(&name);
+        }
+        tokio::time::sleep(SERVER_POLL_EVERY).await;
+    }
+    began.elapsed()
 }
 
 /// Waits until other programs leave `bytes` of memory. Gives up after `SHORTAGE_LASTS`, since they then seem to keep

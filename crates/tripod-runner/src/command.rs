@@ -30,7 +30,8 @@ use super::gate::Gate;
 use super::leftovers::{self, Messages};
 pub use super::monitor::Paused;
 use super::monitor::{
-    MemoryMonitor, MonitorHandle, NewCommand, OUTER_MARKERS, OutputPipes, marking, own_marker,
+    MemoryMonitor, MonitorHandle, NewCommand, OUTER_MARKERS, OutputPipes, Trust, marking,
+    own_marker,
 };
 use super::partial_files::{Evidence, PartialFiles};
 use super::sharing::Sharing;
@@ -64,7 +65,7 @@ pub fn with_slot(text: &OsStr, slot: Option<u32>) -> OsString {
 
 /// How long to wait for the remaining processes of an ended command to die after they were signalled. After that, the
 /// runner continues without them.
-const GROUP_GRACE: Duration = Duration::from_secs(5);
+pub(crate) const GROUP_GRACE: Duration = Duration::from_secs(5);
 const GROUP_POLL_EVERY: Duration = Duration::from_millis(1);
 /// How long to wait for the exit status of a process that looks ended. A process also looks ended if only its first
 /// thread has ended.
@@ -359,7 +360,7 @@ async fn supervise<O: Output>(
             while monitor.has_unexamined_kills() {
                 tokio::time::sleep(GROUP_POLL_EVERY).await;
             }
-            monitor.end();
+            monitor.end(end.exit.status == ExitStatus::Code(0) && end.reason.is_none());
             if end.has_leftovers {
                 monitor.leftovers();
             }
@@ -367,11 +368,14 @@ async fn supervise<O: Output>(
             Ok::<_, CommandError>(end)
         });
         tokio::select! {
-            () = &mut collected => ended.await,
+            _ = &mut collected => ended.await,
             end = &mut ended => {
                 // `collected` completes as soon as the last process that holds the pipes has ended.
                 has_ended.notify_one();
-                collected.await;
+                let still_open = collected.await;
+                if monitor.has_kept_server() {
+                    still_open.into_iter().flatten().for_each(output::discard);
+                }
                 end
             }
         }
@@ -468,9 +472,13 @@ async fn finish_leftovers(
     if !end.has_leftovers || end.reason.is_some() || end.exit.wanted_terminal {
         return;
     }
+    let trust = match end.exit.status {
+        ExitStatus::Code(0) => Trust::AlsoPeers,
+        _ => Trust::OnlyConnections,
+    };
     tokio::select! {
         biased;
-        result = leftovers::finish(monitor, messages) => (end.has_cut_work, end.problem) = (result == Ok(true), result.err()),
+        result = leftovers::finish(monitor, messages, trust) => (end.has_cut_work, end.problem) = (result == Ok(true), result.err()),
         () = context.cancelled() => end.reason = context.stop_reason(),
     }
     if end.reason.is_some() {

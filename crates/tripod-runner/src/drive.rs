@@ -90,6 +90,7 @@ impl Runner {
             leftovers.left_files(left_bytes);
         }
         monitor.take_killed_stray().iter().for_each(|name| leftovers.stopped_stray(name));
+        monitor.take_stopped_server().iter().for_each(|name| leftovers.stopped_daemon(name));
         let beyond = monitor.first_beyond_budget().filter(|_| {
             // Exceeding a budget that the user has not chosen is a normal part of the rule.
             self.limits.cap == Cap::Soft && !std::mem::replace(&mut self.has_told_excess, true)

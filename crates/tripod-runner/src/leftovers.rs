@@ -1,22 +1,24 @@
-//! The processes that a command leaves behind: which may finish their work, and when they are killed.
+//! The processes that a command leaves behind: which may finish their work, and when they are ended.
 //!
 //! A shell does not wait for `>(xz > file)`, so a tree of processes that reads from a pipe gets time. A daemon that has
 //! only inherited a pipe looks the same but is idle, so the wait ends when all trees are idle. The wait ends
 //! sooner for trees that write to such a pipe, because they may never stop: `tail -f log | grep x &`.
+//!
+//! A daemon gets time while it works, as git's upkeep does. A server goes to the monitor, since other commands may use it.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tripod_machine::rules::State;
-use tripod_os::process::pipes::{Ends, Pipe};
+use tripod_os::process::pipes::Ends;
 use tripod_os::process::table::{self, Processes};
 use tripod_os::process::{groups, own_id, supervisor};
-use tripod_os::signal::{SIGINT, Signal};
+use tripod_os::signal::SIGINT;
 use tripod_text::units::Size;
 
 use super::CommandError;
-use super::monitor::MonitorHandle;
+use super::monitor::{DOUBT_MAX, Dismissal, MonitorHandle, Trust};
 
 const POLL_EVERY_MIN: Duration = Duration::from_millis(1);
 const POLL_EVERY_MAX: Duration = Duration::from_millis(50);
@@ -24,7 +26,7 @@ const POLL_EVERY_MAX: Duration = Duration::from_millis(50);
 /// part of a pipeline.
 const SETTLE_TIME: Duration = Duration::from_millis(250);
 /// A leftover process that reads from a pipe is killed after being idle for this long. A feeder, which is a leftover
-/// that writes to such a pipe, is killed after this time even if it is busy.
+/// that writes to such a pipe, is killed after this time even if it is busy, and so is a daemon.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 /// Feeders (leftover processes that write to the pipe of another leftover) are killed once all leftovers have been idle
 /// this long and their pipes are empty.
@@ -64,9 +66,21 @@ impl Messages {
         self.add("stopped", |unread| unread.after_output = Some(stopped_text(name)));
     }
 
-    fn waiting(&self, name: &str) {
-        let text =
-            format!("waiting for `{name}`, which still reads from a pipe of an ended command");
+    pub(super) fn stopped_daemon(&self, name: &str) {
+        let text = format!("stopped `{name}`, which a command left in the background");
+        self.add("stopped", |unread| unread.texts.push(text));
+    }
+
+    pub(super) fn doubted(&self, name: &str) {
+        let seconds = DOUBT_MAX.as_secs();
+        let text = format!(
+            "the next command waits up to {seconds} s, until it is clear whether other commands use `{name}`"
+        );
+        self.add("doubted", |unread| unread.texts.push(text));
+    }
+
+    fn waiting(&self, name: &str, activity: &str) {
+        let text = format!("waiting for `{name}`, which still {activity} an ended command");
         self.add("waiting", |unread| unread.texts.push(text));
     }
 
@@ -121,6 +135,10 @@ impl Leftover {
         self.usage.used_bytes == 0
     }
 
+    fn feeds_one_of(&self, all: &[Self]) -> bool {
+        all.iter().any(|other| self.ends.written.iter().any(|it| other.ends.read.contains_key(it)))
+    }
+
     fn is_daemon(&self) -> bool {
         groups::has_left_session(self.root)
     }
@@ -142,7 +160,9 @@ impl Leftover {
 struct Observations {
     /// The roots that have read their input from a pipe. They may close it before their work is done.
     readers: BTreeSet<i32>,
-    stopped: BTreeSet<i32>,
+    dismissals: Vec<Dismissal>,
+    /// The processes that have not obeyed SIGKILL.
+    unstoppable: Vec<Dismissal>,
     waited: Duration,
     /// How long the leftovers have been idle. Processor time that they use reduces it.
     idle: Duration,
@@ -177,14 +197,11 @@ impl Observations {
         (self.unread_bytes, self.processor_time) = (unread_bytes, processor_time);
     }
 
-    /// The leftover process trees that have had their time, and have to be killed now.
+    /// The leftover process trees that have had their time, and have to be ended now.
     fn due<'a>(&self, all: &'a [Leftover]) -> Vec<&'a Leftover> {
         let is_quiet = self.idle >= FEEDER_IDLE_MAX && self.unread_bytes == 0;
         let are_feeders_due = is_quiet || self.waited >= WAIT_MAX;
-        let read: BTreeSet<&Pipe> = all.iter().flat_map(|tree| tree.ends.read.keys()).collect();
-        let is_feeder = |tree: &Leftover| {
-            !self.is_reader(tree) && tree.ends.written.iter().any(|pipe| read.contains(pipe))
-        };
+        let is_feeder = |tree: &Leftover| !self.is_reader(tree) && tree.feeds_one_of(all);
         let is_fed = |reader: &Leftover| {
             let mut written =
                 all.iter().filter(|tree| is_feeder(tree)).flat_map(|tree| &tree.ends.written);
@@ -200,6 +217,11 @@ impl Observations {
             }
             true => self.idle >= WAIT_MAX,
             false if is_feeder(tree) => are_feeders_due,
+            // A daemon that has worked for a while may be between two steps.
+            false if tree.is_daemon() => {
+                let has_rested = self.idle >= (self.waited / 2).max(2 * POLL_EVERY_MIN);
+                (has_rested && !tree.usage.has_busy) || self.waited >= WAIT_MAX
+            }
             false => {
                 self.waited >= if tree.usage.has_busy { SETTLE_TIME } else { 2 * POLL_EVERY_MIN }
             }
@@ -207,57 +229,105 @@ impl Observations {
         all.iter().filter(is_due).collect()
     }
 
-    fn stop(&mut self, leftover: &Leftover, messages: &Messages) {
-        let name = leftover.name();
-        if self.is_reader(leftover)
-            && !leftover.is_daemon()
-            && leftover.is_detached() == Some(false)
-        {
-            self.abandoned = Some(name);
-        } else if !leftover.is_ending() {
-            messages.stopped(&name);
-            self.has_cut_work |= !leftover.is_daemon();
+    /// Whether the command needs nothing more of `tree`, one of `all` leftovers, and nothing that it feeds.
+    fn is_apart(&self, tree: &Leftover, all: &[Leftover]) -> bool {
+        (tree.is_daemon() || !self.is_reader(tree)) && !tree.feeds_one_of(all)
+    }
+
+    fn is_dismissed(&self, root: i32) -> bool {
+        self.dismissals.iter().chain(&self.unstoppable).any(|it| it.includes(root))
+    }
+
+    /// Begins to end the `due` leftovers together.
+    fn dismiss(&mut self, due: &[&Leftover], messages: &Messages) {
+        for leftover in due {
+            let name = leftover.name();
+            match (leftover.is_daemon(), self.is_reader(leftover)) {
+                (false, true) if leftover.is_detached() == Some(false) => {
+                    self.abandoned = Some(name)
+                }
+                _ if leftover.is_ending() => {}
+                (true, _) => messages.stopped_daemon(&name),
+                (false, _) => self.note_cut(&name, messages),
+            }
         }
-        // Processes that escape this signal are found again as orphans.
-        let _ = table::signal_child_tree(leftover.root, Signal::KILL);
-        self.stopped.extend(&leftover.usage.pids);
-        self.stopped.insert(leftover.root);
+        let roots = Vec::from_iter(due.iter().map(|leftover| leftover.root));
+        self.dismissals.extend((!roots.is_empty()).then(|| Dismissal::begin(&roots)));
+    }
+
+    fn note_cut(&mut self, name: &str, messages: &Messages) {
+        messages.stopped(name);
+        self.has_cut_work = true;
+    }
+
+    fn advance_dismissals(&mut self) {
+        let now = Instant::now();
+        self.unstoppable.extend(self.dismissals.extract_if(.., |it| !it.advance(now)));
+    }
+
+    /// Leaves the servers among `all` to the monitor, and returns the other leftovers.
+    fn hand_over_servers(
+        &mut self,
+        all: Vec<Leftover>,
+        monitor: &MonitorHandle,
+        messages: &Messages,
+        trust: Trust,
+    ) -> Vec<Leftover> {
+        let are_apart = Vec::from_iter(all.iter().map(|tree| self.is_apart(tree, &all)));
+        let mut rest = Vec::new();
+        for (tree, is_apart) in all.into_iter().zip(are_apart) {
+            let name = tree.name();
+            let is_daemon = tree.is_daemon();
+            if !(is_apart && monitor.hand_over(tree.root, trust)) {
+                rest.push(tree);
+            } else if !is_daemon && monitor.has_leaving_server() {
+                self.note_cut(&name, messages);
+            }
+        }
+        rest
     }
 }
 
-/// Waits until the processes that the first process of a command has left behind have ended or were killed.
-/// Cancel-safe. Returns whether a process other than a daemon was killed.
+/// Waits until the processes that the first process of a command has left behind have ended, or stay for other
+/// commands. Cancel-safe. Returns whether a process other than a daemon was ended.
 ///
 /// # Errors
 /// If the result of the command may be incomplete.
 pub(super) async fn finish(
     monitor: &MonitorHandle,
     messages: &Messages,
+    trust: Trust,
 ) -> Result<bool, CommandError> {
     let mut seen = Observations::default();
     let mut interval = Duration::ZERO;
     let mut inherited = None;
     while monitor.state() != State::Evicted {
+        seen.advance_dismissals();
+        let is_ending_any = !seen.dismissals.is_empty() || monitor.has_leaving_server();
         let mut roots = monitor.leftovers();
         if roots.is_empty() {
             // Scan again: a scan misses the children of a process that ends meanwhile.
             roots = monitor.leftovers();
         }
-        roots.retain(|root| !seen.stopped.contains(root));
-        if roots.is_empty() {
+        roots.retain(|root| !seen.is_dismissed(*root));
+        if roots.is_empty() && !is_ending_any {
             break;
         }
         let inherited = inherited.get_or_insert_with(|| Ends::of(&[own_id()]));
         let all: Vec<_> = roots.into_iter().map(|root| Leftover::of(root, inherited)).collect();
         let is_paused = monitor.state() == State::Paused;
         seen.observe(&all, if is_paused { Duration::ZERO } else { interval });
-        for leftover in seen.due(&all) {
-            seen.stop(leftover, messages);
+        let all = seen.hand_over_servers(all, monitor, messages, trust);
+        if all.iter().all(|tree| tree.is_daemon() && !seen.is_reader(tree)) {
+            monitor.set_done();
         }
-        if seen.waited >= WAIT_MAX / 2
-            && let Some(reader) = all.iter().find(|tree| seen.is_reader(tree))
-        {
-            messages.waiting(&reader.name());
+        let due = seen.due(&all);
+        seen.dismiss(&due, messages);
+        if let Some(tree) = all.first().filter(|_| seen.waited >= WAIT_MAX / 2) {
+            match all.iter().find(|tree| seen.is_reader(tree)) {
+                Some(reader) => messages.waiting(&reader.name(), "reads from a pipe of"),
+                None => messages.waiting(&tree.name(), "works for"),
+            }
         }
         interval = (2 * interval).clamp(POLL_EVERY_MIN, POLL_EVERY_MAX);
         tokio::time::sleep(interval).await;

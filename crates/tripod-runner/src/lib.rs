@@ -14,7 +14,7 @@
 //! | [`gate`], [`slots`] | space out the starts, and number the commands that run at once |
 //! | [`command`], [`child`] | start its process, read its output, and wait for its end |
 //! | [`monitor`] | measures it, and carries out what the rule decides |
-//! | `leftovers` | decides which of its background processes may finish |
+//! | `leftovers` | decides which of its background processes may finish, and leaves its servers to the monitor |
 //! | [`partial_files`] | judges its rerun by the files that a killed attempt has left |
 //! | [`warm`] | changes its reservation, if it runs one task after the other |
 //!
@@ -483,6 +483,12 @@ impl Runner {
         }
         let scheduler = self.scheduler.clone();
         tokio::spawn(async move { scheduler.shutdown(drain).await });
+    }
+
+    /// Ends the servers that commands have left for each other, with SIGTERM first. Call it when all commands have ended.
+    /// It blocks for about a second at most.
+    pub fn end_servers(&self) {
+        self.monitor().end_servers();
     }
 
     pub fn memory(&self) -> &MemoryManager {

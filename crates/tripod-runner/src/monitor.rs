@@ -28,7 +28,9 @@ use crate::Limits;
 use command::MonitoredCommand;
 use commands::Commands;
 pub(crate) use handle::MonitorHandle;
+pub(crate) use servers::{DOUBT_MAX, Trust};
 pub(crate) use surroundings::Others;
+pub(crate) use termination::Dismissal;
 pub(crate) use ticket::Ticket;
 pub(crate) use writes::OutputPipes;
 
@@ -40,6 +42,7 @@ mod kernel_kills;
 mod orphans;
 mod pace;
 mod queue;
+mod servers;
 mod starting;
 mod surroundings;
 mod termination;
@@ -252,6 +255,31 @@ impl MemoryMonitor {
         if shared.sample_due.is_none_or(|planned| due < planned) {
             shared.sample_due = Some(due);
             self.rescheduled.notify_one();
+        }
+    }
+
+    fn schedule_review(&self, shared: &mut Shared) {
+        if let Some(due) = shared.commands.servers.due() {
+            self.schedule_sample_by(shared, due);
+        }
+    }
+
+    /// The name of a [server](servers) for which new commands have to wait.
+    pub(crate) fn awaited_server(&self) -> Option<String> {
+        self.lock().commands.servers.awaited(Instant::now()).map(str::to_owned)
+    }
+
+    /// Takes the name of a server that was ended since the last call, although no other command is known to have used it.
+    pub(crate) fn take_stopped_server(&self) -> Option<String> {
+        self.lock().commands.servers.stopped_unused.take()
+    }
+
+    /// Ends the servers that commands have left, and blocks until they are gone. Call it when no command is left.
+    pub(crate) fn end_servers(&self) {
+        let deadline = Instant::now() + tuning::CLEAN_UP_TIME * 2;
+        while Instant::now() < deadline && self.lock().commands.hurry_servers(Instant::now()) {
+            self.lock().commands.review_servers(Instant::now());
+            std::thread::sleep(commands::SAMPLE_INTERVAL_MIN);
         }
     }
 

@@ -50,6 +50,11 @@ impl Runner {
                 _ => bound.reason().to_owned(),
             }
         });
-        self.environment.sharing.reason().or(by_jobs).or(by_memory)
+        let by_server =
+            self.monitor().awaited_server().filter(|_| self.submitted.len() > running.len());
+        let by_server = by_server.map(|name| {
+            format!("it is not clear yet whether `{name}`, which a command has left, is shared")
+        });
+        self.environment.sharing.reason().or(by_server).or(by_jobs).or(by_memory)
     }
 }

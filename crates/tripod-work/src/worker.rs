@@ -99,6 +99,7 @@ pub async fn run(options: Options, signals: OwnedFd) -> Result<(), WorkError> {
             _ = ticks.tick() => worker.on_tick(),
         }
     }
+    worker.runner.end_servers();
     table::kill_all_descendants();
     worker.save_estimates();
     worker.saves.join_all().await;

@@ -147,8 +147,9 @@ impl Executor {
         }
     }
 
-    /// Ends the workers.
+    /// Ends the workers, and the servers that commands have left.
     pub(super) async fn finish(&mut self) {
+        self.runner.end_servers();
         if let Some(fleet) = &self.fleet {
             fleet.finish().await;
         }

@@ -9,6 +9,7 @@ mod browser;
 mod client;
 mod cluster;
 mod commands;
+mod daemons;
 mod dashboard;
 mod doctor;
 mod failed_calls;

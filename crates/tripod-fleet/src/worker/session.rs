@@ -236,6 +236,7 @@ impl Session {
             is_sure
         };
         let is_sure = tokio::time::timeout(KILL_TIMEOUT, killed).await.unwrap_or(false);
+        self.runner.end_servers();
         if had_commands || !process::spares_leftovers() {
             table::kill_all_descendants();
         }

@@ -181,6 +181,11 @@ impl Accounts {
         self.by_number.remove(&number);
     }
 
+    /// All commands, with their numbers.
+    pub fn all(&self) -> impl Iterator<Item = (u64, &Account)> {
+        self.by_number.iter().map(|(number, account)| (*number, account))
+    }
+
     /// The commands that hold memory.
     pub fn holders(&self) -> impl Iterator<Item = &Account> {
         self.by_number.values().filter(|account| account.stage != Stage::Waiting)

@@ -10,7 +10,10 @@ use super::own_id;
 use super::table::{self, Processes};
 use crate::signal::{self, SIGKILL};
 
+pub use sockets::Sockets;
+
 mod connections;
+mod sockets;
 
 /// After a search, the next one waits this many times as long as it took.
 const SEARCH_PAUSE_FACTOR: u32 = 50;

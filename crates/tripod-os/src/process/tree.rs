@@ -485,6 +485,21 @@ impl Tree {
         }
     }
 
+    /// Lets the orphan `root` and the processes `pids` below it live on as a program of their own. The tree no longer
+    /// signals the process group that has outlived its first process, since they may be in it.
+    pub fn give_up(&mut self, root: i32, pids: &[i32]) {
+        self.roots.orphans.iter_mut().for_each(|orphans| orphans.retain(|pid| *pid != root));
+        self.process_group = None;
+        self.group.iter().for_each(|group| group.release(pids));
+        // The kernel should kill commands first, because they can run again.
+        pids.iter().for_each(|pid| oom::prefer(*pid, oom::Preference::BySize));
+        if self.run_state.is_paused() {
+            let _ = table::signal_child_tree(root, Signal::CONT);
+        }
+        // After an error, the next measurement drops the processes.
+        let _ = self.update_processes();
+    }
+
     /// Moves the processes of daemons out of the control group, and returns them.
     fn release_daemons(&self) -> Vec<i32> {
         let (Some(group), mut daemons) = (&self.group, Processes::default()) else {

@@ -65,13 +65,14 @@ pub(super) fn new_pipe() -> io::Result<(pipe::Receiver, io::PipeWriter)> {
 }
 
 /// Reads both streams to their end, or for a while after the command `has_ended`. Time in which the output is not
-/// ready does not count, since the pipes still hold the end of the command's output.
+/// ready does not count, since the pipes still hold the end of the command's output. Returns the pipes if a process still
+/// holds one of them.
 pub(super) async fn collect(
     out: pipe::Receiver,
     err: pipe::Receiver,
     mut sink: Sink<'_, impl Output>,
     has_ended: &Notify,
-) {
+) -> Option<[pipe::Receiver; 2]> {
     let mut is_open = [true; 2];
     let mut deadline: Option<tokio::time::Instant> = None;
     while is_open.contains(&true) {
@@ -93,7 +94,7 @@ pub(super) async fn collect(
                     let mut has_more = || read_once(pipe, stream, &mut sink).is_ok_and(|len| len > 0);
                     let _ = (0..LAST_READS_MAX).all(|_| has_more());
                 }
-                return;
+                return Some([out, err]);
             }
             ready = out.readable(), if is_open[Stream::Out as usize] => {
                 (Stream::Out, ready.and_then(|()| read_once(&out, Stream::Out, &mut sink)))
@@ -112,6 +113,21 @@ pub(super) async fn collect(
             }
         }
     }
+    None
+}
+
+/// Reads and drops all that a server writes to the `pipe` of its ended command. A closed pipe would make the server fail.
+pub(super) fn discard(pipe: pipe::Receiver) {
+    tokio::spawn(async move {
+        let mut bytes = vec![0; 16 << 10];
+        while pipe.readable().await.is_ok() {
+            match pipe.try_read(&mut bytes) {
+                Ok(1..) => tokio::task::yield_now().await,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                Ok(0) | Err(_) => return,
+            }
+        }
+    });
 }
 
 /// Reads the available output once, and stores it.

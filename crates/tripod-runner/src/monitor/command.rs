@@ -50,6 +50,8 @@ pub(super) struct MonitoredCommand {
     /// The total of the command's pauses that are over.
     paused: Option<Paused>,
     paused_since: Option<Instant>,
+    /// Since when the command has done its work, and only waits for the end of its daemons.
+    pub(super) done: Option<Instant>,
 }
 
 /// The life cycle of a command.
@@ -94,6 +96,7 @@ impl MonitoredCommand {
             began: started,
             paused: None,
             paused_since: None,
+            done: None,
         }
     }
 
@@ -142,22 +145,24 @@ impl MonitoredCommand {
         Some(Paused { time: earlier + now.saturating_duration_since(since), bound })
     }
 
-    /// How long the command has run, without pauses.
+    /// How long the command has run, without pauses and without the wait for its daemons.
     pub(super) fn ran(&self, now: Instant) -> Duration {
         if self.phase == Phase::Starting {
             return Duration::ZERO;
         }
+        let now = self.done.unwrap_or(now);
         let paused = self.paused(now).map(|paused| paused.time).unwrap_or_default();
         now.saturating_duration_since(self.began).saturating_sub(paused)
     }
 
     /// Measures the command's processes, and returns whether that has succeeded. A wait for a lock is looked for only if
-    /// the run `has_paused` commands, which may hold the lock.
-    pub(super) fn measure(&mut self, has_paused: bool, now: Instant) -> bool {
+    /// paused commands or servers `may_hold_locks`.
+    pub(super) fn measure(&mut self, may_hold_locks: bool, now: Instant) -> bool {
         let is_measured = self.tree.measure(now).is_ok();
         self.due = if is_measured { now + SAMPLE_INTERVAL_MAX } else { now };
-        self.waits_for_lock =
-            (has_paused || self.waits_for_lock) && self.is_steady() && self.tree.waits_for_lock();
+        self.waits_for_lock = (may_hold_locks || self.waits_for_lock)
+            && self.is_steady()
+            && self.tree.waits_for_lock();
         is_measured
     }
 
@@ -222,6 +227,7 @@ impl MonitoredCommand {
         self.tree.pause(now);
         // A command that has just finished by itself must not run again.
         let has_work = match self.phase {
+            _ if self.done.is_some() => false,
             Phase::Running(pid) if table::is_alive(pid) || !table::is_own_namespace() => true,
             _ => self.tree.pids().iter().copied().any(table::is_alive),
         };

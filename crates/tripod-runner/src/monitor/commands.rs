@@ -21,6 +21,7 @@ use super::kernel_kills::{KernelKills, Loss};
 use super::orphans::Orphans;
 use super::pace::{Pace, Pacer, Reading};
 use super::queue::Queue;
+use super::servers::Servers;
 use super::surroundings::Surroundings;
 use super::{NewCommand, Totals, starting};
 use crate::Limits;
@@ -54,6 +55,7 @@ pub(super) struct Commands {
     pub(super) first_beyond_budget: Option<u64>,
     pub(super) totals: Totals,
     pub(super) orphans: Orphans,
+    pub(super) servers: Servers,
     pub(super) kernel_kills: KernelKills,
     locks: Locks,
     pacer: Pacer,
@@ -76,6 +78,7 @@ impl Commands {
             first_beyond_budget: None,
             totals: Totals::default(),
             orphans: Orphans::default(),
+            servers: Servers::default(),
             kernel_kills: KernelKills::default(),
             locks: Locks::default(),
             pacer: Pacer::default(),
@@ -132,6 +135,7 @@ impl Commands {
     pub(super) fn measure_machine(&mut self) {
         self.surroundings.measure(self.used_bytes());
         self.surroundings.tmpfs_bytes = self.all.iter().map(|it| it.tree.tmpfs_bytes()).sum();
+        self.surroundings.server_bytes = self.servers.used_bytes();
         self.totals.budget_bytes = self.surroundings.budget_bytes();
     }
 
@@ -158,7 +162,7 @@ impl Commands {
     }
 
     pub(super) fn find_orphans(&mut self, now: Instant) {
-        self.orphans.scan(now, &mut self.all, self.started);
+        self.orphans.scan(now, &mut self.all, &self.servers.all, self.started);
     }
 
     /// Pauses or resumes all commands, for Ctrl-Z and `fg`.
@@ -187,16 +191,21 @@ impl Commands {
     /// Takes a sample. Returns how long after `now` the next one is due; `None` when nothing runs.
     pub(super) fn sample(&mut self, now: Instant) -> Option<Duration> {
         starting::find(&mut self.all);
-        self.orphans.scan_if_due(now, &mut self.all, self.started);
+        self.orphans.scan_if_due(now, &mut self.all, &self.servers.all, self.started);
         let is_settled = self.enforce(now);
+        self.review_servers(now);
         let mut unattributed = Processes::default();
         for pid in self.orphans.unattributed() {
             // Only displayed, so a process that cannot be read is skipped.
             let _ = unattributed.add_child_tree(pid);
         }
-        self.totals.used_bytes = self.used_bytes() + unattributed.used_bytes;
+        self.totals.used_bytes =
+            self.used_bytes() + unattributed.used_bytes + self.servers.used_bytes();
         self.totals.peak_bytes = self.totals.peak_bytes.max(self.totals.used_bytes);
-        if is_settled { self.next_sample(now) } else { Some(SAMPLE_INTERVAL_MIN) }
+        let of_commands =
+            if is_settled { self.next_sample(now) } else { Some(SAMPLE_INTERVAL_MIN) };
+        let of_servers = self.servers.due().map(|due| due.saturating_duration_since(now));
+        of_commands.into_iter().chain(of_servers).min()
     }
 
     /// How long the monitor leaves the processor and the lock to other threads. `took` is the duration of the last
@@ -263,12 +272,12 @@ impl Commands {
     /// Measures the commands that this `pace` asks for, and the machine. Returns for each command whether it was measured,
     /// and then whether all measurements succeeded.
     fn measure(&mut self, pace: Pace, now: Instant) -> (Vec<bool>, bool) {
-        let has_paused = self.has_paused();
+        let may_hold_locks = self.has_paused() || !self.servers.all.is_empty();
         let mut are_measured = vec![false; self.all.len()];
         let mut is_complete = true;
         let mut measure = |index: usize, command: &mut MonitoredCommand| {
             if !are_measured[index] {
-                are_measured[index] = command.measure(has_paused, now);
+                are_measured[index] = command.measure(may_hold_locks, now);
                 is_complete &= are_measured[index];
             }
         };
@@ -331,6 +340,11 @@ impl Commands {
     /// or wait for ever. A service stays, since servers replace their processes.
     fn end_commands_with_losses(&mut self, now: Instant) {
         self.kernel_kills.examine(&mut self.all, self.surroundings.memory.as_ref(), now);
+        let hit =
+            self.all.iter().filter(|it| it.loss == Loss::Certain && !it.is_being_terminated());
+        for id in Vec::from_iter(hit.map(|command| command.id)) {
+            self.take_used_servers(id, now);
+        }
         for command in self.all.iter_mut().filter(|command| command.loss == Loss::Certain) {
             let account = &mut self.accounts[command.entry.number];
             if !account.request.is_service {
@@ -369,7 +383,11 @@ impl Commands {
         let is_beyond_budget = self.used_bytes() > self.surroundings.budget_bytes();
         // No command is killed while a measurement that led to the verdict may be old, or too high.
         let is_unconfirmed = self.all.iter().any(|command| command.tree.is_unconfirmed());
-        let is_kill_doubted = (are_measured.contains(&false) || is_unconfirmed)
+        let is_victim =
+            |it: &&MonitoredCommand| matches!(verdicts[&it.entry.number], Verdict::Kill(_));
+        let victim = self.all.iter().find(is_victim).map(|command| command.id);
+        let has_lost_servers = victim.is_some_and(|id| self.take_used_servers(id, now));
+        let is_kill_doubted = (are_measured.contains(&false) || is_unconfirmed || has_lost_servers)
             && verdicts.values().any(|it| matches!(it, Verdict::Kill(_)));
         for (command, is_measured) in self.all.iter_mut().zip(are_measured) {
             let number = command.entry.number;

@@ -10,7 +10,8 @@ use tripod_os::process::reaper::Exit;
 use tripod_os::signal::Signal;
 
 use super::command::MonitoredCommand;
-use super::{MemoryMonitor, Paused};
+use super::commands::Commands;
+use super::{MemoryMonitor, Paused, Trust};
 use crate::partial_files::Evidence;
 
 /// Registers a command with the monitor until dropped.
@@ -44,14 +45,46 @@ impl MonitorHandle {
     pub(crate) fn leftovers(&self) -> Vec<i32> {
         let commands = &mut self.monitor.lock().commands;
         commands.find_orphans(Instant::now());
+        commands.orphans.claim_daemons(self.id, &mut commands.all);
         let command = commands.all.iter().find(|command| command.id == self.id);
         command.map(|command| commands.orphans.of(&command.marker).collect()).unwrap_or_default()
     }
 
+    /// Leaves the leftover `root` to the monitor if it is a [server](super::servers), and returns whether it is one.
+    pub(crate) fn hand_over(&self, root: i32, trust: Trust) -> bool {
+        let (mut shared, now) = (self.monitor.lock(), Instant::now());
+        let is_server = shared.commands.take_server(self.id, root, trust, now);
+        self.monitor.schedule_review(&mut shared);
+        is_server
+    }
+
+    /// Whether a server that the command has left is being ended.
+    pub(crate) fn has_leaving_server(&self) -> bool {
+        self.monitor.lock().commands.servers.fates_of(self.id).0
+    }
+
+    /// Whether a server that the command has left stays for other commands.
+    pub(crate) fn has_kept_server(&self) -> bool {
+        self.monitor.lock().commands.servers.fates_of(self.id).1
+    }
+
+    /// Records that the command only waits for the end of its daemons. That time counts against no timeout, and a kill for
+    /// memory costs no rerun.
+    pub(crate) fn set_done(&self) {
+        self.with(|command| _ = command.done.get_or_insert_with(Instant::now));
+    }
+
     /// Records that the command has ended, so that its remaining processes are killed when they are found.
-    pub(crate) fn end(&self) {
+    pub(crate) fn end(&self, is_success: bool) {
         self.with(MonitoredCommand::set_ended);
-        self.monitor.lock().commands.accounts[self.number].stage = Stage::Ending;
+        let mut shared = self.monitor.lock();
+        let Commands { accounts, servers, .. } = &mut shared.commands;
+        accounts[self.number].stage = Stage::Ending;
+        let (kind, now) = (accounts[self.number].request.features.kind, Instant::now());
+        servers.note_end(kind, self.id, is_success, now);
+        // Decide now, before the next command starts.
+        shared.commands.review_servers(now);
+        self.monitor.schedule_review(&mut shared);
     }
 
     /// Kills the processes that are left in the command's process group or control group. Returns whether there were any.
@@ -68,6 +101,8 @@ impl MonitorHandle {
 
     /// Begins to terminate the command: with each of `signals` in turn, and then with SIGKILL.
     pub(crate) fn terminate(&self, signals: &[(Signal, Duration)]) {
+        self.leftovers();
+        self.monitor.lock().commands.take_used_servers(self.id, Instant::now());
         self.with(|command| command.terminate(signals, Instant::now()));
         let account = &mut self.monitor.lock().commands.accounts[self.number];
         account.request.may_pause = false;

@@ -3,7 +3,7 @@
 //! This process adopts orphans as a child subreaper. The variable [`MARKER`] in their environment names their command. An
 //! orphan without that variable (after `env -i`, or of a run within a command) may be in the process group of a command,
 //! or have been in its tree at an earlier scan. Otherwise it can only belong to a command that was started before the
-//! orphan was found.
+//! orphan was found. The orphans of a [server](super::servers) belong to that server.
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
@@ -13,6 +13,7 @@ use tripod_os::signal::Signal;
 
 use super::command::{MonitoredCommand, Phase, unknown_children};
 use super::commands::SAMPLE_INTERVAL_MAX;
+use super::servers::Server;
 use super::{MARKER, is_own};
 
 /// Linux gives orphans to the first thread. But a command that clones itself with `CLONE_PARENT` gives a child to the thread
@@ -47,6 +48,7 @@ impl Orphans {
         &mut self,
         now: Instant,
         commands: &mut [MonitoredCommand],
+        servers: &[Server],
         started: u64,
     ) {
         if self.scanned.is_some_and(|last| now < last + SAMPLE_INTERVAL_MAX) {
@@ -54,18 +56,24 @@ impl Orphans {
         }
         let are_threads_due = self.threads_read.is_none_or(|last| now >= last + THREADS_READ_EVERY);
         if are_threads_due || !self.known.is_empty() || table::may_have_adopted() {
-            self.scan(now, commands, started);
+            self.scan(now, commands, servers, started);
         } else {
-            self.assign(&[], now, commands, started);
+            self.assign(&[], now, commands, servers, started);
         }
     }
 
     /// Gives adopted processes to their commands, and kills those whose command has ended. Processes that cannot be
     /// read for lack of resources are left for the next scan.
-    pub(super) fn scan(&mut self, now: Instant, commands: &mut [MonitoredCommand], started: u64) {
+    pub(super) fn scan(
+        &mut self,
+        now: Instant,
+        commands: &mut [MonitoredCommand],
+        servers: &[Server],
+        started: u64,
+    ) {
         let Ok(children) = unknown_children(commands) else { return };
         self.threads_read = Some(now);
-        self.assign(&children, now, commands, started);
+        self.assign(&children, now, commands, servers, started);
     }
 
     /// The part of a scan that follows the search for the unknown `children` of this process.
@@ -74,18 +82,34 @@ impl Orphans {
         children: &[i32],
         now: Instant,
         commands: &mut [MonitoredCommand],
+        servers: &[Server],
         started: u64,
     ) {
         self.scanned = Some(now);
-        for command in &*commands {
-            for pid in command.tree.pids() {
-                self.members.entry(*pid).or_default().clone_from(&command.marker);
-            }
+        let of_commands = commands.iter().map(|it| (&it.marker, it.tree.pids()));
+        let trees = of_commands.chain(servers.iter().map(|it| (&it.marker, &*it.processes.pids)));
+        let mut current = HashSet::new();
+        for (marker, pids) in trees {
+            pids.iter().for_each(|pid| self.members.entry(*pid).or_default().clone_from(marker));
+            current.extend(pids.iter().copied());
         }
         let mut known = HashMap::new();
         for &pid in children {
             let owner = self.owner(pid, commands, started);
-            match belongs_to(&owner, commands) {
+            let belongs = belongs_to(&owner, commands);
+            let is_its_server = |server: &&Server| match &owner {
+                OrphanOrigin::Marked(marker) => {
+                    self.members.get(&pid) == Some(&server.marker)
+                        || server.marker == *marker
+                        || (server.owner_marker == *marker && belongs == Belongs::Nobody)
+                }
+                OrphanOrigin::UpTo(_) => false,
+            };
+            if let Some(server) = servers.iter().find(is_its_server) {
+                known.insert(pid, OrphanOrigin::Marked(server.marker.clone()));
+                continue;
+            }
+            match belongs {
                 // The child may be the main process of a command that is just starting.
                 Belongs::Starting => continue,
                 Belongs::Nobody if tripod_os::process::spares_leftovers() => continue,
@@ -98,8 +122,6 @@ impl Orphans {
             }
             known.insert(pid, owner);
         }
-        let current: HashSet<&i32> =
-            commands.iter().flat_map(|command| command.tree.pids()).collect();
         self.members.retain(|pid, _| known.contains_key(pid) || current.contains(pid));
         self.known = known;
         for command in commands {
@@ -113,6 +135,32 @@ impl Orphans {
             OrphanOrigin::Marked(marker) if marker == own => Some(*pid),
             _ => None,
         })
+    }
+
+    pub(super) fn has(&self, pid: i32) -> bool {
+        self.known.contains_key(&pid)
+    }
+
+    /// Gives the orphan `pid` to the command or server with this marker.
+    pub(super) fn reassign(&mut self, pid: i32, marker: &str) {
+        self.known.insert(pid, OrphanOrigin::Marked(marker.to_owned()));
+    }
+
+    /// Gives the command with this ID, which is ending, the daemons that no other running command can own. A daemon that
+    /// rewrites its title, as ssh and Redis do, has lost its marker.
+    pub(super) fn claim_daemons(&mut self, id: u64, commands: &mut [MonitoredCommand]) {
+        let runs =
+            |it: &&MonitoredCommand| matches!(it.phase(), Phase::Starting | Phase::Running(_));
+        let oldest = commands.iter().filter(runs).map(|it| it.id).find(|other| *other != id);
+        let Some(command) = commands.iter_mut().find(|command| command.id == id) else { return };
+        for (pid, origin) in &mut self.known {
+            if matches!(*origin, OrphanOrigin::UpTo(last) if (id..oldest.unwrap_or(u64::MAX)).contains(&last))
+                && tripod_os::process::groups::has_left_session(*pid)
+            {
+                *origin = OrphanOrigin::Marked(command.marker.clone());
+            }
+        }
+        command.tree.set_orphans(self.of(&command.marker).collect());
     }
 
     /// The roots of the adopted trees that no single command can be charged with.

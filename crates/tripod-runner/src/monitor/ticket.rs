@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tripod_machine::estimates::Estimate;
-use tripod_machine::rules::accounts::Request;
+use tripod_machine::rules::accounts::{Request, Stage};
 
 use super::MemoryMonitor;
 
@@ -28,6 +28,17 @@ impl Ticket {
         let since = commands.queue.remove(self.number).and_then(|waiter| waiter.lacks_memory_since);
         let account = &commands.accounts[self.number];
         (account.request, account.estimate, since.map(|it| it.elapsed()).unwrap_or_default())
+    }
+
+    /// Counts the command as running, so that the servers that it may use stay. Returns false if it has to wait for
+    /// [one of them](MemoryMonitor::awaited_server) first.
+    pub(crate) fn begin(&self) -> bool {
+        let commands = &mut self.monitor.lock().commands;
+        let may_begin = commands.servers.awaited(Instant::now()).is_none();
+        if may_begin {
+            commands.accounts[self.number].stage = Stage::Running;
+        }
+        may_begin
     }
 }
 

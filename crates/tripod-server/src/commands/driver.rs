@@ -150,6 +150,7 @@ impl Driver {
                 }
             }
         }
+        self.runner.end_servers();
         // Kill all remaining descendants, including those that no longer belong to a command's process tree.
         table::kill_all_descendants();
         save(self.runner.take_unsaved());

@@ -101,19 +101,23 @@ fn a_kill_elsewhere_on_a_machine_with_memory_to_spare_is_blamed_on_nobody() {
 
 #[test]
 fn a_command_that_has_written_files_runs_again_only_where_reruns_are_expected() {
-    // The rows go to a page that is dirty already, and to a new file.
     let script = r#"
-        for file in out '$$.part'; do
-            ROWS="exec ./job 'open(sys.argv[2], \"a\").write(40 * \"x\"); grow(20); work()' $file"
-            fresh() { anew; echo head > out; }
-            fresh; t parallel "$ROWS" ::: a | cut -c1; said 'does not run again, since it had written files'
-            fresh; t parallel --retries 2 "$ROWS" ::: a | cut -c1; said 'it had written files, and it runs again'
-            for on in '' '--on exec:env'; do
-                fresh; $ALONE map --json $on "$ROWS {}" ::: a 2> err | grep -c '"rerun_after_writes":true'
-                said '(it had written files)'
-            done
+        ROWS="./job 'open(sys.argv[2], \"a\").write(\"x\"); work()' \$\$.part"
+        t parallel "$ROWS" ::: a; said 'does not run again, since it had written files'
+        anew; t parallel --retries 2 "$ROWS" ::: a; said 'it had written files, and it runs again'
+        for on in '' '--on exec:env'; do
+            anew; $ALONE map --json $on "$ROWS {}" ::: a 2> err | grep -c '"rerun_after_writes":true'
+            said '(it had written files)'
         done"#;
-    check(script, &"1\n0\n1\n1\n".repeat(2));
+    check(script, "1\n0\n1\n1\n");
+}
+
+#[test]
+fn rows_are_seen_although_another_process_has_just_written_to_their_page() {
+    let script = r#"echo head > rows
+        t map --mem 60M "./job 'open(sys.argv[2], \"a\").write(40 * \"x\"); grow(200)' {}" ::: rows
+        grep -q '"has_written_files":true' .tripod/runs/1/events.jsonl && echo seen"#;
+    check(script, "1\nseen\n");
 }
 
 #[test]

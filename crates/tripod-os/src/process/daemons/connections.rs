@@ -1,4 +1,4 @@
-//! Which sockets of this machine are connected to each other, and to which servers.
+//! Which sockets of this machine listen, which are connected to each other, and to which servers.
 
 use std::collections::HashMap;
 use std::io::{self, Read};
@@ -20,7 +20,54 @@ const UNIX_DIAG_PEER: u16 = 2;
 /// Maps the inode of each connected socket to the inode of its other end.
 pub(super) fn peers() -> HashMap<u32, u32> {
     // A kernel can lack the module `unix_diag`.
-    tcp_peers().into_iter().chain(unix_peers().unwrap_or_default()).collect()
+    tcp_peers(&tcp_tables()).into_iter().chain(unix_peers().unwrap_or_default()).collect()
+}
+
+/// A socket that listens.
+#[derive(Debug)]
+pub(super) struct Listener {
+    /// `None` for a relative path, which does not tell where the socket is.
+    pub(super) address: Option<String>,
+    /// Whether a connection waits to be accepted.
+    pub(super) has_waiting: bool,
+}
+
+/// The listening sockets in the TCP `tables`, by their inodes (proc_net(5)).
+pub(super) fn tcp_listeners(tables: &[String; 2]) -> HashMap<u32, Listener> {
+    const LISTEN: &str = "0A";
+    let parse = |row: Vec<&str>| match row[..] {
+        [_, address, _, LISTEN, queues, _, _, _, _, inode, ..] => {
+            let has_waiting = !queues.ends_with(":00000000");
+            Some((inode.parse().ok()?, Listener { address: Some(address.to_owned()), has_waiting }))
+        }
+        _ => None,
+    };
+    tables.iter().flat_map(|table| rows(table)).filter_map(parse).collect()
+}
+
+/// All Unix sockets by their inodes, each with `None` unless it listens (proc_net(5)).
+pub(super) fn unix_sockets() -> HashMap<u32, Option<Listener>> {
+    const ACCEPTS: &str = "00010000";
+    const CONNECTING: &str = "02";
+    let table = kernel_file::read("/proc/net/unix").unwrap_or_default();
+    // A connection that waits has the path of its listener.
+    let waiting = rows(&table).filter(|row| row.get(5) == Some(&CONNECTING));
+    let wanted = Vec::from_iter(waiting.filter_map(|row| Some(row.get(7..)?.join(" "))));
+    let listener = |path: String| Listener {
+        has_waiting: wanted.contains(&path),
+        address: path.starts_with(['/', '@']).then_some(path),
+    };
+    let parse = |row: Vec<&str>| match row[..] {
+        [_, _, _, flags, _, _, inode, ref path @ ..] => {
+            Some((inode.parse().ok()?, (flags == ACCEPTS).then(|| listener(path.join(" ")))))
+        }
+        _ => None,
+    };
+    rows(&table).filter_map(parse).collect()
+}
+
+fn rows(table: &str) -> impl Iterator<Item = Vec<&str>> {
+    table.lines().map(|row| row.split_whitespace().collect())
 }
 
 /// Maps the inode of each connected socket to the address of its other end, if that has one.
@@ -40,12 +87,12 @@ pub(super) fn addresses() -> HashMap<u32, String> {
     of_tcp.map(|((_, remote), inode)| (inode, remote.to_owned())).chain(of_unix).collect()
 }
 
-fn tcp_tables() -> [String; 2] {
+/// Reading these takes milliseconds, even if they are empty.
+pub(super) fn tcp_tables() -> [String; 2] {
     ["/proc/net/tcp", "/proc/net/tcp6"].map(|it| kernel_file::read(it).unwrap_or_default())
 }
 
-fn tcp_peers() -> Vec<(u32, u32)> {
-    let tables = tcp_tables();
+pub(super) fn tcp_peers(tables: &[String; 2]) -> Vec<(u32, u32)> {
     let sockets: HashMap<_, _> =
         tables.iter().flat_map(|it| it.lines()).filter_map(parse_row).collect();
     let pairs = sockets
@@ -65,7 +112,7 @@ fn parse_row(row: &str) -> Option<((&str, &str), u32)> {
     Some(((address(1)?, address(2)?), inode))
 }
 
-fn unix_peers() -> io::Result<Vec<(u32, u32)>> {
+pub(super) fn unix_peers() -> io::Result<Vec<(u32, u32)>> {
     let mut kernel = Socket::new(AF_NETLINK.into(), Type::DGRAM, Some(NETLINK_SOCK_DIAG.into()))?;
     // A `nlmsghdr` and a `unix_diag_req`.
     let mut request = [0; 40];

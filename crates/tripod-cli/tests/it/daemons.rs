@@ -1,0 +1,121 @@
+//! The daemons and servers that the commands of `map` and `run` leave behind.
+//!
+//! `cargo xtask verify real-programs` has real ones, such as those of gpg, git and ssh.
+
+use tripod_testing::is_installed;
+
+use crate::harness::lacks_linux;
+
+/// `./serve NAME` starts a daemon at the socket `NAME`, and fails if that is taken. `./ask NAME` fails unless it answers.
+const SETUP: &str = r#"
+cat > serve <<'END'
+#!/usr/bin/env python3
+import os, signal, socket, sys, threading
+def note(text):
+    with open('log', 'a') as log:
+        print(text, file=log)
+def stop(*_):
+    os.remove(path); note('stopped'); os._exit(0)
+def echo(client):
+    while client.recv(1):
+        print('asked', file=sys.stderr, flush=True); client.send(b'!')
+path = os.path.abspath(sys.argv[1])
+listener = socket.socket(socket.AF_UNIX); listener.bind(path); listener.listen()
+signal.signal(signal.SIGTERM, stop); note('started')
+ready, is_ready = os.pipe()
+if os.fork():
+    os.read(ready, 1); os._exit(0)
+if sys.argv[2:] != ['plain']:
+    os.setsid()
+    for stream in range(3):
+        os.dup2(os.open('/dev/null', os.O_RDWR), stream)
+os.write(is_ready, b'!'); os.close(ready); os.close(is_ready)
+while True:
+    threading.Thread(target=echo, args=[listener.accept()[0]]).start()
+END
+cat > ask <<'END'
+#!/usr/bin/env python3
+import os, socket, sys
+server = socket.socket(socket.AF_UNIX); server.connect(sys.argv[1])
+for step in sys.argv[2:] + [':']:
+    server.send(b'?'); assert server.recv(1) == b'!'; os.system(step)
+END
+sed -i "1c#!$(python3 -c 'import sys; print(sys.executable)')" serve ask; chmod +x serve ask
+echo 'until eval "$1"; do sleep 0.01; done' > once; echo 'sh once "grep -qs is_final .tripod/runs/1/events.jsonl"' > after-first
+t() { rm -rf log .tripod; timeout 100 tripod "$@" > /dev/null 2> err; echo $? $(cat log); cat err >&2; }
+"#;
+
+#[track_caller]
+fn check(script: &str, expected: &str) {
+    if !lacks_linux() && is_installed("python3") {
+        crate::fleet::check(None, &format!("{SETUP}\n{script}"), expected);
+    }
+}
+
+#[test]
+fn a_server_stays_for_the_other_commands_even_between_their_connections() {
+    let script = r#"
+        for kind in daemon plain; do
+            rm -f here; t map -j2 "case {} in
+                1) ./serve socket $kind; sh once 'test -e here';;
+                2) : > here; sh after-first; ./ask socket;;
+                *) ./ask socket; esac" ::: 1 2 3 4 5 6
+            grep -c background err
+        done; :"#;
+    check(script, &"0 started stopped\n0\n".repeat(2));
+}
+
+#[test]
+fn a_connected_task_keeps_a_server_however_the_task_that_started_it_ends() {
+    let script = r#"
+        for end in 'true' 'false' 'sleep 1000'; do
+            rm -f here; cat > tasks.toml <<END
+task.owner = { command = "./serve socket; sh once 'test -e here'; $end", may_fail = true, timeout = "8s" }
+task.user.command = "sh once 'test -e log'; ./ask socket ': > here; sh after-first'"
+END
+            t run -j2 owner user
+        done"#;
+    check(script, &"0 started stopped\n".repeat(3));
+}
+
+#[test]
+fn each_command_can_start_a_server_at_a_fixed_address() {
+    let script = r#"
+        for kind in daemon plain; do
+            for jobs in 1 3; do
+                t map -j$jobs "./serve socket{%} $kind && ./ask socket{%}; echo \$? >> codes; : {}" ::: $(seq 9) | cut -c1
+                echo $(sort log | uniq -c) $(sort -u codes) $(grep -c 'left in the background' err)
+            done
+        done"#;
+    check(script, &"0\n9 started 9 stopped 0 1\n".repeat(4));
+}
+
+#[test]
+fn an_unrelated_task_does_not_keep_a_server_from_the_next_task() {
+    let script = r#"
+        cat > tasks.toml <<'END'
+task.first.command = "./serve socket"
+task.second = { command = "./serve socket; : > done", after = ["first"] }
+task.other.command = "sh once 'test -e done'"
+END
+        t run -j2 other second"#;
+    check(script, "0 started stopped started stopped\n");
+}
+
+#[test]
+fn a_server_that_has_inherited_a_lock_makes_way_for_the_command_that_wants_it() {
+    let script = "t map -j2 'flock lock ./serve socket; : {}' ::: a b";
+    check(script, "0 started stopped started stopped\n");
+}
+
+#[test]
+fn a_daemon_may_finish_its_work_and_an_idle_one_may_clean_up() {
+    let script = r#"
+        cat > upkeep <<'END'
+trap 'echo stopped >> log; exit' TERM; : > up
+while kill -0 $1; do :; done; for ((i = 0; i < 100000; i++)); do :; done; echo worked >> log
+sleep 1000 & wait
+END
+        t map 'setsid bash upkeep $$ 2>&- & sh once "test -e up"; : {}' ::: a"#;
+    check(script, "0 worked stopped\n");
+}

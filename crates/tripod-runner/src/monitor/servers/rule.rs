@@ -1,0 +1,60 @@
+//! Decides whether a server that a command has left behind is still needed.
+//!
+//! Two scripts look alike, and need opposite answers. In `gpg -d {}`, the first command starts an agent that all others
+//! use. In `server --port 800{%} & test {}`, each command starts a server of its own, and needs the port that an earlier
+//! command had. A connection proves the first case, and a second server of the same program the second. Until either
+//! shows, the server stays for the commands of the same kind, and new commands wait.
+
+/// What is known of the use of a server by other commands than its owner, which has started it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Usage {
+    /// Commands start such servers for themselves.
+    Private,
+    Unknown,
+    /// A command of the owner's kind has succeeded without starting such a server.
+    Likely,
+    /// Another command was connected to the server.
+    Seen,
+}
+
+/// The other commands of the run. One that may never end, or waits for a lock that the server may hold, does not work.
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) struct Others {
+    /// Whether one of them is connected to the server, or waits to be.
+    pub(super) is_connected: bool,
+    pub(super) any_works: bool,
+    /// Whether a command of the owner's kind works.
+    pub(super) peer_works: bool,
+    /// Whether no command runs, and the next one is about to start.
+    pub(super) is_next_due: bool,
+}
+
+pub(super) fn is_needed(usage: Usage, others: Others) -> bool {
+    others.is_connected
+        || match usage {
+            Usage::Private => false,
+            Usage::Unknown => others.peer_works,
+            Usage::Likely => others.peer_works || others.is_next_due,
+            Usage::Seen => others.any_works || others.is_next_due,
+        }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_better_the_evidence_the_longer_a_server_stays() {
+        let kept = |others| {
+            [Usage::Private, Usage::Unknown, Usage::Likely, Usage::Seen]
+                .map(|usage| is_needed(usage, others))
+        };
+        let nobody = Others::default();
+        assert_eq!(kept(nobody), [false; 4]);
+        assert_eq!(kept(Others { any_works: true, ..nobody }), [false, false, false, true]);
+        assert_eq!(kept(Others { is_next_due: true, ..nobody }), [false, false, true, true]);
+        let peer = Others { any_works: true, peer_works: true, ..nobody };
+        assert_eq!(kept(peer), [false, true, true, true]);
+        assert_eq!(kept(Others { is_connected: true, ..nobody }), [true; 4]);
+    }
+}
