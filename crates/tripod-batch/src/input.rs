@@ -249,7 +249,8 @@ impl ArgumentReader {
             is_terminal: lists.iter().any(|(list, _)| list.is_terminal()),
             is_streamed: lists.iter().any(|(list, _)| matches!(list, List::Streamed(_))),
             rows: Combinations::new(lists, input.links_all),
-            groups: Groups::default(),
+            // A group may be as long as a single argument, which is far below the limit for all arguments.
+            groups: Groups::new(input.grouping, argument_bytes_max()),
             check: Box::new(|_| Ok(())),
             input,
             end: None,
@@ -283,42 +284,40 @@ impl ArgumentReader {
         (!batch.is_empty()).then(|| batch.into_iter().map(argument).collect())
     }
 
-    /// The values of the next command.
-    fn next_values(&mut self) -> io::Result<Option<Values>> {
-        let Self { rows, groups, input, is_streamed, .. } = self;
-        let skips_blank = *is_streamed && input.is_table();
-        rows.read_inner_lists()?;
-        let next_row = || loop {
-            match rows.next_row()?.map(|row| input.split_columns(row)) {
-                Some(row) if input.skips_empty && row.iter().all(|value| value.is_empty()) => {}
-                Some(row) if skips_blank && table::is_blank_row(&row) => {}
-                row => return Ok(row.and_then(Values::new)),
-            }
+    /// Reads one row, and adds the values of the commands that it completes to `batch`. Returns false at the end.
+    fn read_row(&mut self, batch: &mut Vec<Values>) -> io::Result<bool> {
+        self.rows.read_inner_lists()?;
+        let Some(row) = self.rows.next_row()? else {
+            batch.extend(self.groups.finish());
+            return Ok(false);
         };
-        // A group may be as long as a single argument, which is far below the limit for all arguments.
-        groups.next(input.grouping, argument_bytes_max(), next_row)
+        let row = self.input.split_columns(row);
+        let is_skipped = self.input.skips_empty && row.iter().all(|value| value.is_empty())
+            || self.is_streamed && self.input.is_table() && table::is_blank_row(&row);
+        if !is_skipped {
+            batch.extend(Values::new(row).and_then(|row| self.groups.push(row)));
+        }
+        Ok(true)
     }
 
-    /// Reads the arguments that are available without waiting; for shuffling, all of them.
+    /// Reads the arguments that are available without waiting, and at least one; for shuffling, all of them.
     fn next_batch(&mut self) -> Vec<Values> {
         let mut batch = Vec::new();
         let mut batch_bytes = 0;
         // The size of the next argument is unknown, so leave room for the largest one.
         let batch_bytes_enough = batch_bytes_max() - (argument_bytes_max() + 1);
         while self.end.is_none() {
-            match self.next_values() {
-                Ok(Some(values)) => {
-                    batch_bytes += values.bytes();
-                    batch.push(values);
-                }
+            let len = batch.len();
+            match self.read_row(&mut batch) {
+                Ok(true) => batch_bytes += batch[len..].iter().map(Values::bytes).sum::<usize>(),
                 Err(error) if self.input.shuffles => {
                     (batch, self.end) = (Vec::new(), Some(Err(error)));
                 }
                 end => self.end = Some(end.map(drop)),
             }
             let is_full = batch.len() == BATCH_LEN_MAX || batch_bytes >= batch_bytes_enough;
-            // The buffer may end within an argument, and reading that would wait; send the complete ones first.
-            let may_wait = self.rows.may_wait(List::may_wait) && !self.groups.is_ready();
+            // The buffer may end within a row, and reading that would wait; send the complete groups first.
+            let may_wait = !batch.is_empty() && self.rows.may_wait(List::may_wait);
             if (is_full || may_wait) && !self.input.shuffles {
                 break;
             }
@@ -374,6 +373,15 @@ mod tests {
         io::Write::write_all(&mut writer, b"ee\n\n").unwrap();
         drop(writer);
         assert_eq!(text(reader.next_batch()), ["", "", "three"]);
+    }
+
+    #[test]
+    fn a_complete_group_does_not_wait_for_the_next_one() {
+        let (pipe, mut writer) = io::pipe().unwrap();
+        io::Write::write_all(&mut writer, b"a\nb\nc\n").unwrap();
+        let mut reader = reader(pipe, 1 << 16);
+        reader.groups = Groups::new(Grouping { count_max: NonZeroUsize::new(2), fits: None }, 0);
+        assert_eq!(reader.next_batch(), [Values::new(["a".into(), "b".into()]).unwrap()]);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Gives a command several arguments at once.
 
-use std::io;
+use std::iter;
 use std::num::NonZeroUsize;
 
 use crate::template::Values;
@@ -29,58 +29,43 @@ impl Grouping {
     }
 }
 
-/// Finished groups in reverse order, and the row that did not fit into the last group.
-#[derive(Debug, Default)]
+/// Collects rows into groups, one for each command.
+#[derive(Debug)]
 pub(super) struct Groups {
-    made: Vec<Values>,
-    left_over: Option<Values>,
+    grouping: Grouping,
+    /// The memory that a group may take if it gets as many rows as fit.
+    bytes_max: usize,
+    /// The rows of the unfinished group, and their memory.
+    rows: Vec<Values>,
+    bytes: usize,
 }
 
 impl Groups {
-    /// Returns the values of the next command, which it groups from the rows that `next` returns.
-    pub(super) fn next(
-        &mut self,
-        grouping: Grouping,
-        bytes_max: usize,
-        mut next: impl FnMut() -> io::Result<Option<Values>>,
-    ) -> io::Result<Option<Values>> {
-        if let Some(group) = self.made.pop() {
-            return Ok(Some(group));
-        }
-        let count_max = grouping.count_max.map_or(usize::MAX, NonZeroUsize::get);
-        let Some(commands) = grouping.fits else {
-            let Some(mut group) = next()? else { return Ok(None) };
-            for _ in 1..count_max {
-                let Some(row) = next()? else { break };
-                group = group.joined(row);
-            }
-            return Ok(Some(group));
-        };
-        let mut rows: Vec<Values> = self.left_over.take().into_iter().collect();
-        let mut bytes: usize = rows.iter().map(Values::bytes).sum();
-        while rows.len() < count_max {
-            let Some(row) = next()? else {
-                // The input has ended. Divide the rest evenly among the commands that can run at once.
-                let size = rows.len().div_ceil(commands.get()).max(1);
-                while !rows.is_empty() {
-                    let start = (rows.len() - 1) / size * size;
-                    self.made.extend(rows.drain(start..).reduce(Values::joined));
-                }
-                return Ok(self.made.pop());
-            };
-            bytes += row.bytes();
-            if bytes > bytes_max && !rows.is_empty() {
-                self.left_over = Some(row);
-                break;
-            }
-            rows.push(row);
-        }
-        Ok(rows.into_iter().reduce(Values::joined))
+    pub(super) fn new(grouping: Grouping, bytes_max: usize) -> Self {
+        Self { grouping, bytes_max, rows: Vec::new(), bytes: 0 }
     }
 
-    /// Whether a group is available without reading more.
-    pub(super) fn is_ready(&self) -> bool {
-        !self.made.is_empty()
+    /// Adds a row, and returns the group that is complete by that, if any.
+    pub(super) fn push(&mut self, row: Values) -> Option<Values> {
+        let overflows = self.grouping.fits.is_some() && self.bytes + row.bytes() > self.bytes_max;
+        let full = if overflows { self.take() } else { None };
+        self.bytes += row.bytes();
+        self.rows.push(row);
+        let is_complete = self.grouping.count_max.is_some_and(|it| it.get() == self.rows.len());
+        if is_complete { self.take() } else { full }
+    }
+
+    /// The groups that remain at the end of the input. If commands get as many rows as fit, these rows are divided evenly
+    /// among the commands that can run at once.
+    pub(super) fn finish(&mut self) -> impl Iterator<Item = Values> {
+        let size = self.rows.len().div_ceil(self.grouping.fits.map_or(1, NonZeroUsize::get));
+        let mut rows = self.rows.drain(..);
+        iter::from_fn(move || rows.by_ref().take(size).reduce(Values::joined))
+    }
+
+    fn take(&mut self) -> Option<Values> {
+        self.bytes = 0;
+        self.rows.drain(..).reduce(Values::joined)
     }
 }
 
@@ -93,10 +78,9 @@ mod tests {
     /// The lengths of the groups of `count` rows.
     fn groups(grouping: Grouping, count: usize, bytes_max: usize) -> Vec<usize> {
         let numbers = (0..count).map(|number| OsString::from(number.to_string()));
-        let mut rows = numbers.clone().map(Values::from);
-        let mut groups = Groups::default();
-        let next = || groups.next(grouping, bytes_max, || Ok(rows.next())).unwrap();
-        let all: Vec<Values> = std::iter::from_fn(next).collect();
+        let mut groups = Groups::new(grouping, bytes_max);
+        let mut all = Vec::from_iter(numbers.clone().filter_map(|row| groups.push(row.into())));
+        all.extend(groups.finish());
         assert!(all.iter().flat_map(Values::iter).eq(numbers));
         all.iter().map(Values::len).collect()
     }
