@@ -14,8 +14,9 @@ use crate::output::ComposedCommand;
 use crate::template::Values;
 use blocks::BlockReader;
 pub use blocks::{Block, RecordFormat};
-pub use columns::{Columns, Csv};
+pub use columns::Columns;
 pub use combine::{ArgumentList, Combinations};
+pub use csv::Csv;
 pub use group::Grouping;
 use group::Groups;
 use list::List;
@@ -26,11 +27,14 @@ pub use table::{Header, Lack};
 mod blocks;
 mod columns;
 mod combine;
+mod csv;
 mod group;
 mod lines;
 mod list;
 mod remarks;
+pub mod splitter;
 mod table;
+mod text;
 mod utf16;
 mod words;
 
@@ -86,7 +90,7 @@ impl Input {
     /// Whether the lines of the lists are rows, of which the blank ones run no command.
     fn is_table(&self) -> bool {
         let has_columns = matches!(self.columns, Some(Columns::At(_) | Columns::Csv(_)));
-        (has_columns || self.has_header) && matches!(self.items, Items::Lines | Items::Csv(_))
+        (has_columns || self.has_header) && self.items == Items::Lines
     }
 
     fn split_columns(&self, row: Vec<OsString>) -> Vec<OsString> {
@@ -166,8 +170,8 @@ impl Source {
             return Ok((Self::Stream(Box::new(blocks)), Header::default()));
         }
         let mut lists = Vec::new();
-        for ListSpec { origin, is_linked } in input.lists.drain(..) {
-            lists.push((List::open(origin, input.items)?, is_linked));
+        for ListSpec { origin, is_linked } in std::mem::take(&mut input.lists) {
+            lists.push((List::open(origin, &input)?, is_linked));
         }
         let header =
             table::read_header(&mut lists, &mut input, need).map_err(InputError::Header)?;
@@ -344,15 +348,17 @@ impl Iterator for ArgumentReader {
 mod tests {
     use super::*;
 
-    fn reader(from: impl io::Read + Send + 'static, capacity: usize) -> ArgumentReader {
-        let list = List::streamed(Box::new(from), capacity, Items::Lines, false);
+    fn reader(from: impl io::Read + Send + 'static) -> ArgumentReader {
+        let list =
+            list::StreamedList::new(io::BufReader::with_capacity(4 << 20, from), &Input::default());
+        let list = List::Streamed(Box::new(list));
         ArgumentReader::new(vec![(list, false)], Input::default())
     }
 
     #[test]
     fn a_batch_is_bounded_by_bytes() {
         let line = [&vec![b'x'; 100 << 10][..], b"\n"].concat();
-        let batches: Vec<_> = reader(io::Cursor::new(line.repeat(20)), 4 << 20).flatten().collect();
+        let batches: Vec<_> = reader(io::Cursor::new(line.repeat(20))).flatten().collect();
         for batch in &batches {
             assert!(batch.iter().map(|it| it.values.bytes()).sum::<usize>() <= batch_bytes_max());
         }
@@ -364,7 +370,7 @@ mod tests {
     fn a_batch_is_sent_before_the_reader_would_wait() {
         let (pipe, mut writer) = io::pipe().unwrap();
         io::Write::write_all(&mut writer, b"one\ntwo\n\n\nthr").unwrap();
-        let mut reader = reader(pipe, 1 << 16);
+        let mut reader = reader(pipe);
         let text = |batch: Vec<Values>| -> Vec<_> {
             batch.iter().map(|values| values.text().into_owned()).collect()
         };
@@ -379,14 +385,14 @@ mod tests {
     fn a_complete_group_does_not_wait_for_the_next_one() {
         let (pipe, mut writer) = io::pipe().unwrap();
         io::Write::write_all(&mut writer, b"a\nb\nc\n").unwrap();
-        let mut reader = reader(pipe, 1 << 16);
+        let mut reader = reader(pipe);
         reader.groups = Groups::new(Grouping { count_max: NonZeroUsize::new(2), fits: None }, 0);
         assert_eq!(reader.next_batch(), [Values::new(["a".into(), "b".into()]).unwrap()]);
     }
 
     #[test]
     fn empty_rows_are_left_out_if_asked() {
-        let mut reader = reader(&b"a\n\nb\n"[..], 16);
+        let mut reader = reader(&b"a\n\nb\n"[..]);
         reader.input.skips_empty = true;
         assert_eq!(reader.next_batch().len(), 2);
     }
@@ -394,7 +400,7 @@ mod tests {
     #[test]
     fn after_a_shuffle_each_argument_stays_once_and_few_keep_their_place() {
         let lines: Vec<_> = (1000..2000).map(|number| number.to_string()).collect();
-        let mut reader = reader(io::Cursor::new(lines.join("\n")), 16);
+        let mut reader = reader(io::Cursor::new(lines.join("\n")));
         reader.input.shuffles = true;
         let mut read: Vec<_> =
             reader.next_batch().iter().map(|it| it.text().into_owned()).collect();

@@ -1,5 +1,4 @@
-//! Cleans lists of arguments from other systems: finds their line end, and removes a byte-order mark and the CR of
-//! CRLF.
+//! Cleans the lines of a list: removes the CR of CR LF, and blanks that were not meant.
 //!
 //! File names can contain the same characters. So a line stays unchanged if it names an existing file.
 
@@ -7,26 +6,43 @@ use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
-/// Removes the characters that Windows programs add to the lines of a list.
+/// Removes the CR that Windows programs add to the lines of a list.
 #[derive(Debug, Default)]
 pub(super) struct LineCleaner {
-    /// Whether all lines stay as they are, because the first one has such characters and names a file. Unknown before the
-    /// first line.
+    /// Whether all lines stay as they are, because the first one ends in CR and names a file. Unknown before the first
+    /// line.
     keeps_all: Option<bool>,
 }
 
 impl LineCleaner {
     /// Cleans the next line of the list.
-    pub(super) fn clean(&mut self, line: OsString) -> OsString {
-        let mut line = line.into_vec();
-        let has_mark = self.keeps_all.is_none() && line.starts_with("\u{feff}".as_bytes());
-        let is_name = (has_mark || line.ends_with(b"\r")) && is_file(&line);
+    pub(super) fn clean(&mut self, mut line: Vec<u8>) -> OsString {
+        let is_name = line.ends_with(b"\r") && is_file(&line);
         if !*self.keeps_all.get_or_insert(is_name) && !is_name {
-            line.drain(..if has_mark { 3 } else { 0 });
             line.pop_if(|last| *last == b'\r');
         }
         OsString::from_vec(line)
     }
+}
+
+/// Replaces CR LF by LF within a `row` of CSV, where quoted fields may have line ends.
+pub(super) fn with_plain_line_ends(row: OsString) -> OsString {
+    let bytes = row.as_bytes();
+    if !bytes.contains(&b'\r') {
+        return row;
+    }
+    let kept = (0..bytes.len()).filter(|at| !bytes[*at..].starts_with(b"\r\n"));
+    OsString::from_vec(kept.map(|at| bytes[at]).collect())
+}
+
+/// Removes the line ends after the last `item` of a list with another delimiter. Returns `None` if nothing remains.
+pub(super) fn without_line_ends(item: OsString) -> Option<OsString> {
+    let mut item = item.into_vec();
+    let text_len = item.trim_ascii_end().len();
+    if let Some(at) = memchr::memchr2(b'\n', b'\r', &item[text_len..]) {
+        item.truncate(text_len + at);
+    }
+    (!item.is_empty()).then(|| OsString::from_vec(item))
 }
 
 /// Removes the blanks at the end of `line` if it names a file only without them.
@@ -41,15 +57,6 @@ pub(super) fn without_stray_blanks(line: OsString) -> OsString {
 /// Whether `line` has nothing but blanks, and names no file.
 pub(super) fn is_blank(line: &OsStr) -> bool {
     line.is_empty() || line.as_bytes().trim_ascii().is_empty() && !is_file(line.as_bytes())
-}
-
-/// The byte that ends the lines of a list that begins with `start`: CR, as spreadsheets on a Mac write it, or LF.
-pub(super) fn end_of(start: &[u8], is_csv: bool) -> u8 {
-    // A quoted field may contain LF in either case.
-    let unquoted = start.split(|byte| is_csv && *byte == b'"').step_by(2);
-    let has_lf = unquoted.flatten().any(|byte| *byte == b'\n');
-    let has_lone_cr = start.windows(2).any(|pair| pair[0] == b'\r' && pair[1] != b'\n');
-    if has_lone_cr && !has_lf && !is_file(start) { b'\r' } else { b'\n' }
 }
 
 pub(super) fn is_file(name: &[u8]) -> bool {

@@ -4,16 +4,17 @@ use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, ErrorKind, IsTerminal, Read};
+use std::mem;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
-use tripod_os::exec::argument_bytes_max;
 use tripod_text::printable::one_line;
 
-use super::columns::{self, Columns, Csv};
+use super::columns::Columns;
 use super::lines::{self, LineCleaner};
-use super::utf16::{self, Utf16Reader};
-use super::{ArgumentList, remarks, table, words};
+use super::splitter::{End, Format, RECORD_BYTES_MAX, ReadError, Record, SplitError, Splitter};
+use super::text::{LineEnd, Text};
+use super::{ArgumentList, Input, remarks, table, words};
 
 /// Where a list of arguments comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,6 +38,7 @@ pub enum InputError {
 /// How a file is divided into arguments.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Items {
+    /// Lines, or the rows of a table.
     #[default]
     Lines,
     /// Each argument ends with this byte.
@@ -46,8 +48,6 @@ pub enum Items {
     /// Lines of words that may be quoted, as for `xargs -L`. Blank lines do not count, and a line that ends in a blank
     /// continues in the next.
     LinesOfWords,
-    /// Lines with quoted fields, which may contain line ends.
-    Csv(Csv),
 }
 
 pub(super) enum List {
@@ -57,54 +57,40 @@ pub(super) enum List {
 
 /// A list that is read while commands run.
 pub(super) struct StreamedList {
-    reader: BufReader<Box<dyn Read + Send>>,
+    text: Text,
+    splitter: Splitter,
+    /// The file, for error messages.
+    path: Option<PathBuf>,
     is_terminal: bool,
     items: Items,
-    /// The byte that ends a line; unknown before the first one.
-    line_end: Option<u8>,
     cleaner: LineCleaner,
     /// Lines that were read to find the start of a table.
-    peeked: VecDeque<OsString>,
+    peeked: VecDeque<Vec<u8>>,
     /// Whether the list began with a Markdown fence whose end is still to come.
     is_fenced: bool,
     /// Whether the list is a table whose rows are skipped if all their `columns` are blank.
     skips_blank_rows: bool,
     columns: Option<Columns>,
+    /// The words of an unfinished line, quoted for [`Columns::Words`].
+    words: Vec<u8>,
     /// The blank lines that were read and not yet returned, each with how often it is repeated. Blank lines at the end of
     /// the list are not arguments.
     blank: VecDeque<(OsString, usize)>,
-    /// The items that follow the pending blank lines, in reverse order.
-    next: Vec<OsString>,
+    /// The memory that `blank` has taken since it was last empty.
+    blank_bytes: usize,
+    /// The argument, or the error, that follows the pending blank lines.
+    next: Option<Result<OsString, SplitError>>,
 }
 
 impl List {
-    pub(super) fn open(origin: ListOrigin, items: Items) -> Result<Self, InputError> {
-        let is_terminal = origin == ListOrigin::Stdin && io::stdin().is_terminal();
-        match origin {
-            ListOrigin::Given(arguments) => Ok(Self::Given(arguments.into_iter())),
-            origin => Ok(Self::streamed(origin.open()?, 1 << 16, items, is_terminal)),
-        }
-    }
-
-    pub(super) fn streamed(
-        reader: Box<dyn Read + Send>,
-        capacity: usize,
-        items: Items,
-        is_terminal: bool,
-    ) -> Self {
-        Self::Streamed(Box::new(StreamedList {
-            reader: BufReader::with_capacity(capacity, reader),
-            is_terminal,
-            items,
-            line_end: None,
-            cleaner: LineCleaner::default(),
-            peeked: VecDeque::new(),
-            is_fenced: false,
-            skips_blank_rows: false,
-            columns: None,
-            blank: VecDeque::new(),
-            next: Vec::new(),
-        }))
+    pub(super) fn open(origin: ListOrigin, input: &Input) -> Result<Self, InputError> {
+        let (path, is_terminal) = match origin {
+            ListOrigin::Given(arguments) => return Ok(Self::Given(arguments.into_iter())),
+            ListOrigin::Stdin => (None, io::stdin().is_terminal()),
+            ListOrigin::File(ref path) => (Some(path.clone()), false),
+        };
+        let list = StreamedList::new(BufReader::with_capacity(64 << 10, origin.open()?), input);
+        Ok(Self::Streamed(Box::new(StreamedList { path, is_terminal, ..list })))
     }
 
     /// The next argument or line, without taking it.
@@ -126,19 +112,7 @@ impl List {
 
     /// Whether reading the next argument may block.
     pub(super) fn may_wait(&self) -> bool {
-        let Self::Streamed(list) = self else { return false };
-        let separator = list.separator();
-        let buffered = list.reader.buffer();
-        // Skip blank lines: they become arguments only when a line with text follows.
-        let may_be_blank = |byte: &u8| {
-            *byte == separator
-                || byte.is_ascii_whitespace()
-                || list.skips_blank_rows && byte.is_ascii_punctuation()
-        };
-        let text_start = buffered.iter().position(|b| !may_be_blank(b)).unwrap_or(buffered.len());
-        list.next.is_empty()
-            && list.peeked.is_empty()
-            && !buffered[text_start..].contains(&separator)
+        matches!(self, Self::Streamed(list) if list.next.is_none() && !list.text.is_over())
     }
 }
 
@@ -152,23 +126,51 @@ impl ArgumentList for List {
 }
 
 impl StreamedList {
-    /// Reads the further lines as rows with these `columns`.
-    pub(super) fn set_table(&mut self, columns: Option<&Columns>, skips_blank_rows: bool) {
-        if let Some(Columns::Csv(csv)) = columns {
-            self.items = Items::Csv(*csv);
+    pub(super) fn new(reader: impl BufRead + Send + 'static, input: &Input) -> Self {
+        let is_csv = matches!(input.columns, Some(Columns::Csv(_)));
+        let unknown = LineEnd::Unknown { is_csv, is_quoted: false };
+        let (format, line_end) = match input.items {
+            Items::Lines => (Format::ending_in(b'\n'), unknown),
+            Items::EndingIn(delimiter) => (Format::ending_in(delimiter), LineEnd::AsWritten),
+            Items::Words | Items::LinesOfWords => (words::FORMAT, unknown),
+        };
+        Self {
+            text: Text::new(Box::new(reader), input.items != Items::EndingIn(0), line_end),
+            splitter: Splitter::new(format, RECORD_BYTES_MAX),
+            path: None,
+            is_terminal: false,
+            items: input.items,
+            cleaner: LineCleaner::default(),
+            peeked: VecDeque::new(),
+            is_fenced: false,
+            skips_blank_rows: false,
+            columns: None,
+            words: Vec::new(),
+            blank: VecDeque::new(),
+            blank_bytes: 0,
+            next: None,
         }
+    }
+
+    /// Reads the further lines, including the peeked ones, as rows with these `columns`.
+    pub(super) fn set_table(&mut self, columns: Option<&Columns>, skips_blank_rows: bool) {
+        let csv = if let Some(Columns::Csv(csv)) = columns { Some(*csv) } else { None };
+        self.splitter.set_format(Format::Delimited { delimiter: vec![b'\n'], csv });
+        self.splitter.rewind(self.peeked.len());
+        let lines = self.peeked.drain(..).flat_map(|line| line.into_iter().chain([b'\n']));
+        self.text.unread(lines.collect());
         (self.columns, self.skips_blank_rows) = (columns.cloned(), skips_blank_rows);
     }
 
-    /// The line that comes after `index` further lines, without taking any of them.
+    /// The line that comes after `index` further lines, without taking any of them. Only for use before
+    /// [`set_table`](Self::set_table).
     pub(super) fn peek_line(&mut self, index: usize) -> io::Result<Option<OsString>> {
         while self.peeked.len() <= index
-            && self.begin()?
-            && let Some(line) = self.read_new_line()?
+            && let Some(line) = self.read_record()?
         {
-            self.peeked.push_back(line);
+            self.peeked.push_back(line.text);
         }
-        Ok(self.peeked.get(index).cloned())
+        Ok(self.peeked.get(index).map(|line| self.cleaner.clean(line.clone())))
     }
 
     /// Drops lines that were [peeked](Self::peek_line).
@@ -181,45 +183,92 @@ impl StreamedList {
     }
 
     fn next(&mut self) -> io::Result<Option<OsString>> {
+        while self.next.is_none() {
+            let Some(record) = self.read_record()? else { return Ok(self.take_words()) };
+            self.next = self.argument_of(record).transpose();
+        }
+        if let Some(line) = self.take_blank_line() {
+            return Ok(Some(line));
+        }
+        let next = self.next.take().transpose().map_err(|error| self.describe(error.into()))?;
+        self.next = self.next_in_buffer().transpose();
+        Ok(next)
+    }
+
+    fn read_record(&mut self) -> io::Result<Option<Record>> {
+        self.splitter.read(&mut self.text).map_err(|error| self.describe(error))
+    }
+
+    /// The next argument, if it has arrived whole.
+    fn next_in_buffer(&mut self) -> Result<Option<OsString>, SplitError> {
         loop {
-            if !self.next.is_empty() {
-                return Ok(self.take_blank_line().or_else(|| self.next.pop()));
-            }
-            let Some(item) = self.read_item()? else { return Ok(None) };
-            match self.items {
-                Items::Words => self.next = words::split(item.as_encoded_bytes())?,
-                Items::LinesOfWords if words::split(item.as_encoded_bytes())?.is_empty() => {}
-                Items::EndingIn(_) | Items::LinesOfWords => return Ok(Some(item)),
-                Items::Lines | Items::Csv(_) => self.add_line(item),
+            let (len, record) = self.splitter.push(self.text.buffered())?;
+            self.text.consume(len);
+            let Some(record) = record else { return Ok(None) };
+            if let Some(argument) = self.argument_of(record)? {
+                return Ok(Some(argument));
             }
         }
     }
 
-    fn add_line(&mut self, line: OsString) {
+    /// The argument that `record` completes, if any.
+    fn argument_of(
+        &mut self,
+        Record { text, end }: Record,
+    ) -> Result<Option<OsString>, SplitError> {
+        let is_verbatim = self.items == Items::EndingIn(0) || end == End::Blank;
+        let item = if is_verbatim { OsString::from_vec(text) } else { self.cleaner.clean(text) };
+        Ok(match self.items {
+            Items::Lines => self.argument_of_line(item),
+            Items::EndingIn(0 | b'\n') | Items::Words => Some(item),
+            Items::EndingIn(_) if end == End::Input => lines::without_line_ends(item),
+            Items::EndingIn(_) => Some(item),
+            Items::LinesOfWords => {
+                self.splitter.join(&mut self.words, &words::quoted(&item))?;
+                if end == End::Delimiter { self.take_words() } else { None }
+            }
+        })
+    }
+
+    fn argument_of_line(&mut self, line: OsString) -> Option<OsString> {
         let is_blank_row = |list: &Self| {
             !line.as_encoded_bytes().iter().any(u8::is_ascii_alphanumeric)
                 && table::is_blank_row(&table::fields(list.columns.as_ref(), &line))
         };
         if self.is_fenced && line.as_encoded_bytes().trim_ascii() == b"```" {
             self.is_fenced = false;
-            return;
+            return None;
         }
         if self.skips_blank_rows && is_blank_row(self) {
-            return;
+            return None;
         }
-        if !lines::is_blank(&line) {
-            let line =
-                if self.columns.is_none() { lines::without_stray_blanks(line) } else { line };
-            remarks::warn_of_last_blank(&line);
-            self.next.push(line);
-        } else if let Some((_, count)) = self.blank.back_mut().filter(|(last, _)| *last == line) {
-            *count += 1;
-        } else {
-            self.blank.push_back((line, 1));
+        if lines::is_blank(&line) {
+            return self.hold_blank_line(line);
         }
+        let line = match self.columns {
+            None => lines::without_stray_blanks(line),
+            Some(Columns::Csv(_)) => lines::with_plain_line_ends(line),
+            Some(_) => line,
+        };
+        remarks::warn_of_last_blank(&line);
+        Some(line)
+    }
+
+    /// Holds `line` back until a line with text follows. If the blank lines take too much memory, returns it instead.
+    fn hold_blank_line(&mut self, line: OsString) -> Option<OsString> {
+        match self.blank.back_mut() {
+            Some((last, count)) if *last == line => *count += 1,
+            _ if self.blank_bytes > RECORD_BYTES_MAX => return Some(line),
+            _ => {
+                self.blank_bytes += line.len() + size_of::<(OsString, usize)>();
+                self.blank.push_back((line, 1));
+            }
+        }
+        None
     }
 
     fn take_blank_line(&mut self) -> Option<OsString> {
+        self.blank_bytes = 0;
         let (line, count) = self.blank.pop_front()?;
         if count > 1 {
             self.blank.push_front((line.clone(), count - 1));
@@ -227,117 +276,13 @@ impl StreamedList {
         Some(line)
     }
 
-    /// Finds the encoding and the line end before the first item is read. Returns false if the list is empty.
-    fn begin(&mut self) -> io::Result<bool> {
-        if self.line_end.is_some() {
-            return Ok(true);
-        }
-        let start = self.reader.fill_buf()?;
-        let is_empty = start.is_empty();
-        let first_line = start.split(|byte| *byte == b'\n').next().unwrap_or_default();
-        let order = utf16::byte_order(start)
-            .filter(|_| self.items != Items::EndingIn(0) && !lines::is_file(first_line));
-        if let Some(order) = order {
-            let capacity = self.reader.capacity();
-            let bytes = std::mem::replace(&mut self.reader, ended());
-            self.reader =
-                BufReader::with_capacity(capacity, Box::new(Utf16Reader::new(bytes, order)));
-        } else if is_empty {
-            self.reader = ended();
-            return Ok(false);
-        }
-        let is_csv = matches!(self.items, Items::Csv(_));
-        self.line_end = Some(lines::end_of(self.reader.fill_buf()?, is_csv));
-        Ok(true)
+    fn take_words(&mut self) -> Option<OsString> {
+        (!self.words.is_empty()).then(|| OsString::from_vec(mem::take(&mut self.words)))
     }
 
-    /// Reads up to the next separator; a CSV record up to the end of its last field.
-    fn read_item(&mut self) -> io::Result<Option<OsString>> {
-        if !self.begin()? {
-            return Ok(None);
-        }
-        if let Items::EndingIn(separator) = self.items
-            && separator != b'\n'
-        {
-            return self.read_delimited(separator);
-        }
-        let Some(mut item) = self.read_line()? else { return Ok(None) };
-        while self.items == Items::LinesOfWords
-            && words::is_continued(item.as_encoded_bytes())
-            && let Some(line) = self.read_line()?
-        {
-            // The blank at the end of the item may be escaped, so add another.
-            item.extend([" ".into(), line]);
-        }
-        while let Items::Csv(csv) = self.items
-            && columns::is_open(item.as_encoded_bytes(), csv)
-        {
-            let error = "a quoted field does not end; quote a quotation mark by another one";
-            let unclosed = || io::Error::new(ErrorKind::InvalidData, error);
-            item.extend(["\n".into(), self.read_line()?.ok_or_else(unclosed)?]);
-        }
-        Ok(Some(item))
+    fn describe(&self, error: ReadError) -> io::Error {
+        error.in_file(self.path.as_deref())
     }
-
-    /// Reads an item for `-d` or `-0`. With `-d`, line ends after the last item are removed; with `-0` they are kept.
-    fn read_delimited(&mut self, separator: u8) -> io::Result<Option<OsString>> {
-        let Some((item, is_last)) = next_item(&mut self.reader, separator)? else {
-            return Ok(None);
-        };
-        if separator == 0 {
-            return Ok(Some(item));
-        }
-        let mut item = self.cleaner.clean(item).into_vec();
-        let text_len = item.trim_ascii_end().len();
-        if is_last && let Some(at) = memchr::memchr2(b'\n', b'\r', &item[text_len..]) {
-            item.truncate(text_len + at);
-        }
-        Ok((!is_last || !item.is_empty()).then(|| OsString::from_vec(item)))
-    }
-
-    fn read_line(&mut self) -> io::Result<Option<OsString>> {
-        self.peeked.pop_front().map_or_else(|| self.read_new_line(), |line| Ok(Some(line)))
-    }
-
-    fn read_new_line(&mut self) -> io::Result<Option<OsString>> {
-        let separator = self.separator();
-        let line = next_item(&mut self.reader, separator)?;
-        if line.is_none() {
-            self.reader = ended();
-        }
-        Ok(line.map(|(line, _)| self.cleaner.clean(line)))
-    }
-
-    fn separator(&self) -> u8 {
-        match self.items {
-            Items::EndingIn(separator) => separator,
-            _ => self.line_end.unwrap_or(b'\n'),
-        }
-    }
-}
-
-/// Replaces a reader that has ended. That reader must not be asked again, because a terminal reports its end only once.
-fn ended() -> BufReader<Box<dyn Read + Send>> {
-    BufReader::with_capacity(1, Box::new(io::empty()))
-}
-
-/// Reads one item, and returns it with a flag that is true if the input ended before a separator. Returns `None` after
-/// the last item.
-///
-/// An argument that is too long for the kernel is cut, but stays too long. Its command then fails
-/// with the reason, and a file without separators does not fill the memory.
-fn next_item(reader: &mut impl BufRead, separator: u8) -> io::Result<Option<(OsString, bool)>> {
-    let kept_max = argument_bytes_max() + 1;
-    let mut item = Vec::new();
-    // A buffer is far smaller than the address space, so no length is lost here.
-    let len = reader.by_ref().take(kept_max as u64).read_until(separator, &mut item)?;
-    let has_separator = item.pop_if(|last| *last == separator).is_some();
-    if !has_separator && len == kept_max {
-        reader.skip_until(separator)?;
-        // The vector may have twice the capacity that it needs.
-        item.shrink_to_fit();
-    }
-    Ok((len > 0).then(|| (OsString::from_vec(item), !has_separator && len < kept_max)))
 }
 
 impl ListOrigin {
@@ -369,15 +314,35 @@ impl Read for NamedFile {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::input::Csv;
+    use crate::input::splitter::reference::Pieces;
 
-    /// A list that is read from `text` in small pieces.
-    fn list(text: &[u8], items: Items) -> List {
-        List::streamed(Box::new(io::Cursor::new(text.to_vec())), 16, items, false)
+    const CSV: Option<Columns> = Some(Columns::Csv(Csv::new(b',')));
+
+    fn list(from: impl Read + Send + 'static, items: Items, columns: Option<Columns>) -> List {
+        let input = Input { items, columns, ..Input::default() };
+        let mut list = StreamedList::new(BufReader::new(from), &input);
+        if input.is_table() {
+            list.peek_line(1).unwrap();
+            list.set_table(input.columns.as_ref(), true);
+        }
+        List::Streamed(Box::new(list))
     }
 
+    /// The arguments in `text`, which must be the same whether it arrives at once or in pieces.
+    #[track_caller]
+    fn read_with(text: &[u8], items: Items, columns: Option<Columns>) -> Vec<OsString> {
+        let [whole, in_pieces @ ..] = [usize::MAX, 1, 2, 5].map(|len| {
+            let mut list = list(Pieces::new(text, len), items, columns.clone());
+            Vec::from_iter(std::iter::from_fn(|| list.next().unwrap()))
+        });
+        assert!(in_pieces.iter().all(|read| *read == whole), "{whole:?}, but {in_pieces:?}");
+        whole
+    }
+
+    #[track_caller]
     fn read_all(text: &[u8], items: Items) -> Vec<OsString> {
-        let mut list = list(text, items);
-        std::iter::from_fn(|| list.next().unwrap()).collect()
+        read_with(text, items, None)
     }
 
     #[test]
@@ -401,41 +366,59 @@ mod tests {
     }
 
     #[test]
-    fn arguments_longer_than_the_buffer_are_whole() {
-        let long = "x".repeat(100_000);
+    fn a_long_line_is_whole_even_if_it_has_a_cr() {
+        let long = format!("a\r{}", "x".repeat(140_000));
         assert_eq!(read_all(format!("{long}\nb\n").as_bytes(), Items::Lines), [&long, "b"]);
     }
 
     #[test]
-    fn an_argument_that_is_too_long_is_cut_and_stays_too_long() {
-        let text = format!("{}\nnext\n", "x".repeat(3 * argument_bytes_max()));
-        let read = read_all(text.as_bytes(), Items::Lines);
-        assert_eq!((read[0].len(), &read[1]), (argument_bytes_max() + 1, &OsString::from("next")));
+    fn a_list_may_be_saved_in_any_usual_way() {
+        for (text, items, columns, expected) in [
+            ("a b\n\n\u{e9}\n", Items::Lines, None, &["a b", "", "\u{e9}"][..]),
+            ("a 'b c' \n\n\u{e9}\n", Items::Words, None, &["a", "b c", "\u{e9}"]),
+            ("a \nb\nc\n", Items::LinesOfWords, None, &["a b ", "c "]),
+            ("\"a\nb\",c\n,\nd,\"e\"\n", Items::Lines, CSV, &["\"a\nb\",c", "d,\"e\""]),
+            ("a,b,\n", Items::EndingIn(b','), None, &["a", "b"]),
+        ] {
+            for line_end in ["\n", "\r\n", "\r"] {
+                let text = text.replace('\n', line_end);
+                let marked = format!("\u{feff}{text}");
+                let utf16 = [u16::to_le_bytes, u16::to_be_bytes]
+                    .map(|order| marked.encode_utf16().flat_map(order).collect());
+                for bytes in [text.into_bytes(), marked.into_bytes()].into_iter().chain(utf16) {
+                    assert_eq!(read_with(&bytes, items, columns.clone()), expected, "{bytes:?}");
+                }
+            }
+        }
     }
 
     #[test]
-    fn words_are_read_from_line_after_line() {
-        let read = read_all(b"one two\n'3 4'  \n\nfive", Items::Words);
-        assert_eq!(read, ["one", "two", "3 4", "five"]);
+    fn an_error_counts_the_peeked_lines_once_and_follows_the_arguments_before_it() {
+        let mut list = list(&b"a\nb\n\"c\nd\n"[..], Items::Lines, CSV);
+        assert_eq!([(); 2].map(|()| list.next().unwrap().unwrap()), ["a", "b"]);
+        let error = list.next().unwrap_err().to_string();
+        assert!(error.starts_with("a quoted field in line 3 does not end"), "{error}");
     }
 
     #[test]
-    fn a_record_goes_on_where_a_quoted_field_has_a_line_end() {
-        let csv = Items::Csv(Csv::new(b','));
-        let read = read_all(b"a,\"b\r\nc\"\r\nd,e\r\n", csv);
-        assert_eq!(read, ["a,\"b\nc\"", "d,e"]);
-        let error = list(b"a,\"b\nc", csv).next().unwrap_err();
-        assert!(error.to_string().contains("does not end"), "{error}");
+    fn blank_lines_are_not_held_back_without_limit() {
+        let [spaces, tabs] = [" ", "\t"].map(|blank| blank.repeat(RECORD_BYTES_MAX / 16));
+        let text = io::Cursor::new(format!("{spaces}\n{tabs}\n").repeat(9));
+        assert_eq!(list(text, Items::Lines, None).next().unwrap(), Some(spaces.into()));
     }
 
     #[test]
-    fn blank_lines_alone_do_not_promise_an_argument() {
-        let mut list = list(b"a\n\n\nb\n", Items::Lines);
-        assert!(list.may_wait(), "nothing was read");
-        assert_eq!(list.next().unwrap().unwrap(), "a");
-        assert!(!list.may_wait(), "b is there");
-        let mut list = self::list(b"a\n\n\nb", Items::Lines);
-        list.next().unwrap();
-        assert!(list.may_wait(), "b may go on");
+    fn only_a_whole_argument_is_available_without_waiting() {
+        for (text, items, columns, may_wait) in [
+            ("a\n\n\nb\n", Items::Lines, None, false),
+            ("a\n\n\nb", Items::Lines, None, true),
+            ("a\n,\n\"b\nc", Items::Lines, CSV, true),
+            ("a b ", Items::Words, None, false),
+            ("a\nb \n", Items::LinesOfWords, None, true),
+        ] {
+            let mut list = list(text.as_bytes(), items, columns);
+            list.next().unwrap();
+            assert_eq!(list.may_wait(), may_wait, "{text:?}");
+        }
     }
 }

@@ -8,7 +8,8 @@ use std::sync::Once;
 use tripod_text::console::say;
 use tripod_text::printable::label;
 
-use super::columns::{Columns, Csv};
+use super::columns::Columns;
+use super::csv::Csv;
 
 /// Suggests `--csv` if `--colsep` has produced a `column` that begins like a quoted field.
 pub fn warn_of_quotes(column: &[u8]) {

@@ -12,7 +12,8 @@ use regex::bytes::RegexBuilder;
 use tripod_text::console::say;
 use tripod_text::units::plural;
 
-use super::columns::{Columns, Csv};
+use super::columns::Columns;
+use super::csv::Csv;
 use super::list::{List, StreamedList};
 use super::{ArgumentList, Input, remarks};
 

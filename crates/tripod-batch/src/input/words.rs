@@ -1,8 +1,12 @@
-//! Words in a line, as `xargs` reads them.
+//! Lines of words, for `--words -L`. A list passes such a line on as one text, which the columns divide again.
 
 use std::ffi::{OsStr, OsString};
-use std::io::{self, ErrorKind};
+use std::iter;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
+
+use super::splitter::{Format, Splitter};
+
+pub(super) const FORMAT: Format = Format::Words { splits_at_blanks: true };
 
 /// Whether `line` has several words, and is not the name of a file.
 pub(super) fn has_several(line: &OsStr) -> bool {
@@ -10,44 +14,24 @@ pub(super) fn has_several(line: &OsStr) -> bool {
         && std::fs::symlink_metadata(line).is_err()
 }
 
-/// Whether `line` ends in a blank, so that the next line continues it.
-pub(super) fn is_continued(line: &[u8]) -> bool {
-    matches!(line, [.., b' ' | b'\t'])
+/// Quotes `word` for [`split`], and adds a blank.
+pub(super) fn quoted(word: &OsStr) -> Vec<u8> {
+    let mut text = Vec::with_capacity(word.len() + 1);
+    for &byte in word.as_bytes() {
+        if matches!(byte, b' ' | b'\t'..=b'\r' | b'\'' | b'"' | b'\\') {
+            text.push(b'\\');
+        }
+        text.push(byte);
+    }
+    text.extend(if word.is_empty() { &b"'' "[..] } else { b" " });
+    text
 }
 
-/// Splits a line at its blanks, and returns its words, the last one first.
-///
-/// Quotes keep blanks, and a backslash keeps the next character.
-///
-/// # Errors
-/// If a quote is not closed in the line.
-pub(super) fn split(line: &[u8]) -> io::Result<Vec<OsString>> {
-    let mut words = Vec::new();
-    let mut word = None::<Vec<u8>>;
-    let mut quote = None;
-    let mut bytes = line.iter();
-    while let Some(&byte) = bytes.next() {
-        match (byte, quote) {
-            (_, Some(open)) if byte == open => quote = None,
-            (_, Some(_)) => word.get_or_insert_default().push(byte),
-            (b'\'' | b'"', None) => {
-                quote = Some(byte);
-                word.get_or_insert_default();
-            }
-            (b'\\', None) => word.get_or_insert_default().extend(bytes.next()),
-            (b' ' | b'\t', None) => words.extend(word.take()),
-            _ => word.get_or_insert_default().push(byte),
-        }
-    }
-    if let Some(quote) = quote {
-        let quote = char::from(quote);
-        let line = String::from_utf8_lossy(line);
-        let error =
-            format!("{quote} is not closed in {line:.80?}; without --words, lines are arguments");
-        return Err(io::Error::new(ErrorKind::InvalidData, error));
-    }
-    words.extend(word);
-    Ok(words.into_iter().rev().map(OsString::from_vec).collect())
+/// The words of `line`; `None` if a quote is not closed.
+pub(super) fn split(mut line: &[u8]) -> Option<Vec<OsString>> {
+    let mut splitter = Splitter::new(FORMAT, line.len());
+    let words = iter::from_fn(|| splitter.read(&mut line).transpose());
+    words.map(|word| Some(OsString::from_vec(word.ok()?.text))).collect()
 }
 
 #[cfg(test)]
@@ -55,16 +39,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blanks_separate_unless_they_are_quoted() {
-        for (line, expected) in [
-            ("a  b\tc ", &["a", "b", "c"][..]),
-            ("'a b' \"c 'd\"e f\\ g '' \\\\", &["a b", "c 'de", "f g", "", "\\"]),
-            ("  ", &[]),
-        ] {
-            let mut words = split(line.as_bytes()).unwrap();
-            words.reverse();
-            assert_eq!(words, expected, "{line}");
-        }
-        assert!(split(b"it's").unwrap_err().to_string().contains("not closed"));
+    fn any_words_survive_quoting() {
+        let alone = (0..=u8::MAX).map(|byte| vec![byte]);
+        let words = Vec::from_iter(alone.chain([vec![], b"a 'b".into()]).map(OsString::from_vec));
+        let line = Vec::from_iter(words.iter().flat_map(|word| quoted(word)));
+        assert_eq!(split(&line), Some(words));
     }
 }

@@ -6,8 +6,6 @@ use std::fmt;
 use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 
-use tripod_os::exec::argument_bytes_max;
-
 use super::values::{Values, index_of_position};
 
 /// The placeholders and what replaces them, as the help and messages list them.
@@ -111,11 +109,6 @@ impl Part {
     fn of(self, value: &OsStr) -> OsString {
         let value = &*guard_leading_dash(value, value);
         let bytes = value.as_bytes();
-        // If the value is too long or was cut, do not use any part of it: the command must fail
-        // instead of processing another file.
-        if bytes.len() >= argument_bytes_max() {
-            return value.to_owned();
-        }
         let part = match self {
             Self::Path(extensions) => without_extensions(bytes, extensions),
             Self::Name(extensions) => {

@@ -528,12 +528,10 @@ fn a_file_name_with_a_dash_is_no_option_by_its_basename_either() {
 }
 
 #[test]
-fn no_part_of_an_argument_that_is_too_long_is_passed() {
+fn a_short_part_of_a_long_argument_is_passed() {
     let argument = format!("{}/name.txt", "d".repeat(argument_bytes_max()));
-    for program in ["cat {}", "cat {/}", "cat {//}", "cat {.}"] {
-        let template = parse(program).expect("good");
-        assert_eq!(script(&template, &values(&[argument.as_ref()])).1, [&*argument]);
-    }
+    let template = parse("cat {/}").expect("good");
+    assert_eq!(script(&template, &values(&[argument.as_ref()])).1, ["name.txt"]);
 }
 
 #[test]

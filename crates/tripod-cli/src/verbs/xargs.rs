@@ -15,15 +15,16 @@ use std::sync::Arc;
 use tripod_runner::slots::Slots;
 use tripod_text::console::say;
 use tripod_text::failure::Failure;
+use tripod_text::units::Size;
 
 use crate::verbs::launch::Launch;
 use crate::verbs::overwrite::ProtectedFiles;
 use crate::verbs::{front_end, no_effect};
 use batches::CommandLines;
 use command::{XargsCommand, XargsRun};
-use items::Items;
 use options::{TABLE, XargsOptions};
 use tripod_batch::input::Argument;
+use tripod_batch::input::splitter::Place;
 
 mod batches;
 mod command;
@@ -61,15 +62,19 @@ enum XargsError {
 /// Why the input cannot be made into command lines.
 #[derive(Debug, thiserror::Error)]
 enum ItemError {
-    /// Something is too long. The text names it, and includes the verb, as in "an item is".
+    /// Something is too long. The text names it, and includes the verb, as in "the command is".
     #[error("{0} too long for a command line; -s sets the limit")]
     TooLong(&'static str),
-    #[error("unmatched {} in the input; with -0 or -d '\\n', quotes are plain text", char::from(*.0))]
-    UnclosedQuote(u8),
+    #[error(
+        "{place} is too long for a command line, which has room for {limit}; -s sets the limit"
+    )]
+    LongItem { place: Place, limit: Size },
+    #[error("unmatched {} in {place}; with -0 or -d '\\n', quotes are plain text", char::from(*quote))]
+    UnclosedQuote { place: Place, quote: u8 },
     #[error("-I needs a text to replace")]
     EmptyPlaceholder,
     #[error(transparent)]
-    Read(#[from] io::Error),
+    Read(io::Error),
 }
 
 /// The definition of the verb, for the help.
@@ -103,8 +108,8 @@ fn run(words: Vec<OsString>) -> Result<ExitCode, Failure> {
     let list = OsStr::from_bytes(options.file.as_deref().unwrap_or(b"-"));
     ProtectedFiles::default().add_input("the input", list).check_stdout()?;
     let input = open(options.file.as_deref()).map_err(Failure::new)?;
-    let items = Items::new(BufReader::new(input), options.syntax.clone());
-    let batches = CommandLines::new(&words, items, &options).map_err(Failure::new)?;
+    let batches =
+        CommandLines::new(&words, BufReader::new(input), &options).map_err(Failure::new)?;
     let launch = Launch::new(front_end::arguments(&given, options.jobs)?, None)?;
     let shared = Arc::new(XargsRun::new(options));
     front_end::run(launch, shared.clone(), &words, commands(batches, shared))

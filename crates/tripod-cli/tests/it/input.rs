@@ -75,7 +75,7 @@ fn a_count_of_lines_with_blanks_names_the_option_that_splits_them() {
 #[test]
 fn words_are_counted_by_lines_as_xargs_does() {
     let bench = Bench::new();
-    let input = b"a 'b c'\n\n  \nd \ne\nf\\ \ng\n";
+    let input = b"a 'b c'\n\n  \nd \ne\nf\\ \ng\nh\\\ni ''\n";
     for count in ["-L1", "-L2", "-n2"] {
         let words = [count, "sh", "-c", "printf '[%s]' \"$@\"; echo", "sh"];
         let mut xargs = std::process::Command::new("xargs");
@@ -255,4 +255,64 @@ fn lines_may_end_in_cr() {
         bench.run(&["-k", "--csv", "--header", ":", "echo {to}"], b"from,to\ra,\"b\nc\"\rd,e\r");
     assert_eq!(stdout(&table), "b\nc\ne\n");
     assert_eq!(stdout(&bench.run(&["-k", "echo"], b"a\rb\r")), "a\nb\n");
+}
+
+#[test]
+fn a_long_column_that_the_command_does_not_use_does_no_harm() {
+    let bench = Bench::new();
+    let long = "A".repeat(200_000);
+    for (options, table) in [
+        (&["--colsep", "\\t+"][..], format!("a\t{long}\t\tx\nb\tshort\ty\n")),
+        (&["--csv"], format!("a,\"{long}\n{long}\",x\nb,\"short\",y\n")),
+        (&["--csv", "--header", ":"], format!("id,{long},out\na,{long},x\nb,short,y\n")),
+        (&["-0", "--colsep", ","], format!("a,{long},x\0b,short,y")),
+        (&["-d", ";", "--colsep", ","], format!("a,{long},x;b,short,y")),
+    ] {
+        for verb in ["map", "parallel"] {
+            let mut command = bench.tripod(verb);
+            command.args(options).args(["-k", "echo", "{1}", "{3}"]);
+            let output = run_on(command, table.as_bytes());
+            assert_eq!(stdout(&output), "a x\nb y\n", "{verb} {options:?}: {}", stderr(&output));
+        }
+    }
+}
+
+#[test]
+fn a_long_line_gives_all_its_words() {
+    let bench = Bench::new();
+    let words: Vec<_> = (0..2000).map(|number| format!("{number:0100}")).collect();
+    for option in ["-X", "-L1"] {
+        let output =
+            bench.run(&["-k", "--words", option, "printf", "%s\\n"], words.join(" ").as_bytes());
+        assert!(stdout(&output).lines().eq(&words), "{option}: {}", stderr(&output));
+    }
+}
+
+#[test]
+fn only_the_command_fails_that_uses_a_value_too_long_for_the_system() {
+    let input = format!("a\n{}\nb\n", "x".repeat(7 << 20));
+    let output = Bench::new().run(&["-k", "echo"], input.as_bytes());
+    assert_eq!((output.status.code(), &*stdout(&output)), (Some(1), "a\nb\n"));
+}
+
+#[test]
+fn input_that_cannot_be_split_is_refused_with_its_place() {
+    let bench = Bench::new();
+    fs::write(bench.path().join("stray"), "a\n\"b\nc\n").unwrap();
+    for (line, printed, said) in [
+        ("map -a /dev/zero echo", "", "/dev/zero: line 1 is longer than 16 MiB"),
+        ("parallel -a /dev/zero echo", "", "/dev/zero: line 1 is longer than 16 MiB"),
+        ("xargs -a /dev/zero echo", "", "line 1 is too long for a command line"),
+        ("map --csv -a stray echo", "a\n", "stray: a quoted field in line 2 does not end"),
+        ("parallel --csv -a stray echo", "a\n", "stray: a quoted field in line 2 does not end"),
+        ("map --words -a stray echo", "a\n", "stray: \" is not closed in line 2"),
+        ("xargs -a stray echo", "a\n", "unmatched \" in line 2"),
+    ] {
+        let (verb, words) = line.split_once(' ').unwrap();
+        let mut command = bench.tripod(verb);
+        command.args(words.split(' '));
+        let output = run_on(command, b"");
+        assert!(!output.status.success() && stderr(&output).contains(said), "{line}: {output:?}");
+        assert_eq!(stdout(&output), printed, "{line}");
+    }
 }

@@ -4,7 +4,7 @@ use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, IsTerminal};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use tripod_text::console::say;
 
@@ -12,7 +12,8 @@ use super::error::ParallelError;
 use super::notation::{is_space, unescape};
 use crate::verbs::front_end::getopt::GivenOptions;
 use crate::verbs::front_end::replace_all;
-use tripod_batch::input::{ArgumentList, ListOrigin, ListSpec};
+use tripod_batch::input::splitter::{Format, RECORD_BYTES_MAX, ReadError, Splitter};
+use tripod_batch::input::{ArgumentList, Csv, ListOrigin, ListSpec};
 
 /// How arguments are written.
 #[derive(Debug, Clone)]
@@ -24,14 +25,15 @@ pub(super) struct ListSyntax {
     skips_blank: bool,
     /// Whether an argument that ends in a blank continues in the next one.
     continues: bool,
-    /// Whether an argument continues while a quote is open.
-    is_csv: bool,
 }
 
 /// A list that is being read.
 pub(super) struct ListReader {
     /// `None` for standard input, whose buffer several lists can share.
     reader: Option<Box<dyn BufRead + Send>>,
+    /// The file, for error messages.
+    path: Option<PathBuf>,
+    splitter: Splitter,
     syntax: ListSyntax,
     /// The next argument, if it was read ahead.
     peeked: Option<OsString>,
@@ -97,13 +99,17 @@ impl ListSyntax {
         let end = given.iter().filter(|(name, _)| matches!(*name, "E" | "eof")).last();
         let end = end.and_then(|(_, end)| end).filter(|end| !matches!(*end, b"" | b"0"));
         let skips_blank = given.has("no-run-if-empty");
-        let is_csv = given.has("csv");
-        Ok(Self { delimiter, end: end.map(<[u8]>::to_vec), skips_blank, continues, is_csv })
+        Ok(Self { delimiter, end: end.map(<[u8]>::to_vec), skips_blank, continues })
+    }
+
+    fn format(&self, csv: Option<Csv>) -> Format {
+        Format::Delimited { delimiter: self.delimiter.clone(), csv }
     }
 }
 
 impl ListReader {
     pub(super) fn open(origin: ListOrigin, syntax: ListSyntax) -> Result<Self, ParallelError> {
+        let path = if let ListOrigin::File(path) = &origin { Some(path.clone()) } else { None };
         let reader: Option<Box<dyn BufRead + Send>> = match origin {
             // A word that contains the delimiter is several arguments, as in GNU parallel.
             ListOrigin::Given(words) => {
@@ -116,8 +122,21 @@ impl ListReader {
         if reader.is_none() && io::stdin().is_terminal() {
             say("reading arguments from the terminal, one per line; end with Ctrl-D");
         }
-        let peeked = None;
-        Ok(Self { reader, syntax, peeked, is_over: false, is_first: true, has_had_nul: false })
+        Ok(Self {
+            reader,
+            path,
+            splitter: Splitter::new(syntax.format(None), RECORD_BYTES_MAX),
+            syntax,
+            peeked: None,
+            is_over: false,
+            is_first: true,
+            has_had_nul: false,
+        })
+    }
+
+    /// Reads the further lines as rows of CSV, whose quoted fields may contain the delimiter.
+    pub(super) fn set_csv(&mut self, csv: Csv) {
+        self.splitter.set_format(self.syntax.format(Some(csv)));
     }
 
     /// Gives the list one empty argument if it has none, and returns whether the list was empty.
@@ -129,46 +148,40 @@ impl ListReader {
     }
 
     fn read_argument(&mut self) -> io::Result<Option<OsString>> {
-        let mut begun: Option<Vec<u8>> = None;
+        let mut value = Vec::new();
         while let Some(line) = self.line()? {
             let syntax = &self.syntax;
             if syntax.end.as_ref() == Some(&line) {
                 self.is_over = true;
                 break;
             }
-            let mut value = [begun.take().unwrap_or_default(), line].concat();
-            if syntax.is_csv && memchr::memchr_iter(b'"', &value).count() % 2 == 1 {
-                value.extend(&syntax.delimiter);
-            } else if syntax.skips_blank && value.iter().all(is_space) {
+            if syntax.skips_blank && value.is_empty() && line.iter().all(is_space) {
                 continue;
-            } else if !(syntax.continues && value.last().is_some_and(is_space)) {
+            }
+            self.splitter.join(&mut value, &line).map_err(|error| self.describe(error.into()))?;
+            if !(syntax.continues && value.last().is_some_and(is_space)) {
                 return Ok(Some(self.without_nul(value)));
             }
-            begun = Some(value);
         }
-        Ok(begun.map(|value| self.without_nul(value)))
+        Ok((!value.is_empty()).then(|| self.without_nul(value)))
     }
 
     /// The raw text up to the next delimiter.
     pub(super) fn line(&mut self) -> io::Result<Option<Vec<u8>>> {
-        let delimiter = &self.syntax.delimiter;
-        let mut line = Vec::new();
-        let last = delimiter[delimiter.len() - 1];
-        while !self.is_over {
-            let read = match &mut self.reader {
-                Some(reader) => reader.read_until(last, &mut line),
-                None => io::stdin().lock().read_until(last, &mut line),
-            };
-            self.is_over = read.map_err(ParallelError::ReadArguments)? == 0;
-            if line.ends_with(delimiter) {
-                line.truncate(line.len() - delimiter.len());
-                break;
-            }
+        let record = match &mut self.reader {
+            _ if self.is_over => Ok(None),
+            Some(reader) => self.splitter.read(reader),
+            None => self.splitter.read(&mut io::stdin().lock()),
+        };
+        let line = record.map_err(|error| self.describe(error))?.map(|record| record.text);
+        if std::mem::take(&mut self.is_first) && self.syntax.delimiter == b"\n" {
+            warn_of_windows(line.as_deref().unwrap_or_default());
         }
-        if std::mem::take(&mut self.is_first) && delimiter == b"\n" {
-            warn_of_windows(&line);
-        }
-        Ok((!self.is_over || !line.is_empty()).then_some(line))
+        Ok(line)
+    }
+
+    fn describe(&self, error: ReadError) -> io::Error {
+        ParallelError::ReadArguments(error.in_file(self.path.as_deref())).into()
     }
 
     /// Replaces NUL bytes, which no program can receive in an argument.

@@ -42,6 +42,9 @@ pub(super) fn open(
     }
     let names = (1..).zip(header(&mut lists, given)?).chain((1..).zip(files)).collect();
     let columns = columns(given)?;
+    if let Some(Columns::Csv(csv)) = columns {
+        lists.iter_mut().for_each(|(list, _)| list.set_csv(csv));
+    }
     let links_all = given.has("link");
     let rows = iter::once_with(move || combine(lists, links_all)).flatten();
     let divide = move |row: io::Result<Vec<OsString>>| {

@@ -34,17 +34,19 @@ impl<R: BufRead + Seek> CommandLines<R> {
     /// If `words` alone are too long for a command line.
     pub(super) fn new(
         words: &[OsString],
-        items: Items<R>,
+        input: R,
         options: &XargsOptions,
     ) -> Result<Self, ItemError> {
         let first_words: Vec<_> = words.iter().map(|word| word.as_bytes().to_vec()).collect();
         let is_replacing = matches!(options.grouping, ItemGrouping::Replacing(_));
-        if !is_replacing && bytes_of(&first_words) > options.length.bytes_max {
+        let first_bytes = if is_replacing { 0 } else { bytes_of(&first_words) };
+        if first_bytes > options.length.bytes_max {
             return Err(ItemError::TooLong("the command is"));
         }
+        let item_bytes_max = options.length.bytes_max.saturating_sub(first_bytes + 1);
         Ok(Self {
             first_words,
-            items,
+            items: Items::new(input, options.syntax.clone(), item_bytes_max),
             grouping: options.grouping.clone(),
             length: options.length,
             is_strict: options.is_strict,
@@ -57,7 +59,7 @@ impl<R: BufRead + Seek> CommandLines<R> {
     /// If the input is unreadable or invalid, or a command line would be too long.
     pub(super) fn next(&mut self) -> Result<Option<CommandLine>, ItemError> {
         if let ItemGrouping::Replacing(text) = &self.grouping {
-            let item = self.items.next(self.length.bytes_max.saturating_sub(1))?;
+            let item = self.items.next()?;
             return item.map(|item| self.replaced(text, item.text)).transpose();
         }
         let items = self.next_items()?;
@@ -68,15 +70,13 @@ impl<R: BufRead + Seek> CommandLines<R> {
     }
 
     fn next_items(&mut self) -> Result<Vec<Vec<u8>>, ItemError> {
-        let first_bytes = bytes_of(&self.first_words);
-        let item_bytes_max = self.length.bytes_max.saturating_sub(first_bytes + 1);
         let mut items = Vec::new();
-        let mut bytes = first_bytes;
+        let mut bytes = bytes_of(&self.first_words);
         let mut lines = 0;
         while self.grouping != ItemGrouping::Items(items.len())
             && self.grouping != ItemGrouping::Lines(lines)
         {
-            let next = self.held.take().or_else(|| self.items.next(item_bytes_max).transpose());
+            let next = self.held.take().or_else(|| self.items.next().transpose());
             let item = match next {
                 None => break,
                 Some(Ok(item)) => item,

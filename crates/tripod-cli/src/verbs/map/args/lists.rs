@@ -221,8 +221,7 @@ impl ListArgs {
             None if self.words => (Items::Words, columns),
             None if self.csv => {
                 let given = self.colsep.as_ref().and_then(|regex| parse_byte(regex.as_str()).ok());
-                let csv = Csv::new(given.unwrap_or(b','));
-                (Items::Csv(csv), Some(Columns::Csv(csv)))
+                (Items::Lines, Some(Columns::Csv(Csv::new(given.unwrap_or(b',')))))
             }
             None => (Items::Lines, columns),
         }
