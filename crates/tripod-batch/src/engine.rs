@@ -291,7 +291,8 @@ impl<'a> Engine<'a> {
     async fn handle_event(&mut self) {
         let wants_input = self.intake.is_open()
             && self.stopping.level.is_none()
-            && self.backlog.len() < BACKLOG_MIN;
+            && self.backlog.len() < BACKLOG_MIN
+            && !self.backlog.is_full();
         let next_due = self
             .backlog
             .next_due()

@@ -42,12 +42,12 @@ mod words;
 /// memory of all batches.
 const BATCHES_AHEAD_MAX: usize = 128;
 const BATCH_LEN_MAX: usize = 1024;
-const READ_AHEAD_BYTES_MAX: usize = 32 << 20;
+pub(crate) const READ_AHEAD_BYTES_MAX: usize = 32 << 20;
 /// To choose the run to resume, at most this many batches of the input are read ahead and compared with earlier runs.
 const BATCHES_COMPARED_MAX: usize = 8;
 
-/// The most memory that a batch may take: 256 KiB, or enough for two arguments of the greatest length on a system with
-/// large pages.
+/// The most memory that a batch takes, unless it has a long row: 256 KiB, or enough for two arguments of the greatest
+/// length on a system with large pages.
 fn batch_bytes_max() -> usize {
     (256 << 10).max(2 * (argument_bytes_max() + 1))
 }
@@ -120,7 +120,7 @@ pub enum Source {
 /// Checks a batch of arguments before any of them runs. An error ends the input.
 pub type BatchCheck = Box<dyn FnMut(&[Argument]) -> io::Result<()> + Send>;
 
-/// The channel for batches of arguments.
+/// The channel for batches of arguments. A batch may be empty.
 pub type ArgumentChannel = mpsc::Receiver<io::Result<Vec<Argument>>>;
 
 /// The values for one command, and the size of the files that they name, if any.
@@ -221,8 +221,13 @@ impl Source {
         std::thread::Builder::new().name("input".to_owned()).spawn(move || {
             for batch in batches {
                 let has_failed = batch.is_err();
+                // A batch with a long row takes several places in the channel, which empty batches fill.
+                let bytes: usize = batch.iter().flatten().map(|it| it.values.bytes()).sum();
+                let filling = (0..bytes / batch_bytes_max()).map(|_| Ok(Vec::new()));
+                let sent =
+                    iter::once(batch).chain(filling).try_for_each(|it| sender.blocking_send(it));
                 // The receiver is gone after an interrupt.
-                if sender.blocking_send(batch).is_err() || has_failed {
+                if sent.is_err() || has_failed {
                     return;
                 }
             }
@@ -364,6 +369,14 @@ mod tests {
         }
         assert_eq!(batches.iter().flatten().count(), 20);
         assert!(batches.len() <= 10, "{} batches for 20 lines", batches.len());
+    }
+
+    #[test]
+    fn a_long_row_takes_places_in_the_channel_by_its_length() {
+        let row = io::Cursor::new(vec![b'x'; 3 * batch_bytes_max()]);
+        let mut channel = Source::Lists(Box::new(reader(row))).start().unwrap();
+        let lens = iter::from_fn(|| channel.blocking_recv()).map(|batch| batch.unwrap().len());
+        assert_eq!(Vec::from_iter(lens), [1, 0, 0, 0]);
     }
 
     #[test]

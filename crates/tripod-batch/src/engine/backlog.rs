@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use tripod_runner::{LONG_COMMAND_MIN, Limits};
 use tripod_text::units::whole_ms;
 
+use crate::input::READ_AHEAD_BYTES_MAX;
 use crate::tasks::Job;
 
 /// Once in this many commands, the oldest command is taken, so that a stream of longer commands cannot starve it.
@@ -41,6 +42,8 @@ pub(crate) struct Backlog {
     jobs: BTreeMap<(Rank, u64), Job>,
     /// The rank of each job, by its number.
     ranks: BTreeMap<u64, Rank>,
+    /// The memory of the values in `jobs`.
+    values_bytes: usize,
     /// How many jobs were taken since the oldest job last had its turn.
     taken: u32,
 }
@@ -70,6 +73,11 @@ impl Backlog {
         self.len() == 0
     }
 
+    /// Whether the values of the jobs take so much memory that no more input should be read.
+    pub(crate) fn is_full(&self) -> bool {
+        self.values_bytes >= READ_AHEAD_BYTES_MAX
+    }
+
     pub(crate) fn add(&mut self, job: Job) {
         let rank = Reverse(match &job.need.expected {
             _ if self.order == Order::OneByOne => [job.options.priority as u64, 0],
@@ -85,6 +93,7 @@ impl Backlog {
             }
             None => [0, 0],
         });
+        self.values_bytes += job.values.bytes();
         self.ranks.insert(job.number, rank);
         self.jobs.insert((rank, job.number), job);
     }
@@ -123,7 +132,7 @@ impl Backlog {
         let key = self.next_key()?;
         self.taken = (self.taken + 1) % OLDEST_EVERY;
         self.ranks.remove(&key.1);
-        self.jobs.remove(&key)
+        self.jobs.remove(&key).inspect(|job| self.values_bytes -= job.values.bytes())
     }
 
     fn next_key(&self) -> Option<(Rank, u64)> {
@@ -154,6 +163,7 @@ impl Backlog {
         for job in self.again.iter_mut().chain(self.later.iter_mut().map(|(_, job)| job)) {
             change(job);
         }
+        self.values_bytes = 0;
         for (_, mut job) in std::mem::take(&mut self.jobs) {
             change(&mut job);
             self.add(job);
@@ -197,6 +207,18 @@ mod tests {
             taken
         })
         .collect()
+    }
+
+    #[test]
+    fn long_rows_fill_the_backlog_until_they_are_taken() {
+        let mut backlog = backlog(Order::OldestFirst, &[1, 1]);
+        let mut job = backlog.take().unwrap();
+        job.values = Values::from(OsString::from("x".repeat(READ_AHEAD_BYTES_MAX)));
+        backlog.add(job);
+        backlog.reorder(|_| {});
+        assert!(backlog.is_full());
+        backlog.take();
+        assert!(!backlog.is_full());
     }
 
     #[test]

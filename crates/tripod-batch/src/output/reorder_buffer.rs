@@ -5,11 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use tripod_machine::tuning;
+use tripod_os::exec::argument_bytes_max;
 
 use super::report::JobResult;
 
 /// How many results may be in files before no more commands start.
 const FILES_MAX: usize = 128;
+/// The same for the memory of long rows of input, which stay with their results.
+const LONG_ROWS_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Debug, Default)]
 pub struct ReorderBuffer {
@@ -18,6 +21,7 @@ pub struct ReorderBuffer {
     bytes: u64,
     /// The number of results whose output is in files. `FILES_MAX` limits it.
     files: usize,
+    long_rows_bytes: usize,
     /// The number of the next result to print.
     next: u64,
     keeps_order: bool,
@@ -39,9 +43,10 @@ impl ReorderBuffer {
         self.keeps_order && !self.services.contains(&number)
     }
 
-    /// Whether the command with this number may start; false while too many results are waiting in files.
+    /// Whether the command with this number may start; false while too many results are waiting.
     pub(crate) fn has_room_for(&self, number: u64) -> bool {
-        self.files < FILES_MAX || number == self.next || !self.orders(number)
+        let is_full = self.files >= FILES_MAX || self.long_rows_bytes >= LONG_ROWS_BYTES_MAX;
+        !is_full || number == self.next || !self.orders(number)
     }
 
     /// Adds a result. Its output goes to a file if the budget cannot spare the memory.
@@ -54,6 +59,7 @@ impl ReorderBuffer {
         let spilled = if fits { Ok(()) } else { spill(&mut record) };
         self.bytes += memory_bytes(&record);
         self.files += usize::from(is_in_files(&record));
+        self.long_rows_bytes += long_row_bytes(&record);
         self.records.insert(record.number(), record);
         spilled
     }
@@ -64,6 +70,7 @@ impl ReorderBuffer {
         self.advance();
         self.bytes -= memory_bytes(&record);
         self.files -= usize::from(is_in_files(&record));
+        self.long_rows_bytes -= long_row_bytes(&record);
         Some(record)
     }
 
@@ -76,7 +83,7 @@ impl ReorderBuffer {
 
     /// Returns all remaining results, in order.
     pub(crate) fn take_rest(&mut self) -> impl Iterator<Item = JobResult> + use<> {
-        (self.bytes, self.files) = (0, 0);
+        (self.bytes, self.files, self.long_rows_bytes) = (0, 0, 0);
         std::mem::take(&mut self.records).into_values()
     }
 }
@@ -84,6 +91,12 @@ impl ReorderBuffer {
 fn memory_bytes(record: &JobResult) -> u64 {
     let JobResult::Command(report) = record else { return 0 };
     report.finished.output.memory_bytes() as u64
+}
+
+/// The memory of a result's values, if that is more than one argument can take.
+fn long_row_bytes(record: &JobResult) -> usize {
+    let JobResult::Command(report) = record else { return 0 };
+    Some(report.values.bytes()).filter(|bytes| *bytes > argument_bytes_max()).unwrap_or(0)
 }
 
 fn is_in_files(record: &JobResult) -> bool {
