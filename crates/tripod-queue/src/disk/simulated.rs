@@ -11,6 +11,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+#[cfg(test)]
 use fastrand::Rng;
 
 use super::{Disk, DiskFile, Lock, LockError};
@@ -103,6 +104,7 @@ impl Content {
         versions
     }
 
+    #[cfg(test)]
     fn after_power_cut(&self, random: &mut Rng) -> Vec<u8> {
         let versions = self.versions();
         let mode = random.usize(..4);
@@ -138,6 +140,7 @@ impl SimulatedDisk {
     }
 
     /// A possible state after a power failure, on a disk without faults.
+    #[cfg(test)]
     pub(crate) fn after_power_cut(&self, random: &mut Rng) -> Self {
         let state = self.state();
         let mut names = state.names_on_medium.clone();
