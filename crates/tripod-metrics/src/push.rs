@@ -20,6 +20,9 @@ use std::error::Error;
 use std::fmt;
 use std::time::Duration;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
 pub use http::HttpTransport;
 pub use queue::{Due, Outcome, QueueLimits, RetryQueue};
 pub use sender::{PushError, Pusher, Step};
@@ -71,12 +74,23 @@ pub trait Transport {
     ) -> Result<Response, TransportError>;
 }
 
+/// Splits `url` around its user name and password, as in `("http://", "me:secret", "host/path")`, if it has them.
+fn split_at_credentials(url: &str) -> Option<(&str, &str, &str)> {
+    let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + 3));
+    let at = rest.split(['/', '?']).next()?.rfind('@')?;
+    Some((scheme, &rest[..at], &rest[at + 1..]))
+}
+
+/// The value of the header `Authorization` for `credentials` in the form `USER:PASSWORD` (RFC 7617).
+fn basic_authorization(credentials: impl AsRef<[u8]>) -> String {
+    format!("Basic {}", STANDARD.encode(credentials))
+}
+
 /// The address `url` for a message, with `***` instead of a user name and password, and instead of a query.
 fn without_password(url: &str) -> String {
     let (url, query) = url.split_once('?').map_or((url, ""), |(url, _)| (url, "?***"));
-    let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + 3));
-    match rest.split('/').next().and_then(|authority| authority.rfind('@')) {
-        Some(at) => format!("{scheme}***{}{query}", &rest[at..]),
+    match split_at_credentials(url) {
+        Some((scheme, _, rest)) => format!("{scheme}***@{rest}{query}"),
         None => format!("{url}{query}"),
     }
 }

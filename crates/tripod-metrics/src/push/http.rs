@@ -3,10 +3,14 @@
 use std::io::Read;
 use std::time::{Duration, SystemTime};
 
+use percent_encoding::percent_decode_str;
 use ureq::config::ConfigBuilder;
 use ureq::typestate::AgentScope;
 
-use super::{Response, Transport, TransportError, without_password};
+use super::{
+    Response, Transport, TransportError, basic_authorization, split_at_credentials,
+    without_password,
+};
 
 /// The most bytes of a response body that are kept as the error message.
 const MESSAGE_BYTES_MAX: u64 = 1024;
@@ -16,6 +20,9 @@ const MESSAGE_BYTES_MAX: u64 = 1024;
 /// With the feature `https`, an address may begin with `https://`. The server's certificate must then come from an
 /// authority that the system trusts, or from one in the file that `SSL_CERT_FILE` names. For proxies, implement
 /// [`Transport`].
+///
+/// An address may hold a user name and a password, as in `https://me:secret@host`. They are percent-decoded as by curl:
+/// `%2F` is a slash, and a `%` without two hexadecimal digits is itself. A header `Authorization` takes precedence.
 #[derive(Debug)]
 pub struct HttpTransport {
     agent: ureq::Agent,
@@ -71,6 +78,12 @@ impl Transport for HttpTransport {
         for (name, value) in headers {
             request = request.header(name, value);
         }
+        // Without this header, `ureq` would send the credentials as they are written.
+        if !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("authorization"))
+            && let Some(value) = authorization_in(url)
+        {
+            request = request.header("Authorization", value);
+        }
         let failed = |reason| TransportError { url: without_password(url), reason };
         let is_https = url.get(..6).is_some_and(|scheme| scheme.eq_ignore_ascii_case("https:"));
         if is_https && cfg!(not(feature = "https")) {
@@ -89,6 +102,13 @@ impl Transport for HttpTransport {
             message: String::from_utf8_lossy(&body).trim().to_owned(),
         })
     }
+}
+
+/// The value of the header `Authorization` for the user name and password in `url`, if it has them.
+fn authorization_in(url: &str) -> Option<String> {
+    let (_, credentials, _) = split_at_credentials(url)?;
+    let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
+    Some(basic_authorization(Vec::from_iter(percent_decode_str(&format!("{user}:{password}")))))
 }
 
 /// Parses the delay in a `Retry-After` header, which gives seconds or a date (RFC 9110, 10.2.3). A date is compared
@@ -158,6 +178,28 @@ mod tests {
         let busy = post("/busy");
         assert_eq!((busy.status, busy.retry_after), (429, Some(Duration::from_secs(7))));
         assert_eq!(busy.message, "slowly, please");
+    }
+
+    #[test]
+    fn credentials_in_the_address_are_decoded_as_by_curl() {
+        let (port, requests) = oracle::serve(|_| ("HTTP/1.1 204 No Content".to_owned(), vec![]));
+        let sent = |credentials: &str, headers: &[(String, String)]| {
+            let url = format!("http://{credentials}127.0.0.1:{port}/a@b?c@d");
+            HttpTransport::default().post(&url, headers, b"").unwrap();
+            requests.recv().unwrap().header("authorization").map(str::to_owned)
+        };
+        for (written, meant) in [
+            ("a%40b:p%2Fw%3a%25@", &b"a@b:p/w:%"[..]),
+            ("me:%2541%FF%20@", b"me:%41\xff "),
+            ("me:5%zz%4+:100%@", b"me:5%zz%4+:100%"),
+            ("me:a@b@", b"me:a@b"),
+            ("me@", b"me:"),
+        ] {
+            assert_eq!(sent(written, &[]), Some(basic_authorization(meant)), "{written}");
+        }
+        assert_eq!(sent("", &[]), None);
+        let token = [("authorization".to_owned(), "Bearer t".to_owned())];
+        assert_eq!(sent("me:secret@", &token).as_deref(), Some("Bearer t"));
     }
 
     #[test]

@@ -4,11 +4,8 @@ use std::error::Error;
 use std::fmt;
 use std::time::Instant;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-
 use super::queue::{Due, Outcome, QueueLimits, RetryQueue};
-use super::{Response, Transport, TransportError, without_password};
+use super::{Response, Transport, TransportError, basic_authorization, without_password};
 
 /// The result of a [`step`](Pusher::step).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -116,8 +113,8 @@ impl<T: Transport> Pusher<T> {
     /// Authenticates all requests with a user name and a password. Grafana Cloud expects its token as the password. Both
     /// are trimmed like [a token](Self::set_bearer_token).
     pub fn set_basic_auth(&mut self, user: &str, password: &str) {
-        let credentials = STANDARD.encode(format!("{}:{}", trimmed(user), trimmed(password)));
-        self.set_authorization(format!("Basic {credentials}"));
+        let credentials = format!("{}:{}", trimmed(user), trimmed(password));
+        self.set_authorization(basic_authorization(credentials));
     }
 
     fn set_authorization(&mut self, value: String) {
