@@ -14,7 +14,7 @@ use rustix::process::{Resource, geteuid, getrlimit};
 use self::levels::Level;
 use self::reader::Reader;
 use crate::cgroup::{Cgroup, CgroupPath, Limits, Psi, RUN_PREFIX, Version};
-use crate::headroom::{self, MachineMemory};
+use crate::headroom::{self, MachineMemory, is_swappiness_zero};
 use crate::kernel_file;
 
 /// The default budget, as a share of the available memory. The rest is for the page cache and for
@@ -156,12 +156,19 @@ impl Memory {
         limits.min_by_key(|(_, bytes)| *bytes)
     }
 
-    /// The free swap space that this process may use, within the limits of its control groups.
+    /// The free swap space that the kernel would use for this process and its commands, within the limits of their
+    /// control groups.
     pub fn free_swap_bytes(&self) -> u64 {
-        match free_swap_bytes() {
-            0 => 0,
-            bytes => self.groups().filter_map(Cgroup::free_swap_bytes).fold(bytes, u64::min),
-        }
+        // The groups around the commands include the one with the ceiling.
+        let around =
+            self.shared.iter().chain(&self.own).flat_map(|group| group.directory.ancestors());
+        let around = around.map(|directory| Cgroup {
+            version: Version::V2,
+            directory: directory.to_owned(),
+            hides_ancestors: false,
+        });
+        let groups = Vec::from_iter(self.groups().cloned().chain(around));
+        machine_without_delay().map_or(0, |it| it.usable_swap_bytes(&groups, Path::new("/")))
     }
 
     /// Identifies the control group that limits the memory; 0 if none does.
@@ -231,8 +238,12 @@ pub fn own_memory_bytes() -> Option<u64> {
     Some(available_memory_bytes()?.min(left.unwrap_or(u64::MAX)))
 }
 
-/// The swap space that is not in use; 0 if there is none.
+/// The free swap space to which the memory of a paused command can be moved. It is 0 with a swappiness of 0, because
+/// `memory.reclaim` then only drops caches.
 pub fn free_swap_bytes() -> u64 {
+    if is_swappiness_zero(&[], Path::new("/")) {
+        return 0;
+    }
     machine_without_delay().map_or(0, |machine| machine.free_swap_bytes)
 }
 

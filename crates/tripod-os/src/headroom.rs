@@ -67,6 +67,45 @@ impl MachineMemory {
     pub fn needed_bytes(self) -> u64 {
         self.total_bytes.saturating_sub(self.available_bytes)
     }
+
+    /// How much of the free swap the kernel would use before it kills a process in these `groups`, the innermost first.
+    ///
+    /// With a swappiness of 0, the kernel never swaps to keep a group within its limit. It still swaps when the whole
+    /// machine is short, unless it uses the multi-generational LRU. See `get_scan_count` and `isolate_folios` in Linux's
+    /// `mm/vmscan.c`.
+    pub fn usable_swap_bytes(self, groups: &[Cgroup], root: &Path) -> u64 {
+        if self.free_swap_bytes == 0 {
+            return 0;
+        }
+        let allowed = groups.iter().filter_map(Cgroup::free_swap_bytes);
+        let allowed_bytes = allowed.fold(self.free_swap_bytes, u64::min);
+        if !is_swappiness_zero(groups, root) {
+            return allowed_bytes;
+        }
+        if has_multi_generational_lru(root) {
+            return 0;
+        }
+        // Swap helps only from the moment when the machine is short until a group reaches its limit.
+        let beyond_machine = |group: &Cgroup| {
+            let limit_bytes = group.limits().lowest_bytes()?;
+            Some(limit_bytes.saturating_sub(group.needed_bytes(root)? + self.available_bytes))
+        };
+        groups.iter().filter_map(beyond_machine).fold(allowed_bytes, u64::min)
+    }
+}
+
+/// Whether the swappiness is 0 for a process in these `groups`. Only groups of version 1 have a value of their own.
+pub(crate) fn is_swappiness_zero(groups: &[Cgroup], root: &Path) -> bool {
+    let of_machine =
+        || kernel_file::read(root.join("proc/sys/vm/swappiness")).ok()?.trim().parse().ok();
+    let of_group = groups.iter().find_map(|group| group.read_bytes("memory.swappiness"));
+    of_group.or_else(of_machine) == Some(0)
+}
+
+fn has_multi_generational_lru(root: &Path) -> bool {
+    // The file has flags such as `0x0007`, of which the lowest is the main switch.
+    let text = kernel_file::read(root.join("sys/kernel/mm/lru_gen/enabled")).unwrap_or_default();
+    u32::from_str_radix(text.trim().trim_start_matches("0x"), 16).is_ok_and(|flags| flags & 1 == 1)
 }
 
 /// The memory that gVisor itself has taken from the limit of its sandbox.
@@ -138,16 +177,13 @@ impl Cgroup {
     }
 
     /// How much more the group may move to swap; `None` if the group sets no limit.
-    pub fn free_swap_bytes(&self) -> Option<u64> {
+    fn free_swap_bytes(&self) -> Option<u64> {
         let used_bytes = |file| self.read_bytes(file).unwrap_or(0);
         if self.version == Version::V2 {
             let limit_bytes = self.read_bytes("memory.swap.max")?;
             return Some(limit_bytes.saturating_sub(used_bytes("memory.swap.current")));
         }
         let memory_bytes = self.limits().hard_bytes?;
-        if self.read_bytes("memory.swappiness") == Some(0) {
-            return Some(0);
-        }
         // In version 1, the files `memsw` count memory and swap together.
         let both_bytes = self.limit_of_version_1("memory.memsw.limit_in_bytes", "memsw")?;
         let swapped_bytes = used_bytes("memory.memsw.usage_in_bytes")
@@ -184,6 +220,62 @@ mod tests {
             [meminfo, "MemTotal: 64 kB\n"].map(|it| available_kib(it, "")),
             [Some(15), None]
         );
+    }
+
+    /// The usable swap on a machine with 40 KiB available and 100 KiB of free swap, for a group that needs 10 KiB.
+    fn usable_swap_kib(version: Version, files: &[(&str, &str)]) -> u64 {
+        let root = tempfile::tempdir().unwrap();
+        let common = [
+            ("proc/meminfo", "MemTotal: 64 kB\nMemAvailable: 40 kB\nSwapFree: 100 kB\n"),
+            ("memory.stat", ""),
+            ("memory.current", "10240\n"),
+            ("memory.usage_in_bytes", "10240\n"),
+        ];
+        for (name, text) in common.iter().chain(files) {
+            let path = root.path().join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        }
+        let group = Cgroup { version, directory: root.path().into(), hides_ancestors: false };
+        MachineMemory::read(root.path()).unwrap().usable_swap_bytes(&[group], root.path()) >> 10
+    }
+
+    const SWAPPY: (&str, &str) = ("proc/sys/vm/swappiness", "1\n");
+    const NOT_SWAPPY: (&str, &str) = ("proc/sys/vm/swappiness", "0\n");
+
+    #[test]
+    fn with_a_swappiness_of_zero_swap_does_not_help_at_the_limit_of_a_group() {
+        let usable = |files: &[_]| usable_swap_kib(Version::V2, files);
+        let limit = ("memory.max", "20480\n");
+        assert_eq!(usable(&[SWAPPY, limit]), 100);
+        assert_eq!(usable(&[SWAPPY, limit, ("memory.swap.max", "7168\n")]), 7);
+        assert_eq!(usable(&[NOT_SWAPPY, limit]), 0);
+        assert_eq!(usable(&[NOT_SWAPPY, ("memory.high", "20480\n")]), 0);
+        assert_eq!(
+            usable(&[NOT_SWAPPY, ("memory.max", "81920\n")]),
+            30,
+            "the machine is short first"
+        );
+    }
+
+    #[test]
+    fn with_a_swappiness_of_zero_a_full_machine_swaps_only_with_the_classic_lru() {
+        let usable = |swappiness, flags| {
+            usable_swap_kib(Version::V2, &[swappiness, ("sys/kernel/mm/lru_gen/enabled", flags)])
+        };
+        assert_eq!(usable_swap_kib(Version::V2, &[NOT_SWAPPY]), 100);
+        assert_eq!(usable(NOT_SWAPPY, "0x0006\n"), 100);
+        assert_eq!(usable(NOT_SWAPPY, "0x0007\n"), 0);
+        assert_eq!(usable(SWAPPY, "0x0007\n"), 100);
+    }
+
+    #[test]
+    fn a_group_of_version_1_has_its_own_swappiness() {
+        let usable = |of_machine, own| {
+            let limit = ("memory.limit_in_bytes", "20480\n");
+            usable_swap_kib(Version::V1, &[of_machine, limit, ("memory.swappiness", own)])
+        };
+        assert_eq!([usable(SWAPPY, "0\n"), usable(NOT_SWAPPY, "60\n")], [0, 100]);
     }
 
     #[test]

@@ -152,7 +152,8 @@ fn advice(reason: &NoDelegation) -> Option<&'static str> {
 fn pauses(has_groups: bool, swap_bytes: u64) -> String {
     match (has_groups, swap_bytes) {
         (true, 0) => {
-            "freeze a command; they free no memory, because there is no free swap".to_owned()
+            "freeze a command; they free no memory, because no swap is free or vm.swappiness is 0"
+                .to_owned()
         }
         (true, _) => {
             format!("freeze a command, and move its memory to swap ({} free)", Size(swap_bytes))

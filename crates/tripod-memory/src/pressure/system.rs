@@ -126,10 +126,8 @@ impl SystemMemory {
         let machine = MachineMemory::read(&self.root);
         let of_machine = machine.map(|it| it.total_bytes.min(own_bytes + it.available_bytes));
         let memory_bytes = self.usable_limit_bytes().into_iter().chain(of_machine).min()?;
-        let groups = self.found.iter().flat_map(|found| found.path.levels());
-        let swap_bytes = groups
-            .filter_map(|group| group.free_swap_bytes())
-            .fold(machine.map_or(0, |it| it.free_swap_bytes), u64::min);
+        let groups = Vec::from_iter(self.found.iter().flat_map(|found| found.path.levels()));
+        let swap_bytes = machine.map_or(0, |it| it.usable_swap_bytes(&groups, &self.root));
         Some(memory_bytes.saturating_add(swap_bytes))
     }
 
