@@ -65,7 +65,7 @@ pub use self::buffer::{AccessError, Opened, OpenedMut, SealedBuffer, Shredded};
 pub use self::cipher::Suite;
 pub use self::envelope::{
     EnvelopeReader, EnvelopeWriter, Imported, OpenError, Opener, SealError, Sealer,
-    is_empty_envelope,
+    envelope_data_bytes, is_empty_envelope,
 };
 pub use self::keys::{
     CryptoError, Identity, KdfParams, Key, KeyFileError, KeyId, Keyring, Password, PasswordError,

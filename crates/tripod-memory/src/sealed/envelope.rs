@@ -81,7 +81,7 @@ use std::io::{self, Read, Write};
 
 use zeroize::Zeroize;
 
-use self::chunks::{Chunks, FRAME_BYTES, Frame};
+use self::chunks::{CHUNK_BYTES, Chunks, FRAME_BYTES, Frame};
 use self::header::{Contents, Header};
 use self::transcript::Transcript;
 use super::buffer::{AccessError, SealedBuffer};
@@ -663,7 +663,30 @@ impl fmt::Display for Signed<'_> {
     }
 }
 
-/// Whether `envelope` holds no data. This needs no key, because the length of the data is not secret. Nothing is verified.
+/// How many bytes of data an envelope of `envelope_bytes` holds. `start` is its beginning, of which 48 bytes are enough.
+///
+/// This needs no key, because the length of the data is not secret. Nothing is verified. Returns `None` if `start` is
+/// not the beginning of an envelope, or if the envelope is too short to be complete.
+///
+/// # Examples
+/// ```
+/// use tripod_memory::MemoryManager;
+/// use tripod_memory::sealed::{Identity, Sealer, envelope_data_bytes};
+///
+/// let memory = MemoryManager::builder().build()?;
+/// let sealer = Sealer::new([Identity::generate()?.recipient()])?;
+/// let envelope = sealer.export(b"a plan", memory.root())?;
+/// assert_eq!(envelope_data_bytes(&envelope[..48], envelope.len() as u64), Some(6));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[must_use]
+pub fn envelope_data_bytes(start: &[u8], envelope_bytes: u64) -> Option<u64> {
+    let body_bytes = envelope_bytes.checked_sub(header::len_with_signature(start)? as u64)?;
+    let chunks = body_bytes.div_ceil((CHUNK_BYTES + FRAME_BYTES) as u64).max(1);
+    body_bytes.checked_sub(chunks * FRAME_BYTES as u64)
+}
+
+/// Whether `envelope` holds no data, according to [`envelope_data_bytes`].
 ///
 /// # Examples
 /// ```
@@ -671,9 +694,7 @@ impl fmt::Display for Signed<'_> {
 /// ```
 #[must_use]
 pub fn is_empty_envelope(envelope: &[u8]) -> bool {
-    let frames = |mut body| Frame::split(&mut body).ok();
-    let frames = header::len_in(envelope).and_then(|len| frames(envelope.get(len..)?));
-    frames.is_some_and(|frames| frames.iter().all(|frame| frame.ciphertext.is_empty()))
+    envelope_data_bytes(envelope, envelope.len() as u64) == Some(0)
 }
 
 #[cfg(test)]

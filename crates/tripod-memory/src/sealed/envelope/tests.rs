@@ -322,3 +322,16 @@ fn no_two_envelopes_are_alike() {
     blocks.dedup();
     assert_eq!(blocks.len(), count, "a cipher that repeats itself shows what is in it");
 }
+
+#[test]
+fn the_length_of_the_data_is_known_without_a_key() {
+    let signer = Signer::generate().unwrap();
+    for len in [0, 1, CHUNK, CHUNK + 1, 2 * CHUNK] {
+        for signer in [None, Some(&signer)] {
+            let envelope = Case::new(len, signer).envelope;
+            let found = envelope_data_bytes(&envelope[..48], envelope.len() as u64);
+            assert_eq!(found, Some(len as u64));
+            assert_eq!(envelope_data_bytes(&envelope, 1000), None);
+        }
+    }
+}
