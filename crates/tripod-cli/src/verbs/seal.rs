@@ -13,6 +13,7 @@ use tripod::memory::{AcquireError, BuildError, MemoryManager};
 use tripod_os::output_file::Output;
 use tripod_text::console::{EXIT_USAGE, say};
 use tripod_text::failure::{Failure, VerbResult};
+use tripod_text::units::Size;
 
 use self::progress::ByteProgress;
 use self::public_keys::PublicKeyError;
@@ -28,11 +29,15 @@ const CHUNK_BYTES: usize = 64 << 10;
 const MEMORY_BYTES: u64 = 1 << 20;
 
 const AFTER_HELP: &str = "\
+A pipe does not tell whether the program before it has failed. If piped input makes OUT much smaller, the old file \
+is kept as OUT.kept. The last two lines below, for bash, replace a backup only after its dump has succeeded.
+
 Exit codes: 0 done, 2 failed, and OUT was not written.
 
 Examples:
   tripod seal -r colleague.pub --sign report.pdf -o report.sealed
-  tar c photos | tripod seal -o photos.sealed";
+  set -o pipefail
+  tar c photos | tripod seal -o photos.new && mv photos.new photos.sealed";
 
 /// Encrypt a file for its recipients, with post-quantum cryptography.
 #[derive(Debug, Args)]
@@ -62,7 +67,7 @@ pub(super) enum FileError {
     )]
     ForgottenInput { name: String },
     #[error(
-        "the input is empty, and no copy of {name} can be kept, so the file stays as it is: {error}"
+        "the input is much smaller than {name}, and no copy of that file can be kept, so it stays as it is: {error}"
     )]
     Keep { name: String, error: io::Error },
     #[error(transparent)]
@@ -155,8 +160,12 @@ fn seal(args: &SealArgs) -> Result<(), FileError> {
         say("reading from the terminal; end with Ctrl-D");
     }
     let mut len = input.read(&mut chunk)?;
-    if let Some(path) = args.output.as_ref().filter(|_| len == 0) {
-        spare_old_data(path, args.file.is_none())?;
+    if let Some(path) = &args.output
+        && len == 0
+        && args.file.is_none()
+        && has_plain_data(path)
+    {
+        return Err(FileError::ForgottenInput { name: path.display().to_string() });
     }
     let (name, output) = open_output(args.output.as_deref(), |path| Output::create(path, 0o666))?;
     let cannot_write = |error| FileError::Write { name: name.clone(), error };
@@ -164,26 +173,35 @@ fn seal(args: &SealArgs) -> Result<(), FileError> {
         Err(SealError::Io(error)) => return Err(cannot_write(error)),
         writer => writer?,
     };
+    let mut input_bytes = 0;
     while len > 0 {
         writer.write_all(&chunk[..len]).map_err(cannot_write)?;
         progress.add(len);
+        input_bytes += len as u64;
         len = input.read(&mut chunk)?;
     }
-    writer.finish().and_then(Output::keep).map_err(cannot_write)
+    drop(progress);
+    let output = writer.finish().map_err(cannot_write)?;
+    if let Some(path) = args.output.as_ref().filter(|_| input.is_stream || input_bytes == 0) {
+        spare_old_data(path, input_bytes, args.file.is_none())?;
+    }
+    output.keep().map_err(cannot_write)
 }
 
-/// Makes sure that an empty input, as from a program that has failed, destroys no data in the output file at `path`.
-fn spare_old_data(path: &Path, is_piped: bool) -> Result<(), FileError> {
+/// Makes sure that a short input, as from a program that has failed, destroys no data in the output file at `path`.
+fn spare_old_data(path: &Path, input_bytes: u64, is_piped: bool) -> Result<(), FileError> {
     let name = path.display().to_string();
-    if is_piped && has_plain_data(path) {
-        return Err(FileError::ForgottenInput { name });
-    }
-    // An empty input can be right, as after `grep`, so this is no error.
-    let remark = format!("the input is empty, so {name} will hold no data");
-    match kept::keep(path).map_err(|error| FileError::Keep { name, error })? {
-        Some(copy) => say(format_args!("{remark}; its earlier data is in {}", copy.display())),
-        None if is_piped => say(remark),
-        None => {}
+    // A short input can be right, as after `grep`, so this is no error.
+    let remark = match input_bytes {
+        0 => format!("the input is empty, so {name} will hold no data"),
+        _ => format!("the input is short, so {name} will hold only {}", Size(input_bytes)),
+    };
+    let copies = kept::keep(path, input_bytes).map_err(|error| FileError::Keep { name, error })?;
+    let copies = Vec::from_iter(copies.iter().map(|copy| copy.display().to_string()));
+    if !copies.is_empty() {
+        say(format_args!("{remark}; its earlier data is in {}", copies.join(", ")));
+    } else if input_bytes == 0 && is_piped {
+        say(remark);
     }
     Ok(())
 }
@@ -218,13 +236,15 @@ pub(super) fn memory() -> Result<MemoryManager, FileError> {
 pub(super) struct NamedInput {
     pub(super) name: String,
     pub(super) reader: Box<dyn Read>,
+    /// Whether this is standard input, a named pipe or the like, which ends early if its writer fails.
+    is_stream: bool,
 }
 
 impl NamedInput {
     pub(super) fn open(path: Option<&Path>) -> Result<(Self, ByteProgress), FileError> {
         let Some(path) = path.filter(|path| *path != Path::new("-")) else {
             let reader = Box::new(io::stdin().lock());
-            let input = Self { name: "standard input".to_owned(), reader };
+            let input = Self { name: "standard input".to_owned(), reader, is_stream: true };
             return Ok((input, ByteProgress::new(None)));
         };
         let name = path.display().to_string();
@@ -235,7 +255,7 @@ impl NamedInput {
             return Err(FileError::Directory { name });
         }
         let progress = ByteProgress::new(metadata.is_file().then_some(metadata.len()));
-        Ok((Self { name, reader: Box::new(file) }, progress))
+        Ok((Self { name, reader: Box::new(file), is_stream: !metadata.is_file() }, progress))
     }
 
     fn read(&mut self, chunk: &mut [u8]) -> Result<usize, FileError> {
