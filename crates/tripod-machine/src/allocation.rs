@@ -77,7 +77,9 @@ impl Allocation {
         };
         let Some(processors) = number("SLURM_CPUS_ON_NODE") else { return Self::default() };
         let by_processor = || Some(number("SLURM_MEM_PER_CPU")?.saturating_mul(processors));
-        let mebibytes = number("SLURM_MEM_PER_NODE").or_else(by_processor);
+        let by_gpu =
+            || Some(number("SLURM_MEM_PER_GPU")?.saturating_mul(number("SLURM_GPUS_ON_NODE")?));
+        let mebibytes = number("SLURM_MEM_PER_NODE").or_else(by_processor).or_else(by_gpu);
         let tasks = number("SLURM_STEP_TASKS_PER_NODE");
         let nodes = number("SLURM_JOB_NUM_NODES").filter(|_| tasks.is_none());
         let tasks = tasks.unwrap_or(1);
@@ -144,6 +146,7 @@ mod tests {
         assert_eq!(of("MEM_PER_NODE=500 JOB_NUM_NODES=2"), (None, None, 0), "salloc");
         assert_eq!(of("CPUS_ON_NODE=4 MEM_PER_NODE=500"), (Some(4), Some(500), 0));
         assert_eq!(of("CPUS_ON_NODE=4 MEM_PER_CPU=100 JOB_NUM_NODES=3"), (Some(4), Some(400), 2));
+        assert_eq!(of("CPUS_ON_NODE=4 MEM_PER_GPU=300 GPUS_ON_NODE=2"), (Some(4), Some(600), 0));
         assert_eq!(of("CPUS_ON_NODE=4 MEM_PER_NODE=0"), (Some(4), None, 0));
         let step = "CPUS_ON_NODE=4 MEM_PER_NODE=500 JOB_NUM_NODES=3 STEP_TASKS_PER_NODE=2(x2),1";
         assert_eq!(of(step), (Some(2), Some(250), 0));
