@@ -4,8 +4,9 @@
 //! While a job waits, `squeue` tells why.
 
 use std::cell::Cell;
+use std::collections::HashMap;
 use std::env;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::time::Duration;
 
 use tripod_os::process::reaper::Reaper;
@@ -16,6 +17,7 @@ use super::{Carrier, Options, PlanError, WorkerRequest};
 use arguments::{Arguments, parse_time};
 
 mod arguments;
+mod gpus;
 mod reasons;
 
 const DEFAULT: Shape = Shape {
@@ -73,36 +75,46 @@ fn without_variables(unwanted: impl Fn(&str) -> bool) -> Vec<OsString> {
 
 /// A carrier for each node of the Slurm job in which this process runs; `None` outside of a job.
 pub(super) fn nodes_of_allocation(options: &Options) -> Result<Option<Vec<Carrier>>, PlanError> {
-    // A heterogeneous job has a list for each of its components.
-    let of_component = |index: u32| {
-        let list = env::var_os(format!("SLURM_JOB_NODELIST_HET_GROUP_{index}"))?;
-        Some((list, Some(format!("--het-group={index}"))))
+    let component = |suffix: &str, option: Option<String>| {
+        let list = env::var_os(format!("SLURM_JOB_NODELIST{suffix}"))?;
+        let id = env::var(format!("SLURM_JOB_ID{suffix}")).ok()?;
+        Some((id, list, option))
     };
-    let mut lists = Vec::from_iter((0..).map_while(of_component));
-    if lists.is_empty() {
-        lists.extend(env::var_os("SLURM_JOB_NODELIST").map(|list| (list, None)));
+    // A heterogeneous job has an ID and a list for each of its components.
+    let mut components = Vec::from_iter((0u32..).map_while(|index| {
+        component(&format!("_HET_GROUP_{index}"), Some(format!("--het-group={index}")))
+    }));
+    if components.is_empty() {
+        components.extend(component("", None));
     }
-    if lists.is_empty() || !is_inside_job() {
+    if components.is_empty() || !is_inside_job() {
         return Ok(None);
     }
     let given = Arguments::given(options);
     given.check()?;
     let mut carriers = Vec::new();
-    for (list, component) in lists {
-        let names =
-            ask("scontrol", ["scontrol".into(), "show".into(), "hostnames".into(), list], &[])?;
-        for name in names.lines() {
-            let mut words = without_variables(|name| STEP_VARIABLES.contains(&name));
+    for (id, list, option) in components {
+        let gpus = if given.has_gpus() { HashMap::new() } else { gpus::options_by_node(&id)? };
+        for name in host_names(&list)?.lines() {
+            let mut words =
+                without_variables(|name| STEP_VARIABLES.contains(&name) || gpus::is_variable(name));
             words.extend(srun(&given));
             words.extend(
                 ["--whole", "--job-name=tripod", &format!("--nodelist={name}")].map(OsString::from),
             );
-            words.extend(component.iter().map(OsString::from));
+            words.extend(
+                option.iter().chain(gpus.get(name).into_iter().flatten()).map(OsString::from),
+            );
             words.extend(given.words().iter().cloned());
             carriers.push(Carrier { name: Some(name.to_owned()), words, ..Carrier::default() });
         }
     }
     Ok(Some(carriers))
+}
+
+/// The names in a `list` of nodes such as `n[1-3]`, one on each line.
+fn host_names(list: &OsStr) -> Result<String, PlanError> {
+    ask("scontrol", ["scontrol".into(), "show".into(), "hostnames".into(), list.into()], &[])
 }
 
 impl Slurm {

@@ -178,3 +178,25 @@ fn a_command_gets_only_a_gpu_that_slurm_has_given_to_its_job() {
         "1 2 3\nhas given none to this job\n".repeat(2) + "ran\nran\noutput cannot work\n";
     super::check(Some("with-slurm-and-gpus"), script, &expected);
 }
+
+#[test]
+#[ignore = "needs Slurm"]
+fn the_workers_of_a_job_get_all_its_gpus_whichever_option_has_asked_for_them() {
+    let script = r#"
+        export LC_ALL=C
+        cat > job <<'END'
+#!/bin/bash
+timeout 100 tripod map -q --on slurm -j 2 --use gpu=1 \
+    ": > met/{}; until [ \$(ls met | wc -l) = $1 ]; do sleep 0.1; done; echo \$(hostname):\$CUDA_VISIBLE_DEVICES" ::: $(seq $1)
+END
+        gpus() { rm -rf met; mkdir met; sbatch -Q -W -o out -e said "${@:2}" job $1; cat said >&2; sort -u out | wc -l; }
+        gpus 4 -N 2 --gres=gpu:2
+        gpus 4 -N 2 --ntasks-per-node=2 --gpus-per-task=1
+        gpus 4 -N 2 -n 4 --ntasks-per-gpu=1
+        gpus 2 --gpus-per-node=2 --gpu-bind=map_gpu:0
+        gpus 2 --exclusive
+        gpus 3 -w n1 --gpus=2 : -w n2 --gpus=1
+        gpus 3 -N 2 --gpus=3 --cpus-per-gpu=1 --mem-per-gpu=500
+        jq -s '[.[] | select(.state == "arrived").memory_budget_bytes / 1048576] | sort' -c .tripod/runs/7/events.jsonl"#;
+    super::check(Some("with-slurm-and-gpus"), script, "4\n4\n4\n2\n2\n3\n3\n[400,800]\n");
+}
