@@ -36,5 +36,6 @@ mod reorder_buffer;
 pub mod report;
 pub mod results_dir;
 mod section;
+mod stream_file;
 mod summary;
 mod text_watch;

@@ -209,6 +209,20 @@ pub fn open_own(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     Ok(file)
 }
 
+/// Makes a file that has never had a name private, and gives it the name `path`.
+///
+/// # Errors
+/// If `path` exists or is on another mount, or if the file was not created with `O_TMPFILE`, which only Linux has.
+#[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "only Linux has the option"))]
+pub fn link_nameless(file: &File, path: &Path) -> io::Result<()> {
+    on_linux! {
+        use rustix::fs::{AtFlags, CWD, linkat};
+        file.set_permissions(Permissions::from_mode(FILE_MODE))?;
+        return Ok(linkat(CWD, link_in_proc(file), CWD, path, AtFlags::SYMLINK_FOLLOW)?)
+    }
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// Opens a regular file for reading, but follows no link: in the log of another user, it could lead
 /// to one of our files.
 pub fn open_plain(path: &Path) -> io::Result<File> {

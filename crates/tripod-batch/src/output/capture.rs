@@ -2,17 +2,19 @@
 //! if it exceeds [`MEMORY_BYTES_MAX`] or the budget has no room.
 
 use std::fs::File;
-use std::io::{self, Read, Seek, Write};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::sync::Arc;
 
 use tripod_memory::{Buffer, MemoryManager};
-use tripod_os::{private, user_dirs};
+use tripod_os::private;
 use tripod_runner::command::{self, Outcome, Output, Stream};
 use tripod_runner::gate::Gate;
 
 use super::live::{LiveOutput, Tag};
 use super::section::Section;
+use super::stream_file::{StreamFile, TemporaryFile};
 use super::text_watch::TextWatch;
 
 /// The maximum output of a command to keep in memory, for both streams together.
@@ -72,7 +74,10 @@ impl Capture {
 
     /// The output that an earlier run has saved in its log.
     pub(crate) fn of_log(memory: MemoryManager, sections: [Option<Section>; 2]) -> Self {
-        let streams = sections.map(|past| CapturedStream { past, ..CapturedStream::default() });
+        let streams = sections.map(|section| CapturedStream {
+            file: section.map(StreamFile::Logged),
+            ..CapturedStream::default()
+        });
         Self { streams, ..Self::new(memory) }
     }
 
@@ -90,7 +95,7 @@ impl Capture {
                     file.read_exact_at(&mut bytes, 0)?;
                     stored.append(&self.memory, &bytes)?;
                 }
-                _ => stored.file = Some(file.try_clone()?),
+                _ => stored.file = Some(StreamFile::Adopted(file.try_clone()?)),
             }
         }
         Ok(())
@@ -118,9 +123,11 @@ impl Capture {
         in_memory.try_for_each(CapturedStream::move_to_file)
     }
 
-    /// Whether some of the output is in a temporary file.
+    /// Whether some of the output is in an open file.
     pub(crate) fn is_in_files(&self) -> bool {
-        self.streams.iter().any(|stream| stream.file.is_some())
+        self.streams.iter().any(|stream| {
+            matches!(stream.file, Some(StreamFile::Temporary(_) | StreamFile::Adopted(_)))
+        })
     }
 
     /// The bytes of pooled buffers in use.
@@ -197,44 +204,56 @@ pub struct CapturedStream {
     buffers: Vec<Buffer>,
     /// The number of bytes used in the last buffer.
     last_len: usize,
-    /// The file with the output, if it was spilled; then there are no buffers.
-    file: Option<File>,
-    /// Output in the log of an earlier run. Its file is opened only when it is printed, because thousands may be
-    /// waiting.
-    past: Option<Section>,
+    /// The file with the output; then there are no buffers.
+    file: Option<StreamFile>,
 }
 
 impl CapturedStream {
     pub fn is_empty(&self) -> bool {
-        self.buffers.is_empty() && self.file.is_none() && self.past.is_none()
+        self.buffers.is_empty() && self.file.is_none()
     }
 
     pub fn len(&self) -> u64 {
-        if let Some(section) = &self.past {
-            return section.bytes;
-        }
-        let in_file = self.file.as_ref().and_then(|file| file.metadata().ok());
         let in_memory: usize = self.chunks().map(<[u8]>::len).sum();
-        in_memory as u64 + in_file.map_or(0, |file| file.len())
+        in_memory as u64 + self.file.as_ref().map_or(0, StreamFile::len)
     }
 
     /// Copies the output to the file `copy`.
     pub fn copy_to(&self, mut copy: File) -> io::Result<()> {
-        if self.past.is_some() {
-            return self.write_to(None, &mut copy);
+        self.chunks().try_for_each(|chunk| copy.write_all(chunk))?;
+        let Some(file) = &self.file else { return Ok(()) };
+        // The kernel copies the data, and some file systems share it instead.
+        file.read(0, |from| io::copy(from, &mut copy).map(drop))
+    }
+
+    /// Stores the output as a new private file at `path`. Where possible, the temporary file itself gets that name, and
+    /// nothing is copied.
+    pub(crate) fn save_as(&self, path: &Path) -> io::Result<()> {
+        match &self.file {
+            Some(StreamFile::Temporary(file)) if file.link(path).is_ok() => Ok(()),
+            _ => {
+                self.copy_to(private::open_own(path, File::options().write(true).create_new(true))?)
+            }
         }
-        if let Some(mut file) = self.file.as_ref() {
-            file.rewind()?;
-            // The kernel copies the data, and some file systems share it instead.
-            io::copy(&mut file, &mut copy)?;
+    }
+
+    /// The CRC-32C of the output.
+    pub(crate) fn checksum(&self) -> io::Result<u32> {
+        if let Some(StreamFile::Temporary(file)) = &self.file {
+            return Ok(file.checksum());
         }
-        self.chunks().try_for_each(|chunk| copy.write_all(chunk))
+        let mut checksum = 0;
+        self.for_each_chunk(|chunk| {
+            checksum = crc32c::crc32c_append(checksum, chunk);
+            Ok(())
+        })?;
+        Ok(checksum)
     }
 
     fn append(&mut self, memory: &MemoryManager, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
-            if let Some(file) = &mut self.file {
-                return file.write_all(bytes).map_err(with_advice);
+            if let Some(StreamFile::Temporary(file)) = &mut self.file {
+                return file.append(bytes);
             }
             if let Some(buffer) = self.buffers.last_mut().filter(|it| self.last_len < it.len()) {
                 self.last_len += bytes.read(&mut buffer[self.last_len..])?;
@@ -255,9 +274,9 @@ impl CapturedStream {
     }
 
     fn move_to_file(&mut self) -> io::Result<()> {
-        let mut file = tempfile::tempfile_in(user_dirs::scratch()).map_err(with_advice)?;
-        self.chunks().try_for_each(|chunk| file.write_all(chunk)).map_err(with_advice)?;
-        self.file = Some(file);
+        let mut file = TemporaryFile::create()?;
+        self.for_each_chunk(|chunk| file.append(chunk))?;
+        self.file = Some(StreamFile::Temporary(file));
         self.buffers.clear();
         Ok(())
     }
@@ -274,14 +293,9 @@ impl CapturedStream {
     pub fn tail(&self, bytes: u64) -> io::Result<Vec<u8>> {
         let start = self.len().saturating_sub(bytes);
         let mut tail = Vec::new();
-        if let Some(section) = &self.past {
-            let file = private::open_own(&section.path, File::options().read(true))?;
-            section.clone().tail(bytes).read_from(file)?.read_to_end(&mut tail)?;
-        } else if let Some(mut file) = self.file.as_ref() {
-            file.seek(io::SeekFrom::Start(start))?;
-            file.read_to_end(&mut tail)?;
-        } else {
-            tail.extend(self.chunks().flatten().skip(start as usize));
+        match &self.file {
+            Some(file) => file.read(start, |from| from.read_to_end(&mut tail).map(drop))?,
+            None => tail.extend(self.chunks().flatten().skip(start as usize)),
         }
         Ok(tail)
     }
@@ -299,28 +313,10 @@ impl CapturedStream {
         &self,
         mut take: impl FnMut(&[u8]) -> io::Result<()>,
     ) -> io::Result<()> {
-        for chunk in self.chunks() {
-            take(chunk)?;
-        }
-        if let Some(section) = &self.past {
-            let file = private::open_own(&section.path, File::options().read(true))?;
-            return read_chunks(section.read_from(file)?, take);
-        }
-        let Some(mut file) = self.file.as_ref() else { return Ok(()) };
-        file.rewind()?;
-        read_chunks(file, take)
+        self.chunks().try_for_each(&mut take)?;
+        let Some(file) = &self.file else { return Ok(()) };
+        file.read(0, |from| read_chunks(from, take))
     }
-}
-
-/// Adds to the error of a temporary file where that file is, and what the user can do.
-fn with_advice(error: io::Error) -> io::Error {
-    // Callers recognise a shortage of descriptors by its code.
-    if tripod_os::process::is_shortage(&error) {
-        return error;
-    }
-    let folder = user_dirs::scratch();
-    let text = format!("cannot keep output in {}: {error}", folder.display());
-    io::Error::new(error.kind(), text + "; set TMPDIR to a directory with free space")
 }
 
 fn read_chunks(
@@ -383,6 +379,26 @@ mod tests {
         assert_eq!(memory.stats().used_bytes, 0);
         assert_eq!(contents(&capture, Stream::Out), bytes);
         assert_eq!(contents(&capture, Stream::Out), bytes, "it can be read again");
+    }
+
+    #[test]
+    fn a_saved_file_that_is_cut_short_never_gives_short_output() {
+        let bytes = pattern(2 * MEMORY_BYTES_MAX);
+        let mut capture = Capture::new(memory(64 << 20));
+        capture.append(Stream::Out, &bytes).unwrap();
+        let folder = tempfile::tempdir_in(tripod_os::user_dirs::scratch()).unwrap();
+        let path = folder.path().join("saved");
+        let stored = capture.stream(Stream::Out);
+        stored.save_as(&path).unwrap();
+        assert!(std::fs::read(&path).unwrap() == bytes);
+        assert_eq!(stored.checksum().unwrap(), crc32c::crc32c(&bytes));
+
+        std::fs::write(&path, "short").unwrap();
+        let mut printed = Vec::new();
+        match stored.write_to(None, &mut printed) {
+            Ok(()) => assert!(printed == bytes, "only a copy can have kept the output"),
+            Err(error) => assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof),
+        }
     }
 
     #[test]

@@ -14,6 +14,7 @@ use crate::harness::{
 
 mod damage;
 mod identity;
+mod long_output;
 mod random;
 
 /// Both outputs of a script for bash, in which `map` is a quiet `tripod map` that runs one command at a time.

@@ -65,30 +65,21 @@ pub(super) fn is_short(output: &Capture) -> bool {
     !output.is_in_files() && out + err <= SHORT_BYTES_MAX
 }
 
-/// Writes output of any length to files of its own, replacing the files of an earlier attempt. Returns the checksums of
+/// Stores output of any length in files of its own, replacing the files of an earlier attempt. Returns the checksums of
 /// both streams. This may take long.
 pub(super) fn write(folder: &Path, number: u64, output: &Capture) -> io::Result<[u32; 2]> {
     let mut checksums = [0; 2];
     for (path, stream) in location::outputs(folder, number).iter().zip(STREAMS) {
-        let stored = output.stream(stream);
-        if !stored.is_empty() {
-            let mut options = File::options();
-            let mut file =
-                private::open_own(path, options.write(true).create(true).truncate(true))?;
-            let checksum = &mut checksums[stream as usize];
-            let copied = stored.for_each_chunk(|chunk| {
-                *checksum = crc32c::crc32c_append(*checksum, chunk);
-                file.write_all(chunk)
-            });
-            if let Err(error) = copied {
-                // On a full disk, an incomplete file would only take space from others.
-                let _ = fs::remove_file(path);
-                return Err(error);
-            }
-        } else if let Err(error) = fs::remove_file(path)
+        if let Err(error) = fs::remove_file(path)
             && error.kind() != io::ErrorKind::NotFound
         {
             return Err(error);
+        }
+        let stored = output.stream(stream);
+        if !stored.is_empty() {
+            checksums[stream as usize] = stored.checksum()?;
+            // On a full disk, an incomplete file would only take space from others.
+            stored.save_as(path).inspect_err(|_| drop(fs::remove_file(path)))?;
         }
     }
     Ok(checksums)
