@@ -1,11 +1,13 @@
 //! Operations on open files that the standard library does not offer.
 
 use std::fs::{File, FileType};
-use std::io;
+use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 
+use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fs::{Mode, fstatvfs};
+use rustix::io::retry_on_intr;
 
 /// The type of the file behind a descriptor, such as standard input.
 pub fn file_type(descriptor: impl AsFd) -> Option<FileType> {
@@ -114,6 +116,33 @@ pub fn lock_if_possible(file: &File) -> io::Result<()> {
 /// Makes reads and writes fail instead of waiting, for all processes that share the open file.
 pub fn set_nonblocking(descriptor: impl AsFd) -> io::Result<()> {
     Ok(rustix::io::ioctl_fionbio(descriptor, true)?)
+}
+
+/// Waits for room in a descriptor that another program may have made non-blocking, where a write would fail.
+#[derive(Debug)]
+pub struct BlockingWriter<W>(pub W);
+
+impl<W: AsFd> BlockingWriter<W> {
+    fn when_ready<T>(&mut self, write: impl Fn(&mut W) -> io::Result<T>) -> io::Result<T> {
+        loop {
+            match write(&mut self.0) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    retry_on_intr(|| poll(&mut [PollFd::new(&self.0, PollFlags::OUT)], None))?;
+                }
+                written => return written,
+            }
+        }
+    }
+}
+
+impl<W: AsFd + Write> Write for BlockingWriter<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.when_ready(|to| to.write(bytes))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.when_ready(W::flush)
+    }
 }
 
 /// Raises this process's limit on open files to `count`, or to the hard limit if that is lower.

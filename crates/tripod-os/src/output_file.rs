@@ -6,12 +6,12 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
-use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fs::{AtFlags, CWD, linkat};
 use rustix::io::Errno;
 use tempfile::NamedTempFile;
 
 use crate::descriptor::{Descriptor, folder, links};
+use crate::files::BlockingWriter;
 use crate::private::{FILE_MODE, is_planted, path_of};
 use crate::replace::{Durability, RealFileSystem, replace_on, temporary_beside};
 
@@ -234,16 +234,7 @@ fn sync_folder(folder: &Path) -> io::Result<()> {
 
 impl Write for Output {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let mut file = self.file.as_file();
-        loop {
-            match file.write(bytes) {
-                // Another program may have made the shared descriptor non-blocking.
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    poll(&mut [PollFd::new(file, PollFlags::OUT)], None)?;
-                }
-                written => return written,
-            }
-        }
+        BlockingWriter(self.file.as_file()).write(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -9,6 +9,7 @@ use std::sync::mpsc;
 
 use indicatif::MultiProgress;
 use tokio::sync::oneshot;
+use tripod_os::files::BlockingWriter;
 use tripod_runner::command::Stream;
 use tripod_text::printable::one_line;
 
@@ -52,7 +53,7 @@ impl ConsoleWriter {
     /// Like [`printable`](Self::printable), but writes on the calling thread, and so may block.
     pub fn write_printable(&self, text: &str) {
         let _ = self.with_bar_hidden(Stream::Err, || {
-            io::stderr().write_all(format!("{text}\n").as_bytes())
+            BlockingWriter(io::stderr().lock()).write_all(format!("{text}\n").as_bytes())
         });
     }
 
@@ -67,8 +68,13 @@ impl ConsoleWriter {
     ) -> io::Result<()> {
         let ends_line = self.bar_on(stream).is_some();
         self.with_bar_hidden(stream, || match stream {
-            Stream::Out => LineTracker::run(&mut io::stdout().lock(), ends_line, write),
-            Stream::Err => LineTracker::run(&mut io::stderr().lock(), ends_line, write).or(Ok(())),
+            Stream::Out => {
+                LineTracker::run(&mut BlockingWriter(io::stdout().lock()), ends_line, write)
+            }
+            Stream::Err => {
+                LineTracker::run(&mut BlockingWriter(io::stderr().lock()), ends_line, write)
+                    .or(Ok(()))
+            }
         })
     }
 

@@ -5,6 +5,7 @@ use std::io::{self, BufWriter, Write};
 use std::sync::{Arc, mpsc as thread_mpsc};
 
 use tokio::sync::mpsc;
+use tripod_os::files::BlockingWriter;
 use tripod_runner::command::Stream;
 use tripod_text::printable::one_line;
 
@@ -133,7 +134,7 @@ impl Printer {
     /// Results that are still unwritten are dropped: their reader has stopped reading.
     pub fn finish(&self, summary: &Summary) -> io::Result<()> {
         if self.style.json && self.backlog == 0 {
-            write_record(&mut io::stdout().lock(), "summary", summary)?;
+            write_record(&mut BlockingWriter(io::stdout().lock()), "summary", summary)?;
         }
         Ok(())
     }

@@ -196,6 +196,24 @@ fn results_that_cannot_be_written_are_a_failure() {
 }
 
 #[test]
+fn a_non_blocking_pipe_receives_all_output() {
+    let bench = Bench::new();
+    let lines = |tag| String::from_iter((1..=300_000).map(|number| format!("{tag}{number}\n")));
+    for (option, tag) in [("-k", ""), ("-u", ""), ("--tag", "300000\t")] {
+        let (mut reader, writer) = std::io::pipe().unwrap();
+        tripod_os::files::set_nonblocking(&writer).unwrap();
+        let arguments = ["-q", option, "seq", ":::", "300000"];
+        let child = bench.map(&arguments).stdout(writer).stderr(Stdio::piped()).spawn().unwrap();
+        // Small reads keep the pipe full.
+        let mut printed = String::new();
+        let small_reads = BufReader::with_capacity(16, &mut reader);
+        printed.extend(small_reads.lines().map(|line| line.unwrap() + "\n"));
+        let output = wait(child);
+        assert!(output.status.success() && printed == lines(tag), "{option}: {output:?}");
+    }
+}
+
+#[test]
 fn a_run_without_a_folder_for_temporary_files_ends_with_an_error() {
     let bench = Bench::new();
     // The first outlasts the second, whose output is more than may wait in memory.

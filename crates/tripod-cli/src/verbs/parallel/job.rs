@@ -113,7 +113,8 @@ impl ParallelJob {
     pub(super) fn follow(&self) -> io::Result<bool> {
         let [followed_out, followed_err] = &mut *self.tails();
         let Some([out, err]) = self.resources().streams.clone() else { return Ok(false) };
-        Ok(followed_out.advance(&out, io::stdout())? | followed_err.advance(&err, io::stderr())?)
+        Ok(followed_out.advance(&out, files::BlockingWriter(io::stdout()))?
+            | followed_err.advance(&err, files::BlockingWriter(io::stderr()))?)
     }
 
     fn variables(&self) -> Vec<(OsString, OsString)> {
