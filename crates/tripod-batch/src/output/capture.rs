@@ -12,6 +12,7 @@ use tripod_os::private;
 use tripod_runner::command::{self, Outcome, Output, Stream};
 use tripod_runner::gate::Gate;
 
+use super::console_writer::LineTracker;
 use super::live::{LiveOutput, Tag};
 use super::section::Section;
 use super::stream_file::{StreamFile, TemporaryFile};
@@ -298,6 +299,19 @@ impl CapturedStream {
             None => tail.extend(self.chunks().flatten().skip(start as usize)),
         }
         Ok(tail)
+    }
+
+    /// Like [`write_to`](Self::write_to), but a file reaches a pipe without being read.
+    pub(super) fn print(&self, tag: Option<Tag>, to: &mut LineTracker<'_>) -> io::Result<()> {
+        match (&self.file, tag) {
+            (Some(file @ (StreamFile::Temporary(_) | StreamFile::Logged(_))), None) => {
+                file.read(0, |from| {
+                    to.splice(from)?;
+                    read_chunks(from, |chunk| to.write_all(chunk))
+                })
+            }
+            (_, tag) => self.write_to(tag, to),
+        }
     }
 
     /// Writes all output, with `tag` before each line.

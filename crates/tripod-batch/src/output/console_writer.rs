@@ -4,14 +4,21 @@
 //! Standard error may be a pipe whose reader has stalled, so the thread that runs commands and handles signals must
 //! never write to it. Lines that cannot be written are dropped.
 
-use std::io::{self, IsTerminal, Write};
+use std::fs::File;
+use std::io::{self, IsTerminal, Take, Write};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::mpsc;
 
 use indicatif::MultiProgress;
 use tokio::sync::oneshot;
 use tripod_os::files::BlockingWriter;
+use tripod_os::process::pipes;
 use tripod_runner::command::Stream;
 use tripod_text::printable::one_line;
+
+/// The end of a file is written in the ordinary way, which shows whether its last line has ended. This much fills a usual
+/// pipe, so the pipe no longer refers to the file when the run is over.
+const UNSPLICED_BYTES: u64 = 64 << 10;
 
 /// A handle to both streams. Clones share the thread.
 #[derive(Debug, Clone)]
@@ -69,10 +76,12 @@ impl ConsoleWriter {
         let ends_line = self.bar_on(stream).is_some();
         self.with_bar_hidden(stream, || match stream {
             Stream::Out => {
-                LineTracker::run(&mut BlockingWriter(io::stdout().lock()), ends_line, write)
+                let out = io::stdout();
+                LineTracker::run(&mut BlockingWriter(out.lock()), out.as_fd(), ends_line, write)
             }
             Stream::Err => {
-                LineTracker::run(&mut BlockingWriter(io::stderr().lock()), ends_line, write)
+                let err = io::stderr();
+                LineTracker::run(&mut BlockingWriter(err.lock()), err.as_fd(), ends_line, write)
                     .or(Ok(()))
             }
         })
@@ -94,6 +103,7 @@ impl ConsoleWriter {
 /// A stream that knows whether its last line has ended.
 pub struct LineTracker<'a> {
     stream: &'a mut dyn Write,
+    descriptor: BorrowedFd<'a>,
     is_in_line: bool,
 }
 
@@ -102,15 +112,26 @@ impl<'a> LineTracker<'a> {
     /// bar would overwrite it.
     fn run(
         stream: &'a mut dyn Write,
+        descriptor: BorrowedFd<'a>,
         ends_line: bool,
         write: impl FnOnce(&mut Self) -> io::Result<()>,
     ) -> io::Result<()> {
-        let mut tracker = Self { stream, is_in_line: false };
+        let mut tracker = Self { stream, descriptor, is_in_line: false };
         write(&mut tracker)?;
         if ends_line && tracker.is_in_line {
             tracker.write_all(b"\n")?;
         }
         tracker.flush()
+    }
+
+    /// If the stream is a pipe, passes the beginning of `file` to it without a copy. The caller has to write the rest,
+    /// which includes the last [`UNSPLICED_BYTES`].
+    pub(super) fn splice(&mut self, file: &mut Take<&File>) -> io::Result<()> {
+        self.flush()?;
+        let bytes = file.limit().saturating_sub(UNSPLICED_BYTES);
+        let spliced_bytes = pipes::splice(file.get_ref(), self.descriptor, bytes);
+        file.set_limit(file.limit() - spliced_bytes);
+        Ok(())
     }
 }
 
@@ -138,7 +159,10 @@ mod tests {
             [("a", true, "a\n"), ("a\n", true, "a\n"), ("", true, ""), ("a", false, "a")]
         {
             let mut written = Vec::new();
-            LineTracker::run(&mut written, ends_line, |to| to.write_all(text.as_bytes())).unwrap();
+            LineTracker::run(&mut written, io::stdout().as_fd(), ends_line, |to| {
+                to.write_all(text.as_bytes())
+            })
+            .unwrap();
             assert_eq!(written, expected.as_bytes());
         }
     }

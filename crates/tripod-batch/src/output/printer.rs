@@ -191,7 +191,7 @@ impl PrinterThread {
             }
             for stream in written {
                 let captured = output.stream(stream);
-                self.style.console.write(stream, |to| captured.write_to(report.tag.clone(), to))?;
+                self.style.console.write(stream, |to| captured.print(report.tag.clone(), to))?;
             }
         }
         if !report.is_success() {

@@ -1,6 +1,7 @@
-//! The pipes that processes have open, named or not, and the size of a pipe.
+//! The pipes that processes have open, named or not, and ways to move much data through a pipe.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::os::fd::AsFd;
 
 pub use super::pipe_end::Pipe;
@@ -19,6 +20,27 @@ mod linux;
 #[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "only Linux has the option"))]
 pub fn enlarge(pipe: impl AsFd) {
     on_linux!(let _ = rustix::pipe::fcntl_setpipe_size(pipe, 1 << 20));
+}
+
+/// Lets the kernel pass up to `bytes` from the position of `file` to `pipe` without a copy, and returns how many it has
+/// passed. The caller writes the rest, and so learns of any error. That rest is everything if `pipe` is not a pipe, and
+/// outside Linux.
+///
+/// The pipe refers to the pages of the file, so they must not change until they are read. `sendfile` would also accept a
+/// regular file as target, but would overwrite what other writers of that open file add meanwhile.
+#[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "only Linux has the call"))]
+pub fn splice(file: &File, pipe: impl AsFd, bytes: u64) -> u64 {
+    on_linux! {
+        use rustix::pipe::{SpliceFlags, splice};
+        let mut left_bytes = bytes;
+        while let len @ 1.. = left_bytes.min(1 << 30) as usize
+            && let Ok(len @ 1..) = splice(file, None, &pipe, None, len, SpliceFlags::empty())
+        {
+            left_bytes -= len as u64;
+        }
+        return bytes - left_bytes
+    }
+    0
 }
 
 /// The inode of `end` if it is a pipe. Both ends have the same inode.

@@ -23,6 +23,17 @@ fn the_log_takes_over_the_temporary_file() {
 }
 
 #[test]
+fn it_reaches_pipes_and_files_in_order() {
+    let script = r#"twice() { echo before; map "$@" cat ::: long long; echo after; }
+        { echo before; cat long long; echo after; } >expected
+        twice | cmp - expected; twice --resume 2>/dev/null | cmp - expected; twice --no-log | cmp - expected
+        twice >out; cmp out expected; twice >>out; cat expected expected | cmp - out
+        map --tag cat ::: long | cut -f2 | cmp - long
+        map cat ::: long long | head -n 1; echo ${PIPESTATUS[0]}"#;
+    assert_eq!(shell(&format!("{SETUP}{script}")), "1\n141\n");
+}
+
+#[test]
 fn a_resumed_run_prints_it_without_running_the_command() {
     let script = "check; check --resume; cat ran";
     assert_eq!(shell(&format!("{SETUP}{script}")), "ran\n");
