@@ -105,6 +105,16 @@ impl<W: Write> Simulation<W> {
         let Some(Reverse((end_ms, number, attempt, wall_ms))) = self.running.pop() else {
             return Ok(());
         };
+        // Some commands are paused shortly before their end.
+        let paused_ms = (number % 7 == 0).then_some((end_ms - self.now_ms) / 2);
+        if let Some(paused_ms) = paused_ms {
+            let resumed_ms = self.now_ms + paused_ms;
+            self.event(
+                json!({ "type": "memory_pause", "number": number, "paused_for": "budget" }),
+            )?;
+            self.sample_until(resumed_ms)?;
+            self.event(json!({ "type": "memory_pause", "number": number, "paused_for": null }))?;
+        }
         self.sample_until(end_ms)?;
         let (outcome, reason, is_final) = match self.random.u64(..400) {
             0..3 => ("failed", Some("exit code 1"), true),
@@ -122,7 +132,8 @@ impl<W: Write> Simulation<W> {
             "type": "ended", "number": number, "attempt": attempt, "outcome": outcome,
             "reason": reason, "is_final": is_final, "wall_ms": wall_ms, "user_ms": wall_ms * 9 / 10,
             "system_ms": wall_ms / 50, "memory_peak_bytes": wall_ms * MIB / 30,
-            "memory_reserved_bytes": RESERVED_BYTES,
+            "memory_reserved_bytes": RESERVED_BYTES, "paused_ms": paused_ms,
+            "paused_for": paused_ms.map(|_| "budget"),
         }))?;
         if is_final { Ok(()) } else { self.start(number, attempt + 1) }
     }

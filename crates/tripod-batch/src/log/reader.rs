@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::ffi::OsString;
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::path::{self, Path, PathBuf};
 use std::time::SystemTime;
 
@@ -127,6 +128,9 @@ pub struct LoggedAttempt {
     pub paused_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub paused_for: Option<Bound>,
+    /// When the attempt was paused, in order. A short pause may be missing here, although `paused_ms` counts it.
+    #[serde(skip)]
+    pub pauses_ms: Vec<Range<u64>>,
     /// Whether the attempt is paused at the end of the log.
     #[serde(skip)]
     pub is_paused: bool,
@@ -141,22 +145,23 @@ pub struct LoggedAttempt {
 /// The pauses of an attempt.
 #[derive(Debug, Default)]
 struct Pauses {
-    /// The total duration of the pauses that are over.
-    ms: u64,
+    /// The pauses that are over.
+    past_ms: Vec<Range<u64>>,
     /// The reason for the last pause. `since_ms` is the beginning of that pause, unless it is over.
     bound: Option<Bound>,
     since_ms: Option<u64>,
 }
 
 impl Pauses {
-    fn until(&self, now_ms: u64) -> u64 {
-        self.ms + self.since_ms.map_or(0, |since_ms| now_ms.saturating_sub(since_ms))
-    }
-
     fn change(&mut self, now_ms: u64, paused_for: Option<Bound>) {
-        self.ms = self.until(now_ms);
+        self.past_ms.extend(self.since_ms.map(|since_ms| since_ms..now_ms.max(since_ms)));
         self.since_ms = paused_for.map(|_| now_ms);
         self.bound = paused_for.or(self.bound);
+    }
+
+    /// The total duration of the pauses that are over.
+    fn total_ms(&self) -> u64 {
+        self.past_ms.iter().map(|pause| pause.end - pause.start).sum()
     }
 }
 
@@ -174,18 +179,16 @@ pub enum LogError {
 }
 
 impl RunLog {
-    /// Adds the pauses of an attempt to the totals. `index` is the attempt's position in `attempts`, if its details were
-    /// read.
-    fn add_pauses(&mut self, index: Option<usize>, pauses: Pauses) {
-        let Some(bound) = pauses.bound else { return };
-        let paused_ms = pauses.until(self.end_ms);
+    /// Adds the time that an attempt was paused to the totals. `index` is the attempt's position in `attempts`, if its
+    /// details were read.
+    fn count_pauses(&mut self, index: Option<usize>, paused_for: Option<Bound>, paused_ms: u64) {
+        let Some(bound) = paused_for else { return };
         let (count, total_ms) = self.timeline.pauses.entry(bound).or_default();
         *count += 1;
         *total_ms += paused_ms;
         if let Some(attempt) = index.map(|index| &mut self.attempts[index]) {
             attempt.paused_ms = Some(paused_ms);
             attempt.paused_for = Some(bound);
-            attempt.is_paused = pauses.since_ms.is_some();
         }
     }
 
@@ -402,11 +405,8 @@ impl EventReader {
         }
         let Some((span, index)) = self.running.remove(&ended.number) else { return };
         self.change_pause(ended.number, now_ms, None);
-        self.pauses.remove(&ended.number);
-        self.log.add_pauses(
-            index,
-            Pauses { ms: ended.paused_ms.unwrap_or(0), bound: ended.paused_for, since_ms: None },
-        );
+        let pauses = self.pauses.remove(&ended.number).unwrap_or_default();
+        self.log.count_pauses(index, ended.paused_for, ended.paused_ms.unwrap_or(0));
         self.log.machines.count(&ended);
         self.log.timeline.processor_ms += ended.user_ms + ended.system_ms;
         let span = &mut self.log.timeline.attempts[span];
@@ -417,7 +417,7 @@ impl EventReader {
         command.outputs = outputs;
         let attempt = &mut self.log.attempts[index];
         attempt.end = AttemptEnd::of(&ended);
-        attempt.wall_ms = ended.wall_ms;
+        attempt.set_times(ended.wall_ms, pauses);
         attempt.processor_ms = ended.user_ms + ended.system_ms;
         attempt.memory_peak_bytes = ended.memory_peak_bytes;
         attempt.memory_reserved_bytes = ended.memory_reserved_bytes;
@@ -428,12 +428,16 @@ impl EventReader {
     fn close_running(&mut self) {
         self.log.timeline.set_paused(self.log.end_ms, false);
         for (number, (span, index)) in self.running.drain() {
-            self.log.add_pauses(index, self.pauses.remove(&number).unwrap_or_default());
+            let mut pauses = self.pauses.remove(&number).unwrap_or_default();
+            let is_paused = pauses.since_ms.is_some();
+            pauses.change(self.log.end_ms, None);
+            self.log.count_pauses(index, pauses.bound, pauses.total_ms());
             let span = &mut self.log.timeline.attempts[span];
             span.wall_ms = Small::new(self.log.end_ms.saturating_sub(span.start_ms));
             let Some(index) = index else { continue };
             let attempt = &mut self.log.attempts[index];
-            attempt.wall_ms = self.log.end_ms.saturating_sub(attempt.start_ms);
+            attempt.set_times(self.log.end_ms.saturating_sub(attempt.start_ms), pauses);
+            attempt.is_paused = is_paused;
         }
     }
 
@@ -461,6 +465,17 @@ impl EventReader {
             (self.log.jobs, self.log.memory_budget_bytes) = (peak.jobs, peak.budget_bytes);
         }
         self.log
+    }
+}
+
+impl LoggedAttempt {
+    /// Sets the duration, and the pauses within it. The events of a pause are logged a little late, so a pause can seem
+    /// to outlast its attempt.
+    fn set_times(&mut self, wall_ms: u64, pauses: Pauses) {
+        self.wall_ms = wall_ms;
+        let within = |ms: u64| ms.clamp(self.start_ms, self.start_ms + wall_ms);
+        let pauses = pauses.past_ms.into_iter().map(|pause| within(pause.start)..within(pause.end));
+        self.pauses_ms = pauses.filter(|pause| !pause.is_empty()).collect();
     }
 }
 

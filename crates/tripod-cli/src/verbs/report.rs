@@ -21,6 +21,7 @@ use tripod_batch::log::location::{self, REPORT};
 use tripod_batch::log::{Details, RunLog};
 use tripod_batch::named_files::paths_in;
 
+mod activity;
 pub(super) mod outputs;
 mod page;
 mod totals;

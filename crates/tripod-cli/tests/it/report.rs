@@ -82,6 +82,31 @@ fn the_page_needs_few_bytes_per_command() {
     assert!((20..90).contains(&((large - small) / 10_000)), "{small} and {large} bytes");
 }
 
+#[test]
+fn a_paused_command_does_not_count_as_running() {
+    let folder = tempfile::tempdir().unwrap();
+    let events = r#"{"type":"run","at_ms":0,"v":2,"started_unix_ms":1000,"command":["xz"],"jobs":1,"memory_budget_bytes":9,"directory":"/","resumed":false,"reruns_failed":false}
+{"type":"queued","at_ms":0,"number":1,"command":"xz"}
+{"type":"started","at_ms":0,"number":1,"attempt":1,"memory_reserved_bytes":9,"predicted_ms":null,"why":null}
+{"type":"memory_pause","at_ms":200,"number":1,"paused_for":"budget"}
+{"type":"memory_pause","at_ms":700,"number":1,"paused_for":null}
+{"type":"ended","at_ms":900,"number":1,"attempt":1,"outcome":"succeeded","is_final":true,"wall_ms":900,"user_ms":1,"system_ms":1,"memory_peak_bytes":null,"memory_reserved_bytes":9,"paused_ms":500,"paused_for":"budget"}
+"#;
+    fs::write(folder.path().join("events.jsonl"), events).unwrap();
+    let page = stdout(&report(folder.path(), &[".", "-o", "-"]));
+    let data = page.lines().find(|line| line.starts_with(r#"{"directory""#)).unwrap();
+    let data: serde_json::Value = serde_json::from_str(data).unwrap();
+    // Each number of a column is the difference from the previous one.
+    let queue = serde_json::json!({
+        "at_ms": [0, 200, 500, 200], "running": [1, -1, 1, -1], "paused": [0, 1, -1, 0], "waiting": [0, 0, 0, 0],
+    });
+    assert_eq!(data["queue"], queue);
+    assert_eq!(
+        data["pauses"],
+        serde_json::json!({ "attempt": [0], "start_ms": [200], "end_ms": [700] })
+    );
+}
+
 /// The browser in `TRIPOD_BROWSER`, or Chromium.
 fn browser() -> PathBuf {
     std::env::var_os("TRIPOD_BROWSER").unwrap_or_else(|| "chromium".into()).into()
@@ -139,7 +164,8 @@ fn check_opens(directory: &Path, plots: &str) -> Option<String> {
     Some(dom)
 }
 
-const ALL_DRAWN: &str = "timeline=drawn running=drawn waiting=drawn memory=drawn scatter=drawn";
+const ALL_DRAWN: &str =
+    "timeline=drawn running=drawn paused=drawn waiting=drawn memory=drawn scatter=drawn";
 
 #[test]
 fn a_browser_draws_every_plot_of_a_run() {
@@ -148,6 +174,7 @@ fn a_browser_draws_every_plot_of_a_run() {
     if let Some(dom) = check_opens(folder.path(), ALL_DRAWN) {
         assert!(dom.contains("50 of 500 commands, by duration"));
         assert!(dom.contains("File format not recognized"));
+        assert!(dom.contains("</canvas>paused for memory</span>"));
     }
 }
 
@@ -173,7 +200,8 @@ fn a_name_with_markup_is_shown_as_text() {
         .unwrap();
     fs::create_dir(folder.path().join("output")).unwrap();
     fs::write(folder.path().join("output/1.stderr"), name).unwrap();
-    let plots = "timeline=drawn running=drawn waiting=drawn memory=empty scatter=empty";
+    let plots =
+        "timeline=drawn running=drawn paused=empty waiting=drawn memory=empty scatter=empty";
     if let Some(dom) = check_opens(folder.path(), plots) {
         assert!(dom.contains("&lt;/script&gt;&lt;script&gt;errors.push"));
         assert!(dom.contains("The run was killed."));

@@ -100,6 +100,28 @@ fn the_queue_is_counted_from_the_attempts() {
 }
 
 #[test]
+fn pauses_are_kept_within_their_attempts() {
+    let pause = |at_ms, number, paused_for: Option<&str>| {
+        let event = serde_json::json!({ "type": "memory_pause", "at_ms": at_ms, "number": number, "paused_for": paused_for });
+        event.to_string()
+    };
+    let lines = [
+        &started(0, 1),
+        &started(0, 2),
+        &pause(1, 1, Some("budget")),
+        &pause(2, 1, None),
+        &pause(3, 2, Some("budget")),
+        &pause(4, 1, Some("budget")),
+        // Killed after 5 ms, while it was paused.
+        &ended(7, 1, "out_of_memory", false),
+        &started(9, 1),
+    ];
+    let log = read(&[&[RUN], &lines.map(String::as_str)[..]].concat()).unwrap();
+    let pauses = log.attempts.iter().map(|it| format!("{:?} {}", it.pauses_ms, it.is_paused));
+    assert_eq!(Vec::from_iter(pauses), ["[1..2, 4..5] false", "[3..9] true", "[] false"]);
+}
+
+#[test]
 fn events_and_bytes_that_are_not_known_do_no_harm() {
     let queued = r#"{"type":"queued","at_ms":1,"number":1,"argument_base64":"/w==","command_base64":"Y2F0IP8="}"#;
     let log = read(&[RUN, queued, r#"{"type":"paused","at_ms":2}"#, "\u{0}\u{0}"]).unwrap();

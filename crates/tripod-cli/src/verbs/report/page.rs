@@ -11,11 +11,11 @@ use std::io::{self, Write};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
+use super::activity::{self, Activity};
 use super::outputs::{self, FailedOutput};
 use super::totals::Totals;
 use tripod_batch::log::event::Sample;
 use tripod_batch::log::machines::Machine;
-use tripod_batch::log::timeline::QueueLength;
 use tripod_batch::log::{AttemptEnd, LoggedAttempt, RunLog};
 
 /// The maximum number of attempts on the page: about 15 MB, which a browser opens in seconds. If the run has more, the page
@@ -72,6 +72,7 @@ struct PageData<'a> {
     lanes: u32,
     commands: CommandColumns<'a>,
     attempts: AttemptColumns<'a>,
+    pauses: PauseColumns,
     queue: Value,
     memory: Value,
     failures: Vec<FailedOutput>,
@@ -91,7 +92,8 @@ impl<'a> PageData<'a> {
             lanes,
             commands: CommandColumns::of(log, &attempts),
             attempts: AttemptColumns::of(&attempts),
-            queue: plot(&Vec::from_iter(log.timeline.queue()), &QUEUE_COLUMNS),
+            pauses: PauseColumns::of(&attempts),
+            queue: plot(&activity::over_time(log), &QUEUE_COLUMNS),
             memory: plot(&log.memory, &MEMORY_COLUMNS),
             failures: outputs::failures(log),
             machines: log.machines.by_name.values().collect(),
@@ -233,6 +235,25 @@ impl<'a> AttemptColumns<'a> {
     }
 }
 
+/// The pauses of the attempts by column.
+#[derive(Serialize)]
+struct PauseColumns {
+    /// An index into the columns of the attempts.
+    attempt: Deltas,
+    start_ms: Deltas,
+    end_ms: Deltas,
+}
+
+impl PauseColumns {
+    fn of(attempts: &[&LoggedAttempt]) -> Self {
+        let pauses = attempts.iter().zip(0..).flat_map(|(attempt, index)| {
+            attempt.pauses_ms.iter().map(move |pause| (index, pause.start, pause.end))
+        });
+        let (attempt, start_ms, end_ms) = pauses.collect();
+        Self { attempt: Deltas(attempt), start_ms: Deltas(start_ms), end_ms: Deltas(end_ms) }
+    }
+}
+
 /// Removes duplicates; returns the index of each given phrase, and the phrases.
 fn deduplicate<'a>(given: impl Iterator<Item = &'a str>) -> (Deltas, Vec<Cow<'a, str>>) {
     let mut indices = HashMap::new();
@@ -261,9 +282,10 @@ fn plot<T>(series: &[(u64, T)], columns: &[Column<T>]) -> Value {
     plot
 }
 
-const QUEUE_COLUMNS: [Column<QueueLength>; 2] = [
-    ("running", |queue| queue.running.cast_unsigned()),
-    ("waiting", |queue| queue.waiting.cast_unsigned()),
+const QUEUE_COLUMNS: [Column<Activity>; 3] = [
+    ("running", |activity| activity.running),
+    ("paused", |activity| activity.paused),
+    ("waiting", |activity| activity.waiting),
 ];
 
 const MEMORY_COLUMNS: [Column<Sample>; 3] = [

@@ -8,8 +8,8 @@ function numbers(differences) {
   return Float64Array.from(differences, (difference) => value += difference);
 }
 
-/** The attempts, ordered by start time, and the queue and memory over time; each as columns. */
-const [attempts, queue, memory] = [data.attempts, data.queue, data.memory].map((table) =>
+/** The attempts, ordered by start time, their pauses, and the queue and memory over time; each as columns. */
+const [attempts, pauses, queue, memory] = [data.attempts, data.pauses, data.queue, data.memory].map((table) =>
   Object.fromEntries(Object.entries(table).map(([name, values]) =>
     [name, ['reasons', 'pause_reasons', 'workers'].includes(name) ? values : numbers(values)])));
 const attemptsCount = attempts.number.length;
@@ -25,6 +25,10 @@ const ENDS = [
 const endOf = (attempt) => ENDS[attempts.end[attempt]];
 const reasonOf = (attempt) => attempts.reasons[attempts.reason[attempt]];
 const workerOf = (attempt) => attempts.workers[attempts.worker[attempt]];
+
+/** A part of an attempt that is drawn differently, whatever its end. */
+const PAUSED = { name: 'paused', label: 'paused for memory' };
+const hasPauses = pauses.attempt.length > 0;
 
 /** The commands by number, each with its last attempt and the number of attempts. */
 const commands = new Map();

@@ -44,6 +44,8 @@ function series(id, table, lines, steps, format) {
 }
 
 series('running', queue, [{ values: queue.running, ink: 'mark' }], COUNT_STEPS, count);
+if (hasPauses) series('paused', queue, [{ values: queue.paused, ink: 'mark' }], COUNT_STEPS, count);
+else byId('paused').parentElement.hidden = true;
 series('waiting', queue, [{ values: queue.waiting, ink: 'mark' }], COUNT_STEPS, count);
 if (memory.at_ms.length) {
   series('memory', memory, [
@@ -59,9 +61,10 @@ if (memory.at_ms.length) {
 function aboutMoment(ms) {
   const at = (table) => table.at_ms.findLastIndex((atMs) => atMs <= ms);
   const [inQueue, inMemory] = [at(queue), at(memory)];
+  const paused = hasPauses ? `${count(queue.paused[inQueue])} paused, ` : '';
   const lines = [
     `${elapsed(ms)} into the run, ${timeOfDay(ms)}`,
-    `${count(queue.running[inQueue])} running, ${count(queue.waiting[inQueue])} waiting`,
+    `${count(queue.running[inQueue])} running, ${paused}${count(queue.waiting[inQueue])} waiting`,
   ];
   if (inMemory >= 0) {
     const [used, reserved, budget] = [memory.used_bytes, memory.reserved_bytes, memory.budget_bytes]

@@ -39,10 +39,10 @@ function timeAxis(pen, frame) {
   return x;
 }
 
-/** The colour and pattern for an end of attempts; the pattern helps people who cannot tell the colours apart. */
+/** The colour and pattern for an end of attempts, or for pauses; the pattern helps people who cannot tell the colours apart. */
 function fillOf(pen, { name }) {
-  const [rising, falling, upright] = [[0, 8, 8, 0], [0, 0, 8, 8], [4, 0, 4, 8]];
-  const lines = { failed: [rising, falling], retried: [rising], stopped: [upright] };
+  const [rising, falling, upright, level] = [[0, 8, 8, 0], [0, 0, 8, 8], [4, 0, 4, 8], [0, 4, 8, 4]];
+  const lines = { failed: [rising, falling], retried: [rising], stopped: [upright], paused: [level] };
   const tile = new OffscreenCanvas(8, 8);
   const brush = tile.getContext('2d');
   brush.fillStyle = colour(name === 'unfinished' ? 'rule' : name);
@@ -57,9 +57,11 @@ function fillOf(pen, { name }) {
   return pen.createPattern(tile, 'repeat');
 }
 
+/** The space between two bars. */
+const gap = laneHeight > 4 ? 1 : 0;
+
 function drawBars(pen, frame, x) {
   const fills = ENDS.map((end) => fillOf(pen, end));
-  const gap = laneHeight > 4 ? 1 : 0;
   // The end of the last bar in each lane. Of several bars within one pixel, only one is drawn.
   const drawnTo = new Float64Array(data.lanes);
   for (let attempt = 0; attempt < attemptsCount; attempt += 1) {
@@ -72,6 +74,17 @@ function drawBars(pen, frame, x) {
     pen.fillStyle = fills[end];
     pen.fillRect(left, frame.top + lane * laneHeight, width, laneHeight - gap);
   }
+}
+
+/** Draws over the parts of the bars in which their commands were paused. */
+function drawPauses(pen, frame, x) {
+  pen.fillStyle = fillOf(pen, PAUSED);
+  pauses.attempt.forEach((attempt, pause) => {
+    const left = Math.max(x(pauses.start_ms[pause]), frame.left);
+    const right = Math.min(x(pauses.end_ms[pause]), x(endMs(attempt)) - gap, frame.right);
+    const top = frame.top + attempts.lane[attempt] * laneHeight;
+    if (left < right) pen.fillRect(left, top, right - left, laneHeight - gap);
+  });
 }
 
 /** Marks where attempts were unsuccessful; the colour is stronger where there are more. */
@@ -109,6 +122,7 @@ const overTime = [];
 overTime.push(plot(timeline, (pen, frame) => {
   const x = timeAxis(pen, frame);
   drawBars(pen, frame, x);
+  drawPauses(pen, frame, x);
   const top = frame.top + data.lanes * laneHeight;
   drawBadEnds(pen, frame, x, top);
   drawSelected(pen, frame, x);
@@ -124,15 +138,15 @@ overTime.push(plot(timeline, (pen, frame) => {
   }
 }));
 
-/** Draws the legend, with only the ends that occur. */
+/** Draws the legend, with only the patterns that occur. */
 function drawLegend() {
-  const ends = ENDS.filter((_, index) => attempts.end.includes(index));
-  byId('timeline-legend').replaceChildren(element('b', {}, 'Commands'), ...ends.map((end) => {
+  const kinds = [...ENDS.filter((_, index) => attempts.end.includes(index)), ...hasPauses ? [PAUSED] : []];
+  byId('timeline-legend').replaceChildren(element('b', {}, 'Commands'), ...kinds.map((kind) => {
     const swatch = element('canvas', { width: 22, height: 11 });
     const pen = swatch.getContext('2d');
-    pen.fillStyle = fillOf(pen, end);
+    pen.fillStyle = fillOf(pen, kind);
     pen.fillRect(0, 0, 22, 11);
-    return element('span', {}, swatch, end.label);
+    return element('span', {}, swatch, kind.label);
   }), data.periods.length > 1 ? '┆ resumed' : '');
 }
 redraws.push(drawLegend);
