@@ -350,6 +350,9 @@ impl<'a> Engine<'a> {
                     self.executor.worker_file.iter_mut().for_each(|file| file.add(&record));
                     self.journal.worker(record);
                 }
+                Event::Pause { number, paused_for } => {
+                    self.submitted.log_pause(number, paused_for, &self.journal);
+                }
                 Event::NoUsableWorkers { .. } if self.stopping.level.is_some() => {}
                 Event::NoUsableWorkers { mut reasons, lacks_directory } => {
                     if lacks_directory {

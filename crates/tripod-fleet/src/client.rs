@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{Notify, Semaphore, oneshot};
+use tripod_machine::rules::bank::Bound;
 use tripod_os::process::reaper::Reaper;
 use tripod_runner::command::{Finished, Output};
 use tripod_runner::gate::Gate;
@@ -112,6 +113,11 @@ pub type OnStart = Box<dyn FnOnce(&str, u64, Duration)>;
 pub enum Event {
     Message(String),
     Worker(WorkerRecord),
+    /// A worker has paused the command with this number, or lets it continue.
+    Pause {
+        number: u64,
+        paused_for: Option<Bound>,
+    },
     /// The run cannot continue: no worker is left and none can come, or the files for all commands cannot be sent.
     /// `lacks_directory` says that no machine shares the directory.
     NoUsableWorkers {

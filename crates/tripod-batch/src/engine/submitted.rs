@@ -45,15 +45,18 @@ impl Submitted {
         self.0.values().any(|job| job.is_service)
     }
 
-    /// Records the pauses that have begun or ended since the last call.
+    /// Records the pauses on this machine that have begun or ended since the last call.
     pub(super) fn log_pauses(&mut self, runner: &Runner, journal: &Journal) {
         for command in runner.monitor().running() {
-            if let Some(job) =
-                self.0.get_mut(&command.number).filter(|it| it.paused_for != command.paused_for)
-            {
-                job.paused_for = command.paused_for;
-                journal.pause_changed(job.entry, job.paused_for);
-            }
+            self.log_pause(command.number, command.paused_for, journal);
+        }
+    }
+
+    /// Records whether a job is paused, if that has changed.
+    pub(super) fn log_pause(&mut self, number: u64, paused_for: Option<Bound>, journal: &Journal) {
+        if let Some(job) = self.0.get_mut(&number).filter(|it| it.paused_for != paused_for) {
+            job.paused_for = paused_for;
+            journal.pause_changed(job.entry, paused_for);
         }
     }
 }

@@ -362,7 +362,11 @@ impl EventReader {
 
     fn change_pause(&mut self, number: u64, now_ms: u64, paused_for: Option<Bound>) {
         self.pauses.entry(number).or_default().change(now_ms, paused_for);
-        self.log.timeline.set_paused(now_ms, self.pauses.values().any(|it| it.since_ms.is_some()));
+        // A pause on one worker does not hold up the others.
+        if self.log.machines.at(now_ms).is_none() {
+            let is_paused = self.pauses.values().any(|it| it.since_ms.is_some());
+            self.log.timeline.set_paused(now_ms, is_paused);
+        }
     }
 
     /// The details of a command, if they are wanted.

@@ -25,7 +25,7 @@ pub struct Timeline {
     pub processor_ms: u64,
     /// How many attempts were paused for each reason, and for how many milliseconds together.
     pub pauses: BTreeMap<Bound, (u64, u64)>,
-    /// The beginnings and ends of the periods in which some command was paused, in order.
+    /// The beginnings and ends of the periods in which some command on this machine was paused, in order.
     paused_periods: Vec<(u64, u64)>,
 }
 

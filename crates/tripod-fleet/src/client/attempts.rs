@@ -17,7 +17,7 @@ use tripod_scheduler::adaptive::Forecast;
 use tripod_text::printable::one_line;
 use tripod_text::units::{Elapsed, Size, plural};
 
-use super::{Client, Job, OnStart, OpenInput};
+use super::{Client, Event, Job, OnStart, OpenInput};
 use crate::engine::tool::in_one_line;
 use crate::files::{self, Arrival, wildcards};
 use crate::frame::{Bytes, Command, End, Ended, FilePlace, FromClient, Outbox, Piece, Ticket};
@@ -176,6 +176,20 @@ impl<O: Output> Client<O> {
         ticket: Ticket,
     ) -> Option<&mut RemoteAttempt<O>> {
         self.attempts.get_mut(&self.rules.number_of(worker, ticket)?).map(Box::as_mut)
+    }
+
+    /// Notes whether a command is paused, and tells the run if that has changed.
+    pub(super) fn set_paused(
+        &mut self,
+        worker: WorkerId,
+        ticket: Ticket,
+        paused_for: Option<Bound>,
+    ) {
+        let Some(attempt) = self.attempt(worker, ticket) else { return };
+        if std::mem::replace(&mut attempt.paused_for, paused_for) != paused_for {
+            let number = attempt.command.number;
+            self.add_event(Event::Pause { number, paused_for });
+        }
     }
 
     pub(super) fn withdraw(&mut self, worker: WorkerId, ticket: Ticket) {

@@ -438,10 +438,11 @@ impl<O: Output> Client<O> {
                 self.link(id).used_bytes = used_bytes.min(FIGURE_MAX);
                 for (ticket, used_bytes, reserved_bytes) in usage {
                     let Some(attempt) = self.attempt(id, ticket) else { continue };
-                    attempt.paused_for =
-                        paused.iter().find(|it| it.0 == ticket).map(|(_, bound)| *bound);
                     attempt.used_bytes = used_bytes.min(FIGURE_MAX);
                     attempt.finished.memory_reserved_bytes = reserved_bytes.min(FIGURE_MAX);
+                    let paused_for =
+                        paused.iter().find(|it| it.0 == ticket).map(|(_, bound)| *bound);
+                    self.set_paused(id, ticket, paused_for);
                 }
             }
             FromWorker::Started { ticket, reserved_bytes, waited } => {

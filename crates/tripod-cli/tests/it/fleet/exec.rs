@@ -231,6 +231,15 @@ fn the_first_interrupt_lets_commands_finish_and_the_second_kills_all() {
 }
 
 #[test]
+fn a_pause_on_a_worker_is_logged() {
+    let script = r#"
+        mkfifo go; start tripod map -q --on exec:env -j 2 --mem 200M --task-mem 90M ::: 'read line < go' "$HOG 130 0.3 > /dev/null"
+        await 'grep -qs memory_pause .tripod/runs/1/events.jsonl'; echo > go; wait $client
+        jq -c 'select(.type == "memory_pause") | [.number, .paused_for]' .tripod/runs/1/events.jsonl | head -n 1"#;
+    check(script, "[2,\"budget\"]\n");
+}
+
+#[test]
 fn commands_are_paused_with_the_client_for_longer_than_the_lease() {
     let script = r#"
         mkfifo go; start tripod map -q --on exec:env --silence 1s 'echo $$ >> pid; read line < go; echo {}' ::: once
