@@ -27,7 +27,7 @@ import references
 from cases import cases_of, parse_options
 from programs import PROGRAMS, Program
 from report import ORIGINAL, Report
-from runs import Launcher, Setting
+from runs import Launcher, Setting, new_home
 
 
 def compare(program: Program, tripod: Launcher, options: argparse.Namespace, report: Report) -> None:
@@ -40,7 +40,7 @@ def compare(program: Program, tripod: Launcher, options: argparse.Namespace, rep
         setting = Setting(program, inputs, case.names(options.seed), limit_bytes, options.container, case.user,
                           deadline_seconds, after_kill_seconds=reference.seconds)
         xargs = None if options.no_xargs else report.add(case, ORIGINAL, setting.run(Launcher()), reference)
-        with setting.new_home() as home:
+        with new_home(case.user) as home:
             verdicts = [report.add(case, f"tripod {tripod.verb}", setting.run_in(home, tripod), reference)]
             if case.factor < bars.AMPLE_FACTOR:
                 verdicts.append(report.add(case, "second run", setting.run_in(home, tripod), reference))

@@ -111,10 +111,14 @@ def require_control_groups(check: str, may_skip: bool) -> None:
             lack = "kernel support for a control group that limits memory"
         else:
             lack = f"a control group: {error}"
-        print(f"skipped: {check} lacks {lack}")
-        with open(os.environ.get("TRIPOD_SKIPS", os.devnull), "a") as skips:
-            print(f"{check} lacks {lack}", file=skips)
+        report_skip(check, lack)
         sys.exit(0)
+
+
+def report_skip(check: str, lack: str) -> None:
+    print(f"skipped: {check} lacks {lack}")
+    with open(os.environ.get("TRIPOD_SKIPS", os.devnull), "a") as skips:
+        print(f"{check} lacks {lack}", file=skips)
 
 
 @contextmanager

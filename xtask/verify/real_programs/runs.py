@@ -25,11 +25,11 @@ class Launcher:
     verb: str = "xargs"
     jobs: int = 6
 
-    def line(self, command: str, names: Sequence[str]) -> str:
+    def line(self, command: str, names: Sequence[str], shell: str = "sh") -> str:
         words = [str(self.tripod), self.verb] if self.tripod else [self.verb]
         if self.verb != "xargs":
             return "exec " + shlex.join([*words, "-j", str(self.jobs), command, ":::", *names])
-        words += ["-P", str(self.jobs), "-n", "1", "sh", "-c", command.replace("{}", '"$1"'), "sh"]
+        words += ["-P", str(self.jobs), "-n", "1", shell, "-c", command.replace("{}", '"$1"'), shell]
         return f"echo {shlex.join(names)} | {shlex.join(words)}"
 
 
@@ -61,14 +61,8 @@ class Setting:
     sample_seconds: float = 0.05
 
     def run(self, launcher: Launcher) -> Run:
-        with self.new_home() as home:
+        with new_home(self.user) as home:
             return self.run_in(home, launcher)
-
-    @contextmanager
-    def new_home(self) -> Iterator[Path]:
-        with TemporaryDirectory(prefix="tripod-real-") as home:
-            shutil.chown(home, self.user or os.geteuid())
-            yield Path(home)
 
     def run_in(self, home: Path, launcher: Launcher) -> Run:
         """Starts without outputs, but with what Tripod has learned in `home`."""
@@ -76,8 +70,7 @@ class Setting:
         shutil.copytree(self.inputs, folder, copy_function=link_or_copy)
         shutil.chown(folder, self.user or os.geteuid())
         script.write_text(launcher.line(self.program.command, self.names))
-        variables = ENVIRONMENT | {"HOME": str(home), "TMPDIR": str(home), "TRIPOD_SHARE_DIR": str(home / "share")}
-        command = ["env", "-i", *map("=".join, variables.items()), "sh", str(script)]
+        command = [*with_environment(home), "sh", str(script)]
         with CONTAINERS[self.container](self.limit_bytes, self.user) as container, log.open("w") as output:
             start = time.monotonic()
             process = subprocess.Popen(container.entry + command, cwd=folder, stdin=subprocess.DEVNULL,
@@ -86,7 +79,7 @@ class Setting:
             exit_code, seconds, kills = process.poll(), time.monotonic() - start, container.kernel_kills()
         process.wait()
         subprocess.run(self.program.collect, shell=True, cwd=folder, env=ENVIRONMENT, check=False)
-        outputs = {it.name: hashlib.sha256(it.read_bytes()).hexdigest() for it in folder.glob("*.out")}
+        outputs = checksums(folder)
         shutil.rmtree(folder)
         return Run(exit_code, outputs, seconds, peak_bytes, kills, log.read_text(errors="replace"))
 
@@ -100,6 +93,23 @@ class Setting:
                 deadline = min(deadline, now + self.after_kill_seconds)
             time.sleep(self.sample_seconds)
         return peak_bytes
+
+
+@contextmanager
+def new_home(user: str | None) -> Iterator[Path]:
+    with TemporaryDirectory(prefix="tripod-real-") as home:
+        shutil.chown(home, user or os.geteuid())
+        yield Path(home)
+
+
+def with_environment(home: Path) -> list[str]:
+    """The words before a command that keep all its files, and Tripod's, in `home`."""
+    variables = ENVIRONMENT | {"HOME": str(home), "TMPDIR": str(home), "TRIPOD_SHARE_DIR": str(home / "share")}
+    return ["env", "-i", *map("=".join, variables.items())]
+
+
+def checksums(folder: Path) -> dict[str, str]:
+    return {it.name: hashlib.sha256(it.read_bytes()).hexdigest() for it in folder.glob("*.out")}
 
 
 def link_or_copy(source: str, destination: str) -> None:
