@@ -670,7 +670,7 @@ fn real_builds(root: &Path) -> Check {
     }
 }
 
-/// Real programs in containers that are too small for all jobs at once, under `xargs` and under a release build.
+/// Real programs in small containers and with plenty of memory, under `xargs` and under a release build.
 fn real_programs(root: &Path) -> Check {
     let script = "real_programs/compare.py";
     Check {

@@ -10,6 +10,7 @@ from random import Random
 from containers import CONTAINERS
 from programs import PROGRAMS, Program
 from references import SIZES_PERCENT
+from tools import TOOLS, Tool
 
 FACTORS = [1.2, 1.5, 2.5, 8]
 ORDERS = ["falling", "shuffled", "rising"]
@@ -35,26 +36,42 @@ class Case:
 
 
 def parse_options(description: str) -> argparse.Namespace:
-    names = [it.name for it in PROGRAMS]
+    names = [it.name for it in PROGRAMS] + [it.name for it in TOOLS]
     target = Path(__file__).resolve().parents[3] / os.environ.get("CARGO_TARGET_DIR", "target")
     parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
     add = parser.add_argument
     add("tripod", type=Path, nargs="?", default=target / "debug/tripod", help="the binary (the debug build)")
+    add("--half", choices=["tight", "roomy"], help="only this half (both, but --factors implies tight)")
     add("--programs", nargs="+", choices=names, default=names, metavar="NAME", help=f"some of: {' '.join(names)}")
     add("--factors", nargs="+", type=float, default=FACTORS, help="the limits, as multiples of the need (%(default)s)")
     add("--orders", nargs="+", choices=[*ORDERS, "all"], help="the orders of the sizes (one for each factor, in turn)")
-    add("--verb", choices=["map", "parallel", "xargs"], default="map", help="the verb of Tripod (%(default)s)")
-    add("--no-xargs", action="store_true", help="leave out the original xargs, and the bar that needs it")
-    add("--container", choices=CONTAINERS, default="group", help="delegated and pod need systemd (%(default)s)")
-    add("--user", help="who runs the jobs (the caller, but root leaves one factor of each program to nobody)")
+    add("--verb", choices=["map", "parallel", "xargs"], help="the verb of Tripod (map, and for some programs also parallel)")
+    add("--no-xargs", action="store_true", help="in the tight half, leave out the original xargs and its bar")
+    add("--container", choices=CONTAINERS, default="group", help="of the tight half; delegated and pod need systemd (%(default)s)")
+    add("--user", help="who runs the jobs (the caller, but root leaves the roomy half and one factor to nobody)")
     add("--seed", type=int, default=1, help="for the inputs and the shuffled order (%(default)s)")
     add("--cache", type=Path, default=target / "real-programs", help="for inputs, references and logs (%(default)s)")
     add("--show-logs", action="store_true", help="also print the messages of Tripod's runs that are not right")
     add("--quick", action="store_true", help="the part for CI, which is skipped where no control group can be made")
     add("--probe", action="store_true", help="only check that a control group can be made")
-    if parser.parse_args().quick:
+    given = parser.parse_args()
+    if given.quick:
         parser.set_defaults(**QUICK)
+    if given.factors is not FACTORS:
+        parser.set_defaults(half="tight")
     return parser.parse_args()
+
+
+def chosen(options: argparse.Namespace) -> tuple[list[Program], list[Tool]]:
+    """The programs of the tight half, and the tools of the roomy half."""
+    return ([it for it in PROGRAMS if it.name in options.programs and options.half != "roomy"],
+            [it for it in TOOLS if it.name in options.programs and options.half != "tight"])
+
+
+def verbs_of(program: Program | Tool, options: argparse.Namespace) -> list[str]:
+    if options.verb:
+        return [options.verb]
+    return ["map", "parallel"] if isinstance(program, Tool) else ["map"]
 
 
 def cases_of(program: Program, options: argparse.Namespace) -> Iterator[Case]:

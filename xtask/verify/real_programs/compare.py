@@ -1,12 +1,18 @@
 #!/usr/bin/env -S python3 -B
 """Checks with real programs that a run is never worse off with Tripod than with xargs, and never silently wrong.
 
-The jobs of each program first run one at a time, which gives the right outputs and the memory that they need. Then six
-run at once, in a container of a multiple of that need. The exit code is 1 if Tripod misses one of these bars:
+In the tight half, the jobs of each program first run one at a time, which gives the right outputs and the memory that they
+need. Then six run at once, in a container of a multiple of that need. The exit code is 1 if Tripod misses one of these bars:
 
 1. No run is wrong with exit code 0, and none hangs.
 2. Whatever is right under xargs is right under Tripod.
 3. From 1.5 times the need on, all runs are right. Below that, a second run is right.
+
+In the roomy half, tools that start daemons, take locks or work in the background run with plenty of memory:
+
+4. The outputs and the exit codes of the commands are as under xargs, and the run fails only if it does there.
+5. Tripod leaves no file that xargs does not leave.
+6. No process outlives `tripod map`.
 
 Each miss begins with the options that select its case.
 """
@@ -22,15 +28,18 @@ from tempfile import TemporaryDirectory
 
 import bars
 import containers
+import namespaces
 import packages
 import references
-from cases import cases_of, parse_options
-from programs import PROGRAMS, Program
+import tool_runs
+from cases import cases_of, chosen, parse_options, verbs_of
+from programs import Program
 from report import ORIGINAL, Report
 from runs import Launcher, Setting, new_home
+from tools import Tool
 
 
-def compare(program: Program, tripod: Launcher, options: argparse.Namespace, report: Report) -> None:
+def compare_tight(program: Program, tripod: Path, options: argparse.Namespace, report: Report) -> None:
     inputs, reference = references.prepare(program, options.seed, options.cache)
     print(f"{program.name}: one at a time takes {reference.need_bytes >> 20} MiB and {reference.seconds:.1f} s", flush=True)
     # A rerun may rightly wait half a minute for memory.
@@ -40,11 +49,22 @@ def compare(program: Program, tripod: Launcher, options: argparse.Namespace, rep
         setting = Setting(program, inputs, case.names(options.seed), limit_bytes, options.container, case.user,
                           deadline_seconds, after_kill_seconds=reference.seconds)
         xargs = None if options.no_xargs else report.add(case, ORIGINAL, setting.run(Launcher()), reference)
-        with new_home(case.user) as home:
-            verdicts = [report.add(case, f"tripod {tripod.verb}", setting.run_in(home, tripod), reference)]
-            if case.factor < bars.AMPLE_FACTOR:
-                verdicts.append(report.add(case, "second run", setting.run_in(home, tripod), reference))
-        report.misses += [f"{case}: {bar}" for bar in bars.missed(case.factor, xargs, verdicts)]
+        for verb in verbs_of(program, options):
+            launcher = Launcher(tripod, verb)
+            with new_home(case.user) as home:
+                verdicts = [report.add(case, f"tripod {verb}", setting.run_in(home, launcher), reference)]
+                if case.factor < bars.AMPLE_FACTOR:
+                    verdicts.append(report.add(case, "second run", setting.run_in(home, launcher), reference))
+            report.misses += [f"{case} --verb {verb}: {bar}" for bar in bars.missed(case.factor, xargs, verdicts)]
+
+
+def compare_roomy(tool: Tool, tripod: Path, options: argparse.Namespace, report: Report) -> None:
+    # Unlike root, an ordinary user may not look into a daemon that guards its memory, such as ssh-agent.
+    user = options.user or "nobody"
+    xargs = tool_runs.run(tool, Launcher(jobs=tool.jobs), user)
+    report.add_original(tool, xargs)
+    for verb in verbs_of(tool, options):
+        report.add_tool(tool, verb, tool_runs.run(tool, Launcher(tripod, verb, tool.jobs), user), xargs)
 
 
 def main() -> int:
@@ -57,16 +77,29 @@ def main() -> int:
         return 0
     if not options.tripod.is_file():
         sys.exit(f"{options.tripod} is missing; build it first")
-    programs = [it for it in PROGRAMS if it.name in options.programs]
-    packages.install_missing(programs)
+    programs, tools = chosen(options)
+    if tools and not namespaces.are_allowed():
+        if not options.quick:
+            sys.exit("the roomy half cannot make a network namespace; run it as root, or pass --half tight")
+        containers.report_skip("real-programs", "root for its roomy half")
+        tools = []
+    packages.install_missing([*programs, *tools])
+    if tools and not shutil.which("ip", path=packages.ENVIRONMENT["PATH"]):
+        packages.install_packages(["iproute2"])
     print(f"seed {options.seed}, container {options.container}")
     report = Report(options.cache / "logs" / time.strftime("%Y%m%d-%H%M%S"), options.show_logs)
     with TemporaryDirectory(prefix="tripod-real-") as folder:
         # Every user can run this copy, and no build replaces it.
         os.chmod(folder, 0o755)
-        tripod = Launcher(Path(shutil.copy(options.tripod, f"{folder}/tripod")), options.verb)
+        tripod = Path(shutil.copy(options.tripod, f"{folder}/tripod"))
+        if programs:
+            report.begin_tight_half()
         for program in programs:
-            compare(program, tripod, options, report)
+            compare_tight(program, tripod, options, report)
+        if tools:
+            report.begin_roomy_half()
+        for tool in tools:
+            compare_roomy(tool, tripod, options, report)
     report.print_totals()
     return 1 if report.misses else 0
 

@@ -42,12 +42,34 @@ class Container:
         counters = self._counters("memory.stat")
         return sum(counters[it] for it in (("anon", "shmem") if IS_VERSION_2 else ("total_rss", "total_shmem")))
 
-    def kill_all(self) -> None:
-        while processes := self._processes():
-            for process in processes:
-                with suppress(ProcessLookupError):
-                    os.kill(process, signal.SIGKILL)
+    def process_names(self) -> list[str]:
+        return sorted(name for it in self._processes() for name, _ in name_and_state(Path(f"/proc/{it}")))
+
+    def wait_until_idle(self) -> None:
+        """Lets work in the background finish: waits until no thread has run in ten samples, or for half a minute."""
+        deadline = time.monotonic() + 30
+        idle_samples = 0
+        while idle_samples < 10 and (processes := self._processes()) and time.monotonic() < deadline:
+            idle_samples = 0 if any(map(is_busy, processes)) else idle_samples + 1
             time.sleep(0.02)
+
+    def terminate_all(self) -> None:
+        """As at a shutdown, the processes get SIGTERM and ten seconds to clean up."""
+        deadline = time.monotonic() + 10
+        self._signal_all(signal.SIGTERM)
+        while self._processes() and time.monotonic() < deadline:
+            time.sleep(0.02)
+        self.kill_all()
+
+    def kill_all(self) -> None:
+        while self._processes():
+            self._signal_all(signal.SIGKILL)
+            time.sleep(0.02)
+
+    def _signal_all(self, number: signal.Signals) -> None:
+        for process in self._processes():
+            with suppress(ProcessLookupError):
+                os.kill(process, number)
 
     def _processes(self) -> list[int]:
         found: list[int] = []
@@ -59,6 +81,21 @@ class Container:
 
     def _counters(self, file: str) -> dict[str, int]:
         return {name: int(value) for name, value in map(str.split, (self.group / file).read_text().splitlines())}
+
+
+def name_and_state(thread: Path) -> Iterator[tuple[str, str]]:
+    """Reads a folder below `/proc`. Yields nothing if the thread has ended."""
+    with suppress(OSError):
+        start, _, rest = (thread / "stat").read_text().rpartition(") ")
+        yield start.partition("(")[2], rest[0]
+
+
+def is_busy(process: int) -> bool:
+    """Whether a thread runs or waits for the disk. A process that has just ended counts too, as it may have forked."""
+    try:
+        return any(state in "RD" for it in Path(f"/proc/{process}/task").iterdir() for _, state in name_and_state(it))
+    except OSError:
+        return True
 
 
 def parent_group() -> Path | None:

@@ -6,13 +6,14 @@ import sys
 from collections.abc import Iterable
 
 from programs import Program
+from tools import Tool
 
 # Debian's programs come first, because every user may run them, and Debian's Python finds Debian's numpy.
 ENVIRONMENT = {"PATH": f"/usr/bin:/bin:{os.environ['PATH']}", "LC_ALL": "C"}
 
 
-def install_missing(programs: Iterable[Program]) -> None:
-    install_packages(sorted({it.package for it in programs if not is_installed(it)}))
+def install_missing(programs: Iterable[Program | Tool]) -> None:
+    install_packages(sorted({package for it in programs if not is_installed(it) for package in it.package.split()}))
 
 
 def install_packages(missing: list[str]) -> None:
@@ -27,5 +28,5 @@ def install_packages(missing: list[str]) -> None:
         subprocess.run(command, env=environment, stdin=subprocess.DEVNULL, stdout=sys.stderr, check=True)
 
 
-def is_installed(program: Program) -> bool:
+def is_installed(program: Program | Tool) -> bool:
     return subprocess.run(program.probe, shell=True, env=ENVIRONMENT, capture_output=True, check=False).returncode == 0
