@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from enum import Enum
 
+from programs import Program
 from references import Reference
 from runs import Run
 from tool_runs import ToolRun
@@ -26,13 +27,18 @@ def judge(run: Run, reference: Reference) -> Verdict:
     return Verdict.RIGHT if run.outputs == reference.outputs else Verdict.WRONG
 
 
-def missed(factor: float, xargs: Verdict | None, tripod: list[Verdict]) -> Iterator[str]:
+def may_fail(program: Program, verb: str) -> bool:
+    """The stand-ins for parallel and xargs let a killed command fail, as the originals do, if a rerun could do harm."""
+    return program.doubles_on_rerun and verb != "map"
+
+
+def missed(factor: float, xargs: Verdict | None, tripod: list[Verdict], may_fail: bool) -> Iterator[str]:
     """The bars that Tripod has missed, with its first run and, below `AMPLE_FACTOR`, its second."""
     if Verdict.WRONG in tripod or Verdict.HUNG in tripod:
         yield "no run is wrong with exit code 0, and none hangs"
     if xargs is Verdict.RIGHT and set(tripod) != {Verdict.RIGHT}:
         yield "whatever is right under xargs is right under Tripod"
-    if tripod[-1] is not Verdict.RIGHT:
+    if tripod[-1] is not Verdict.RIGHT and not may_fail:
         yield "a second run is right" if factor < AMPLE_FACTOR else f"from {AMPLE_FACTOR} times the need on, all are right"
 
 

@@ -71,7 +71,7 @@ def chosen(options: argparse.Namespace) -> tuple[list[Program], list[Tool]]:
 def verbs_of(program: Program | Tool, options: argparse.Namespace) -> list[str]:
     if options.verb:
         return [options.verb]
-    return ["map", "parallel"] if isinstance(program, Tool) else ["map"]
+    return ["map", "parallel"] if isinstance(program, Tool) or program.doubles_on_rerun else ["map"]
 
 
 def cases_of(program: Program, options: argparse.Namespace) -> Iterator[Case]:
@@ -79,6 +79,7 @@ def cases_of(program: Program, options: argparse.Namespace) -> Iterator[Case]:
         # A case has the same order and user whichever other cases are chosen.
         turn = PROGRAMS.index(program) + sum(it < factor for it in FACTORS)
         user = options.user or ("nobody" if os.geteuid() == 0 and turn % len(FACTORS) == 1 else None)
-        orders = options.orders or [ORDERS[turn % len(ORDERS)]]
+        # In another order, Tripod learns from the small jobs, and kills no job that has written.
+        orders = options.orders or ["falling" if program.doubles_on_rerun else ORDERS[turn % len(ORDERS)]]
         for order in ORDERS if "all" in orders else orders:
             yield Case(program, factor, order, user)

@@ -6,7 +6,8 @@ need. Then six run at once, in a container of a multiple of that need. The exit 
 
 1. No run is wrong with exit code 0, and none hangs.
 2. Whatever is right under xargs is right under Tripod.
-3. From 1.5 times the need on, all runs are right. Below that, a second run is right.
+3. From 1.5 times the need on, all runs are right. Below that, a second run is right. If a rerun would double the
+   output of a job, `tripod parallel` and `tripod xargs` may fail instead.
 
 In the roomy half, tools that start daemons, take locks or work in the background run with plenty of memory:
 
@@ -50,12 +51,12 @@ def compare_tight(program: Program, tripod: Path, options: argparse.Namespace, r
                           deadline_seconds, after_kill_seconds=reference.seconds)
         xargs = None if options.no_xargs else report.add(case, ORIGINAL, setting.run(Launcher()), reference)
         for verb in verbs_of(program, options):
-            launcher = Launcher(tripod, verb)
+            launcher, may_fail = Launcher(tripod, verb), bars.may_fail(program, verb)
             with new_home(case.user) as home:
                 verdicts = [report.add(case, f"tripod {verb}", setting.run_in(home, launcher), reference)]
-                if case.factor < bars.AMPLE_FACTOR:
+                if case.factor < bars.AMPLE_FACTOR and not may_fail:
                     verdicts.append(report.add(case, "second run", setting.run_in(home, launcher), reference))
-            report.misses += [f"{case} --verb {verb}: {bar}" for bar in bars.missed(case.factor, xargs, verdicts)]
+            report.misses += [f"{case} --verb {verb}: {bar}" for bar in bars.missed(case.factor, xargs, verdicts, may_fail)]
 
 
 def compare_roomy(tool: Tool, tripod: Path, options: argparse.Namespace, report: Report) -> None:

@@ -3,7 +3,8 @@
 import os
 import subprocess
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from pathlib import Path
 
 from programs import Program
 from tools import Tool
@@ -26,6 +27,13 @@ def install_packages(missing: list[str]) -> None:
     for command in ["apt-get", "update", "-q"], install:
         # Standard output is for the results.
         subprocess.run(command, env=environment, stdin=subprocess.DEVNULL, stdout=sys.stderr, check=True)
+
+
+def install_wheels(wheels: Sequence[str], folder: Path) -> None:
+    if wheels:
+        environment = os.environ | ENVIRONMENT | {"PIP_ROOT_USER_ACTION": "ignore"}
+        install = ["python3", "-m", "pip", "install", "--quiet", "--only-binary=:all:", "--target", str(folder), *wheels]
+        subprocess.run(install, env=environment, stdin=subprocess.DEVNULL, stdout=sys.stderr, check=True)
 
 
 def is_installed(program: Program | Tool) -> bool:

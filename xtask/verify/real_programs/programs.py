@@ -21,6 +21,10 @@ class Program:
     # These run once, outside the container: among the inputs, and among the outputs of each run.
     build: str = ":"
     collect: str = ":"
+    # Packages of PyPI, which go into the folder `wheels` among the inputs.
+    wheels: tuple[str, ...] = ()
+    # A rerun would add to what the killed attempt has written and closed.
+    doubles_on_rerun: bool = False
 
 
 PROGRAMS = [
@@ -54,4 +58,8 @@ PROGRAMS = [
     # The jobs share a database, and grow while they hold its lock.
     Program("sqlite", "python3", "python3 -c 'import sqlite3'", inputs.lines, 125_000,
             "python3 database.py {}", collect="python3 database.py > all.out"),
+    # The job writes and closes its files, rests, and only then grows.
+    Program("pandas", "python3-pip", "python3 -m pip --version", inputs.repeated_bytes, 60_000,
+            "python3 partitions.py {}", collect="python3 partitions.py > all.out",
+            wheels=("numpy==2.4.6", "pandas==2.3.3", "pyarrow==21.0.0"), doubles_on_rerun=True),
 ]

@@ -9,7 +9,7 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from random import Random
 
-from packages import ENVIRONMENT
+from packages import ENVIRONMENT, install_wheels
 from programs import Program
 from runs import Launcher, Setting
 
@@ -48,6 +48,7 @@ def fingerprint(program: Program, seed: int) -> str:
 
 def write_inputs(program: Program, seed: int, folder: Path) -> None:
     shutil.copytree(SOURCES / "jobs", folder)
+    install_wheels(program.wheels, folder / "wheels")
     random = Random(seed)
     for name, percent in SIZES_PERCENT.items():
         (folder / name).write_bytes(program.contents(random, program.size_max * percent // 100))
