@@ -15,7 +15,10 @@ from tools import TOOLS, Tool
 FACTORS = [1.2, 1.5, 2.5, 8]
 ORDERS = ["falling", "shuffled", "rising"]
 # Falling sizes are the hardest, because the largest jobs start while nothing is known.
-QUICK = {"programs": ["jq", "pool", "sqlite"], "factors": [1.5], "orders": ["falling"], "no_xargs": True, "show_logs": True}
+QUICK = {
+    "programs": ["jq", "pool", "sqlite", "gpg", "fixed-port-daemon", "git-gc"],
+    "factors": [1.5], "orders": ["falling"], "no_xargs": True, "show_logs": True,
+}
 
 
 @dataclass(frozen=True)
