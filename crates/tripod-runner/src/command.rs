@@ -27,7 +27,7 @@ use tripod_scheduler::{Priority, StopReason, TaskContext};
 
 use super::child::Child;
 use super::gate::Gate;
-use super::leftovers::{self, Messages};
+use super::leftovers::{self, EndlessPrograms, Messages};
 pub use super::monitor::Paused;
 use super::monitor::{
     MemoryMonitor, MonitorHandle, NewCommand, OUTER_MARKERS, OutputPipes, Trust, marking,
@@ -86,6 +86,7 @@ pub struct RunnerContext {
     pub gate: Arc<Gate>,
     pub sharing: Sharing,
     pub leftovers: Messages,
+    pub endless: EndlessPrograms,
 }
 
 /// A command to run.
@@ -355,7 +356,7 @@ async fn supervise<O: Output>(
         let mut ended = pin!(async {
             let mut end = wait_or_stop(&mut child, &monitor, spec, context).await?;
             monitor.reaped(child.pid, end.exit.leaves_group);
-            finish_leftovers(&mut end, &monitor, &shared.leftovers, spec, context).await;
+            finish_leftovers(&mut end, &monitor, shared, spec, context).await;
             finish_termination(&monitor).await;
             while monitor.has_unexamined_kills() {
                 tokio::time::sleep(GROUP_POLL_EVERY).await;
@@ -465,7 +466,7 @@ async fn finish_termination(monitor: &MonitorHandle) {
 async fn finish_leftovers(
     end: &mut End,
     monitor: &MonitorHandle,
-    messages: &Messages,
+    shared: &RunnerContext,
     spec: &Spec,
     context: &TaskContext,
 ) {
@@ -478,7 +479,7 @@ async fn finish_leftovers(
     };
     tokio::select! {
         biased;
-        result = leftovers::finish(monitor, messages, trust) => (end.has_cut_work, end.problem) = (result == Ok(true), result.err()),
+        result = leftovers::finish(monitor, shared, trust) => (end.has_cut_work, end.problem) = (result == Ok(true), result.err()),
         () = context.cancelled() => end.reason = context.stop_reason(),
     }
     if end.reason.is_some() {

@@ -4,10 +4,11 @@
 //! only inherited a pipe looks the same but is idle, so the wait ends when all trees are idle. The wait ends
 //! sooner for trees that write to such a pipe, because they may never stop: `tail -f log | grep x &`.
 //!
-//! A daemon gets time while it works, as git's upkeep does. A server goes to the monitor, since other commands may use it.
+//! Any other process gets some time while it works, as git's upkeep does. A server goes to the monitor, since other
+//! commands may use it.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use tripod_machine::rules::State;
@@ -15,18 +16,21 @@ use tripod_os::process::pipes::Ends;
 use tripod_os::process::table::{self, Processes};
 use tripod_os::process::{groups, own_id, supervisor};
 use tripod_os::signal::SIGINT;
-use tripod_text::units::Size;
 
 use super::CommandError;
-use super::monitor::{DOUBT_MAX, Dismissal, MonitorHandle, Trust};
+use super::command::RunnerContext;
+use super::monitor::{Dismissal, MonitorHandle, Trust};
+pub use messages::Messages;
+
+mod messages;
 
 const POLL_EVERY_MIN: Duration = Duration::from_millis(1);
 const POLL_EVERY_MAX: Duration = Duration::from_millis(50);
-/// How long a busy leftover process may take to open its pipe, or to end by itself. It is then killed, unless it is
-/// part of a pipeline.
+/// How long an [endless program](EndlessPrograms) may take to open its pipe, or to end by itself.
 const SETTLE_TIME: Duration = Duration::from_millis(250);
 /// A leftover process that reads from a pipe is killed after being idle for this long. A feeder, which is a leftover
-/// that writes to such a pipe, is killed after this time even if it is busy, and so is a daemon.
+/// that writes to such a pipe, is killed after this time even if it is busy, and so is a leftover without
+/// a pipe.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 /// Feeders (leftover processes that write to the pipe of another leftover) are killed once all leftovers have been idle
 /// this long and their pipes are empty.
@@ -34,80 +38,18 @@ const FEEDER_IDLE_MAX: Duration = Duration::from_secs(1);
 /// Each second of processor time that the leftover processes use is subtracted this many times from their idle time.
 const WORK_WEIGHT: u32 = 10;
 
-/// The messages for the user about leftover processes. Only the first message of each kind is kept.
+/// The names of the programs that have worked for all of [`WAIT_MAX`] as a leftover, such as a generator of load. Later
+/// commands of the run do not wait for them.
 #[derive(Debug, Default)]
-pub struct Messages(Mutex<Unread>);
+pub struct EndlessPrograms(Mutex<BTreeSet<String>>);
 
-#[derive(Debug, Default)]
-struct Unread {
-    kinds: BTreeSet<&'static str>,
-    texts: Vec<String>,
-    /// A message about a command that is ending. It is printed after the output of that command.
-    after_output: Option<String>,
-}
-
-impl Messages {
-    /// Adds a message for the user: a leftover process with this `name` was killed, and its command is not known.
-    pub(super) fn stopped_stray(&self, name: &str) {
-        self.add("stopped", |unread| unread.texts.push(stopped_text(name)));
+impl EndlessPrograms {
+    /// Whether `tree` has had its time after working for `waited`.
+    fn is_overdue(&self, tree: &Leftover, waited: Duration) -> bool {
+        let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        names.extend((waited >= WAIT_MAX).then(|| tree.name()));
+        waited >= SETTLE_TIME && !names.is_empty() && names.contains(&tree.name())
     }
-
-    pub(super) fn left_files(&self, bytes: u64) {
-        let text = || {
-            format!(
-                "ended commands have left {} of files in a tmpfs, such as /dev/shm; that memory comes on top of the budget",
-                Size(bytes)
-            )
-        };
-        self.add("files", |unread| unread.texts.push(text()));
-    }
-
-    fn stopped(&self, name: &str) {
-        self.add("stopped", |unread| unread.after_output = Some(stopped_text(name)));
-    }
-
-    pub(super) fn stopped_daemon(&self, name: &str) {
-        let text = format!("stopped `{name}`, which a command left in the background");
-        self.add("stopped", |unread| unread.texts.push(text));
-    }
-
-    pub(super) fn doubted(&self, name: &str) {
-        let seconds = DOUBT_MAX.as_secs();
-        let text = format!(
-            "the next command waits up to {seconds} s, until it is clear whether other commands use `{name}`"
-        );
-        self.add("doubted", |unread| unread.texts.push(text));
-    }
-
-    fn waiting(&self, name: &str, activity: &str) {
-        let text = format!("waiting for `{name}`, which still {activity} an ended command");
-        self.add("waiting", |unread| unread.texts.push(text));
-    }
-
-    fn add(&self, kind: &'static str, add: impl FnOnce(&mut Unread)) {
-        let mut unread = self.lock();
-        if unread.kinds.insert(kind) {
-            add(&mut unread);
-        }
-    }
-
-    pub(super) fn take(&self) -> Vec<String> {
-        std::mem::take(&mut self.lock().texts)
-    }
-
-    pub(super) fn take_after_output(&self) -> Option<String> {
-        self.lock().after_output.take()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Unread> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-fn stopped_text(name: &str) -> String {
-    format!(
-        "stopped `{name}`, which a command left in the background; to let it finish, end the command with `wait`"
-    )
 }
 
 /// A tree of processes that has lost its parent.
@@ -198,7 +140,7 @@ impl Observations {
     }
 
     /// The leftover process trees that have had their time, and have to be ended now.
-    fn due<'a>(&self, all: &'a [Leftover]) -> Vec<&'a Leftover> {
+    fn due<'a>(&self, all: &'a [Leftover], endless: &EndlessPrograms) -> Vec<&'a Leftover> {
         let is_quiet = self.idle >= FEEDER_IDLE_MAX && self.unread_bytes == 0;
         let are_feeders_due = is_quiet || self.waited >= WAIT_MAX;
         let is_feeder = |tree: &Leftover| !self.is_reader(tree) && tree.feeds_one_of(all);
@@ -217,13 +159,10 @@ impl Observations {
             }
             true => self.idle >= WAIT_MAX,
             false if is_feeder(tree) => are_feeders_due,
-            // A daemon that has worked for a while may be between two steps.
-            false if tree.is_daemon() => {
-                let has_rested = self.idle >= (self.waited / 2).max(2 * POLL_EVERY_MIN);
-                (has_rested && !tree.usage.has_busy) || self.waited >= WAIT_MAX
-            }
             false => {
-                self.waited >= if tree.usage.has_busy { SETTLE_TIME } else { 2 * POLL_EVERY_MIN }
+                // A process that has worked for a while may be between two steps.
+                let has_rested = self.idle >= (self.waited / 2).max(2 * POLL_EVERY_MIN);
+                (has_rested && !tree.usage.has_busy) || endless.is_overdue(tree, self.waited)
             }
         };
         all.iter().filter(is_due).collect()
@@ -295,12 +234,14 @@ impl Observations {
 /// If the result of the command may be incomplete.
 pub(super) async fn finish(
     monitor: &MonitorHandle,
-    messages: &Messages,
+    shared: &RunnerContext,
     trust: Trust,
 ) -> Result<bool, CommandError> {
+    let messages = &shared.leftovers;
     let mut seen = Observations::default();
     let mut interval = Duration::ZERO;
     let mut inherited = None;
+    let mut working = None;
     while monitor.state() != State::Evicted {
         seen.advance_dismissals();
         let is_ending_any = !seen.dismissals.is_empty() || monitor.has_leaving_server();
@@ -318,10 +259,10 @@ pub(super) async fn finish(
         let is_paused = monitor.state() == State::Paused;
         seen.observe(&all, if is_paused { Duration::ZERO } else { interval });
         let all = seen.hand_over_servers(all, monitor, messages, trust);
-        if all.iter().all(|tree| tree.is_daemon() && !seen.is_reader(tree)) {
-            monitor.set_done();
-        }
-        let due = seen.due(&all);
+        monitor.set_done(!all.iter().any(|tree| seen.is_reader(tree)));
+        working =
+            all.iter().find(|tree| !tree.is_daemon() && !seen.is_reader(tree)).map(Leftover::name);
+        let due = seen.due(&all, &shared.endless);
         seen.dismiss(&due, messages);
         if let Some(tree) = all.first().filter(|_| seen.waited >= WAIT_MAX / 2) {
             match all.iter().find(|tree| seen.is_reader(tree)) {
@@ -331,6 +272,9 @@ pub(super) async fn finish(
         }
         interval = (2 * interval).clamp(POLL_EVERY_MIN, POLL_EVERY_MAX);
         tokio::time::sleep(interval).await;
+    }
+    if let Some(name) = working.filter(|_| monitor.state() == State::Evicted) {
+        seen.note_cut(&name, messages);
     }
     seen.abandoned.map_or(Ok(seen.has_cut_work), |name| {
         Err(CommandError::AbandonedReader { name, seconds: WAIT_MAX.as_secs() })

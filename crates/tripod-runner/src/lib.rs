@@ -239,6 +239,7 @@ impl Runner {
             gate: Arc::new(Gate::new(setup.delay, setup.starts_in_order)),
             sharing,
             leftovers: leftovers::Messages::default(),
+            endless: leftovers::EndlessPrograms::default(),
         };
         let submitted_max = limits.jobs.get().saturating_add(setup.queued_max);
         // The rule already enforces the number of jobs. This limit only makes that number appear in the scheduler's

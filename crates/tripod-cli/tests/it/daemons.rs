@@ -109,13 +109,25 @@ fn a_server_that_has_inherited_a_lock_makes_way_for_the_command_that_wants_it() 
 }
 
 #[test]
-fn a_daemon_may_finish_its_work_and_an_idle_one_may_clean_up() {
+fn a_leftover_may_finish_its_work_and_then_clean_up() {
     let script = r#"
         cat > upkeep <<'END'
 trap 'echo stopped >> log; exit' TERM; : > up
 while kill -0 $1; do :; done; for ((i = 0; i < 100000; i++)); do :; done; echo worked >> log
 sleep 1000 & wait
 END
-        t map 'setsid bash upkeep $$ 2>&- & sh once "test -e up"; : {}' ::: a"#;
-    check(script, "0 worked stopped\n");
+        for start in setsid ''; do
+            rm -f up; t map "$start"' bash upkeep $$ 2>&- & sh once "test -e up"; : {}' ::: a
+        done"#;
+    check(script, &"0 worked stopped\n".repeat(2));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_run_waits_only_once_for_a_leftover_that_never_ends_and_no_timeout_counts_that() {
+    let script = r#"tripod map -j1 --timeout 8s --json 'yes > /dev/null & : {}' ::: a b 2> err | jq -c 'select(.number) | [.outcome, .wall_ms > 8000]'
+        grep -c 'waiting for `yes`' err"#;
+    if is_installed("jq") {
+        check(script, "[\"succeeded\",true]\n[\"succeeded\",false]\n1\n");
+    }
 }

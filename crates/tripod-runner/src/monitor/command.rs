@@ -50,7 +50,7 @@ pub(super) struct MonitoredCommand {
     /// The total of the command's pauses that are over.
     paused: Option<Paused>,
     paused_since: Option<Instant>,
-    /// Since when the command has done its work, and only waits for the end of its daemons.
+    /// Since when the command has done its work, and only waits for the end of its background processes.
     pub(super) done: Option<Instant>,
 }
 
@@ -145,7 +145,7 @@ impl MonitoredCommand {
         Some(Paused { time: earlier + now.saturating_duration_since(since), bound })
     }
 
-    /// How long the command has run, without pauses and without the wait for its daemons.
+    /// How long the command has run, without pauses and only until it is `done`.
     pub(super) fn ran(&self, now: Instant) -> Duration {
         if self.phase == Phase::Starting {
             return Duration::ZERO;

@@ -68,10 +68,12 @@ impl MonitorHandle {
         self.monitor.lock().commands.servers.fates_of(self.id).1
     }
 
-    /// Records that the command only waits for the end of its daemons. That time counts against no timeout, and a kill for
-    /// memory costs no rerun.
-    pub(crate) fn set_done(&self) {
-        self.with(|command| _ = command.done.get_or_insert_with(Instant::now));
+    /// Records whether the command waits only for processes that it has not asked to wait for. That time counts against no
+    /// timeout, and a kill for memory costs no rerun.
+    pub(crate) fn set_done(&self, is_done: bool) {
+        self.with(|command| {
+            command.done = is_done.then(|| command.done.unwrap_or_else(Instant::now))
+        });
     }
 
     /// Records that the command has ended, so that its remaining processes are killed when they are found.
